@@ -63,7 +63,7 @@ soak: compile ## run 256 clients at full load for ten minutes (DURATION=); fails
 	  --duration '$(or $(DURATION),10m)' --steady $(if $(BASE_PORT),--base-port '$(BASE_PORT)')
 
 gen: compile ## write the Docker Compose project of SERVERS nodes and CLIENTS clients to .run/compose
-	@$(CTL) gen compose --servers '$(SERVERS)' --clients '$(CLIENTS)' --config '$(CONFIG)' --out '$(PROJECT_DIR)' \
+	@$(CTL) dev compose --servers '$(SERVERS)' --clients '$(CLIENTS)' --config '$(CONFIG)' --out '$(PROJECT_DIR)' \
 	  $(if $(BASE_PORT),--base-port '$(BASE_PORT)') $(if $(NETWORK),--network '$(NETWORK)')
 
 # Compose v2 is a plugin of docker. Version 1.29 in Debian is a separate program.
@@ -80,23 +80,23 @@ down: ## stop and remove the containers of `make up`
 kill: ## kill the containers of `make up` with SIGKILL, and remove them
 	@$(NO_PROJECT) || { $(COMPOSE) kill; $(COMPOSE) down --timeout 0 --rmi all --remove-orphans && rm -rf '$(PROJECT_DIR)'; }
 
-show: ## list the containers of `make up`
-	@$(NO_PROJECT) || $(COMPOSE) ps
+show: ## list the containers and the networks of `make up`
+	@$(NO_PROJECT) || { $(COMPOSE) ps && echo && docker network ls --filter 'label=com.docker.compose.project=$(PROJECT)'; }
 
 ssh_up: compile ## install and start the cluster of HOSTS=inventory.toml on its hosts
 	@$(CTL) -i '$(HOSTS)' up --yes
 
 ssh_down: compile ## stop the cluster of HOSTS
-	@$(CTL) -i '$(HOSTS)' down --yes
+	@$(CTL) -i '$(HOSTS)' stop --all --yes
 
 ssh_show: compile ## show the nodes of HOSTS and their health
-	@$(CTL) -i '$(HOSTS)' show; $(CTL) -i '$(HOSTS)' status
+	@$(CTL) -i '$(HOSTS)' status -o wide
 
 lab_up: compile ## create LAB_HOSTS test hosts on this machine, each with its own sshd (needs root)
-	@$(CTL) lab up --hosts '$(LAB_HOSTS)' --name '$(LAB)' --dir '$(LAB_DIR)'
+	@$(CTL) dev lab up --hosts '$(LAB_HOSTS)' --name '$(LAB)' --dir '$(LAB_DIR)'
 
 lab_down: compile ## remove the test hosts of `make lab_up` completely
-	@$(CTL) lab down --name '$(LAB)' --dir '$(LAB_DIR)'
+	@$(CTL) dev lab down --name '$(LAB)' --dir '$(LAB_DIR)'
 
 MONITOR = --dir '$(MONITOR_DIR)' $(if $(PROMETHEUS_PORT),--prometheus-port '$(PROMETHEUS_PORT)') \
           $(if $(GRAFANA_PORT),--grafana-port '$(GRAFANA_PORT)')
@@ -108,11 +108,11 @@ monitor_down: compile ## stop Prometheus and Grafana
 	@$(CTL) -i '$(HOSTS)' monitor down $(MONITOR)
 
 bench: compile ## measure writes and reads per second, compared with etcd and Redis in the same run
-	@$(CTL) bench $(if $(DURATION),--duration '$(DURATION)') $(if $(ONLY),--only '$(ONLY)') \
+	@$(CTL) dev bench $(if $(DURATION),--duration '$(DURATION)') $(if $(ONLY),--only '$(ONLY)') \
 	  $(if $(BASE_PORT),--base-port '$(BASE_PORT)' --dir '.run/bench-$(BASE_PORT)')
 
 greedy: compile ## measure how each kind of greedy client affects a normal client
-	@$(CTL) greedy $(if $(DURATION),--duration '$(DURATION)') $(if $(ONLY),--only '$(ONLY)') \
+	@$(CTL) dev greedy $(if $(DURATION),--duration '$(DURATION)') $(if $(ONLY),--only '$(ONLY)') \
 	  $(if $(BASE_PORT),--base-port '$(BASE_PORT)' --dir '.run/greedy-$(BASE_PORT)')
 
 # The measurements run one after the other, because each needs the whole machine. They need root, to drop

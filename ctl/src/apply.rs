@@ -144,6 +144,15 @@ pub async fn apply(
             if !context.json() {
                 context.ui.data(text(context, &plan));
             }
+            if context.global.dry_run
+                && let Some(found) = lock::live(fleet).await
+            {
+                let Holder { who, what, .. } = found.holder;
+                context.ui.warn(format!(
+                    "{who} is changing the hosts with `{what}`, so this plan may be outdated in a \
+                     moment"
+                ));
+            }
             if plan.is_empty() || context.global.dry_run {
                 return Ok(Applied { plan, errors, audit_id: None });
             }
@@ -192,7 +201,7 @@ impl Applied {
     }
 }
 
-pub fn text(context: &Context, plan: &Plan) -> String {
+fn text(context: &Context, plan: &Plan) -> String {
     let mut text = String::new();
     for line in plan.lines() {
         let style = match line.trim_start().chars().next() {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::{Args, ColorChoice, ValueEnum};
 pub use config::validate::duration;
 
-use crate::error::{self, Kind};
+use crate::error::{self, Error, Kind};
 
 const DEFAULT_INVENTORY: &str = "hosts/inventories/default.toml";
 
@@ -44,7 +44,8 @@ pub struct Global {
     /// Time limit for the whole command, such as `30s` or `2m` [default: none].
     #[arg(long, global = true, value_name = "TIME", value_parser = duration)]
     pub timeout: Option<Duration>,
-    /// Format of the output on stdout. With `wide`, `show` prints a table with more columns.
+    /// Format of the output on stdout. With `wide` or `wide-json`, `status` also shows the members
+    /// and the hosts.
     #[arg(short, long, global = true, value_enum, default_value_t = Format::Table)]
     pub output: Format,
     /// Show each step of the command on stderr. `-vv` shows more details.
@@ -72,6 +73,7 @@ pub enum Format {
     Table,
     Wide,
     Json,
+    WideJson,
 }
 
 /// Returns the text of `--version`. It also names the node program that this `paxosctl` contains.
@@ -86,14 +88,19 @@ pub fn version() -> &'static str {
     &VERSION
 }
 
-/// Prints help and version to stdout, and errors of the command line to stderr.
+/// Prints help and version to stdout, and errors of the command line to stderr. `better` replaces
+/// the message of clap.
 #[expect(clippy::print_stderr, reason = "`Ui` needs the parsed options")]
-pub fn show_parse_error(problem: &clap::Error) -> ExitCode {
+pub fn show_parse_error(problem: &clap::Error, better: Option<Error>) -> ExitCode {
     if !problem.use_stderr() {
         return match problem.print() {
             Ok(()) => ExitCode::SUCCESS,
             Err(_) => error::exit_code(Kind::Internal),
         };
+    }
+    if let Some(better) = better {
+        eprintln!("{}", error::describe(&better, str::to_owned));
+        return error::exit_code(better.kind);
     }
     // If the user gave no arguments, `text` is the help and does not begin with `error: `.
     let text = problem.to_string();

@@ -32,7 +32,7 @@ pub struct Context {
 
 impl Context {
     pub fn json(&self) -> bool {
-        self.global.output == Format::Json
+        matches!(self.global.output, Format::Json | Format::WideJson)
     }
 
     /// Prints the result of a command: `json` with the option `-o json`, otherwise `text`.
@@ -217,7 +217,7 @@ async fn fetch_inventory(
             return error;
         }
         error.hint(
-            "run `paxosctl trust`, and compare the fingerprint that it shows with the output of \
+            "run `paxosctl check --trust`, and compare the fingerprint that it shows with the output of \
              `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` on the host. Then run this \
              command again",
         )

@@ -1,4 +1,4 @@
-//! Prepares clusters on this machine, for `run`, `bench`, `greedy` and `gen compose`.
+//! Prepares clusters on this machine, for `run`, `dev bench`, `dev greedy` and `dev compose`.
 
 use std::fs;
 use std::io;

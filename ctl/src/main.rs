@@ -10,16 +10,18 @@ mod commands;
 mod common;
 mod error;
 mod foreign_files;
+mod former_names;
+mod help;
 mod local_setup;
 mod ui;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use clap::FromArgMatches;
 use clap::parser::ValueSource;
-use clap::{CommandFactory, FromArgMatches};
 
-use commands::{CHANGING_IN_STEPS, Cli, HANDLING_CTRL_C, Verb, WITHOUT_DRY_RUN};
+use commands::{Cli, CtrlC, DryRun, Job, Verb};
 use common::Context;
 use ctl::local;
 use error::{Error, Kind};
@@ -29,14 +31,16 @@ use ui::Interrupt;
 const LAST_STEP_WITHIN: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
-    let parsed = Cli::command()
+    let parsed = help::command()
         .try_get_matches()
         .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
     let (mut cli, matches) = match parsed {
         Ok(parsed) => parsed,
-        Err(error) => return cli::show_parse_error(&error),
+        Err(error) => {
+            return cli::show_parse_error(&error, former_names::explain(std::env::args_os()));
+        }
     };
-    let name = matches.subcommand_name().expect("clap requires a command");
+    let name = former_names::words(&matches).join(" ");
     cli.global.is_default_inventory =
         matches.value_source("inventory") == Some(ValueSource::DefaultValue);
     if cli.global.verbose > 0 {
@@ -53,7 +57,7 @@ fn main() -> ExitCode {
         interrupt: Interrupt::default(),
         began: Instant::now(),
     };
-    let outcome = runtime.block_on(run(cli.verb, name, &context));
+    let outcome = runtime.block_on(run(cli.verb, &name, &context));
     // Do not wait for threads that still read stdin, or for remote commands that hang.
     runtime.shutdown_background();
     outcome.unwrap_or_else(|error| {
@@ -65,17 +69,18 @@ fn main() -> ExitCode {
 
 async fn run(verb: Verb, name: &str, context: &Context) -> Result<ExitCode, Error> {
     let Context { global, ui, interrupt, .. } = context;
-    if global.dry_run && WITHOUT_DRY_RUN.contains(&name) {
+    let Job { dry_run, ctrl_c, mut work } = verb.job(context);
+    if global.dry_run && dry_run == DryRun::Refused {
         return Err(Error::usage(format!("`{name}` does not support --dry-run"))
             .hint("nothing was done; run the command without --dry-run"));
     }
     let timeout = global.timeout.unwrap_or(Duration::MAX);
-    let changes_in_steps = CHANGING_IN_STEPS.contains(&name);
-    let finishes_its_step = changes_in_steps || HANDLING_CTRL_C.contains(&name);
+    // A dry run has no step that it must finish.
+    let changes_in_steps = ctrl_c == CtrlC::AfterStep && !global.dry_run;
+    let finishes_its_step = changes_in_steps || ctrl_c == CtrlC::ByItself;
     ui::watch_ctrl_c(interrupt.clone(), ui.clone(), changes_in_steps);
-    let mut verb = verb.run(context);
     tokio::select! {
-        outcome = &mut verb => return outcome,
+        outcome = &mut work => return outcome,
         () = interrupt.requested(), if !finishes_its_step => {
             return Err(Error::new(Kind::Interrupted, "stopped by Ctrl-C"));
         }
@@ -83,7 +88,7 @@ async fn run(verb: Verb, name: &str, context: &Context) -> Result<ExitCode, Erro
     }
     // Let the current step finish, so that the command releases its locks and reports its result.
     interrupt.request();
-    if finishes_its_step && let Ok(outcome) = tokio::time::timeout(LAST_STEP_WITHIN, verb).await {
+    if finishes_its_step && let Ok(outcome) = tokio::time::timeout(LAST_STEP_WITHIN, work).await {
         return outcome;
     }
     Err(Error::new(Kind::Unknown, format!("the command did not end within --timeout {timeout:?}"))

@@ -182,14 +182,14 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     assert_eq!(fs::read(&path).unwrap(), good);
 
     // `restore` refuses to replace a running cluster, and refuses damaged files.
-    site.ctl(inventory, &["restore", "one.paxos", "--yes"]).expect(7).says(" down` first");
+    site.ctl(inventory, &["restore", "one.paxos", "--yes"]).expect(7).says(" stop --all` first");
     fs::write(&path, &good[..good.len() - 20]).unwrap();
     site.ctl(inventory, &["restore", "stdout.paxos"]).expect(2).says("damaged or incomplete");
     site.ctl(inventory, &["recover", "--yes"]).expect(7).says("has a leader");
 
-    site.ctl(inventory, &["down", "--yes"]).expect(0);
+    site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     site.ctl(inventory, &["restore", "one.paxos", "--yes"]).expect(7).says("--set-aside");
-    site.ctl(inventory, &["down", "--wipe", "--yes-wipe", &name]).expect(0);
+    site.ctl(inventory, &["destroy", "--yes-destroy", &name]).expect(0);
     site.ctl(inventory, &["restore", "one.paxos", "--yes"]).expect(0);
     // The first snapshot of each node has the state hash of the backup. Later states can differ,
     // because the new leader writes the time into the log.
@@ -205,7 +205,7 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     // afterwards. When n1 and n2 are lost too, only the disk of n3 still has `lock`.
     call(&site, inventory, &["SET", "city", "Leiden"]);
     site.lab.output("n4", SNAPSHOT).unwrap();
-    site.ctl(inventory, &["down", "--yes", "-n", "n4"]).expect(0);
+    site.ctl(inventory, &["stop", "--all", "--yes", "-n", "n4"]).expect(0);
     hidden_majority_is_not_lost(&site, inventory);
     call(&site, inventory, &["SET", "lock", "mine", "PX", "600000"]);
     for host in ["n1", "n2"] {
@@ -228,7 +228,7 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     assert_eq!(call(&site, inventory, &["GET", "visits"]), "1");
     let kept = site.lab.output("n3", "ls /var/lib/paxos/replaced-*").unwrap();
     assert!(kept.contains("journal") && kept.contains("identity"), "{kept}");
-    site.ctl(inventory, &["audit"]).expect(0).says("recover: read the remaining disks");
+    site.ctl(inventory, &["debug", "audit"]).expect(0).says("recover: read the remaining disks");
 
     let said =
         site.ctl(inventory, &["debug", "bundle", "bundle.tar", "-o", "json"]).expect(0).json();
@@ -243,5 +243,7 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
         assert!(!archive.contains(secret), "the bundle contains `{secret}`");
     }
     import(&site, inventory);
-    site.ctl(inventory, &["gen", "backups", "backups"]).expect(0).says("OnCalendar=");
+    site.ctl(inventory, &["backup", "backups", "--schedule", "02:30"])
+        .expect(0)
+        .says("OnCalendar=");
 }

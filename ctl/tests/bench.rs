@@ -1,4 +1,4 @@
-//! Tests `paxosctl bench`, which compares the cluster with other servers such as Redis. The
+//! Tests `paxosctl dev bench`, which compares the cluster with other servers such as Redis. The
 //! benchmark runs only for a moment, so the test does not check the measured values. It checks that
 //! the command measures every installed server, names the servers that are not installed, and
 //! leaves no process running.
@@ -17,7 +17,7 @@ fn bench(path: &str, dir: &Path, only: &str) -> Output {
     let patient = dir.join("patient.toml");
     std::fs::write(&patient, "silence_ms = 3000\nstalled_ms = 3000\n").unwrap();
     let output = Command::new(env!("CARGO_BIN_EXE_paxosctl"))
-        .args(["-o", "json", "bench", "--duration", "1s", "--only", only, "--binary"])
+        .args(["-o", "json", "dev", "bench", "--duration", "1s", "--only", only, "--binary"])
         .arg(node_binary())
         .arg("--config")
         .arg(patient)
@@ -99,7 +99,7 @@ fn paxos_is_measured_without_other_servers() {
 #[test]
 fn unknown_measurement_is_refused_with_a_list_of_all() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_paxosctl"));
-    let output = command.args(["bench", "--only", "65 clients"]).output().unwrap();
+    let output = command.args(["dev", "bench", "--only", "65 clients"]).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(said.contains("`64 clients`") && said.contains("`64 x pipeline 16`"), "{said}");

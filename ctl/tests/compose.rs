@@ -170,7 +170,7 @@ fn containers_elect_another_leader_when_the_leaders_is_killed() {
 
     let leader = project.wait_for_leader(SERVERS as usize, None);
     let listed = project.documented("make show").expect(0).stdout;
-    for service in ["n1", "n2", "n3", "n4", "n5", "client1", "client2"] {
+    for service in ["n1", "n2", "n3", "n4", "n5", "client1", "client2", "_paxos", "bridge"] {
         assert!(listed.contains(service), "{listed}");
     }
     project.wait_for_writes("client1", 0);

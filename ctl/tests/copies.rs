@@ -56,17 +56,24 @@ fn copy_on_a_host_replaces_a_lost_inventory_but_controls_only_the_cluster() {
 
     // The host key is unknown, so the host's answer cannot be trusted. The hint must name the
     // command that records the key.
-    let way_in = format!("`paxosctl -i ssh://root@{} trust`", site.address("n2"));
+    let way_in = format!("`paxosctl -i ssh://root@{} check --trust`", site.address("n2"));
     newcomer.ask("", &["status"]).expect(3).says("error[SSH]").says(&way_in);
-    newcomer.ask("", &["trust"]).expect(2).says("SHA256:").says("--yes");
-    newcomer.ask("", &["trust", "--yes"]).expect(0).says("saved the keys of 2 of 3 hosts");
-    let shown = newcomer.ask("", &["show"]).expect(0);
+    newcomer.ask("", &["check", "--trust"]).expect(2).says("SHA256:").says("--yes");
+    newcomer
+        .ask("", &["check", "--trust", "--yes"])
+        .expect(0)
+        .says("saved the keys of 2 of 3 hosts");
+    let shown = newcomer.ask("", &["status", "-o", "wide"]).says("pid ");
     for host in ["n1", "n2", "n3"] {
         assert!(shown.stdout.contains(host), "{}", shown.stdout);
     }
     newcomer.ask("/opt/paxos", &HEALTHY).expect(0).says("can lose 1 more");
-    newcomer.ask("/opt/paxos", &["plan"]).expect(0).says("No changes").says("decides which hosts");
-    newcomer.ask("/opt/elsewhere", &["show"]).expect(4).says("/opt/elsewhere/inventory.toml");
+    newcomer
+        .ask("/opt/paxos", &["up", "--dry-run"])
+        .expect(0)
+        .says("No changes")
+        .says("decides which hosts");
+    newcomer.ask("/opt/elsewhere", &["status"]).expect(4).says("/opt/elsewhere/inventory.toml");
 
     hostile_copy_changes_nothing_on_this_machine(&newcomer);
 }
@@ -78,7 +85,7 @@ fn hostile_copy_changes_nothing_on_this_machine(newcomer: &Newcomer<'_>) {
     let site = newcomer.site;
     // n3 will have a wrong address, and `backup` needs ssh to the leader. The exit code does not
     // matter, because n1 may lead already.
-    site.ctl(&site.open_inventory(), &["leader", "move", "n1"]);
+    site.ctl(&site.open_inventory(), &["member", "lead", "n1"]);
     let authorized_keys = newcomer.home.join(".ssh/authorized_keys");
     fs::write(&authorized_keys, "").unwrap();
     // `backup` runs the program with the arguments `backup check FILE`. `touch` then creates files

@@ -58,7 +58,7 @@ async fn writes_come_back_after_the_leaders_packets_are_dropped() {
         // Restart all nodes after every two rounds, because a restart resets the count of
         // elections.
         if round > 0 && round % CALM_ROUNDS == 0 {
-            site.ctl(&inventory, &["down", "--yes"]).expect(0);
+            site.ctl(&inventory, &["stop", "--all", "--yes"]).expect(0);
             site.ctl(&inventory, &["up", "--yes"]).expect(0);
         }
         match drop_the_leader(&site, &inventory, &load).await {

@@ -22,19 +22,22 @@ fn new_operator_has_a_cluster_within_five_minutes() {
     let said = Said::of(site.command(inventory, &args).output().unwrap()).expect(0);
     fs::write(inventory, said.stdout).unwrap();
 
-    // `paxosctl trust` records the host keys. Before that, all commands refuse to connect to the
+    // `paxosctl check --trust` records the host keys. Before that, all commands refuse to connect to the
     // hosts.
-    let refused = site.ctl(inventory, &["show"]).expect(3);
-    refused.says("error[SSH] n1").says(" trust -n n1");
-    let said = site.ctl(inventory, &["trust"]).expect(2).says("--yes");
+    let refused = site.ctl(inventory, &["logs"]).expect(3);
+    refused.says("error[SSH] n1").says(" check --trust -n n1");
+    let said = site.ctl(inventory, &["check", "--trust"]).expect(2).says("--yes");
     for fingerprint in fingerprints(&site.lab) {
         assert!(said.stdout.contains(&fingerprint), "no {fingerprint} in {}", said.stdout);
     }
-    site.ctl(inventory, &["trust", "--yes"]).expect(0).says("saved the keys of 3 of 3 hosts");
-    site.ctl(inventory, &["trust"]).expect(0).says("the keys of all hosts are trusted already");
+    site.ctl(inventory, &["check", "--trust", "--yes"])
+        .expect(0)
+        .says("saved the keys of 3 of 3 hosts");
 
     // `paxosctl check` reports at least one result of each check for each host.
-    let said = site.ctl(inventory, &["check", "-o", "json"]).expect(0).json();
+    let said = site.ctl(inventory, &["check", "--trust", "-o", "json"]).expect(0);
+    let said = said.says("the keys of all hosts are trusted already").stdout;
+    let said: serde_json::Value = serde_json::from_str(said.lines().last().unwrap()).unwrap();
     let checks = said["findings"].as_array().unwrap();
     for check in ["ssh", "arch", "ports", "disk", "fsync", "clock", "reach"] {
         let of = checks.iter().filter(|finding| finding["check"] == check).count();
@@ -47,15 +50,15 @@ fn new_operator_has_a_cluster_within_five_minutes() {
     let password = site.ctl(inventory, &["user", "add", "app"]).expect(0).stdout.trim().to_owned();
     assert!(password.len() >= 32, "a password of 256 bits");
 
-    // `paxosctl plan` shows the changes, and `up` makes them. A second `up` has nothing to do.
-    let plan = site.ctl(inventory, &["plan"]).expect(0).says("+ start the node");
+    // `paxosctl up --dry-run` shows the changes, and `up` makes them. A second `up` has nothing to do.
+    let plan = site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("+ start the node");
     assert!(plan.stdout.ends_with(
         "Plan: 0 hosts to update, 3 hosts to add, 0 nodes to restart, 0 leader transfers.\n"
     ));
-    site.ctl(inventory, &["plan", "--detailed-exitcode"]).expect(10);
+    site.ctl(inventory, &["up", "--dry-run", "--detailed-exitcode"]).expect(10);
     site.ctl(inventory, &["up"]).expect(0).says("audit ");
     site.ctl(inventory, &["up"]).expect(0).says("No changes");
-    site.ctl(inventory, &["plan", "--detailed-exitcode"]).expect(0).says("No changes");
+    site.ctl(inventory, &["up", "--dry-run", "--detailed-exitcode"]).expect(0).says("No changes");
 
     // `paxosctl status` must report a healthy cluster that can lose one more node.
     let healthy = ["status", "--wait", "healthy", "--timeout", "300s"];
@@ -89,7 +92,10 @@ fn new_operator_has_a_cluster_within_five_minutes() {
     });
     let is_down = format!("{leader} is down");
     site.until_said(inventory, 12, &["degraded", "can lose 0 more", &is_down]);
-    site.ctl(inventory, &["plan"]).expect(0).says("+ start the node").says("Plan: 1 host");
+    site.ctl(inventory, &["up", "--dry-run"])
+        .expect(0)
+        .says("+ start the node")
+        .says("Plan: 1 host");
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &healthy).expect(0);
 
@@ -109,24 +115,26 @@ fn new_operator_has_a_cluster_within_five_minutes() {
     });
 
     // Two commands have changed the cluster so far, so the audit log has two entries.
-    let audit = site.ctl(inventory, &["audit", "-o", "json"]).expect(0).json();
+    let audit = site.ctl(inventory, &["debug", "audit", "-o", "json"]).expect(0).json();
     let entries = audit["entries"].as_array().unwrap();
     assert_eq!(entries.len(), 2, "two runs changed something: {audit}");
     assert!(entries.iter().all(|entry| entry["hosts"].as_array().unwrap().len() == 3));
 
-    // `paxosctl down` asks for a confirmation, then stops all processes.
-    site.ctl(inventory, &["down"]).expect(2).says("--yes");
-    site.ctl(inventory, &["down", "--yes"]).expect(0);
+    // `paxosctl stop --all` asks for a confirmation, then stops all processes.
+    site.ctl(inventory, &["stop", "--yes"]).expect(2).says("no node is selected").says("--all");
+    site.ctl(inventory, &["stop", "--all", "-n", "n1", "--yes"]).expect(2).says("without -n");
+    site.ctl(inventory, &["stop", "--all"]).expect(2).says("--yes");
+    site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     for host in site.lab.host_names() {
         assert!(site.lab.processes(&host, "paxos-node").unwrap().is_empty(), "on {host}");
     }
     site.ctl(inventory, &["status"]).expect(5).says("unavailable");
 
-    // `paxosctl lab down` removes all network namespaces.
+    // `paxosctl dev lab down` removes all network namespaces.
     let (name, dir) = (site.lab.name().to_owned(), site.path("labs"));
     assert!(Lab::list().unwrap().iter().any(|lab| lab.name == name));
     let dir = dir.to_str().unwrap();
-    site.ctl(inventory, &["lab", "down", "--name", &name, "--dir", dir]).expect(0);
+    site.ctl(inventory, &["dev", "lab", "down", "--name", &name, "--dir", dir]).expect(0);
     assert!(!Lab::list().unwrap().iter().any(|lab| lab.name == name));
 }
 
@@ -142,7 +150,7 @@ fn follower_of(status: &serde_json::Value) -> Option<String> {
 }
 
 /// Returns the fingerprints of the hosts' keys. An operator would compare them with the output of
-/// `paxosctl trust`.
+/// `paxosctl check --trust`.
 fn fingerprints(lab: &Lab) -> Vec<String> {
     let known_hosts = lab.known_hosts();
     let said = Command::new("ssh-keygen").arg("-lf").arg(known_hosts).output().unwrap();

@@ -95,9 +95,12 @@ fn calls_of(program: &str) -> Vec<String> {
 /// Returns the text of a file, or of all files below a folder.
 fn texts(place: &Path) -> Vec<String> {
     let Ok(entries) = std::fs::read_dir(place) else {
-        return vec![std::fs::read_to_string(place).expect("read a file of the project")];
+        let bytes = std::fs::read(place).expect("read a file of the project");
+        return vec![String::from_utf8_lossy(&bytes).into_owned()];
     };
-    entries.flat_map(|entry| texts(&entry.expect("read a folder of the project").path())).collect()
+    let paths = entries.map(|entry| entry.expect("read a folder of the project").path());
+    // The fuzzer has its own folder for builds.
+    paths.filter(|path| !path.ends_with("target")).flat_map(|path| texts(&path)).collect()
 }
 
 /// Returns the source of all tests that run commands.
@@ -121,7 +124,8 @@ fn refusal(arguments: &str) -> Option<String> {
 
 #[test]
 fn paxosctl_accepts_every_command_of_the_guides() {
-    for wrong in ["upp", "up --no-such-option", "member rules --lease-ms x", "leader move n1 n2"] {
+    for wrong in ["upp", "up --no-such-option", "member settings --lease-ms x", "member lead n1 n2"]
+    {
         assert!(refusal(wrong).is_some(), "`paxosctl {wrong}` must be refused");
     }
     for call in calls_of("paxosctl") {
@@ -129,22 +133,32 @@ fn paxosctl_accepts_every_command_of_the_guides() {
     }
 }
 
-/// Alerts, and messages in the source, also name commands of `paxosctl`.
+/// Returns the commands in `text` that are in backquotes, without their arguments. A command
+/// may continue in the next line of a string or a comment.
+fn named_commands(text: &str) -> Vec<String> {
+    let command = |rest: &str| {
+        let code = rest.split('`').next().expect("a text has a beginning").trim_end_matches('\\');
+        let words =
+            code.split_whitespace().filter(|word| !["\\", "//", "///", "//!"].contains(word));
+        let mut words = words.peekable();
+        if words.next_if_eq(&"-i").is_some() {
+            words.next();
+        }
+        let is_name = |word: &&str| word.chars().all(|c| c.is_ascii_lowercase());
+        words.take_while(is_name).collect::<Vec<&str>>().join(" ")
+    };
+    text.split(concat!('`', "paxosctl ")).skip(1).map(command).collect()
+}
+
+/// Messages, comments, scripts, alerts and the page also name commands of `paxosctl`.
 #[test]
 fn messages_name_existing_commands() {
-    let speaks =
-        ["monitoring/prometheus/rules/alerts.yml", "monitoring/src", "deploy/src", "node/src"];
-    let mut verbs = BTreeSet::new();
-    for text in speaks.iter().flat_map(|place| texts(&checkout().join(place))) {
-        let named = text.split("paxosctl ").skip(1).map(|rest| {
-            rest.chars().take_while(|c| c.is_ascii_lowercase() || *c == '-').collect::<String>()
-        });
-        verbs.extend(named.filter(|verb| !verb.is_empty()));
-    }
-    assert!(verbs.len() > 7, "only {verbs:?} were found");
-    for verb in verbs {
-        assert_eq!(refusal(&verb), None, "a message names `paxosctl {verb}`");
-    }
+    let places = [".ci", "Makefile", "config", "ctl", "deploy", "hosts", "monitoring", "node"];
+    let texts = places.iter().flat_map(|place| texts(&checkout().join(place)));
+    let commands: BTreeSet<String> = texts.flat_map(|text| named_commands(&text)).collect();
+    assert!(commands.len() > 25, "only {commands:?} were found");
+    let wrong: Vec<&String> = commands.iter().filter(|words| refusal(words).is_some()).collect();
+    assert!(wrong.is_empty(), "these commands of paxosctl are named, but do not exist: {wrong:?}");
 }
 
 /// A test must run each command of a `sh` block, with these or other options.

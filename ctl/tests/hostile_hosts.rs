@@ -15,7 +15,9 @@ fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
 
     // From now on, each command on the host first prints without end.
     fs::write(site.lab.dir().join("hosts/n1/disk/root/.bashrc"), "cat /dev/zero\n").unwrap();
-    site.ctl(inventory, &["show"]).expect(3).says("the host sent a longer output than 16 MiB");
+    site.ctl(inventory, &["up", "--dry-run"])
+        .expect(3)
+        .says("the host sent a longer output than 16 MiB");
 }
 
 /// The host sends codes that write to the clipboard, clear the screen and forge a line.
@@ -33,12 +35,12 @@ fn control_characters_are_escaped(site: &Site) {
     on(r"printf '\033]52;c;cm0gLXJm\007\r\302\2332J\n' >> /opt/paxos/node.out");
     let print = r"printf '\033]52;c;cm0gLXJm\007\r\302\2332J\n' | tee /dev/stderr; false";
     let commands: [&[&str]; 6] = [
-        &["audit"],
-        &["lock", "show"],
+        &["debug", "audit"],
+        &["debug", "lock", "show"],
         &["logs"],
         &["exec", "--", print],
-        &["down", "--yes"],
-        &["down", "--yes", "--lock-wait", "1s"],
+        &["stop", "--all", "--yes"],
+        &["stop", "--all", "--yes", "--lock-wait", "1s"],
     ];
     for command in commands {
         for format in ["table", "json"] {
@@ -57,7 +59,7 @@ fn changed_program_is_replaced(site: &Site) {
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let inventory = &site.open_inventory();
     on("cd /opt/paxos/current && cp paxos-node new && echo >> new && mv new paxos-node");
-    site.ctl(inventory, &["plan"]).expect(0).says("the node program on n1 was changed");
+    site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("the node program on n1 was changed");
     site.ctl(inventory, &["restart"]).expect(7).says("the node program was changed");
 
     // The host starts the changed program after a crash.
@@ -67,9 +69,11 @@ fn changed_program_is_replaced(site: &Site) {
     eventually("the changed program runs", || {
         site.status(inventory).to_string().contains(changed).then_some(())
     });
-    site.ctl(inventory, &["show"]).expect(0).says(&format!("{changed} (program changed)"));
-    site.ctl(inventory, &["plan"]).expect(0).says(&format!("replace release {changed} with"));
+    site.ctl(inventory, &["status", "-o", "wide"]).says(&format!("{changed} (program changed)"));
+    site.ctl(inventory, &["up", "--dry-run"])
+        .expect(0)
+        .says(&format!("replace release {changed} with"));
     site.ctl(inventory, &["up", "--yes"]).expect(0);
-    site.ctl(inventory, &["plan"]).expect(0).says("No changes");
+    site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
     assert!(!site.status(inventory).to_string().contains(changed));
 }

@@ -20,11 +20,11 @@ fn two_operators_cannot_stop_one_node_each() {
     site.ctl(inventory, &HEALTHY).expect(0);
 
     // The first operator has been asked for confirmation and has not answered yet.
-    let mut slow = on_terminal(inventory, "down -n n2").spawn().expect("script(1), of util-linux");
+    let mut slow = on_terminal(inventory, "stop -n n2").spawn().expect("script(1), of util-linux");
     let mut voice = slow.stdout.take().unwrap();
     let mut said = read_until(&mut voice, "[y/N]");
 
-    site.ctl(inventory, &["down", "-n", "n1", "--yes"]).expect(0);
+    site.ctl(inventory, &["stop", "-n", "n1", "--yes"]).expect(0);
     slow.stdin.as_mut().unwrap().write_all(b"y\n").unwrap();
     voice.read_to_string(&mut said).unwrap();
     assert_eq!(slow.wait().unwrap().code(), Some(7), "{said}");
@@ -33,7 +33,7 @@ fn two_operators_cannot_stop_one_node_each() {
 
     // With `--accept-quorum-loss`, the command may stop the second node, although the cluster then
     // has no quorum.
-    site.ctl(inventory, &["down", "-n", "n2", "--yes", "--accept-quorum-loss"]).expect(0);
+    site.ctl(inventory, &["stop", "-n", "n2", "--yes", "--accept-quorum-loss"]).expect(0);
 }
 
 /// ssh closes an unused connection after a while. The operator answers a question even later. The
@@ -43,7 +43,7 @@ fn late_answer_finds_open_connections() {
     let Some(site) = Site::new("late", 1) else { return };
     let inventory = &site.open_inventory();
     site.leave_lock("n1", 0);
-    let mut late = on_terminal(inventory, "lock release");
+    let mut late = on_terminal(inventory, "debug lock release");
     // ssh closes an unused connection after four seconds instead of one minute.
     late.env("PATH", site.path_with_ssh_option("ControlPersist=4s"));
     let mut late = late.spawn().expect("script(1), of util-linux");
@@ -113,13 +113,13 @@ fn interrupted_rolling_restart_changes_nothing_else() {
     );
     assert!(!said.stderr.contains("went back"), "{}", said.stderr);
     site.ctl(inventory, &HEALTHY).expect(0);
-    site.ctl(inventory, &["plan"]).expect(0).says("2 nodes to restart");
+    site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("2 nodes to restart");
 
     // Second interruption: the lock is released while its holder is still running. The holder must
     // stop, and must not take the lock again.
     release.build("third");
     let (tool, _) = release.up_until_a_restart();
-    site.ctl(inventory, &["lock", "release", "--yes"]).expect(0);
+    site.ctl(inventory, &["debug", "lock", "release", "--yes"]).expect(0);
     let said = Said::of(tool.wait_with_output().unwrap()).expect(9);
     assert!(said.stderr.contains("the operator lock was lost"), "{}", said.stderr);
     assert!(
@@ -128,7 +128,7 @@ fn interrupted_rolling_restart_changes_nothing_else() {
         said.stderr
     );
     assert!(!said.stderr.contains("went back"), "{}", said.stderr);
-    let shown = site.ctl(inventory, &["lock", "show"]).expect(0);
+    let shown = site.ctl(inventory, &["debug", "lock", "show"]).expect(0);
     assert!(!shown.stdout.contains("held"), "{}", shown.stdout);
 
     // Third interruption: another node dies just after a healthy node was restarted.
@@ -200,15 +200,15 @@ fn cluster_with_a_broken_host_can_be_started_and_stopped() {
     site.lab.output("n3", "umount -l /opt/paxos").unwrap();
 
     site.lab.switch_off("n3").unwrap();
-    site.ctl(inventory, &["down", "--yes"])
+    site.ctl(inventory, &["stop", "--all", "--yes"])
         .expect(3)
         .says("error[SSH] n3")
         .says("--skip-unreachable");
     let name = site.lab.name().to_owned();
-    site.ctl(inventory, &["down", "--wipe", "--yes-wipe", &name])
+    site.ctl(inventory, &["destroy", "--yes-destroy", &name])
         .expect(3)
         .says("only if all nodes can be stopped");
-    site.ctl(inventory, &["down", "--yes", "--skip-unreachable"])
+    site.ctl(inventory, &["stop", "--all", "--yes", "--skip-unreachable"])
         .expect(9)
         .says("error[PARTLY]")
         .says("error[SSH] n3");

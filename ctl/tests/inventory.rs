@@ -108,27 +108,33 @@ fn invalid_inventory_shows_all_errors_and_exits_with_2() {
 }
 
 #[test]
-fn unit_file_needs_exactly_one_host() {
+fn bootstrap_script_needs_exactly_one_host() {
     let (_folder, path) = initialised();
-    let all = paxosctl(&["-i", &path, "gen", "unit"]);
+    let all = paxosctl(&["-i", &path, "bootstrap"]);
     assert_eq!(all.code, 2);
     assert!(
         all.stderr.contains("hint: select one host, for example with `-n n1`"),
         "{}",
         all.stderr
     );
-    let one = paxosctl(&["-i", &path, "-n", "n2", "gen", "unit"]);
-    assert!(one.stdout.contains("\nUser=ops\n"), "{}", one.stdout);
-    let script = paxosctl(&["-i", &path, "-n", "n2", "gen", "bootstrap"]);
+    let script = paxosctl(&["-i", &path, "-n", "n2", "bootstrap"]);
     assert!(script.stdout.starts_with("#!/bin/sh\n"), "{}", script.stdout);
-    let private = paxosctl(&["-i", &path, "-n", "n2", "gen", "bootstrap", "--key", &path]);
+    assert!(script.stdout.contains("\nUser=ops\n"), "the script has the unit: {}", script.stdout);
+    let private = paxosctl(&["-i", &path, "-n", "n2", "bootstrap", "--key", &path]);
     assert_eq!(private.code, 2, "not one line with a public key");
 }
 
 #[test]
+fn former_name_prints_the_new_one_and_no_arguments_print_the_groups() {
+    paxosctl(&["-i", "mine.toml", "down", "--wipe"]).expect(2).says("use `paxosctl destroy`");
+    let help = paxosctl(&["--help"]).expect(0).says("\nSet up  init ").stdout;
+    assert_eq!(paxosctl(&[]).expect(2).stderr, help);
+}
+
+#[test]
 fn completions_and_the_man_page_are_generated() {
-    assert!(paxosctl(&["gen", "completions", "bash"]).stdout.contains("_paxosctl()"));
-    assert!(paxosctl(&["gen", "man"]).stdout.contains(".TH paxosctl"));
+    assert!(paxosctl(&["completions", "bash"]).stdout.contains("_paxosctl()"));
+    assert!(paxosctl(&["man"]).stdout.contains(".TH paxosctl"));
 }
 
 #[test]
@@ -137,7 +143,7 @@ fn invalid_compose_project_is_refused_before_anything_is_written() {
     let out = folder.path().join("compose");
     let refuse = |args: &[&str]| {
         let answer =
-            paxosctl(&[&["gen", "compose", "--out", out.to_str().unwrap()], args].concat());
+            paxosctl(&[&["dev", "compose", "--out", out.to_str().unwrap()], args].concat());
         assert_eq!(answer.code, 2, "{}", answer.stderr);
         assert!(!out.exists());
         answer.stderr
@@ -152,7 +158,7 @@ fn invalid_compose_project_is_refused_before_anything_is_written() {
     assert!(refuse(&["--base-port", "65530"]).contains("BASE_PORT is 65530, but must be"));
     assert!(refuse(&["--binary", "/nowhere/paxos-node"]).contains("make compile"));
     if !cfg!(target_feature = "crt-static") {
-        // The program of this test is dynamically linked. `gen compose` must refuse it, because the
+        // The program of this test is dynamically linked. `dev compose` must refuse it, because the
         // container image has no shared libraries.
         let own = std::env::current_exe().unwrap();
         assert!(refuse(&["--binary", own.to_str().unwrap()]).contains("is not statically linked"));
@@ -168,8 +174,8 @@ fn a_lab_is_made_listed_and_removed() {
     let folder = tempfile::tempdir().unwrap();
     let name = format!("c{}", std::process::id());
     let place = ["--name", &name, "--dir", folder.path().to_str().unwrap()];
-    let up = paxosctl(&[&["lab", "up", "--hosts", "2", "-o", "json"], &place[..]].concat());
-    let down = || paxosctl(&[&["lab", "down"], &place[..]].concat());
+    let up = paxosctl(&[&["dev", "lab", "up", "--hosts", "2", "-o", "json"], &place[..]].concat());
+    let down = || paxosctl(&[&["dev", "lab", "down"], &place[..]].concat());
     if up.code != 0 {
         down();
         panic!("{}", up.stderr);
@@ -177,13 +183,13 @@ fn a_lab_is_made_listed_and_removed() {
     let said: serde_json::Value = serde_json::from_str(&up.stdout).unwrap();
     let inventory = said["inventory"].as_str().unwrap();
     assert_eq!(read(inventory).hosts.len(), said["hosts"].as_array().unwrap().len());
-    assert!(paxosctl(&["lab", "list"]).stdout.contains(&name));
+    assert!(paxosctl(&["dev", "lab", "list"]).stdout.contains(&name));
     let removed = down();
     assert_eq!(removed.code, 0, "{}", removed.stderr);
     assert!(removed.stderr.contains("2 hosts"), "{}", removed.stderr);
     assert!(!Path::new(inventory).exists());
     assert!(down().stderr.contains("there is no lab"));
-    assert!(!paxosctl(&["lab", "list"]).stdout.contains(&name));
+    assert!(!paxosctl(&["dev", "lab", "list"]).stdout.contains(&name));
 }
 
 /// Another account has put files into a folder above the current one, such as /tmp.
@@ -224,8 +230,8 @@ fn files_of_other_accounts_around_the_current_folder_are_not_used() {
 
     // Another account could put links into these folders.
     let dir = root.join("hosts").display().to_string();
-    for command in ["monitor", "lab"] {
-        let said = run(".", &["-i", &*shown, command, "up", "--dir", &dir]).expect(2);
+    for command in [&["monitor"][..], &["dev", "lab"]] {
+        let said = run(".", &[command, &["-i", &*shown, "up", "--dir", &dir]].concat()).expect(2);
         said.says("another account can write").says("--dir");
     }
 }

@@ -68,13 +68,13 @@ impl Cluster {
     /// Checks that several commands succeed and print `words`, which describe a difference between
     /// the inventory and the membership.
     fn every_look_says(&self, words: &str) {
-        for verb in [&["plan"][..], &["up"], &HEALTHY, &["member", "list"]] {
+        for verb in [&["up", "--dry-run"][..], &["up"], &HEALTHY, &["status", "-o", "wide"]] {
             self.ctl(verb).expect(0).says(words);
         }
     }
 
     fn members(&self) -> serde_json::Value {
-        self.ctl(&["member", "list", "-o", "json"]).expect(0).json()
+        self.ctl(&["status", "-o", "wide-json"]).json()
     }
 
     /// Names of the voters, in the order of the inventory.
@@ -141,9 +141,9 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() {
         pause(&format!("add {name}"));
     }
     assert_eq!(cluster.voters(), ["n1", "n2", "n3", "n4", "n5"]);
-    cluster.ctl(&["leader", "move", "n5"]).expect(0).says("transferred leadership to n5");
+    cluster.ctl(&["member", "lead", "n5"]).expect(0).says("transferred leadership to n5");
     writes_go_on(&load).await;
-    pause("leader move n5");
+    pause("member lead n5");
     for (name, left) in [("n5", 4), ("n4", 3)] {
         let said = cluster.ctl(&["member", "remove", name, "--yes"]).expect(0);
         let said = said.says(&format!("redundancy: {left} of {left} voters caught up"));
@@ -156,7 +156,7 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() {
     }
     assert_eq!(cluster.voters(), ["n1", "n2", "n3"]);
     cluster.ctl(&["up"]).expect(0);
-    cluster.ctl(&["plan", "--detailed-exitcode"]).expect(0).says("No changes");
+    cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(0).says("No changes");
     cluster.ctl(&HEALTHY).expect(0).says("can lose 1 more");
     writes_go_on(&load).await;
     prove(load.stop().await, &cluster.target(&["n1", "n2", "n3"]), &[]).await;
@@ -172,7 +172,7 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
     let lab = &cluster.site.lab;
     // The next step kills n2, so another node must lead. If a leader is killed, its pending writes
     // have an unknown outcome, which this test does not allow.
-    cluster.ctl(&["leader", "move", "n1"]).expect(0);
+    cluster.ctl(&["member", "lead", "n1"]).expect(0);
     // Keep a copy of n2's data, including its promises, for later in this test.
     cluster.site.kill_node("n2");
     lab.output("n2", "cp -a /var/lib/paxos /opt/found && rm -rf /var/lib/paxos").unwrap();
@@ -195,7 +195,7 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
     let said = cluster.ctl(&["member", "replace", "n2", "n6", "--yes"]).expect(0);
     said.says("redundancy restored: 3 of 3 voters caught up, can lose 1 more");
     assert_eq!(cluster.voters(), ["n1", "n6", "n3"]);
-    assert_eq!(cluster.members()["removed"], serde_json::json!([2]));
+    assert_eq!(cluster.members()["configuration"]["removed"], serde_json::json!([2]));
     writes_go_on(&load).await;
     // If the command is repeated, it has nothing to do.
     cluster.ctl(&["member", "replace", "n2", "n6", "--yes"]).expect(0).says("No changes");
@@ -238,7 +238,7 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_hosts_are_replaced_by_three_others_under_load() {
     let Some(cluster) = Cluster::new("swap", 6, 3) else { return };
-    cluster.ctl(&["leader", "move", "n1"]).expect(0);
+    cluster.ctl(&["member", "lead", "n1"]).expect(0);
     let load = cluster.load(16, &["n1", "n2", "n3", "n4", "n5", "n6"]);
     writes_go_on(&load).await;
     let stats = load.stats().clone();
@@ -247,7 +247,7 @@ async fn three_hosts_are_replaced_by_three_others_under_load() {
             // The next step switches off the host of n3, so another node must lead. If the host of
             // a leader is switched off, pending writes have an unknown outcome, which this test
             // does not allow.
-            cluster.ctl(&["leader", "move", "n5"]).expect(0);
+            cluster.ctl(&["member", "lead", "n5"]).expect(0);
             writes_go_on(&load).await;
             cluster.site.lab.switch_off("n3").unwrap();
         }
@@ -269,7 +269,7 @@ async fn three_hosts_are_replaced_by_three_others_under_load() {
     }
     assert_eq!(cluster.voters(), ["n4", "n5", "n6"]);
     cluster.ctl(&["up"]).expect(0);
-    cluster.ctl(&["plan", "--detailed-exitcode"]).expect(0).says("No changes");
+    cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(0).says("No changes");
     cluster.ctl(&HEALTHY).expect(0).says("can lose 1 more");
     // Allow `CONNECT` errors, because clients also try hosts whose node is not running. Such an
     // error means that the client has not sent its command.
@@ -305,7 +305,7 @@ async fn pitfall_113_two_members_that_do_not_know_each_other_form_a_quorum() {
 fn replaced_while_one_slept(lab: &str) -> Option<Cluster> {
     let cluster = Cluster::new(lab, 5, 3)?;
     cluster.ctl(&["call", "SET", "k", "v"]).expect(0);
-    cluster.ctl(&["down", "-n", "n3", "--yes"]).expect(0);
+    cluster.ctl(&["stop", "-n", "n3", "--yes"]).expect(0);
     for (old, new, id) in [("n1", "n4", 4), ("n2", "n5", 5)] {
         cluster.write_host(new, id, new, "");
         let said = cluster.ctl(&["member", "replace", old, new, "--yes"]).expect(0);
@@ -336,30 +336,30 @@ fn pitfall_25_harmful_change_is_refused_with_a_solution() {
     cluster.write_host("n4", 4, "n4", "role = \"learner\"\n");
     cluster.every_look_says("member add n4");
     assert!(cluster.site.lab.processes("n4", "paxos-node").unwrap().is_empty());
-    cluster.ctl(&["plan", "--detailed-exitcode"]).expect(10).says("member add n4");
-    cluster.ctl(&["show"]).expect(0).says("not a member").says("voter");
+    cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(10).says("member add n4");
+    cluster.ctl(&["status", "-o", "wide"]).expect(0).says("not a member").says("voter");
     cluster.ctl(&HEALTHY).expect(0).says("can lose 1 more");
 
     // Change a setting of the whole cluster. The second command is the same, so it has nothing to
     // do.
-    cluster.ctl(&["member", "rules", "--lease-ms", "80", "--yes"]).expect(0);
-    cluster.ctl(&["member", "rules", "--lease-ms", "80", "--yes"]).expect(0).says("No changes");
+    cluster.ctl(&["member", "settings", "--lease-ms", "80", "--yes"]).expect(0);
+    cluster.ctl(&["member", "settings", "--lease-ms", "80", "--yes"]).expect(0).says("No changes");
     let rules = "settings: leases of 80 ms, clock drift of 20 %, store version 1";
-    cluster.ctl(&["member", "list"]).expect(0).says(rules);
+    cluster.ctl(&["status", "-o", "wide"]).expect(0).says(rules);
 
     // While one voter is down, no other voter may be removed, but a learner may be added. Before
     // that, move the leadership to n2 and back, because the audit log must contain a move to n1.
-    cluster.ctl(&["leader", "move", "n2"]).expect(0);
-    cluster.ctl(&["leader", "move", "n1"]).expect(0);
+    cluster.ctl(&["member", "lead", "n2"]).expect(0);
+    cluster.ctl(&["member", "lead", "n1"]).expect(0);
     cluster.site.kill_node("n3");
     let said = cluster.ctl(&["member", "remove", "n1", "--yes"]).expect(7);
     said.says("n3 is down; removing n1 leaves 1 caught-up voter of 2, but a quorum needs 2");
     cluster.ctl(&["member", "add", "n4", "--yes"]).expect(0).says("n3 is down");
-    cluster.ctl(&["leader", "move", "n4"]).expect(2).says("is a learner, and cannot lead");
+    cluster.ctl(&["member", "lead", "n4"]).expect(2).says("is a learner, and cannot lead");
     cluster.ctl(&["member", "promote", "n4", "--yes"]).expect(2).says("role = \"voter\"");
     let text = cluster.text().replace("role = \"learner\"", "role = \"voter\"");
     fs::write(&cluster.inventory, text).unwrap();
-    cluster.ctl(&["member", "list"]).expect(0).says("member promote n4");
+    cluster.ctl(&["status", "-o", "wide"]).expect(0).says("member promote n4");
     cluster.ctl(&["member", "promote", "n4", "--yes"]).expect(0).says("3 of 4 voters caught up");
 
     // A dead voter may be removed. Its host is still reachable, but the node must not start again.
@@ -371,13 +371,16 @@ fn pitfall_25_harmful_change_is_refused_with_a_solution() {
     assert!(cluster.site.lab.processes("n3", "paxos-node").unwrap().is_empty());
     // While all nodes are stopped, no node can tell `up` that n3 was removed. `up` must still not
     // start n3 (PITFALLS 91).
-    cluster.ctl(&["down", "--yes"]).expect(0);
+    cluster.ctl(&["stop", "--all", "--yes"]).expect(0);
     cluster.ctl(&["up"]).expect(0).says("n3 (id 3) was removed");
     assert!(cluster.site.lab.processes("n3", "paxos-node").unwrap().is_empty());
-    cluster.ctl(&["plan", "--detailed-exitcode"]).expect(10).says("n3 (id 3) was removed");
-    cluster.ctl(&["show"]).expect(0).says("removed");
+    cluster
+        .ctl(&["up", "--dry-run", "--detailed-exitcode"])
+        .expect(10)
+        .says("n3 (id 3) was removed");
+    cluster.ctl(&["status", "-o", "wide"]).expect(0).says("removed");
     cluster.ctl(&["member", "add", "n3", "--yes"]).expect(2).says("never used again");
     cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0).says("No changes");
-    let audit = cluster.ctl(&["audit"]).expect(0);
-    audit.says("member add n4").says("member remove n3").says("leader move n1");
+    let audit = cluster.ctl(&["debug", "audit"]).expect(0);
+    audit.says("member add n4").says("member remove n3").says("member lead n1");
 }

@@ -73,11 +73,11 @@ fn cluster_works_on_unusual_hosts() {
     let users = renamed(&site, "users.toml", &[]);
     let said = site.ctl(&users, &["user", "add", "app"]).expect(0);
     let password = said.says("every client must log in").stdout.trim().to_owned();
-    site.ctl(&users, &["plan"]).expect(0).says("clients need no password now");
+    site.ctl(&users, &["up", "--dry-run"]).expect(0).says("clients need no password now");
     site.ctl(&users, &["status"]).expect(0).says("clients=open");
 
     // All hosts get new addresses while the cluster is down, and the users change too.
-    site.ctl(inventory, &["down", "--yes"]).expect(0);
+    site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     let new = [("n1", "n1", 41), ("n2", "n2", 41), ("n3", "n3", 41)];
     for (host, _, offset) in new {
         let address = moved(&site, host, offset);
@@ -88,7 +88,7 @@ fn cluster_works_on_unusual_hosts() {
     let users_at = text.find("[[user]]").unwrap();
     let all = fs::read_to_string(&moved_inventory).unwrap() + "\n" + &text[users_at..];
     fs::write(&moved_inventory, all).unwrap();
-    let said = site.ctl(&moved_inventory, &["plan"]).expect(0);
+    let said = site.ctl(&moved_inventory, &["up", "--dry-run"]).expect(0);
     said.says(&format!("{}:7380 -> {}:7380", site.address("n1"), moved(&site, "n1", 41)));
     site.ctl(&moved_inventory, &["up"]).expect(0);
     site.ctl(&moved_inventory, &["up"]).expect(0).says("No changes");
@@ -99,7 +99,7 @@ fn cluster_works_on_unusual_hosts() {
     assert_eq!(got.stdout, "kept\n");
 
     // A folder where a disk is mounted cannot be removed, so only its content is removed.
-    site.ctl(&moved_inventory, &["down", "--wipe", "--yes-wipe", &name]).expect(0);
+    site.ctl(&moved_inventory, &["destroy", "--yes-destroy", &name]).expect(0);
     assert_eq!(on("n3", "ls -A /var/lib/paxos"), "lost+found\n");
 }
 

@@ -45,7 +45,7 @@ fn pitfall_89_failed_step_is_reported_with_its_host() {
     }
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &HEALTHY).expect(0);
-    let audit = site.ctl(inventory, &["audit"]).expect(0);
+    let audit = site.ctl(inventory, &["debug", "audit"]).expect(0);
     assert!(audit.stdout.contains("ok"), "{}", audit.stdout);
 }
 
@@ -152,10 +152,10 @@ fn pitfall_92_lock_names_its_holder_and_expires() {
     // have released it.
     let n1 = site.lab.output("n1", "ls /opt/paxos").unwrap();
     assert!(!n1.lines().any(|name| name == "lock"), "{n1}");
-    site.ctl(inventory, &["lock", "show"]).expect(0).says("ann@desk").says("held");
-    site.ctl(inventory, &["lock", "release"]).expect(2).says("--yes");
-    site.ctl(inventory, &["lock", "release", "--yes"]).expect(0);
-    site.ctl(inventory, &["audit"]).expect(0).says("lock release (of ann@desk");
+    site.ctl(inventory, &["debug", "lock", "show"]).expect(0).says("ann@desk").says("held");
+    site.ctl(inventory, &["debug", "lock", "release"]).expect(2).says("--yes");
+    site.ctl(inventory, &["debug", "lock", "release", "--yes"]).expect(0);
+    site.ctl(inventory, &["debug", "audit"]).expect(0).says("lock release (of ann@desk");
 
     // An expired lock does not block other operators.
     site.leave_lock("n3", 31);
@@ -208,8 +208,8 @@ fn ctrl_c_finishes_the_current_step_and_releases_the_lock() {
         said.contains("error[PARTLY]") && said.contains("run the same command again"),
         "{said}"
     );
-    site.ctl(inventory, &["lock", "show"]).expect(0).says("free");
-    site.ctl(inventory, &["audit"]).expect(0).says("Partly");
+    site.ctl(inventory, &["debug", "lock", "show"]).expect(0).says("free");
+    site.ctl(inventory, &["debug", "audit"]).expect(0).says("Partly");
     site.ctl(inventory, &["up"]).expect(0);
 }
 
@@ -218,7 +218,7 @@ fn ctrl_c_finishes_the_current_step_and_releases_the_lock() {
 fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     let Some(site) = Site::new("swapped", 1) else { return };
     let inventory = &site.open_inventory();
-    site.ctl(inventory, &["show"]).expect(0);
+    site.ctl(inventory, &["check"]).expect(0);
     // Replace the recorded key. To `paxosctl`, this looks like a host whose key has changed.
     let known_hosts = site.lab.known_hosts();
     let other = site.path("other");
@@ -233,23 +233,23 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     let subject = text.split_whitespace().next().unwrap();
     fs::write(&known_hosts, format!("{subject} {}\n", key.join(" "))).unwrap();
     let verbs: [&[&str]; 9] = [
-        &["plan"],
+        &["up", "--dry-run"],
         &["up"],
-        &["down", "--yes"],
-        &["show"],
+        &["stop", "--all", "--yes"],
+        &["destroy"],
         &["logs"],
         &["exec", "true"],
-        &["audit"],
-        &["lock", "show"],
+        &["debug", "audit"],
+        &["debug", "lock", "show"],
         &["check"],
     ];
     for verb in verbs {
         let said = site.ctl(inventory, verb).expect(3);
         assert!(format!("{}{}", said.stdout, said.stderr).contains("another key"), "{verb:?}");
     }
-    site.ctl(inventory, &["trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
-    site.ctl(inventory, &["trust", "--yes", "--replace"]).expect(0);
-    site.ctl(inventory, &["show"]).expect(0);
+    site.ctl(inventory, &["status", "-o", "wide"]).says("another key").says("unreachable");
+    site.ctl(inventory, &["check", "--trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
+    site.ctl(inventory, &["check", "--trust", "--yes", "--replace"]).expect(0);
 
     // An attacker presents a key of another type than the recorded one.
     let host_key = site.lab.dir().join("hosts/n1/etc/ssh_host_ed25519_key");
@@ -259,7 +259,7 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     assert!(make.status().unwrap().success());
     site.lab.switch_off("n1").unwrap();
     site.lab.switch_on("n1").unwrap();
-    site.ctl(inventory, &["trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
+    site.ctl(inventory, &["check", "--trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
 
     // The old key is only in the operator's own known_hosts file, with a hashed name.
     let home = site.path("home");
@@ -271,10 +271,10 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     let trust = |args: &[&str]| {
         Said::of(site.command(inventory, args).env("HOME", &home).output().unwrap())
     };
-    trust(&["trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
-    trust(&["trust", "--yes", "--replace"]).expect(0);
+    trust(&["check", "--trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
+    trust(&["check", "--trust", "--yes", "--replace"]).expect(0);
     assert_eq!(fs::read_to_string(&own_file).unwrap(), "", "ssh would accept the old key");
-    site.ctl(inventory, &["show"]).expect(0);
+    site.ctl(inventory, &["check"]).expect(0);
 
     // A new key beside the recorded one is no change, although ssh prefers the type of the new key.
     let second_key = host_key.with_file_name("second_key");
@@ -286,7 +286,10 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     fs::write(&config, format!("HostKey /mnt/etc/second_key\n{text}")).unwrap();
     site.lab.switch_off("n1").unwrap();
     site.lab.switch_on("n1").unwrap();
-    site.ctl(inventory, &["trust", "--yes"]).expect(0).says("trusted already").says("ecdsa");
+    site.ctl(inventory, &["check", "--trust", "--yes"])
+        .expect(0)
+        .says("trusted already")
+        .says("ecdsa");
 }
 
 /// A password that was used in commands must not appear in their output or on the host.
@@ -305,9 +308,9 @@ fn pitfall_94_secrets_appear_in_no_output() {
         &["-vv", "up"],
         &["-vv", "call", "--user", "app", "SET", "k", "v"],
         &["-vv", "call", "--user", "nobody", "GET", "k"],
-        &["-vv", "audit"],
+        &["-vv", "debug", "audit"],
         &["-vv", "logs", "--lines", "1000"],
-        &["-vv", "show", "-o", "json"],
+        &["-vv", "status", "-o", "wide-json"],
     ];
     for verb in verbs {
         let mut command = site.command(inventory, verb);
@@ -344,7 +347,7 @@ fn pitfall_52_only_our_own_processes_and_data_are_touched() {
     assert_eq!(site.lab.processes("n1", "paxos-node").unwrap().len(), 2);
     site.ctl(second, &["call", "SET", "k", "kept"]).expect(0);
 
-    site.ctl(first, &["down", "--wipe", "--yes-wipe", name]).expect(0);
+    site.ctl(first, &["destroy", "--yes-destroy", name]).expect(0);
     assert_eq!(site.lab.processes("n1", "paxos-node").unwrap().len(), 1);
     assert_eq!(site.ctl(second, &["call", "GET", "k"]).expect(0).stdout, "kept\n");
     let left = site.lab.run("n1", "ls -A /var/lib/paxos 2>/dev/null").unwrap();
@@ -353,7 +356,7 @@ fn pitfall_52_only_our_own_processes_and_data_are_touched() {
     // The pidfile of the first cluster now has the pid of the other cluster's node. This node must
     // not be stopped.
     site.lab.output("n1", "cp /opt/paxos-second/paxos-node.pid /opt/paxos/paxos-node.pid").unwrap();
-    site.ctl(first, &["down", "--yes"]).expect(0);
+    site.ctl(first, &["stop", "--all", "--yes"]).expect(0);
     assert_eq!(site.lab.processes("n1", "paxos-node").unwrap().len(), 1);
 }
 
@@ -367,31 +370,31 @@ fn pitfall_97_command_that_costs_quorum_or_data_is_refused() {
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &["call", "SET", "k", "v"]).expect(0);
 
-    let said = site.ctl(inventory, &["down", "-n", "n1,n2", "--yes"]).expect(7);
+    let said = site.ctl(inventory, &["stop", "-n", "n1,n2", "--yes"]).expect(7);
     said.says("leaves 1 caught-up voter of 3, but a quorum needs 2");
-    site.ctl(inventory, &["down", "--wipe", "--yes"]).expect(2).says(&format!("--yes-wipe {name}"));
-    site.ctl(inventory, &["down", "--wipe", "--yes-wipe", "other"]).expect(2);
-    site.ctl(inventory, &["down", "-n", "n1", "--wipe", "--yes-wipe", &name]).expect(7);
-    site.ctl(inventory, &["down", "-n", "n9", "--yes"]).expect(2).says("n9");
+    site.ctl(inventory, &["destroy", "--yes"]).expect(2).says(&format!("--yes-destroy {name}"));
+    site.ctl(inventory, &["destroy", "--yes-destroy", "other"]).expect(2);
+    site.ctl(inventory, &["destroy", "-n", "n1", "--yes-destroy", &name]).expect(7);
+    site.ctl(inventory, &["stop", "-n", "n9", "--yes"]).expect(2).says("n9");
     // A label may select all hosts without the knowledge of the operator.
     let labelled = site.lab.dir().join("labelled.toml");
     let text = fs::read_to_string(inventory).unwrap();
     fs::write(&labelled, text.replace("[[host]]", "[[host]]\nlabels.rack = \"r1\"")).unwrap();
-    let said = site.ctl(&labelled, &["down", "-l", "rack=r1", "--yes"]).expect(7);
+    let said = site.ctl(&labelled, &["stop", "-l", "rack=r1", "--yes"]).expect(7);
     said.says("leaves 0 caught-up voters of 3").says("--accept-quorum-loss");
 
     // One of three nodes may be stopped. Stopping a second one is refused, because two nodes must
     // run.
-    site.ctl(inventory, &["down", "-n", "n1", "--yes"]).expect(0);
-    let said = site.ctl(inventory, &["down", "-n", "n2", "--yes"]).expect(7);
+    site.ctl(inventory, &["stop", "-n", "n1", "--yes"]).expect(0);
+    let said = site.ctl(inventory, &["stop", "-n", "n2", "--yes"]).expect(7);
     said.says("n1 is down; stopping n2 leaves 1 caught-up voter of 3, but a quorum needs 2");
     // The plan is made again under the operator lock. So the check must be a part of the plan, and
     // not only come before the question to the operator.
-    site.ctl(inventory, &["down", "-n", "n2", "--dry-run"]).expect(7);
+    site.ctl(inventory, &["stop", "-n", "n2", "--dry-run"]).expect(7);
     // A setting has changed, so `up` has to restart n2. This is refused, because n1 is down. If all
-    // nodes crash again and again, only `down` helps, so the hint must name it.
+    // nodes crash again and again, only `stop --all` helps, so the hint must name it.
     fs::write(site.path("patient.toml"), "hold_ms = 4000\n").unwrap();
-    site.ctl(inventory, &["up", "-n", "n2"]).expect(7).says(" down` first");
+    site.ctl(inventory, &["up", "-n", "n2"]).expect(7).says(" stop --all` first");
 
     // n1 has lost its data, and with it its promises. `up` must refuse to format the disk again.
     site.lab.output("n1", "rm -rf /var/lib/paxos").unwrap();
@@ -406,7 +409,7 @@ fn unreadable_host_blocks_only_commands_that_select_it() {
     let Some(site) = Site::new("unread", 3) else { return };
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
-    site.ctl(inventory, &["down", "-n", "n3", "--yes"]).expect(0);
+    site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
     // `paxosctl` cannot read the list of files on n2, because the name of one file has two lines.
     site.lab.output("n2", "touch \"$(printf '/var/lib/paxos/backup-1\\nx')\"").unwrap();
     site.ctl(inventory, &["start", "-n", "n3"]).expect(0).says("Plan: start 1 node");
@@ -416,7 +419,10 @@ fn unreadable_host_blocks_only_commands_that_select_it() {
     said.says("Plan: start 1 node").says("done, except on n2");
 
     site.kill_node("n3");
-    site.ctl(inventory, &["plan"]).expect(9).says("+ start the node").says("error[INTERNAL] n2");
+    site.ctl(inventory, &["up", "--dry-run"])
+        .expect(9)
+        .says("+ start the node")
+        .says("error[INTERNAL] n2");
     site.ctl(inventory, &["up", "-n", "n3"]).expect(0).says("+ start the node");
     site.kill_node("n3");
     site.ctl(inventory, &["up"]).expect(1).says("error[INTERNAL] n2").says("--skip-unreachable");
@@ -435,7 +441,7 @@ fn a_new_release_replaces_the_running_one_node_by_node() {
 
     release.build("another build");
     site.ctl(inventory, &HEALTHY).expect(0);
-    site.ctl(inventory, &["plan"])
+    site.ctl(inventory, &["up", "--dry-run"])
         .expect(0)
         .says("3 nodes to restart, 1 leader transfer. The quorum is kept");
     site.ctl(inventory, &["up"]).expect(0);
@@ -523,8 +529,8 @@ fn commands_work_through_a_jump_host() {
     fs::write(inventory, text).unwrap();
     fs::copy(site.lab.identity_file(), site.path("id_ed25519")).unwrap();
 
-    site.ctl(inventory, &["plan"]).expect(3);
-    let said = site.ctl(inventory, &["trust", "--yes"]).expect(0);
+    site.ctl(inventory, &["up", "--dry-run"]).expect(3);
+    let said = site.ctl(inventory, &["check", "--trust", "--yes"]).expect(0);
     for host in ["n1", "n2"] {
         assert!(said.stdout.contains(&site.address(host)), "{}", said.stdout);
     }
@@ -541,7 +547,8 @@ fn outdated_saved_plan_is_refused() {
     let inventory = &site.open_inventory();
     let path = site.path("plan.json");
     let file = path.to_str().unwrap();
-    site.ctl(inventory, &["plan", "--out", file]).expect(0);
+    site.ctl(inventory, &["up", "--out", file]).expect(2).says("--dry-run");
+    site.ctl(inventory, &["up", "--dry-run", "--out", file]).expect(0);
     site.ctl(inventory, &["up", "--plan", file]).expect(0);
     // `up` has changed the hosts, so the saved plan no longer matches their state.
     let said = site.ctl(inventory, &["up", "--plan", file]).expect(7);
@@ -569,12 +576,12 @@ fn an_inventory_cannot_run_code() {
         "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"n1\"\nid = 1\naddress = \"{sly}\"\n"
     );
     fs::write(&inventory, text).unwrap();
-    for verb in ["check", "plan", "up", "show", "trust"] {
+    for verb in ["check", "up --dry-run", "up", "status -o wide", "check --trust"] {
         let said = Said::of(
             std::process::Command::new(env!("CARGO_BIN_EXE_paxosctl"))
                 .arg("-i")
                 .arg(&inventory)
-                .arg(verb)
+                .args(verb.split(' '))
                 .stdin(Stdio::null())
                 .output()
                 .unwrap(),

@@ -43,11 +43,11 @@ fn account_of_a_node_gets_no_root_rights_from_an_operator_who_logs_in_as_root() 
     site.lab.kill_processes("n1", "paxos-node").unwrap();
     let commands = [
         "status",
-        "show",
+        "status -o wide",
         "check",
-        "plan",
+        "up --dry-run",
         "logs",
-        "audit",
+        "debug audit",
         "restart --yes",
         "up --yes",
         "exec --as-node -- current/paxos-node",
@@ -73,8 +73,7 @@ fn second_bootstrap_follows_no_link_of_the_account() {
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let key = site.lab.identity_file().with_extension("pub");
     let key = key.to_str().unwrap();
-    let script =
-        site.ctl(inventory, &["gen", "bootstrap", "-n", "n1", "--key", key]).expect(0).stdout;
+    let script = site.ctl(inventory, &["bootstrap", "-n", "n1", "--key", key]).expect(0).stdout;
     on(&script);
     let keys = on("cat /home/paxos/.ssh/authorized_keys");
     assert_eq!(keys, std::fs::read_to_string(key).unwrap());

@@ -105,7 +105,7 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
     site.ctl(inventory, &HEALTHY).expect(0);
 
     // A node that an operator has stopped must stay stopped, even after a reboot of its host.
-    site.ctl(inventory, &["down", "-n", "n3", "--yes"]).expect(0);
+    site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
     site.lab.switch_off("n3").unwrap();
     site.lab.switch_on("n3").unwrap();
     eventually("the host has started its services", || {
@@ -116,7 +116,7 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
     site.ctl(inventory, &["up"]).expect(0).says("+ start the node");
 
     let name = site.lab.name();
-    site.ctl(inventory, &["down", "--wipe", "--yes-wipe", name]).expect(0);
+    site.ctl(inventory, &["destroy", "--yes-destroy", name]).expect(0);
     let left = site.lab.output("n1", "ls /etc/systemd/system /opt/paxos").unwrap();
     assert!(!left.contains("paxos-") && !left.contains("service.sh"), "{left}");
 
@@ -136,25 +136,25 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
         site.lab.output(host, "loginctl enable-linger ops").unwrap();
     }
     eventually("the systemd of the account runs", || {
-        (site.ctl(inventory, &["plan"]).code == 0).then_some(())
+        (site.ctl(inventory, &["up", "--dry-run"]).code == 0).then_some(())
     });
     site.ctl(inventory, &["up"]).expect(0);
     show("systemd --user", power_failure(&site, inventory));
     let boot = || {
-        let shown = site.ctl(inventory, &["show", "-o", "json"]).expect(0).json();
-        shown["nodes"][0]["facts"]["service"]["boot"].as_str().unwrap().to_owned()
+        let shown = site.ctl(inventory, &["status", "-o", "wide-json"]).json();
+        shown["hosts"][0]["facts"]["service"]["boot"].as_str().unwrap().to_owned()
     };
     assert_eq!(boot(), "user");
 
-    // `gen bootstrap` writes the script for root that lets the systemd of the machine start the node.
+    // `bootstrap` writes the script for root that lets the systemd of the machine start the node.
     // Afterwards, the account needs no root rights to start its node.
     for host in HOSTS {
-        let script = site.ctl(inventory, &["gen", "bootstrap", "-n", host]).expect(0).stdout;
+        let script = site.ctl(inventory, &["bootstrap", "-n", host]).expect(0).stdout;
         site.lab.output(host, &script).unwrap();
     }
     site.ctl(inventory, &["up"]).expect(0).says("with systemd");
     assert_eq!(boot(), "system");
-    site.ctl(inventory, &["down", "--yes"]).expect(0);
+    site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     site.ctl(inventory, &["up"]).expect(0).says("+ start the node");
     site.ctl(inventory, &HEALTHY).expect(0);
 }
@@ -175,9 +175,9 @@ fn cron_starts_the_nodes_where_there_is_no_systemd() {
     let text = fs::read_to_string(inventory).unwrap();
     let limits = "[defaults.limits]\nmemory_max = \"700M\"\n\n[[host]]";
     fs::write(limited, text.replacen("[[host]]", limits, 1)).unwrap();
-    site.ctl(limited, &["plan"]).expect(2).says("memory_max needs a systemd");
+    site.ctl(limited, &["up", "--dry-run"]).expect(2).says("memory_max needs a systemd");
 
     let name = site.lab.name();
-    site.ctl(inventory, &["down", "--wipe", "--yes-wipe", name]).expect(0);
+    site.ctl(inventory, &["destroy", "--yes-destroy", name]).expect(0);
     assert_eq!(site.lab.output("n1", "cat /mnt/cron/paxos").unwrap(), "");
 }

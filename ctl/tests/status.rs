@@ -195,7 +195,7 @@ fn disks_are_judged_by_the_last_minute(cluster: &Cluster) {
         cluster.ctl(&["call", "SET", "k", "v"]);
         let said = cluster.ctl(&["status"]).stdout;
         let is_named = said.contains(&format!("the disk of the leader {leader} is slower"))
-            && said.contains(" leader move ")
+            && said.contains(" member lead ")
             && said.contains(&format!("the disk of {leader} is slow: a sync takes"));
         is_named.then_some(())
     });
@@ -211,17 +211,18 @@ fn plans_beside_another_operators_restart_do_no_harm(cluster: &Cluster) {
     cluster.kill("n2");
     cluster.on("n2", &format!("touch /tmp/restarts; {restarts}"));
     for _ in 0..8 {
-        let said = cluster.ctl(&["plan"]).expect(0);
+        let said = cluster.ctl(&["up", "--dry-run"]).expect(0);
         assert!(!said.stdout.contains("mv ") && !said.stderr.contains("mv "), "{said:?}");
         said.says("ann@desk is changing the hosts with `upgrade`");
     }
     cluster.on("n2", "rm /tmp/restarts; sleep 0.5");
 
     // Simulate the moment between two steps of another operator's command, when the identity file
-    // of the node is missing. If no command is running, `plan` then advises the operator to move
+    // of the node is missing. If no command is running, the plan then advises the operator to move
     // the data away. It must not do so now.
     cluster.on("n2", "kill -9 $(pidof paxos-node); cd /var/lib/paxos; mv identity away");
-    let said = cluster.ctl(&["plan"]).expect(7).says("ann@desk has been changing the hosts");
+    let said =
+        cluster.ctl(&["up", "--dry-run"]).expect(7).says("ann@desk has been changing the hosts");
     assert!(!said.stdout.contains("mv ") && !said.stderr.contains("mv "), "{said:?}");
     assert!(said.stderr.contains("Run this command again when"), "{said:?}");
     let mut up = cluster.site.command(&cluster.inventory, &["up", "--lock-wait", "2m"]);

@@ -18,7 +18,7 @@ struct Cluster {
 fn nodes_are_started_restarted_updated_and_rolled_back() {
     let Some(cluster) = Cluster::new() else { return };
     let password = cluster.ctl(&["user", "add", "app"]).expect(0).stdout.trim().to_owned();
-    cluster.ctl(&["up"]).expect(0).says("undo: ").says(" down\n");
+    cluster.ctl(&["up"]).expect(0).says("undo: ").says(" stop --all\n");
 
     let web = cluster.users_change_without_a_restart(&password);
     cluster.a_new_release_is_tried_on_one_node_and_rolled_back();
@@ -55,8 +55,8 @@ impl Cluster {
 
     /// Returns the releases that n1, n2 and n3 are running.
     fn releases(&self) -> Vec<String> {
-        let shown = self.ctl(&["show", "-o", "json"]).expect(0).json();
-        let nodes = shown["nodes"].as_array().unwrap();
+        let shown = self.ctl(&["status", "-o", "wide-json"]).json();
+        let nodes = shown["hosts"].as_array().unwrap();
         let release = |node: &serde_json::Value| node["facts"]["process"]["release"].to_string();
         nodes.iter().map(release).collect()
     }
@@ -116,7 +116,7 @@ impl Cluster {
         // The inventory still names the new release, so the next `up` would install it again. To
         // prevent this, the output of `rollback` shows a command that copies the old release from a
         // host, and a line for the inventory. Run this command and change the inventory.
-        self.ctl(&["plan"]).expect(0).says("3 nodes to restart");
+        self.ctl(&["up", "--dry-run"]).expect(0).says("3 nodes to restart");
         let (_, after) = said.stderr.split_once("copy it from a host:\n").unwrap();
         let mut lines = after.lines();
         let copy = Command::new("sh").args(["-c", lines.next().unwrap()]).status().unwrap();
@@ -126,7 +126,7 @@ impl Cluster {
     }
 
     fn a_stopped_node_starts_without_a_local_build(&self) {
-        self.ctl(&["down", "-n", "n3", "--yes"]).expect(0).says("start -n n3");
+        self.ctl(&["stop", "-n", "n3", "--yes"]).expect(0).says("start -n n3");
         self.edit("binary = \"", "binary = \"missing-");
         self.ctl(&["up"]).expect(2);
         let before = self.pids();
@@ -145,12 +145,12 @@ impl Cluster {
         let mut tool = restart.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(tool.stderr.take().unwrap()).lines();
         assert!(lines.any(|line| line.unwrap().contains("==> restart nodes")));
-        self.ctl(&["audit"]).expect(0).says("running");
+        self.ctl(&["debug", "audit"]).expect(0).says("running");
         tool.kill().unwrap();
         tool.wait().unwrap();
-        self.ctl(&["audit"]).expect(0).says("broken off");
+        self.ctl(&["debug", "audit"]).expect(0).says("broken off");
         self.ctl(&HEALTHY).expect(0);
-        let said = self.ctl(&["leader", "move", "--lock-wait", "1s"]).expect(0);
+        let said = self.ctl(&["member", "lead", "--lock-wait", "1s"]).expect(0);
         said.says("taking over the lock of your command `restart -n n2`, which has ended");
     }
 
@@ -160,11 +160,11 @@ impl Cluster {
         self.edit("name = \"n1\"", "name = \"n1\"\nclient_port = 22");
         self.ctl(&["up"]).expect(4).says("went back to release");
         let address = self.releases.site.address("n1");
-        self.ctl(&["member", "list"]).expect(0).says(&format!("{address}:7379"));
+        self.ctl(&["status", "-o", "wide"]).says(&format!("{address}:7379"));
 
         // Simulate an interrupted `up`: the list of members already has new ports for n1, but n1
         // still runs with its former ports.
-        self.ctl(&["leader", "move", "n2"]).expect(0);
+        self.ctl(&["member", "lead", "n2"]).expect(0);
         let (new, http) = (format!("{address}:7480 {address}:7479"), format!("{address}:7381"));
         let change =
             format!("current/paxos-node --config node.toml admin member move 1 {new} {http}");
@@ -177,7 +177,7 @@ impl Cluster {
         });
         self.edit("client_port = 22", "client_port = 7479\npeer_port = 7480");
         self.ctl(&["up"]).expect(0).says("write the former ports into the log");
-        self.ctl(&["leader", "move", "n1"]).expect(0);
+        self.ctl(&["member", "lead", "n1"]).expect(0);
         let (mut client, _) = self.login("n2", "web", web);
         let said = ask(&mut client, "GET k");
         assert!(said.starts_with("-MOVED ") && said.trim().ends_with(":7479"), "{said}");
@@ -203,9 +203,7 @@ impl Cluster {
 
     fn a_plan_skips_an_unreachable_host(&self) {
         self.releases.site.lab.switch_off("n3").unwrap();
-        let plan = self.ctl(&["plan"]).expect(9).says("error[SSH] n3");
-        let dry = self.ctl(&["up", "--skip-unreachable", "--dry-run"]).expect(9);
-        assert_eq!(plan.stdout, dry.stdout);
+        self.ctl(&["up", "--dry-run"]).expect(9).says("error[SSH] n3");
         let said = self.ctl(&["up", "--skip-unreachable", "-o", "json"]).expect(9);
         let last = said.stdout.lines().last().unwrap();
         let result: serde_json::Value = serde_json::from_str(last).unwrap();

@@ -86,7 +86,7 @@ pub async fn change(
                 .session
                 .error(Kind::Guard, doing)
                 .because(format!("the leader refuses this change: {}", refusal.said))
-                .hint("`paxosctl status` and `paxosctl member list` show the current state"));
+                .hint("`paxosctl status -o wide` shows the current state"));
         }
         let Err(said) = request(&leader, words).await? else {
             refusal = None;
@@ -154,8 +154,9 @@ pub async fn transfer_leadership(
             }
             Err(refusal) if refusal.is_final || began.elapsed() > REFUSED_FOR => {
                 let error = leader.session.error(Kind::Guard, doing).because(refusal.said);
-                return Err(error
-                    .hint("the same node still leads; `paxosctl member list` shows the members"));
+                return Err(error.hint(
+                    "the same node still leads; `paxosctl status -o wide` shows the members",
+                ));
             }
             Err(_) => {}
         }

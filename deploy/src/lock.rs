@@ -336,7 +336,7 @@ fn held(host: &hosts::Host, found: Option<Found>) -> Error {
         ))
         .hint(
             "try again later, or wait for the lock with `--lock-wait 15m`. If you are sure that \
-             the other command has ended, `paxosctl lock release` removes the lock",
+             the other command has ended, `paxosctl debug lock release` removes the lock",
         )
 }
 

@@ -45,7 +45,7 @@ pub struct Plan {
     pub hosts: Vec<HostPlan>,
     pub voters: usize,
     pub quorum: Quorum,
-    /// `None` for plans that do not change the configuration in the log, such as `up` and `down`.
+    /// `None` for plans that do not change the configuration in the log, such as `up` and `stop`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<member::Change>,
     #[serde(skip)]
@@ -170,7 +170,7 @@ pub struct DesiredState<'a> {
 }
 
 /// Returns the plan that stops the nodes of `hosts`. If `wipe` is true, it also removes their data.
-pub fn down(
+pub fn stop(
     inventory: &Inventory,
     hosts: &[&Host],
     facts: &AllFacts,

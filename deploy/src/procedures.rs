@@ -97,10 +97,10 @@ pub const START: &[Phase] = &[Phase::Start];
 pub const READ_DISKS: &[Phase] =
     &[Phase::Stop, Phase::Upload, Phase::Configure, Phase::Switch, Phase::SetUpService];
 
-pub const DOWN: &[Phase] = &[Phase::Stop];
+pub const STOP: &[Phase] = &[Phase::Stop];
 
 /// Removes the data only after every node has stopped.
-pub const DOWN_AND_WIPE: &[Phase] = &[Phase::Stop, Phase::Wipe];
+pub const DESTROY: &[Phase] = &[Phase::Stop, Phase::Wipe];
 
 impl Phase {
     pub fn title(self) -> &'static str {

@@ -98,11 +98,11 @@ impl<'a> Run<'a> {
         let hint = if is_up && nodes.len() > 1 {
             // `up` stops several nodes at once only if they have lost `node.toml`. Such nodes never
             // count as caught up, so do not tell the user to wait.
-            "these hosts have lost files of their nodes. First run `paxosctl down` to stop the whole \
+            "these hosts have lost files of their nodes. First run `paxosctl stop --all` to stop the whole \
              cluster, then `paxosctl up` to repair and start it"
                 .to_owned()
         } else if is_up {
-            format!("{wait}. If all nodes crash after each start, run `paxosctl down` first")
+            format!("{wait}. If all nodes crash after each start, run `paxosctl stop --all` first")
         } else {
             wait.to_owned()
         };

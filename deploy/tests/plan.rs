@@ -111,7 +111,7 @@ fn pitfall_90_a_config_written_but_never_started_is_seen() {
     ");
 }
 
-/// An interrupted `down` can leave a running node that is marked as stopped. After a crash, the
+/// An interrupted `stop` can leave a running node that is marked as stopped. After a crash, the
 /// host would not start this node again, so `up` must install the service again.
 #[test]
 fn a_running_node_that_is_marked_as_stopped_is_set_up_again() {
@@ -132,7 +132,7 @@ fn plan_with_an_unconfirmed_step_exceeds_the_confirmed_plan() {
     world.of(2).service.is_stopped = true;
     let hosts: Vec<&hosts::Host> = world.inventory.hosts.iter().collect();
     let down = |facts: &BTreeMap<u32, Facts>| {
-        plan::down(&world.inventory, &hosts, facts, Quorum::Keep, false).unwrap()
+        plan::stop(&world.inventory, &hosts, facts, Quorum::Keep, false).unwrap()
     };
     let shown = down(&world.facts);
     let mut fewer = world.facts.clone();
@@ -145,17 +145,17 @@ fn plan_with_an_unconfirmed_step_exceeds_the_confirmed_plan() {
     assert_eq!(World::running().plan().unwrap().quorum, Quorum::Keep);
 }
 
-/// A node has ended, but its host would start it again at boot. `down` must mark this node as
+/// A node has ended, but its host would start it again at boot. `stop` must mark this node as
 /// stopped, because the operator may want to move its data.
 #[test]
-fn down_marks_a_node_that_does_not_run_as_stopped() {
+fn stop_marks_a_node_that_does_not_run_as_stopped() {
     let mut world = World::running();
     world.of(3).process = None;
     world.of(3).service.is_watched = false;
     world.of(3).service.boot = Boot::System;
     let steps = |world: &World| {
         let hosts = [world.inventory.host_by_id(3).unwrap()];
-        let plan = plan::down(&world.inventory, &hosts, &world.facts, Quorum::Keep, false);
+        let plan = plan::stop(&world.inventory, &hosts, &world.facts, Quorum::Keep, false);
         plan.unwrap().hosts[0].steps.clone()
     };
     assert_eq!(steps(&world), [Step::Stop]);
@@ -212,7 +212,7 @@ fn interrupted_wipe_must_be_finished_first() {
     }
     world.of(1).data = Data::Blank;
     world.of(1).files.clear();
-    refused(&world, &["`paxosctl down --wipe` was interrupted"], "down --wipe");
+    refused(&world, &["`paxosctl destroy` was interrupted"], "destroy");
 }
 
 #[test]
@@ -281,7 +281,7 @@ fn a_host_that_lost_its_deploy_dir_is_installed_again() {
     [1, 3].into_iter().for_each(|id| lose(&mut world, id));
     refused(&world, &["n1", UUID, "no other host"], "touch /opt/paxos/inventory.toml");
     let hosts: Vec<&hosts::Host> = world.inventory.hosts.iter().collect();
-    plan::down(&world.inventory, &hosts, &world.facts, Quorum::MayBeLost, true).unwrap_err();
+    plan::stop(&world.inventory, &hosts, &world.facts, Quorum::MayBeLost, true).unwrap_err();
     world.of(1).files.insert("inventory.toml".to_owned(), digest::of_bytes(b""));
     assert!(text(&world.plan().unwrap()).contains("3 hosts to update, 0 hosts to add"));
 }
@@ -291,7 +291,7 @@ fn pitfall_52_a_wipe_removes_only_what_is_known_to_be_ours() {
     let world = World::running();
     let hosts: Vec<&hosts::Host> = world.inventory.hosts.iter().collect();
     let down = |facts: &BTreeMap<u32, Facts>, wipe| {
-        plan::down(&world.inventory, &hosts, facts, Quorum::MayBeLost, wipe)
+        plan::stop(&world.inventory, &hosts, facts, Quorum::MayBeLost, wipe)
     };
     let plan = down(&world.facts, true).unwrap();
     assert_eq!(plan.summary(), "Plan: stop 3 nodes, and remove the data of 3 nodes permanently.");
@@ -301,26 +301,26 @@ fn pitfall_52_a_wipe_removes_only_what_is_known_to_be_ours() {
         facts.get_mut(&2).unwrap().data = data;
         let refused = down(&facts, true).unwrap_err();
         assert_eq!((refused.kind, refused.host.as_deref()), (deploy::Kind::Guard, Some("n2")));
-        // Without `--wipe`, `down` stops the nodes but removes no data, so it is allowed.
+        // `stop` stops the nodes but removes no data, so it is allowed.
         down(&facts, false).unwrap();
     }
 }
 
 /// An older release of `paxosctl` has formatted one machine twice, because the inventory had two
-/// names for it. `down --wipe` must be able to remove this data.
+/// names for it. `destroy` must be able to remove this data.
 #[test]
 fn interrupted_up_with_wrong_addresses_can_be_wiped() {
     let mut world = World::new();
     world.of(1).data = Data::Identity(identity(1));
     world.of(2).data = Data::Identity(identity(3));
     world.of(1).files.insert("node.toml".to_owned(), "e".repeat(64));
-    refused(&world, &["n2", "node id 3"], "`paxosctl down --wipe` removes");
+    refused(&world, &["n2", "node id 3"], "`paxosctl destroy` removes");
     let down = |world: &World| {
         let hosts: Vec<&hosts::Host> = world.inventory.hosts.iter().collect();
-        plan::down(&world.inventory, &hosts, &world.facts, Quorum::MayBeLost, true)
+        plan::stop(&world.inventory, &hosts, &world.facts, Quorum::MayBeLost, true)
     };
     assert_eq!(down(&world).unwrap().hosts.iter().filter(|host| !host.steps.is_empty()).count(), 2);
-    // n1 has a list of members, so its node may have started, and may have data. Then `down --wipe`
+    // n1 has a list of members, so its node may have started, and may have data. Then `destroy`
     // must refuse an inventory with wrong addresses.
     world.of(1).files.insert("members.toml".to_owned(), "e".repeat(64));
     assert!(down(&world).is_err());

@@ -300,7 +300,7 @@ async fn pitfall_93_a_host_key_must_be_known() {
     let unknown = sshd.destination();
     let error = Session::connect(&unknown).await.unwrap_err();
     assert_eq!(error.kind, Kind::Ssh);
-    assert!(error.hint.as_ref().unwrap().contains("paxosctl trust -n n1"), "{error:?}");
+    assert!(error.hint.as_ref().unwrap().contains("paxosctl check --trust -n n1"), "{error:?}");
 
     let keys = scan_host_keys(&unknown).await.unwrap();
     assert_eq!(keys.len(), 1, "{keys:?}");

@@ -2,7 +2,7 @@
 # Prepares a machine for node {{node}} of cluster {{cluster}}. If paxosctl logs in as root, `paxosctl up` runs
 # this script by itself. Otherwise, run it once, as root:
 #
-#   paxosctl gen bootstrap -n {{node}} | ssh root@{{address}} sh
+#   paxosctl bootstrap -n {{node}} | ssh root@{{address}} sh
 #
 # Afterwards, paxosctl logs in as {{user}} and needs no root. Run the script again after a change of the
 # node's folders, limits or supervisor in the inventory.

@@ -381,7 +381,7 @@ node_install() {
   case $boot in
     system)
       if ! cmp -s "$s/unit.part" "/etc/systemd/system/$unit"; then
-        echo "the unit $unit is outdated: run \`paxosctl gen bootstrap\` again, as root"
+        echo "the unit $unit is outdated: run \`paxosctl bootstrap\` again, as root"
       fi;;
     user)
       mkdir -p "$HOME/.config/systemd/user" && cp "$s/user_unit.part" "$HOME/.config/systemd/user/$unit" &&

@@ -171,7 +171,7 @@ fn port_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findi
 fn folders(hosts: &[PlacedHost<'_>], findings: &Findings) {
     for (position, this) in hosts.iter().enumerate() {
         let host = this.host;
-        // `deploy_dir` must not be inside the data folder, because `down --wipe` deletes the whole
+        // `deploy_dir` must not be inside the data folder, because `destroy` deletes the whole
         // data folder.
         if host.deploy_dir.starts_with(&host.data_dir) {
             let message = format!("host {}: deploy_dir is inside data_dir", host.name);

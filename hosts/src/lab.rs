@@ -71,7 +71,7 @@ struct Machine {
     namespace: String,
 }
 
-/// A lab in the output of `lab list`.
+/// A lab in the output of `dev lab list`.
 #[derive(Clone, Debug, Serialize)]
 pub struct Summary {
     pub name: String,
@@ -109,7 +109,7 @@ impl Lab {
         let former = files::read_marker(&dir)?;
         if let Some(Lab { hosts, systemd, .. }) = former {
             let refused = |message: String| {
-                let hint = format!("`paxosctl lab down --name {name}` removes the lab");
+                let hint = format!("`paxosctl dev lab down --name {name}` removes the lab");
                 Err(LabError::new(message).hint(hint))
             };
             if hosts > settings.hosts {

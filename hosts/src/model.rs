@@ -167,7 +167,7 @@ impl Inventory {
         self.hosts.iter().filter(|host| host.role == Role::Voter)
     }
 
-    /// Returns the settings that are less secure than the defaults, for `plan` and `status`.
+    /// Returns the settings that are less secure than the defaults, for `up` and `status`.
     pub fn insecure(&self) -> Vec<&'static str> {
         let mut exceptions = Vec::new();
         if !self.needs_login() {

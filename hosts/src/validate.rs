@@ -78,7 +78,7 @@ pub(crate) fn jump(text: &str) -> Parsed<String> {
 }
 
 /// Checks the path of a folder on a host. It must not need quotes in scripts. System folders are
-/// not allowed, because `down --wipe` deletes files in the folder.
+/// not allowed, because `destroy` deletes files in the folder.
 pub(crate) fn host_dir(text: &str) -> Parsed<PathBuf> {
     const SYSTEM: &str = "/ /etc /home /lib /lib64 /media /mnt /opt /root /run /srv /tmp /usr /usr/bin \
                           /usr/lib /usr/local /var /var/lib /var/log /var/tmp";

@@ -1,3 +1,5 @@
+mod schedule;
+
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
@@ -23,12 +25,20 @@ pub struct Args {
     /// After the backup, delete the oldest backups of this cluster in the folder until N are left.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     keep: Option<u16>,
+    /// Make no backup now. Print a systemd timer and a cron line that make a backup into the folder
+    /// FILE every day at this time. Without --keep, they keep 14 backups.
+    #[arg(long, value_name = "HH:MM", value_parser = schedule::time, requires = "file")]
+    schedule: Option<(u8, u8)>,
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let inventory = common::load_inventory(context)?;
     common::refuse_selection(context, "`backup` cannot be limited to selected nodes")?;
     let given = args.file.unwrap_or_else(|| PathBuf::from("."));
+    if let Some(at) = args.schedule {
+        context.ui.data(schedule::text(&given, at, args.keep.unwrap_or(14), context)?);
+        return Ok(());
+    }
+    let inventory = common::load_inventory(context)?;
     let is_stdout = given == Path::new("-");
     if is_stdout && (context.json() || context.ui.stdout_is_terminal || args.keep.is_some()) {
         return Err(Error::usage("cannot write the backup to stdout").because(

@@ -11,7 +11,7 @@ use proof::resp::Reply;
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
 
-/// Send one Redis command to the leader and print the reply.
+/// Send one Redis command to the leader; print the reply.
 ///
 /// The password comes from an environment variable or from stdin. It is never an argument, because
 /// other users of this machine can read the arguments of every program.

@@ -27,7 +27,7 @@ use serde_json::json;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::commands::load;
+use crate::commands::dev::load;
 use crate::common::{Context, file_error};
 use crate::error::{Error, Kind, Result};
 use crate::local::{LocalCluster, last_lines};

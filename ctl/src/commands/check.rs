@@ -1,5 +1,6 @@
-//! `paxosctl check`: checks whether the hosts can run a cluster. It installs and changes nothing.
+mod trust;
 
+use deploy::fleet::destination;
 use deploy::preflight::{self, Finding, Outcome};
 use monitoring::format::counted;
 use serde_json::json;
@@ -8,8 +9,34 @@ use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
 use crate::ui::{Cell, Style};
 
-pub async fn run(context: &Context) -> Result<()> {
+/// Check the hosts; with --trust, record their ssh keys.
+///
+/// The command checks whether the hosts can run a cluster: ssh, ports, disks and clocks. It installs
+/// nothing. For new hosts, use --trust, because `paxosctl` connects only to hosts with known keys.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// First show the ssh keys of new hosts, and record the keys that you confirm. Compare each
+    /// fingerprint with the output of `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` on the host.
+    #[arg(long)]
+    trust: bool,
+    /// With --trust, also trust hosts whose key has changed. The new key replaces the old one.
+    #[arg(long, requires = "trust")]
+    replace: bool,
+}
+
+pub async fn run(args: Args, context: &Context) -> Result<()> {
+    if args.trust {
+        trust::host_of_inventory(args.replace, context).await?;
+    }
     let inventory = common::load_inventory(context)?;
+    if args.trust {
+        let hosts = common::select(context, &inventory)?.into_iter().map(destination);
+        trust::hosts(hosts.collect(), args.replace, context).await?;
+        if context.global.dry_run {
+            context.ui.say("dry run: no key was recorded, and the hosts were not checked");
+            return Ok(());
+        }
+    }
     let mut findings = Vec::new();
     let architectures: Vec<String> = match deploy::release::find(&inventory.cluster.binary) {
         Ok(releases) => releases.into_keys().collect(),

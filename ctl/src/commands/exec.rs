@@ -8,7 +8,9 @@ use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
 use crate::ui::Style;
 
-/// Run a shell command on the hosts, in the deploy folder of each host.
+/// Run a shell command on the hosts.
+///
+/// The command runs in the deploy folder of each host.
 ///
 /// To select hosts, write -n or -l before the command: paxosctl exec -n n2 -- df -h
 #[derive(Debug, clap::Args)]

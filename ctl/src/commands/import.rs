@@ -12,7 +12,7 @@ use super::call::{Login, login_refused};
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
 
-/// Copy the data of a running Redis server into the cluster.
+/// Copy the data of a Redis server into the cluster.
 ///
 /// The cluster can store only strings, with or without an expiry time. If the server has keys of
 /// other types, nothing is imported, unless `--skip-other-types` leaves these keys out. Stop the

@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 
 const TEMPLATE: &str = include_str!("init.toml");
 
-/// Print an inventory, which is the file that describes the hosts of the cluster.
+/// Print an inventory: the file that lists the hosts.
 ///
 /// Example: paxosctl init 10.0.0.11 10.0.0.12 ops@10.0.0.13:8022 > mine.toml
 #[derive(Debug, clap::Args)]
@@ -38,8 +38,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     context.ui.data(&text);
     if !context.ui.stdout_is_terminal {
         context.ui.hint(
-            "next, run `paxosctl -i FILE trust` with the new inventory as FILE. Then run `check`, \
-             `user add app`, `plan` and `up` in the same way",
+            "next, run `paxosctl -i FILE check --trust` with the new inventory as FILE. Then run \
+             `user add app` and `up` in the same way",
         );
     }
     Ok(())

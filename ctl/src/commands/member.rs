@@ -1,7 +1,7 @@
 //! The replicated log, not the inventory, defines the members of a running cluster. So every change
 //! here is an entry in the log, and `up` never adds or removes a member.
 
-mod list;
+mod lead;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,7 +23,9 @@ use crate::cli;
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
 
-/// Show, add, remove and replace members of the running cluster.
+/// Change the members of the running cluster, its leader, or its shared settings.
+///
+/// `paxosctl status -o wide` shows the members and the settings.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]
@@ -32,10 +34,9 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Show the members of the cluster, and compare them with the inventory.
-    List,
     #[command(flatten)]
     Change(Change),
+    Lead(lead::Args),
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -46,7 +47,9 @@ enum Change {
     /// it makes the node a voter, unless the inventory says `role = "learner"`. After an
     /// interruption, run the same command again to continue.
     Add(NewMember),
-    /// Make a learner a voter. The inventory must say `role = "voter"` for it.
+    /// Make a learner a voter.
+    ///
+    /// The inventory must say `role = "voter"` for it.
     Promote(NewMember),
     /// Remove a member from the cluster permanently.
     ///
@@ -58,13 +61,24 @@ enum Change {
         #[command(flatten)]
         lock: LockWait,
     },
-    /// Change the settings that are the same for all members: leases and the store version.
+    /// Replace a member, for example after its disk was lost.
+    ///
+    /// The new host must be in the inventory, with an id that was never used. It may be the same
+    /// machine as the old host, if the old data was moved away.
+    Replace {
+        /// Name of the member to remove.
+        #[arg(value_name = "OLD")]
+        old: String,
+        #[command(flatten)]
+        new: NewMember,
+    },
+    /// Change the leases or the store version of all members.
     ///
     /// These settings are in the replicated log. The settings in the files of the nodes are used
     /// only when a new cluster starts. The leader refuses a lease that does not fit the election
     /// timeouts, and a store version that some member does not support.
     #[command(group = clap::ArgGroup::new("setting").required(true).multiple(true))]
-    Rules {
+    Settings {
         /// Length of the leases in milliseconds. While it has a lease, the leader answers reads
         /// without asking the other nodes.
         #[arg(long, value_name = "N", group = "setting", value_parser = clap::value_parser!(u64).range(10..=10_000))]
@@ -79,17 +93,6 @@ enum Change {
         store_version: Option<u32>,
         #[command(flatten)]
         lock: LockWait,
-    },
-    /// Replace a member with a new host, for example after its disk was lost.
-    ///
-    /// The new host must be in the inventory, with an id that was never used. It may be the same
-    /// machine as the old host, if the old data was moved away.
-    Replace {
-        /// Name of the member to remove.
-        #[arg(value_name = "OLD")]
-        old: String,
-        #[command(flatten)]
-        new: NewMember,
     },
 }
 
@@ -106,8 +109,9 @@ struct NewMember {
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
+    common::refuse_selection(context, "`member` takes the node as an argument, not from -n or -l")?;
     match args.action {
-        Action::List => list::run(context).await,
+        Action::Lead(args) => lead::run(args, context).await,
         Action::Change(change) => run_change(&change, context).await,
     }
 }
@@ -125,14 +129,13 @@ struct MemberChange<'a> {
 }
 
 async fn run_change(action: &Change, context: &Context) -> Result<()> {
-    common::refuse_selection(context, "`member` takes the node as an argument, not from -n or -l")?;
     let none = ClusterSettings::default();
     let (node, catch_up_within, lock, settings) = match action {
         Change::Add(new) | Change::Promote(new) | Change::Replace { new, .. } => {
             (new.name.as_str(), new.catch_up, &new.lock, none)
         }
         Change::Remove { name, lock } => (name.as_str(), Duration::ZERO, lock, none),
-        &Change::Rules { lease_ms, drift_percent, store_version, ref lock } => {
+        &Change::Settings { lease_ms, drift_percent, store_version, ref lock } => {
             let settings = ClusterSettings { lease_ms, drift_percent, store_version };
             ("", Duration::ZERO, lock, settings)
         }
@@ -142,13 +145,13 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         Change::Promote(_) => format!("member promote {node}"),
         Change::Remove { .. } => format!("member remove {node}"),
         Change::Replace { old, .. } => format!("member replace {old} {node}"),
-        Change::Rules { .. } => format!("member rules {}", settings.flags().join(" ")),
+        Change::Settings { .. } => format!("member settings {}", settings.flags().join(" ")),
     };
     let inventory = common::load_inventory(context)?;
     common::show_insecure(context, &inventory);
     common::refuse_unsettled(context, &inventory)?;
     let releases = match action {
-        Change::Remove { .. } | Change::Rules { .. } => BTreeMap::new(),
+        Change::Remove { .. } | Change::Settings { .. } => BTreeMap::new(),
         _ => deploy::release::find(&inventory.cluster.binary)?,
     };
     let (fleet, unreachable) = common::connect_to_change(context, &inventory).await;
@@ -203,7 +206,7 @@ impl apply::Change for MemberChange<'_> {
             Change::Promote(_) => member::promote(desired, facts, node),
             Change::Remove { .. } => member::remove(desired, facts, node),
             Change::Replace { old, .. } => member::replace(desired, facts, old, node),
-            Change::Rules { .. } => cluster_settings::change(desired, facts, self.settings),
+            Change::Settings { .. } => cluster_settings::change(desired, facts, self.settings),
         };
         plan.map_err(|error| self.with_cause(error, errors))
     }
@@ -230,7 +233,7 @@ impl apply::Change for MemberChange<'_> {
         run.execute(match self.action {
             Change::Add(_) | Change::Promote(_) | Change::Replace { .. } => procedures::ADD_MEMBER,
             Change::Remove { .. } => procedures::REMOVE_MEMBER,
-            Change::Rules { .. } => procedures::CHANGE_SETTINGS,
+            Change::Settings { .. } => procedures::CHANGE_SETTINGS,
         })
         .await
     }

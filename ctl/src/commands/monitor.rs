@@ -27,7 +27,7 @@ pub(super) const DIR: &str = ".monitor";
 const READY_WITHIN: Duration = Duration::from_secs(120);
 const STOP_WITHIN: Duration = Duration::from_secs(30);
 
-/// Monitor the cluster with Prometheus and Grafana on this machine.
+/// Run Prometheus and Grafana on this machine.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]

@@ -18,7 +18,7 @@ use crate::backup_file;
 use crate::common::{self, Context};
 use crate::error::{Error, Result};
 
-/// Save the remaining data after a majority of the disks was lost permanently.
+/// Save the remaining data after most disks were lost.
 ///
 /// First remove the lost hosts from the inventory, or put new hosts in their places. The command
 /// makes sure that the lost nodes do not run. Then it stops the remaining nodes, reads their disks,

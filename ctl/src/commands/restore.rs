@@ -16,7 +16,9 @@ use crate::cli;
 use crate::common::{self, Context};
 use crate::error::{Error, Result};
 
-/// Start a new cluster from a backup, on the hosts of the inventory.
+/// Start a new cluster from a backup.
+///
+/// The cluster runs on the hosts of the inventory.
 ///
 /// The new cluster has a new identity, so nodes of the former cluster cannot join it. If a host
 /// already holds data, the command refuses to start, unless `--set-aside` moves this data into a
@@ -183,7 +185,7 @@ mod tests {
             still_runs: STILL_RUNS,
         };
         let (fleet, _) = deploy::fleet::connect(&[], 1).await;
-        let plan = plan::down(inventory, &[], &AllFacts::new(), Quorum::MayBeLost, false).unwrap();
+        let plan = plan::stop(inventory, &[], &AllFacts::new(), Quorum::MayBeLost, false).unwrap();
         let progress = Progress::new(|_| ());
         let run = Run::new(inventory, &plan, &fleet, &progress);
         let error = restore.execute(run).await.unwrap_err();

@@ -12,14 +12,15 @@ use proof::verify::Proof;
 use serde_json::{Value, json};
 
 use crate::cli::duration;
-use crate::commands::{chaos, load};
+use crate::commands::chaos;
+use crate::commands::dev::load;
 use crate::common::Context;
 use crate::error::{self, Error, Kind, Result};
 use crate::local::{LocalCluster, SERVERS_MAX, Spec};
 use crate::local_setup::{self, NodeProgram};
 use crate::ui::{Cell, Style};
 
-/// Run a cluster and clients on this machine, and show their speed.
+/// Run a cluster with test clients on this machine.
 ///
 /// The clients read and write until Ctrl-C or the end of --duration. Then the command checks that
 /// no acknowledged write was lost and that all results are consistent.

@@ -1,3 +1,6 @@
+mod hosts_table;
+mod members_table;
+
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -9,14 +12,19 @@ use hosts::{Host, Inventory};
 use monitoring::health::{self, COLUMNS, ClusterStatus, Expectations, Health, VERSION_COLUMN};
 use monitoring::sample::{Failure, Sample, Target};
 use monitoring::scrape::{self, Deadlines, Fallback};
+use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
-use crate::cli;
+use crate::cli::{self, Format};
 use crate::common::{self, Context};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::ui::{Cell, Style};
 
-/// Show whether the cluster is healthy, and how many more failures it can survive.
+/// Show whether the cluster is healthy, and what to do.
+///
+/// The first line says how many more failures the cluster can survive. With `-o wide`, the command
+/// also shows the members with their addresses and shared settings, and what each host runs and
+/// contains. `-o wide-json` prints the same as JSON.
 ///
 /// Exit code 0: healthy. 12: degraded, so the cluster serves requests without full redundancy. 5:
 /// unavailable. 6: the nodes have different data. 11: unknown, because too few nodes could be read.
@@ -44,6 +52,15 @@ enum Wanted {
     Available,
 }
 
+impl Wanted {
+    fn is_met_by(self, status: &ClusterStatus) -> bool {
+        match self {
+            Wanted::Healthy => status.verdict == Health::Healthy,
+            Wanted::Available => matches!(status.verdict, Health::Healthy | Health::Degraded),
+        }
+    }
+}
+
 const WAIT_DEFAULT: Duration = Duration::from_secs(60);
 /// Maximum time for one reading of all nodes. Only a slow ssh login takes this long.
 const READ_WITHIN: Duration = Duration::from_secs(15);
@@ -61,15 +78,64 @@ const SSH_RETRY_AFTER: Duration = Duration::from_secs(10);
 pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let inventory = common::load_inventory_quietly(context)?;
     let reader = StatusReader::new(&inventory, !args.no_ssh);
+    let is_wide = matches!(context.global.output, Format::Wide | Format::WideJson);
+    if args.watch && is_wide {
+        return Err(Error::usage("--watch cannot show the wide output")
+            .hint("run the command again without --watch, or without -o"));
+    }
     if args.watch {
         return Ok(watch(&args, context, &reader).await);
     }
-    if let Some(wanted) = args.wait {
-        return Ok(wait(&args, wanted, context, &reader).await);
+    let mut status = match args.wait {
+        Some(wanted) => wait(&args, wanted, context, &reader).await,
+        None => reader.once(context.global.timeout.unwrap_or(READ_WITHIN)).await,
+    };
+    let mut details = Details::default();
+    if is_wide {
+        details = read_details(&args, context, &inventory, &reader).await?;
+        details.hints.retain(|hint| !status.hints.contains(hint));
+        status.hints.append(&mut details.hints);
     }
-    let status = reader.once(context.global.timeout.unwrap_or(READ_WITHIN)).await;
-    show(context, &status);
-    Ok(status.verdict.exit_code().into())
+    match context.json() {
+        true => context.ui.json(&common::merge(json!(status), details.json)),
+        false => context.ui.data(picture(context, &status, &details.text)),
+    }
+    let is_there = args.wait.is_some_and(|wanted| wanted.is_met_by(&status));
+    Ok(if is_there { ExitCode::SUCCESS } else { status.verdict.exit_code().into() })
+}
+
+/// What the wide output adds to the status.
+#[derive(Default)]
+struct Details {
+    /// An object with more fields for the status, or null.
+    json: Value,
+    text: String,
+    hints: Vec<String>,
+}
+
+async fn read_details(
+    args: &Args,
+    context: &Context,
+    inventory: &Inventory,
+    reader: &StatusReader,
+) -> Result<Details> {
+    let hosts = async {
+        match args.no_ssh {
+            true => Ok(Details::default()),
+            false => hosts_table::read(context, inventory).await,
+        }
+    };
+    let (samples, hosts) = tokio::select! {
+        both = async { tokio::join!(reader.samples(), hosts) } => both,
+        // After Ctrl-C, show the status without the details.
+        () = context.interrupt.requested() => return Ok(Details::default()),
+    };
+    let (members, hosts) = (members_table::describe(context, inventory, &samples), hosts?);
+    Ok(Details {
+        json: common::merge(members.json, hosts.json),
+        text: format!("\n{}\n{}", members.text, hosts.text),
+        hints: [members.hints, hosts.hints].concat(),
+    })
 }
 
 async fn watch(args: &Args, context: &Context, reader: &StatusReader) -> ExitCode {
@@ -78,7 +144,7 @@ async fn watch(args: &Args, context: &Context, reader: &StatusReader) -> ExitCod
         let began = Instant::now();
         let status = reader.once(READ_WITHIN).await;
         if full_screen {
-            context.ui.redraw("\x1b[H", &picture(context, &status));
+            context.ui.redraw("\x1b[H", &picture(context, &status, ""));
         } else if context.json() {
             context.ui.json(&status);
         } else {
@@ -92,7 +158,12 @@ async fn watch(args: &Args, context: &Context, reader: &StatusReader) -> ExitCod
     }
 }
 
-async fn wait(args: &Args, wanted: Wanted, context: &Context, reader: &StatusReader) -> ExitCode {
+async fn wait(
+    args: &Args,
+    wanted: Wanted,
+    context: &Context,
+    reader: &StatusReader,
+) -> ClusterStatus {
     let bound = context.global.timeout.unwrap_or(WAIT_DEFAULT);
     let deadline = Instant::now() + bound;
     let mut said = String::new();
@@ -100,19 +171,13 @@ async fn wait(args: &Args, wanted: Wanted, context: &Context, reader: &StatusRea
         let began = Instant::now();
         let left = deadline.saturating_duration_since(began);
         let status = reader.once(left.min(READ_WITHIN)).await;
-        let is_there = match wanted {
-            Wanted::Healthy => status.verdict == Health::Healthy,
-            Wanted::Available => matches!(status.verdict, Health::Healthy | Health::Degraded),
-        };
+        let is_there = wanted.is_met_by(&status);
         // Also stop if the nodes have different data, because waiting does not repair this.
         let is_over =
             is_there || context.interrupt.is_requested() || status.verdict == Health::Divergent;
         let took = began.elapsed();
         let pause = pause(args.every, left.saturating_sub(took), took);
-        let Some(pause) = pause.filter(|_| !is_over) else {
-            show(context, &status);
-            return if is_there { ExitCode::SUCCESS } else { status.verdict.exit_code().into() };
-        };
+        let Some(pause) = pause.filter(|_| !is_over) else { return status };
         let now = status.hints.first().cloned().unwrap_or_default();
         if now != said {
             context.ui.say(format!("{}: {}", status.verdict, context.ui.complete(&now)));
@@ -132,15 +197,7 @@ fn pause(every: Duration, left: Duration, took: Duration) -> Option<Duration> {
     Some(every.min(left.checked_sub(took + SPARE_TIME)?))
 }
 
-fn show(context: &Context, status: &ClusterStatus) {
-    if context.json() {
-        context.ui.json(status);
-    } else {
-        context.ui.data(picture(context, status));
-    }
-}
-
-fn picture(context: &Context, status: &ClusterStatus) -> String {
+fn picture(context: &Context, status: &ClusterStatus, details: &str) -> String {
     let ui = &context.ui;
     let style = match status.verdict {
         Health::Healthy => Style::Good,
@@ -154,7 +211,7 @@ fn picture(context: &Context, status: &ClusterStatus) -> String {
         let style = if row.reason.is_some() { Style::Bad } else { Style::Plain };
         row.cells().into_iter().map(|text| Cell::new(text, style)).collect()
     });
-    let mut out = format!("{headline}\n{}", ui.table(&head, rows));
+    let mut out = format!("{headline}\n{}{details}", ui.table(&head, rows));
     for hint in &status.hints {
         out += &format!("hint: {}\n", ui.on_stdout(&ui.complete(hint), Style::Plain));
     }

@@ -1,4 +1,7 @@
+mod saved;
+
 use std::path::PathBuf;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use deploy::facts::{self, AllFacts};
@@ -9,49 +12,69 @@ use deploy::run::Run;
 use hosts::Host;
 
 use crate::apply::{Change, apply, confirm_restarts};
-use crate::commands::installed;
-use crate::commands::plan::{Saved, read_saved};
+use crate::commands::start;
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
+use saved::Saved;
 
-/// Install, start and update the nodes, so that the hosts match the inventory.
+/// Install, start and update the nodes of the inventory.
 ///
 /// The command executes only the steps that are missing, so a second run changes nothing. If
 /// running nodes must be restarted, this happens one node at a time, the leader last, and the
 /// cluster keeps its quorum.
 ///
 /// To try a change on one node first, select it with -n. Then run `up` again for the others.
+///
+/// With --dry-run, the command only shows its plan. If some hosts cannot be reached or read, this
+/// plan does not contain them, and the exit code is 9.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    options: installed::Options,
-    /// Execute exactly the plan that `plan --out FILE` has saved. If the inventory or a host has
+    options: start::Options,
+    /// Execute exactly the plan that `up --dry-run --out FILE` has saved. If the inventory or a host has
     /// changed since then, do nothing.
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
+    /// With --dry-run: save the plan in a file, for `up --plan FILE`.
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+    /// With --dry-run: exit with code 10 if the cluster differs from the inventory. This includes
+    /// differences that only a `member` command can resolve.
+    #[arg(long)]
+    detailed_exitcode: bool,
 }
+
+const HAS_CHANGES: u8 = 10;
 
 struct Up<'a> {
     desired: DesiredState<'a>,
     selected: Vec<&'a Host>,
     saved: Option<Saved>,
     skip_unreachable: bool,
+    /// The errors of the selected hosts that could not be reached.
+    unreachable: Vec<Error>,
+    is_dry_run: bool,
     healthy_within: Duration,
 }
 
-pub async fn run(args: Args, context: &Context) -> Result<()> {
+pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
+    let is_dry_run = context.global.dry_run;
+    if !is_dry_run && (args.out.is_some() || args.detailed_exitcode) {
+        return Err(Error::usage("--out and --detailed-exitcode only work in a dry run")
+            .hint("nothing was done; run the command again with --dry-run"));
+    }
     let inventory = common::load_inventory(context)?;
     common::show_insecure(context, &inventory);
     common::refuse_unsettled(context, &inventory)?;
-    if args.plan.is_some() {
+    if args.plan.is_some() || args.out.is_some() {
         common::refuse_selection(context, "a saved plan cannot be limited to selected nodes")?;
     }
     let selected = common::select(context, &inventory)?;
     let releases = deploy::release::find(&inventory.cluster.binary)?;
     let (fleet, unreachable) = common::connect_to_change(context, &inventory).await;
-    let skip_unreachable = args.options.skip_unreachable;
-    let mut skipped = common::skipped(&selected, unreachable, skip_unreachable)?;
-    let saved = args.plan.as_deref().map(read_saved).transpose()?;
+    let skip_unreachable = args.options.skip_unreachable || is_dry_run;
+    let unreachable = common::skipped(&selected, unreachable, skip_unreachable)?;
+    let saved = args.plan.as_deref().map(saved::read).transpose()?;
     let fresh_uuid = match &saved {
         Some(saved) => saved.cluster_uuid.clone(),
         None => common::random(16)?,
@@ -59,10 +82,14 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let desired =
         DesiredState { inventory: &inventory, releases: &releases, fresh_uuid: &fresh_uuid };
     let healthy_within = args.options.settle;
-    let up = Up { desired, selected, saved, skip_unreachable, healthy_within };
+    let up =
+        Up { desired, selected, saved, skip_unreachable, unreachable, is_dry_run, healthy_within };
     let command = "up".to_owned() + &context.selection_flags();
     let applied = apply(context, &inventory, &fleet, &args.options.lock, &command, &up).await?;
-    skipped.extend(common::of_selected(&up.selected, applied.errors.clone()));
+    if let Some(path) = &args.out {
+        saved::write(&applied.plan, path)?;
+    }
+    let skipped = up.skipped(&applied.errors);
     if applied.report(context, "up", common::skipped_json(&skipped)) {
         context.say_next(&undo(&applied.plan, &context.selection_flags()));
         if up.selected.len() < inventory.hosts.len() {
@@ -70,13 +97,23 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             context.ui.say(format!("then: {paxosctl} up   (updates the other nodes)"));
         }
     }
-    common::except_on(skipped)
+    common::except_on(skipped)?;
+    let has_changes = args.detailed_exitcode && applied.plan.differs();
+    Ok(if has_changes { ExitCode::from(HAS_CHANGES) } else { ExitCode::SUCCESS })
 }
 
 impl Up<'_> {
+    fn skipped(&self, unread: &[Error]) -> Vec<Error> {
+        common::of_selected(&self.selected, self.unreachable.iter().chain(unread).cloned())
+    }
+
     fn plan_selected(&self, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         common::skipped(&self.selected, errors.to_vec(), self.skip_unreachable)?;
-        let mut plan = plan::up(&self.desired, facts)?;
+        let mut plan = plan::up(&self.desired, facts).map_err(|error| {
+            // A dry run skips hosts although the user has not asked for it. A skipped host is
+            // probably why there is no plan, so return the error of this host.
+            Error::merge(self.skipped(errors)).err().filter(|_| self.is_dry_run).unwrap_or(error)
+        })?;
         plan.limit_to(&self.selected, facts)?;
         Ok(plan)
     }
@@ -104,7 +141,7 @@ impl Change for Up<'_> {
                     "these items have changed since the plan was made: {}",
                     changes.join(", ")
                 ))
-                .hint("nothing was done; `paxosctl plan --out FILE` makes a new plan")),
+                .hint("nothing was done; `paxosctl up --dry-run --out FILE` makes a new plan")),
         }
     }
 
@@ -141,7 +178,7 @@ fn undo(plan: &Plan, selection: &str) -> String {
     } else if plan.restarts() > 0 {
         format!("rollback{selection}")
     } else if has(|step| *step == Step::Format) {
-        "down".to_owned()
+        "stop --all".to_owned()
     } else {
         String::new()
     }

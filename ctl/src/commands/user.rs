@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::common::{self, Context};
 use crate::error::{Error, Result};
 
-/// Add, change and remove the users that may connect to the cluster.
+/// Add, change and remove the users that may connect.
 ///
 /// These commands change the inventory file. `paxosctl up` then sends the change to the nodes,
 /// which need no restart. A new password is printed to stdout, and only once. To keep it in a shell

@@ -39,7 +39,7 @@ fn pitfall_77_interrupted_addition_is_finished_by_the_same_command() {
     assert_eq!(cluster.voters(), ["n1", "n2", "n3"]);
     assert_eq!(cluster.site.lab.processes("n3", "paxos-node").unwrap().len(), 1);
     cluster.ctl(&HEALTHY).expect(0).says("can lose 1 more");
-    cluster.ctl(&["audit"]).expect(0).says("member add n3");
+    cluster.ctl(&["debug", "audit"]).expect(0).says("member add n3");
 }
 
 /// `paxosctl member replace` is killed at each step. After each kill, the cluster must have three
@@ -77,5 +77,5 @@ fn pitfall_77_interrupted_replacement_is_finished_by_the_same_command() {
     assert!(cluster.site.lab.processes("n1", "paxos-node").unwrap().is_empty());
     assert_eq!(cluster.site.lab.processes("n4", "paxos-node").unwrap().len(), 1);
     cluster.ctl(&HEALTHY).expect(0).says("can lose 1 more");
-    cluster.ctl(&["audit"]).expect(0).says("member replace n1 n4");
+    cluster.ctl(&["debug", "audit"]).expect(0).says("member replace n1 n4");
 }

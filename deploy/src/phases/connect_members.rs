@@ -76,7 +76,7 @@ pub(super) async fn announce_addresses(run: &Run<'_>, moved: &BTreeMap<u32, Stri
                 // Older releases ignore a new address for a member that they know already.
                 .hint(
                     "`paxosctl logs` shows the reason. If the nodes run an older release, stop all \
-                     of them with `paxosctl down`, then run `paxosctl up`",
+                     of them with `paxosctl stop --all`, then run `paxosctl up`",
                 ));
         }
         for (member, report) in &now.hosts {

@@ -65,7 +65,7 @@ pub(crate) async fn set_up_service(run: &Run<'_>, member: &Member, _: &HostPlan)
     Ok(())
 }
 
-/// With a root login, runs the script of `gen bootstrap`. It gives the folders to the account of the
+/// With a root login, runs the script of `bootstrap`. It gives the folders to the account of the
 /// node, so later scripts run under this account.
 async fn prepare(inventory: &Inventory, member: &Member) -> Result<()> {
     let script = render::bootstrap(inventory, &member.host, &[]);

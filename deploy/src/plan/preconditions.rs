@@ -84,7 +84,7 @@ pub(super) fn all_hosts_for_new_cluster(inventory: &Inventory, facts: &AllFacts)
         ))
 }
 
-/// Returns an error if a `down --wipe` was interrupted. A wipe first marks all hosts with a file,
+/// Returns an error if a `destroy` was interrupted. A wipe first marks all hosts with a file,
 /// and removes these files last.
 pub(super) fn no_unfinished_wipe(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
     let marked =
@@ -92,9 +92,9 @@ pub(super) fn no_unfinished_wipe(inventory: &Inventory, facts: &AllFacts) -> Res
     let Some(host) = inventory.hosts.iter().find(marked) else { return Ok(()) };
     Err(Error::new(Kind::Guard, "cannot start a cluster whose data is only partly removed")
         .on(&*host.name)
-        .because("an earlier `paxosctl down --wipe` was interrupted")
+        .because("an earlier `paxosctl destroy` was interrupted")
         .hint(
-            "run `paxosctl down --wipe` again to remove the remaining data; then `paxosctl up` starts a new \
+            "run `paxosctl destroy` again to remove the remaining data; then `paxosctl up` starts a new \
              cluster",
         ))
 }
@@ -110,7 +110,7 @@ pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
                 unknown_files(*files, host),
                 format!(
                     "nothing was changed. Check that the disk of {data_dir} is mounted. If another \
-                     command is changing this host (`paxosctl lock show` shows it), run this \
+                     command is changing this host (`paxosctl debug lock show` shows it), run this \
                      command again later"
                 ),
             ),
@@ -141,7 +141,7 @@ pub(super) fn unknown_files(files: u64, host: &Host) -> String {
 }
 
 pub(super) const TRY_LATER: &str = "nothing was changed. Another command may be changing this host: \
-     `paxosctl lock show` shows it. Run this command again when the other command has ended";
+     `paxosctl debug lock show` shows it. Run this command again when the other command has ended";
 
 /// The hint for data that may belong to another node. This data must stay where it is.
 pub(super) const OTHER_FOLDER: &str = "choose another data_dir for this node in the inventory";
@@ -175,7 +175,7 @@ pub(super) fn own_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
         (true, None) => OTHER_FOLDER.to_owned(),
         // This host was formatted for another node, because the inventory had a wrong address.
         (false, _) => "no node of this cluster has started yet, so no data can be lost. `paxosctl \
-                       down --wipe` removes what the interrupted `up` has left; then run `paxosctl \
+                       destroy` removes what the interrupted `up` has left; then run `paxosctl \
                        up` again"
             .to_owned(),
     }))
@@ -241,7 +241,7 @@ pub(super) fn data_is_not_elsewhere(members: &[&Host], facts: &AllFacts) -> Resu
             .on(&**name)
             .because(format!("the data of the node is still in {old}, not in {new}"))
             .hint(format!(
-                "stop the node, move its data, and start it again: run `paxosctl down -n {name}`, \
+                "stop the node, move its data, and start it again: run `paxosctl stop -n {name}`, \
                  then `paxosctl exec --within 1h -n {name} -- '{aside}mkdir -p {new} && rmdir {new} \
                  && mv {old} {new}'`, then `paxosctl up -n {name}`"
             )));
@@ -324,7 +324,7 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
     if facts.user == "root" && facts.process.is_some() {
         return refused(
             "a node runs as root on this host. Nodes now run under an account of their own",
-            "run `paxosctl down`, then `paxosctl up`".to_owned(),
+            "run `paxosctl stop --all`, then `paxosctl up`".to_owned(),
         );
     }
     let has_systemd = matches!(service.offered, Boot::System | Boot::User);
@@ -337,7 +337,7 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
                 ),
                 format!(
                     "run `loginctl enable-linger {account}` on the host as root, or prepare the \
-                     host with `paxosctl gen bootstrap -n {}`",
+                     host with `paxosctl bootstrap -n {}`",
                     host.name
                 ),
             ),
@@ -356,7 +356,7 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
         );
     }
     let is_current = service.version == render::setup(inventory, host).version();
-    // After an interrupted `down`, a running node can be marked as stopped. Its host would not
+    // After an interrupted `stop`, a running node can be marked as stopped. Its host would not
     // start this node again after a crash, so the service must be installed again.
     let is_watched = (service.is_watched && !service.is_stopped) || facts.process.is_none();
     Ok(!is_current || !is_watched || service.boot != service.offered)

@@ -9,7 +9,7 @@ use hosts::{Host, Inventory};
 use super::installed::is_installed;
 use super::preconditions::{move_data_away, unknown_files};
 use super::up::{host_plan, up};
-use super::{DesiredState, Plan, Quorum, Step, down};
+use super::{DesiredState, Plan, Quorum, Step, stop};
 use crate::backup::{BackupFile, is_of_restore};
 use crate::error::{Error, Kind, Result};
 use crate::facts::{self, AllFacts, Data, Facts, Identity};
@@ -53,7 +53,7 @@ pub fn restore(
                 .because("a node runs on this host")
                 .hint(
                     "if an earlier `restore` has started this node, run `paxosctl up` to start the other \
-                     nodes too. Otherwise stop the cluster with `paxosctl down` first",
+                     nodes too. Otherwise stop the cluster with `paxosctl stop --all` first",
                 ));
         }
         let has_begun = found.data != Data::Blank || found.files.contains_key("members.toml");
@@ -100,7 +100,7 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
     }
     let file = BackupFile { path: PathBuf::new(), bytes: 0, digest: "0".repeat(64) };
     restore(desired, &stopped, &file, true)?;
-    let mut plan = down(desired.inventory, &holders, facts, Quorum::MayBeLost, false)?;
+    let mut plan = stop(desired.inventory, &holders, facts, Quorum::MayBeLost, false)?;
     for (host, planned) in holders.into_iter().zip(&mut plan.hosts) {
         let found = &stopped[&host.id];
         let Some(identity) = found.identity().filter(|_| is_installed(host, found).is_err()) else {
@@ -168,7 +168,7 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
                 "a node runs on this host, but its data folder holds no data of the cluster";
             return Err(refused(cause).hint(format!(
                 "nothing was changed. If the node is still loading a backup, wait until `paxosctl status` \
-                 shows a leader. Otherwise stop it with `paxosctl down -n {} --accept-quorum-loss`, then \
+                 shows a leader. Otherwise stop it with `paxosctl stop -n {} --accept-quorum-loss`, then \
                  run `paxosctl recover` again",
                 host.name
             )));
@@ -178,7 +178,7 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
             return Err(refused(cause).hint(
                 "nothing was changed. To finish the earlier command, run `paxosctl restore \
                  --set-aside FILE`. FILE is the backup that the earlier `restore` used, or that the \
-                 earlier `recover` wrote. `paxosctl audit` shows who ran that command. If other disks \
+                 earlier `recover` wrote. `paxosctl debug audit` shows who ran that command. If other disks \
                  were lost since then, remove this host from the inventory instead, because its node has \
                  never started",
             ));

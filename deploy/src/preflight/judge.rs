@@ -187,7 +187,7 @@ fn boot(host: &Host, probe: &Probe, service: &Service, user: &str) -> Judgement 
     let remedy = match probe.one("init") {
         "systemd" if host.supervisor != hosts::Supervisor::Process => format!(
             "run `loginctl enable-linger {user}` on the host as root, or prepare the host with \
-             `paxosctl gen bootstrap -n {}`",
+             `paxosctl bootstrap -n {}`",
             host.name
         ),
         _ => "install cron, or run `paxosctl start` after each reboot".to_owned(),

@@ -57,7 +57,7 @@ impl Project<'_> {
 pub fn inventory(project: &Project<'_>) -> Result<Inventory> {
     let config = toml::Value::from(project.config).to_string();
     let mut text = format!(
-        "# The containers of `paxosctl gen compose`. Only this machine reaches them.\n\
+        "# The containers of `paxosctl dev compose`. Only this machine reaches them.\n\
          schema = 1\n\n[cluster]\nname = \"compose\"\nconfig = {config}\n\n\
          [defaults]\ndeploy_dir = \"{FOLDER}\"\ndata_dir = \"{FOLDER}/data\"\n\n\
          [security]\npeers = \"tls\"\nclients = \"open\"\nscrape_from = [\"{}\"]\n",

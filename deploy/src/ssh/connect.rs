@@ -355,13 +355,13 @@ fn explain(destination: &Destination, said: &str) -> Error {
              address, or an attacker intercepts the connection",
         )
         .hint(format!(
-            "if you know why the key has changed, run `paxosctl trust -n {name} --replace`, and \
+            "if you know why the key has changed, run `paxosctl check --trust -n {name} --replace`, and \
              compare the new fingerprint with the output of `ssh-keygen -lf \
              /etc/ssh/ssh_host_ed25519_key.pub` on the host"
         ))
     } else if said.contains("Host key verification failed") || said.contains("host key is known") {
         out.because(UNKNOWN_KEY).hint(format!(
-            "run `paxosctl trust -n {name}`, and compare the fingerprint that it shows with the \
+            "run `paxosctl check --trust -n {name}`, and compare the fingerprint that it shows with the \
              output of `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` on the host"
         ))
     } else if said.contains("Permission denied") || said.contains("Too many authentication") {

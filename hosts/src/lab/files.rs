@@ -85,7 +85,7 @@ fn in_network(text: &str, index: u8) -> String {
 fn head_of_inventory(lab: &Lab) -> String {
     format!(
         "# The hosts of lab {name} are namespaces of this machine.\n\
-         # `paxosctl lab down --name {name}` removes them.\n\
+         # `paxosctl dev lab down --name {name}` removes them.\n\
          schema = 1\n\n\
          [cluster]\nname = \"{name}\"\nconfig = \"default\"\n\n\
          [defaults.ssh]\nuser = \"root\"\nidentity_file = \"id_ed25519\"\n\

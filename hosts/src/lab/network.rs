@@ -35,15 +35,16 @@ pub(super) fn claim(name: &str, dir: &Path, former: Option<u8>) -> Result<u8, La
             return Ok(own.index);
         }
         let message = format!("a lab {name} exists already, in {}", own.dir.display());
-        return Err(LabError::new(message)
-            .hint(format!("use another --name, or remove it: `paxosctl lab down --name {name}`")));
+        return Err(LabError::new(message).hint(format!(
+            "use another --name, or remove it: `paxosctl dev lab down --name {name}`"
+        )));
     }
     let taken = taken_networks()?;
     let first = former.unwrap_or(1);
     let free = (first..=254).chain(1..first).find(|index| !taken.contains(index));
     let index = free.ok_or_else(|| {
         LabError::new("every network from 10.231.1.0/24 to 10.231.254.0/24 is taken")
-            .hint("`paxosctl lab list` shows the labs that use them")
+            .hint("`paxosctl dev lab list` shows the labs that use them")
     })?;
     let alias = format!("{ALIAS} {name} {}", dir.display());
     for _ in 1..ATTEMPTS {
@@ -136,7 +137,7 @@ fn names_in(folder: &str) -> Result<Vec<String>, LabError> {
 /// them. It locks the folder `/run`, which exists on every machine.
 pub(super) fn lock() -> Result<fs::File, LabError> {
     let lock = fs::File::open("/run").attempt(|| "open /run".to_owned())?;
-    lock.lock().attempt(|| "wait for another `lab up` or `lab down`".to_owned())?;
+    lock.lock().attempt(|| "wait for another `dev lab up` or `dev lab down`".to_owned())?;
     Ok(lock)
 }
 

@@ -184,7 +184,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: syncs on {{ $labels.node }} take {{ $value | humanizeDuration }} (p99)"
-          description: "The disk of {{ $labels.node }} is slow. Writes become slow only if the quorum needs this disk. While a sync takes longer than half a second, {{ $labels.node }} accepts no writes. Look for other programs that use the disk. If {{ $labels.node }} is the leader, run `paxosctl leader move`."
+          description: "The disk of {{ $labels.node }} is slow. Writes become slow only if the quorum needs this disk. While a sync takes longer than half a second, {{ $labels.node }} accepts no writes. Look for other programs that use the disk. If {{ $labels.node }} is the leader, run `paxosctl member lead`."
           runbook_url: "monitoring/RUNBOOK.md#paxossyncslow"
 
       - alert: PaxosCommitSlow
@@ -293,7 +293,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: the nodes run {{ $value }} different builds"
-          description: "An upgrade started half an hour ago and is not finished. Clients notice nothing. `paxosctl plan` shows the remaining steps, and `paxosctl up` executes them."
+          description: "An upgrade started half an hour ago and is not finished. Clients notice nothing. `paxosctl up --dry-run` shows the remaining steps, and `paxosctl up` executes them."
           runbook_url: "monitoring/RUNBOOK.md#paxosversionskew"
 
       - alert: PaxosChaosActive

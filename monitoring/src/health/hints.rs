@@ -70,7 +70,7 @@ impl View<'_> {
             format!(
                 "the other nodes refuse {name}, because its data folder is an older copy: it lacks \
                  votes that {name} has given. If the newest data folder still exists, stop the node \
-                 (`paxosctl down -n {name}`) and put that folder back. If it is lost, add a new host \
+                 (`paxosctl stop -n {name}`) and put that folder back. If it is lost, add a new host \
                  to the inventory and run `paxosctl member replace {name} NEW`"
             )
         };
@@ -90,7 +90,7 @@ impl View<'_> {
         let (took, other_took) = (millis(own_us), millis(other_us));
         Some(format!(
             "the disk of the leader {name} is slower than that of {other} (a sync takes {took}, on \
-             {other} {other_took}): `paxosctl leader move {other}` makes writes faster"
+             {other} {other_took}): `paxosctl member lead {other}` makes writes faster"
         ))
     }
 
@@ -116,7 +116,7 @@ impl View<'_> {
         let others = others.collect::<Vec<_>>().join(", ");
         let version = self.version.as_ref().filter(|_| !others.is_empty())?;
         Some(format!(
-            "{others}, but most nodes run {version}: `paxosctl plan` shows what is left to do"
+            "{others}, but most nodes run {version}: `paxosctl up --dry-run` shows what is left to do"
         ))
     }
 

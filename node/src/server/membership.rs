@@ -143,7 +143,7 @@ impl Server {
                     Err(try_again("the change was not made, because the leader changed: try again"))
                 }
                 ProposalOutcome::Unknown => {
-                    Err(try_again("the result is unknown: check it with `paxosctl member list`"))
+                    Err(try_again("the result is unknown: check it with `paxosctl status -o wide`"))
                 }
             };
             let _ = reply.send(answer);
@@ -190,7 +190,7 @@ impl Server {
         for what in self.file_differs() {
             tracing::warn!(
                 "node.toml has {what}. The value in node.toml has no effect. To change the value \
-                 for the whole cluster, run `paxosctl member rules`"
+                 for the whole cluster, run `paxosctl member settings`"
             );
         }
         for what in self.listens_elsewhere() {

@@ -275,7 +275,7 @@ tests:
           - exp_labels: {severity: warning, cluster: demo}
             exp_annotations:
               summary: 'demo: the nodes run 2 different builds'
-              description: 'An upgrade started half an hour ago and is not finished. Clients notice nothing. `paxosctl plan` shows the remaining steps, and `paxosctl up` executes them.'
+              description: 'An upgrade started half an hour ago and is not finished. Clients notice nothing. `paxosctl up --dry-run` shows the remaining steps, and `paxosctl up` executes them.'
               runbook_url: 'monitoring/RUNBOOK.md#paxosversionskew'
 
   - name: 'PaxosVersionSkew stays silent during an upgrade'

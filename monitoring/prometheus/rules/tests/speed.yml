@@ -35,7 +35,7 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, node: n1}
             exp_annotations:
               summary: 'demo: syncs on n1 take 1.024s (p99)'
-              description: 'The disk of n1 is slow. Writes become slow only if the quorum needs this disk. While a sync takes longer than half a second, n1 accepts no writes. Look for other programs that use the disk. If n1 is the leader, run `paxosctl leader move`.'
+              description: 'The disk of n1 is slow. Writes become slow only if the quorum needs this disk. While a sync takes longer than half a second, n1 accepts no writes. Look for other programs that use the disk. If n1 is the leader, run `paxosctl member lead`.'
               runbook_url: 'monitoring/RUNBOOK.md#paxossyncslow'
 
   - name: 'PaxosSyncSlow stays silent for one slow sync in a thousand'

@@ -1,4 +1,4 @@
-//! `paxosctl load`: runs test clients. The client containers of `paxosctl gen compose` use this
+//! `paxosctl dev load`: runs test clients. The client containers of `paxosctl dev compose` use this
 //! command.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -60,7 +60,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     })
 }
 
-pub(super) async fn repeat(
+pub async fn repeat(
     mut show: impl AsyncFnMut(),
     every: Duration,
     lasts: Option<Duration>,
@@ -77,12 +77,12 @@ pub(super) async fn repeat(
     }
 }
 
-pub(super) fn start(name: &str, target: Target, clients: usize) -> Load {
+pub fn start(name: &str, target: Target, clients: usize) -> Load {
     Load::start(spec(name, target, clients))
 }
 
 /// Describes test clients. Their keys have a new prefix, so no earlier run has used the same keys.
-pub(super) fn spec(name: &str, target: Target, clients: usize) -> Spec {
+pub fn spec(name: &str, target: Target, clients: usize) -> Spec {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Spec {
         prefix: format!("{name}-{:x}-{}", now.as_micros(), std::process::id()),

@@ -1,25 +1,12 @@
-//! `paxosctl gen backups`: a schedule that runs `paxosctl backup`.
+//! `paxosctl backup --schedule`: a systemd timer and a cron line for daily backups.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crate::common::{self, Context};
 use crate::error::{Error, Result};
 
-#[derive(Debug, clap::Args)]
-pub struct Args {
-    /// Folder for the backups on the machine that runs the schedule.
-    #[arg(value_name = "FOLDER")]
-    folder: PathBuf,
-    /// Time of the daily backup, as HH:MM.
-    #[arg(long, value_name = "TIME", default_value = "02:30", value_parser = time)]
-    at: (u8, u8),
-    /// Number of backups to keep.
-    #[arg(long, value_name = "N", default_value_t = 14)]
-    #[arg(value_parser = clap::value_parser!(u16).range(1..))]
-    keep: u16,
-}
-
-pub fn schedule(args: &Args, context: &Context) -> Result<String> {
+/// Returns the schedule for a backup into `folder`, at the hour and minute `at`.
+pub fn text(folder: &Path, at: (u8, u8), keep: u16, context: &Context) -> Result<String> {
     let inventory = common::load_inventory_quietly(context)?;
     // cron and systemd run the command in another folder, so all paths must be absolute.
     let absolute = |path: &Path| {
@@ -29,7 +16,7 @@ pub fn schedule(args: &Args, context: &Context) -> Result<String> {
     let from = &context.global.inventory;
     let is_file = from != Path::new("-") && !from.to_string_lossy().contains("://");
     let from = if is_file { absolute(from)? } else { from.clone() };
-    let paths = [program, from, absolute(&args.folder)?].map(|path| path.display().to_string());
+    let paths = [program, from, absolute(folder)?].map(|path| path.display().to_string());
     if let Some(path) = paths.iter().find(|path| path.contains(|c: char| " '\"%\\$".contains(c))) {
         return Err(Error::usage("cannot write a schedule")
             .because(format!("`{path}` contains a space or a special character"))
@@ -39,19 +26,19 @@ pub fn schedule(args: &Args, context: &Context) -> Result<String> {
             ));
     }
     let [program, from, folder] = paths;
-    let command = format!("{program} -i {from} backup {folder} --keep {}", args.keep);
-    Ok(render(&inventory.cluster.name, &command, args.at))
+    let command = format!("{program} -i {from} backup {folder} --keep {keep}");
+    Ok(render(&inventory.cluster.name, &command, at))
 }
 
 fn render(cluster: &str, command: &str, (hour, minute): (u8, u8)) -> String {
-    include_str!("backups.txt")
+    include_str!("schedule.txt")
         .replace("MINUTE HOUR", &format!("{minute} {hour}"))
         .replace("TIME", &format!("{hour:02}:{minute:02}"))
         .replace("CLUSTER", cluster)
         .replace("COMMAND", command)
 }
 
-fn time(text: &str) -> std::result::Result<(u8, u8), String> {
+pub fn time(text: &str) -> std::result::Result<(u8, u8), String> {
     let parts = text.split_once(':').and_then(|(hour, minute)| {
         Some((hour.parse().ok().filter(|h| *h < 24)?, minute.parse().ok().filter(|m| *m < 60)?))
     });

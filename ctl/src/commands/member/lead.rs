@@ -9,17 +9,12 @@ use crate::apply::LockWait;
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
 
-/// Choose the node that leads the cluster. `status` shows the current leader.
-#[derive(Debug, clap::Subcommand)]
-pub enum Action {
-    /// Transfer leadership to another node.
-    ///
-    /// The new leader must be a voter that has caught up. Otherwise the leader does not change.
-    Move(MoveArgs),
-}
-
+/// Transfer the leadership to another node.
+///
+/// The new leader must be a voter that has caught up. Otherwise the leader does not change. The
+/// command acts at once, without a question.
 #[derive(Debug, clap::Args)]
-pub struct MoveArgs {
+pub struct Args {
     /// Name of the new leader [default: the voter that has caught up best].
     #[arg(value_name = "NODE")]
     to: Option<String>,
@@ -27,7 +22,7 @@ pub struct MoveArgs {
     lock: LockWait,
 }
 
-pub async fn run(args: MoveArgs, context: &Context) -> Result<()> {
+pub async fn run(args: Args, context: &Context) -> Result<()> {
     let doing = "transfer leadership";
     let inventory = common::load_inventory_quietly(context)?;
     let (fleet, unreachable) = common::connect_all(context, &inventory).await;
@@ -58,8 +53,8 @@ pub async fn run(args: MoveArgs, context: &Context) -> Result<()> {
         return Ok(());
     }
     let command = match to {
-        Some(to) => format!("leader move {}", configuration.name_of(to)),
-        None => "leader move".to_owned(),
+        Some(to) => format!("member lead {}", configuration.name_of(to)),
+        None => "member lead".to_owned(),
     };
     let progress = common::progress(context);
     let transfer = async |fleet: &Fleet| transfer_leadership(fleet, to, None).await;
@@ -96,7 +91,7 @@ fn report(context: &Context, transfer: &Transfer, audit_id: Option<&str>) {
         context.ui.data(format!("{from} transferred leadership to {to}{took}"));
     }
     let own = json!({ "from": from, "leader": to, "took_ms": took_ms });
-    if context.report("leader move", audit_id, own) {
-        context.say_next(&format!("leader move {from}"));
+    if context.report("member lead", audit_id, own) {
+        context.say_next(&format!("member lead {from}"));
     }
 }

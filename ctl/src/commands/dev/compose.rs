@@ -1,4 +1,4 @@
-//! `paxosctl gen compose`: writes a folder from which `docker compose up` starts a cluster. If the
+//! `paxosctl dev compose`: writes a folder from which `docker compose up` starts a cluster. If the
 //! command is repeated, the cluster continues with its old identities and data. The file
 //! `inventory.toml` in this folder lists the containers, for `paxosctl -i`.
 
@@ -18,6 +18,7 @@ use crate::error::{Error, Result};
 use crate::local::{self, former_members, ports, random_uuid, run_node_program};
 use crate::local_setup::{self, NodeProgram};
 
+/// Write a Docker Compose project that runs nodes and clients in a private network.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Number of nodes, 1 to 9. Each node has its own container. An odd number is best.
@@ -42,7 +43,7 @@ pub struct Args {
     program: NodeProgram,
 }
 
-pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
+pub async fn run(args: Args, context: &Context) -> Result<()> {
     let servers = local_setup::number("SERVERS", &args.servers, 1..=compose::SERVERS_MAX)?;
     let clients = local_setup::number("CLIENTS", &args.clients, 0..=compose::CLIENTS_MAX)?;
     local_setup::check_base_port(args.base_port, servers)?;

@@ -48,7 +48,7 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
         time: rfc3339(std::time::SystemTime::now()),
         who: audit::operator(),
         cluster: inventory.cluster.name.clone(),
-        what: format!("lock release (of {} for {})", holder.who, holder.what),
+        what: format!("debug lock release (of {} for {})", holder.who, holder.what),
         result: "ok".to_owned(),
         duration_ms: 0,
     };

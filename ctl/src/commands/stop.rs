@@ -11,32 +11,29 @@ use crate::apply::{Change, LockWait, apply};
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
 
-/// Stop nodes. Their data stays, unless `--wipe` removes it.
+/// Stop nodes, and keep their data.
 ///
-/// Without -n or -l, the whole cluster stops. Selected nodes are stopped only if the other nodes
-/// still form a quorum.
+/// Select nodes with -n or -l, or the whole cluster with --all. Selected nodes are stopped only if
+/// the other nodes still form a quorum. A stopped node stays down, also after a reboot, until
+/// `start` or `up` starts it.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Remove all data of the cluster permanently. The command asks you to type a phrase first.
+    /// Stop the whole cluster.
     #[arg(long)]
-    wipe: bool,
-    /// Confirm --wipe in advance, so that scripts need not answer a question. CLUSTER is the name
-    /// of the cluster.
-    #[arg(long, value_name = "CLUSTER", requires = "wipe")]
-    yes_wipe: Option<String>,
+    all: bool,
     /// Stop the selected nodes even if the other nodes do not form a quorum. Then the cluster does
     /// not serve requests.
     #[arg(long)]
     accept_quorum_loss: bool,
     /// Skip hosts that cannot be reached, read or written to, and end with exit code 9. Without
     /// this option, the command does nothing if a selected host has such a problem.
-    #[arg(long, conflicts_with = "wipe")]
+    #[arg(long)]
     skip_unreachable: bool,
     #[command(flatten)]
     lock: LockWait,
 }
 
-struct Down<'a> {
+struct Stop<'a> {
     args: &'a Args,
     inventory: &'a Inventory,
     hosts: Vec<&'a Host>,
@@ -45,38 +42,32 @@ struct Down<'a> {
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
+    let selection = context.selection_flags();
+    if args.all {
+        common::refuse_selection(context, "--all cannot be limited to selected nodes")?;
+    } else if selection.is_empty() {
+        return Err(Error::usage("no node is selected, so nothing was stopped").hint(
+            "`paxosctl stop -n NODE` stops one node, and `paxosctl stop --all` the whole cluster",
+        ));
+    }
     let inventory = common::load_inventory(context)?;
     let hosts = common::select(context, &inventory)?;
-    if args.wipe && hosts.len() < inventory.hosts.len() {
-        return Err(Error::new(Kind::Guard, "cannot remove the data of only some nodes")
-            .because("a voter that lost its data must never vote again under its id")
-            .hint(
-                "`--wipe` works on whole clusters only; `paxosctl member remove` removes a single \
-                 node",
-            ));
-    }
     // Read the state of all hosts, because the quorum check also needs the nodes that keep running.
     let (fleet, unreachable) = common::connect_to_change(context, &inventory).await;
     // The user may not know that a selection such as `-l rack=r1` contains all hosts. So a
     // selection does not permit the loss of the quorum, unless the cluster has only one host.
-    let is_cluster_meant = context.selection_flags().is_empty() || inventory.hosts.len() == 1;
-    let may_be_lost = is_cluster_meant || args.wipe || args.accept_quorum_loss;
+    let may_be_lost = args.all || inventory.hosts.len() == 1 || args.accept_quorum_loss;
     let quorum = if may_be_lost { Quorum::MayBeLost } else { Quorum::Keep };
-    let down = Down { args: &args, inventory: &inventory, hosts, unreachable, quorum };
-    let verb = if args.wipe { "down --wipe" } else { "down" };
-    let command = verb.to_owned() + &context.selection_flags();
-    let applied = apply(context, &inventory, &fleet, &args.lock, &command, &down).await?;
-    if applied.report(context, "down", common::skipped_json(&down.skipped(&applied.errors))) {
-        let paxosctl = &context.ui.paxosctl;
-        context.ui.say(match args.wipe {
-            true => format!("next: {paxosctl} up   (starts a new, empty cluster)"),
-            false => format!("undo: {paxosctl} start{}", context.selection_flags()),
-        });
+    let stop = Stop { args: &args, inventory: &inventory, hosts, unreachable, quorum };
+    let command = format!("stop{}", if args.all { " --all" } else { &selection });
+    let applied = apply(context, &inventory, &fleet, &args.lock, &command, &stop).await?;
+    if applied.report(context, "stop", common::skipped_json(&stop.skipped(&applied.errors))) {
+        context.ui.say(format!("undo: {} start{selection}", context.ui.paxosctl));
     }
-    common::except_on(down.skipped(&applied.errors))
+    common::except_on(stop.skipped(&applied.errors))
 }
 
-impl Down<'_> {
+impl Stop<'_> {
     fn skipped(&self, unread: &[Error]) -> Vec<Error> {
         common::of_selected(&self.hosts, self.unreachable.iter().chain(unread).cloned())
     }
@@ -93,40 +84,16 @@ impl Down<'_> {
             )
         })
     }
-
-    fn confirm_wipe(&self, context: &Context, facts: &AllFacts) -> Result<()> {
-        let name = &self.inventory.cluster.name;
-        match &self.args.yes_wipe {
-            Some(confirmed) if confirmed == name => Ok(()),
-            Some(other) => Err(Error::usage(format!(
-                "--yes-wipe names the cluster `{other}`, but this is the cluster `{name}`"
-            ))),
-            None => context.ui.confirm_phrase(
-                &format!(
-                    "This removes the data of cluster {name} permanently:{}",
-                    describe(&self.hosts, facts)
-                ),
-                &format!("wipe {name}"),
-                &format!("--wipe --yes-wipe {name}"),
-            ),
-        }
-    }
 }
 
-impl Change for Down<'_> {
+impl Change for Stop<'_> {
     fn plan(&self, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         if !self.args.skip_unreachable {
             Error::merge(self.skipped(errors)).map_err(|error| {
-                error.and_hint(match self.args.wipe {
-                    true => {
-                        "data is removed only if all nodes can be stopped: start this host first, or \
-                         remove it from the inventory"
-                    }
-                    false => "`--skip-unreachable` stops the other nodes and skips this host",
-                })
+                error.and_hint("`--skip-unreachable` stops the other nodes and skips this host")
             })?;
         }
-        let plan = plan::down(self.inventory, &self.hosts, facts, self.quorum, self.args.wipe)?;
+        let plan = plan::stop(self.inventory, &self.hosts, facts, self.quorum, false)?;
         if self.quorum == Quorum::Keep {
             self.check_quorum(&plan, facts)?;
         }
@@ -134,9 +101,6 @@ impl Change for Down<'_> {
     }
 
     fn confirm(&self, context: &Context, plan: &Plan, facts: &AllFacts) -> Result<()> {
-        if self.args.wipe {
-            return self.confirm_wipe(context, facts);
-        }
         let stopped = plan.stopped_hosts(self.inventory);
         let cluster = &self.inventory.cluster.name;
         let nodes = describe(&stopped, facts);
@@ -144,11 +108,12 @@ impl Change for Down<'_> {
     }
 
     async fn execute(&self, run: Run<'_>) -> Result<()> {
-        run.execute(if self.args.wipe { procedures::DOWN_AND_WIPE } else { procedures::DOWN }).await
+        run.execute(procedures::STOP).await
     }
 }
 
-fn describe(hosts: &[&Host], facts: &AllFacts) -> String {
+/// Returns one line for each host, with the state of its node and the place of its data.
+pub fn describe(hosts: &[&Host], facts: &AllFacts) -> String {
     let line = |host: &&Host| {
         let state = match facts.get(&host.id).and_then(|facts| facts.status.as_ref()) {
             None => "does not answer".to_owned(),

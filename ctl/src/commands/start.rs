@@ -74,7 +74,7 @@ impl Change for Installed<'_> {
         let outcome = run.execute(procedures::RUN_INSTALLED).await;
         outcome.map_err(|error| match self.verb {
             "rollback" => error.and_hint(
-                "if the nodes crash after each start, stop them with `paxosctl down`. Then \
+                "if the nodes crash after each start, stop them with `paxosctl stop --all`. Then \
                  `paxosctl rollback` starts them with their former release",
             ),
             _ => error,
@@ -84,13 +84,13 @@ impl Change for Installed<'_> {
 
 impl Installed<'_> {
     fn say_what_is_next(&self, plan: &Plan, fleet: &Fleet, context: &Context) {
-        // The undo command names the started nodes. Without names, `down` would also stop the nodes
+        // The undo command names the started nodes. `stop --all` would also stop the nodes
         // that were running before.
         let started = plan.hosts.iter().filter(|host| host.steps.contains(&Step::Start));
         let started: Vec<&str> = started.map(|host| host.name.as_str()).collect();
         context.say_next(&match self.verb {
-            "start" if started.len() == self.inventory.hosts.len() => "down".to_owned(),
-            "start" => format!("down -n {}", started.join(",")),
+            "start" if started.len() == self.inventory.hosts.len() => "stop --all".to_owned(),
+            "start" => format!("stop -n {}", started.join(",")),
             _ => String::new(),
         });
         let returned = plan.hosts.iter().find_map(|host| {

@@ -1,25 +1,15 @@
+//! `paxosctl check --trust`: records the ssh keys of hosts.
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use deploy::fleet::destination;
 use deploy::ssh::{Destination, HostKeys, Session, Ssh, known_hosts_files, scan_host_keys};
 use serde_json::json;
 
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
 use crate::ui::{Cell, Style};
-
-/// Show the ssh keys of new hosts, and record the keys that you confirm.
-///
-/// Compare each fingerprint with the output of this command on the host:
-/// ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub
-#[derive(Debug, clap::Args)]
-pub struct Args {
-    /// Also trust hosts whose key has changed. The new key replaces the old one.
-    #[arg(long)]
-    replace: bool,
-}
 
 /// The key that a host presents now.
 struct HostKey {
@@ -52,20 +42,19 @@ struct Recorded {
     line: String,
 }
 
-pub async fn run(args: Args, context: &Context) -> Result<()> {
-    // With `-i ssh://…`, the inventory is on a host that may not be trusted yet. So trust this host
-    // first.
+/// With `-i ssh://…`, the inventory is on a host. Records the key of this host, if it is new.
+pub async fn host_of_inventory(replace: bool, context: &Context) -> Result<()> {
     if let Some((host, _)) = common::host_with_copy(context)?
         && scan(host.clone()).await?.iter().any(|key| key.state != State::Trusted)
     {
-        trust(vec![host], &args, context).await?;
+        hosts(vec![host], replace, context).await?;
     }
-    let inventory = common::load_inventory_quietly(context)?;
-    let hosts = common::select(context, &inventory)?;
-    trust(hosts.into_iter().map(destination).collect(), &args, context).await
+    Ok(())
 }
 
-async fn trust(hosts: Vec<Destination>, args: &Args, context: &Context) -> Result<()> {
+/// Shows the keys of the hosts, and records the new ones if the user confirms them. `replace` also
+/// allows keys that have changed.
+pub async fn hosts(hosts: Vec<Destination>, replace: bool, context: &Context) -> Result<()> {
     let (mut keys, mut failures, count) = (Vec::new(), Vec::new(), hosts.len());
     let scans: Vec<_> = hosts.into_iter().map(|host| tokio::spawn(scan(host))).collect();
     for scan in scans {
@@ -89,7 +78,7 @@ async fn trust(hosts: Vec<Destination>, args: &Args, context: &Context) -> Resul
             .hint("create new keys on the host: somebody else may have the revoked key"));
     }
     let changed = nodes_with(&[State::Changed]);
-    if !changed.is_empty() && !args.replace {
+    if !changed.is_empty() && !replace {
         return Err(Error::new(Kind::Ssh, "the ssh key of the host has changed")
             .on(changed.join(","))
             .because(

@@ -1,4 +1,4 @@
-//! `paxosctl bench`: measures several servers one after the other, each with the same test clients.
+//! `paxosctl dev bench`: measures several servers one after the other, each with the same test clients.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,0 +1,21 @@
+use clap::CommandFactory;
+
+use super::Cli;
+use crate::common::Context;
+use crate::error::Result;
+
+/// Print a script for the tab completion of `paxosctl` commands in a shell.
+///
+/// Example for bash: source <(paxosctl completions bash)
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Shell for which the script is printed.
+    shell: clap_complete::Shell,
+}
+
+pub async fn run(args: Args, context: &Context) -> Result<()> {
+    let mut script = Vec::new();
+    clap_complete::generate(args.shell, &mut Cli::command(), "paxosctl", &mut script);
+    context.ui.data(String::from_utf8_lossy(&script));
+    Ok(())
+}

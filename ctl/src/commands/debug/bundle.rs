@@ -1,0 +1,133 @@
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use deploy::bundle::{self, Item};
+use hosts::Host;
+use monitoring::date::rfc3339;
+use serde_json::json;
+
+use crate::common::{self, Context};
+use crate::error::Result;
+
+/// Write one archive with status, metrics, traces, configuration and machine facts of all nodes.
+///
+/// The archive contains no data of clients, no keys and no passwords. Hosts that cannot be reached
+/// do not stop the command: the file PROBLEMS.txt in the archive lists everything that is missing.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// File for the archive [default: a file in the current folder].
+    file: Option<PathBuf>,
+}
+
+const PAGE_WITHIN: Duration = Duration::from_secs(3);
+
+pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
+    let inventory = common::load_inventory(context)?;
+    let hosts = common::select(context, &inventory)?;
+    let stamp = rfc3339(SystemTime::now()).replace(['-', ':'], "");
+    let folder = format!("{}-debug-{stamp}", inventory.cluster.name);
+    let path = file.unwrap_or_else(|| PathBuf::from(format!("{folder}.tar")));
+    let (fleet, unreachable) = common::connect_selected(context, &inventory).await?;
+    let mut items = bundle::collect(&fleet).await;
+    let missing = hosts.iter().filter(|host| fleet.member(host.id).is_none());
+    for host in missing {
+        items.extend(pages(host).await);
+    }
+    let mut problems: Vec<String> =
+        unreachable.iter().map(|error| context.ui.describe(error)).collect();
+    let problem = |item: &Item| Some(format!("{}: {}", item.name, item.problem.as_ref()?));
+    problems.extend(items.iter().filter_map(problem));
+    let text = problems.join("\n") + "\n";
+    items.push(Item { name: "PROBLEMS.txt".to_owned(), text, problem: None });
+    let archive = tar(&folder, &items);
+    // Only this user may read the archive, because it describes the machines in detail.
+    let created = File::options().write(true).create_new(true).mode(0o600).open(&path);
+    let written = created.and_then(|mut file| file.write_all(&archive));
+    written.map_err(common::file_error("write", &path))?;
+    let (count, bytes) = (items.len(), archive.len());
+    let json = json!({ "file": path, "items": count, "bytes": bytes, "problems": problems });
+    if context.print_json(json) {
+        return Ok(());
+    }
+    context.ui.data(path.display().to_string());
+    context.ui.say(format!(
+        "saved {count} files of {} hosts, {:.1} MiB; PROBLEMS.txt lists {} missing or incomplete \
+         items",
+        hosts.len(),
+        bytes as f64 / 1048576.0,
+        problems.len()
+    ));
+    Ok(())
+}
+
+/// Reads the status and the metrics of a node over HTTP. Used for hosts that ssh cannot reach.
+async fn pages(host: &Host) -> Vec<Item> {
+    let mut items = Vec::new();
+    for (name, page) in [("status.json", "/status"), ("metrics.txt", "/metrics")] {
+        let answer = monitoring::http::get(&host.http_endpoint(), page, PAGE_WITHIN).await;
+        let (text, problem) = match answer {
+            Ok(answer) if answer.code == 200 => (answer.text, None),
+            Ok(answer) => {
+                (answer.text, Some(format!("the node answers with HTTP {}", answer.code)))
+            }
+            Err(error) => (String::new(), Some(error.to_string())),
+        };
+        items.push(Item { name: format!("{}/{name}", host.name), text, problem });
+    }
+    items
+}
+
+fn tar(folder: &str, items: &[Item]) -> Vec<u8> {
+    const BLOCK: usize = 512;
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let mut archive = Vec::new();
+    for Item { name, text, .. } in items {
+        let mut header = [0; BLOCK];
+        let mut put = |at: usize, text: &str| {
+            header[at..at + text.len()].copy_from_slice(text.as_bytes());
+        };
+        put(0, name);
+        put(100, "0000600\0");
+        put(108, "0000000\0");
+        put(116, "0000000\0");
+        put(124, &format!("{:011o}\0", text.len()));
+        put(136, &format!("{now:011o}\0"));
+        // The checksum of the header is computed as if the checksum field held eight spaces.
+        put(148, "        ");
+        put(156, "0");
+        put(257, "ustar\x0000");
+        put(345, folder);
+        let sum: u32 = header.iter().map(|byte| u32::from(*byte)).sum();
+        header[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
+        archive.extend_from_slice(&header);
+        archive.extend_from_slice(text.as_bytes());
+        archive.resize(archive.len().next_multiple_of(BLOCK), 0);
+    }
+    archive.resize(archive.len() + 2 * BLOCK, 0);
+    archive
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::{Command, Stdio};
+
+    use super::*;
+
+    #[test]
+    fn archive_can_be_read_by_tar() {
+        let item = |name: &str, text: String| Item { name: name.into(), text, problem: None };
+        let items = [item("n1/a.txt", "x".repeat(513)), item("b.txt", String::new())];
+        let mut program = Command::new("tar");
+        program.args(["-tvf", "-"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut tar_program = program.spawn().unwrap();
+        tar_program.stdin.take().unwrap().write_all(&tar("demo-debug", &items)).unwrap();
+        let output = tar_program.wait_with_output().unwrap();
+        let listed = String::from_utf8(output.stdout).unwrap();
+        assert!(output.status.success(), "{listed}");
+        assert!(listed.contains(" 513 ") && listed.contains("demo-debug/n1/a.txt"), "{listed}");
+        assert!(listed.contains("demo-debug/b.txt"), "{listed}");
+    }
+}

@@ -1,0 +1,87 @@
+use deploy::facts::AllFacts;
+use deploy::plan::{self, Plan, Quorum};
+use deploy::procedures;
+use deploy::run::Run;
+use hosts::{Host, Inventory};
+use serde_json::Value;
+
+use super::stop::describe;
+use crate::apply::{Change, LockWait, apply};
+use crate::common::{self, Context};
+use crate::error::{Error, Kind, Result};
+
+/// Stop the cluster, and remove all its data permanently.
+///
+/// The command asks you to type a phrase first; --yes is not enough. It needs all hosts of the
+/// inventory. To keep the data, use `stop --all`. To remove one node, use `member remove`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Confirm in advance, so that scripts need not type the phrase. CLUSTER is the name of the
+    /// cluster.
+    #[arg(long, value_name = "CLUSTER")]
+    yes_destroy: Option<String>,
+    #[command(flatten)]
+    lock: LockWait,
+}
+
+struct Destroy<'a> {
+    args: &'a Args,
+    inventory: &'a Inventory,
+    hosts: Vec<&'a Host>,
+    unreachable: Vec<Error>,
+}
+
+pub async fn run(args: Args, context: &Context) -> Result<()> {
+    let inventory = common::load_inventory(context)?;
+    let hosts = common::select(context, &inventory)?;
+    if hosts.len() < inventory.hosts.len() {
+        return Err(Error::new(Kind::Guard, "cannot remove the data of only some nodes")
+            .because("a voter that lost its data must never vote again under its id")
+            .hint(
+                "`destroy` works on whole clusters only; `paxosctl member remove` removes a single \
+                 node",
+            ));
+    }
+    let (fleet, unreachable) = common::connect_to_change(context, &inventory).await;
+    let destroy = Destroy { args: &args, inventory: &inventory, hosts, unreachable };
+    let applied = apply(context, &inventory, &fleet, &args.lock, "destroy", &destroy).await?;
+    if applied.report(context, "destroy", Value::Null) {
+        let paxosctl = &context.ui.paxosctl;
+        context.ui.say(format!("next: {paxosctl} up   (starts a new, empty cluster)"));
+    }
+    Ok(())
+}
+
+impl Change for Destroy<'_> {
+    fn plan(&self, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
+        Error::merge([&self.unreachable, errors].concat()).map_err(|error| {
+            error.and_hint(
+                "data is removed only if all nodes can be stopped: start this host first, or remove \
+                 it from the inventory",
+            )
+        })?;
+        plan::stop(self.inventory, &self.hosts, facts, Quorum::MayBeLost, true)
+    }
+
+    fn confirm(&self, context: &Context, _plan: &Plan, facts: &AllFacts) -> Result<()> {
+        let name = &self.inventory.cluster.name;
+        match &self.args.yes_destroy {
+            Some(confirmed) if confirmed == name => Ok(()),
+            Some(other) => Err(Error::usage(format!(
+                "--yes-destroy names the cluster `{other}`, but this is the cluster `{name}`"
+            ))),
+            None => context.ui.confirm_phrase(
+                &format!(
+                    "This removes the data of cluster {name} permanently:{}",
+                    describe(&self.hosts, facts)
+                ),
+                &format!("destroy {name}"),
+                &format!("--yes-destroy {name}"),
+            ),
+        }
+    }
+
+    async fn execute(&self, run: Run<'_>) -> Result<()> {
+        run.execute(procedures::DESTROY).await
+    }
+}

@@ -1,0 +1,120 @@
+//! The table of hosts in `paxosctl status -o wide`: the process, release and data on each host.
+
+use deploy::facts::{Data, Facts, Identity};
+use deploy::supervisor::Boot;
+use hosts::{Host, Inventory};
+use monitoring::format::duration;
+use serde_json::{Value, json};
+
+use super::Details;
+use crate::common::{self, Context};
+use crate::error::Result;
+use crate::ui::{Cell, Style};
+
+const COLUMNS: [&str; 10] = [
+    "NODE",
+    "PROCESS",
+    "UP",
+    "RELEASE",
+    "DATA",
+    "FREE",
+    "AT BOOT",
+    "ARCH",
+    "DEPLOY DIR",
+    "DATA DIR",
+];
+
+/// Reads the selected hosts through ssh. A host that cannot be read gets a hint with the reason.
+pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Details> {
+    let hosts = common::select(context, inventory)?;
+    let (fleet, mut errors) = common::connect_selected(context, inventory).await?;
+    let (facts, unread) = deploy::facts::survey(&fleet).await;
+    errors.extend(unread);
+    let json = |host: &&Host| {
+        let error = errors.iter().find(|error| error.host.as_deref() == Some(&host.name));
+        json!({
+            "name": host.name,
+            "id": host.id,
+            "address": host.address,
+            "facts": facts.get(&host.id),
+            "error": error.map(ToString::to_string),
+        })
+    };
+    let rows = hosts.iter().map(|host| row(host, facts.get(&host.id)));
+    let hints = errors.iter().map(|error| match &error.hint {
+        Some(hint) => format!("{error}: {hint}"),
+        None => error.to_string(),
+    });
+    Ok(Details {
+        json: json!({ "hosts": hosts.iter().map(json).collect::<Vec<Value>>() }),
+        text: context.ui.table(&COLUMNS, rows),
+        hints: hints.collect(),
+    })
+}
+
+fn row(host: &Host, facts: Option<&Facts>) -> Vec<Cell> {
+    let Some(facts) = facts else {
+        return vec![(&host.name).into(), Cell::new("unreachable", Style::Bad)];
+    };
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    let warn_if = |is_bad: bool| if is_bad { Style::Warn } else { Style::Plain };
+    let release = |name: Option<&String>| {
+        let (mark, style) = match name {
+            _ if facts.has_changed_program() => (" (program changed)", Style::Bad),
+            Some(_) if name != facts.current.as_ref() => (" (not current)", Style::Warn),
+            _ => ("", Style::Plain),
+        };
+        Cell::new(or_dash(name.cloned()) + mark, style)
+    };
+    let (process, up, release) = match &facts.process {
+        Some(process) => (
+            // If the inventory was changed, it may have another id than the running node.
+            match facts.status.as_ref().map(|status| status.id).filter(|id| *id != host.id) {
+                Some(id) => Cell::new(format!("pid {}, but node id {id}", process.pid), Style::Bad),
+                None => Cell::new(format!("pid {}", process.pid), Style::Good),
+            },
+            duration(1_000 * process.uptime_seconds),
+            release(Some(&process.release)),
+        ),
+        None => {
+            let state = match facts.service.is_watched {
+                true => Cell::new("crashed, starts again", Style::Bad),
+                false => Cell::new("stopped", Style::Warn),
+            };
+            (state, "-".to_owned(), release(facts.current.as_ref()))
+        }
+    };
+    let boot = facts.service.boot;
+    vec![
+        (&host.name).into(),
+        process,
+        up.into(),
+        release,
+        data(&facts.data),
+        or_dash(facts.data_disk.as_ref().map(|disk| bytes(disk.free_bytes))).into(),
+        Cell::new(boot.to_string(), warn_if(boot == Boot::None)),
+        (&facts.arch).into(),
+        host.deploy_dir.display().to_string().into(),
+        host.data_dir.display().to_string().into(),
+    ]
+}
+
+fn data(data: &Data) -> Cell {
+    match data {
+        Data::Blank => "none".into(),
+        Data::Identity(Identity { id, cluster_uuid, .. }) => {
+            format!("id {id} of {cluster_uuid:.8}").into()
+        }
+        Data::NotNow { .. } => Cell::new("not readable now", Style::Warn),
+        Data::Unread { files } => Cell::new(format!("{files} unknown files"), Style::Warn),
+        Data::Broken { .. } => Cell::new("unreadable", Style::Bad),
+    }
+}
+
+fn bytes(bytes: u64) -> String {
+    match bytes {
+        0..0x100000 => format!("{} KiB", bytes >> 10),
+        0x100000..0x40000000 => format!("{} MiB", bytes >> 20),
+        _ => format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30)),
+    }
+}

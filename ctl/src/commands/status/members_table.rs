@@ -1,0 +1,106 @@
+//! The table of members in `paxosctl status -o wide`. It compares the members in the replicated log
+//! with the inventory.
+
+use deploy::plan::cluster_settings::ClusterSettings;
+use hosts::{Host, Inventory};
+use monitoring::format::counted;
+use monitoring::sample::Sample;
+use monitoring::status::{self, Configuration, Member, MemberRole};
+use serde_json::{Value, json};
+
+use super::Details;
+use crate::common::Context;
+use crate::ui::{Cell, Style};
+
+const COLUMNS: [&str; 7] = ["NODE", "ID", "MEMBER", "INVENTORY", "PEER", "CLIENT", "HTTP"];
+
+pub(super) fn describe(context: &Context, inventory: &Inventory, samples: &[Sample]) -> Details {
+    let statuses =
+        || samples.iter().filter_map(|sample| Some(&sample.outcome.as_ref().ok()?.status));
+    let Some(live) = status::newest_configuration(statuses()) else {
+        let json = json!({ "configuration": null, "members": [] });
+        let text = "the members are unknown, because no node answers\n".to_owned();
+        return Details { json, text, hints: Vec::new() };
+    };
+    // The table lists the hosts of the inventory, then the members that are not in the inventory.
+    let hosts = inventory.hosts.iter().map(|host| (host.id, Some(host)));
+    let others = live.members.iter().filter(|member| inventory.host_by_id(member.id).is_none());
+    let nodes = hosts.chain(others.map(|member| (member.id, None)));
+    let (members, rows): (Vec<Value>, Vec<Vec<Cell>>) =
+        nodes.map(|(id, host)| row(id, host, live)).unzip();
+    let leader = status::leader(statuses());
+    let configuration = json!({
+        "number": live.number,
+        "change_under_way": leader.is_some_and(|leader| leader.configuration.change_under_way),
+        "removed": live.removed,
+        "lease_ms": live.lease_ms,
+        "drift_percent": live.drift_percent,
+        "store_version": live.store_version,
+    });
+    let (number, voters) = (live.number, live.voters().count());
+    let (needed, voters, settings) = (voters / 2 + 1, counted(voters, "voter"), settings(live));
+    let table = context.ui.table(&COLUMNS, rows);
+    // The status itself has the hints about different members and roles.
+    let hints =
+        inventory.hosts.iter().filter_map(|host| other_address(host, live.member(host.id)?));
+    Details {
+        json: json!({ "configuration": configuration, "members": members }),
+        text: format!(
+            "configuration {number}   {voters}, {needed} needed for a quorum\n{settings}\n{table}"
+        ),
+        hints: hints.collect(),
+    }
+}
+
+fn settings(live: &Configuration) -> String {
+    let &Configuration { lease_ms, drift_percent, store_version, .. } = live;
+    let settings = ClusterSettings { lease_ms, drift_percent, store_version: Some(store_version) };
+    let leases = match lease_ms {
+        Some(_) => "",
+        None => "; each node uses lease_ms and drift_percent of its own node.toml",
+    };
+    format!("settings: {settings}{leases}")
+}
+
+/// Describes one node of the table, as JSON and as cells. It is in the inventory, in the replicated
+/// log, or in both.
+fn row(id: u32, host: Option<&Host>, live: &Configuration) -> (Value, Vec<Cell>) {
+    let member = live.member(id);
+    let membership = match member.map(|member| member.role) {
+        Some(MemberRole::Voter) => "voter",
+        Some(MemberRole::Learner) => "learner",
+        None if live.removed.contains(&id) => "removed",
+        None => "not a member",
+    };
+    let wanted = host.map(|host| host.role.to_string());
+    let style = if wanted.as_deref() == Some(membership) { Style::Plain } else { Style::Warn };
+    let of_member = |field: fn(&Member) -> &String| member.map(|member| field(member).clone());
+    let json = json!({
+        "name": host.map(|host| host.name.clone()).or_else(|| of_member(|member| &member.name)),
+        "id": id,
+        "membership": membership,
+        "inventory": wanted,
+        "peer": of_member(|member| &member.peer).or_else(|| Some(host?.peer_endpoint())),
+        "client": of_member(|member| &member.client).or_else(|| Some(host?.client_endpoint())),
+        "http": of_member(|member| &member.http).or_else(|| Some(host?.http_endpoint())),
+    });
+    let columns = ["name", "id", "membership", "inventory", "peer", "client", "http"];
+    let cells = columns.map(|name| match &json[name] {
+        Value::Null => Cell::new("-", style),
+        Value::String(text) => Cell::new(text, style),
+        other => Cell::new(other.to_string(), style),
+    });
+    (json, cells.to_vec())
+}
+
+/// Returns a hint if an address of the member in the log differs from the inventory.
+fn other_address(host: &Host, member: &Member) -> Option<String> {
+    let wanted = [host.peer_endpoint(), host.client_endpoint(), host.http_endpoint()];
+    let pairs = [&member.peer, &member.client, &member.http].into_iter().zip(wanted);
+    let (live, wanted) =
+        pairs.into_iter().find(|(live, wanted)| !live.is_empty() && *live != wanted)?;
+    Some(format!(
+        "{} has the address {live}, but {wanted} in the inventory: `paxosctl up` changes the address",
+        host.name
+    ))
+}

@@ -1,0 +1,36 @@
+//! The file that `up --dry-run --out` writes and `up --plan` reads.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use deploy::plan::Plan;
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::common;
+use crate::error::Result;
+
+/// The parts of a saved plan that `up` reads. `pins` holds digests of the inventory, the programs
+/// and the hosts. If one of them has changed, `up` refuses the plan.
+#[derive(Debug, Deserialize)]
+pub struct Saved {
+    pub cluster_uuid: String,
+    pub pins: BTreeMap<String, String>,
+}
+
+pub fn write(plan: &Plan, path: &Path) -> Result<()> {
+    let saved = json!({
+        "schema_version": 1,
+        "cluster_uuid": plan.cluster_uuid,
+        "pins": plan.pins,
+        "lines": plan.lines(),
+    });
+    std::fs::write(path, format!("{saved:#}\n")).map_err(common::file_error("write", path))
+}
+
+pub fn read(path: &Path) -> Result<Saved> {
+    let doing = "read the saved plan";
+    let text = std::fs::read_to_string(path).map_err(common::file_error(doing, path))?;
+    let saved = serde_json::from_str(&text).map_err(common::file_error(doing, path));
+    saved.map_err(|error| error.hint("`paxosctl up --dry-run --out FILE` saves a plan"))
+}
