@@ -62,6 +62,7 @@ rules::names! {
     ManyElectionsDoubleSilence,
     SuccessorHasAllSlots,
     RemovedMembersTakeNoPart,
+    RemovedMembersAreNotBelieved,
     RemovalWaitsForQuorum,
     LeaseTermsAreShared,
     GrantCountsForItsLength,

@@ -298,7 +298,7 @@ impl Replica {
     pub(super) fn on_chosen(&mut self, from: NodeId, first: Slot, mut values: Vec<Value>) {
         // The key of a removed member may have been stolen, and the values may be forged. The answer
         // only tells it how much of the log this node has.
-        if self.configuration.removed.contains(&from) {
+        if rule!(RemovedMembersAreNotBelieved, self.configuration.removed.contains(&from)) {
             values.clear();
         }
         let mut slot = first;

@@ -36,6 +36,7 @@
 //! grey 2 | able 2          n2 cannot accept | can accept again
 //! pause 1 | resume 1 | disconnect 2 1
 //! tell 3 1                 n1 asks n3 for the entries that it lacks
+//! forge 3 1                an attacker with the key of n3 tells n1 that an invented write is chosen
 //! ask 1 4                  an operator tells n1 to ask n4, which need not be a member
 //! run 300ms                time passes: ticks, messages (1 ms), syncs; only events are shown
 //! pass 30ms | tick 1       only the clocks advance | n1 handles a tick
@@ -284,6 +285,14 @@ impl Stage {
                     self.cluster().replica(node(2)).expect("a running node").first_unchosen();
                 let message = Message::CatchUp { first_unchosen };
                 self.cluster().deliver(Envelope { from: node(2), to: node(1), message });
+            }
+            "forge" => {
+                let first =
+                    self.cluster().replica(node(2)).expect("a running node").first_unchosen();
+                let payload = b"forged".as_slice().into();
+                let values = vec![Value::Batch { id: paxos::BatchId::default(), payload }];
+                let message = Message::Chosen { first, values };
+                self.cluster().deliver(Envelope { from: node(1), to: node(2), message });
             }
             "ask" => {
                 let (id, peer) = (node(1), node(2));
