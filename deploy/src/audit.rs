@@ -40,7 +40,10 @@ pub async fn read(member: &Member, count: usize) -> Result<Vec<Entry>> {
     let script = format!("tail -n {} \"$d/{FILE}\" 2>/dev/null || true", 2 * count);
     let said = member.run("read the audit log", &script).await?;
     let mut entries: Vec<Entry> = Vec::new();
-    for entry in said.lines().filter_map(|line| serde_json::from_str::<Entry>(line).ok()) {
+    // A hostile host may send more lines, and the search below would then take minutes.
+    for entry in
+        said.lines().take(2 * count).filter_map(|line| serde_json::from_str::<Entry>(line).ok())
+    {
         match entries.iter_mut().find(|known| known.id == entry.id) {
             Some(known) => *known = entry,
             None => entries.push(entry),

@@ -306,7 +306,7 @@ async fn change(member: &Member, doing: &str, call: &str) -> Result<()> {
             .because("a script of an earlier command still runs on this host")
             .hint(format!(
                 "run the command again later. If the script hangs, for example because of a broken disk, \
-                 `paxosctl exec -n {} -- rm {}.scripts` lets the command continue",
+                 `paxosctl exec -n {} --as-node -- rm {}.scripts` lets the command continue",
                 host.name,
                 path(host)
             )),

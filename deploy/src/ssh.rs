@@ -3,7 +3,8 @@
 //! A `Session` is one connection of the system's own `ssh` (ControlMaster), which the crate `openssh`
 //! runs. So agents, jump hosts, hardware keys and `~/.ssh/config` work as usual. For each command,
 //! ssh reads the settings for all hosts (`Host *`) again. It refuses our commands if `RemoteCommand`
-//! is set there.
+//! or `ControlMaster yes` is set there. The crate passes no options to these commands, but it calls
+//! the host `none`. So `Host * !none` helps.
 //!
 //! - *Strict host keys.* ssh compares the keys of hosts and jump hosts with two known_hosts files:
 //!   the file beside the inventory, and the user's own file.

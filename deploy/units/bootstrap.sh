@@ -26,13 +26,16 @@ cd /
 # Prints why {{user}} cannot use the folder $1, and ends this script.
 refuse() { echo "error: $1 $2, or choose another folder in the inventory" >&2; exit 1; }
 
-# Gives the folder $1 to {{user}}, with the permissions $2. `namei -o` prints the owner of each part of the path,
-# also behind links. Root may only change a folder if no other account could have put a link there.
+# Prints the first account other than root that owns a part of the path $1, also behind links.
+owner_of() { namei -o "$1" | awk '$1 ~ /^[-dl]$/ && $2 != "-" && $2 != "root" { print $2; exit }'; }
+
+# Gives the folder $1 to {{user}}, with the permissions $2. Root may only change a folder if no other account
+# could have put a link there. So look again after `mkdir`: in a folder like /tmp, a link may have come first.
 give() {
-    owner=$(namei -o "$1" | awk '$1 ~ /^[-dl]$/ && $2 != "-" && $2 != "root" { print $2; exit }')
+    [ -n "$(owner_of "$1")" ] || mkdir -p "$1"
+    owner=$(owner_of "$1")
     case $owner in
-        '') mkdir -p "$1"
-            # An operator lock of root may be there, because `up` locks all hosts.
+        '') # An operator lock of root may be there, because `up` locks all hosts.
             [ -z "$(data_names "$1" | grep -vxE 'lock|lock\..+|audit\.ndjson')" ] ||
                 refuse "$1" "has files of root: if they belong to this node, run \`chown -R {{user}} $1\`"
             chown -R "{{user}}:$group" "$1/." ;;

@@ -35,7 +35,7 @@ pub(crate) async fn write_initial(run: &Run<'_>) -> Result<()> {
                 return Err(Error::new(Kind::Guard, "the hosts have different lists of members")
                     .on(&*other.host.name)
                     .because(format!("members.toml differs from the one on {}", first.host.name))
-                    .hint("`paxosctl exec -- cat members.toml` shows the files of all hosts"));
+                    .hint("`paxosctl exec --as-node -- cat members.toml` shows the files of all hosts"));
             }
             text.clone()
         }

@@ -326,8 +326,8 @@ impl<'a> MembershipPlanner<'a> {
                     "{data_dir} contains the file {backup}, which an interrupted `restore` has left"
                 ),
                 format!(
-                    "if this file is not needed, remove it with `paxosctl exec -n {name} -- 'rm \
-                     {data_dir}/{backup}'`, then run the command again"
+                    "if this file is not needed, remove it with `paxosctl exec -n {name} --as-node \
+                     -- 'rm {data_dir}/{backup}'`, then run the command again"
                 ),
             ),
             (Data::Blank, _) if is_member => (

@@ -161,3 +161,33 @@ fn write_units(inventory: &Inventory, host: &Host) -> String {
         unit(inventory, host)
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use super::*;
+
+    /// Another account creates a link in place of the new folder, just before root creates it.
+    #[test]
+    fn root_gives_no_folder_away_through_a_link_that_comes_late() {
+        let shared = tempfile::tempdir().unwrap();
+        if shared.path().metadata().unwrap().uid() != 0 {
+            return eprintln!("skipped: this test needs root");
+        }
+        let functions = &BOOTSTRAP[BOOTSTRAP.find("refuse() {").unwrap()..];
+        let functions =
+            functions[..functions.find("# Everybody").unwrap()].replace("{{user}}", "1");
+        let script = format!(
+            "group=1; data_names() {{ :; }}; as_user() {{ :; }}; mkdir victim\n{functions}\n\
+             mkdir() {{ ln -s victim new; chown -h 65534 new; }}; give \"$PWD/new\" 0700"
+        );
+        let mut shell = std::process::Command::new("sh");
+        let output = shell.args(["-c", &script]).current_dir(&shared).output().unwrap();
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains("is in a folder of"),
+            "{output:?}"
+        );
+        assert_eq!(shared.path().join("victim").metadata().unwrap().uid(), 0);
+    }
+}

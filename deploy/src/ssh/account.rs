@@ -8,18 +8,24 @@
 //! On a host without a node, these folders are missing or belong to root. Then scripts run as root,
 //! and no other account can write the files that they use. But if a missing folder would be in a
 //! folder like `/tmp`, every account could create it while a script runs. So the script is refused.
+//!
+//! Under every account, a script is also refused if a third account can write to the deploy folder.
+//! For example, the account of the node must not get the rights of a login that may use `sudo`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::quote;
 
+/// The first word of the line that says why a script was refused.
+pub(super) const REFUSED: &str = "unsafe-folder:";
+
 /// Returns one line of shell text that runs `line` in place of the present shell, under the account
-/// that owns `folders`. Without `folders`, `line` runs under the login account.
+/// that owns `folders`. The first folder is the deploy folder. Without `folders`, `line` runs under the login account.
 pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
-    let line = quote(line);
-    if folders.is_empty() {
-        return format!("exec sh -c {line}");
-    }
+    let Some(deploy_dir) = folders.first() else {
+        return format!("exec sh -c {}", quote(line));
+    };
+    let line = quote(&format!("{}; {line}", refuse_foreign(deploy_dir)));
     let folders: Vec<String> =
         folders.iter().map(|folder| quote(&folder.display().to_string())).collect();
     let folders = folders.join(" ");
@@ -32,7 +38,7 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
          $1 ~ /^[-dl]......../ && $2 != \"root\" {{ print $2; exit }} {{ is_open = $1 ~ /^d.......w/ }}'); \
          if [ -z \"$parts\" ] || ! command -v setpriv >/dev/null; then \
          echo 'install util-linux: a login as root needs its programs namei and setpriv' >&2; exit 1; fi; \
-         case $owner in '- '*) echo \"every account can create the missing folder ${{owner#- }}: create it as root\" >&2; exit 1;; esac; \
+         case $owner in '- '*) echo \"{REFUSED} every account can create the missing folder ${{owner#- }}: create it as root\" >&2; exit 1;; esac; \
          if [ -n \"$owner\" ]; then cd /; USER=$owner; LOGNAME=$owner; \
          HOME=$(getent passwd \"$owner\" | cut -d: -f6); export HOME USER LOGNAME; \
          set -- setpriv --reuid \"$owner\" --regid \"$(id -g \"$owner\")\" --init-groups sh; \
@@ -40,10 +46,23 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
     )
 }
 
+/// Returns shell text that fails if another account than root and the present one can write to
+/// `folder`.
+fn refuse_foreign(folder: &Path) -> String {
+    let folder = quote(&folder.display().to_string());
+    format!(
+        "if [ -n \"$(find {folder}/. -prune '(' ! -user 0 ! -user \"$(id -u)\" -o -perm -002 \
+         -o -perm -020 ! -group \"$(id -g)\" ')' 2>/dev/null)\" ]; then \
+         echo {REFUSED} another account than \"$(id -un)\" can write to {folder}: log in as its owner \
+         or as root, and run chmod go-w on this folder >&2; exit 1; fi"
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs::{Permissions, create_dir, set_permissions};
-    use std::os::unix::fs::PermissionsExt;
+    use std::os::unix::fs::{PermissionsExt, chown};
+    use std::os::unix::process::CommandExt;
     use std::process::Command;
 
     use super::*;
@@ -63,5 +82,30 @@ mod tests {
         assert!(!refused.status.success() && refused.stdout.is_empty(), "{refused:?}");
         create_dir(&folder).unwrap();
         assert_eq!(run().stdout, b"0\n");
+    }
+
+    #[test]
+    fn no_login_uses_a_deploy_folder_that_a_third_account_can_write() {
+        let folder = tempfile::tempdir().unwrap();
+        let line = run_as_owner(&[folder.path().to_owned()], "echo ran");
+        let runs = |login: u32, (owner, group, mode)| {
+            chown(&folder, Some(owner), Some(group)).ok()?;
+            set_permissions(&folder, Permissions::from_mode(mode)).unwrap();
+            let output = Command::new("sh").args(["-c", &line]).uid(login).gid(login).output();
+            Some(output.unwrap().stdout == b"ran\n")
+        };
+        if runs(0, (0, 0, 0o755)).is_none() {
+            return eprintln!("skipped: this test needs root");
+        }
+        for (login, folder, expected) in [
+            (0, (0, 0, 0o755), true),
+            (0, (0, 0, 0o1777), false),
+            (0, (0, 4_243, 0o775), false),
+            (4_242, (0, 0, 0o755), true),
+            (4_242, (4_242, 4_242, 0o775), true),
+            (4_242, (4_243, 4_243, 0o755), false),
+        ] {
+            assert_eq!(runs(login, folder), Some(expected), "{login} {folder:?}");
+        }
     }
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use openssh::Stdio;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt};
 
-use super::account::run_as_owner;
+use super::account::{REFUSED, run_as_owner};
 use super::connect::reason;
 use super::{GRACE, Output, Session, compound};
 use crate::error::{Error, Kind, Result};
@@ -305,6 +305,10 @@ impl Session {
                      shells",
                 );
         }
+        if let Some((_, why)) = stderr.split_once(REFUSED) {
+            let why = why.lines().next().unwrap_or_default().trim();
+            return self.error(Kind::Remote, doing).because(why);
+        }
         let said = super::last_lines(&format!("{}\n{}", stdout.trim(), stderr.trim()), 4);
         if *ssh_failed {
             return error
@@ -312,8 +316,8 @@ impl Session {
                 .because(said)
                 .hint(
                     "check the host and the network, then run the command again. If the host is up, \
-                     look at the settings for all hosts (`Host *`) in ~/.ssh/config: with \
-                     `RemoteCommand`, for example, ssh refuses other commands",
+                     look into ~/.ssh/config: with `RemoteCommand` or `ControlMaster yes` for all \
+                     hosts, ssh refuses these commands. Write `Host * !none` there instead of `Host *`",
                 );
         }
         error
