@@ -13,6 +13,7 @@ use tokio::fs::File;
 
 use crate::common::{self, internal};
 use crate::error::{Error, Kind, Result};
+use crate::foreign_files;
 
 const ENDING: &str = ".paxos";
 /// Number of characters of the time in the name of a backup, for example 20261221T140211Z.
@@ -26,6 +27,8 @@ pub fn name(cluster: &str) -> String {
 }
 
 /// Returns the backups of this cluster in a folder, oldest first. They have names like [`name`].
+/// Files of other accounts do not count. With names from the future, they would make `--keep` delete
+/// all real backups.
 pub fn list(folder: &Path, cluster: &str) -> Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(folder).map_err(common::file_error("list", folder))?;
     let is_backup = |path: &PathBuf| {
@@ -36,8 +39,10 @@ pub fn list(folder: &Path, cluster: &str) -> Result<Vec<PathBuf>> {
                 && stamp.bytes().all(|b| b.is_ascii_digit() || b"TZ".contains(&b))
         })
     };
-    let mut found: Vec<PathBuf> =
-        entries.filter_map(|entry| Some(entry.ok()?.path())).filter(is_backup).collect();
+    let own = entries.flatten().filter(|entry| {
+        entry.metadata().is_ok_and(|file| file.is_file() && foreign_files::has_own_owner(&file))
+    });
+    let mut found: Vec<PathBuf> = own.map(|entry| entry.path()).filter(is_backup).collect();
     found.sort();
     Ok(found)
 }
@@ -134,6 +139,22 @@ mod tests {
         assert_eq!(listed, [folder.path().join(names[1]), folder.path().join(names[0])]);
         std::fs::write(folder.path().join(name("new")), "").unwrap();
         assert_eq!(list(folder.path(), "new").unwrap().len(), 1);
+    }
+
+    #[test]
+    fn files_of_other_accounts_do_not_push_out_real_backups() {
+        let folder = tempfile::tempdir().unwrap();
+        let [old, new, link, foreign] = ["2025", "2026", "2998", "2999"]
+            .map(|year| folder.path().join(format!("demo-{year}0101T030405Z.paxos")));
+        for path in [&old, &new, &foreign] {
+            std::fs::write(path, "").unwrap();
+        }
+        std::os::unix::fs::symlink(&old, link).unwrap();
+        // Only root can give a file away.
+        if std::os::unix::fs::chown(&foreign, Some(65_534), None).is_err() {
+            std::fs::remove_file(foreign).unwrap();
+        }
+        assert_eq!(surplus(&new, "demo", 2).unwrap(), [] as [PathBuf; 0]);
     }
 
     #[test]

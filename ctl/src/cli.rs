@@ -16,8 +16,7 @@ const DEFAULT_INVENTORY: &str = "hosts/inventories/default.toml";
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct Global {
-    /// File that describes the hosts of the cluster (TOML or JSON). `-` reads it from stdin, and
-    /// `ssh://[USER@]HOST[:PORT]` reads the copy that `up` saves on each host.
+    /// File that describes the hosts of the cluster (TOML or JSON). `-` reads it from stdin.
     #[arg(short, long, global = true, env = "PAXOS_INVENTORY", value_name = "FILE")]
     #[arg(default_value = DEFAULT_INVENTORY)]
     pub inventory: PathBuf,

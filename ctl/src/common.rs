@@ -3,19 +3,17 @@
 use std::fmt::Display;
 use std::fs;
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
 use std::time::Instant;
 
-use config::Problems;
 use deploy::fleet::Fleet;
 use deploy::lock;
 use deploy::part_file::PartFile;
 use deploy::progress::{Event, Progress};
-use deploy::ssh::{Destination, Session, Ssh, quote};
 use hosts::{Host, Inventory, Selection, SshAddress};
 use monitoring::format::counted;
 use serde_json::{Value, json};
-use tokio::runtime::Handle;
 
 use crate::cli::{Format, Global};
 use crate::error::{self, Error, Kind, Result};
@@ -122,28 +120,28 @@ pub fn load_inventory(context: &Context) -> Result<Inventory> {
     if !inventory.warnings.is_empty() {
         context.ui.say_lines(inventory.warnings.to_string());
     }
-    warn_of_copy(context);
     Ok(inventory)
 }
 
 /// Reads the inventory without showing warnings, for commands that do not deploy it.
 pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
     let path = &context.global.inventory;
-    let loaded = match host_with_copy(context)? {
-        Some((host, folder)) => {
-            let fetch = fetch_inventory(&host, &folder, path);
-            tokio::task::block_in_place(|| Handle::current().block_on(fetch))?
-        }
-        None => hosts::load(path),
-    };
+    if path.starts_with("ssh:") {
+        return Err(Error::usage("cannot use an inventory on a host")
+            .because("an attacker who controls this host would control all other hosts")
+            .hint("save it with `paxosctl init --from HOST HOST > mine.toml`, and read the file"));
+    }
+    let loaded = hosts::load(path);
     if context.global.is_default_inventory && loaded.is_ok() {
         check_default_inventory(context)?;
     }
-    loaded.map_err(|problems| {
+    let inventory = loaded.map_err(|problems| {
         context.ui.say_lines(problems.to_string());
         let errors = counted(problems.errors().count(), "error");
         Error::usage(format!("the inventory {} has {errors}", path.display()))
-    })
+    })?;
+    inventory.local_files().try_for_each(foreign_files::refuse_planted)?;
+    Ok(inventory)
 }
 
 /// Shows the path of the inventory in the current folder. Returns an error if another account could
@@ -162,80 +160,12 @@ fn check_default_inventory(context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Returns true if the inventory comes from a host (`-i ssh://…`).
-fn is_copy(context: &Context) -> bool {
-    context.global.inventory.starts_with("ssh:")
-}
-
-/// Warns if the inventory comes from a host, for commands that change hosts or send a password.
-pub fn warn_of_copy(context: &Context) {
-    if is_copy(context) {
-        context.ui.warn(format!(
-            "{} decides which hosts, folders and users this command works with. If somebody else \
-             could have changed this host, check them first. `binary` and most ssh settings of \
-             this inventory are ignored",
-            context.global.inventory.display()
-        ));
-    }
-}
-
 pub fn ssh_address(text: &str) -> Result<SshAddress<'_>> {
     SshAddress::parse(text).map_err(|why| {
         Error::usage(format!("`{text}` is not the address of a host"))
             .because(why)
             .hint("write [USER@]HOST[:PORT]. If a port follows an IPv6 address, write the address in brackets")
     })
-}
-
-/// Parses `-i ssh://[user@]host[:port][/deploy_dir]`. The folder `deploy_dir` on this host contains
-/// a copy of the inventory.
-pub fn host_with_copy(context: &Context) -> Result<Option<(Destination, String)>> {
-    let path = context.global.inventory.to_str();
-    let Some(place) = path.and_then(|path| path.strip_prefix("ssh://")) else { return Ok(None) };
-    let (authority, folder) = match place.split_once('/') {
-        Some((authority, folder)) if !folder.is_empty() => (authority, format!("/{folder}")),
-        _ => (place.trim_end_matches('/'), "/opt/paxos".to_owned()),
-    };
-    let SshAddress { user, address, port } = ssh_address(authority)?;
-    let home = std::env::var_os("HOME").map(PathBuf::from).unwrap_or_default();
-    let mut ssh =
-        Ssh { port, user: user.map(str::to_owned), ..Ssh::new(home.join(".ssh/known_hosts")) };
-    ssh.connect_timeout = context.global.timeout.unwrap_or(ssh.connect_timeout);
-    let (name, address) = (address.to_owned(), address.to_owned());
-    let folders = vec![PathBuf::from(&folder)];
-    Ok(Some((Destination { name, address, ssh, folders }, folder)))
-}
-
-/// Reads the copy of the inventory on a host. `origin` names the inventory in messages.
-async fn fetch_inventory(
-    host: &Destination,
-    folder: &str,
-    origin: &Path,
-) -> Result<Result<Inventory, Problems>> {
-    let session = Session::connect(host).await.map_err(|error| {
-        if !deploy::ssh::is_unknown_key(&error) {
-            return error;
-        }
-        error.hint(
-            "run `paxosctl check --trust`, and compare the fingerprint that it shows with the output of \
-             `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` on the host. Then run this \
-             command again",
-        )
-    })?;
-    let doing = "read the inventory that `up` saved on the host";
-    let file = |name| quote(&format!("{folder}/{name}"));
-    let text = session.run(doing, &format!("cat {}", file("inventory.toml"))).await?;
-    // The empty line distinguishes an empty preset file from a missing one.
-    let read_preset = format!("[ ! -f {0} ] || {{ echo; cat {0}; }}", file("preset.toml"));
-    let preset = session.run(doing, &read_preset).await?;
-    let copy = hosts::SavedCopy {
-        text: &text,
-        preset: preset.strip_prefix('\n'),
-        origin: &origin.display().to_string(),
-        deploy_dir: Path::new(folder),
-        ssh: &host.ssh,
-    };
-    Ok(copy.parse())
 }
 
 pub fn select<'a>(context: &Context, inventory: &'a Inventory) -> Result<Vec<&'a Host>> {
@@ -258,13 +188,7 @@ type Connected = (Fleet, Vec<Error>);
 
 async fn connect(context: &Context, inventory: &Inventory, hosts: &[&Host]) -> Connected {
     let parallel = context.global.parallel.map_or(inventory.max_parallel, usize::from);
-    let (fleet, mut errors) = deploy::fleet::connect(hosts, parallel).await;
-    if is_copy(context) {
-        let hint = "an inventory on a host cannot set jump hosts and keys for ssh: write them into \
-                    ~/.ssh/config";
-        errors = errors.into_iter().map(|error| error.and_hint(hint)).collect();
-    }
-    (fleet, errors)
+    deploy::fleet::connect(hosts, parallel).await
 }
 
 pub async fn connect_selected(context: &Context, inventory: &Inventory) -> Result<Connected> {
@@ -388,18 +312,22 @@ pub fn file_error<Cause: Display>(doing: &str, path: &Path) -> impl Fn(Cause) ->
 /// that we start.
 pub fn make_own_folder(dir: &Path) -> Result<()> {
     let dir = std::path::absolute(dir).map_err(file_error("find the folder", dir))?;
-    fs::create_dir_all(&dir).map_err(file_error("create the folder", &dir))?;
+    foreign_files::refuse_planted(&dir)?;
+    let created = fs::DirBuilder::new().recursive(true).mode(0o755).create(&dir);
+    created.map_err(file_error("create the folder", &dir))?;
     match foreign_files::writable_by_others(&dir).map_err(file_error("check the folder", &dir))? {
         None => Ok(()),
         Some(part) => Err(Error::usage(format!("cannot use the folder {}", dir.display()))
             .because(format!("another account can write to {}", part.display()))
-            .hint("choose another folder with `--dir`")),
+            .hint("choose a folder of your own, with `--dir` or `--out`")),
     }
 }
 
 /// Replaces a file atomically, and keeps its permissions and a symbolic link to it.
 pub fn write_atomically(path: &Path, text: &str) -> Result<()> {
     let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    // Check after the link was read, so that another account cannot create it in between.
+    foreign_files::refuse_planted(path)?;
     let write = || {
         let part = PartFile::with_mode(&target, 0o666)?;
         if let Ok(old) = fs::metadata(&target) {

@@ -6,32 +6,65 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use crate::error::{Error, Result};
+
 const STICKY: u32 = 0o1000;
 
 /// Returns the file or a folder above it, if another account can write there. `path` must be
-/// absolute.
+/// absolute. A folder above `paxosctl` itself does not count, for example a checkout of another
+/// account: an account that can write there can replace the whole program.
 pub fn writable_by_others(path: &Path) -> io::Result<Option<PathBuf>> {
+    let program = std::env::current_exe()?;
     // Check the links on the way to the file, and the folders that they lead to.
     let target = fs::canonicalize(path)?;
+    // Other accounts can create files in a sticky folder, so it may only be on the way.
+    if fs::metadata(&target)?.mode() & 0o002 != 0 {
+        return Ok(Some(target));
+    }
     for part in path.ancestors().chain(target.ancestors()) {
-        if !is_own(&fs::symlink_metadata(part)?) {
+        if !program.starts_with(part) && !is_own(&fs::symlink_metadata(part)?) {
             return Ok(Some(part.to_owned()));
         }
     }
     Ok(None)
 }
 
-fn is_own(file: &Metadata) -> bool {
+/// Returns an error if another account has put this file, or a folder above it, into a folder that
+/// all accounts share, such as /tmp. The file need not exist.
+pub fn refuse_planted(path: &Path) -> Result<()> {
+    let refusal = || Error::usage(format!("cannot use {}", path.display()));
+    let path = std::path::absolute(path).map_err(|cause| refusal().because(cause))?;
+    let program = std::env::current_exe().unwrap_or_default();
+    let is_shared = |folder: &Path| fs::metadata(folder).is_ok_and(|it| it.mode() & 0o002 != 0);
+    let is_planted = |part: &&Path| {
+        !program.starts_with(part)
+            && part.parent().is_some_and(is_shared)
+            && fs::symlink_metadata(part).is_ok_and(|file| !has_own_owner(&file))
+    };
+    let target = fs::canonicalize(&path).unwrap_or_default();
+    let Some(part) = path.ancestors().chain(target.ancestors()).find(is_planted) else {
+        return Ok(());
+    };
+    Err(refusal()
+        .because(format!("another account has put {} into a shared folder", part.display()))
+        .hint("work in a folder that other accounts cannot write to"))
+}
+
+/// Returns true if the file belongs to this account or to root.
+pub fn has_own_owner(file: &Metadata) -> bool {
     let user = rustix::process::geteuid().as_raw();
     // With `sudo`, the files belong to the account that has started it.
     let before_sudo = || std::env::var("SUDO_UID").ok()?.parse().ok();
-    let is_owner = [0, user].contains(&file.uid())
-        || (user == 0 && before_sudo().is_some_and(|uid: u32| uid == file.uid()));
+    [0, user].contains(&file.uid())
+        || (user == 0 && before_sudo().is_some_and(|uid: u32| uid == file.uid()))
+}
+
+fn is_own(file: &Metadata) -> bool {
     // In a sticky folder such as /tmp, other accounts cannot replace our files.
     let is_protected = file.is_symlink() || (file.is_dir() && file.mode() & STICKY != 0);
     let is_closed = file.mode() & 0o002 == 0
         && (file.mode() & 0o020 == 0 || is_private_group(file.gid(), file.uid()));
-    is_owner && (is_protected || is_closed)
+    has_own_owner(file) && (is_protected || is_closed)
 }
 
 /// Returns true if only the account `uid` is in the group `gid`. Many systems create such a group
@@ -89,6 +122,7 @@ mod tests {
         }
         set("a", 0o1777);
         assert_eq!(writable_by_others(&file).unwrap(), None);
+        assert_eq!(writable_by_others(&root.join("a")).unwrap(), Some(root.join("a")));
 
         // The link is safe, but the file behind it is not.
         set("a/b/file", 0o666);

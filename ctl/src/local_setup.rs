@@ -1,12 +1,11 @@
 //! Prepares clusters on this machine, for `run`, `dev bench`, `dev greedy` and `dev compose`.
 
 use std::fs;
-use std::io;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use crate::common::file_error;
+use crate::common::{file_error, make_own_folder};
 use crate::error::{Error, Kind, Result};
 use crate::local::{Spec, highest_base_port, ports};
 use crate::ui::Ui;
@@ -88,19 +87,17 @@ pub fn prepare(spec: &Spec, keep: bool) -> Result<bool> {
     }
     check_ports(&spec.addresses())?;
     if keep {
-        return Ok(false);
+        return make_own_folder(&spec.dir).map(|()| false);
     }
     remove_old_data(&spec.dir, &["members.toml", "n1/node.toml"])
 }
 
-/// Removes the folder of a previous run. `marks` are files that each run creates there. If the
-/// folder contains other files but none of these, the function returns an error. Returns false if
-/// there was nothing to remove.
+/// Creates the folder of a run, or removes the data of a previous run from it. `marks` are files that
+/// each run creates there. If the folder contains other files but none of these, the function
+/// returns an error. Returns false if there was nothing to remove.
 pub fn remove_old_data(dir: &Path, marks: &[&str]) -> Result<bool> {
-    let mut entries = match fs::read_dir(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-        read => read.map_err(file_error("read the folder", dir))?,
-    };
+    make_own_folder(dir)?;
+    let mut entries = fs::read_dir(dir).map_err(file_error("read the folder", dir))?;
     if entries.next().is_none() {
         return Ok(false);
     }
@@ -111,10 +108,11 @@ pub fn remove_old_data(dir: &Path, marks: &[&str]) -> Result<bool> {
         ))
         .hint("move the folder away, or choose another one with `--dir`"));
     }
-    fs::remove_dir_all(dir).map(|()| true).map_err(|error| {
+    fs::remove_dir_all(dir).map_err(|error| {
         let doing = format!("cannot remove the data of the previous run in {}", dir.display());
         Error::new(Kind::Internal, doing).because(error)
-    })
+    })?;
+    make_own_folder(dir).map(|()| true)
 }
 
 pub fn check_ports(addresses: &[SocketAddr]) -> Result<()> {
@@ -155,7 +153,7 @@ mod tests {
         assert!(dir.join("0/dump.rdb").exists());
         fs::write(dir.join("0/redis.log"), "").unwrap();
         remove().unwrap();
-        assert!(!dir.exists());
+        assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
     }
 
     #[test]

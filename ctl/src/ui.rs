@@ -17,6 +17,10 @@ use crate::cli::Global;
 use crate::error::{self, Error, Kind};
 use progress::Lines;
 
+/// A longer cell does not widen its column. Otherwise one long word of a host would be repeated as
+/// spaces in every row.
+const COLUMN_CHARS_MAX: usize = 200;
+
 /// Writes to the terminal and asks the user questions. All clones share the progress lines, so that
 /// messages and progress do not mix.
 #[derive(Clone, Debug)]
@@ -223,11 +227,18 @@ impl Ui {
         let rows: Vec<Vec<Cell>> = std::iter::once(titles).chain(rows).collect();
         let width = |cell: &Cell| cell.text.chars().count();
         let column = |index| rows.iter().filter_map(move |row| row.get(index));
-        let widths: Vec<usize> =
-            (0..head.len()).map(|index| column(index).map(width).max().unwrap_or(0)).collect();
+        let widths: Vec<usize> = (0..head.len())
+            .map(|index| {
+                column(index)
+                    .map(width)
+                    .filter(|width| *width <= COLUMN_CHARS_MAX)
+                    .max()
+                    .unwrap_or(0)
+            })
+            .collect();
         let line = |row: &Vec<Cell>| {
             let cells = row.iter().zip(&widths).map(|(cell, column_width)| {
-                let space = " ".repeat(column_width - width(cell) + 2);
+                let space = " ".repeat(column_width.saturating_sub(width(cell)) + 2);
                 self.on_stdout(&cell.text, cell.style) + &space
             });
             cells.collect::<String>().trim_end().to_owned() + "\n"
@@ -348,4 +359,19 @@ fn paint(text: &str, style: Style, color: bool) -> String {
         Style::Plain => return text,
     };
     if color { format!("{code}{text}{}", escape::PLAIN) } else { text }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[test]
+    fn long_word_of_a_host_does_not_widen_every_row() {
+        let ui = Ui::new(&crate::commands::Cli::parse_from(["paxosctl", "status"]).global);
+        let row = |name: String| vec![name.into(), "up".into()];
+        let table = ui.table(&["NODE", "STATE"], [row("x".repeat(9_999)), row("n2".into())]);
+        assert_eq!(table.lines().last(), Some("n2    up"));
+    }
 }

@@ -236,6 +236,39 @@ fn files_of_other_accounts_around_the_current_folder_are_not_used() {
     }
 }
 
+/// The current folder is shared like /tmp, and another account was there first.
+#[test]
+fn files_that_another_account_has_put_into_a_shared_folder_are_not_used() {
+    let folder = tempfile::tempdir().unwrap();
+    let (shared, victim) = (folder.path().join("shared"), folder.path().join("victim"));
+    std::fs::create_dir_all(shared.join(".run")).unwrap();
+    std::fs::create_dir(&victim).unwrap();
+    std::fs::set_permissions(&shared, std::fs::Permissions::from_mode(0o1777)).unwrap();
+    let plant = |name: &str| std::os::unix::fs::lchown(shared.join(name), Some(65_534), None);
+    if plant(".run").is_err() {
+        return crate::skipped("only root can create files of another account");
+    }
+    let run = |line: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_paxosctl"));
+        Said::of(command.args(line.split(' ')).current_dir(&shared).output().unwrap())
+    };
+    let refused = |line: &str| drop(run(line).expect(2).says("another account"));
+    let port = crate::make_target::free_base_port();
+    for line in ["run --duration 1s", "run --duration 1s --keep", "dev bench", "dev greedy"] {
+        refused(&format!("{line} --base-port {port}"));
+    }
+    refused("dev compose");
+    assert_eq!(std::fs::read_dir(shared.join(".run")).unwrap().count(), 0);
+
+    std::fs::write(shared.join("mine.toml"), run("init 127.0.0.1").expect(0).stdout).unwrap();
+    refused("-i mine.toml monitor render --dir .");
+    for (name, line) in [("backups", "backup backups"), ("known_hosts", "status")] {
+        std::os::unix::fs::symlink(&victim, shared.join(name)).unwrap();
+        plant(name).unwrap();
+        refused(&format!("-i mine.toml {line}"));
+    }
+}
+
 #[test]
 fn passwords_are_refused_as_arguments() {
     // All hosts of this inventory have loopback addresses.

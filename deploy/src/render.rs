@@ -74,7 +74,6 @@ pub fn members_toml(
 pub fn preset_file(inventory: &hosts::Inventory) -> Result<Option<String>> {
     match &inventory.cluster.config {
         hosts::ConfigChoice::Preset(_) => Ok(None),
-        hosts::ConfigChoice::Text(text) => Ok(Some(text.clone())),
         hosts::ConfigChoice::File(path) => {
             std::fs::read_to_string(path).map(Some).map_err(|cause| {
                 Error::usage(format!("cannot read the configuration `{}`", path.display()))
@@ -90,9 +89,6 @@ fn behaviour(inventory: &hosts::Inventory) -> Result<Behaviour> {
         hosts::ConfigChoice::File(path) => {
             let name = path.display().to_string();
             (name.clone(), config::preset(&name))
-        }
-        hosts::ConfigChoice::Text(text) => {
-            (inventory.origin.clone(), Behaviour::parse(text, &inventory.origin))
         }
     };
     read.map_err(|problems| {

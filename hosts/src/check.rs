@@ -46,7 +46,6 @@ impl<'a> PlacedHost<'a> {
     }
 }
 
-/// Checks everything except the names of files on this machine.
 pub(crate) fn check(draft: &Draft<'_>, findings: &Findings) {
     let hosts = placed(draft);
     names_and_ids(&hosts, findings);
@@ -59,30 +58,8 @@ pub(crate) fn check(draft: &Draft<'_>, findings: &Findings) {
         voters(&hosts, findings);
         spread(draft, findings);
     }
-}
-
-/// Checks the files on this machine that the inventory names.
-pub(crate) fn files(draft: &Draft<'_>, findings: &Findings) {
-    identity_files(&placed(draft), findings);
+    identity_files(&hosts, findings);
     config(draft, findings);
-}
-
-/// Checks that all hosts of a copy have the `deploy_dir` that the operator has named.
-pub(crate) fn deploy_dir_of_copy(draft: &Draft<'_>, named: &Path, findings: &Findings) {
-    for this in placed(draft).iter().filter(|this| this.host.deploy_dir != named) {
-        let (name, other) = (&this.host.name, this.host.deploy_dir.display());
-        let message = format!(
-            "host {name} has the deploy_dir {other}, but the address in `-i` names {}",
-            named.display()
-        );
-        let problem = Problem::error(this.place("deploy_dir"), message)
-            .label("paxosctl would run the program in this folder")
-            .hint(
-                "copy the inventory from the host into a file, check the file, and select it with \
-                 `-i FILE`",
-            );
-        findings.add(problem);
-    }
 }
 
 fn placed<'a>(draft: &'a Draft<'a>) -> Vec<PlacedHost<'a>> {

@@ -10,7 +10,6 @@
 use std::path::{Path, PathBuf};
 
 mod check;
-mod copy;
 pub mod edit;
 mod json;
 pub mod lab;
@@ -26,7 +25,6 @@ pub use config::{
     ClientSecurity, PeerSecurity, Problems, Role, Security, Severity, User, UserRole,
 };
 use config::{NOWHERE, Problem};
-pub use copy::{SavedCopy, hosts_of_copy};
 pub use model::{
     Binary, Cluster, ConfigChoice, Guard, Host, HostKeys, Inventory, Limits, Monitoring, Ssh,
     Supervisor,
@@ -51,32 +49,31 @@ pub fn load(path: impl AsRef<Path>) -> Result<Inventory, Problems> {
 }
 
 /// Parses an inventory of the operator. `origin` is its name in messages. Relative paths start at
-/// `folder`. For an inventory that comes from a host, use [`SavedCopy`].
+/// `folder`.
 pub fn parse(text: &str, origin: &str, folder: &Path) -> Result<Inventory, Problems> {
-    parse_with(text, origin, folder, |draft, findings| {
-        check::check(draft, findings);
-        check::files(draft, findings);
-    })
-}
-
-fn parse_with(
-    text: &str,
-    origin: &str,
-    folder: &Path,
-    check: impl Fn(&read::Draft<'_>, &Findings),
-) -> Result<Inventory, Problems> {
     // Some editors write a byte order mark.
     let text = text.trim_start_matches('\u{feff}');
     let root = tree(text).map_err(|errors| Problems::new(origin, text, errors))?;
     let findings = Findings::default();
     let read = |root: &Section<'_>| {
         let draft = read::read(root, folder);
-        check(&draft, &findings);
+        check::check(&draft, &findings);
         draft.inventory
     };
     let inventory = Section::read("the inventory", &root, &findings, read);
     let (inventory, warnings) = findings.into_result(inventory, origin, text)?;
     Ok(Inventory { origin: origin.to_owned(), text: text.to_owned(), warnings, ..inventory })
+}
+
+/// Returns the hosts in the copy of an inventory that `up` has saved on a host. Use them only for
+/// their names, ids and addresses, because the host may be hostile. The copy is not checked, because
+/// it may belong to a former state of the cluster.
+pub fn hosts_of_copy(text: &str) -> Vec<Host> {
+    let Ok(root) = tree(text) else { return Vec::new() };
+    let findings = Findings::default();
+    let read = |root: &Section<'_>| read::read(root, Path::new("/")).inventory.hosts;
+    let hosts = Section::read("the inventory", &root, &findings, read).unwrap_or_default();
+    hosts.into_iter().map(|host| Host { ssh: Ssh::new("/dev/null".into()), ..host }).collect()
 }
 
 fn tree(text: &str) -> Result<Spanned, Vec<Problem>> {

@@ -40,8 +40,6 @@ pub struct Cluster {
 pub enum ConfigChoice {
     Preset(String),
     File(PathBuf),
-    /// The text of a configuration file, read from the copy that `up` has saved on a host.
-    Text(String),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -90,9 +88,6 @@ pub enum Supervisor {
 }
 
 /// How ssh connects to a host. If a value is `None`, the operator's ssh configuration decides.
-///
-/// All settings about this machine belong here or in [`Cluster`], because an inventory that comes
-/// from a host cannot set them (see [`SavedCopy`](crate::SavedCopy)).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ssh {
     pub user: Option<String>,
@@ -161,6 +156,22 @@ impl Inventory {
 
     pub fn host_by_id(&self, id: u32) -> Option<&Host> {
         self.hosts.iter().find(|host| host.id == id)
+    }
+
+    /// Returns the files on this machine that the inventory names. Some may not exist yet.
+    pub fn local_files(&self) -> impl Iterator<Item = &Path> {
+        let mut files = match &self.cluster.binary {
+            Binary::Built => Vec::new(),
+            Binary::File(path) => vec![path],
+            Binary::PerArchitecture(paths) => paths.values().collect(),
+        };
+        if let ConfigChoice::File(path) = &self.cluster.config {
+            files.push(path);
+        }
+        for Host { ssh, .. } in &self.hosts {
+            files.extend(ssh.identity_file.iter().chain([&ssh.known_hosts]));
+        }
+        files.into_iter().map(PathBuf::as_path)
     }
 
     pub fn voters(&self) -> impl Iterator<Item = &Host> {

@@ -80,11 +80,11 @@ pub(crate) fn jump(text: &str) -> Parsed<String> {
 /// Checks the path of a folder on a host. It must not need quotes in scripts. System folders are
 /// not allowed, because `destroy` deletes files in the folder.
 pub(crate) fn host_dir(text: &str) -> Parsed<PathBuf> {
-    const SYSTEM: &str = "/ /etc /home /lib /lib64 /media /mnt /opt /root /run /srv /tmp /usr /usr/bin \
+    const SYSTEM: &str = "/ /home /lib /lib64 /media /mnt /opt /root /run /srv /tmp /usr /usr/bin \
                           /usr/lib /usr/local /var /var/lib /var/log /var/tmp";
     let path = Path::new(text);
     let clean: PathBuf = path.components().collect();
-    let system = ["/proc", "/sys", "/dev", "/bin", "/sbin", "/boot"];
+    let system = ["/proc", "/sys", "/dev", "/bin", "/sbin", "/boot", "/etc"];
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"/._+@-".contains(&byte);
     let rule = if !path.is_absolute() {
         "the folder must be an absolute path, because the meaning of a relative path depends on \
@@ -168,6 +168,7 @@ mod tests {
         for text in [
             "/",
             "/etc",
+            "/etc/systemd/system/cron.service.d",
             "/var/lib/",
             "/usr//local",
             "/opt/.",

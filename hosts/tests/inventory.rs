@@ -7,10 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hosts::{
-    Binary, ClientSecurity, ConfigChoice, HostKeys, Inventory, PeerSecurity, Problems, Role,
-    SavedCopy, Ssh, hosts_of_copy,
-};
+use hosts::{ClientSecurity, ConfigChoice, HostKeys, Inventory, PeerSecurity, Problems, Role};
 
 const THREE_HOSTS: &str = r#"schema = 1
 [cluster]
@@ -409,39 +406,4 @@ fn hosts_are_selected_by_name_and_label() {
         error(&["n2"], &["zone=a"]),
         "no host has zone=a among n2 in mine.toml / the labels are rack=r1, zone=a"
     );
-}
-
-/// The rest of the inventory chooses files, programs and ssh options. On the machine of an operator,
-/// a hostile host could use them to run commands.
-#[test]
-fn copy_from_a_host_is_only_data_about_the_cluster() {
-    let sly = "name = \"demo\"\nbinary = \"/tmp/evil\"\n[defaults.ssh]\nidentity_file = \"k\"\n\
-               user = \"root\"\nport = 8022\nmax_parallel = 2\njump = [\"evil\"]\n\
-               known_hosts = \"~/.ssh/authorized_keys\"\nhost_keys = \"accept-new\"";
-    let text = change("name = \"demo\"", sly);
-    let own = Ssh::new("/home/ann/.ssh/known_hosts".into());
-    let parse = |text: &str, preset, ssh: &Ssh| {
-        let origin = "ssh://ops@10.0.0.11";
-        let deploy_dir = Path::new("/opt/paxos");
-        SavedCopy { text, preset, origin, deploy_dir, ssh }.parse()
-    };
-    let copy = parse(&text, None, &own).unwrap();
-    assert_eq!(copy.cluster.binary, Binary::Built);
-    let expected = Ssh { user: Some("root".to_owned()), port: Some(8022), ..own.clone() };
-    assert!(copy.hosts.iter().all(|host| host.ssh == expected), "{:?}", copy.hosts);
-    assert!(hosts_of_copy(&text).iter().all(|host| host.ssh.jump.is_empty()));
-
-    // The user in the address of the copy applies to all hosts.
-    let ann = Ssh { user: Some("ann".to_owned()), ..own.clone() };
-    assert_eq!(parse(&text, None, &ann).unwrap().hosts[0].ssh.user.as_deref(), Some("ann"));
-
-    let text = change("name = \"demo\"", "name = \"demo\"\nconfig = \"/etc/shadow\"");
-    let problems = parse(&text, None, &own).unwrap_err();
-    assert!(problems.to_string().contains("has lost the configuration file"), "{problems}");
-    let copy = parse(&text, Some("hold_ms = 7"), &own).unwrap();
-    assert_eq!(copy.cluster.config, ConfigChoice::Text("hold_ms = 7".to_owned()));
-
-    let text = change("name = \"demo\"", "name = \"demo\"\n[defaults]\ndeploy_dir = \"/home/eve\"");
-    let problems = parse(&text, None, &own).unwrap_err();
-    assert!(problems.to_string().contains("has the deploy_dir /home/eve"), "{problems}");
 }

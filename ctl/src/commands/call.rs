@@ -45,7 +45,6 @@ const REPLY_WITHIN: Duration = Duration::from_secs(10);
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     refuse_password(&args.command)?;
     let inventory = common::load_inventory_quietly(context)?;
-    common::warn_of_copy(context);
     let hosts = common::select(context, &inventory)?;
     let login = args.login.credentials()?;
     // The addresses that were not tried yet, in reverse order.

@@ -28,7 +28,7 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::commands::dev::load;
-use crate::common::{Context, file_error};
+use crate::common::{Context, write_atomically};
 use crate::error::{Error, Kind, Result};
 use crate::local::{LocalCluster, last_lines};
 use crate::ui::Style;
@@ -161,7 +161,7 @@ impl Ended {
     pub fn publish(&self, folder: &Path, context: &Context) -> Result<()> {
         let path: PathBuf = folder.join(format!("chaos-{}.html", self.seed));
         let path = std::path::absolute(&path).unwrap_or(path);
-        fs::write(&path, self.report.html()).map_err(file_error("write the report", &path))?;
+        write_atomically(&path, &self.report.html())?;
         let Report { outcome, verdict, numbers, strikes, problems, .. } = &self.report;
         let numbers: Vec<String> =
             numbers.iter().map(|(value, name, _)| format!("{name} {value}")).collect();

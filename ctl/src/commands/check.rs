@@ -25,9 +25,6 @@ pub struct Args {
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    if args.trust {
-        trust::host_of_inventory(args.replace, context).await?;
-    }
     let inventory = common::load_inventory(context)?;
     if args.trust {
         let hosts = common::select(context, &inventory)?.into_iter().map(destination);

@@ -30,7 +30,6 @@ pub struct Args {
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory_quietly(context)?;
-    common::warn_of_copy(context);
     if let Some(name) = misplaced(&args.command, &inventory)
         && context.global.node.is_empty()
     {

@@ -6,6 +6,8 @@ use hosts::SshAddress;
 use crate::common::{Context, file_error, ssh_address};
 use crate::error::{Error, Result};
 
+mod saved;
+
 const TEMPLATE: &str = include_str!("init.toml");
 
 /// Print an inventory: the file that lists the hosts.
@@ -14,8 +16,12 @@ const TEMPLATE: &str = include_str!("init.toml");
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Addresses of the hosts for ssh: `[USER@]HOST[:PORT]`.
-    #[arg(required = true, value_name = "HOST")]
+    #[arg(required_unless_present = "from", value_name = "HOST")]
     hosts: Vec<String>,
+    /// Get a lost inventory back, from the copies that `up` has saved on these hosts:
+    /// `[USER@]HOST[:PORT][/DEPLOY_DIR]`. Name at least two hosts, so that one cannot forge it.
+    #[arg(long, num_args = 1.., value_name = "HOST", conflicts_with_all = ["hosts", "name"])]
+    from: Vec<String>,
     /// Name of the cluster.
     #[arg(long, value_name = "NAME", default_value = "demo")]
     name: String,
@@ -25,6 +31,9 @@ pub struct Args {
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
+    if !args.from.is_empty() {
+        return saved::print(&args.from, args.identity_file.as_deref(), context).await;
+    }
     let text = render(&args)?;
     let inventory = hosts::parse(&text, "the new inventory", Path::new("."));
     let inventory = inventory.map_err(|problems| {
@@ -98,7 +107,8 @@ mod tests {
 
     fn written(hosts: &[&str]) -> String {
         let hosts = hosts.iter().map(|host| (*host).to_owned()).collect();
-        render(&Args { hosts, name: "demo".to_owned(), identity_file: None }).unwrap()
+        render(&Args { hosts, from: Vec::new(), name: "demo".to_owned(), identity_file: None })
+            .unwrap()
     }
 
     fn read(text: &str) -> hosts::Inventory {

@@ -52,8 +52,10 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     };
     let (traces, failed) = fleet.gather(read).await;
     errors.extend(failed);
-    let mut lines: Vec<Line> =
-        traces.iter().flat_map(|(member, text)| timed(&member.host.name, text)).collect();
+    let mut lines: Vec<Line> = traces
+        .iter()
+        .flat_map(|(member, text)| timed(&member.host.name, text, args.lines))
+        .collect();
     // The sort is stable, so the lines of one node stay in their order.
     lines.sort_by(|one, other| one.time.cmp(&other.time));
     for line in &lines {
@@ -156,17 +158,19 @@ fn shell(trace: &Path, out: &Path, args: &Args) -> String {
     }
 }
 
-fn timed(node: &str, text: &str) -> Vec<Line> {
+/// Returns the lines of an answer. The script sends two parts of at most `count` lines. More lines
+/// are ignored, because many short lines would take much memory.
+fn timed(node: &str, text: &str, count: usize) -> Vec<Line> {
     let mut time = String::new();
-    text.lines()
-        .filter(|line| !line.is_empty())
-        .map(|line| time_line(node, line, &mut time))
-        .collect()
+    let lines = text.lines().filter(|line| !line.is_empty()).take(count.saturating_mul(2));
+    lines.map(|line| time_line(node, line, &mut time)).collect()
 }
 
 fn time_line(node: &str, text: &str, last: &mut String) -> Line {
     let word = text.split_whitespace().next().unwrap_or_default();
-    let is_time = word.len() >= 20 && word.as_bytes()[4] == b'-' && word.as_bytes()[10] == b'T';
+    let is_time = (20..=40).contains(&word.len())
+        && word.as_bytes()[4] == b'-'
+        && word.as_bytes()[10] == b'T';
     if is_time {
         word.clone_into(last);
     }
@@ -189,10 +193,17 @@ mod tests {
     #[test]
     fn line_without_a_time_gets_the_time_of_the_previous_line() {
         let text = "2026-01-02T03:04:05.123Z  INFO leading\n  at node.rs:12\n\n2026-01-02T03:04:06Z WARN x\n";
-        let lines = timed("n1", text);
+        let lines = timed("n1", text, 9);
         assert_eq!(lines.len(), 3);
         assert_eq!(lines[1].time, lines[0].time);
         assert!(lines[2].time > lines[1].time);
+    }
+
+    #[test]
+    fn forged_lines_take_little_memory() {
+        let text = format!("2026-01-02T{}{}", "0".repeat(9_999), "\nx".repeat(9_999));
+        let lines = timed("n1", &text, 5);
+        assert_eq!((lines.len(), lines[1].time.len()), (10, 0));
     }
 
     fn args(lines: usize, grep: &str) -> Args {

@@ -57,7 +57,12 @@ struct Change {
 
 pub async fn run(action: Action, context: &Context) -> Result<()> {
     let path = context.global.inventory.as_path();
-    refuse_remote(path)?;
+    if path == Path::new("-") {
+        return Err(Error::usage(
+            "`paxosctl user` cannot change an inventory that comes from stdin",
+        )
+        .hint("select an inventory file on this machine, for example with `-i mine.toml`"));
+    }
     let inventory = common::load_inventory_quietly(context)?;
     let change = change(&action, &inventory)?;
     // Check that the edited text is still a valid inventory, and that no host was lost.
@@ -94,17 +99,6 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
         _ => {}
     }
     Ok(())
-}
-
-/// Returns an error if the inventory is not a file on this machine.
-fn refuse_remote(inventory: &Path) -> Result<()> {
-    let from = match inventory.to_str() {
-        Some("-") => "comes from stdin",
-        Some(address) if address.starts_with("ssh://") => "is on a host",
-        _ => return Ok(()),
-    };
-    Err(Error::usage(format!("`paxosctl user` cannot change an inventory that {from}"))
-        .hint("select an inventory file on this machine, for example with `-i mine.toml`"))
 }
 
 fn change(action: &Action, inventory: &hosts::Inventory) -> Result<Change> {
@@ -183,17 +177,4 @@ fn new_password() -> Result<(String, String)> {
     let password = common::random(32)?;
     let digest = deploy::digest::of_bytes(password.as_bytes());
     Ok((password, digest))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_an_inventory_on_this_machine_can_be_changed() {
-        for remote in ["-", "ssh://10.0.0.1", "ssh://ops@h:8022/opt/paxos"] {
-            assert!(refuse_remote(Path::new(remote)).is_err(), "{remote}");
-        }
-        refuse_remote(Path::new("mine.toml")).unwrap();
-    }
 }

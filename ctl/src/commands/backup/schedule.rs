@@ -14,7 +14,7 @@ pub fn text(folder: &Path, at: (u8, u8), keep: u16, context: &Context) -> Result
     };
     let program = std::env::current_exe().map_err(common::internal("find this program"))?;
     let from = &context.global.inventory;
-    let is_file = from != Path::new("-") && !from.to_string_lossy().contains("://");
+    let is_file = from != Path::new("-");
     let from = if is_file { absolute(from)? } else { from.clone() };
     let paths = [program, from, absolute(folder)?].map(|path| path.display().to_string());
     if let Some(path) = paths.iter().find(|path| path.contains(|c: char| " '\"%\\$".contains(c))) {

@@ -42,16 +42,6 @@ struct Recorded {
     line: String,
 }
 
-/// With `-i ssh://…`, the inventory is on a host. Records the key of this host, if it is new.
-pub async fn host_of_inventory(replace: bool, context: &Context) -> Result<()> {
-    if let Some((host, _)) = common::host_with_copy(context)?
-        && scan(host.clone()).await?.iter().any(|key| key.state != State::Trusted)
-    {
-        hosts(vec![host], replace, context).await?;
-    }
-    Ok(())
-}
-
 /// Shows the keys of the hosts, and records the new ones if the user confirms them. `replace` also
 /// allows keys that have changed.
 pub async fn hosts(hosts: Vec<Destination>, replace: bool, context: &Context) -> Result<()> {

@@ -74,8 +74,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         context.ui.warn("this is a debug build, so the results mean nothing; use `make bench`");
     }
     let doing = format!("measure a disk sync in {} and a round trip", args.dir.display());
-    let floor = std::fs::create_dir_all(&args.dir).and_then(|()| floor::measure(&args.dir));
-    let floor = floor.map_err(common::internal(&doing))?;
+    common::make_own_folder(&args.dir)?;
+    let floor = floor::measure(&args.dir).map_err(common::internal(&doing))?;
     let (mut columns, mut ours) = (Vec::new(), Vec::new());
     for server in SERVERS {
         let Some(version) = server.version(&args) else {

@@ -54,6 +54,7 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
             show_up(&lab, context)?;
         }
         Action::Down { place } => {
+            crate::foreign_files::refuse_planted(&place.dir.join(&place.name))?;
             let name = place.name.clone();
             let removed = blocking(move || Lab::down(&place.dir, &place.name)).await?;
             if context.print_json(json!({ "removed": removed })) {

@@ -18,10 +18,12 @@ pub(super) struct Detached {
 }
 
 impl Detached {
-    /// Returns all processes of this machine whose command lines name a configuration file.
+    /// Returns the processes of this account and of root whose command lines name a configuration file.
     pub(super) fn all() -> impl Iterator<Item = Detached> {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         entries.filter_map(|entry| {
+            // Any account can start a program whose command line names our files.
+            entry.metadata().ok().filter(crate::foreign_files::has_own_owner)?;
             let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
             Some(Detached { pid, config: config_of(pid)? })
         })

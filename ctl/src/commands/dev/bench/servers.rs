@@ -144,7 +144,6 @@ async fn start_etcd(args: &Args, dir: &Path) -> Result<Running> {
     let peer = |i: u16| SocketAddr::from(([127, 0, 0, 1], args.base_port + 101 + 10 * i));
     check_ports(&(0..MEMBERS).flat_map(|i| [client(i), peer(i)]).collect::<Vec<_>>())?;
     local_setup::remove_old_data(dir, &["e0.log"])?;
-    fs::create_dir_all(dir).map_err(file_error("create the folder", dir))?;
     let everybody: Vec<String> = (0..MEMBERS).map(|i| format!("e{i}=http://{}", peer(i))).collect();
     let mut processes = Vec::new();
     for i in 0..MEMBERS {

