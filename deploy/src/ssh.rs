@@ -23,7 +23,9 @@ mod connect;
 mod transfer;
 
 pub(crate) use command::Condition;
-pub use connect::{Destination, Session, is_unknown_key, known_hosts_files, scan_host_keys};
+pub use connect::{
+    Destination, Session, is_unknown_key, known_hosts_files, scan_host_keys, user_known_hosts,
+};
 pub use hosts::{HostKeys, Ssh};
 pub use transfer::OnProgress;
 

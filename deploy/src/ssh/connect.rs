@@ -69,7 +69,9 @@ impl Session {
         {
             return Ok(session);
         }
-        let configuration = configuration(destination, " ~/.ssh/known_hosts");
+        // For `~`, ssh would ignore the variable HOME, and read another file than `check --trust`.
+        let own_file = format!(" \"{}\"", in_config(&user_known_hosts()));
+        let configuration = configuration(destination, &own_file);
         let (created, _) = log_in(destination, &configuration).await?.detach();
         fs::rename(&created, &socket).map_err(no_folder)?;
         let _ = created.parent().map(fs::remove_dir_all);
@@ -203,12 +205,18 @@ fn fingerprint(destination: &Destination) -> String {
 }
 
 fn home() -> PathBuf {
-    std::env::var_os("HOME").map(PathBuf::from).unwrap_or_default()
+    // Never use a relative path, because the current folder may be shared with other accounts.
+    std::env::home_dir().filter(|home| home.is_absolute()).unwrap_or_else(|| "/".into())
+}
+
+/// Returns the known_hosts file of the user, which plain `ssh` writes.
+pub fn user_known_hosts() -> PathBuf {
+    home().join(".ssh/known_hosts")
 }
 
 /// Returns the files in which ssh looks for the key of a host.
 pub fn known_hosts_files(ssh: &Ssh) -> Vec<PathBuf> {
-    let mut files = vec![ssh.known_hosts.clone(), home().join(".ssh/known_hosts")];
+    let mut files = vec![ssh.known_hosts.clone(), user_known_hosts()];
     files.dedup();
     files.push("/etc/ssh/ssh_known_hosts".into());
     files

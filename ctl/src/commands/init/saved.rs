@@ -8,7 +8,7 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use deploy::ssh::{Destination, Session, Ssh, is_unknown_key, quote};
+use deploy::ssh::{Destination, Session, Ssh, is_unknown_key, quote, user_known_hosts};
 use hosts::SshAddress;
 use toml::{Table, Value};
 
@@ -73,8 +73,7 @@ pub(super) async fn print(places: &[String], key: Option<&Path>, context: &Conte
 async fn fetch(place: &str, identity_file: Option<PathBuf>) -> Result<Saved> {
     let (login, folder) = place.find('/').map_or((place, "/opt/paxos"), |at| place.split_at(at));
     let SshAddress { user, address, port } = ssh_address(login)?;
-    let home = std::env::var_os("HOME").map(PathBuf::from).unwrap_or_default();
-    let ssh = Ssh::new(home.join(".ssh/known_hosts"));
+    let ssh = Ssh::new(user_known_hosts());
     let ssh = Ssh { port, user: user.map(str::to_owned), identity_file, ..ssh };
     let (name, address) = (address.to_owned(), address.to_owned());
     let host = Destination { name, address, ssh, folders: vec![folder.into()] };
