@@ -39,6 +39,5 @@ fn lost_inventory_comes_back_and_one_host_cannot_forge_it() {
 
     fs::write(home.join("mine.toml"), init(&[&n1, &n3]).expect(0).stdout).unwrap();
     run("mine.toml", &HEALTHY).expect(0).says("can lose 1 more");
-    let up = run("mine.toml", &["up"]).expect(0);
-    assert!(!up.stdout.contains("restart"), "{}", up.stdout);
+    run("mine.toml", &["up", "--dry-run"]).expect(0).says("0 hosts to add, 0 nodes to restart");
 }
