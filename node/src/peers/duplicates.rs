@@ -13,7 +13,8 @@
 //! *One process on two machines*, because a virtual machine was cloned with its memory. About
 //! fifteen times a second, each process draws a random number, the *mark*, and sends it to all
 //! peers. The marks are numbered. If two different marks have the same number, there are two
-//! clones, and both are refused. After a restart, one of them is accepted again if it knows
+//! clones, and both are refused. A peer that finds two such marks passes both on, because the other
+//! peers may have seen only one. After a restart, one of the clones is accepted again if it knows
 //! everything that both have reported (`disk_history.rs`).
 //!
 //! An ordinary restart is not mistaken for a second process, because the old process sends no more
@@ -75,8 +76,16 @@ struct Sightings {
     /// The last marks (random numbers in heartbeats) of this member's processes, oldest first. Each
     /// mark comes with its process.
     marks: VecDeque<(u64, Pulse)>,
-    /// A process that runs on two machines.
-    cloned: Option<u64>,
+    cloned: Option<Cloned>,
+}
+
+/// A process that runs on two machines.
+#[derive(Clone, Copy)]
+struct Cloned {
+    process: u64,
+    /// Two different marks with the same number.
+    pulses: [Pulse; 2],
+    found_us: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -102,14 +111,25 @@ impl DuplicateCheck {
         if number != self.own.number {
             let seed = [self.own.mark.to_le_bytes(), chance.to_le_bytes()].concat();
             self.own = Pulse { number, mark: xxhash_rust::xxh3::xxh3_64(&seed) };
-            self.members.entry(self.me).or_default().note(self.process, self.own);
+            self.members.entry(self.me).or_default().note(now_us, self.process, self.own);
         }
-        let heard = self.members.iter().filter_map(|(node, member)| {
-            let (process, at_us) = member.here?;
-            let last = member.newest(process)?;
-            (now_us < at_us + SILENT_US).then_some(HeardPulse { node: *node, process, pulse: last })
-        });
-        (self.own, heard.collect())
+        let mut heard = Vec::new();
+        for (&node, member) in &self.members {
+            if let Some(Cloned { process, pulses, found_us }) = member.cloned
+                && now_us < found_us + REPORT_US
+            {
+                heard.extend(pulses.map(|pulse| HeardPulse { node, process, pulse }));
+            } else if let Some((process, at_us)) = member.here
+                && now_us < at_us + SILENT_US
+            {
+                heard.extend(member.newest(process).map(|pulse| HeardPulse {
+                    node,
+                    process,
+                    pulse,
+                }));
+            }
+        }
+        (self.own, heard)
     }
 
     /// Handles the data in a heartbeat from a process of the member `from`. Returns the members
@@ -130,7 +150,7 @@ impl DuplicateCheck {
         member.here = Some((process, now_us));
         let newest = member.newest(process).map_or(0, |newest| newest.number);
         let is_behind = pulse.number + BEHIND_MAX < newest && now_us >= self.reads_old_until_us;
-        if !member.note(process, pulse) || is_behind {
+        if !member.note(now_us, process, pulse) || is_behind {
             ends.insert(from);
         }
         for (node, member) in &mut self.members {
@@ -141,7 +161,7 @@ impl DuplicateCheck {
         for HeardPulse { node, process, pulse } in heard.iter().copied() {
             let member = self.members.entry(node).or_default();
             let own = (node == self.me).then_some((self.process, now_us));
-            let is_cloned = !member.note(process, pulse);
+            let is_cloned = !member.note(now_us, process, pulse);
             let is_here = own.or(member.here).is_some_and(|(here, _)| here == process);
             if member.reported(now_us, from, process, pulse, own) || is_cloned && is_here {
                 ends.insert(node);
@@ -159,7 +179,7 @@ impl DuplicateCheck {
     /// Describes a second process that runs as the member `node`, or a clone of `process`.
     pub(super) fn other(&self, now_us: u64, node: NodeId, process: u64) -> Option<String> {
         let member = self.members.get(&node)?;
-        if member.cloned == Some(process) {
+        if member.is_cloned(process) {
             let text = "the same process on another machine, because the machine was cloned while \
                         it ran. Both processes are refused: stop one of them permanently, then \
                         restart the other";
@@ -181,11 +201,17 @@ impl Sightings {
         marks.map(|(_, pulse)| *pulse).max_by_key(|pulse| pulse.number)
     }
 
+    fn is_cloned(&self, process: u64) -> bool {
+        self.cloned.is_some_and(|cloned| cloned.process == process)
+    }
+
     /// Records the mark in a heartbeat. Returns false if `process` runs on two machines.
-    fn note(&mut self, process: u64, pulse: Pulse) -> bool {
+    fn note(&mut self, now_us: u64, process: u64, pulse: Pulse) -> bool {
         let is_same = |(of, known): &&(u64, Pulse)| (*of, known.number) == (process, pulse.number);
         match self.marks.iter().rev().find(is_same) {
-            Some((_, known)) if *known != pulse => self.cloned = Some(process),
+            Some(&(_, known)) if known != pulse && !self.is_cloned(process) => {
+                self.cloned = Some(Cloned { process, pulses: [known, pulse], found_us: now_us });
+            }
             Some(_) => {}
             None => {
                 self.marks.push_back((process, pulse));
@@ -194,7 +220,7 @@ impl Sightings {
                 }
             }
         }
-        self.cloned != Some(process)
+        !self.is_cloned(process)
     }
 
     /// Records that the peer `from` receives heartbeats from `process`. Returns true if the member
@@ -325,10 +351,10 @@ mod tests {
     fn full_list_of_marks_drops_the_oldest() {
         let mut member = Sightings::default();
         for number in 0..MARKS_MAX as u64 {
-            assert!(member.note(9, Pulse { number, mark: 7 }));
+            assert!(member.note(0, 9, Pulse { number, mark: 7 }));
         }
-        assert!(member.note(5, Pulse { number: 1, mark: 7 }));
-        assert!(!member.note(5, Pulse { number: 1, mark: 8 }), "the newest mark was forgotten");
+        assert!(member.note(0, 5, Pulse { number: 1, mark: 7 }));
+        assert!(!member.note(0, 5, Pulse { number: 1, mark: 8 }), "the newest mark was forgotten");
         assert_eq!(member.marks.len(), MARKS_MAX);
     }
 
@@ -374,5 +400,22 @@ mod tests {
             None,
             "a copy that starts again is another process"
         );
+    }
+
+    /// n2 finds the clones first, and closes its connection. It has not reported a mark of its own
+    /// clone before, so n3 knows only the marks of the other one.
+    #[test]
+    fn peer_that_finds_clones_convinces_the_other_peers() {
+        const N3: NodeId = NodeId(3);
+        let (mut two, mut three) = (DuplicateCheck::new(N2, 22), DuplicateCheck::new(N3, 33));
+        let pulse = |mark| Pulse { number: 40, mark };
+        assert!(three.hear(0, (N1, 5), pulse(7), &[]).is_empty());
+        let (own, heard) = three.report(1, 0);
+        assert!(two.hear(2, (N3, 33), own, &heard).is_empty());
+        assert!(two.hear(3, (N1, 5), pulse(8), &[]).contains(&N1));
+        two.lost(N1);
+        let (own, heard) = two.report(4, 0);
+        assert!(three.hear(5, (N2, 22), own, &heard).contains(&N1));
+        assert_eq!(two.report(4 + REPORT_US, 0).1, [], "n1 could never start again");
     }
 }

@@ -76,6 +76,9 @@ fn a_copy_is_refused_while_another_peer_hears_the_original() {
         let [at, nowhere] = addresses::<2>();
         let all = [&one, &two, &three];
         let end_one = one.start(&view(all, 3, nowhere), PeerSecurity::Plain);
+        // Write to the disk now. Later, a slow sync would interrupt the heartbeats of the original.
+        let double = copy_of(&one, at);
+        let process = double.begin_process();
         let mut end_two = two.start(&configuration(all), PeerSecurity::Plain);
         let mut end_three = three.start(&view(all, 1, at), PeerSecurity::Plain);
         // n1 and n3 may connect in any order.
@@ -90,8 +93,8 @@ fn a_copy_is_refused_while_another_peer_hears_the_original() {
         })
         .await;
 
-        let double = copy_of(&one, at);
-        let end_double = double.start(&view(all, 2, nowhere), PeerSecurity::Plain);
+        let settings = double.settings(PeerSecurity::Plain);
+        let end_double = double.start_as(process, &view(all, 2, nowhere), settings);
         while_beating(&links, async {
             let reason = ["refuses this node", "two processes claim to be", "connected to n2"];
             end_double.until_trouble(NodeId(3), &reason).await;
