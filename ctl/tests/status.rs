@@ -5,6 +5,8 @@
 //! The inventory of these tests allows no other machine to read the HTTP pages of the nodes, as by
 //! default. So `status` must read these pages through ssh.
 
+mod troubles;
+
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};

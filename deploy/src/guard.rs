@@ -26,6 +26,8 @@ pub enum VoterState {
     Behind(u64),
     /// The voter runs but cannot accept proposals. The text is the reason that the node reports.
     CannotAccept(String),
+    /// The node runs, but its data folder is gone. So its votes do not survive a restart.
+    LostData,
     /// An interrupted command has left the node on trial. So the host may soon restart the node.
     OnTrial,
     /// The node runs but does not answer. It may still vote, so the quorum may need it.
@@ -84,6 +86,9 @@ fn state_of(report: &NodeReport, goal: u64, slack: u64) -> VoterState {
         NodeReport::Silent => return VoterState::Silent,
         NodeReport::Running(status) => status,
     };
+    if status.has_lost_data {
+        return VoterState::LostData;
+    }
     let behind = goal.saturating_sub(status.applied_slot);
     if behind > slack {
         return VoterState::Behind(behind);
@@ -189,6 +194,7 @@ impl fmt::Display for VoterState {
             VoterState::CaughtUp => f.write_str("has caught up"),
             VoterState::Behind(slots) => write!(f, "is {slots} slots behind"),
             VoterState::CannotAccept(reason) => write!(f, "cannot accept proposals ({reason})"),
+            VoterState::LostData => f.write_str("has lost its data folder"),
             VoterState::OnTrial => f.write_str(
                 "may soon restart, because an interrupted `up` or `rollback` has left it on trial (run \
                  that command again)",

@@ -199,6 +199,7 @@ async fn trial_depends_only_on_the_restarted_node() {
             config: None,
         }),
         enrolled: vec![1, 2],
+        data: deploy::facts::Data::Unread { files: 1 },
         ..Facts::default()
     };
     let former = Some(Former { release: "old".to_owned(), settings: String::new() });

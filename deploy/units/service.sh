@@ -99,7 +99,8 @@ release_of() {
 
 # Asks the process $1 with the start time $2 to end, and kills it after $3 seconds.
 end() {
-  kill -TERM "$1" 2>/dev/null
+  # A process that SIGSTOP has frozen handles SIGTERM only after SIGCONT.
+  kill -TERM "$1" 2>/dev/null; kill -CONT "$1" 2>/dev/null
   await_end "$@"
   if lives "$1" "$2"; then
     : > "$s/killed"; kill -KILL "$1" 2>/dev/null

@@ -32,6 +32,11 @@ pub fn millis(us: u64) -> String {
     }
 }
 
+/// Formats bytes as mebibytes, such as `1.5 MiB`.
+pub fn mebibytes(bytes: u64) -> String {
+    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+}
+
 /// Replaces the characters that have a special meaning in a shell. Hints contain commands with words
 /// from hosts, and the user may copy such a command into a shell. An attacker may control a host.
 pub fn harmless(word: &str) -> String {

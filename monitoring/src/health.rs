@@ -10,6 +10,7 @@
 //! leader report how far the follower is. An outdated report can only make the lag too high, so the
 //! smaller lag is used.
 
+mod findings;
 mod hints;
 mod table;
 mod view;
@@ -21,8 +22,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::sample::{Failure, Sample, Via};
 use crate::status::{Ballot, NodeStatus, SCHEMA_VERSION};
+use findings::Severity;
 use view::View;
 
+pub use hints::frozen_hint;
 pub use table::{COLUMNS, VERSION_COLUMN};
 
 /// What the inventory says about the cluster.
@@ -39,7 +42,7 @@ pub struct Expectations {
 #[serde(rename_all = "lowercase")]
 pub enum Health {
     Healthy,
-    /// The cluster serves requests, but without full redundancy.
+    /// The cluster serves requests, but it lacks redundancy, refuses writes or is slow.
     Degraded,
     /// The cluster cannot serve requests, because no leader has contact with a quorum of the
     /// voters.
@@ -68,6 +71,9 @@ pub struct ClusterStatus {
     /// How many voters are missing for a quorum, if only voters with a readable status are counted.
     pub voters_missing: usize,
     pub leader: Option<Leader>,
+    /// True if writes that add data are refused, because disks or the memory of a node are full.
+    #[serde(default)]
+    pub refuses_writes: bool,
     /// The highest number of leader changes that any node has seen since its start.
     pub leader_changes: u64,
     #[serde(with = "crate::status::string")]
@@ -166,13 +172,15 @@ pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
     let is_fine =
         |row: &Row| row.reason.is_none() || (row.via.is_some() && row.state == State::Learner);
     let voters = view.configuration.voters().count();
+    let findings = view.findings();
+    let worst = findings.first().map_or(Severity::Advice, |finding| finding.severity);
     let verdict = if !contradictions.is_empty() {
         Health::Divergent
     } else if leader.is_none() && view.unread_nodes_may_serve(&samples) {
         Health::Unknown
     } else if leader.is_none() {
         Health::Unavailable
-    } else if view.healthy.len() < voters || !rows.iter().all(is_fine) {
+    } else if view.healthy.len() < voters || !rows.iter().all(is_fine) || worst < Severity::Advice {
         Health::Degraded
     } else {
         Health::Healthy
@@ -183,7 +191,7 @@ pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
     };
     let insecure: BTreeSet<_> = view.statuses.iter().flat_map(|status| &status.insecure).collect();
     let mut hints = contradictions;
-    hints.extend(view.hints(&samples, &rows, verdict));
+    hints.extend(view.hints(&samples, &rows, verdict, &findings));
     // If a host is not a member, count it only if its node answers.
     let is_expected = |sample: &&Sample| sample.outcome.is_ok() || view.is_member(sample.target.id);
     let total = samples.iter().filter(is_expected).count();
@@ -198,6 +206,7 @@ pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
         headroom,
         voters,
         voters_missing: view.quorum.saturating_sub(view.voters_read()),
+        refuses_writes: leader.is_some() && worst == Severity::RefusesWrites,
         leader,
         leader_changes: view.statuses.iter().map(|status| status.leader_changes).max().unwrap_or(0),
         chosen_slot: view.statuses.iter().map(|status| status.chosen_slot).max().unwrap_or(0),

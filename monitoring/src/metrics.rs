@@ -88,6 +88,8 @@ table! {
         .by(&["version", "build", "arch"]);
     NODE_TIME = gauge("paxos_node_time_seconds",
         "Wall clock of the node at the time of the scrape, seconds since 1970.");
+    RECENT_RESTARTS = gauge("paxos_recent_restarts",
+        "Starts of the node in the last 5 minutes that followed a crash. A planned stop resets it.");
     CONFIGURATION_NUMBER = gauge("paxos_configuration_number",
         "Number of the newest configuration that the node knows to be chosen.");
     VOTERS = gauge("paxos_voters", "Voters in the newest configuration that the node knows.");
@@ -164,6 +166,10 @@ table! {
     LOOP_MOST_WORK = gauge("paxos_loop_most_processor_seconds",
         "Longest processor time of one iteration of the event loop since the node started. It does \
          not include the time in which the thread waited for a free processor.");
+    LOOP_WORKING = gauge("paxos_loop_working_ratio",
+        "Share of the last 10 seconds in which the event loop used a processor.");
+    LOOP_WAITING = gauge("paxos_loop_waiting_ratio",
+        "Share of the last 10 seconds in which the event loop had work, but its thread did not run.");
 
     // Disk, journal and snapshots
     JOURNAL_SYNC_DURATION = histogram("paxos_journal_sync_duration_seconds", SYNC_BUCKETS,
@@ -175,6 +181,14 @@ table! {
         "Free space of the file system that holds the node's data.");
     DATA_DISK_SIZE = gauge("paxos_data_disk_size_bytes",
         "Size of the file system that holds the node's data.");
+    DATA_DISK_FREE_INODES = gauge("paxos_data_disk_free_inodes",
+        "Free inodes of the file system that holds the node's data.");
+    DATA_DISK_INODES = gauge("paxos_data_disk_inodes",
+        "All inodes of the file system that holds the node's data; 0 if it creates them on demand.");
+    DATA_LOST = gauge("paxos_data_folder_lost",
+        "1 if the identity or the journal of the running node is no longer in its data folder.");
+    READ_ONLY = gauge("paxos_read_only",
+        "1 while the node leads and refuses writes that add data, because disks are full.");
     RECOVERING = gauge("paxos_recovering",
         "1 while the node reads its journal after a start. It does not take part in the cluster \
          during this time.");

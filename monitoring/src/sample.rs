@@ -41,6 +41,8 @@ pub struct Reading {
 pub enum Failure {
     /// No answer in time. The node may still be running.
     Silent(String),
+    /// ssh shows that the process of the node runs, but it does not return its status.
+    Frozen(String),
     /// The host answers neither HTTP nor ssh.
     Unreachable(String),
     /// The host's HTTP port is closed, and ssh was not tried. Probably no node runs there.
@@ -53,8 +55,7 @@ pub enum Failure {
     Recovering(String),
     /// The node runs, but this machine may not read its pages (`scrape_from` in the inventory).
     Forbidden(String),
-    /// Another node or other software has answered, or the answer cannot be parsed. Also if ssh
-    /// shows that a node runs, but the node does not return its pages.
+    /// Another node or other software has answered, or the answer cannot be parsed.
     Unexpected(String),
 }
 
@@ -67,6 +68,7 @@ impl Failure {
             // The node has answered over HTTP, so it certainly runs.
             (Failure::Forbidden(_), _) => Failure::Forbidden(text),
             (Failure::Unexpected(_), _) => Failure::Unexpected(text),
+            (_, frozen @ Failure::Frozen(_)) => frozen,
             (_, Failure::Unreachable(_)) => Failure::Unreachable(text),
             (_, Failure::NoLogin(_)) => Failure::NoLogin(text),
             (_, Failure::Stopped(_)) => Failure::Stopped(text),

@@ -77,6 +77,12 @@ pub struct NodeStatus {
     /// overdue.
     pub can_accept: bool,
     pub can_accept_reason: Option<String>,
+    /// True if the journal has no space for writes that add data.
+    pub disk_is_full: bool,
+    /// True if this node, as leader, refuses writes that add data because disks are full.
+    pub is_read_only: bool,
+    /// True if the identity or the journal is no longer in the data folder.
+    pub has_lost_data: bool,
     /// Names the lagging peers for which the leader slows down clients that write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writers_slowed: Option<String>,
@@ -91,6 +97,17 @@ pub struct NodeStatus {
     pub disk_free_bytes: u64,
     #[serde(with = "string")]
     pub disk_total_bytes: u64,
+    /// Both are 0 if the file system creates inodes on demand.
+    #[serde(with = "string")]
+    pub disk_free_inodes: u64,
+    #[serde(with = "string")]
+    pub disk_total_inodes: u64,
+    /// Memory that the data uses, and its limit: `store_bytes_max`, or less if the host has little
+    /// free memory. The limit is 0 if there is none.
+    #[serde(with = "string")]
+    pub store_bytes: u64,
+    #[serde(with = "string")]
+    pub store_limit_bytes: u64,
     /// How much more memory this node can use, and how much it could use if no other process used
     /// any. Like `age_ms`, these fields are set when the page is read. 0 in older releases.
     #[serde(with = "string")]
@@ -105,6 +122,11 @@ pub struct NodeStatus {
     pub uptime_ms: u64,
     /// Number of processes that were started on this node's data folder. 0 in older releases.
     pub starts: u64,
+    /// The age of each start that followed a crash, up to [`RESTARTS_WITHIN_MS`]. A planned stop
+    /// clears this list.
+    pub restarts_ago_ms: Vec<u64>,
+    /// `None` during the first seconds of the process.
+    pub loop_load: Option<LoopLoad>,
     /// The security settings that are switched off, one word for each.
     pub insecure: Vec<String>,
     /// The newest store version (rules for executing commands) that this program supports.
@@ -133,6 +155,14 @@ pub enum Role {
     Follower,
     Candidate,
     Learner,
+}
+
+/// How the event loop has spent the last ten seconds, as shares from 0 to 1. The rest was idle.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct LoopLoad {
+    pub working: f64,
+    /// The event loop had work, but its thread did not run.
+    pub waiting: f64,
 }
 
 /// Ballots are compared by configuration, then round, then node.
@@ -310,6 +340,12 @@ const STALLED_MS_MAX: u64 = 2_000;
 /// The maximum lag of a node that is ready, if the inventory sets no other limit.
 pub const LAG_SLOTS_MAX: u64 = 1_000;
 
+/// A node reports the restarts of this period.
+pub const RESTARTS_WITHIN_MS: u64 = 300_000;
+/// The memory counts as full if a write of this size does not fit. The leader refuses a write that
+/// would exceed its limit, so the data never reaches the limit exactly.
+const SMALL_WRITE_BYTES: u64 = 4_096;
+
 impl NodeStatus {
     /// Returns the version and the build, such as `0.1.0+eb9f2c31aabb`.
     pub fn version_and_build(&self) -> String {
@@ -319,9 +355,28 @@ impl NodeStatus {
         }
     }
 
+    /// Returns whether the data has reached the limit of this node.
+    pub fn lacks_memory(&self) -> bool {
+        let limit = self.store_limit_bytes;
+        limit > 0 && limit.saturating_sub(self.store_bytes) < SMALL_WRITE_BYTES
+    }
+
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.age_ms > AGE_MS_MAX
+    }
+
     /// Returns an error with the reason if requests to this node would probably fail.
     pub fn readiness(&self, lag_slots_max: u64) -> Result<(), String> {
-        if self.age_ms > AGE_MS_MAX {
+        self.readiness_for(lag_slots_max, self.can_accept)
+    }
+
+    /// Returns whether this node is ready at least for reads and deletions. They work on a full disk.
+    pub(crate) fn serves(&self, lag_slots_max: u64) -> bool {
+        self.readiness_for(lag_slots_max, self.can_accept || self.disk_is_full).is_ok()
+    }
+
+    fn readiness_for(&self, lag_slots_max: u64, can_accept: bool) -> Result<(), String> {
+        if self.is_stuck() {
             return Err(format!(
                 "the event loop has not completed an iteration for {} ms",
                 self.age_ms
@@ -350,7 +405,7 @@ impl NodeStatus {
         if behind > lag_slots_max {
             return Err(too_far_behind(behind, lag_slots_max));
         }
-        if !self.can_accept {
+        if !can_accept {
             let reason = self.can_accept_reason.as_deref().unwrap_or("no reason given");
             return Err(format!("cannot accept proposals: {reason}"));
         }

@@ -4,7 +4,7 @@
 use monitoring::health::{ClusterStatus, Expectations, Health, judge};
 use monitoring::sample::{Failure, Reading, Sample, Target, Via};
 use monitoring::status::{
-    Ballot, Configuration, Member, MemberRole, NodeStatus, Peer, Refused, Role, StateHash,
+    Ballot, Configuration, LoopLoad, Member, MemberRole, NodeStatus, Peer, Refused, Role, StateHash,
 };
 
 const LEADER: u32 = 2;
@@ -114,6 +114,11 @@ fn leaderless(samples: &mut [Sample]) {
         status.leader = None;
         status.role = Role::Candidate;
     }
+}
+
+fn fill_disk(status: &mut NodeStatus) {
+    (status.can_accept, status.disk_is_full, status.disk_free_bytes) = (false, true, 0);
+    status.can_accept_reason = Some("the disk is full".into());
 }
 
 fn judged(samples: &[Sample]) -> ClusterStatus {
@@ -306,10 +311,31 @@ golden! {
         status(s, 3).state_hashes = vec![hash(1_200_000, "bb"), hash(1_210_000, "cc")];
     };
     a_full_disk_is_no_redundancy: 3, |s| {
-        status(s, 1).can_accept = false;
-        status(s, 1).can_accept_reason = Some("disk full".into());
-        status(s, 1).disk_free_bytes = 0;
+        fill_disk(status(s, 1));
     };
+    full_disks_on_all_nodes_are_read_only: 3, |s| {
+        (1..=3).for_each(|id| fill_disk(status(s, id)));
+        status(s, LEADER).is_read_only = true;
+    };
+    disks_with_few_and_without_inodes: 3, |s| {
+        for (id, free) in [(1, 50), (3, 0)] {
+            (status(s, id).disk_free_inodes, status(s, id).disk_total_inodes) = (free, 1_000);
+        }
+    };
+    one_node_without_memory_refuses_all_writes: 3, |s| {
+        for (id, limit) in [(1, 2_200_000), (3, 1 << 20)] {
+            (status(s, id).store_bytes, status(s, id).store_limit_bytes) = (2 << 20, limit);
+        }
+    };
+    a_node_that_crashes_every_nine_seconds: 3, |s| {
+        status(s, 3).restarts_ago_ms = (0..11).map(|crash| 8_000 + crash * 9_000).collect();
+    };
+    crashes_that_are_few_or_over_are_no_degradation: 3, |s| {
+        status(s, 1).restarts_ago_ms = vec![2_000, 1_000];
+        status(s, 3).restarts_ago_ms = vec![48_000, 39_000, 30_000];
+    };
+    a_leader_without_its_data_folder: 3, |s| status(s, LEADER).has_lost_data = true;
+    a_frozen_node: 3, |s| failed(s, 3, Failure::Frozen);
     another_version_is_drift: 3, |s| status(s, 3).version = "0.4.0".into();
     a_learner_that_catches_up_is_no_degradation: 4, |s| {
         for id in 1..=4 {
@@ -399,6 +425,24 @@ fn member_without_support_for_a_store_version_is_named() {
     }
     let hints = judged(&samples).hints;
     assert!(hints.iter().all(|hint| !hint.contains("store versions")), "{hints:?}");
+}
+
+#[test]
+fn leader_is_slow_only_if_it_has_work_and_a_follower_has_a_free_processor() {
+    let hints = |loads: [(f64, f64); 3]| {
+        let mut samples = cluster(3);
+        for (id, (working, waiting)) in [LEADER, 1, 3].into_iter().zip(loads) {
+            status(&mut samples, id).loop_load = Some(LoopLoad { working, waiting });
+        }
+        let judged = judged(&samples);
+        assert_eq!(judged.verdict == Health::Healthy, judged.hints.is_empty());
+        judged.hints.concat()
+    };
+    let slow = hints([(0.2, 0.8), (0.03, 0.2), (0.03, 0.0)]);
+    assert!(slow.starts_with("n2 leads but is slow") && slow.contains("member lead n3`"), "{slow}");
+    assert_eq!(hints([(0.2, 0.8), (0.03, 0.08), (0.05, 0.3)]), "", "one busy machine");
+    assert_eq!(hints([(0.002, 0.6), (0.002, 0.0), (0.002, 0.0)]), "", "an idle cluster");
+    assert_eq!(hints([(0.95, 0.02), (0.3, 0.0), (0.3, 0.0)]), "", "full load");
 }
 
 #[test]

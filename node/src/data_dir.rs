@@ -3,8 +3,11 @@
 
 pub mod identity;
 pub mod longest_lease;
+pub mod recent_starts;
 pub mod retired;
 pub mod small_file;
+
+use std::path::Path;
 
 pub const ADMIN_SOCKET: &str = "admin.sock";
 pub const JOURNAL_DIR: &str = "journal";
@@ -14,3 +17,10 @@ pub const BACKUP_PREFIX: &str = "backup-";
 /// Prefix of the folders into which `paxosctl restore --set-aside` moves the data of earlier nodes.
 /// The operator can delete them.
 pub const SET_ASIDE_PREFIX: &str = "replaced-";
+
+/// Returns whether the identity or the journal was deleted. A running node still writes to its open
+/// files, but it cannot start again.
+pub fn is_lost(data_dir: &Path) -> bool {
+    let is_missing = |name| matches!(data_dir.join(name).try_exists(), Ok(false));
+    is_missing(identity::IDENTITY) || is_missing(JOURNAL_DIR)
+}

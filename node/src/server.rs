@@ -14,6 +14,7 @@ pub mod fault_injection;
 mod isolation;
 mod leadership_transfer;
 pub mod loading;
+mod loop_load;
 pub mod membership;
 mod memory_limits;
 mod metrics;
@@ -51,6 +52,7 @@ pub use self::tick_timer::TickTimer;
 use crate::clock;
 use crate::command::User;
 use crate::data_dir::identity::Identity;
+use crate::data_dir::recent_starts::Restarts;
 use crate::engine::{Effects, Engine};
 use crate::http::latest_status::LatestStatus;
 use crate::log_writer::{DiskFullPolicy, LogWriter};
@@ -88,6 +90,7 @@ pub struct Server {
     requested_transfer: Option<(RequestedTransfer, oneshot::Sender<AdminReply>)>,
     shutdown: NodeShutdown,
     pub memory_guard: MemoryGuard,
+    pub restarts: Restarts,
     fault_injection: FaultInjection,
     store_thread: StoreThread,
 }
@@ -130,6 +133,7 @@ impl ServerHandle {
             requested_transfer: None,
             shutdown: NodeShutdown::default(),
             memory_guard: MemoryGuard::default(),
+            restarts: Restarts::default(),
             fault_injection: FaultInjection::default(),
             store_thread: StoreThread::new(Arc::clone(&wake)),
             engine,
@@ -345,6 +349,7 @@ pub async fn run(
     handle.server.borrow_mut().tracker.iteration_ended_us =
         (clock::now().mono_us, clock::processor_us());
     loop {
+        let tick_due_us = tick_timer.due_us();
         tokio::select! {
             biased;
             Some(event) = link_events.recv() => handle.server.borrow_mut().on_link(event),
@@ -365,7 +370,7 @@ pub async fn run(
             }
             tick_timer.set(server.next_tick_us(clock::now()));
         }
-        handle.server.borrow_mut().note_iteration();
+        handle.server.borrow_mut().note_iteration(tick_due_us);
         if more || handle.scheduler.is_closed() {
             // Let other tasks run first, so that the runtime asks the kernel for new events.
             // Otherwise peers and other clients would wait for busy clients (PITFALLS 46).

@@ -18,6 +18,7 @@ use crate::clock;
 use crate::command::{Port, split_address};
 use crate::data_dir::identity::{self, Process};
 use crate::data_dir::longest_lease::longest_lease_us;
+use crate::data_dir::recent_starts::{self, Restarts};
 use crate::data_dir::retired::{self, RetiredError};
 use crate::data_dir::small_file::write_durably;
 use crate::data_dir::{ADMIN_SOCKET, JOURNAL_DIR, SNAPSHOT_DIR};
@@ -136,6 +137,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path, set_filter: SetFilt
     let Start { journal, engine, snapshots, uncovered_bytes, peer_disks, .. } =
         start.context("the thread that reads the data from disk ended unexpectedly")??;
     identity::count_process(&config.data_dir, &process)?;
+    let restarts = Restarts::note_start(&config.data_dir, clock::now().wall_ms);
 
     let wake = Arc::new(Notify::new());
     let syncs = Arc::clone(&metrics);
@@ -171,6 +173,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path, set_filter: SetFilt
     let handle =
         ServerHandle::new(setup, engine, links, log_writer, snapshots, membership, latest_status);
     handle.server.borrow_mut().memory_guard = MemoryGuard::new(memory);
+    handle.server.borrow_mut().restarts = restarts;
     has_recovered.send_replace(Some(Rc::clone(&handle)));
     tokio::task::spawn_local(relay::accept(Rc::clone(&handle), relays));
     let stop = Rc::new(Notify::new());
@@ -196,6 +199,7 @@ async fn finish(handle: &ServerHandle, reason: ExitReason) -> Result<()> {
     let _ = std::fs::remove_file(data_dir.join(ADMIN_SOCKET));
     match reason {
         ExitReason::Asked => {
+            recent_starts::note_planned_stop(&data_dir);
             tracing::info!("node stopped");
             Ok(())
         }

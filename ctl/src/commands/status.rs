@@ -26,8 +26,9 @@ use crate::ui::{Cell, Style};
 /// also shows the members with their addresses and shared settings, and what each host runs and
 /// contains. `-o wide-json` prints the same as JSON.
 ///
-/// Exit code 0: healthy. 12: degraded, so the cluster serves requests without full redundancy. 5:
-/// unavailable. 6: the nodes have different data. 11: unknown, because too few nodes could be read.
+/// Exit code 0: healthy. 12: degraded, so the cluster serves requests, but lacks redundancy, refuses
+/// writes or is slow. 5: unavailable. 6: the nodes have different data. 11: unknown, because too few
+/// nodes could be read.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Show the status repeatedly until Ctrl-C.

@@ -9,7 +9,7 @@
 //!
 //! - The restarted node is not healthy: this phase returns the node to its former release and
 //!   configuration. A node that knows no leader counts as not healthy, because the restart may have
-//!   caused this.
+//!   caused this. So does a node that had memory for more data before its restart, and has none now.
 //! - The restarted node is healthy: this phase confirms the trial.
 //! - The state of the restarted node is unknown, for example because the connection was lost: the
 //!   trial continues, and the next run can still confirm it. The trial also continues if this run
@@ -18,6 +18,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use monitoring::format::mebibytes;
+
+use crate::cluster_state;
 use crate::digest;
 use crate::error::{Error, Kind, Result};
 use crate::fleet::Member;
@@ -130,16 +133,35 @@ async fn begin_trial(
     plan: &HostPlan,
     script: &str,
 ) -> Option<(NodeState, Error)> {
+    let lacked_memory = without_memory(run, plan).await.is_some();
     if let Err(error) = start_again(run, member, script).await {
         return Some((NodeState::after(&error), error));
     }
     let deadline = Instant::now() + run.healthy_within;
-    let error = wait_healthy::run(run).await.err()?;
+    let waited = wait_healthy::run(run).await;
+    // A node that was full before must not fail its trial, or no update would work in a full cluster.
+    if let Some(error) = without_memory(run, plan).await.filter(|_| !lacked_memory) {
+        return Some((NodeState::NotHealthy, error));
+    }
+    let error = waited.err()?;
     let state = match wait_healthy::wait(run, deadline, |host| host.id == plan.id).await {
         Ok(()) => NodeState::Healthy,
         Err(own) => NodeState::after(&own),
     };
     Some((state, error))
+}
+
+/// Returns an error if the node reports that it has no memory for more data.
+async fn without_memory(run: &Run<'_>, plan: &HostPlan) -> Option<Error> {
+    let now = cluster_state::read_some(run.fleet, |host| host.id == plan.id).await;
+    let status = now.statuses().find(|status| status.lacks_memory())?;
+    let [data, limit] = [status.store_bytes, status.store_limit_bytes].map(mebibytes);
+    Some(
+        Error::new(Kind::Remote, "the node had no memory for more data, so writes were refused")
+            .on(&*plan.name)
+            .because(format!("the data needs {data}, but the new limit is {limit}"))
+            .hint("raise `store_bytes_max`, or delete keys first"),
+    )
 }
 
 /// Writes the former addresses of a node into the log again, after a failed trial.
@@ -194,7 +216,7 @@ async fn end_trial(
             Err(second) => Err(error.and(second)),
         };
     }
-    let script = format!("node_return {token} 'the node was not healthy in time'");
+    let script = format!("node_return {token} 'the node was not healthy after its restart'");
     let doing = "return to the former release and configuration";
     match member.run_within(doing, &script, SCRIPT_BOUND).await {
         Ok(said) => Ok((said, error)),

@@ -4,17 +4,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hosts::{Host, Inventory};
+use monitoring::health;
 
 use super::{Goal, HostPlan, Membership, Plan, Step, membership_of, preconditions};
+use crate::cluster_state::NodeReport;
 use crate::error::{Error, Kind, Result};
 use crate::facts::{AllFacts, Data, Facts, Former};
 use crate::supervisor::ROLLBACK;
 
 pub fn start(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result<Plan> {
-    plan(inventory, hosts, facts, Goal::Started, |host, facts| match facts.process {
-        Some(_) => Ok(Vec::new()),
-        None => is_installed(host, facts).map(|()| vec![Step::Start]),
-    })
+    let mut plan =
+        plan(inventory, hosts, facts, Goal::Started, |host, facts| match facts.process {
+            Some(_) => Ok(Vec::new()),
+            None => is_installed(host, facts).map(|()| vec![Step::Start]),
+        })?;
+    let is_silent = |found: &Facts| found.report() == NodeReport::Silent;
+    let silent = hosts.iter().filter(|host| facts.get(&host.id).is_some_and(is_silent));
+    plan.notes.extend(silent.map(|host| health::frozen_hint(&host.name)));
+    Ok(plan)
 }
 
 /// Returns the plan that restarts the nodes of `hosts`. Nodes that are down are only started.
@@ -227,6 +234,9 @@ fn plan(
         } else {
             Vec::new()
         };
+        if steps.iter().any(|step| matches!(step, Step::Restart { .. })) {
+            preconditions::can_start_again(inventory, host, facts)?;
+        }
         if !steps.is_empty() || found.process.is_some() {
             plan.hosts.push(HostPlan { steps, ..HostPlan::untouched(host, found, !is_member) });
         }

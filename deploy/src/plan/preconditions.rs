@@ -290,6 +290,24 @@ pub(super) fn no_lost_disk(
     }))
 }
 
+/// Returns an error if the data folder of a running node is gone, because the node could not start
+/// again.
+pub(super) fn can_start_again(inventory: &Inventory, host: &Host, facts: &AllFacts) -> Result<()> {
+    let Some(found) = facts.get(&host.id) else { return Ok(()) };
+    let is_blank = found.data == Data::Blank && found.data_left_in.is_none();
+    // The node also notices a lost journal, but a frozen node reports nothing.
+    if !is_blank && !found.status.as_ref().is_some_and(|status| status.has_lost_data) {
+        return Ok(());
+    }
+    let data_dir = host.data_dir.display();
+    Err(Error::new(Kind::Guard, "cannot restart the node")
+        .on(&*host.name)
+        .because(format!(
+            "its data in {data_dir} is gone, so the node could not start again; it still runs"
+        ))
+        .hint(replace_lost_disk(host, free_id(inventory, facts))))
+}
+
 pub(super) fn replace_lost_disk(host: &Host, free_id: u32) -> String {
     format!(
         "if the data is on a disk that is not mounted, mount it and run the command again. A node that \

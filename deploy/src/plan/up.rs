@@ -47,6 +47,9 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
         }
         let mut host_plan = host_plan(desired, host, found, &plan.cluster_uuid, live.is_some())?;
         let restarts = host_plan.restarts();
+        if restarts {
+            preconditions::can_start_again(inventory, host, facts)?;
+        }
         if let Some(step) = addresses::change(host, &known_addresses, found, restarts) {
             let is_later = |step: &Step| matches!(step, Step::Restart { .. } | Step::CopyInventory);
             let at = host_plan.steps.iter().position(is_later).unwrap_or(host_plan.steps.len());

@@ -45,8 +45,25 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} is down"
-          description: "{{ $labels.node }} on {{ $labels.host }} has not answered for 30 s. Clients notice at most a short pause while the other nodes form a quorum. `paxosctl logs -n {{ $labels.node }}` shows the reason, and `paxosctl start -n {{ $labels.node }}` starts the node."
+          description: "{{ $labels.node }} on {{ $labels.host }} has not answered for 30 s. Clients notice at most a short pause while the other nodes form a quorum. `paxosctl logs -n {{ $labels.node }}` shows the reason, and `paxosctl restart -n {{ $labels.node }}` starts the node, also if it is frozen."
           runbook_url: "monitoring/RUNBOOK.md#paxosnodedown"
+
+      - alert: PaxosNodeRestarting
+        # The node is often down when Prometheus reads it, so use the readings of a whole minute.
+        expr: max_over_time(paxos_recent_restarts[1m]) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} restarted {{ $value }} times in 5 minutes"
+          description: "{{ $labels.node }} crashes, and its host starts it again. Clients of {{ $labels.node }} lose their connections each time, and {{ $labels.node }} cannot replace a failed node. `paxosctl logs -n {{ $labels.node }}` shows why it crashes."
+          runbook_url: "monitoring/RUNBOOK.md#paxosnoderestarting"
+
+      - alert: PaxosDataFolderLost
+        expr: paxos_data_folder_lost == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: the data folder of {{ $labels.node }} is gone"
+          description: "{{ $labels.node }} still runs, but cannot start again. Clients notice nothing yet. If the folder was only moved or unmounted, put it back. Otherwise run `paxosctl member replace {{ $labels.node }} NEW`."
+          runbook_url: "monitoring/RUNBOOK.md#paxosdatafolderlost"
 
       - alert: PaxosQuorumAtRisk
         # With one or two voters, this is always so. Do not report it.
@@ -187,6 +204,19 @@ groups:
           description: "The disk of {{ $labels.node }} is slow. Writes become slow only if the quorum needs this disk. While a sync takes longer than half a second, {{ $labels.node }} accepts no writes. Look for other programs that use the disk. If {{ $labels.node }} is the leader, run `paxosctl member lead`."
           runbook_url: "monitoring/RUNBOOK.md#paxossyncslow"
 
+      - alert: PaxosLeaderSlow
+        # If all nodes wait for a processor, another leader would not help.
+        expr: |
+          (paxos_loop_waiting_ratio >= 0.5 and paxos_loop_working_ratio >= 0.01 and paxos_is_leader == 1)
+            and on (cluster)
+          (paxos_loop_waiting_ratio <= clamp_max(paxos_loop_working_ratio, 0.1) and paxos_is_voter == 1)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} leads but is slow"
+          description: "{{ $labels.node }} waits for a processor {{ $value | humanizePercentage }} of the time, and another voter does not. All requests are slow. Run `paxosctl status`: it names the node for `paxosctl member lead`."
+          runbook_url: "monitoring/RUNBOOK.md#paxosleaderslow"
+
       - alert: PaxosCommitSlow
         expr: cluster:paxos_commit_duration_seconds:p99_5m > 0.5
         for: 5m
@@ -232,7 +262,7 @@ groups:
 
       - alert: PaxosDiskNearlyFull
         # Also fires for a disk that fills slowly. PaxosDiskFullSoon looks only four hours ahead.
-        expr: paxos_data_disk_free_bytes / (paxos_data_disk_size_bytes > 0) < 0.1
+        expr: paxos_data_disk_free_bytes / (paxos_data_disk_size_bytes > 0) < 0.1 unless on (cluster) paxos_read_only == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -240,15 +270,43 @@ groups:
           description: "Clients notice nothing yet. Writes that add data are refused (OOM) when the disk of the leader is full, or the disks of too many followers. Free some space, but never delete files of the data directory."
           runbook_url: "monitoring/RUNBOOK.md#paxosdisknearlyfull"
 
+      - alert: PaxosInodesNearlyUsedUp
+        expr: paxos_data_disk_free_inodes / (paxos_data_disk_inodes > 0) < 0.1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: only {{ $value | humanizePercentage }} of the inodes of {{ $labels.node }} are free"
+          description: "Without inodes, {{ $labels.node }} can create no files, so its disk counts as full. Look for many small files on that disk, and delete them. `paxosctl exec -n {{ $labels.node }} -- df -i` shows the disks."
+          runbook_url: "monitoring/RUNBOOK.md#paxosinodesnearlyusedup"
+
+      - alert: PaxosReadOnly
+        expr: max by (cluster) (paxos_read_only) == 1
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: read-only: disks are full"
+          description: "Writes that add data are refused (OOM); reads and DEL still work. `paxosctl status` names the disks. Delete keys that are not needed, or other files on these disks."
+          runbook_url: "monitoring/RUNBOOK.md#paxosreadonly"
+
       - alert: PaxosStoreNearlyFull
-        # A limit of 0 means no limit.
-        expr: paxos_store_bytes / (paxos_store_limit_bytes > 0) > 0.9
+        # A limit of 0 means no limit. At the limit, PaxosStoreFull fires instead.
+        expr: paxos_store_bytes / (paxos_store_limit_bytes > 0) > 0.9 unless paxos_store_limit_bytes - paxos_store_bytes < 4096
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: the data uses {{ $value | humanizePercentage }} of the memory limit of {{ $labels.node }}"
           description: "Clients notice nothing yet. At 100%, the leader refuses writes that add data (OOM), even if {{ $labels.node }} is a follower: the smallest limit of all connected nodes counts. Delete keys, or add memory and raise `store_bytes_max` on every node."
           runbook_url: "monitoring/RUNBOOK.md#paxosstorenearlyfull"
+
+      - alert: PaxosStoreFull
+        # The leader refuses a write that would exceed its limit, so the data never reaches it exactly.
+        expr: (paxos_store_limit_bytes > 0) - paxos_store_bytes < 4096
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: writes are refused: {{ $labels.node }} has no memory for more data"
+          description: "Writes that add data are refused (OOM), even if {{ $labels.node }} is a follower; reads and DEL still work. Delete keys, or raise `store_bytes_max` and run `paxosctl up -n {{ $labels.node }}`."
+          runbook_url: "monitoring/RUNBOOK.md#paxosstorefull"
 
       - alert: PaxosSnapshotStale
         expr: |

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::findings::{self, Finding, Severity};
 use super::view::View;
 use super::{Health, Row, State};
-use crate::format::{harmless, millis};
+use crate::format::harmless;
 use crate::membership;
 use crate::sample::{Failure, Sample};
 use crate::status::{Ballot, MemberRole, NodeStatus, Refused, Role, writers_slowed};
@@ -15,13 +16,23 @@ const KEEP_EVIDENCE: &str = "Stop all clients that write, do not delete any data
 
 impl View<'_> {
     /// Returns hints for the operator, the most urgent first.
-    pub(super) fn hints(&self, samples: &[Sample], rows: &[Row], verdict: Health) -> Vec<String> {
+    pub(super) fn hints(
+        &self,
+        samples: &[Sample],
+        rows: &[Row],
+        verdict: Health,
+        findings: &[Finding],
+    ) -> Vec<String> {
         let mut hints = Vec::new();
         match verdict {
             Health::Unavailable => hints.push(self.why_unavailable()),
             Health::Unknown => hints.push(why_unknown(rows).to_owned()),
             _ => {}
         }
+        let text = |Finding { what, next_step, .. }: &Finding| format!("{what}: {next_step}");
+        let urgent = findings.partition_point(|finding| finding.severity < Severity::Advice);
+        let (urgent, advice) = findings.split_at(urgent);
+        hints.extend(urgent.iter().map(text));
         let hint = |(sample, row)| node_hint(sample, row, self.is_alive_but_unread(sample));
         hints.extend(samples.iter().zip(rows).filter_map(hint));
         let slowed = self.leader.and_then(|leader| writers_slowed(&leader.peers));
@@ -33,9 +44,7 @@ impl View<'_> {
         }));
         hints.extend(self.older_copy_hints());
         hints.extend(self.refused_hints());
-        hints.extend(rows.iter().filter_map(disk_hint));
-        hints.extend(self.slow_leader_hint(rows));
-        hints.extend(rows.iter().filter_map(slow_sync_hint));
+        hints.extend(advice.iter().map(text));
         hints.extend(self.version_hint(rows));
         hints.extend(self.store_version_hints());
         hints.extend(self.membership_hints(rows));
@@ -75,23 +84,6 @@ impl View<'_> {
             )
         };
         copies.into_iter().map(hint).collect()
-    }
-
-    fn slow_leader_hint(&self, rows: &[Row]) -> Option<String> {
-        let leader = rows.iter().find(|row| row.state == State::Leader)?;
-        let (own_us, id) = (leader.sync_p99_us?, leader.id);
-        let followers = rows.iter().filter(|row| row.id != id && self.healthy.contains(&row.id));
-        let is_choice = |row: &&Row| {
-            row.sync_p99_us.is_some() && row.disk_used_percent < Some(DISK_PERCENT_MAX)
-        };
-        let fastest = followers.filter(is_choice).min_by_key(|row| row.sync_p99_us)?;
-        let other_us = fastest.sync_p99_us.filter(|us| own_us >= SLOW_LEADER_US.max(4 * us))?;
-        let (name, other) = (&leader.node, &fastest.node);
-        let (took, other_took) = (millis(own_us), millis(other_us));
-        Some(format!(
-            "the disk of the leader {name} is slower than that of {other} (a sync takes {took}, on \
-             {other} {other_took}): `paxosctl member lead {other}` makes writes faster"
-        ))
     }
 
     /// Returns one hint for each pair of members that are not connected, because one refuses the
@@ -177,32 +169,6 @@ impl View<'_> {
     }
 }
 
-/// Limit for the used disk space, in per cent. The alert PaxosDiskNearlyFull has the same limit.
-const DISK_PERCENT_MAX: u64 = 90;
-/// Limit for the 99th percentile of the sync times. The alert PaxosSyncSlow has the same limit.
-const SLOW_SYNC_US: u64 = 100_000;
-/// If the leader's syncs take less time than this, do not recommend a follower with a faster disk.
-const SLOW_LEADER_US: u64 = 40_000;
-
-fn disk_hint(row: &Row) -> Option<String> {
-    let percent = row.disk_used_percent.filter(|percent| *percent >= DISK_PERCENT_MAX)?;
-    let name = &row.node;
-    Some(format!(
-        "the disk of {name} is {percent}% full, and a node with a full disk accepts no writes: free \
-         some space, but delete nothing in the data folder. `paxosctl exec -n {name} -- df -h` shows \
-         the disks"
-    ))
-}
-
-fn slow_sync_hint(row: &Row) -> Option<String> {
-    let took = row.sync_p99_us.filter(|took_us| *took_us >= SLOW_SYNC_US).map(millis)?;
-    let name = &row.node;
-    Some(format!(
-        "the disk of {name} is slow: a sync takes {took} (99th percentile of the last minute). \
-         `paxosctl check -n {name}` measures the disk"
-    ))
-}
-
 fn why_unknown(rows: &[Row]) -> &'static str {
     if rows.iter().all(|row| row.state == State::Unreachable) {
         "no host can be reached, so the fault may be the network of this machine"
@@ -212,12 +178,19 @@ fn why_unknown(rows: &[Row]) -> &'static str {
     }
 }
 
+/// Describes a node whose process runs, but does not return its status.
+pub fn frozen_hint(name: &str) -> String {
+    format!("{name} runs, but it does not answer: {}", findings::restart_if_frozen(name))
+}
+
 /// Describes the problem of one member, if it has one. `is_alive` is true if the status of the node
 /// could not be read, but the node certainly runs.
 fn node_hint(sample: &Sample, row: &Row, is_alive: bool) -> Option<String> {
     let (name, reason) = (&row.node, row.reason.as_ref()?);
     Some(match (row.state, &sample.outcome) {
         (State::NonMember, _) => return None,
+        // The finding has a hint of its own.
+        (_, Ok(reading)) if findings::unreliable(&reading.status).is_some() => return None,
         (State::Down, _) => format!(
             "{name} is down ({reason}): `paxosctl logs -n {name}` shows why, `paxosctl start -n \
              {name}` starts it again"
@@ -226,10 +199,10 @@ fn node_hint(sample: &Sample, row: &Row, is_alive: bool) -> Option<String> {
             "the host of {name} answers neither HTTP nor ssh ({reason}): check its power and its \
              network; `paxosctl check -n {name}` tries again"
         ),
+        (_, Err(Failure::Frozen(_))) => frozen_hint(name),
         (State::NoAnswer, _) => format!(
-            "{name} has not answered yet, so it is unknown whether it runs ({reason}): \
-             `paxosctl status --timeout 60s` waits longer, `paxosctl logs -n {name}` shows its last \
-             messages"
+            "{name} has not answered in time ({reason}): `paxosctl status --timeout 60s` waits \
+             longer. If the node is frozen, `paxosctl restart -n {name}` ends it and starts it again"
         ),
         (State::Unreadable, Err(Failure::Forbidden(_))) => format!(
             "{name} is alive, but does not let this machine read its status ({reason}): add this \

@@ -14,7 +14,7 @@ impl Health {
     pub fn meaning(self) -> &'static str {
         match self {
             Health::Healthy => "The cluster serves requests with full redundancy.",
-            Health::Degraded => "The cluster serves requests, but without full redundancy.",
+            Health::Degraded => "The cluster serves requests, but it needs attention.",
             Health::Unavailable => "The cluster serves no requests.",
             Health::Unknown => "Too few nodes answer to tell whether the cluster serves requests.",
             Health::Divergent => "Two nodes contradict each other. Clients may read wrong data.",
@@ -35,6 +35,7 @@ impl ClusterStatus {
             let read = self.up - self.unreadable;
             parts.push(format!("{read} of {} could be read", counted(self.total, "node")));
         } else {
+            parts.extend(self.refuses_writes.then(|| "writes are refused".to_owned()));
             parts.push(format!("{}/{} up", self.up, self.total));
             parts.push(match &self.leader {
                 Some(Leader { name, ballot, for_ms, .. }) => {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::findings::{self, Finding};
 use super::{Expectations, Leader, Row, State, most_common};
 use crate::format::used_percent;
 use crate::sample::{Failure, Sample, Target};
@@ -53,8 +54,23 @@ impl<'a> View<'a> {
         self.statuses.iter().filter(|status| self.configuration.is_voter(status.id)).count()
     }
 
+    /// Returns the findings about all members and the leader, the most urgent first.
+    pub(super) fn findings(&self) -> Vec<Finding> {
+        let members = self.statuses.iter().copied().filter(|status| self.is_member(status.id));
+        let mut found: Vec<Finding> = members.clone().flat_map(findings::of_node).collect();
+        if let Some(leader) = self.leader {
+            let follows = |s: &&NodeStatus| s.id != leader.id && self.healthy.contains(&s.id);
+            found.extend(findings::of_leader(leader, &members.filter(follows).collect::<Vec<_>>()));
+        }
+        found.sort_by_key(|finding| finding.severity);
+        found
+    }
+
     /// Returns the reason why this node is not healthy, or `None` if it is healthy.
     fn problem(&self, status: &NodeStatus) -> Option<String> {
+        if let Some(finding) = findings::unreliable(status) {
+            return Some(finding.what);
+        }
         if let Err(reason) = status.readiness(self.lag_slots_max) {
             return Some(reason);
         }
@@ -81,7 +97,7 @@ impl<'a> View<'a> {
         let followed = self.healthy.contains(&leader.id) && self.healthy.len() >= self.quorum;
         let connected = |peer: &&Peer| peer.connected && self.configuration.is_voter(peer.id);
         let reached = 1 + leader.peers.iter().filter(connected).count();
-        let says_so = leader.readiness(self.lag_slots_max).is_ok() && reached >= self.quorum;
+        let says_so = leader.serves(self.lag_slots_max) && reached >= self.quorum;
         (followed || says_so).then(|| self.describe(leader.id, leader))
     }
 
@@ -112,9 +128,10 @@ impl<'a> View<'a> {
                 }
                 Some(Err(Failure::Stopped(_) | Failure::Recovering(_))) => false,
                 Some(Err(Failure::Refused(_))) => self.link_to(id).is_some(),
-                Some(Err(Failure::Unreachable(_) | Failure::Unexpected(_))) | None => {
-                    self.statuses.is_empty() || self.link_to(id).is_some()
-                }
+                Some(Err(
+                    Failure::Unreachable(_) | Failure::Unexpected(_) | Failure::Frozen(_),
+                ))
+                | None => self.statuses.is_empty() || self.link_to(id).is_some(),
                 Some(Err(Failure::Silent(_) | Failure::NoLogin(_) | Failure::Forbidden(_))) => true,
             }
         };
@@ -134,7 +151,9 @@ impl<'a> View<'a> {
         let id = sample.target.id;
         self.is_member(id)
             && match &sample.outcome {
-                Ok(_) | Err(Failure::Stopped(_) | Failure::Unexpected(_)) => false,
+                Ok(_) | Err(Failure::Stopped(_) | Failure::Unexpected(_) | Failure::Frozen(_)) => {
+                    false
+                }
                 Err(Failure::Forbidden(_)) => true,
                 Err(_) => self.link_to(id).is_some(),
             }
@@ -173,6 +192,7 @@ impl<'a> View<'a> {
                     Failure::Unexpected(_) => State::Unexpected,
                     Failure::Recovering(_) => State::Recovering,
                     Failure::Stopped(_) => State::Down,
+                    Failure::Frozen(_) => State::NoAnswer,
                     Failure::Forbidden(_) | Failure::NoLogin(_) => State::Unreadable,
                     _ if link.is_some() => State::Unreadable,
                     Failure::Silent(_) => State::NoAnswer,

@@ -32,6 +32,7 @@ pub trait Disk: Send + Sync {
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Makes every creation, renaming and removal of a file durable.
     fn sync_dir(&self) -> io::Result<()>;
+    /// Returns the space for new files. It is 0 if the disk has no inode for a new file.
     fn free_bytes(&self) -> io::Result<u64>;
     /// Returns a new random number that clients cannot guess. The checksums of the journal depend
     /// on it, so that no client can send a value that looks like valid journal data.
@@ -226,7 +227,9 @@ impl Disk for RealDisk {
 
     fn free_bytes(&self) -> io::Result<u64> {
         let figures = statvfs(&self.directory)?;
-        Ok(figures.f_bavail.saturating_mul(figures.f_frsize))
+        // A file system that creates inodes on demand reports that it has none.
+        let lacks_inodes = figures.f_files > 0 && figures.f_favail == 0;
+        Ok(if lacks_inodes { 0 } else { figures.f_bavail.saturating_mul(figures.f_frsize) })
     }
 
     fn random_u64(&self) -> u64 {

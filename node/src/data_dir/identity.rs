@@ -34,7 +34,7 @@ use crate::settings::store_version_newest;
 use crate::tls::{KeyError, NodeKey};
 
 const SCHEMA: u32 = 1;
-const IDENTITY: &str = "identity";
+pub(super) const IDENTITY: &str = "identity";
 const PARTIAL: &str = "identity.partial";
 const STARTS: &str = "starts";
 /// The node reads at most this much of the identity file. A valid file has about 400 bytes.

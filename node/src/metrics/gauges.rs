@@ -27,11 +27,22 @@ pub(super) fn set(e: &Exposition, status: &NodeStatus, peer_names: &BTreeSet<Str
         (&table::JOURNAL_BYTES, status.journal_bytes),
         (&table::DATA_DISK_FREE, status.disk_free_bytes),
         (&table::DATA_DISK_SIZE, status.disk_total_bytes),
+        (&table::DATA_DISK_FREE_INODES, status.disk_free_inodes),
+        (&table::DATA_DISK_INODES, status.disk_total_inodes),
+        (&table::DATA_LOST, status.has_lost_data.into()),
+        (&table::READ_ONLY, status.is_read_only.into()),
+        (&table::STORE_BYTES, status.store_bytes),
+        (&table::STORE_BYTES_LIMIT, status.store_limit_bytes),
+        (&table::RECENT_RESTARTS, status.restarts_ago_ms.len() as u64),
         (&table::SNAPSHOT_SLOT, status.snapshot_slot),
     ] {
         e.gauge(metric).set(value as f64);
     }
     e.gauge(&table::LEASE_REMAINING).set(seconds(status.lease_remaining_us));
+    if let Some(load) = status.loop_load {
+        e.gauge(&table::LOOP_WORKING).set(load.working);
+        e.gauge(&table::LOOP_WAITING).set(load.waiting);
+    }
     if let Some(newest) = status.state_hashes.last() {
         e.gauge(&table::STATE_HASH_SLOT).set(newest.slot as f64);
         e.gauge(&table::STATE_HASH_LOW48).set(newest.low48() as f64);

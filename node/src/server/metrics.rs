@@ -27,12 +27,15 @@ pub fn woke_up() {
 impl Server {
     /// Measures the time since the end of the last iteration, without idle time. A message from a
     /// peer may have to wait this long, because client connections also work between two
-    /// iterations.
-    pub(super) fn note_iteration(&mut self) {
+    /// iterations. `tick_due_us` is the time at which the timer was set to wake the event loop.
+    pub(super) fn note_iteration(&mut self, tick_due_us: u64) {
         let ends_us = (clock::now().mono_us, clock::processor_us());
         let ended_us = std::mem::replace(&mut self.tracker.iteration_ended_us, ends_us);
         let took_us = ends_us.0.saturating_sub(ended_us.0.max(WOKE_US.get()));
         let worked_us = ends_us.1.saturating_sub(ended_us.1).min(took_us);
+        // A thread that gets no processor also wakes up late.
+        let due_us = ended_us.0.max(WOKE_US.get().min(tick_due_us));
+        self.tracker.load_meter.note(ends_us.0, ends_us.0.saturating_sub(due_us), worked_us);
         self.metrics.loop_seconds.observe(seconds(took_us));
         let (longest, most_work) = (&self.metrics.loop_longest, &self.metrics.loop_most_work);
         longest.set(longest.get().max(seconds(took_us)));
@@ -75,8 +78,6 @@ impl Server {
             (&table::CLIENT_MEMORY, clients.bytes()),
             (&table::CLIENT_MEMORY_LIMIT, clients.bytes_max()),
             (&table::CLIENT_INFLIGHT, self.engine.pending_count()),
-            (&table::STORE_BYTES, self.engine.store_figures().memory_bytes),
-            (&table::STORE_BYTES_LIMIT, self.engine.data_bytes_max() as usize),
         ] {
             e.gauge(metric).set(value as f64);
         }

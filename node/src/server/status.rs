@@ -10,6 +10,7 @@ use rustix::fs::StatVfs;
 
 use super::{Server, Setup, event_trace};
 use crate::command::{ConnectionState, MemberView, ServerFigures, ServerView, User, split_address};
+use crate::data_dir;
 use crate::engine::clients::ClientId;
 use crate::engine::divergence::State;
 use crate::peers::OlderCopy;
@@ -192,15 +193,24 @@ impl Server {
             is_ready_to_serve: Some(replica.is_ready_to_serve()),
             can_accept: can_accept_reason.is_none(),
             can_accept_reason,
+            disk_is_full: self.log_writer.state.is_full(),
+            is_read_only: replica.leading().is_some() && replica.lacks_space(now),
+            has_lost_data: data_dir::is_lost(&config.data_dir),
             alone,
             refused: self.refused(),
             journal_bytes: self.log_writer.state.journal_bytes.load(Relaxed),
             disk_free_bytes: disk_bytes(|disk| disk.f_bavail),
             disk_total_bytes: disk_bytes(|disk| disk.f_blocks),
+            disk_free_inodes: disk.as_ref().map_or(0, |disk| disk.f_favail),
+            disk_total_inodes: disk.as_ref().map_or(0, |disk| disk.f_files),
+            store_bytes: self.engine.store_figures().memory_bytes as u64,
+            store_limit_bytes: self.engine.data_bytes_max(),
             sync_p99_us: self.metrics.recent_syncs.p99_us(),
             state_hashes: self.engine.divergence.own().map(state_hash).collect(),
             uptime_ms: self.latest_status.started.elapsed().as_millis() as u64,
             starts: self.links.starts(),
+            restarts_ago_ms: self.restarts.ago_ms(now.wall_ms),
+            loop_load: self.tracker.load_meter.load(),
             insecure: self.insecure(),
             chaos: self.fault_injection.kinds(),
             store_version_newest: replica.store_version_newest(),

@@ -6,6 +6,7 @@ use monitoring::exposition::Exposition;
 use monitoring::metrics as table;
 use paxos::{Deposed, Now};
 
+use super::loop_load::LoadMeter;
 use crate::metrics::seconds;
 
 #[derive(Default)]
@@ -13,6 +14,7 @@ pub(super) struct StatusTracker {
     /// When the last iteration of the event loop ended: the time, and the processor time that the
     /// event loop's thread had used until then. Both in microseconds.
     pub(super) iteration_ended_us: (u64, u64),
+    pub(super) load_meter: LoadMeter,
     pub(super) next_publish_us: u64,
     leader: Option<u32>,
     /// The current leader, or the last known leader.

@@ -44,6 +44,10 @@ impl TickTimer {
         self.at_us = u64::MAX;
     }
 
+    pub(super) fn due_us(&self) -> u64 {
+        self.at_us
+    }
+
     /// Begins a tick if enough time has passed since the last one. Returns whether the tick begins.
     pub(super) fn begin_tick(&mut self, now: Now) -> bool {
         let begins = now.mono_us >= self.last_tick_us + TICK_US;

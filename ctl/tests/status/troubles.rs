@@ -1,0 +1,227 @@
+//! Troubles of nodes that still run. Each scenario causes one, checks what clients get and what
+//! `status` says, and then follows the suggested step until the cluster is healthy.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::Cluster;
+use crate::lab_site::{HEALTHY, Said, Site, eventually};
+
+const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
+/// With small files, a few writes use up the space that the journal has reserved.
+const SMALL_FILES: &str =
+    "segment_bytes = 1048576\ncommand_bytes_max = 262144\nsnapshot_every_bytes = 4194304\n";
+const SMALL_LIMIT: &str = "store_bytes_max = 1048576\n";
+
+#[test]
+fn status_names_troubles_of_running_nodes_and_its_next_step_helps() {
+    let Some(site) = Site::new("troubles", 3) else { return };
+    let cluster = Cluster { inventory: site.open_inventory_with(SMALL_FILES), site };
+    let disk =
+        "mkdir -p /var/lib/paxos && mount -t tmpfs -o size=64m,nr_inodes=500 none /var/lib/paxos";
+    cluster.on_all(disk);
+    cluster.ctl(&["up"]).expect(0);
+    cluster.ctl(&["member", "lead", "n1"]).expect(0);
+
+    one_small_memory_limit_refuses_all_writes(&cluster);
+    crashes_count_but_planned_restarts_do_not(&cluster);
+    frozen_node_needs_a_restart(&cluster);
+    leader_without_a_processor_is_slow(&cluster);
+    full_disks_are_read_only(&cluster, "cat /dev/zero > filler", "is full", "df -h");
+    let small_files = "for n in $(seq 500); do touch filler$n || break; done";
+    full_disks_are_read_only(&cluster, small_files, "has no inodes left", "df -i");
+    node_without_its_data_folder_is_replaced(&cluster);
+}
+
+impl Cluster {
+    fn on_all(&self, script: &str) {
+        for host in HOSTS {
+            self.on(host, script);
+        }
+    }
+
+    fn pid(&self, host: &str) -> Pid {
+        eventually("the node runs", || {
+            let pids = self.site.lab.processes(host, "paxos-node").unwrap();
+            Pid::from_raw(*pids.first()?)
+        })
+    }
+
+    /// Waits until `status` says degraded with these words, and returns its output.
+    #[track_caller]
+    fn degraded(&self, words: &str) -> Said {
+        eventually(words, || self.degraded_now(words))
+    }
+
+    fn degraded_now(&self, words: &str) -> Option<Said> {
+        let said = self.ctl(&["status"]);
+        let says_so = said.code == 12 && said.stdout.contains(words);
+        says_so.then(|| said.says("degraded")).inspect(|said| crate::show(&said.stdout))
+    }
+
+    /// Writes 100 kB under this key. Returns false if the cluster refuses it with `OOM`.
+    fn write(&self, key: usize) -> bool {
+        let said = self.ctl(&["call", "SET", &format!("k{key}"), &"v".repeat(100_000)]);
+        !said.stdout.contains("OOM") && !said.stderr.contains("OOM")
+    }
+
+    fn write_until_refused(&self) {
+        assert!((0..300).any(|key| !self.write(key)), "no write was refused");
+    }
+
+    fn is_healthy_again(&self) {
+        let said = self.ctl(&HEALTHY).expect(0);
+        assert!(!said.stdout.contains("hint"), "{}", said.stdout);
+        self.ctl(&["call", "SET", "k", "v"]).expect(0).says("OK");
+    }
+}
+
+fn one_small_memory_limit_refuses_all_writes(cluster: &Cluster) {
+    let settings = cluster.site.path("patient.toml");
+    let without_limit = fs::read_to_string(&settings).unwrap();
+    assert!((0..20).all(|key| cluster.write(key)));
+    fs::write(&settings, format!("{without_limit}{SMALL_LIMIT}")).unwrap();
+    let said = cluster.ctl(&["up", "-n", "n2"]).expect(4).says("went back to release");
+    crate::show(&said.stderr);
+    said.says("no memory for more data").says("the new limit is 1.0 MiB");
+    cluster.is_healthy_again();
+
+    // Without data, the trial passes. The limit is reached later.
+    cluster.ctl(&["call", "FLUSHALL"]).expect(0);
+    cluster.ctl(&["up", "-n", "n2"]).expect(0);
+    cluster.write_until_refused();
+    let said = cluster.degraded("writes are refused: n2 has no memory for more data");
+    said.says("raise `store_bytes_max`").says(" up -n n2`");
+    fs::write(&settings, without_limit).unwrap();
+    cluster.ctl(&["up", "-n", "n2"]).expect(0);
+    // n2 has had four planned restarts, and `status` must not mention them.
+    cluster.is_healthy_again();
+    cluster.ctl(&["call", "FLUSHALL"]).expect(0);
+}
+
+fn crashes_count_but_planned_restarts_do_not(cluster: &Cluster) {
+    let crash = || {
+        let starts = || cluster.on("n2", "wc -l < /var/lib/paxos/recent_starts");
+        let before = starts();
+        kill_process(cluster.pid("n2"), Signal::KILL).unwrap();
+        eventually("the host starts n2 again", || (starts() != before).then_some(()));
+    };
+    crash();
+    crash();
+    cluster.is_healthy_again();
+    let said = eventually("the crashes are named", || {
+        crash();
+        cluster.degraded_now(" times in 5 minutes: ")
+    });
+    said.says("n2 restarted ").says(" logs -n n2`").says("can lose 0 more");
+    // The crashes must not block an operator, and a planned restart begins a new count.
+    cluster.ctl(&["restart", "-n", "n2", "--yes"]).expect(0);
+    cluster.is_healthy_again();
+}
+
+fn frozen_node_needs_a_restart(cluster: &Cluster) {
+    kill_process(cluster.pid("n3"), Signal::STOP).unwrap();
+    let words = "n3 runs, but it does not answer: if it stays frozen, ";
+    let said = cluster.degraded(words).says(" restart -n n3`");
+    assert!(!said.stdout.contains("unknown"), "{}", said.stdout);
+    cluster.ctl(&["start", "-n", "n3"]).says(words);
+    cluster.ctl(&["restart", "-n", "n3", "--yes"]).expect(0);
+    cluster.on("n3", "test ! -e /opt/paxos/service/killed");
+    cluster.is_healthy_again();
+}
+
+/// Ends the threads of a scenario, also after a panic.
+struct EndsThreads<'a>(&'a AtomicBool);
+
+impl Drop for EndsThreads<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Relaxed);
+    }
+}
+
+fn leader_without_a_processor_is_slow(cluster: &Cluster) {
+    cluster.ctl(&["member", "lead", "n1"]).expect(0);
+    // Other tests use the same processors. With this priority, the nodes run as on hosts of their own.
+    let schedule = |policy: &str| {
+        for pid in HOSTS.map(|host| cluster.pid(host).as_raw_nonzero().to_string()) {
+            let mut chrt = Command::new("chrt");
+            assert!(
+                chrt.args(["-a", "-p"])
+                    .args(policy.split(' '))
+                    .arg(pid)
+                    .status()
+                    .unwrap()
+                    .success()
+            );
+        }
+    };
+    let (leader, is_over) = (cluster.pid("n1"), AtomicBool::new(false));
+    let mut client = TcpStream::connect((cluster.site.address("n1"), 6379)).unwrap();
+    schedule("--rr 1");
+    thread::scope(|threads| {
+        let _ends = EndsThreads(&is_over);
+        // Give the leader a fifth of the time, as the program `cpulimit` does.
+        threads.spawn(|| {
+            while !is_over.load(Relaxed) {
+                for (signal, ms) in [(Signal::STOP, 80), (Signal::CONT, 20)] {
+                    kill_process(leader, signal).unwrap();
+                    thread::sleep(Duration::from_millis(ms));
+                }
+            }
+        });
+        threads.spawn(|| {
+            while !is_over.load(Relaxed) {
+                client.write_all(&b"SET k v\r\n".repeat(500)).unwrap();
+                assert!(client.read(&mut [0; 1 << 16]).unwrap() > 0);
+            }
+        });
+        let said = cluster.degraded("n1 leads but is slow").stdout;
+        let (_, step) = said.split_once(" member lead ").unwrap();
+        cluster.ctl(&["member", "lead", &step[..2]]).expect(0);
+        cluster.ctl(&HEALTHY).expect(0);
+    });
+    schedule("--other 0");
+    cluster.ctl(&["member", "lead", "n1"]).expect(0);
+}
+
+fn full_disks_are_read_only(cluster: &Cluster, fill: &str, state: &str, df: &str) {
+    cluster.ctl(&["call", "MSET", "kept", "precious", "gone", "v"]).expect(0);
+    cluster.on_all(&format!("cd /var/lib/paxos; {fill}; true"));
+    cluster.degraded(&format!("the disk of n3 {state}")).says(&format!(" exec -n n3 -- {df}`"));
+    let said = eventually("the cluster is read-only", || {
+        cluster.write_until_refused();
+        cluster.degraded_now("read-only: disks are full")
+    });
+    said.says("writes are refused").says(" call DEL KEY`").says(state);
+    eventually("a deletion", || (cluster.ctl(&["call", "DEL", "gone"]).code == 0).then_some(()));
+    eventually("a read", || cluster.ctl(&["call", "GET", "kept"]).stdout.find("precious"));
+    cluster.on_all("rm /var/lib/paxos/filler*");
+    cluster.is_healthy_again();
+    cluster.ctl(&["call", "FLUSHALL"]).expect(0);
+}
+
+fn node_without_its_data_folder_is_replaced(cluster: &Cluster) {
+    cluster.ctl(&["member", "lead", "n1"]).expect(0);
+    let pid = cluster.pid("n3");
+    cluster.on("n3", "rm -r /var/lib/paxos/*");
+    let said = cluster.degraded("the data folder of n3 is gone");
+    said.says(" member replace n3 NEW`").says("can lose 0 more");
+    let said = cluster.ctl(&["restart", "-n", "n3", "--yes"]).expect(7);
+    crate::show(&said.stderr);
+    said.says("could not start again").says(" member replace n3 n4`");
+    assert_eq!(cluster.pid("n3"), pid);
+    cluster.ctl(&["restart", "-n", "n2", "--yes"]).expect(7).says("n3 has lost its data folder");
+
+    let text = fs::read_to_string(&cluster.inventory).unwrap();
+    let text = text.replace("name = \"n3\"", "name = \"n4\"").replace("id = 3", "id = 4");
+    fs::write(&cluster.inventory, text).unwrap();
+    cluster.ctl(&["member", "replace", "n3", "n4", "--yes"]).expect(0);
+    cluster.is_healthy_again();
+}

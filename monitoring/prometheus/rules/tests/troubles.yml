@@ -1,0 +1,132 @@
+# Alerts about nodes that answer, but are in trouble. `paxosctl status` has the same limits.
+rule_files: [../recording.yml, ../alerts.yml]
+group_eval_order: [paxos-recording, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
+evaluation_interval: 30s
+tests:
+  - name: 'PaxosNodeRestarting fires after three crashes, also while the node is down'
+    interval: 30s
+    input_series:
+      - {series: 'paxos_recent_restarts{cluster="demo",node="n2"}', values: '0 2 2 11 stale 0x5'}
+    alert_rule_test:
+      - alertname: PaxosNodeRestarting
+        eval_time: 1m
+        exp_alerts: []
+      - alertname: PaxosNodeRestarting
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: demo, node: n2}
+            exp_annotations:
+              summary: 'demo: n2 restarted 11 times in 5 minutes'
+              description: 'n2 crashes, and its host starts it again. Clients of n2 lose their connections each time, and n2 cannot replace a failed node. `paxosctl logs -n n2` shows why it crashes.'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosnoderestarting'
+      - alertname: PaxosNodeRestarting
+        eval_time: 4m
+        exp_alerts: []
+
+  - name: 'PaxosDataFolderLost fires at once'
+    interval: 30s
+    input_series:
+      - {series: 'paxos_data_folder_lost{cluster="demo",node="n2"}', values: '0 0 1'}
+    alert_rule_test:
+      - alertname: PaxosDataFolderLost
+        eval_time: 30s
+        exp_alerts: []
+      - alertname: PaxosDataFolderLost
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: demo, node: n2}
+            exp_annotations:
+              summary: 'demo: the data folder of n2 is gone'
+              description: 'n2 still runs, but cannot start again. Clients notice nothing yet. If the folder was only moved or unmounted, put it back. Otherwise run `paxosctl member replace n2 NEW`.'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosdatafolderlost'
+
+  - name: 'PaxosLeaderSlow fires for a busy leader, but not if all nodes wait or the leader is idle'
+    interval: 30s
+    input_series:
+      - {series: 'paxos_is_leader{cluster="demo",node="n1"}', values: '1x14'}
+      - {series: 'paxos_is_voter{cluster="demo",node="n1"}', values: '1x14'}
+      - {series: 'paxos_is_voter{cluster="demo",node="n2"}', values: '1x14'}
+      - {series: 'paxos_loop_waiting_ratio{cluster="demo",node="n1"}', values: '0.8x14'}
+      - {series: 'paxos_loop_working_ratio{cluster="demo",node="n1"}', values: '0.2x9 0.002x4'}
+      - {series: 'paxos_loop_waiting_ratio{cluster="demo",node="n2"}', values: '0x4 0.08x4 0x4'}
+      - {series: 'paxos_loop_working_ratio{cluster="demo",node="n2"}', values: '0.03x14'}
+    alert_rule_test:
+      - alertname: PaxosLeaderSlow
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: demo, node: n1}
+            exp_annotations:
+              summary: 'demo: n1 leads but is slow'
+              description: 'n1 waits for a processor 80% of the time, and another voter does not. All requests are slow. Run `paxosctl status`: it names the node for `paxosctl member lead`.'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosleaderslow'
+      - alertname: PaxosLeaderSlow
+        eval_time: 4m
+        exp_alerts: []
+      - alertname: PaxosLeaderSlow
+        eval_time: 7m
+        exp_alerts: []
+
+  - name: 'PaxosInodesNearlyUsedUp ignores a file system without a fixed number of inodes'
+    interval: 30s
+    input_series:
+      - {series: 'paxos_data_disk_inodes{cluster="demo",node="n1"}', values: '1000x8'}
+      - {series: 'paxos_data_disk_free_inodes{cluster="demo",node="n1"}', values: '500x3 0x4'}
+      - {series: 'paxos_data_disk_inodes{cluster="demo",node="n2"}', values: '0x8'}
+      - {series: 'paxos_data_disk_free_inodes{cluster="demo",node="n2"}', values: '0x8'}
+    alert_rule_test:
+      - alertname: PaxosInodesNearlyUsedUp
+        eval_time: 90s
+        exp_alerts: []
+      - alertname: PaxosInodesNearlyUsedUp
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: demo, node: n1}
+            exp_annotations:
+              summary: 'demo: only 0% of the inodes of n1 are free'
+              description: 'Without inodes, n1 can create no files, so its disk counts as full. Look for many small files on that disk, and delete them. `paxosctl exec -n n1 -- df -i` shows the disks.'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosinodesnearlyusedup'
+
+  - name: 'PaxosReadOnly replaces the alert that says that clients notice nothing'
+    interval: 30s
+    input_series:
+      - {series: 'paxos_read_only{cluster="demo",node="n1"}', values: '0 0 1x14'}
+      - {series: 'paxos_data_disk_size_bytes{cluster="demo",node="n1"}', values: '1000x16'}
+      - {series: 'paxos_data_disk_free_bytes{cluster="demo",node="n1"}', values: '0x16'}
+    alert_rule_test:
+      - alertname: PaxosReadOnly
+        eval_time: 30s
+        exp_alerts: []
+      - alertname: PaxosReadOnly
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: demo}
+            exp_annotations:
+              summary: 'demo: read-only: disks are full'
+              description: 'Writes that add data are refused (OOM); reads and DEL still work. `paxosctl status` names the disks. Delete keys that are not needed, or other files on these disks.'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosreadonly'
+      - alertname: PaxosDiskNearlyFull
+        eval_time: 7m
+        exp_alerts: []
+
+  - name: 'PaxosStoreFull replaces the alert that says that clients notice nothing'
+    interval: 30s
+    input_series:
+      - {series: 'paxos_store_limit_bytes{cluster="demo",node="n2"}', values: '1000000x16'}
+      - {series: 'paxos_store_bytes{cluster="demo",node="n2"}', values: '950000x2 2000000x13'}
+      - {series: 'paxos_store_limit_bytes{cluster="demo",node="n1"}', values: '0x16'}
+      - {series: 'paxos_store_bytes{cluster="demo",node="n1"}', values: '2000000x16'}
+    alert_rule_test:
+      - alertname: PaxosStoreFull
+        eval_time: 1m
+        exp_alerts: []
+      - alertname: PaxosStoreFull
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: demo, node: n2}
+            exp_annotations:
+              summary: 'demo: writes are refused: n2 has no memory for more data'
+              description: 'Writes that add data are refused (OOM), even if n2 is a follower; reads and DEL still work. Delete keys, or raise `store_bytes_max` and run `paxosctl up -n n2`.'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosstorefull'
+      - alertname: PaxosStoreNearlyFull
+        eval_time: 7m
+        exp_alerts: []

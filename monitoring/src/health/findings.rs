@@ -1,0 +1,212 @@
+//! Turns the figures that the nodes report into findings: what is wrong, how bad it is, and what
+//! the operator can do. A comment names the alert that has the same limit.
+
+use crate::format::{counted, duration, mebibytes, millis, used_percent};
+use crate::status::{NodeStatus, RESTARTS_WITHIN_MS};
+
+/// The most urgent first. Each severity except `Advice` makes the cluster degraded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Severity {
+    /// Clients get `OOM` for writes that add data.
+    RefusesWrites,
+    /// The node adds no redundancy.
+    Unreliable,
+    Degrades,
+    Advice,
+}
+
+pub(super) struct Finding {
+    pub(super) severity: Severity,
+    pub(super) what: String,
+    pub(super) next_step: String,
+}
+
+/// Limit for the used space and inodes of a disk, and for the used part of `store_bytes_max`, in
+/// per cent (PaxosDiskNearlyFull, PaxosInodesNearlyUsedUp, PaxosStoreNearlyFull).
+const USED_PERCENT_MAX: u64 = 90;
+/// Limit for the 99th percentile of the sync times (PaxosSyncSlow).
+const SLOW_SYNC_US: u64 = 100_000;
+/// If the leader's syncs take less time than this, do not recommend a follower with a faster disk.
+const SLOW_LEADER_US: u64 = 40_000;
+/// Fewer restarts than this are no finding (PaxosNodeRestarting).
+const RESTARTS_MIN: usize = 3;
+/// A series of crashes is over at the latest when the node has run for this time.
+const STABLE_MS: u64 = 60_000;
+
+/// Returns the findings about one member.
+pub(super) fn of_node(status: &NodeStatus) -> impl Iterator<Item = Finding> {
+    [lost_data, stuck, restarts, disk, memory, slow_sync].into_iter().filter_map(|of| of(status))
+}
+
+/// Returns the first finding because of which this node adds no redundancy.
+pub(super) fn unreliable(status: &NodeStatus) -> Option<Finding> {
+    of_node(status).find(|finding| finding.severity == Severity::Unreliable)
+}
+
+/// Returns the findings about the leader. `followers` are the healthy voters that could replace it.
+pub(super) fn of_leader(leader: &NodeStatus, followers: &[&NodeStatus]) -> Vec<Finding> {
+    let has_space = |status: &&NodeStatus| disk(status).is_none();
+    let choice: Vec<&NodeStatus> = followers.iter().copied().filter(has_space).collect();
+    // Recommend only one new leader.
+    let slow = slow_processor(leader, &choice).or_else(|| slower_disk(leader, &choice));
+    read_only(leader).into_iter().chain(slow).collect()
+}
+
+/// PaxosDataFolderLost.
+fn lost_data(status: &NodeStatus) -> Option<Finding> {
+    let name = &status.name;
+    // `member replace` needs the admin socket of the leader, which is in its data folder.
+    let stop = match status.leader == Some(status.id) {
+        true => format!("run `paxosctl stop -n {name}`, so that another node leads. Then "),
+        false => String::new(),
+    };
+    status.has_lost_data.then(|| Finding {
+        severity: Severity::Unreliable,
+        what: format!("the data folder of {name} is gone, so {name} cannot start again"),
+        next_step: format!(
+            "if the folder was only moved or unmounted, put it back. Otherwise {stop}give its host a \
+             new `id` and name in the inventory, and run `paxosctl member replace {name} NEW`"
+        ),
+    })
+}
+
+fn stuck(status: &NodeStatus) -> Option<Finding> {
+    let (name, age) = (&status.name, duration(status.age_ms));
+    status.is_stuck().then(|| Finding {
+        severity: Severity::Unreliable,
+        what: format!("{name} runs, but its event loop has been stuck for {age}"),
+        next_step: restart_if_frozen(name),
+    })
+}
+
+pub(super) fn restart_if_frozen(name: &str) -> String {
+    format!("if it stays frozen, `paxosctl restart -n {name}` ends it and starts it again")
+}
+
+fn restarts(status: &NodeStatus) -> Option<Finding> {
+    let (name, ago_ms) = (&status.name, &status.restarts_ago_ms);
+    let (first_ms, last_ms) = (ago_ms.iter().max()?, ago_ms.iter().min()?);
+    if ago_ms.len() < RESTARTS_MIN {
+        return None;
+    }
+    // The series is over when the node has run three times as long as between two crashes.
+    let between_ms = (first_ms - last_ms) / (ago_ms.len() as u64 - 1);
+    let is_over = *last_ms > between_ms.saturating_mul(3).min(STABLE_MS);
+    let (times, minutes) = (counted(ago_ms.len(), "time"), RESTARTS_WITHIN_MS / 60_000);
+    let since =
+        if is_over { format!(", but has run for {}", duration(*last_ms)) } else { "".into() };
+    Some(Finding {
+        severity: if is_over { Severity::Advice } else { Severity::Unreliable },
+        what: format!("{name} restarted {times} in {minutes} minutes{since}"),
+        next_step: format!("`paxosctl logs -n {name}` shows why it crashes"),
+    })
+}
+
+fn disk(status: &NodeStatus) -> Option<Finding> {
+    let name = &status.name;
+    let bytes = used_percent(status.disk_free_bytes, status.disk_total_bytes).unwrap_or(0);
+    let inodes = used_percent(status.disk_free_inodes, status.disk_total_inodes).unwrap_or(0);
+    let percent = bytes.max(inodes);
+    let (state, delete, df) = match (inodes > bytes, percent == 100 || status.disk_is_full) {
+        (true, true) if inodes == 100 => ("has no inodes left".to_owned(), "small", "-i"),
+        (true, false) => (format!("has used {inodes}% of its inodes"), "small", "-i"),
+        (_, true) => ("is full".to_owned(), "large", "-h"),
+        (false, false) => (format!("is {bytes}% full"), "large", "-h"),
+    };
+    // The journal has files in reserve. So a node still writes for a while after its disk is full.
+    let (severity, effect) = match percent {
+        _ if status.disk_is_full => (Severity::Unreliable, format!("so {name} takes no new data")),
+        100 => (Severity::Degrades, format!("so {name} will soon take no new data")),
+        USED_PERCENT_MAX.. => (Severity::Advice, "and a full disk takes no new data".to_owned()),
+        _ => return None,
+    };
+    Some(Finding {
+        severity,
+        what: format!("the disk of {name} {state}, {effect}"),
+        next_step: format!(
+            "delete {delete} files on it, but in the data folder only `replaced-*`. `paxosctl exec \
+             -n {name} -- df {df}` shows the disks"
+        ),
+    })
+}
+
+/// PaxosReadOnly.
+fn read_only(leader: &NodeStatus) -> Option<Finding> {
+    leader.is_read_only.then(|| Finding {
+        severity: Severity::RefusesWrites,
+        what: "read-only: disks are full, so only reads and deletions work".to_owned(),
+        next_step: "delete keys that are not needed (`paxosctl call DEL KEY`), or other files on \
+                    these disks. Writes then work again without a restart"
+            .to_owned(),
+    })
+}
+
+/// PaxosStoreFull.
+fn memory(status: &NodeStatus) -> Option<Finding> {
+    let (name, bytes, limit) = (&status.name, status.store_bytes, status.store_limit_bytes);
+    let percent = used_percent(limit.saturating_sub(bytes), limit)?;
+    // The limit of a node counts only while the node is connected to the leader.
+    let (severity, what) = if status.lacks_memory() && status.leader.is_some() {
+        (Severity::RefusesWrites, format!("writes are refused: {name} has no memory for more data"))
+    } else if percent >= USED_PERCENT_MAX {
+        (Severity::Advice, format!("{name} will soon have no memory for more data"))
+    } else {
+        return None;
+    };
+    Some(Finding {
+        severity,
+        what: format!("{what} ({} of data, limit {})", mebibytes(bytes), mebibytes(limit)),
+        next_step: format!(
+            "delete keys, or raise `store_bytes_max` and run `paxosctl up -n {name}`. If the limit \
+             is lower than this setting, the host needs more free memory"
+        ),
+    })
+}
+
+fn slow_sync(status: &NodeStatus) -> Option<Finding> {
+    let took = status.sync_p99_us.filter(|took_us| *took_us >= SLOW_SYNC_US).map(millis)?;
+    let name = &status.name;
+    Some(Finding {
+        severity: Severity::Advice,
+        what: format!(
+            "the disk of {name} is slow: a sync takes {took} (99th percentile of the last minute)"
+        ),
+        next_step: format!("`paxosctl check -n {name}` measures the disk"),
+    })
+}
+
+/// PaxosLeaderSlow: the leader has work, but waits for a processor most of the time, and a follower
+/// does not. If all nodes wait, for example on one busy machine, another leader would not help.
+fn slow_processor(leader: &NodeStatus, choice: &[&NodeStatus]) -> Option<Finding> {
+    let own = leader.loop_load?;
+    let waits = own.waiting >= 0.5 && own.working >= 0.01;
+    let loads = choice.iter().filter_map(|status| Some((status, status.loop_load?)));
+    let free = loads.filter(|(_, load)| load.waiting <= load.working.min(0.1));
+    let (other, _) = free.min_by(|(_, a), (_, b)| a.waiting.total_cmp(&b.waiting))?;
+    let (name, other, percent) = (&leader.name, &other.name, own.waiting * 100.0);
+    waits.then(|| Finding {
+        severity: Severity::Degrades,
+        what: format!(
+            "{name} leads but is slow, because it waits for a processor {percent:.0}% of the time"
+        ),
+        next_step: format!(
+            "`paxosctl member lead {other}` makes requests faster. Then look for other programs or \
+             a CPU limit on the host of {name}"
+        ),
+    })
+}
+
+fn slower_disk(leader: &NodeStatus, choice: &[&NodeStatus]) -> Option<Finding> {
+    let own_us = leader.sync_p99_us?;
+    let times = choice.iter().filter_map(|status| Some((status.sync_p99_us?, &status.name)));
+    let (other_us, other) = times.min()?;
+    let (name, took, other_took) = (&leader.name, millis(own_us), millis(other_us));
+    (own_us >= SLOW_LEADER_US.max(other_us.saturating_mul(4))).then(|| Finding {
+        severity: Severity::Advice,
+        what: format!(
+            "the disk of the leader {name} is slower than that of {other} (a sync takes {took}, on \
+             {other} {other_took})"
+        ),
+        next_step: format!("`paxosctl member lead {other}` makes writes faster"),
+    })
+}
