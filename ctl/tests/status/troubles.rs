@@ -18,7 +18,7 @@ const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 /// With small files, a few writes use up the space that the journal has reserved.
 const SMALL_FILES: &str =
     "segment_bytes = 1048576\ncommand_bytes_max = 262144\nsnapshot_every_bytes = 4194304\n";
-const SMALL_LIMIT: &str = "store_bytes_max = 1048576\n";
+const SMALL_LIMIT: &str = "store_bytes_max = 2097152\n";
 
 #[test]
 fn status_names_troubles_of_running_nodes_and_its_next_step_helps() {
@@ -78,7 +78,7 @@ impl Cluster {
 
     fn is_healthy_again(&self) {
         let said = self.ctl(&HEALTHY).expect(0);
-        assert!(!said.stdout.contains("hint"), "{}", said.stdout);
+        assert!(!said.stdout.contains("restarted"), "{}", said.stdout);
         self.ctl(&["call", "SET", "k", "v"]).expect(0).says("OK");
     }
 }
@@ -90,7 +90,7 @@ fn one_small_memory_limit_refuses_all_writes(cluster: &Cluster) {
     fs::write(&settings, format!("{without_limit}{SMALL_LIMIT}")).unwrap();
     let said = cluster.ctl(&["up", "-n", "n2"]).expect(4).says("went back to release");
     crate::show(&said.stderr);
-    said.says("no memory for more data").says("the new limit is 1.0 MiB");
+    said.says("no memory for more data").says("the new limit is 2.0 MiB");
     cluster.is_healthy_again();
 
     // Without data, the trial passes. The limit is reached later.
@@ -150,21 +150,18 @@ fn leader_without_a_processor_is_slow(cluster: &Cluster) {
     cluster.ctl(&["member", "lead", "n1"]).expect(0);
     // Other tests use the same processors. With this priority, the nodes run as on hosts of their own.
     let schedule = |policy: &str| {
-        for pid in HOSTS.map(|host| cluster.pid(host).as_raw_nonzero().to_string()) {
+        HOSTS.iter().all(|host| {
+            let pid = cluster.pid(host).as_raw_nonzero().to_string();
             let mut chrt = Command::new("chrt");
-            assert!(
-                chrt.args(["-a", "-p"])
-                    .args(policy.split(' '))
-                    .arg(pid)
-                    .status()
-                    .unwrap()
-                    .success()
-            );
-        }
+            chrt.args(["-a", "-p"]).args(policy.split(' ')).arg(pid);
+            chrt.status().is_ok_and(|status| status.success())
+        })
     };
+    if !schedule("--rr 1") {
+        return crate::skipped("chrt cannot give the nodes a real-time priority");
+    }
     let (leader, is_over) = (cluster.pid("n1"), AtomicBool::new(false));
     let mut client = TcpStream::connect((cluster.site.address("n1"), 6379)).unwrap();
-    schedule("--rr 1");
     thread::scope(|threads| {
         let _ends = EndsThreads(&is_over);
         // Give the leader a fifth of the time, as the program `cpulimit` does.
@@ -176,19 +173,17 @@ fn leader_without_a_processor_is_slow(cluster: &Cluster) {
                 }
             }
         });
-        threads.spawn(|| {
-            while !is_over.load(Relaxed) {
-                client.write_all(&b"SET k v\r\n".repeat(500)).unwrap();
-                assert!(client.read(&mut [0; 1 << 16]).unwrap() > 0);
-            }
-        });
-        let said = cluster.degraded("n1 leads but is slow").stdout;
+        let status = threads.spawn(|| cluster.degraded("n1 leads but is slow").stdout);
+        while !status.is_finished() {
+            client.write_all(&b"SET k v\r\n".repeat(200)).unwrap();
+            client.read_exact(&mut [0; 200 * "+OK\r\n".len()]).unwrap();
+        }
+        let said = status.join().unwrap();
         let (_, step) = said.split_once(" member lead ").unwrap();
         cluster.ctl(&["member", "lead", &step[..2]]).expect(0);
         cluster.ctl(&HEALTHY).expect(0);
     });
-    schedule("--other 0");
-    cluster.ctl(&["member", "lead", "n1"]).expect(0);
+    assert!(schedule("--other 0"));
 }
 
 fn full_disks_are_read_only(cluster: &Cluster, fill: &str, state: &str, df: &str) {
