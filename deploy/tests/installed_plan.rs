@@ -181,9 +181,12 @@ fn a_start_uses_what_is_installed() {
     let start = |world: &World| plan::start(&world.inventory, &hosts(world), &world.facts);
     assert_eq!(start(&world).unwrap().summary(), "No changes. All these nodes run already.");
     world.of(2).process = None;
+    // n1 returns its status, but n3 does not.
+    world.of(1).status = Some(monitoring::status::NodeStatus::default());
     insta::assert_snapshot!(text(&start(&world).unwrap()), @r"
     ~ n2  (voter, id 2)
         + start the node
+    ! n3 runs, but it does not answer: if it stays frozen, `paxosctl restart -n n3` ends it and starts it again
     Plan: start 1 node with the installed release and configuration.
     ");
     // The disk of n2 is not mounted yet, so its data folder is empty.
