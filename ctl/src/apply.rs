@@ -78,19 +78,22 @@ impl LockWait {
 /// Asks the user before nodes are restarted. With one or two voters, the cluster does not serve
 /// requests during a restart, so scripts need `--yes`.
 pub fn confirm_restarts(ui: &Ui, plan: &Plan) -> Result<()> {
+    let ask = if plan.voters <= 2 { Ui::confirm } else { Ui::confirm_on_terminal };
+    restart_question(plan).map_or(Ok(()), |question| ask(ui, &question))
+}
+
+/// Returns the question before the restarts of a plan, or `None` if it restarts no node.
+pub fn restart_question(plan: &Plan) -> Option<String> {
     let restarts = plan.hosts.iter().filter(|host| host.restarts());
     let names: Vec<&str> = restarts.map(|host| host.name.as_str()).collect();
-    match names.as_slice() {
-        [] => Ok(()),
+    Some(match names.as_slice() {
+        [] => return None,
         _ if plan.voters <= 2 => {
-            ui.confirm("The cluster does not serve requests while a node restarts. Continue?")
+            "The cluster does not serve requests while a node restarts. Continue?".to_owned()
         }
-        [name] => ui.confirm_on_terminal(&format!("Restart {name}? The cluster keeps its quorum.")),
-        names => ui.confirm_on_terminal(&format!(
-            "Restart {}, one after the other? The cluster keeps its quorum.",
-            names.join(", ")
-        )),
-    }
+        [name] => format!("Restart {name}?"),
+        names => format!("Restart {}, one after the other?", names.join(", ")),
+    })
 }
 
 /// A command that changes the cluster. [`apply`] calls `plan` before it asks the user, and again

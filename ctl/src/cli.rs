@@ -1,5 +1,6 @@
 //! The options that all commands share. Their doc comments are the help text.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::LazyLock;
@@ -7,6 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, ColorChoice, ValueEnum};
 pub use config::validate::duration;
+use deploy::ssh::quote;
 
 use crate::error::{self, Error, Kind};
 
@@ -20,9 +22,8 @@ pub struct Global {
     #[arg(short, long, global = true, env = "PAXOS_INVENTORY", value_name = "FILE")]
     #[arg(default_value = DEFAULT_INVENTORY)]
     pub inventory: PathBuf,
-    /// True if the user has named no inventory.
     #[arg(skip)]
-    pub is_default_inventory: bool,
+    pub source: Source,
     /// Select only the nodes with these names.
     #[arg(short, long, global = true, value_name = "NAME,…", value_delimiter = ',')]
     pub node: Vec<String>,
@@ -55,6 +56,28 @@ pub struct Global {
     pub color: ColorChoice,
 }
 
+/// What has chosen [`Global::inventory`]. The first one that applies wins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Source {
+    #[default]
+    Option,
+    Variable,
+    /// A running `paxosctl run`. Only some commands look for it.
+    Run,
+    Default,
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Source::Option => "from -i",
+            Source::Variable => "from PAXOS_INVENTORY",
+            Source::Run => "found on this machine",
+            Source::Default => "the default file",
+        })
+    }
+}
+
 impl Global {
     /// Returns the beginning of a `paxosctl` command for hints. It contains the option `-i` unless
     /// the inventory is the default one.
@@ -62,7 +85,7 @@ impl Global {
         let default = std::env::var_os("PAXOS_INVENTORY");
         match self.inventory == default.map_or_else(|| DEFAULT_INVENTORY.into(), PathBuf::from) {
             true => "paxosctl".to_owned(),
-            false => format!("paxosctl -i {}", self.inventory.display()),
+            false => format!("paxosctl -i {}", quote(&self.inventory.display().to_string())),
         }
     }
 }

@@ -93,19 +93,19 @@ pub enum Run {
     /// Start nodes that are down.
     ///
     /// The nodes start with the installed release and configuration. `start` never installs a new
-    /// release. Use `up` for this.
+    /// release. Use `up` for this. It also starts a dead node of `paxosctl run` again.
     Start(start::Options),
     Stop(stop::Args),
     /// Restart nodes one after the other, the leader last.
     ///
     /// Each node keeps its release and configuration, and the cluster keeps its quorum. Selected
-    /// nodes that are down are started.
+    /// nodes that are down are started. The command asks first; scripts need --yes.
     Restart(start::Options),
     /// Return to the former release and configuration.
     ///
     /// The command restarts the nodes one after the other, the leader last. If only some nodes have
     /// the new release, only these return to the former one. Selected nodes that are down are
-    /// started. The users of the cluster do not change.
+    /// started. The users of the cluster do not change. The command asks first; scripts need --yes.
     Rollback(start::Options),
     Exec(exec::Args),
     Destroy(destroy::Args),
@@ -164,6 +164,16 @@ impl<'a> Job<'a> {
 }
 
 impl Verb {
+    /// Returns true for the commands that look for a cluster of `paxosctl run` before they use the
+    /// default inventory. `start` is one of them, because the hints of `status` name it.
+    pub fn works_with_run(&self) -> bool {
+        matches!(
+            self,
+            Verb::Watch(Watch::Status(_) | Watch::Logs(_) | Watch::Call(_))
+                | Verb::Run(Run::Start(_))
+        )
+    }
+
     #[rustfmt::skip]
     pub fn job(self, context: &Context) -> Job<'_> {
         use CtrlC::{AfterStep, AtOnce, ByItself};

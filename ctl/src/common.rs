@@ -15,7 +15,7 @@ use hosts::{Host, Inventory, Selection, SshAddress};
 use monitoring::format::counted;
 use serde_json::{Value, json};
 
-use crate::cli::{Format, Global};
+use crate::cli::{Format, Global, Source};
 use crate::error::{self, Error, Kind, Result};
 use crate::foreign_files;
 use crate::ui::{Cell, Interrupt, Style, Ui};
@@ -115,6 +115,11 @@ pub fn merge(mut json: Value, more: Value) -> Value {
     json
 }
 
+/// Returns true if `-i` names the folder of a cluster of `paxosctl run`, and not an inventory.
+pub fn is_folder_of_run(path: &Path) -> bool {
+    path.join("members.toml").is_file()
+}
+
 pub fn load_inventory(context: &Context) -> Result<Inventory> {
     let inventory = load_inventory_quietly(context)?;
     if !inventory.warnings.is_empty() {
@@ -125,6 +130,11 @@ pub fn load_inventory(context: &Context) -> Result<Inventory> {
 
 /// Reads the inventory without showing warnings, for commands that do not deploy it.
 pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
+    if is_folder_of_run(&context.global.inventory) {
+        return Err(Error::usage("this command cannot work with a cluster of `paxosctl run`")
+            .because("it needs hosts with sshd, and an inventory of them")
+            .hint("only `status`, `logs`, `call` and `start` work with this cluster"));
+    }
     let path = &context.global.inventory;
     if path.starts_with("ssh:") {
         return Err(Error::usage("cannot use an inventory on a host")
@@ -132,7 +142,7 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
             .hint("save it with `paxosctl init --from HOST HOST > mine.toml`, and read the file"));
     }
     let loaded = hosts::load(path);
-    if context.global.is_default_inventory && loaded.is_ok() {
+    if context.global.source == Source::Default && loaded.is_ok() {
         check_default_inventory(context)?;
     }
     let inventory = loaded.map_err(|problems| {
@@ -156,7 +166,7 @@ fn check_default_inventory(context: &Context) -> Result<()> {
             .because(format!("another account can write to {}", part.display()))
             .hint(format!("read the file; if it is yours, select it with `-i {path}`")));
     }
-    context.ui.say(format!("inventory: {path}"));
+    context.ui.say(format!("inventory: {path} ({})", Source::Default));
     Ok(())
 }
 

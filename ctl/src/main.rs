@@ -13,6 +13,7 @@ mod foreign_files;
 mod former_names;
 mod help;
 mod local_setup;
+mod run_cluster;
 mod ui;
 
 use std::process::ExitCode;
@@ -21,6 +22,7 @@ use std::time::{Duration, Instant};
 use clap::FromArgMatches;
 use clap::parser::ValueSource;
 
+use cli::Source;
 use commands::{Cli, CtrlC, DryRun, Job, Verb};
 use common::Context;
 use ctl::local;
@@ -41,8 +43,18 @@ fn main() -> ExitCode {
         }
     };
     let name = former_names::words(&matches).join(" ");
-    cli.global.is_default_inventory =
-        matches.value_source("inventory") == Some(ValueSource::DefaultValue);
+    cli.global.source = match matches.value_source("inventory") {
+        Some(ValueSource::DefaultValue) => Source::Default,
+        Some(ValueSource::EnvVariable) => Source::Variable,
+        _ => Source::Option,
+    };
+    if cli.verb.works_with_run() {
+        let ui = ui::Ui::new(&cli.global);
+        if let Err(error) = run_cluster::prefer(&mut cli.global, &ui) {
+            ui.show_error(&error);
+            return error::exit_code(error.kind);
+        }
+    }
     if cli.global.verbose > 0 {
         ui::start_tracing(cli.global.verbose);
     }

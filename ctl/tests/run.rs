@@ -1,6 +1,7 @@
 //! Tests `paxosctl run` as a person would use it.
 
 mod faults;
+mod other_terminal;
 
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Read};
@@ -55,6 +56,8 @@ fn a_taken_port_is_found_before_anything_starts() {
     assert!(said.contains(&format!("127.0.0.1:{port} is used by")), "{said}");
     assert!(said.contains(&format!("(pid {})", std::process::id())), "{said}");
     assert!(said.contains("hint: "), "{said}");
+    // The system has chosen this port, so it also uses it for outgoing connections.
+    assert!(said.contains("on for outgoing connections"), "{said}");
     assert!(!dir.exists(), "nothing was made");
 }
 
@@ -72,7 +75,8 @@ fn args(dir: &Path, base_port: u16, more: &[&str]) -> Vec<String> {
 
 fn start(args: &[String]) -> Child {
     let mut command = Command::new(PAXOSCTL);
-    let command = command.args(args).stdin(Stdio::null());
+    // Without PATH, this machine seems to have no redis-cli.
+    let command = command.args(args).env("PATH", "/nowhere").stdin(Stdio::null());
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
 }
 
@@ -106,10 +110,13 @@ fn runs_end_with_a_summary_and_a_verdict_and_can_go_on() {
     assert!(out.contains("leader n") && out.contains("writes/s") && out.contains("lag n"), "{out}");
     assert!(out.contains("proof   passed: "), "{out}");
     assert!(!talk.contains("warning"), "{talk}");
+    let data = dir.path().join(port.to_string());
+    let removed = format!("removed the data of the previous run in {} (`--keep`", data.display());
+    assert!(talk.contains(&removed), "{talk}");
     assert_eq!(nodes_of(dir.path()), Vec::<u32>::new(), "no process is left");
 
     let (out, talk) = run(&["--duration", "3s", "--clients", "4", "--keep"]);
-    assert!(out.contains("proof   passed: "), "{out}\n{talk}");
+    assert!(out.contains("proof   passed: ") && !talk.contains("removed"), "{out}\n{talk}");
     // The existing data belongs to a cluster with another number of servers, so the command is
     // refused.
     let others = args(dir.path(), port, &["--keep", "--servers", "5", "--duration", "1s"]);
@@ -160,15 +167,19 @@ fn run_survives_its_leader_as_readme_says() {
     let mut stderr = BufReader::new(child.stderr.take().unwrap());
     let mut out: String = (0..3).map(|_| lines_until(&mut stdout, "leader n")).collect();
     connect_as_in_readme(&page, port);
-    let (_, leader) = out.rsplit_once("leader ").unwrap();
-    let leader = leader.split(' ').next().unwrap().to_owned();
+    let terminal = other_terminal::Terminal { folder: folder.path(), port };
+    let mut talk = lines_until(&mut stderr, "in another terminal");
+    terminal.uses_the_cluster(&talk);
+    let leader = terminal.leader();
     let pattern = page.lines().find_map(|line| line.strip_prefix("pkill -9 -f ")).unwrap();
     let pattern = pattern.replace("7379", &port.to_string()).replace("n3", &leader);
     let [victim] = nodes_of(pattern.as_ref())[..] else { panic!("{pattern} must match one node") };
     kill_process(Pid::from_raw(victim as i32).unwrap(), Signal::KILL).unwrap();
-    let mut talk = lines_until(&mut stderr, "has exited");
+    talk += &lines_until(&mut stderr, "has exited");
     out += &lines_until(&mut stdout, &format!("{leader} down"));
     out += &lines_until(&mut stdout, "leader n");
+    let trace = std::fs::read_to_string(dir.join(format!("{port}/{leader}/stderr.log"))).unwrap();
+    terminal.starts_the_dead_node(&leader);
     kill_process(Pid::from_raw(child.id() as i32).unwrap(), Signal::TERM).unwrap();
     stdout.read_to_string(&mut out).unwrap();
     stderr.read_to_string(&mut talk).unwrap();
@@ -176,11 +187,9 @@ fn run_survives_its_leader_as_readme_says() {
     assert!(out.contains("proof   passed: "), "{out}\n{talk}");
     assert!(status.success(), "{status}\n{out}\n{talk}");
     assert!(talk.contains("has exited (signal: 9 (SIGKILL)); the end of"), "{talk}");
-    let traces = (1..=3).map(|id| dir.join(format!("{port}/n{id}/stderr.log")));
-    let mut traces = traces.map(|trace| std::fs::read_to_string(trace).unwrap());
-    let is_shown = |trace: String| talk.contains(trace.lines().last().unwrap());
-    assert!(traces.any(is_shown), "its last trace lines are shown: {talk}");
+    assert!(talk.contains(trace.lines().last().unwrap()), "its last trace lines are shown: {talk}");
     assert_eq!(nodes_of(&dir), Vec::<u32>::new(), "no process is left");
+    terminal.finds_the_run_ended();
 }
 
 /// If `paxosctl` is killed, the kernel must end its nodes.

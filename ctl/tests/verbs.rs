@@ -110,7 +110,8 @@ impl Cluster {
         self.ctl(&["rollback", "--dry-run"]).expect(0).says("~ n2").says("1 node to restart,");
 
         self.ctl(&["up"]).expect(0).says("2 nodes to restart").says("undo: ");
-        let said = self.ctl(&["rollback"]).expect(0).says("3 nodes to restart");
+        self.ctl(&["rollback"]).expect(2).says("use `--yes`");
+        let said = self.ctl(&["rollback", "--yes"]).expect(0).says("3 nodes to restart");
         assert_eq!(self.releases(), old);
         self.ctl(&["rollback"]).expect(7).says("no former release");
         // The inventory still names the new release, so the next `up` would install it again. To
@@ -133,7 +134,10 @@ impl Cluster {
         self.ctl(&["start"]).expect(0).says("Plan: start 1 node");
         self.ctl(&["start"]).expect(0).says("All these nodes run already");
         assert_eq!((before.len(), self.pids().len()), (2, 3));
-        self.ctl(&["restart", "-n", "n1"]).expect(0).says("1 node to restart");
+        let running = self.pids();
+        self.ctl(&["restart"]).expect(2).says("without a terminal").says("use `--yes`");
+        assert_eq!(self.pids(), running, "no node was restarted");
+        self.ctl(&["restart", "-n", "n1", "--yes"]).expect(0).says("1 node to restart");
         assert_ne!(self.pids()[0], before[0]);
         self.edit("binary = \"missing-", "binary = \"");
         self.ctl(&["up"]).expect(0);
@@ -141,7 +145,7 @@ impl Cluster {
 
     fn a_killed_run_does_not_block_its_operator(&self) {
         let mut restart =
-            self.releases.site.command(&self.releases.inventory, &["restart", "-n", "n2"]);
+            self.releases.site.command(&self.releases.inventory, &["restart", "-n", "n2", "--yes"]);
         let mut tool = restart.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(tool.stderr.take().unwrap()).lines();
         assert!(lines.any(|line| line.unwrap().contains("==> restart nodes")));

@@ -10,6 +10,7 @@ use proof::resp::Reply;
 
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
+use crate::run_cluster;
 
 /// Send one Redis command to the leader; print the reply.
 ///
@@ -44,7 +45,7 @@ const REPLY_WITHIN: Duration = Duration::from_secs(10);
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     refuse_password(&args.command)?;
-    let inventory = common::load_inventory_quietly(context)?;
+    let (inventory, _) = run_cluster::load(context, common::load_inventory_quietly)?;
     let hosts = common::select(context, &inventory)?;
     let login = args.login.credentials()?;
     // The addresses that were not tried yet, in reverse order.

@@ -1,3 +1,5 @@
+mod local;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -8,6 +10,7 @@ use tokio::sync::mpsc;
 
 use crate::common::{self, Context};
 use crate::error::{Error, Result};
+use crate::run_cluster;
 use crate::ui::Style;
 
 /// Show the log messages of the nodes, merged by time.
@@ -38,7 +41,11 @@ struct Line {
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let inventory = common::load_inventory_quietly(context)?;
+    let (inventory, local) = run_cluster::load(context, common::load_inventory_quietly)?;
+    if let Some(cluster) = local {
+        let nodes = common::select(context, &inventory)?.into_iter();
+        return local::run(&args, nodes.map(|host| cluster.node(host.id)).collect(), context).await;
+    }
     let (fleet, mut errors) = common::connect_selected(context, &inventory).await?;
     if args.follow {
         for error in errors {

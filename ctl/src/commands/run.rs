@@ -18,12 +18,15 @@ use crate::common::Context;
 use crate::error::{self, Error, Kind, Result};
 use crate::local::{LocalCluster, SERVERS_MAX, Spec};
 use crate::local_setup::{self, NodeProgram};
+use crate::run_cluster;
 use crate::ui::{Cell, Style};
 
 /// Run a cluster with test clients on this machine.
 ///
 /// The clients read and write until Ctrl-C or the end of --duration. Then the command checks that
 /// no acknowledged write was lost and that all results are consistent.
+///
+/// Meanwhile, `status`, `logs`, `call` and `start` find this cluster from another terminal.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Number of nodes, 1 to 9. An odd number is best.
@@ -92,6 +95,8 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         broken_rule: args.chaos.broken_rule.clone(),
         ..Spec::new(servers, &dir, args.program.path()?)
     };
+    // Warn first, because this may be the reason why `prepare` finds a port in use.
+    local_setup::warn_of_ports(&spec, &context.ui);
     if local_setup::prepare(&spec, args.keep)? {
         context.ui.say(format!(
             "removed the data of the previous run in {} (`--keep` keeps it)",
@@ -99,9 +104,9 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         ));
     }
     local_setup::warn_of_size(servers, &context.ui);
-    local_setup::warn_of_ports(&spec, &context.ui);
 
     let mut cluster = LocalCluster::start(spec)?;
+    let _announced = run_cluster::announce(&cluster.spec.dir)?;
     show_ports(&cluster, context);
     cluster.wait_for_leader(ELECTION_WITHIN, |_| true).await?;
 
@@ -160,9 +165,20 @@ fn show_ports(cluster: &LocalCluster, context: &Context) {
     let pages = ports(|listen| listen.http.port());
     let first = clients.split(',').next().unwrap_or_default();
     context.ui.say(format!("starting {} servers on this machine", cluster.nodes.len()));
-    context.ui.say(format!("clients: ports {clients}, for example `redis-cli -p {first}`"));
+    let (paxosctl, path) = (program(), std::env::var_os("PATH").unwrap_or_default());
+    let example = match std::env::split_paths(&path).any(|dir| dir.join("redis-cli").is_file()) {
+        true => format!("redis-cli -p {first}"),
+        false => format!("{paxosctl} call SET greeting hello"),
+    };
+    context.ui.say(format!("clients: ports {clients}, for example `{example}`"));
     context.ui.say(format!("status pages: http://127.0.0.1, ports {pages}"));
     context.ui.say(format!("data and traces: {}", cluster.spec.dir.display()));
+    context.ui.say(format!("in another terminal: `{paxosctl} status`, `{paxosctl} logs`"));
+}
+
+/// Returns this program as the user has called it, because `make run` does not put it into PATH.
+fn program() -> String {
+    deploy::ssh::quote(&std::env::args_os().next().unwrap_or_default().to_string_lossy())
 }
 
 fn exit_code(verdict: &Verdict) -> ExitCode {
@@ -217,7 +233,7 @@ impl<'a> LiveView<'a> {
     /// second.
     async fn refresh(&mut self, cluster: &mut LocalCluster) {
         let statuses = cluster.statuses().await;
-        self.report_deaths(cluster);
+        self.tend_nodes(cluster);
         self.note_leader(&statuses);
         let is_time = self.last_line.elapsed() >= LINE_EVERY;
         if is_time {
@@ -232,7 +248,8 @@ impl<'a> LiveView<'a> {
         }
     }
 
-    fn report_deaths(&mut self, cluster: &mut LocalCluster) {
+    /// Reports nodes that have died, and starts those for which `paxosctl start` has asked.
+    fn tend_nodes(&mut self, cluster: &mut LocalCluster) {
         for node in &mut cluster.nodes {
             if let Err(died) = node.still_runs() {
                 // Mark the node as stopped, so that its death is reported only once.
@@ -240,6 +257,19 @@ impl<'a> LiveView<'a> {
                 // The next redraw must start below this warning.
                 self.lines_drawn = 0;
                 self.context.ui.warn(died.to_string());
+                self.context.ui.say(format!(
+                    "`{} start -n {}` starts it again",
+                    program(),
+                    node.name
+                ));
+            }
+            let is_requested = std::fs::remove_file(node.start_request_path()).is_ok();
+            if is_requested
+                && !node.is_started()
+                && let Err(error) = node.start()
+            {
+                self.lines_drawn = 0;
+                self.context.ui.warn(error.to_string());
             }
         }
     }

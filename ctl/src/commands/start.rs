@@ -1,6 +1,8 @@
 //! `paxosctl start`, `restart` and `rollback`: run the nodes with the release and configuration
 //! that are installed on their hosts. So these commands need no node program on this machine.
 
+mod local;
+
 use std::time::Duration;
 
 use deploy::facts::AllFacts;
@@ -11,10 +13,11 @@ use deploy::run::Run;
 use deploy::ssh::quote;
 use hosts::{Host, Inventory};
 
-use crate::apply::{Change, LockWait, apply};
+use crate::apply::{Change, LockWait, apply, restart_question};
 use crate::cli;
 use crate::common::{self, Context};
 use crate::error::{Error, Result};
+use crate::run_cluster;
 
 #[derive(Debug, clap::Args)]
 pub struct Options {
@@ -38,8 +41,14 @@ struct Installed<'a> {
 }
 
 pub async fn run(verb: &'static str, args: Options, context: &Context) -> Result<()> {
-    let inventory = common::load_inventory(context)?;
+    let (inventory, local) = match verb {
+        "start" => run_cluster::load(context, common::load_inventory)?,
+        _ => (common::load_inventory(context)?, None),
+    };
     let selected = common::select(context, &inventory)?;
+    if let Some(cluster) = local {
+        return local::run(&cluster, &selected, args.settle, context).await;
+    }
     let (fleet, unreachable) = common::connect_to_change(context, &inventory).await;
     let mut skipped = common::skipped(&selected, unreachable, args.skip_unreachable)?;
     let installed = Installed {
@@ -67,6 +76,10 @@ impl Change for Installed<'_> {
             _ => plan::roll_back,
         };
         plan(self.inventory, &self.selected, facts)
+    }
+
+    fn confirm(&self, context: &Context, plan: &Plan, _facts: &AllFacts) -> Result<()> {
+        restart_question(plan).map_or(Ok(()), |question| context.ui.confirm(&question))
     }
 
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {

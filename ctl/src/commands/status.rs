@@ -18,6 +18,7 @@ use tokio::sync::Mutex;
 use crate::cli::{self, Format};
 use crate::common::{self, Context};
 use crate::error::{Error, Result};
+use crate::run_cluster;
 use crate::ui::{Cell, Style};
 
 /// Show whether the cluster is healthy, and what to do.
@@ -25,6 +26,9 @@ use crate::ui::{Cell, Style};
 /// The first line says how many more failures the cluster can survive. With `-o wide`, the command
 /// also shows the members with their addresses and shared settings, and what each host runs and
 /// contains. `-o wide-json` prints the same as JSON.
+///
+/// Without -i and PAXOS_INVENTORY, the command first looks for a cluster of `paxosctl run` on this
+/// machine. So do `logs`, `call` and `start`. To select one of several, name its folder with -i.
 ///
 /// Exit code 0: healthy. 12: degraded, so the cluster serves requests, but lacks redundancy, refuses
 /// writes or is slow. 5: unavailable. 6: the nodes have different data. 11: unknown, because too few
@@ -76,8 +80,9 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 /// Time between two ssh attempts, because sshd blocks clients that connect too often.
 const SSH_RETRY_AFTER: Duration = Duration::from_secs(10);
 
-pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
-    let inventory = common::load_inventory_quietly(context)?;
+pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
+    let (inventory, local) = run_cluster::load(context, common::load_inventory_quietly)?;
+    args.no_ssh |= local.is_some();
     let reader = StatusReader::new(&inventory, !args.no_ssh);
     let is_wide = matches!(context.global.output, Format::Wide | Format::WideJson);
     if args.watch && is_wide {
@@ -134,7 +139,7 @@ async fn read_details(
     let (members, hosts) = (members_table::describe(context, inventory, &samples), hosts?);
     Ok(Details {
         json: common::merge(members.json, hosts.json),
-        text: format!("\n{}\n{}", members.text, hosts.text),
+        text: format!("\n{}{}", members.text, hosts.text),
         hints: [members.hints, hosts.hints].concat(),
     })
 }

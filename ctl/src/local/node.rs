@@ -34,7 +34,7 @@ pub struct LocalNode {
 }
 
 impl LocalNode {
-    pub(super) fn new(spec: &Spec, id: u32) -> LocalNode {
+    pub fn new(spec: &Spec, id: u32) -> LocalNode {
         let name = format!("n{id}");
         LocalNode {
             id,
@@ -59,6 +59,11 @@ impl LocalNode {
 
     pub fn log_path(&self) -> PathBuf {
         self.dir.join("stderr.log")
+    }
+
+    /// Another process creates this file to ask `paxosctl run` to start the node again.
+    pub fn start_request_path(&self) -> PathBuf {
+        self.dir.join("start-requested")
     }
 
     /// Runs `paxos-node` with the configuration of this node and these arguments.

@@ -47,7 +47,7 @@ pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Det
     });
     Ok(Details {
         json: json!({ "hosts": hosts.iter().map(json).collect::<Vec<Value>>() }),
-        text: context.ui.table(&COLUMNS, rows),
+        text: format!("\n{}", context.ui.table(&COLUMNS, rows)),
         hints: hints.collect(),
     })
 }

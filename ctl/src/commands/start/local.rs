@@ -1,0 +1,66 @@
+//! `paxosctl start` for a cluster of `paxosctl run`. The nodes must end together with `run`, so this
+//! command only asks `run` to start them.
+
+use std::fs::{self, File};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use hosts::Host;
+use serde_json::json;
+
+use crate::common::{Context, file_error};
+use crate::error::{Error, Kind, Result};
+use crate::local::LocalNode;
+use crate::run_cluster::RunCluster;
+
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+pub(super) async fn run(
+    cluster: &RunCluster,
+    selected: &[&Host],
+    within: Duration,
+    context: &Context,
+) -> Result<()> {
+    cluster.check_running()?;
+    let nodes = selected.iter().map(|host| cluster.node(host.id));
+    let down: Vec<LocalNode> =
+        nodes.filter(|node| TcpStream::connect(node.listen.http).is_err()).collect();
+    let names: Vec<&str> = down.iter().map(|node| node.name.as_str()).collect();
+    let is_changed = !down.is_empty() && !context.global.dry_run;
+    if is_changed {
+        for path in down.iter().map(LocalNode::start_request_path) {
+            File::create(&path).map_err(file_error("write", &path))?;
+        }
+        let outcome = until_started(&down, within, context).await;
+        // `run --chaos` starts its nodes by itself, and leaves the requests.
+        down.iter().for_each(|node| drop(fs::remove_file(node.start_request_path())));
+        outcome?;
+    }
+    let text = match names.join(", ") {
+        _ if down.is_empty() => "No changes. All these nodes run already.".to_owned(),
+        names if is_changed => format!("started {names}"),
+        names => format!("would start {names}"),
+    };
+    if !context.print_result(json!({ "result": "ok", "changed": is_changed, "nodes": names })) {
+        context.ui.data(text);
+    }
+    Ok(())
+}
+
+async fn until_started(nodes: &[LocalNode], within: Duration, context: &Context) -> Result<()> {
+    for node in nodes {
+        while node.status().await.is_none() {
+            if context.interrupt.is_requested() {
+                return Err(Error::new(Kind::Interrupted, "stopped waiting for the node"));
+            }
+            if context.began.elapsed() >= within {
+                let (name, doing) =
+                    (&node.name, format!("the node did not start within {within:?}"));
+                let error = Error::new(Kind::Remote, doing).on(&**name);
+                return Err(error.hint(format!("`paxosctl logs -n {name}` shows why")));
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+    Ok(())
+}

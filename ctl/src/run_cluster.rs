@@ -1,0 +1,184 @@
+//! Lets commands in another terminal find and use the cluster of `paxosctl run`.
+//!
+//! Such a cluster has no inventory and no sshd, so `-i` names its folder. While it runs, `run` keeps
+//! a file in this folder open, and other commands find the file in `/proc`. So no list of clusters
+//! exists that a killed `run` could leave behind.
+
+use std::fs::{self, File};
+use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use config::Members;
+use hosts::Inventory;
+
+use crate::cli::{Global, Source};
+use crate::common::{self, Context, file_error};
+use crate::error::{Error, Result};
+use crate::foreign_files;
+use crate::local::{LocalNode, SERVERS_MAX, Spec, highest_base_port};
+use crate::ui::Ui;
+
+/// The file that `run` keeps open.
+const MARK: &str = "open-in-paxosctl-run";
+
+/// The cluster of a `paxosctl run`, as another process sees it.
+pub struct RunCluster {
+    spec: Spec,
+}
+
+/// Lets other commands find the cluster in `dir`, until the returned file is closed.
+pub fn announce(dir: &Path) -> Result<File> {
+    let path = dir.join(MARK);
+    File::create(&path).map_err(file_error("write", &path))
+}
+
+/// Returns the folders of the clusters that this account runs now.
+fn running() -> Vec<PathBuf> {
+    let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten();
+    let account = rustix::process::geteuid().as_raw();
+    let is_run = |process: &PathBuf| {
+        let line = || fs::read(process.join("cmdline")).unwrap_or_default();
+        fs::metadata(process).is_ok_and(|process| process.uid() == account)
+            && line().split(|byte| *byte == 0).any(|word| word == b"run")
+    };
+    let folder = |process: PathBuf| {
+        let mut files = entries(process.join("fd")).flat_map(|file| fs::read_link(file.path()));
+        Some(files.find(|file| file.ends_with(MARK))?.parent()?.to_owned())
+    };
+    let processes = entries("/proc".into()).map(|process| process.path());
+    let mut folders: Vec<PathBuf> = processes.filter(is_run).filter_map(folder).collect();
+    folders.sort();
+    folders.dedup();
+    folders
+}
+
+/// If the user has named no inventory and a `paxosctl run` is running, selects its cluster.
+pub fn prefer(global: &mut Global, ui: &Ui) -> Result<()> {
+    if global.source != Source::Default {
+        return Ok(());
+    }
+    let mut folders = running();
+    folders.retain(|dir| match foreign_files::writable_by_others(&dir.join("members.toml")) {
+        Ok(Some(part)) => {
+            let (dir, part) = (dir.display(), part.display());
+            ui.warn(format!(
+                "ignoring the cluster in {dir}, because another account can write to {part}; if it \
+                 is yours, select it with `-i {dir}`"
+            ));
+            false
+        }
+        checked => checked.is_ok(),
+    });
+    if let Some(dir) = the_one(&folders, &std::env::current_dir().unwrap_or_default())? {
+        (global.inventory, global.source) = (dir.to_owned(), Source::Run);
+    }
+    Ok(())
+}
+
+/// Chooses among the folders of clusters. Prefers those below the folder `here`, and returns their
+/// short paths.
+fn the_one<'a>(folders: &'a [PathBuf], here: &Path) -> Result<Option<&'a Path>> {
+    let short = |dir: &'a PathBuf| match dir.strip_prefix(here).ok()? {
+        _ if dir == here => Some(Path::new(".")),
+        short => Some(short),
+    };
+    let mut choices: Vec<&Path> = folders.iter().filter_map(short).collect();
+    if choices.is_empty() {
+        choices = folders.iter().map(PathBuf::as_path).collect();
+    }
+    if choices.len() <= 1 {
+        return Ok(choices.pop());
+    }
+    let options: Vec<String> =
+        choices.iter().map(|dir| format!("`-i {}`", dir.display())).collect();
+    Err(Error::usage(format!("{} clusters of `paxosctl run` run on this machine", options.len()))
+        .hint(format!("select one with {}", options.join(" or "))))
+}
+
+/// Says which cluster the command uses, and returns its inventory. `read` reads an inventory file.
+pub fn load(
+    context: &Context,
+    read: fn(&Context) -> Result<Inventory>,
+) -> Result<(Inventory, Option<RunCluster>)> {
+    let Global { inventory: path, source, .. } = &context.global;
+    if !common::is_folder_of_run(path) {
+        // `read` names the default file itself, for all commands.
+        if *source != Source::Default {
+            context.ui.say(format!("inventory: {} ({source})", path.display()));
+        }
+        return Ok((read(context)?, None));
+    }
+    context.ui.say(format!("cluster of `paxosctl run`: {} ({source})", path.display()));
+    let cluster = RunCluster::read(path)?;
+    Ok((cluster.inventory()?, Some(cluster)))
+}
+
+impl RunCluster {
+    fn read(dir: &Path) -> Result<RunCluster> {
+        let path = dir.join("members.toml");
+        let members = Members::load(&path).map_err(file_error("read", &path))?.members;
+        let servers = members.len() as u32;
+        let first = members.first().and_then(|member| member.client.parse::<SocketAddr>().ok());
+        let first = first
+            .filter(|first| servers <= SERVERS_MAX && first.port() <= highest_base_port(servers))
+            .ok_or_else(|| file_error("use", &path)("`paxosctl run` has not written this file"))?;
+        let dir = fs::canonicalize(dir).map_err(file_error("find", dir))?;
+        // This process starts no node, so it needs no program.
+        let spec = Spec::new(servers, &dir, PathBuf::new());
+        Ok(RunCluster { spec: Spec { base_port: first.port(), ..spec } })
+    }
+
+    fn inventory(&self) -> Result<Inventory> {
+        let mut text = "schema = 1\ncluster.name = \"local\"\n\
+                        security = { peers = \"plain\", clients = \"open\" }\n"
+            .to_owned();
+        for LocalNode { id, name, listen, .. } in (1..=self.spec.servers).map(|id| self.node(id)) {
+            // No command uses the two folders, but each node of a host must have its own.
+            text += &format!(
+                "[[host]]\nname = \"{name}\"\nid = {id}\naddress = \"{}\"\n\
+                 deploy_dir = \"/unused/{name}/deploy\"\ndata_dir = \"/unused/{name}/data\"\n",
+                self.spec.address
+            );
+            for (key, address) in listen.named() {
+                text += &format!("{key}_port = {}\n", address.port());
+            }
+        }
+        let origin = self.spec.dir.display().to_string();
+        hosts::parse(&text, &origin, &self.spec.dir).map_err(file_error("use", &self.spec.dir))
+    }
+
+    pub fn node(&self, id: u32) -> LocalNode {
+        LocalNode::new(&self.spec, id)
+    }
+
+    /// Returns an error if the `paxosctl run` of this cluster has ended.
+    pub fn check_running(&self) -> Result<()> {
+        let Spec { dir, servers, base_port, .. } = &self.spec;
+        if running().contains(dir) {
+            return Ok(());
+        }
+        let parent = deploy::ssh::quote(&dir.parent().unwrap_or(dir).display().to_string());
+        Err(Error::usage("the `paxosctl run` of this cluster has ended").hint(format!(
+            "to continue with its data, run: paxosctl run --keep --servers {servers} --base-port \
+             {base_port} --dir {parent}"
+        )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cluster_below_the_current_folder_is_preferred_and_several_need_a_choice() {
+        let folders = ["/a/.run/7379", "/b/.run/7379", "/b/.run/8379"].map(PathBuf::from);
+        let choose = |count, here| the_one(&folders[..count], Path::new(here));
+        assert_eq!(choose(0, "/a").unwrap(), None);
+        assert_eq!(choose(1, "/c").unwrap(), Some(Path::new("/a/.run/7379")));
+        assert_eq!(choose(3, "/a").unwrap(), Some(Path::new(".run/7379")));
+        assert_eq!(choose(3, "/a/.run/7379").unwrap(), Some(Path::new(".")));
+        let hint = choose(3, "/b").unwrap_err().hint.unwrap();
+        assert_eq!(hint, "select one with `-i .run/7379` or `-i .run/8379`");
+    }
+}
