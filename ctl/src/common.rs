@@ -136,6 +136,15 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
             .hint("only `status`, `logs`, `call` and `start` work with this cluster"));
     }
     let path = &context.global.inventory;
+    if context.global.source == Source::Default && matches!(path.try_exists(), Ok(false)) {
+        return Err(Error::usage("no cluster is selected")
+            .because(format!("the default inventory {} does not exist", path.display()))
+            .hint(
+                "name an inventory with -i or PAXOS_INVENTORY; `paxosctl init HOST… > mine.toml` \
+                 writes one. Only `status`, `logs`, `call` and `start` also find a running \
+                 `paxosctl run`",
+            ));
+    }
     if path.starts_with("ssh:") {
         return Err(Error::usage("cannot use an inventory on a host")
             .because("an attacker who controls this host would control all other hosts")

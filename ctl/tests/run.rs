@@ -187,7 +187,10 @@ fn run_survives_its_leader_as_readme_says() {
     assert!(out.contains("proof   passed: "), "{out}\n{talk}");
     assert!(status.success(), "{status}\n{out}\n{talk}");
     assert!(talk.contains("has exited (signal: 9 (SIGKILL)); the end of"), "{talk}");
-    assert!(talk.contains(trace.lines().last().unwrap()), "its last trace lines are shown: {talk}");
+    assert!(
+        talk.contains(&format!("\n  {}\n", trace.lines().last().unwrap())),
+        "its last trace lines are shown: {talk}"
+    );
     assert_eq!(nodes_of(&dir), Vec::<u32>::new(), "no process is left");
     terminal.finds_the_run_ended();
 }

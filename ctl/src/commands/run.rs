@@ -256,7 +256,10 @@ impl<'a> LiveView<'a> {
                 node.kill();
                 // The next redraw must start below this warning.
                 self.lines_drawn = 0;
-                self.context.ui.warn(died.to_string());
+                let died = died.to_string();
+                let (what, trace) = died.split_once('\n').unwrap_or((&died, ""));
+                self.context.ui.warn(what);
+                self.context.ui.say_lines(trace);
                 self.context.ui.say(format!(
                     "`{} start -n {}` starts it again",
                     program(),

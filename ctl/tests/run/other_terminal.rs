@@ -83,6 +83,7 @@ impl Terminal<'_> {
         assert_eq!(first_line("-i a.toml logs"), "inventory: a.toml (from -i)");
         assert_eq!(first_line("status"), "inventory: b.toml (from PAXOS_INVENTORY)");
         // A command that changes hosts never chooses the cluster of `run`.
+        self.ctl("restart --yes").expect(2).says("no cluster is selected");
         let default = self.folder.join("hosts/inventories/default.toml");
         fs::create_dir_all(default.parent().unwrap()).unwrap();
         fs::copy(checkout().join("hosts/inventories/default.toml"), default).unwrap();
