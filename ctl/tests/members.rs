@@ -359,7 +359,7 @@ fn pitfall_25_harmful_change_is_refused_with_a_solution() {
     cluster.ctl(&["member", "promote", "n4", "--yes"]).expect(2).says("role = \"voter\"");
     let text = cluster.text().replace("role = \"learner\"", "role = \"voter\"");
     fs::write(&cluster.inventory, text).unwrap();
-    cluster.ctl(&["status", "-o", "wide"]).expect(0).says("member promote n4");
+    cluster.ctl(&["status", "-o", "wide"]).expect(12).says("member promote n4");
     cluster.ctl(&["member", "promote", "n4", "--yes"]).expect(0).says("3 of 4 voters caught up");
 
     // A dead voter may be removed. Its host is still reachable, but the node must not start again.

@@ -273,7 +273,8 @@ fn prometheus_follows_a_replacement(cluster: &Cluster) {
     // n3 was replaced, but is still in the inventory. The following commands must ignore n3 and
     // print no warning about it.
     cluster.ctl(&HEALTHY).expect(0).says("3/3 up");
-    assert_eq!(cluster.ctl(&["status"]).stderr, "");
+    let talk = cluster.ctl(&["status"]).stderr;
+    assert!(talk.starts_with("inventory: ") && talk.lines().count() == 1, "{talk}");
     cluster.ctl(&["monitor", "render"]).expect(0);
     assert_eq!(nodes(), ["n1", "n2", "n4"], "the replaced node does not come back");
 }
