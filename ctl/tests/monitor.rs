@@ -2,6 +2,7 @@
 //! Prometheus with our rules. The test kills the leader, and runs every query of every dashboard
 //! panel.
 
+use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use crate::lab_site::{HEALTHY, Said, Site, eventually};
 use crate::make_target::free_base_port;
 use crate::skipped;
+use monitoring::monitor::OVERVIEW;
 use proof::client::Target;
 use proof::load::{Load, Spec};
 use serde_json::Value;
@@ -38,6 +40,14 @@ async fn every_panel_has_data_after_a_leader_was_killed() {
     });
 
     let leader = watched.leader().expect("the cluster has a leader");
+    watched.wait_for("the table marks no node as down or restarted", |w| {
+        let is_fine = |row: &Row| row["Up"] == "up" && row["Restarts, 15 min"] == "0";
+        let is_full = |row: &Row| row.values().all(|cell| cell != "-");
+        let table = w.table_of_nodes();
+        let followers = table.values().filter(|row| row["Role"] == "follower").count();
+        followers == 2 && table.values().all(|row| is_fine(row) && is_full(row))
+    });
+    assert_eq!(watched.nodes_in("Nodes that are down"), ["none"]);
     assert_eq!(site.kill_node(&leader), 1);
     watched.wait_for("another node leads", |w| w.leader().is_some_and(|other| other != leader));
     watched.wait_for("the change is counted", |w| {
@@ -47,9 +57,10 @@ async fn every_panel_has_data_after_a_leader_was_killed() {
         w.number("cluster:paxos_quorum_headroom:min") == Some(0.0)
     });
     watched.wait_for("the alert waits to fire", |w| {
-        let alerts = w.query("ALERTS{alertname=\"PaxosNodeDown\"}");
+        let alerts = w.query("ALERTS{alertname=\"PaxosNodeDown\",early=\"\"}");
         alerts.len() == 1 && alerts[0]["metric"]["node"] == leader.as_str()
     });
+    overview_names_the_dead_node(&watched, &leader);
 
     let queries = panels::queries();
     assert!(queries.len() > 60, "only {} queries", queries.len());
@@ -60,11 +71,63 @@ async fn every_panel_has_data_after_a_leader_was_killed() {
     }
 
     let dark = format!("warning: Prometheus cannot read the metrics of {leader}");
-    watched.monitor("up").expect(0).says("prometheus is running already").says(&dark);
+    let said = watched.monitor("up").expect(0).says("prometheus is running already").says(&dark);
+    let (link, _) = said.stderr.split_once(" shows the firing alerts").unwrap();
+    let (address, path) = address_and_path(link);
+    assert_eq!(exchange(address, path).0, 200, "{link}");
     drop(load.stop().await);
     watched.monitor("down").expect(0).says("stopped prometheus");
     assert!(TcpStream::connect(("127.0.0.1", watched.prometheus_port)).is_err());
 }
+
+fn overview_names_the_dead_node(watched: &Watched<'_>, dead: &str) {
+    let table = eventually("the table shows the new leader", || {
+        let table = watched.table_of_nodes();
+        table.values().any(|row| row["Role"] == "leader").then_some(table)
+    });
+    assert_eq!(table.keys().collect::<Vec<_>>(), ["n1", "n2", "n3"]);
+    for (node, row) in &table {
+        assert_eq!(row["Up"], if node == dead { "DOWN" } else { "up" }, "{table:#?}");
+        assert_eq!(row["Role"] == "-", node == dead, "{table:#?}");
+    }
+    assert_eq!(watched.nodes_in("Nodes that are down"), [dead]);
+
+    // Follow the link of the alert, as a click in Grafana does.
+    let labels = eventually("the alert fires", || {
+        let alerts = watched.result_of(&panel("Firing alerts")["targets"][0]);
+        let mut labels = alerts.into_iter().map(|alert| alert["metric"].clone());
+        labels.find(|labels| labels["alertname"] == "PaxosNodeDown")
+    });
+    assert_eq!(labels["node"], dead);
+    let links = property(&panel("Firing alerts"), "alertname", "links");
+    let link = (links[0]["url"].as_str().unwrap())
+        .replace("${__data.fields.instance:raw}", labels["instance"].as_str().unwrap())
+        .replace("${__data.fields.alertname}", "PaxosNodeDown");
+    let (page, anchor) = link.split_once('#').unwrap();
+    let (address, path) = address_and_path(page);
+    assert!(exchange(address, path).1.contains(&format!("id=\"{anchor}\"")), "{link}");
+}
+
+/// Splits the URL at the end of `text`.
+fn address_and_path(text: &str) -> (&str, &str) {
+    let (_, url) = text.rsplit_once("http://").unwrap();
+    url.split_at(url.find('/').unwrap())
+}
+
+fn panel(title: &str) -> Value {
+    panels::of(OVERVIEW).into_iter().find(|panel| panel["title"] == title).expect(title)
+}
+
+/// Returns the setting `id` of one column of a table, or null.
+fn property(panel: &Value, column: &str, id: &str) -> Value {
+    let overrides = panels::list(&panel["fieldConfig"], "overrides");
+    let own = overrides.iter().filter(|it| it["matcher"]["options"] == column);
+    let found = own.flat_map(|it| panels::list(it, "properties")).find(|it| it["id"] == id);
+    found.map_or(Value::Null, |found| found["value"].clone())
+}
+
+/// The texts of the cells of one node, by the title of their column.
+type Row = BTreeMap<String, String>;
 
 /// PITFALLS 50, 86: a node without a quorum must report "not ready", but "healthy", because a
 /// restart would not help.
@@ -119,6 +182,12 @@ impl Watched<'_> {
         text.push_str("\n[monitoring]\nscrape_interval = \"1s\"\n");
         std::fs::write(&watched.inventory, text).unwrap();
         site.ctl(&watched.inventory, &["up", "--yes"]).expect(0);
+        // A copy of an alert that fires at once, so that the test need not wait for half a minute.
+        let early = "groups: [{name: early, rules: [{alert: PaxosNodeDown, expr: up == 0, \
+                     labels: {severity: warning, early: 'yes'}}]}]";
+        let rules = site.path(".monitor/prometheus/rules");
+        std::fs::create_dir_all(&rules).unwrap();
+        std::fs::write(rules.join("early.yml"), early).unwrap();
         let said = watched.monitor("up").expect(0).says("prometheus   ready");
         assert!(!said.stderr.contains("cannot read the metrics"), "{}", said.stderr);
         watched
@@ -131,6 +200,38 @@ impl Watched<'_> {
 
     fn wait_for(&self, what: &str, done: impl Fn(&Watched<'_>) -> bool) {
         eventually(what, || done(self).then_some(()));
+    }
+
+    fn result_of(&self, target: &Value) -> Vec<Value> {
+        self.query(&panels::expanded(target["expr"].as_str().unwrap(), &self.cluster))
+    }
+
+    fn nodes_in(&self, title: &str) -> Vec<Value> {
+        let result = self.result_of(&panel(title)["targets"][0]);
+        result.iter().map(|sample| sample["metric"]["node"].clone()).collect()
+    }
+
+    /// Returns the table of the overview. Grafana joins its queries by the label `node`, so each
+    /// query must return one value for each node, without other labels.
+    fn table_of_nodes(&self) -> BTreeMap<String, Row> {
+        let (panel, mut table) = (panel("Nodes"), BTreeMap::<String, Row>::new());
+        for target in panels::list(&panel, "targets") {
+            let column = format!("Value #{}", target["refId"].as_str().unwrap());
+            let title = property(&panel, &column, "displayName");
+            let words = property(&panel, &column, "mappings");
+            let result = self.result_of(&target);
+            assert_eq!(result.len(), 3, "{title}: {result:?}");
+            for sample in result {
+                assert_eq!(sample["metric"].as_object().unwrap().len(), 1, "{title}: {sample}");
+                let text = match sample["value"][1].as_str().unwrap() {
+                    "NaN" => "-",
+                    value => words[0]["options"][value]["text"].as_str().unwrap_or(value),
+                };
+                let row = table.entry(sample["metric"]["node"].as_str().unwrap().to_owned());
+                row.or_default().insert(title.as_str().unwrap().to_owned(), text.to_owned());
+            }
+        }
+        table
     }
 
     fn leader(&self) -> Option<String> {

@@ -13,8 +13,10 @@ use std::{fs, io};
 
 use serde_json::{Value, json};
 
-/// The Grafana dashboard. Tests send each of its queries to a real Prometheus.
-pub const DASHBOARD: &str = include_str!("../grafana/dashboards/cluster.json");
+/// Grafana's home dashboard. Tests send each query of both dashboards to a real Prometheus.
+pub const OVERVIEW: &str = include_str!("../grafana/dashboards/cluster.json");
+/// The dashboard with all metrics.
+pub const DETAILS: &str = include_str!("../grafana/dashboards/details.json");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -59,7 +61,7 @@ const SCRAPE_TIMEOUT_MAX: Duration = Duration::from_secs(3);
 const RETENTION: &str = "15d";
 
 /// The path and the text of each file. [`render`] replaces some settings in these texts.
-const FILES: [(&str, &str); 7] = [
+const FILES: [(&str, &str); 8] = [
     ("prometheus/prometheus.yml", include_str!("../prometheus/prometheus.yml")),
     ("prometheus/rules/recording.yml", include_str!("../prometheus/rules/recording.yml")),
     ("prometheus/rules/alerts.yml", include_str!("../prometheus/rules/alerts.yml")),
@@ -72,7 +74,8 @@ const FILES: [(&str, &str); 7] = [
         "grafana/provisioning/dashboards/paxos.yml",
         include_str!("../grafana/provisioning/dashboards/paxos.yml"),
     ),
-    ("grafana/dashboards/cluster.json", DASHBOARD),
+    ("grafana/dashboards/cluster.json", OVERVIEW),
+    ("grafana/dashboards/details.json", DETAILS),
 ];
 
 /// A template of Prometheus that links to the runbook at a node that runs. If no node runs, the

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use monitoring::exposition::Exposition;
 use monitoring::metrics::{self, Kind};
-use monitoring::monitor::{DASHBOARD, Settings, render, write};
+use monitoring::monitor::{DETAILS, OVERVIEW, Settings, render, write};
 use serde_json::Value;
 
 #[path = "rules/panels.rs"]
@@ -231,13 +231,13 @@ tests:
     assert!(text.contains(r#"runbook_url="http://n2:7381/runbook#paxosnodedown""#), "{text}");
 }
 
-fn panels_of(dashboard: &Value) -> impl Iterator<Item = &Value> {
-    dashboard["panels"].as_array().unwrap().iter()
-}
-
 #[test]
 fn dashboards_are_complete_and_use_existing_metrics() {
-    let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
+    [OVERVIEW, DETAILS].into_iter().for_each(check_dashboard);
+}
+
+fn check_dashboard(text: &str) {
+    let dashboard: Value = serde_json::from_str(text).unwrap();
     assert!(dashboard["uid"].as_str().unwrap().starts_with("paxos-"), "fixed uid");
     assert!(dashboard.get("__inputs").is_none(), "a provisioned file has no inputs");
     assert!(dashboard["id"].is_null(), "the id is Grafana's");
@@ -246,7 +246,8 @@ fn dashboards_are_complete_and_use_existing_metrics() {
 
     let mut ids = BTreeSet::new();
     let mut titles = BTreeSet::new();
-    for panel in panels_of(&dashboard) {
+    let all = panels::of(text);
+    for panel in &all {
         let title = panel["title"].as_str().unwrap();
         assert!(ids.insert(panel["id"].as_u64().unwrap()), "id of {title} is not its own");
         assert!(titles.insert(title), "two panels are called {title}");
@@ -258,11 +259,7 @@ fn dashboards_are_complete_and_use_existing_metrics() {
         assert!(unit.is_some_and(|unit| !unit.is_empty()), "{title}: no unit");
         let targets = panel["targets"].as_array().unwrap();
         assert!(!targets.is_empty(), "{title}: asks nothing");
-        for source in
-            targets.iter().map(|target| &target["datasource"]).chain([&panel["datasource"]])
-        {
-            assert_eq!(source["uid"], "${datasource}", "{title}: a fixed source");
-        }
+        assert_eq!(panel["datasource"]["uid"], "${datasource}", "{title}: a fixed source");
     }
     let annotations = dashboard["annotations"]["list"].as_array().unwrap().iter();
     let annotations = annotations.filter_map(|annotation| annotation["expr"].as_str());
@@ -276,21 +273,33 @@ fn dashboards_are_complete_and_use_existing_metrics() {
 }
 
 #[test]
-fn the_rows_of_the_cluster_dashboard_are_those_of_the_contract_and_fill_the_width() {
-    let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
-    let rows: Vec<&str> = panels_of(&dashboard)
-        .filter(|panel| panel["type"] == "row")
-        .map(|panel| panel["title"].as_str().unwrap())
-        .collect();
-    let expect =
-        ["Verdict", "Leadership", "Log", "Latency", "Network", "Clients", "Disk and process"];
-    assert_eq!(rows, expect);
-    let mut widths: BTreeMap<u64, u64> = BTreeMap::new();
-    for panel in panels_of(&dashboard) {
-        let at = |key: &str| panel["gridPos"][key].as_u64().unwrap();
-        *widths.entry(at("y")).or_default() += at("w");
+fn overview_is_small_and_is_the_home_dashboard() {
+    assert!(panels::of(OVERVIEW).len() <= 12);
+    let [prometheus, grafana] = [9090, 3000].map(|port| ([127, 0, 0, 1], port).into());
+    let settings = Settings { prometheus, grafana, scrape_interval: Duration::from_secs(5) };
+    let files = render(Path::new("/watch"), &settings, "demo", &[]);
+    let overview = files.iter().find(|file| file.text == OVERVIEW).unwrap();
+    let home = format!("default_home_dashboard_path = /watch/{}\n", overview.path);
+    assert!(files.iter().any(|file| file.text.contains(&home)));
+    for (from, to) in [(OVERVIEW, DETAILS), (DETAILS, OVERVIEW)] {
+        let [from, to] = [from, to].map(|text| serde_json::from_str::<Value>(text).unwrap());
+        assert_eq!(from["links"][0]["url"], format!("/d/{}", to["uid"].as_str().unwrap()));
     }
-    assert!(widths.values().all(|width| *width == 24), "{widths:?}");
+}
+
+#[test]
+fn details_are_in_closed_rows_and_all_panels_fill_the_width() {
+    let [overview, details] = [OVERVIEW, DETAILS].map(|text| serde_json::from_str(text).unwrap());
+    let rows = panels::list(&details, "panels");
+    assert!(rows.iter().all(|row| row["type"] == "row" && row["collapsed"] == true));
+    for group in rows.iter().chain([&overview]) {
+        let mut widths: BTreeMap<u64, u64> = BTreeMap::new();
+        for panel in panels::list(group, "panels") {
+            let at = |key: &str| panel["gridPos"][key].as_u64().unwrap();
+            *widths.entry(at("y")).or_default() += at("w");
+        }
+        assert!(!widths.is_empty() && widths.values().all(|width| *width == 24), "{widths:?}");
+    }
 }
 
 #[test]

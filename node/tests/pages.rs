@@ -119,7 +119,8 @@ fn html_pages_are_self_contained_and_protected() {
         assert!(page.contains("color-scheme: light dark") && page.ends_with("</html>\n"), "{page}");
     }
     let (_, runbook) = get(address, "/runbook");
-    assert!(runbook.contains("<h2 id=\"paxosnodedown\">PaxosNodeDown</h2>"), "{runbook}");
+    let heading = r#"<h2 id="paxosnodedown"><span id="PaxosNodeDown">PaxosNodeDown</span></h2>"#;
+    assert!(runbook.contains(heading), "{runbook}");
 }
 
 /// A node that cannot reach the others answers too, and says what it sees.

@@ -82,14 +82,23 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             let is_default = args.dir == Path::new(DIR);
             let dir = if is_default { "" } else { &format!(" --dir {}", args.dir.display()) };
             context.ui.hint(format!(
-                "{}/alerts shows the firing alerts, but no notifications are sent. `paxosctl \
+                "{}{} shows the firing alerts, but no notifications are sent. `paxosctl \
                  monitor{dir} down` stops Prometheus and Grafana",
-                prometheus.url
+                prometheus.url,
+                alerts_page(&prometheus).await
             ));
         }
         Action::Down => bring_down(&dir, context).await,
     }
     Ok(())
+}
+
+/// Returns the path of the page with the alerts. Debian's Prometheus has only the classic pages, and
+/// other builds do not have them.
+async fn alerts_page(prometheus: &CommandLine) -> &'static str {
+    const CLASSIC: &str = "/classic/alerts";
+    let page = http::get(&prometheus.listen.to_string(), CLASSIC, Duration::from_secs(10)).await;
+    if page.is_ok_and(|page| page.code == 200) { CLASSIC } else { "/alerts" }
 }
 
 /// Writes the files of Prometheus and Grafana. Returns the settings, and the inventory with only

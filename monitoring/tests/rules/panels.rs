@@ -1,18 +1,27 @@
-//! The queries of the Grafana dashboard. The tests of `ctl` use this file too.
+//! The panels and queries of the Grafana dashboards. The tests of `ctl` use this file too.
 
-use monitoring::monitor::DASHBOARD;
+use monitoring::monitor::{DETAILS, OVERVIEW};
 use serde_json::Value;
 
-/// Returns the title of a panel and the query, for each query of the dashboard.
+/// Returns all panels of a dashboard: rows, and also the panels in closed rows.
+pub(crate) fn of(dashboard: &str) -> Vec<Value> {
+    let dashboard: Value = serde_json::from_str(dashboard).unwrap();
+    let with_content = |panel: Value| [vec![panel.clone()], list(&panel, "panels")].concat();
+    list(&dashboard, "panels").into_iter().flat_map(with_content).collect()
+}
+
+/// Returns the title of a panel and the query, for each query of both dashboards.
 pub(crate) fn queries() -> Vec<(String, String)> {
-    let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
-    let list = |value: &Value, key: &str| value[key].as_array().cloned().unwrap_or_default();
     let text = |value: &Value, key: &str| value[key].as_str().unwrap().to_owned();
     let of_panel = |panel: Value| {
         let queries = list(&panel, "targets");
         queries.into_iter().map(move |query| (text(&panel, "title"), text(&query, "expr")))
     };
-    list(&dashboard, "panels").into_iter().flat_map(of_panel).collect()
+    [OVERVIEW, DETAILS].into_iter().flat_map(of).flat_map(of_panel).collect()
+}
+
+pub(crate) fn list(value: &Value, key: &str) -> Vec<Value> {
+    value[key].as_array().cloned().unwrap_or_default()
 }
 
 /// Returns the query that Grafana would send for all nodes of `cluster`.

@@ -16,7 +16,8 @@ pub(super) static CLUSTER: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// The runbook of all alerts. Each section has the name of its alert in lower case as its `id`, so
-/// that alerts can link to it.
+/// that alerts can link to it. The unchanged name is an `id` too, because Grafana's links cannot
+/// convert it.
 pub(super) static RUNBOOK: LazyLock<String> = LazyLock::new(|| {
     let mut events: Vec<Event> = Parser::new_ext(monitoring::RUNBOOK, Options::empty()).collect();
     for index in 0..events.len() - 1 {
@@ -24,7 +25,9 @@ pub(super) static RUNBOOK: LazyLock<String> = LazyLock::new(|| {
             [Event::Start(Tag::Heading { level, .. }), Event::Text(title)] => {
                 let (level, id) = (*level, Some(title.to_lowercase().into()));
                 let (classes, attrs) = (Vec::new(), Vec::new());
+                let title = format!("<span id=\"{title}\">{title}</span>");
                 events[index] = Event::Start(Tag::Heading { level, id, classes, attrs });
+                events[index + 1] = Event::InlineHtml(title.into());
             }
             // Begin a new line for each part of a section, such as **Look:**.
             [Event::SoftBreak, Event::Start(Tag::Strong)] => events[index] = Event::HardBreak,
