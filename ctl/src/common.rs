@@ -343,7 +343,7 @@ pub fn make_own_folder(dir: &Path) -> Result<()> {
 }
 
 /// Replaces a file atomically, and keeps its permissions and a symbolic link to it.
-pub fn write_atomically(path: &Path, text: &str) -> Result<()> {
+pub fn write_atomically(path: &Path, text: impl AsRef<[u8]>) -> Result<()> {
     let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     // Check after the link was read, so that another account cannot create it in between.
     foreign_files::refuse_planted(path)?;
@@ -352,7 +352,7 @@ pub fn write_atomically(path: &Path, text: &str) -> Result<()> {
         if let Ok(old) = fs::metadata(&target) {
             part.file().set_permissions(old.permissions())?;
         }
-        part.file().write_all(text.as_bytes())?;
+        part.file().write_all(text.as_ref())?;
         part.file().sync_all()?;
         part.finish(&target)
     };

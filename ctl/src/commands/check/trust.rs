@@ -180,17 +180,23 @@ impl HostKey {
         }
     }
 
-    /// Returns the new text of a known_hosts file.
-    fn updated(&self, file: &Path, text: &str) -> String {
+    /// Returns the new content of a known_hosts file. ssh accepts any bytes there, for example a
+    /// comment in Latin-1, so all other lines stay as they are.
+    fn updated(&self, file: &Path, old: &[u8]) -> Vec<u8> {
         // Remove all former keys of the host, because otherwise ssh would still accept them. Lines
         // with a mark stay: they forbid keys, or trust an authority for many hosts.
         let is_former = |line: &str| {
             mark(line).is_empty()
                 && self.former.iter().any(|old| old.file == file && old.line == line)
         };
-        let kept = text.lines().filter(|line| !is_former(line));
-        let added = (file == self.known_hosts).then_some(self.line.as_str());
-        kept.chain(added).map(|line| format!("{line}\n")).collect()
+        let lines = old.split_inclusive(|byte| *byte == b'\n');
+        let kept = lines.filter(|line| !String::from_utf8_lossy(line).lines().all(is_former));
+        let mut new = kept.collect::<Vec<_>>().concat();
+        if file == self.known_hosts {
+            new.extend(new.last().is_some_and(|last| *last != b'\n').then_some(b'\n'));
+            new.extend(format!("{}\n", self.line).bytes());
+        }
+        new
     }
 }
 
@@ -228,8 +234,8 @@ fn save(key: &HostKey) -> Result<()> {
     for path in files.collect::<BTreeSet<_>>() {
         // Treat only a missing file as empty. If an existing file cannot be read, replacing it
         // would remove the keys of all other hosts.
-        let old = match std::fs::read_to_string(path) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
+        let old = match std::fs::read(path) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
             read => read.map_err(common::file_error("read", path))?,
         };
         let new = key.updated(path, &old);
@@ -273,7 +279,7 @@ mod tests {
         let key = host_key("10.0.0.1 ssh-rsa CCCC", &recorded);
         let old = format!("other ssh-rsa BBBB\n{}\n", recorded.join("\n"));
         let new = format!("other ssh-rsa BBBB\n{revoked}\n10.0.0.1 ssh-rsa CCCC\n");
-        assert_eq!(key.updated(Path::new(FILE), &old), new);
-        assert_eq!(key.updated(Path::new("other"), &old), old);
+        assert_eq!(key.updated(Path::new(FILE), old.as_bytes()), new.as_bytes());
+        assert_eq!(key.updated(Path::new("other"), old.as_bytes()), old.as_bytes());
     }
 }
