@@ -140,10 +140,11 @@ pub async fn apply(
             // because they may still stop a node.
             lock::await_scripts(fleet, &progress).await;
             let (facts, errors) = survey(fleet).await;
-            let plan = match change.plan(&facts, &errors) {
+            let mut plan = match change.plan(&facts, &errors) {
                 Ok(plan) => plan,
                 Err(error) => return Err(lock::explain(error, fleet).await),
             };
+            plan.foresee_quorum(inventory, &facts);
             if !context.json() {
                 context.ui.data(text(context, &plan));
             }

@@ -1,12 +1,13 @@
 //! Tests one cluster on unusual hosts: login profiles that print text and read from stdin, other
 //! login shells, disks that are mounted at the data folder, folders that cannot be used, two names
-//! for one machine, and new addresses for all hosts. One test covers all of this, because each
-//! start of a cluster takes long.
+//! for one machine, and new addresses for all hosts, also of IPv6. One test covers all of this,
+//! because each start of a cluster takes long.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use crate::lab_site::{HEALTHY, Said, Site};
+use crate::lab_site::{HEALTHY, Said, Site, eventually};
 use crate::skipped;
 
 /// A login profile that disturbs commands in every way that we know. Its last command continues in
@@ -98,9 +99,52 @@ fn cluster_works_on_unusual_hosts() {
     let got = Said::of(get.env("PAXOS_PASSWORD", &password).output().unwrap()).expect(0);
     assert_eq!(got.stdout, "kept\n");
 
+    hosts_move_to_ipv6(&site, &moved_inventory, &password);
+
     // A folder where a disk is mounted cannot be removed, so only its content is removed.
     site.ctl(&moved_inventory, &["destroy", "--yes-destroy", &name]).expect(0);
     assert_eq!(on("n3", "ls -A /var/lib/paxos"), "lost+found\n");
+}
+
+/// The running nodes listen only on IPv4, and get IPv6 addresses. ssh still uses IPv4, because the
+/// lab's sshd has no other address.
+fn hosts_move_to_ipv6(site: &Site, inventory: &Path, password: &str) {
+    let hosts = ["n1", "n2", "n3"];
+    let lab = site.lab.address_of("n1").unwrap().octets()[2];
+    let own = format!("fd77:{lab}::99/64");
+    let add = ["address", "add", &own, "dev", &format!("pxl{lab}"), "nodad"];
+    if !Command::new("ip").args(add).status().unwrap().success() {
+        return skipped("IPv6, because this machine has none");
+    }
+    let ipv4 = fs::read_to_string(inventory).unwrap();
+    let mut ipv6 = ipv4.clone();
+    for host in hosts {
+        let (name, address) = (format!("name = \"{host}\""), format!("fd77:{lab}::{}", &host[1..]));
+        site.lab.output(host, &format!("ip address add {address}/64 dev eth0 nodad")).unwrap();
+        ipv6 = ipv6.replace(&name, &format!("{name}\nadvertise = \"{address}\""));
+    }
+    // While the former addresses work, a node moves with one restart, in both directions.
+    for text in [&ipv6, &ipv4] {
+        fs::write(inventory, text).unwrap();
+        site.ctl(inventory, &["up", "-n", "n1", "--yes"]).expect(0).says("The quorum is kept");
+    }
+    // Then the nodes no longer reach each other by IPv4.
+    for host in hosts {
+        let rule = "type filter hook output priority 0; tcp dport 7380 reject with tcp reset;";
+        site.lab
+            .output(host, &format!("nft 'table ip gone {{ chain out {{ {rule} }}; }}'"))
+            .unwrap();
+    }
+    site.until_said(inventory, 5, &[]);
+    fs::write(inventory, ipv6).unwrap();
+    eventually("no node knows a leader", || {
+        let plan = site.ctl(inventory, &["up", "--dry-run"]).expect(0).stdout;
+        (plan.matches("- stop the node").count() == 3).then_some(())
+    });
+    site.ctl(inventory, &["up", "--yes"]).expect(0).says(&format!("[fd77:{lab}::3]:7380"));
+    site.ctl(inventory, &HEALTHY).expect(0);
+    let mut get = site.command(inventory, &["call", "--user", "app", "GET", "k"]);
+    Said::of(get.env("PAXOS_PASSWORD", password).output().unwrap()).expect(0).says("kept");
 }
 
 /// Returns an unused address in the network of the lab: the address of `host` plus `offset`.

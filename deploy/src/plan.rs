@@ -14,6 +14,7 @@ mod installed;
 pub mod member;
 mod membership;
 mod preconditions;
+mod restarts;
 mod restore;
 mod show;
 mod up;
@@ -45,6 +46,9 @@ pub struct Plan {
     pub hosts: Vec<HostPlan>,
     pub voters: usize,
     pub quorum: Quorum,
+    /// The reason why the quorum guard would refuse a restart now. See [`Plan::foresee_quorum`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quorum_risk: Option<String>,
     /// `None` for plans that do not change the configuration in the log, such as `up` and `stop`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<member::Change>,
@@ -90,6 +94,10 @@ pub struct HostPlan {
     /// mounted).
     #[serde(skip)]
     pub starts_itself: bool,
+    /// True if the node runs, but the members cannot reach it before a restart. It does not help
+    /// the quorum, so it may always be stopped.
+    #[serde(skip)]
+    pub is_cut_off: bool,
     /// The token of the trial that an interrupted command has left on the host.
     #[serde(skip)]
     pub trial: Option<String>,
@@ -235,6 +243,7 @@ impl Plan {
             hosts: Vec::new(),
             voters,
             quorum: if voters <= 2 { Quorum::MayBeLost } else { Quorum::Keep },
+            quorum_risk: None,
             change: None,
             goal,
             notes: Vec::new(),

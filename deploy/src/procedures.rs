@@ -40,9 +40,9 @@ pub enum Phase {
 pub const UP: &[Phase] = &[
     Phase::SetAside,
     Phase::Upload,
-    // Stops running nodes that have lost their `node.toml`. This comes before `Configure` writes
-    // the file again. Otherwise, if this run were interrupted, the next run would not notice that
-    // these nodes must restart.
+    // Stops running nodes that have lost their `node.toml`, or that the members cannot reach. This
+    // comes before `Configure` writes the file. Otherwise, if this run were interrupted, the next
+    // run would not notice that these nodes must restart.
     Phase::Stop,
     Phase::Configure,
     Phase::Switch,

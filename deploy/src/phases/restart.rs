@@ -36,10 +36,7 @@ use crate::supervisor::{ROLLBACK, SCRIPT_BOUND};
 const TO_CONFIRM: Duration = Duration::from_secs(15);
 
 pub(crate) async fn run(run: &Run<'_>) -> Result<()> {
-    let mut order: Vec<&HostPlan> = run.hosts_in(Phase::Restart).collect();
-    // Begin with nodes on trial. Otherwise, a trial could end while another node restarts.
-    order.sort_by_key(|host| (host.trial.is_none(), host.is_leader));
-    for plan in order {
+    for plan in run.plan.restart_order() {
         run.pause(&format!("restart {}", plan.name))?;
         let Some(member) = run.fleet.member(plan.id) else { continue };
         restart(run, member, plan).await?;

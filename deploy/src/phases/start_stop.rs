@@ -24,8 +24,8 @@ pub(crate) async fn start(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Re
 }
 
 pub(crate) async fn stop(run: &Run<'_>) -> Result<()> {
-    let stopped: BTreeSet<u32> = run.hosts_in(Phase::Stop).map(|host| host.id).collect();
-    run.check_quorum(&stopped).await?;
+    let useful = run.hosts_in(Phase::Stop).filter(|host| !host.is_cut_off);
+    run.check_quorum(&useful.map(|host| host.id).collect()).await?;
     run.on_each(Phase::Stop, async |run, member, _| stop_node(run, member).await).await
 }
 

@@ -76,10 +76,18 @@ pub(super) fn change(
 ) -> Option<Step> {
     let (from, to) = (known.get(&host.id)?.clone(), Addresses::of(host));
     let now = match restarts {
+        true if needs_ipv6(host, facts) => from.clone(),
         true => to.with_ports_of(&listens_on(facts).unwrap_or_else(|| from.clone())),
         false => to.clone(),
     };
     (from != to || now != to).then_some(Step::ChangeAddresses { from, now, to })
+}
+
+/// Returns whether the node must listen on IPv6, but its process accepts only IPv4. Then its new
+/// address is useless until it restarts.
+pub(super) fn needs_ipv6(host: &Host, facts: &Facts) -> bool {
+    let is_ipv4 = |now: Addresses| !now.peer.starts_with('[');
+    host.listen.is_ipv6() && listens_on(facts).is_some_and(is_ipv4)
 }
 
 fn listens_on(facts: &Facts) -> Option<Addresses> {

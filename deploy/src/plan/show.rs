@@ -61,10 +61,10 @@ impl Plan {
             (0, _) => String::new(),
             (_, 1) => " The only voter restarts, so the cluster does not serve requests during the restart.".to_owned(),
             (_, 2) => " There are only two voters, so the cluster does not serve requests while one of them restarts.".to_owned(),
-            (_, voters) => {
-                let rest = voters - 1;
-                format!(" The quorum is kept at every step (at least {rest} of {voters} voters run).")
-            }
+            (_, voters) => match &self.quorum_risk {
+                Some(why) => format!(" This is not possible now: {why}. The command stops before a restart that would cost the quorum."),
+                None => format!(" The quorum is kept at every step (at least {} of {voters} voters run).", voters - 1),
+            },
         };
         let has_sign = |sign| move |host: &HostPlan| !host.steps.is_empty() && host.sign() == sign;
         let moves_leader =

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use hosts::{Host, Inventory};
+use monitoring::status::NodeStatus;
 
 use super::{
     DesiredState, Goal, HostPlan, Membership, Plan, Step, addresses, drift, membership_of,
@@ -111,7 +112,13 @@ pub(super) fn host_plan(
     // The step `Restart` saves the present `node.toml` for a rollback. If this file is lost, plan
     // `Stop` and `Start` instead.
     let has_lost_files = facts.process.is_some() && written.is_none();
-    if has_lost_files {
+    // If the former IPv4 addresses are gone, the nodes find each other only after all of them listen
+    // on IPv6. Restarts one by one would wait for a leader in vain.
+    let is_alone = |status: &NodeStatus| status.leader.is_none() || status.alone.is_some();
+    let is_cut_off =
+        addresses::needs_ipv6(host, facts) && facts.status.as_ref().is_some_and(is_alone);
+    let stops = has_lost_files || is_cut_off;
+    if stops {
         steps.push(Step::Stop);
     }
     if preconditions::needs_setup(desired.inventory, host, facts)? {
@@ -123,7 +130,7 @@ pub(super) fn host_plan(
     if !facts.files.contains_key("members.toml") {
         steps.push(if lives { Step::WriteCurrentMembers } else { Step::WriteInitialMembers });
     }
-    if let Some(process) = facts.process.as_ref().filter(|_| !has_lost_files) {
+    if let Some(process) = facts.process.as_ref().filter(|_| !stops) {
         let mut because = Vec::new();
         if process.release != name {
             because.push(format!("replace release {} with {name}", process.release));
@@ -154,6 +161,7 @@ pub(super) fn host_plan(
         steps,
         release: Some(release.clone()),
         node_toml,
+        is_cut_off,
         ..HostPlan::untouched(host, facts, false)
     })
 }
