@@ -155,6 +155,15 @@ fn refused_recover_leaves_the_last_node_running(site: &Site, inventory: &Path) {
     assert!(!said.stderr.contains("unknown whether"), "the hosts answer: {}", said.stderr);
 }
 
+/// Returns the only command that `status` suggests. `start` must refuse, and lead to that command.
+fn next_step_of_unfinished_restore(site: &Site, inventory: &Path) -> String {
+    let said = site.ctl(inventory, &["start"]).expect(7).says("was interrupted on this host");
+    assert_eq!(said.suggested(), ["status"], "{said:?}");
+    let said = site.ctl(inventory, &["status"]).expect(5).says("has begun, but has not finished");
+    let [command] = &said.suggested()[..] else { panic!("{said:?}") };
+    command.clone()
+}
+
 /// Backs up a cluster, wipes it and restores the backup. The new cluster must have the same state
 /// hash, but another identity. Then two of four disks are lost. `recover` must save the data of the
 /// other two disks, and report what is lost.
@@ -190,7 +199,13 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     site.ctl(inventory, &["restore", "one.paxos", "--yes"]).expect(7).says("--set-aside");
     site.ctl(inventory, &["destroy", "--yes-destroy", &name]).expect(0);
-    site.ctl(inventory, &["restore", "one.paxos", "--yes"]).expect(0);
+    let restore = ["restore", "one.paxos", "--yes"];
+    let said = site.ctrl_c_at(inventory, &restore, "==> copy the backup").expect(9);
+    let finish = format!("restore {}", site.path("one.paxos").display());
+    assert_eq!(said.suggested(), [&*finish], "{said:?}");
+    assert_eq!(next_step_of_unfinished_restore(&site, inventory), finish);
+    site.ctl(inventory, &restore).expect(0);
+    site.ctl(inventory, &["monitor", "render"]).expect(0);
     // The first snapshot of each node has the state hash of the backup. Later states can differ,
     // because the new leader writes the time into the log.
     for host in site.lab.host_names() {
@@ -205,7 +220,7 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     // afterwards. When n1 and n2 are lost too, only the disk of n3 still has `lock`.
     call(&site, inventory, &["SET", "city", "Leiden"]);
     site.lab.output("n4", SNAPSHOT).unwrap();
-    site.ctl(inventory, &["stop", "--all", "--yes", "-n", "n4"]).expect(0);
+    site.ctl(inventory, &["stop", "--yes", "-n", "n4"]).expect(0);
     hidden_majority_is_not_lost(&site, inventory);
     call(&site, inventory, &["SET", "lock", "mine", "PX", "600000"]);
     for host in ["n1", "n2"] {
@@ -213,12 +228,22 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
         site.lab.output(host, "rm -rf /var/lib/paxos /opt/paxos").unwrap();
     }
     refused_recover_leaves_the_last_node_running(&site, inventory);
+    // The operator gives up the host of n2.
+    let text = fs::read_to_string(inventory).unwrap();
+    let tables: Vec<&str> = text.split("[[host]]").filter(|it| !it.contains("\"n2\"")).collect();
+    fs::write(inventory, tables.join("[[host]]")).unwrap();
     // Kill the first run after it has moved the old data away. When the same command runs again, it
     // must finish the work.
     let recover = ["recover", "--yes", "--accept-data-loss", &name];
     let ended = site.kill_at(inventory, &recover, |line| line.contains("copy the backup"));
     assert!(ended.is_none(), "{ended:?}");
-    site.ctl(inventory, &recover).expect(0).says("An earlier run was interrupted");
+    let finish = next_step_of_unfinished_restore(&site, inventory);
+    let file = finish.strip_prefix("restore --set-aside ").expect(&finish);
+    assert!(file.contains("-recovered") && Path::new(file).exists(), "{finish}");
+    let said = site.ctl(inventory, &recover).expect(0).says("An earlier run was interrupted");
+    said.says("Prometheus now monitors n1, n3, n4");
+    let targets = site.path(&format!(".monitor/prometheus/targets/{name}.json"));
+    assert!(!fs::read_to_string(targets).unwrap().contains("\"n2\""));
     assert_eq!(call(&site, inventory, &["GET", "city"]), "Leiden");
     let left_ms: u64 = call(&site, inventory, &["PTTL", "lock"]).parse().unwrap();
     assert!((1..=600_000).contains(&left_ms), "{left_ms}");
@@ -236,7 +261,7 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     let mode = fs::metadata(site.path("bundle.tar")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600, "other users of this machine can read the bundle");
     let archive = String::from_utf8_lossy(&fs::read(site.path("bundle.tar")).unwrap()).into_owned();
-    for item in ["n1/status.json", "n3/trace.log", "n2/disk.txt", "PROBLEMS.txt"] {
+    for item in ["n1/status.json", "n3/trace.log", "n4/disk.txt", "PROBLEMS.txt"] {
         assert!(archive.contains(item), "{item} is missing: {said}");
     }
     for secret in ["private_key", "Leiden", "visits"] {

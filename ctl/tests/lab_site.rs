@@ -180,6 +180,23 @@ impl Site {
         (!is_killed).then_some(Said { code, stdout: String::new(), stderr })
     }
 
+    /// Runs a `paxosctl` command, and presses Ctrl-C at the first line on stderr that contains
+    /// `mark`.
+    pub(crate) fn ctrl_c_at(&self, inventory: &Path, args: &[&str], mark: &str) -> Said {
+        let mut command = self.command(inventory, args);
+        let mut tool = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        let pid = rustix::process::Pid::from_child(&tool);
+        let mut stderr = String::new();
+        for line in BufReader::new(tool.stderr.take().unwrap()).lines() {
+            let line = line.unwrap();
+            if line.contains(mark) && !stderr.contains(mark) {
+                rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
+            }
+            stderr += &format!("{line}\n");
+        }
+        Said { code: tool.wait().unwrap().code().unwrap_or(-1), stdout: String::new(), stderr }
+    }
+
     /// Runs a command repeatedly, and kills each run at the first step that no earlier run has
     /// reached. A step is a new phase or a new progress line about a host. After each kill, calls
     /// `check` with the line of this step. Returns the number of kills when the command has
@@ -301,6 +318,22 @@ impl Said {
         let (out, err) = (&self.stdout, &self.stderr);
         assert!(out.contains(word) || err.contains(word), "no `{word}` in:\n{out}\n{err}");
         self
+    }
+
+    #[track_caller]
+    pub(crate) fn never_says(self, word: &str) -> Said {
+        let (out, err) = (&self.stdout, &self.stderr);
+        assert!(!out.contains(word) && !err.contains(word), "`{word}` in:\n{out}\n{err}");
+        self
+    }
+
+    /// Returns the commands that the hints suggest, without `paxosctl -i INVENTORY`.
+    pub(crate) fn suggested(&self) -> Vec<String> {
+        let lines = self.stdout.lines().chain(self.stderr.lines());
+        let hints = lines.filter(|line| line.starts_with("hint: "));
+        let quoted = hints.flat_map(|hint| hint.split('`').skip(1).step_by(2));
+        let commands = quoted.filter_map(|text| text.splitn(4, ' ').nth(3));
+        commands.map(str::to_owned).collect()
     }
 
     /// Returns the lines on stderr that begin with `error`. The error lines of `make` begin

@@ -38,7 +38,7 @@ fn pitfall_89_failed_step_is_reported_with_its_host() {
         let said = site.ctl(inventory, &["up", "--settle", "120s"]).expect(9);
         assert!(said.stderr.contains("n3"), "{}", said.stderr);
         assert!(said.stderr.contains("7380"), "the node's message is missing: {}", said.stderr);
-        assert!(said.stderr.contains("run the same command again"), "{}", said.stderr);
+        said.says("the same command continues after them");
         site.lab.output("n3", "kill $(pidof python3)").unwrap();
     } else {
         crate::skipped("a taken port, as there is no python3 to take it");
@@ -188,26 +188,9 @@ fn pitfall_95_two_runs_never_overlap() {
 fn ctrl_c_finishes_the_current_step_and_releases_the_lock() {
     let Some(site) = Site::new("ctrlc", 3) else { return };
     let inventory = &site.open_inventory();
-    let mut up = site.command(inventory, &["up"]);
-    let mut tool = up.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let pid = i32::try_from(tool.id()).unwrap();
-    let mut said = String::new();
-    for line in BufReader::new(tool.stderr.take().unwrap()).lines() {
-        let line = line.unwrap();
-        if line.contains("write configurations") {
-            let pid = rustix::process::Pid::from_raw(pid).unwrap();
-            rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
-        }
-        said += &line;
-        said.push('\n');
-    }
-    let code = tool.wait().unwrap().code();
-    assert_eq!(code, Some(9), "{said}");
-    assert!(said.contains("stopping after the current step"), "{said}");
-    assert!(
-        said.contains("error[PARTLY]") && said.contains("run the same command again"),
-        "{said}"
-    );
+    let said = site.ctrl_c_at(inventory, &["up"], "write configurations").expect(9);
+    let said = said.says("stopping after the current step").says("error[PARTLY]");
+    said.says("run the same command again");
     site.ctl(inventory, &["debug", "lock", "show"]).expect(0).says("free");
     site.ctl(inventory, &["debug", "audit"]).expect(0).says("Partly");
     site.ctl(inventory, &["up"]).expect(0);
@@ -231,7 +214,9 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     let key: Vec<&str> = public.split_whitespace().take(2).collect();
     let text = fs::read_to_string(&known_hosts).unwrap();
     let subject = text.split_whitespace().next().unwrap();
-    fs::write(&known_hosts, format!("{subject} {}\n", key.join(" "))).unwrap();
+    // The file has comments in Latin-1, which is not UTF-8.
+    let (comment, line) = (b"# caf\xe9\n", format!("{subject} {}", key.join(" ")));
+    fs::write(&known_hosts, [comment, line.as_bytes(), b" m\xfcller\n"].concat()).unwrap();
     let verbs: [&[&str]; 9] = [
         &["up", "--dry-run"],
         &["up"],
@@ -250,6 +235,8 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     site.ctl(inventory, &["status", "-o", "wide"]).says("another key").says("unreachable");
     site.ctl(inventory, &["check", "--trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
     site.ctl(inventory, &["check", "--trust", "--yes", "--replace"]).expect(0);
+    let saved = fs::read(&known_hosts).unwrap();
+    assert!(saved.starts_with(comment) && !saved.contains(&0xfc), "{}", saved.escape_ascii());
 
     // An attacker presents a key of another type than the recorded one.
     let host_key = site.lab.dir().join("hosts/n1/etc/ssh_host_ed25519_key");
@@ -273,7 +260,7 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     };
     trust(&["check", "--trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
     trust(&["check", "--trust", "--yes", "--replace"]).expect(0);
-    assert_eq!(fs::read_to_string(&own_file).unwrap(), "", "ssh would accept the old key");
+    assert_eq!(fs::read(&own_file).unwrap(), comment, "ssh would accept the old key");
     site.ctl(inventory, &["check"]).expect(0);
 
     // A new key beside the recorded one is no change, although ssh prefers the type of the new key.
@@ -447,6 +434,8 @@ fn a_new_release_replaces_the_running_one_node_by_node() {
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &["up"]).expect(0).says("No changes");
     assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
+    interrupted_rollback_is_the_next_step(site, inventory);
+    plan_promises_no_restart_that_the_guard_refuses(site, inventory);
 
     // PITFALLS 67: a command in the log may crash all nodes, again after each restart. Although no
     // node runs then, `up` must be able to install a fixed release on the existing data.
@@ -466,6 +455,7 @@ fn a_new_release_replaces_the_running_one_node_by_node() {
     }
     let said = site.ctl(inventory, &["up"]).expect(9);
     assert!(said.stderr.contains("went back to"), "{}", said.stderr);
+    assert_eq!(said.stderr.matches("command again").count(), 1, "{}", said.stderr);
     assert!(
         said.stderr.contains("I will not run"),
         "the output of the failed node is missing: {}",
@@ -473,6 +463,25 @@ fn a_new_release_replaces_the_running_one_node_by_node() {
     );
     site.ctl(inventory, &HEALTHY).expect(0);
     assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
+}
+
+fn interrupted_rollback_is_the_next_step(site: &Site, inventory: &Path) {
+    let said =
+        site.ctrl_c_at(inventory, &["rollback", "--yes", "--settle=10m"], " started ").expect(9);
+    assert_eq!(said.suggested(), ["rollback"], "{said:?}");
+    let said = site.ctl(inventory, &HEALTHY).expect(0).says("`rollback` has begun, but has not");
+    assert_eq!(said.suggested(), ["rollback"], "{said:?}");
+    site.ctl(inventory, &["rollback", "--yes"]).expect(0);
+    site.ctl(inventory, &HEALTHY).expect(0).never_says("hint: a `rollback`");
+}
+
+fn plan_promises_no_restart_that_the_guard_refuses(site: &Site, inventory: &Path) {
+    site.kill_node("n2");
+    let said = site.ctl(inventory, &["restart", "-n", "n1", "--yes"]).expect(7);
+    let said = said.says("This is not possible now: n2 is down; stopping n1 leaves 1");
+    said.says("did not stop nodes, to keep the quorum").never_says("The quorum is kept");
+    // This plan starts n2 before it restarts the others.
+    site.ctl(inventory, &["restart", "--dry-run"]).expect(0).says("The quorum is kept");
 }
 
 /// If a host is dead, `status` must still answer quickly, and say that one node did not answer.

@@ -11,6 +11,8 @@ const FILE: &str = "audit.ndjson";
 /// The result in the first entry of a command. If there is no second entry, the command still runs
 /// or was killed.
 pub const RUNNING: &str = "running";
+/// The result of a command that has succeeded.
+pub const OK: &str = "ok";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {

@@ -50,7 +50,7 @@ pub async fn under_lock<T>(
     audit::append(fleet, &entry).await;
     let outcome = work(&lock::guarded(fleet, &holder)).await;
     entry.result = match &outcome {
-        Ok(_) => "ok".to_owned(),
+        Ok(_) => audit::OK.to_owned(),
         // Leave out the causes of the error, because they may contain secrets.
         Err(error) => {
             format!("{:?} {}: {}", error.kind, error.host.as_deref().unwrap_or("-"), error.doing)
@@ -136,17 +136,22 @@ impl Run<'_> {
     /// Adds to the error how many steps were completed, and how the operator can continue.
     fn with_progress(&self, phase: Phase, mut error: Error, left: &[Phase]) -> Error {
         let before = match self.steps_done() {
+            0 if error.kind == Kind::Stopped && error.hint.is_none() => {
+                return error.hint(format!("run {} again to continue", self.resume));
+            }
             0 => return error,
             1 => "1 step was completed before".to_owned(),
             done => format!("{done} steps were completed before"),
         };
+        // The hint of the failed step may ask for a second run already. So do not ask again.
         let resume = &self.resume;
-        let hint = match error.hint.take() {
-            Some(first) => format!("{first}; then {resume} to continue"),
-            None => format!("the completed steps stay in effect; {resume} to continue"),
+        let next = match error.hint {
+            Some(_) => format!("{resume} continues after them"),
+            None => format!("run {resume} again to continue"),
         };
-        let mut out = Error::new(Kind::Partly, format!("stopped at: {} ({before})", phase.title()))
-            .hint(hint);
+        let doing = format!("stopped at: {} ({before})", phase.title());
+        let mut out = Error { hint: error.hint.take(), ..Error::new(Kind::Partly, doing) }
+            .and_hint(&format!("the completed steps stay in effect; {next}"));
         if self.plan.change.is_some() {
             let left = left.iter().filter(|phase| self.has_work(**phase));
             let left: Vec<&str> = left.map(|phase| phase.title()).collect();

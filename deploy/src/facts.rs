@@ -164,17 +164,18 @@ impl Facts {
     }
 }
 
-pub async fn survey(fleet: &Fleet) -> (AllFacts, Vec<Error>) {
+pub(crate) async fn read(member: &Member) -> Result<Facts> {
     let names =
         format!("tombstone={TOMBSTONE} unfinished={UNFINISHED_BACKUP} replaced_by={REPLACED_BY}");
-    let read = async |member: Member| {
-        let doing = "read the state of the host";
-        let supervisor = member.host.supervisor;
-        let script = format!("{names}\n{SURVEY}\ndescribe_system; read_facts {supervisor}; exit 0");
-        let said = member.run(doing, &script).await?;
-        parse(&said).map_err(|cause| member.session.error(Kind::Internal, doing).because(cause))
-    };
-    let (facts, errors) = fleet.gather(read).await;
+    let doing = "read the state of the host";
+    let supervisor = member.host.supervisor;
+    let script = format!("{names}\n{SURVEY}\ndescribe_system; read_facts {supervisor}; exit 0");
+    let said = member.run(doing, &script).await?;
+    parse(&said).map_err(|cause| member.session.error(Kind::Internal, doing).because(cause))
+}
+
+pub async fn survey(fleet: &Fleet) -> (AllFacts, Vec<Error>) {
+    let (facts, errors) = fleet.gather(async |member| read(&member).await).await;
     (facts.into_iter().map(|(member, facts)| (member.host.id, facts)).collect(), errors)
 }
 

@@ -34,5 +34,6 @@ pub mod run;
 pub mod ssh;
 pub mod supervisor;
 pub mod survivors;
+pub mod unfinished;
 
 pub use error::{Error, Kind, Result};

@@ -21,7 +21,7 @@ pub struct Run<'a> {
     /// Maximum time until all nodes are healthy. It includes the replay of their journals.
     pub healthy_within: Duration,
     pub catch_up_within: Duration,
-    /// The hint in the error after an interrupted run. It says how to continue.
+    /// Names the command that continues an interrupted run, for the hint of the error.
     pub resume: String,
     done: AtomicUsize,
 }
@@ -40,7 +40,7 @@ impl<'a> Run<'a> {
             progress,
             healthy_within: Duration::from_secs(60),
             catch_up_within: Duration::from_secs(600),
-            resume: "run the same command again".to_owned(),
+            resume: "the same command".to_owned(),
             done: AtomicUsize::new(0),
         }
     }
@@ -59,7 +59,7 @@ impl<'a> Run<'a> {
         }
         let voters = self.voters().await;
         guard::may_stop(&voters, stopped).map_err(|refusal| {
-            self.refused("cannot stop nodes without losing the quorum", refusal, stopped)
+            self.refused("did not stop nodes, to keep the quorum", refusal, stopped)
         })
     }
 
@@ -72,7 +72,7 @@ impl<'a> Run<'a> {
     ) -> Result<()> {
         let voters = self.voters().await;
         guard::may_change(&voters, joining, leaving).map_err(|refusal| {
-            self.refused("cannot change the voters without losing the quorum", refusal, leaving)
+            self.refused("did not change the voters, to keep the quorum", refusal, leaving)
         })
     }
 

@@ -6,7 +6,6 @@ mod lead;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use deploy::cluster_state;
 use deploy::facts::AllFacts;
 use deploy::guard::{self, Redundancy};
 use deploy::plan::cluster_settings::{self, ClusterSettings};
@@ -166,9 +165,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     let applied = apply(context, &inventory, &fleet, lock, &change.command, &change).await?;
     let is_dry_run = applied.audit_id.is_none() && !applied.plan.is_empty();
     let redundancy = if is_dry_run { None } else { Some(guard::redundancy(&fleet).await) };
-    if !is_dry_run && let Some(members) = cluster_state::read(&fleet).await.configuration() {
-        monitor::update_targets(&inventory, members, context);
-    }
+    monitor::follow_members(&inventory, &fleet, context).await;
     let departed = applied.plan.change.as_ref().and_then(|change| change.leaves.as_ref());
     let lines = departed.and_then(|member| {
         let host = inventory.host_by_id(member.id)?;
@@ -229,7 +226,7 @@ impl apply::Change for MemberChange<'_> {
 
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
         run.catch_up_within = self.catch_up_within;
-        run.resume = format!("run `paxosctl {}` again", self.command);
+        run.resume = format!("`paxosctl {}`", self.command);
         run.execute(match self.action {
             Change::Add(_) | Change::Promote(_) | Change::Replace { .. } => procedures::ADD_MEMBER,
             Change::Remove { .. } => procedures::REMOVE_MEMBER,

@@ -5,6 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use deploy::cluster_state;
+use deploy::fleet::Fleet;
 use hosts::Inventory;
 use monitoring::http;
 use monitoring::monitor::{self, CommandLine, ScrapeTarget, Settings};
@@ -151,15 +153,22 @@ fn targets(inventory: &Inventory, members: Option<&Configuration>) -> Vec<Scrape
     members.members.iter().map(of_member).collect()
 }
 
-/// Updates the target list of each Prometheus on this machine that monitors this cluster.
-pub(super) fn update_targets(inventory: &Inventory, members: &Configuration, context: &Context) {
-    let targets = targets(inventory, Some(members));
-    let file = monitor::targets_file(&inventory.cluster.name, &targets);
+/// Updates the target list of each Prometheus on this machine that monitors this cluster. Every
+/// command that can change the members or their addresses calls this function.
+pub(super) async fn follow_members(inventory: &Inventory, fleet: &Fleet, context: &Context) {
     // Prometheus may have been started with any folder in the option `--dir`, so search all
     // processes.
     let running = Detached::all().filter(|it| it.config.ends_with("prometheus/prometheus.yml"));
     let folders = running.filter_map(|it| Some(it.config.ancestors().nth(2)?.to_owned()));
     let folders: BTreeSet<PathBuf> = folders.chain(std::path::absolute(DIR)).collect();
+    let path = monitor::targets_file(&inventory.cluster.name, &[]).path;
+    if context.global.dry_run || !folders.iter().any(|folder| folder.join(&path).exists()) {
+        return;
+    }
+    let now = cluster_state::read(fleet).await;
+    let Some(members) = now.configuration() else { return };
+    let targets = targets(inventory, Some(members));
+    let file = monitor::targets_file(&inventory.cluster.name, &targets);
     let is_outdated = |folder: &&PathBuf| {
         std::fs::read_to_string(folder.join(&file.path)).is_ok_and(|current| current != file.text)
     };

@@ -16,7 +16,7 @@ use monitoring::backup::{Merged, Survey};
 use super::restore::{self, Restore, Start};
 use crate::backup_file;
 use crate::common::{self, Context};
-use crate::error::{Error, Result};
+use crate::error::{Error, Kind, Result};
 
 /// Save the remaining data after most disks were lost.
 ///
@@ -140,12 +140,14 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         former: recover.former,
         still_runs: STILL_RUNS,
     };
-    restore.run(context, &fleet).await.map_err(|error| {
-        error.and_hint(&format!(
+    restore.run(context, &fleet).await.map_err(|error| match error.kind {
+        // The new cluster is partly set up, and the error names the command that finishes it.
+        Kind::Partly => error,
+        _ => error.and_hint(&format!(
             "the saved data is in {file}: `paxosctl restore --set-aside {file}` starts a new \
              cluster from it; `paxosctl {start_former}` starts the former nodes again, as long as \
              their data was not set aside"
-        ))
+        )),
     })
 }
 

@@ -8,11 +8,13 @@ use deploy::lost_members::{self, FormerCluster, LostMember, refuse_living};
 use deploy::plan::{self, DesiredState, Plan};
 use deploy::procedures;
 use deploy::run::Run;
+use deploy::ssh::quote;
 use serde_json::json;
 
 use crate::apply::{Change, LockWait, apply};
 use crate::backup_file;
 use crate::cli;
+use crate::commands::monitor;
 use crate::common::{self, Context};
 use crate::error::{Error, Result};
 
@@ -114,11 +116,20 @@ pub struct Restore<'a> {
 impl Restore<'_> {
     pub async fn run(&self, context: &Context, fleet: &Fleet) -> Result<()> {
         let (inventory, lock) = (self.desired.inventory, &self.start.lock);
-        let applied = apply(context, inventory, fleet, lock, self.command, self).await?;
+        let applied = apply(context, inventory, fleet, lock, &self.as_typed(), self).await?;
+        monitor::follow_members(inventory, fleet, context).await;
         if applied.report(context, self.command, json!({ "file": self.file })) {
             context.say_next("");
         }
         Ok(())
+    }
+
+    /// Returns the command that does this work, and so also finishes it after an interruption. It
+    /// is written into the audit log, where `status` finds it.
+    fn as_typed(&self) -> String {
+        let path = std::path::absolute(&self.file.path).unwrap_or_else(|_| self.file.path.clone());
+        let option = if self.set_aside { " --set-aside" } else { "" };
+        format!("restore{option} {}", quote(&path.display().to_string()))
     }
 
     async fn refuse_living(&self, fleet: &Fleet) -> Result<Vec<String>> {
@@ -143,6 +154,7 @@ impl Change for Restore<'_> {
         // then, and their nodes may serve clients again.
         self.refuse_living(run.fleet).await?;
         run.healthy_within = self.start.settle;
+        run.resume = format!("`paxosctl {}`", self.as_typed());
         run.execute(procedures::UP).await
     }
 }

@@ -34,6 +34,8 @@ pub struct Options {
 
 struct Installed<'a> {
     verb: &'static str,
+    /// The verb with the options that select nodes.
+    command: &'a str,
     inventory: &'a Inventory,
     selected: Vec<&'a Host>,
     skip_unreachable: bool,
@@ -51,14 +53,15 @@ pub async fn run(verb: &'static str, args: Options, context: &Context) -> Result
     }
     let (fleet, unreachable) = common::connect_to_change(context, &inventory).await;
     let mut skipped = common::skipped(&selected, unreachable, args.skip_unreachable)?;
+    let command = verb.to_owned() + &context.selection_flags();
     let installed = Installed {
         verb,
+        command: &command,
         inventory: &inventory,
         selected,
         skip_unreachable: args.skip_unreachable,
         healthy_within: args.settle,
     };
-    let command = verb.to_owned() + &context.selection_flags();
     let applied = apply(context, &inventory, &fleet, &args.lock, &command, &installed).await?;
     skipped.extend(common::of_selected(&installed.selected, applied.errors.clone()));
     if applied.report(context, verb, common::skipped_json(&skipped)) {
@@ -84,9 +87,11 @@ impl Change for Installed<'_> {
 
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
         run.healthy_within = self.healthy_within;
+        run.resume = format!("`paxosctl {}`", self.command);
         let outcome = run.execute(procedures::RUN_INSTALLED).await;
+        let was_asked_to_stop = run.progress.stopped_because().is_some();
         outcome.map_err(|error| match self.verb {
-            "rollback" => error.and_hint(
+            "rollback" if !was_asked_to_stop => error.and_hint(
                 "if the nodes crash after each start, stop them with `paxosctl stop --all`. Then \
                  `paxosctl rollback` starts them with their former release",
             ),

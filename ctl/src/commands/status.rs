@@ -7,9 +7,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
+use deploy::fleet::Member;
 use deploy::ssh::Session;
+use deploy::unfinished;
 use hosts::{Host, Inventory};
-use monitoring::health::{self, COLUMNS, ClusterStatus, Expectations, Health, VERSION_COLUMN};
+use monitoring::health::{
+    self, COLUMNS, ClusterStatus, Expectations, Health, Row, State, VERSION_COLUMN,
+};
 use monitoring::sample::{Failure, Sample, Target};
 use monitoring::scrape::{self, Deadlines, Fallback};
 use serde_json::{Value, json};
@@ -79,6 +83,8 @@ const SPARE_TIME: Duration = Duration::from_millis(500);
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 /// Time between two ssh attempts, because sshd blocks clients that connect too often.
 const SSH_RETRY_AFTER: Duration = Duration::from_secs(10);
+/// Hints with these commands are wrong while a `rollback` or `restore` is not finished.
+const OTHER_STEPS: [&str; 2] = ["`paxosctl up", "`paxosctl start"];
 
 pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
     let (inventory, local) = run_cluster::load(context, common::load_inventory_quietly)?;
@@ -230,6 +236,8 @@ pub struct StatusReader {
     targets: Vec<Target>,
     expectations: Expectations,
     fallback: Option<Fallback>,
+    hosts: Vec<Host>,
+    sessions: Sessions,
 }
 
 impl StatusReader {
@@ -240,6 +248,7 @@ impl StatusReader {
             host: host.address.clone(),
             http: host.http_endpoint(),
         };
+        let sessions = Sessions::default();
         StatusReader {
             targets: inventory.hosts.iter().map(target).collect(),
             expectations: Expectations {
@@ -247,15 +256,49 @@ impl StatusReader {
                 max_lag_slots: inventory.guard.max_lag_slots,
                 voters: inventory.voters().map(|host| host.id).collect(),
             },
-            fallback: with_ssh.then(|| through_ssh(&inventory.hosts)),
+            fallback: with_ssh.then(|| through_ssh(&inventory.hosts, &sessions)),
+            hosts: inventory.hosts.clone(),
+            sessions,
         }
     }
 
     /// Reads all nodes in at most the time `within`, and returns the health of the cluster.
     pub async fn once(&self, within: Duration) -> ClusterStatus {
-        let deadlines = Deadlines::within(within.saturating_sub(SHOW_WITHIN));
+        let within = within.saturating_sub(SHOW_WITHIN);
+        let (deadlines, end) = (Deadlines::within(within), Instant::now() + within);
         let samples = scrape::scrape_all(&self.targets, deadlines, self.fallback.clone()).await;
-        health::judge(&samples, &self.expectations)
+        let mut status = health::judge(&samples, &self.expectations);
+        let unfinished = tokio::time::timeout_at(end.into(), self.unfinished(&status.rows)).await;
+        if let Ok(Some(hint)) = unfinished {
+            status.hints.retain(|hint| !OTHER_STEPS.iter().any(|step| hint.contains(step)));
+            status.hints.insert(usize::from(status.verdict == Health::Divergent), hint);
+        }
+        status
+    }
+
+    /// Returns a hint if a `rollback` or `restore` has left the nodes in this state.
+    async fn unfinished(&self, rows: &[Row]) -> Option<String> {
+        self.fallback.as_ref()?;
+        let has_drift = rows.iter().any(|row| row.version_drift);
+        for (host, row) in self.hosts.iter().zip(rows) {
+            let is_down = row.state == State::Down;
+            if !is_down && !(has_drift && row.via.is_some()) {
+                continue;
+            }
+            let Ok(session) = session(host, &self.sessions).await else { continue };
+            let member = Member { host: Arc::new(host.clone()), session };
+            let (what, found) = match is_down {
+                true => ("a `restore` or `recover`", unfinished::restore(&member).await),
+                false => ("a `rollback`", unfinished::rollback(&member).await),
+            };
+            if let Ok(Some(command)) = found {
+                return Some(format!(
+                    "{what} has begun, but has not finished. If it no longer runs, `paxosctl \
+                     {command}` finishes it"
+                ));
+            }
+        }
+        None
     }
 
     /// Reads all nodes. Returns one result for each host, in the order of the inventory.
@@ -267,8 +310,8 @@ impl StatusReader {
 
 type Sessions = Arc<Mutex<BTreeMap<u32, Result<Session, (Instant, Failure)>>>>;
 
-fn through_ssh(hosts: &[Host]) -> Fallback {
-    let (hosts, sessions) = (Arc::new(hosts.to_vec()), Sessions::default());
+fn through_ssh(hosts: &[Host], sessions: &Sessions) -> Fallback {
+    let (hosts, sessions) = (Arc::new(hosts.to_vec()), sessions.clone());
     Arc::new(move |target: Target| {
         let (hosts, sessions) = (hosts.clone(), sessions.clone());
         Box::pin(async move {

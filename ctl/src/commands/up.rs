@@ -12,7 +12,7 @@ use deploy::run::Run;
 use hosts::Host;
 
 use crate::apply::{Change, apply, confirm_restarts};
-use crate::commands::start;
+use crate::commands::{monitor, start};
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
 use saved::Saved;
@@ -86,6 +86,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         Up { desired, selected, saved, skip_unreachable, unreachable, is_dry_run, healthy_within };
     let command = "up".to_owned() + &context.selection_flags();
     let applied = apply(context, &inventory, &fleet, &args.options.lock, &command, &up).await?;
+    monitor::follow_members(&inventory, &fleet, context).await;
     if let Some(path) = &args.out {
         saved::write(&applied.plan, path)?;
     }

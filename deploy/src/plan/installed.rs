@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hosts::{Host, Inventory};
 use monitoring::health;
 
+use super::restore::is_prepared;
 use super::{Goal, HostPlan, Membership, Plan, Step, membership_of, preconditions};
 use crate::cluster_state::NodeReport;
 use crate::error::{Error, Kind, Result};
@@ -189,6 +190,10 @@ pub(super) fn is_installed(host: &Host, facts: &Facts) -> Result<()> {
             .because(cause)
             .hint(format!("{up} completes the installation"))
     };
+    if is_prepared(facts) && !facts.files.contains_key("members.toml") {
+        return Err(error("a `restore` or `recover` was interrupted on this host")
+            .hint("run the interrupted command again; `paxosctl status` names it"));
+    }
     if facts.current.is_none() || !facts.files.contains_key("node.toml") {
         return Err(error("no node is installed on this host"));
     }

@@ -119,7 +119,7 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
 }
 
 /// Returns whether `restore` has prepared this host for a node that has never started.
-fn is_prepared(found: &Facts) -> bool {
+pub(super) fn is_prepared(found: &Facts) -> bool {
     found.backup.as_deref().is_some_and(is_of_restore)
 }
 
