@@ -203,7 +203,7 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     let said = site.ctrl_c_at(inventory, &restore, "==> copy the backup").expect(9);
     let finish = format!("restore {}", site.path("one.paxos").display());
     assert_eq!(said.suggested(), [&*finish], "{said:?}");
-    assert_eq!(next_step_of_unfinished_restore(&site, inventory), finish);
+    assert_eq!(next_step_of_unfinished_restore(&site, inventory), "restore FILE");
     site.ctl(inventory, &restore).expect(0);
     site.ctl(inventory, &["monitor", "render"]).expect(0);
     // The first snapshot of each node has the state hash of the backup. Later states can differ,
@@ -237,9 +237,7 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     let recover = ["recover", "--yes", "--accept-data-loss", &name];
     let ended = site.kill_at(inventory, &recover, |line| line.contains("copy the backup"));
     assert!(ended.is_none(), "{ended:?}");
-    let finish = next_step_of_unfinished_restore(&site, inventory);
-    let file = finish.strip_prefix("restore --set-aside ").expect(&finish);
-    assert!(file.contains("-recovered") && Path::new(file).exists(), "{finish}");
+    assert_eq!(next_step_of_unfinished_restore(&site, inventory), "restore --set-aside FILE");
     let said = site.ctl(inventory, &recover).expect(0).says("An earlier run was interrupted");
     said.says("Prometheus now monitors n1, n3, n4");
     let targets = site.path(&format!(".monitor/prometheus/targets/{name}.json"));

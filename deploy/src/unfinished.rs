@@ -1,8 +1,8 @@
 //! Finds a `rollback` or `restore` that has begun but has not finished. After such a command, the
 //! nodes look as if they needed `up` or `start`. But `up` would undo the rollback, and `start` cannot
 //! finish a restore. Only the audit log of a host shows which command has run.
-
-use monitoring::format::harmless;
+//!
+//! An attacker may control the host. So the hints contain no word of its audit log.
 
 use crate::audit::{self, Entry};
 use crate::backup::is_of_restore;
@@ -13,40 +13,43 @@ use crate::fleet::Member;
 /// Number of commands that are read from the end of the audit log.
 const COMMANDS: usize = 50;
 
-/// Returns the command that finishes an interrupted `rollback`, without the word `paxosctl`. Call
-/// this function only if the nodes run different releases.
+/// Returns the hint for an interrupted `rollback`. Call this function only if the nodes run
+/// different releases.
 pub async fn rollback(member: &Member) -> Result<Option<String>> {
-    Ok(last_unfinished(&audit::read(member, COMMANDS).await?, "rollback"))
+    let hint = "a `rollback` has begun, but has not finished. If it no longer runs, `paxosctl \
+                rollback` finishes it. If you had selected nodes, select them again";
+    let entries = audit::read(member, COMMANDS).await?;
+    Ok(last_unfinished(&entries, "rollback").map(|_| hint.to_owned()))
 }
 
-/// Returns the command that finishes an interrupted `restore` or `recover`, if the node of this host
-/// waits for it.
+/// Returns the hint for an interrupted `restore` or `recover`, if the node of this host waits for it.
 pub async fn restore(member: &Member) -> Result<Option<String>> {
     let entries = audit::read(member, COMMANDS).await?;
-    let Some(command) = last_unfinished(&entries, "restore") else { return Ok(None) };
+    let Some(entry) = last_unfinished(&entries, "restore") else { return Ok(None) };
     // The node may have started although the command has failed. Then it has newer data than the
     // backup, and must not be restored again.
     let found = facts::read(member).await?;
     let has_backup = found.backup.as_deref().is_some_and(is_of_restore);
-    Ok((has_backup || !found.files.contains_key("members.toml")).then_some(command))
+    let option = if entry.what.starts_with("restore --set-aside ") { " --set-aside" } else { "" };
+    Ok((has_backup || !found.files.contains_key("members.toml")).then(|| {
+        format!(
+            "a `restore` or `recover` has begun, but has not finished. If it no longer runs, \
+             `paxosctl restore{option} FILE` finishes it. FILE is the same backup as before, or the \
+             file that `recover` has written"
+        )
+    }))
 }
 
 /// Returns the last command that has chosen the release or the data of the nodes, if it is `verb`
 /// and has not succeeded.
-fn last_unfinished(entries: &[Entry], verb: &str) -> Option<String> {
+fn last_unfinished<'a>(entries: &'a [Entry], verb: &str) -> Option<&'a Entry> {
     let is = |entry: &Entry, verb: &str| entry.what.split(' ').next() == Some(verb);
     let chooses = |entry: &&Entry| match entry.result.as_str() {
         audit::OK => ["up", "rollback", "restore", "destroy"].iter().any(|verb| is(entry, verb)),
         // A failed `up` counts after a rollback, because it may have installed a release.
         _ => is(entry, verb) || verb == "rollback" && is(entry, "up"),
     };
-    let last = entries.iter().rfind(chooses)?;
-    // The text comes from a host, and the operator may paste it into a shell.
-    let words = last.what.split(' ').map(|word| {
-        let is_plain = word.split('=').all(|part| harmless(part) == part);
-        if is_plain { word } else { "..." }
-    });
-    (is(last, verb) && last.result != audit::OK).then(|| words.collect::<Vec<_>>().join(" "))
+    entries.iter().rfind(chooses).filter(|last| is(last, verb) && last.result != audit::OK)
 }
 
 #[cfg(test)]
@@ -63,7 +66,8 @@ mod tests {
             result: (*result).to_owned(),
             duration_ms: 0,
         };
-        last_unfinished(&log.iter().map(entry).collect::<Vec<_>>(), verb)
+        let entries: Vec<Entry> = log.iter().map(entry).collect();
+        last_unfinished(&entries, verb).map(|entry| entry.what.clone())
     }
 
     #[test]
@@ -74,11 +78,5 @@ mod tests {
         for later in [("rollback", "ok"), ("up -n n1", "ok"), ("up", "Partly -: stopped")] {
             assert_eq!(after(later), None, "{later:?}");
         }
-    }
-
-    #[test]
-    fn audit_log_of_a_host_adds_no_command_to_a_hint() {
-        let log = [("restore x;reboot $(id)", audit::RUNNING)];
-        assert_eq!(unfinished("restore", &log).unwrap(), "restore ... ...");
     }
 }

@@ -287,15 +287,12 @@ impl StatusReader {
             }
             let Ok(session) = session(host, &self.sessions).await else { continue };
             let member = Member { host: Arc::new(host.clone()), session };
-            let (what, found) = match is_down {
-                true => ("a `restore` or `recover`", unfinished::restore(&member).await),
-                false => ("a `rollback`", unfinished::rollback(&member).await),
+            let found = match is_down {
+                true => unfinished::restore(&member).await,
+                false => unfinished::rollback(&member).await,
             };
-            if let Ok(Some(command)) = found {
-                return Some(format!(
-                    "{what} has begun, but has not finished. If it no longer runs, `paxosctl \
-                     {command}` finishes it"
-                ));
+            if let Ok(Some(hint)) = found {
+                return Some(hint);
             }
         }
         None
