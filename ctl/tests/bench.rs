@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use crate::make_target::free_base_port;
-use crate::node_program::node_binary;
+use crate::node_program::{node_binary, paxosctl_binary};
 use serde_json::Value;
 
 /// Runs the benchmark with the current `paxos-node`, and with the other servers found in `path`.
@@ -16,7 +16,7 @@ fn bench(path: &str, dir: &Path, only: &str) -> Output {
     // not replaced.
     let patient = dir.join("patient.toml");
     std::fs::write(&patient, "silence_ms = 3000\nstalled_ms = 3000\n").unwrap();
-    let output = Command::new(env!("CARGO_BIN_EXE_paxosctl"))
+    let output = Command::new(paxosctl_binary())
         .args(["-o", "json", "dev", "bench", "--duration", "1s", "--only", only, "--binary"])
         .arg(node_binary())
         .arg("--config")
@@ -98,7 +98,7 @@ fn paxos_is_measured_without_other_servers() {
 
 #[test]
 fn unknown_measurement_is_refused_with_a_list_of_all() {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_paxosctl"));
+    let mut command = Command::new(paxosctl_binary());
     let output = command.args(["dev", "bench", "--only", "65 clients"]).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     let said = String::from_utf8_lossy(&output.stderr);

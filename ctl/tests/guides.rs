@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::make_target::{checkout, make};
+use crate::node_program::paxosctl_binary;
 
 /// The folders whose Markdown files are guides.
 const FOLDERS: [&str; 4] = ["", "deploy", "monitoring", "node"];
@@ -117,7 +118,7 @@ fn refusal(arguments: &str) -> Option<String> {
     // `exec` and `call` would pass on a `--help` after `--`.
     let own = arguments.split(" -- ").next().expect("the arguments have a beginning");
     let script = format!("exec \"$0\" {own} --help");
-    let output = Command::new("sh").args(["-c", &script, env!("CARGO_BIN_EXE_paxosctl")]).output();
+    let output = Command::new("sh").args(["-c", &script, paxosctl_binary()]).output();
     let output = output.expect("run paxosctl");
     (!output.status.success()).then(|| String::from_utf8_lossy(&output.stderr).into_owned())
 }

@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::lab_site::{HEALTHY, Releases, Said, Site};
+use crate::node_program::paxosctl_binary;
 
 /// Two operators each try to stop one of three nodes. The cluster needs two running nodes, so only
 /// one of the commands may succeed. Each command must check the quorum again after the operator has
@@ -219,7 +220,7 @@ fn cluster_with_a_broken_host_can_be_started_and_stopped() {
 
 /// Returns a `paxosctl` command that can ask questions, because `script` gives it a terminal.
 fn on_terminal(inventory: &Path, arguments: &str) -> Command {
-    let paxosctl = env!("CARGO_BIN_EXE_paxosctl");
+    let paxosctl = paxosctl_binary();
     let mut command = Command::new("script");
     let typed = format!("{paxosctl} -i {} {arguments}", inventory.display());
     command.args(["-qec", &typed, "/dev/null"]).env_remove("PAXOS_INVENTORY");

@@ -5,10 +5,11 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::lab_site::Said;
+use crate::node_program::paxosctl_binary;
 
 pub(crate) fn paxosctl(args: &[&str]) -> Said {
     let mut command = Command::new("timeout");
-    command.args(["60", env!("CARGO_BIN_EXE_paxosctl")]).args(args).env_remove("PAXOS_INVENTORY");
+    command.args(["60", paxosctl_binary()]).args(args).env_remove("PAXOS_INVENTORY");
     Said::of(command.output().unwrap())
 }
 
@@ -206,7 +207,7 @@ fn files_of_other_accounts_around_the_current_folder_are_not_used() {
     std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
     // Without a node program beside it, this `paxosctl` has none.
     let paxosctl = root.join("bin/paxosctl");
-    std::fs::copy(env!("CARGO_BIN_EXE_paxosctl"), &paxosctl).unwrap();
+    std::fs::copy(paxosctl_binary(), &paxosctl).unwrap();
     let run = |folder: &str, args: &[&str]| {
         let mut command = Command::new(&paxosctl);
         command.args(args).current_dir(root.join(folder)).env_remove("PAXOS_INVENTORY");
@@ -249,7 +250,7 @@ fn files_that_another_account_has_put_into_a_shared_folder_are_not_used() {
         return crate::skipped("only root can create files of another account");
     }
     let run = |line: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_paxosctl"));
+        let mut command = Command::new(paxosctl_binary());
         Said::of(command.args(line.split(' ')).current_dir(&shared).output().unwrap())
     };
     let refused = |line: &str| drop(run(line).expect(2).says("another account"));

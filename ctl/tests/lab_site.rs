@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::node_program::paxosctl_binary;
 use crate::skipped;
 
 use hosts::lab::{self, Lab, LabSettings};
@@ -79,7 +80,7 @@ impl Site {
     }
 
     pub(crate) fn command(&self, inventory: &Path, args: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_paxosctl"));
+        let mut command = Command::new(paxosctl_binary());
         command
             .current_dir(self.folder.path())
             .env_remove("PAXOS_INVENTORY")

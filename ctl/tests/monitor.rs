@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use crate::lab_site::{HEALTHY, Said, Site, eventually};
 use crate::make_target::free_base_port;
+use crate::node_program::paxosctl_binary;
 use crate::skipped;
 use monitoring::monitor::OVERVIEW;
 use proof::client::Target;
@@ -304,7 +305,7 @@ fn port_in_use_is_reported_with_its_process() {
     let port = holder.local_addr().unwrap().port();
     let dir = tempfile::tempdir().unwrap();
     let inventory = concat!(env!("CARGO_MANIFEST_DIR"), "/../hosts/inventories/default.toml");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_paxosctl"));
+    let mut command = Command::new(paxosctl_binary());
     command.args(["-i", inventory, "monitor", "up", "--prometheus-port", &port.to_string()]);
     let said = Said::of(command.current_dir(dir.path()).output().unwrap()).expect(2);
     let expect = format!("error[USAGE]: cannot start prometheus: 127.0.0.1:{port} is used by ");

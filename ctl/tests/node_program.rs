@@ -1,9 +1,9 @@
-//! Finds or builds `paxos-node` for the tests of other packages, because cargo builds a program
-//! only for the tests of its own package.
+//! Finds or builds the programs for the tests. Cargo builds `paxos-node` only for the tests of its
+//! own package.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 
 /// Returns the path of `paxos-node`. Uses the program that the environment variable `PAXOS_NODE`
 /// names. If it is not set, builds the program, once per test binary.
@@ -23,6 +23,21 @@ pub(crate) fn node_binary() -> &'static Path {
         assert!(binary.is_file(), "{} is missing", binary.display());
         binary
     })
+}
+
+/// Returns the path of `paxosctl`. It installs the node program in its own folder. So if a
+/// `paxosctl` lies beside `PAXOS_NODE`, the tests use this pair. With `make test`, these are the
+/// programs that users get. They are also much smaller than debug builds, and hosts read the whole
+/// node program for each of its digests.
+pub(crate) fn paxosctl_binary() -> &'static str {
+    static BINARY: LazyLock<String> = LazyLock::new(|| {
+        let beside = |node| Path::new(&node).with_file_name("paxosctl");
+        match std::env::var_os("PAXOS_NODE").map(beside).filter(|path| path.is_file()) {
+            Some(path) => path.display().to_string(),
+            None => env!("CARGO_BIN_EXE_paxosctl").to_owned(),
+        }
+    });
+    &BINARY
 }
 
 /// Returns the path of a `paxos-node` that can break rules of the protocol. Cargo builds it together

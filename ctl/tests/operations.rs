@@ -11,6 +11,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::lab_site::{HEALTHY, Releases, Said, Site, eventually};
+use crate::node_program::paxosctl_binary;
 use crate::show;
 
 /// A command must not report success after a failed step, and its error must name the host.
@@ -587,7 +588,7 @@ fn an_inventory_cannot_run_code() {
     fs::write(&inventory, text).unwrap();
     for verb in ["check", "up --dry-run", "up", "status -o wide", "check --trust"] {
         let said = Said::of(
-            std::process::Command::new(env!("CARGO_BIN_EXE_paxosctl"))
+            std::process::Command::new(paxosctl_binary())
                 .arg("-i")
                 .arg(&inventory)
                 .args(verb.split(' '))

@@ -14,11 +14,9 @@ use crate::lab_site::{Said, eventually};
 use crate::make_target::{checkout, free_base_port};
 use rustix::process::{Pid, Signal, kill_process};
 
-const PAXOSCTL: &str = env!("CARGO_BIN_EXE_paxosctl");
-
 /// Runs `paxosctl` until it ends. It must end within ten minutes, with this exit code.
 fn paxosctl(args: &[impl AsRef<OsStr>], code: i32) -> Said {
-    let output = Command::new("timeout").args(["600", PAXOSCTL]).args(args).output();
+    let output = Command::new("timeout").args(["600", paxosctl_binary()]).args(args).output();
     Said::of(output.unwrap()).expect(code)
 }
 
@@ -63,7 +61,7 @@ fn a_taken_port_is_found_before_anything_starts() {
 
 /// Returns the arguments for a run in `dir` with the current `paxos-node`.
 fn args(dir: &Path, base_port: u16, more: &[&str]) -> Vec<String> {
-    let node = crate::node_program::node_binary();
+    let node = node_binary();
     let mut args: Vec<String> = ["run", "--dir", dir.to_str().unwrap(), "--binary"]
         .into_iter()
         .chain([node.to_str().unwrap(), "--base-port", &base_port.to_string()])
@@ -74,7 +72,7 @@ fn args(dir: &Path, base_port: u16, more: &[&str]) -> Vec<String> {
 }
 
 fn start(args: &[String]) -> Child {
-    let mut command = Command::new(PAXOSCTL);
+    let mut command = Command::new(paxosctl_binary());
     // Without PATH, this machine seems to have no redis-cli.
     let command = command.args(args).env("PATH", "/nowhere").stdin(Stdio::null());
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()

@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::lab_site::{HEALTHY, Releases, Said, eventually};
+use crate::node_program::paxosctl_binary;
 
 /// A cluster whose clients need a password.
 struct Cluster {
@@ -197,7 +198,7 @@ impl Cluster {
         assert_eq!(steps.len(), 3, "{}", said.stderr);
         for step in steps {
             // The command must contain `-i`, because the inventory is not in this folder.
-            let program = env!("CARGO_BIN_EXE_paxosctl");
+            let program = paxosctl_binary();
             let line = step.replacen("paxosctl", &format!("{program} --yes"), 1);
             Said::of(Command::new("sh").args(["-c", &line]).output().unwrap()).expect(0);
         }

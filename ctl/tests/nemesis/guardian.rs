@@ -6,6 +6,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
 use crate::lab_site::Site;
+use crate::node_program::paxosctl_binary;
 
 pub(crate) struct Guardian(Child);
 
@@ -13,7 +14,7 @@ impl Guardian {
     pub(crate) fn of(site: &Site) -> Guardian {
         let mut guardian = Command::new("/bin/sh");
         guardian.args(["-c", "cat >/dev/null; exec \"$@\"", "guardian"]);
-        guardian.arg(env!("CARGO_BIN_EXE_paxosctl")).args(["dev", "lab", "down", "--name"]);
+        guardian.arg(paxosctl_binary()).args(["dev", "lab", "down", "--name"]);
         guardian.arg(site.lab.name()).arg("--dir");
         guardian.arg(site.lab.dir().parent().expect("labs have a folder"));
         guardian.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());

@@ -4,9 +4,9 @@ use std::io::{BufReader, Read};
 use std::path::Path;
 use std::process::Command;
 
-use super::{PAXOSCTL, args, lines_until, nodes_of, paxosctl, start};
+use super::{args, lines_until, nodes_of, paxosctl, start};
 use crate::make_target::free_base_port;
-use crate::node_program::node_that_can_break_rules;
+use crate::node_program::{node_that_can_break_rules, paxosctl_binary};
 use rustix::process::{Pid, Signal, kill_process};
 
 const RUNS_MAX: usize = 10;
@@ -49,7 +49,7 @@ fn chaos_run_explains_the_harm_of_a_broken_rule() {
     args.extend(["--seed", "1172", "--duration", "8s"].map(Into::into));
     args.extend(["--broken-rule", "ReportedValuesAreAdopted"].map(Into::into));
     let is_explained = |_| {
-        let output = Command::new(PAXOSCTL).args(&args).output().unwrap();
+        let output = Command::new(paxosctl_binary()).args(&args).output().unwrap();
         let html = report(&String::from_utf8_lossy(&output.stdout));
         let is_violated = html.contains("The database has broken its promises.");
         assert_eq!(output.status.code(), Some(if is_violated { 6 } else { 0 }), "{html}");

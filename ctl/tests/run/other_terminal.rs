@@ -6,9 +6,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use super::{PAXOSCTL, lines_until};
+use super::lines_until;
 use crate::lab_site::Said;
 use crate::make_target::checkout;
+use crate::node_program::paxosctl_binary;
 
 /// A terminal in the folder that contains `.run`.
 pub(super) struct Terminal<'a> {
@@ -19,7 +20,7 @@ pub(super) struct Terminal<'a> {
 impl Terminal<'_> {
     /// Without PATH, the command cannot start ssh.
     fn command(&self, words: &str) -> Command {
-        let mut command = Command::new(PAXOSCTL);
+        let mut command = Command::new(paxosctl_binary());
         command.args(words.split(' ')).current_dir(self.folder).stdin(Stdio::null());
         command.env("PATH", "/nowhere").env_remove("PAXOS_INVENTORY");
         command
@@ -41,8 +42,9 @@ impl Terminal<'_> {
     /// `talk` is the output of `run` at its start.
     pub(super) fn uses_the_cluster(&self, talk: &str) {
         let [n1, n2, n3] = [3, 13, 23].map(|offset| self.port + offset);
+        let program = paxosctl_binary();
         let offer =
-            format!("ports {n1}, {n2}, {n3}, for example `{PAXOSCTL} call SET greeting hello`");
+            format!("ports {n1}, {n2}, {n3}, for example `{program} call SET greeting hello`");
         assert!(talk.contains(&offer), "{talk}");
         self.ctl("status --wait healthy -o wide").expect(0).says("3 voters, 2 needed");
         self.ctl("call SET greeting hello").expect(0);
