@@ -96,9 +96,13 @@ fn the_protocol_has_no_io_no_clock_and_no_threads() {
 
 /// The files with the state machine and everything that it calls. This code computes the effect of
 /// a log entry.
-const APPLY: [&str; 10] = [
+const APPLY: [&str; 14] = [
     "node/src/store",
     "node/src/store.rs",
+    "node/src/spec",
+    "node/src/spec.rs",
+    "node/src/types",
+    "node/src/types.rs",
     "node/src/command",
     "node/src/command.rs",
     "node/src/engine/batch.rs",
@@ -111,8 +115,8 @@ const APPLY: [&str; 10] = [
 
 /// The modules of `node` that the files in [`APPLY`] may import. This test does not search
 /// `clients` for forbidden words, so the state of the store must not depend on that module.
-const APPLY_MAY_NAME: [&str; 7] =
-    ["store", "command", "resp", "wire", "batch", "arguments", "clients"];
+const APPLY_MAY_NAME: [&str; 9] =
+    ["store", "spec", "types", "command", "resp", "wire", "batch", "arguments", "clients"];
 
 /// Words that the files in [`APPLY`] must not contain, except for the uses in [`ALLOWED`]. Each
 /// word names something, such as a clock, that could make two nodes compute different states from
@@ -141,7 +145,7 @@ const ALLOWED: [(&str, &str, &str); 6] = [
         "hashbrown",
         "no hasher: the hash is the key's own, and records are given out in the order of their places",
     ),
-    ("node/src/command/context.rs", "std::time", "how long a connection waits"),
+    ("node/src/spec/context.rs", "std::time", "how long a connection waits"),
     ("node/src/command/server.rs", "std::env", "INFO, which no log holds"),
     ("node/src/command/server.rs", "std::process", "INFO, which no log holds"),
     ("node/src/engine/apply.rs", "wall_ms", "a fault made by hand, which no build that runs has"),

@@ -286,7 +286,6 @@ async fn cluster_settings_change_under_load() {
     let shorter = change(&mut cluster, &load, &["rules", "--lease-ms", "60"]).await;
     let both = ["rules", "--lease-ms", "80", "--drift-percent", "30"];
     let both = change(&mut cluster, &load, &both).await;
-    change(&mut cluster, &load, &["rules", "--store-version", "2"]).await;
     let follower = cluster.wait_for_leader(SOON, |_| true).await.unwrap() % 3 + 1;
     cluster.node(follower).kill();
     cluster.node(follower).start().unwrap();
@@ -294,7 +293,6 @@ async fn cluster_settings_change_under_load() {
         until("the rules", async || {
             let configuration = status_of(&cluster, id).await.configuration;
             (configuration.lease_ms, configuration.drift_percent) == (Some(80), Some(30))
-                && configuration.store_version == 2
         })
         .await;
         let differs = status_of(&cluster, id).await.file_differs;
@@ -311,8 +309,8 @@ async fn cluster_settings_change_under_load() {
     cannot(&mut cluster, &["rules", "--lease-ms", "80"], "these settings are already in effect")
         .await;
     cannot(&mut cluster, &["rules", "--store-version", "0"], "cannot be lowered").await;
-    let beyond = ["rules", "--store-version", "3"];
-    cannot(&mut cluster, &beyond, "supports store versions up to 2, not 3").await;
+    let beyond = ["rules", "--store-version", "2"];
+    cannot(&mut cluster, &beyond, "supports store versions up to 1, not 2").await;
     show(&format!("no write for: a shorter L {shorter:?}, L and ρ {both:?}"));
     verify(&mut cluster, load).await;
 }

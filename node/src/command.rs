@@ -1,50 +1,37 @@
-//! The commands of Redis clients, which [`table::COMMANDS`] lists.
+//! Finds, checks and executes the commands of Redis clients. [`table::COMMANDS`] lists them all. The
+//! commands on data are in `types/`. The others, such as `PING` or `ONCE`, are in this folder.
 //!
-//! [`check`], [`authorize`] and [`parse`], called in this order, find every error that does not
+//! [`check`], [`authorize`] and [`validate`], called in this order, find every error that does not
 //! depend on the store. So an invalid command never gets into the log. The order and the texts of
-//! the errors are those of Redis. When a log entry is applied, its arguments are parsed again,
+//! the errors are those of Redis. When a log entry is applied, its commands are checked again,
 //! because apply must not rely on earlier checks.
 
 mod access;
 mod client;
 pub mod cluster;
 mod connection;
-mod context;
-mod expiry;
-pub mod glob;
+mod execute;
 mod introspect;
-mod keys;
-mod keyslot;
-mod long_double;
 mod once;
-pub mod operation;
 mod sentinel;
 mod server;
-mod spec;
-mod strings;
-mod syntax;
 pub mod table;
+mod transaction;
 
 pub use access::{authenticate, authorize, exists_at};
 pub use cluster::{moved, node_name, split_address};
 pub use connection::REDIS_VERSION;
-pub use context::{
-    AuthenticatedUser, CommandContext, ConnectionState, MemberView, Port, ServerFigures,
-    ServerView, User,
+pub use once::{carried, once_number};
+pub use transaction::{Transaction, Watch};
+
+pub use crate::spec::{
+    AuthenticatedUser, CommandContext, ConnectionEffect, ConnectionState, Estimate, Handler,
+    MemberView, Port, ServerFigures, ServerView, Spec, TransactionStep, User,
 };
-pub use keyslot::{HASH_SLOTS, hash_slot};
-pub use long_double::LongDouble;
-#[cfg(test)]
-pub use long_double::PARSED;
-pub use once::carried;
-pub use operation::{Operation, Read, Write};
-pub use spec::{Handler, ReadWork, Spec};
-pub use strings::NOT_A_FLOAT;
+pub use crate::store::hash_slot;
 
 use crate::resp::Reply;
-
-pub(crate) const OUT_OF_INT: &str =
-    "ERR value is out of range, value must between -2147483648 and 2147483647";
+use crate::spec::{Access, Stop, shown, wrong_number_of_arguments};
 
 /// Maximum number of arguments of a command that does not end with a list of keys.
 const ARGUMENTS_MAX: usize = 1_024;
@@ -63,7 +50,7 @@ pub fn check(argv: &[&[u8]]) -> Result<&'static Spec, Reply> {
 
 /// Refuses very long keys, and very many arguments unless they are keys. Otherwise the event loop
 /// would parse a million options, or create replies that are a thousand times longer than the
-/// request, as for `COMMAND DOCS client client …`.
+/// request, as for `COMMAND INFO client client …`.
 pub fn check_size(spec: &'static Spec, argv: &[&[u8]]) -> Result<(), Reply> {
     let (spec, argv) = carried(spec, argv);
     if argv.len() > ARGUMENTS_MAX && !spec.keys.iter().any(|keys| keys.last < 0) {
@@ -72,11 +59,7 @@ pub fn check_size(spec: &'static Spec, argv: &[&[u8]]) -> Result<(), Reply> {
             spec.name
         )));
     }
-    // Earlier releases accepted longer keys. Users must still be able to read and delete them.
-    match spec.name {
-        "get" | "del" | "unlink" => Ok(()),
-        _ => spec.keys(argv).try_for_each(check_key),
-    }
+    spec.keys(argv).try_for_each(check_key)
 }
 
 fn check_key(key: &[u8]) -> Result<(), Reply> {
@@ -86,12 +69,31 @@ fn check_key(key: &[u8]) -> Result<(), Reply> {
     Ok(())
 }
 
-/// Parses the arguments of a command. `spec` is the result of [`check`].
-pub fn parse<'a>(spec: &Spec, argv: &'a [&'a [u8]]) -> Result<Operation<'a>, Reply> {
-    match spec.handler {
-        Handler::Write(parse) => parse(argv).map(Operation::Write),
-        Handler::Read(parse) => parse(argv).map(Operation::Read),
-        Handler::Answer(_) | Handler::Transaction | Handler::Container => Ok(Operation::Answer),
+/// Refuses a command that the cluster's store version does not have. A node of an older release
+/// would not execute it, so the states of the nodes would diverge.
+pub fn check_version(spec: &'static Spec, argv: &[&[u8]], version: u32) -> Result<(), Reply> {
+    let (spec, _) = carried(spec, argv);
+    let (name, since) = (spec.name, spec.since.0);
+    if since > version {
+        return Err(Reply::error(format!(
+            "ERR '{name}' needs store version {since}, but the cluster has version {version}: \
+             upgrade all nodes, then run `paxosctl member settings --store-version {since}`"
+        )));
+    }
+    Ok(())
+}
+
+/// Checks the arguments of a command on data, without a store. `spec` is the result of [`check`].
+pub fn validate(spec: &Spec, argv: &[&[u8]]) -> Result<(), Reply> {
+    let outcome = match spec.handler {
+        Handler::Write(run) => run(argv, Access::NONE),
+        Handler::Read(run) => run(argv, Access::NONE),
+        Handler::Search(parse) => return parse(argv).map(drop),
+        _ => return Ok(()),
+    };
+    match outcome {
+        Err(Stop::Error(error)) => Err(error),
+        _ => Ok(()),
     }
 }
 
@@ -99,6 +101,7 @@ pub fn parse<'a>(spec: &Spec, argv: &'a [&'a [u8]]) -> Result<Operation<'a>, Rep
 pub fn answer(spec: &'static Spec, context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Reply {
     match spec.handler {
         Handler::Answer(answer) => answer(context, argv).unwrap_or_else(|error| error),
+        Handler::Help => help(argv),
         _ => unreachable!("{} cannot be answered without the store or the log", spec.name),
     }
 }
@@ -120,15 +123,7 @@ pub fn find(argv: &[&[u8]]) -> Result<&'static Spec, Reply> {
     })
 }
 
-fn syntax_error() -> Reply {
-    Reply::error("ERR syntax error")
-}
-
-fn wrong_number_of_arguments(name: &str) -> Reply {
-    Reply::error(format!("ERR wrong number of arguments for '{name}' command"))
-}
-
-pub(crate) fn unknown_command(argv: &[&[u8]]) -> Reply {
+fn unknown_command(argv: &[&[u8]]) -> Reply {
     let name = cut(argv.first().copied().unwrap_or_default(), 128);
     let mut arguments = String::new();
     for argument in argv.iter().skip(1) {
@@ -140,29 +135,16 @@ pub(crate) fn unknown_command(argv: &[&[u8]]) -> Reply {
     Reply::error(format!("ERR unknown command '{name}', with args beginning with: {arguments}"))
 }
 
-/// Returns an argument for an error text. The text ends at the first zero byte, as in Redis.
-pub(crate) fn shown(text: &[u8]) -> String {
-    let end = text.iter().position(|byte| *byte == 0).unwrap_or(text.len());
-    String::from_utf8_lossy(&text[..end]).into_owned()
-}
-
 fn cut(text: &[u8], length_max: usize) -> String {
     shown(&text[..text.len().min(length_max)])
 }
 
-/// Executes the `HELP` subcommand of a command such as `CLIENT`. The reply has the layout of Redis.
-fn help(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+/// Executes the `HELP` subcommand of a command such as `CLIENT`: lists the subcommands.
+fn help(argv: &[&[u8]]) -> Reply {
     let container = table::lookup(argv[0]).expect("the caller has found this command");
     let command = container.name.to_ascii_uppercase();
     let title = format!("{command} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:");
-    // List `HELP` after all other subcommands, as Redis does.
-    let mut subcommands: Vec<_> = container.subcommands.iter().collect();
-    subcommands.sort_by_key(|spec| spec.name.ends_with("|help"));
-    let subcommands = subcommands.into_iter().flat_map(|spec| {
-        let mut usage = vec![spec.name[container.name.len() + 1..].to_ascii_uppercase()];
-        usage.extend(syntax::arguments(spec.arguments).iter().map(syntax::Argument::usage));
-        [usage.join(" "), format!("    {}", spec.summary)]
-    });
-    let lines = std::iter::once(title).chain(subcommands);
-    Ok(Reply::Array(lines.map(|line| Reply::Simple(line.into())).collect()))
+    let names = container.subcommands.iter().map(|spec| &spec.name[command.len() + 1..]);
+    let lines = std::iter::once(title).chain(names.map(str::to_ascii_uppercase));
+    Reply::Array(lines.map(|line| Reply::Simple(line.into())).collect())
 }

@@ -20,12 +20,14 @@ pub mod server;
 pub mod settings;
 pub mod snapshot;
 mod sockets;
+mod spec;
 pub mod startup;
 pub mod store;
 pub mod survivor;
 mod thread_priority;
 pub mod tls;
 pub mod trace;
+mod types;
 pub mod wire;
 
 #[cfg(feature = "mutants")]

@@ -195,10 +195,10 @@ fn refusal(name: &str, error: JournalError) -> anyhow::Error {
                  NEW"
             ))
         }
-        // A newer release has written this journal, so do not advise to rebuild the node.
+        // Another release has written this journal, so do not advise to rebuild the node.
         JournalError::Refused { .. } => anyhow!(error).context(format!(
             "the journal of {name} holds data that this release cannot read. Nothing was changed. \
-             Start the release that wrote it, or a newer one"
+             Start the release that wrote it"
         )),
         error => anyhow!(error).context("cannot open the journal"),
     }

@@ -144,9 +144,6 @@ impl Snapshots {
         let kept: BTreeMap<_, _> = found.into_iter().map(file).collect();
         let newest = kept.last_key_value().map_or(Slot::ZERO, |(below, _)| *below);
         let unreadable = file::skipped(&*disk, newest);
-        if !kept.is_empty() {
-            file::remove_rotten(&*disk);
-        }
         let due_bytes = every_bytes;
         let schedule = Schedule { every_bytes, due_bytes, retry_us: None, full_again_us: 0 };
         let snapshots = Snapshots {

@@ -1,25 +1,26 @@
 //! The data of the cluster: string values by key. Only log entries change the data.
 //!
-//! [`Store::apply`] is a pure function of the state and the log entry. So all nodes that have
-//! applied the same log have the same [`Store::state_hash`].
+//! The commands in `types/` use the functions of `write.rs` and `read.rs`. The effect of a command
+//! depends only on the state and the log entry. So all nodes that have applied the same log have
+//! the same [`Store::state_hash`].
 //!
 //! **Time.** Log time is the highest time stamp in the log so far. A key expires when log time
 //! reaches its deadline. Its memory may be freed later: each log entry frees only a few keys, so
 //! that a million keys with the same deadline do not block the node.
 //!
-//! [`Store::read`] needs no log entry. It uses the leader's clock, which is ahead of log time. If
+//! A read needs no log entry. It uses the leader's clock, which is ahead of log time. If
 //! the reply depends on a key that has expired only by this clock, it returns [`PastDeadline`].
 //!
 //! **The store version** selects the rules for applying log entries. The configuration in the log
 //! sets it, so programs of different releases compute the same state.
 
-mod apply;
 mod expires;
-mod growth;
+pub mod glob;
 mod hash_slot;
 mod key_versions;
+mod keyslot;
 mod keyspace;
-mod lcs;
+mod limits;
 mod once_sessions;
 mod read;
 mod record;
@@ -27,34 +28,33 @@ mod search;
 mod snapshot;
 mod snapshot_cursor;
 mod sparse_array;
-mod transaction;
+mod write;
 
-pub use growth::Growth;
+pub(crate) use expires::ExpiresAt;
+pub use keyslot::{HASH_SLOTS, hash_slot};
 pub use keyspace::hash_in_table;
 #[cfg(test)]
 pub use keyspace::key_with_equal_hash;
-pub use read::REPLY_BYTES_MAX;
-pub use search::{KeyList, SearchId};
+pub(crate) use keyspace::natural;
+pub(crate) use limits::STRING_BYTES_MAX;
+pub use limits::{Limits, MemoryIsFull};
+pub use read::{REPLY_BYTES_MAX, View};
+pub(crate) use record::{Form, Parts};
+pub use search::{KeyList, Search, SearchId};
 pub use snapshot::{LoadError, Loader, SnapshotHead, SnapshotStep};
-pub use transaction::{Transaction, Watch};
 
-use expires::ExpiresAt;
 use keyspace::Keyspace;
 use once_sessions::OnceSessions;
 use rules::rule;
 use xxhash_rust::xxh3::xxh3_128;
 
 /// The newest store version that this program supports (DESIGN §3, same log, same bytes). Increase
-/// it if entries are applied in a new way, or if a limit that affects the result changes, such as
-/// `DUE_PER_COMMAND`. Apply must use [`Store::version`], and never this constant, because an entry
-/// keeps the rules of the version that was in use when it was chosen.
-pub const STORE_VERSION_NEWEST: u32 = 2;
+/// it for a new command, if entries are applied in a new way, or if a constant that affects the
+/// result changes, such as `DUE_PER_COMMAND`. Apply must use [`Store::version`], and never this
+/// constant, because an entry keeps the rules of the version that was in use when it was chosen.
+pub const STORE_VERSION_NEWEST: u32 = 1;
 /// The store version that is used if the configuration does not contain one.
 pub const STORE_VERSION_FIRST: u32 = 1;
-
-/// Since this store version, keys with the same `{tag}` have different buckets in the table of
-/// changes for `WATCH` (`store/key_versions.rs`).
-const BUCKETS_BY_KEY: u32 = 2;
 
 /// The properties of a log entry that its commands need when they are applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,6 +102,8 @@ pub struct Store {
     behind_ms: u64,
     /// The store version: the rules for applying log entries. 0 stands for the first version.
     version: u32,
+    /// The limits of the log entry that is being applied.
+    limits: Limits,
 }
 
 impl Store {
@@ -127,22 +129,9 @@ impl Store {
         self.version.max(STORE_VERSION_FIRST)
     }
 
-    /// Sets the store version for the next entries. 0 stands for the first version. If the version
-    /// changes in the log, use [`Store::change_version`].
+    /// Sets the store version for the next entries. 0 stands for the first version.
     pub fn set_version(&mut self, version: u32) {
         self.version = version;
-        self.keyspace.key_versions.is_by_key = self.version() >= BUCKETS_BY_KEY;
-    }
-
-    /// Sets the store version for the entries after the log slot `slot`.
-    pub fn change_version(&mut self, version: u32, slot: u64) {
-        let before = self.version();
-        self.set_version(version);
-        if before < BUCKETS_BY_KEY && self.version() >= BUCKETS_BY_KEY {
-            // The earlier changes of each key are in other buckets. So transactions abort if they
-            // watched their keys before this slot.
-            self.keyspace.key_versions.touch_all(slot);
-        }
     }
 
     /// Log time: the highest time stamp in the log so far.
@@ -160,7 +149,7 @@ impl Store {
         self.behind_ms = self.behind_ms.max(behind_ms);
     }
 
-    fn has_expired(&self, expires: ExpiresAt) -> bool {
+    pub(crate) fn has_expired(&self, expires: ExpiresAt) -> bool {
         expires.has_passed(self.time_ms, self.behind_ms)
     }
 
@@ -170,9 +159,14 @@ impl Store {
         self.keyspace.first_deadline_ms(self.behind_ms)
     }
 
-    /// Length of a value in bytes, or 0 if the key is not in memory. The key may have expired.
+    /// Returns a value for an estimate. It is empty if the key is not in memory. The key may have
+    /// expired.
+    pub fn peek(&self, key: &[u8]) -> &[u8] {
+        self.keyspace.find(key).map_or(b"", |record| record.value())
+    }
+
     pub fn value_len(&self, key: &[u8]) -> usize {
-        self.keyspace.find(key).map_or(0, |record| record.value().len())
+        self.peek(key).len()
     }
 
     /// Whether `key` is new, and very many keys have the same hash. Each access to one of them has
@@ -197,25 +191,26 @@ impl Store {
     /// Returns a hash of the whole state. This is fast, because it uses sums that every write
     /// updates.
     pub fn state_hash(&self) -> u128 {
-        self.state_hash_with(self.version())
-    }
-
-    /// Computes the state hash. Leaves out `version` if it is the first one, because older programs
-    /// know no store versions.
-    fn state_hash_with(&self, version: u32) -> u128 {
         let sum = self.keyspace.sum.wrapping_add(self.keyspace.key_versions.sum());
         let sum = sum.wrapping_add(self.sessions.sum);
         let numbers = [self.len() as u64, self.time_ms, self.behind_ms].map(u64::to_le_bytes);
         let mut bytes = [0; 44];
         bytes[..16].copy_from_slice(&sum.to_le_bytes());
         bytes[16..40].copy_from_slice(numbers.as_flattened());
-        bytes[40..].copy_from_slice(&version.to_le_bytes());
-        xxh3_128(if version == STORE_VERSION_FIRST { &bytes[..40] } else { &bytes })
+        bytes[40..].copy_from_slice(&self.version().to_le_bytes());
+        xxh3_128(&bytes)
     }
 
     /// Applies a time mark (an entry without commands).
     pub fn mark_time(&mut self, applying: Applying) {
         self.advance(applying, DUE_PER_TIME_MARK);
+    }
+
+    /// Prepares the store for the next command of a log entry.
+    pub(crate) fn begin_command(&mut self, applying: Applying, argument_count: usize) {
+        self.advance(applying, DUE_PER_COMMAND);
+        // Free at least as many records of an earlier `FLUSHALL` as this command can add.
+        self.keyspace.reclaim(argument_count);
     }
 
     /// Frees about `records_max` keys that `FLUSHALL` has removed. Returns whether more are left.

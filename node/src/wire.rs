@@ -8,8 +8,8 @@
 //!
 //! Records in the journal also begin with a version, a group and a kind. The journal adds the
 //! length and a checksum. Tests compare all formats with the files in `tests/formats`, so that no
-//! format changes by accident. A release reads its own format version and the previous one, so that
-//! a cluster can be upgraded node by node.
+//! format changes by accident. There is one version of each format now. A release that adds a
+//! version must also read the previous one, so that a cluster can be upgraded node by node.
 //!
 //! The received bytes may come from an attacker. So the decoder never panics, and it limits the
 //! memory that a frame can use. Long payloads are not copied, but stay in the receive buffer.
@@ -36,14 +36,14 @@ pub use self::hello::{ClientPorts, Hello, Lane, Led, Refusal, RefusalCode};
 pub use self::message::kind_index;
 pub use self::pulse::{HeardPulse, Pulse};
 pub use self::record::{
-    JournalRecord, PeerDisk, PeerDisks, RECORD_VERSION, RECORD_VERSION_OLDEST, decode_record,
-    decode_records, encode_record, encode_records,
+    JournalRecord, PeerDisk, PeerDisks, RECORD_VERSION, decode_record, decode_records,
+    encode_record, encode_records,
 };
 
-pub const WIRE_VERSION: u8 = 1;
-/// The oldest frame version that this release reads. Each release reads its newest version and the
-/// previous one.
-pub const WIRE_VERSION_OLDEST: u8 = 1;
+pub const WIRE_VERSION: u8 = 2;
+/// The oldest frame version that this release reads. If a release raises [`WIRE_VERSION`], it must
+/// still read the version of the release before it.
+pub const WIRE_VERSION_OLDEST: u8 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions {
@@ -63,6 +63,9 @@ impl Versions {
 /// The version of the handshake frames. It never changes, because any two releases must understand
 /// each other's handshake. New fields are added at the end, and older releases ignore them.
 const HANDSHAKE_VERSION: u8 = 1;
+
+/// The version of a configuration in a snapshot. In frames and records, it has their version.
+const CONFIGURATION_VERSION: u8 = 4;
 
 /// The number of the Paxos group. There is only one (DESIGN §11).
 pub(crate) const GROUP: u32 = 0;
@@ -256,16 +259,15 @@ fn checksum(length: u32, body: &[u8]) -> u32 {
 
 /// Encodes a configuration for a snapshot.
 pub fn put_configuration(out: &mut impl Out, configuration: &Configuration) {
-    out.u8(value::configuration_version(configuration));
-    value::put_configuration(out, configuration);
+    out.u8(CONFIGURATION_VERSION);
+    configuration.put(out);
 }
 
 pub fn decode_configuration(bytes: Bytes) -> Result<Configuration, WireError> {
     let input = &mut Input::new(bytes);
     let found = input.u8("configuration version")?;
-    let versions = (value::CONFIGURATION_VERSION_OLDEST, value::CONFIGURATION_VERSION);
-    check_version("configuration", found, versions)?;
-    let configuration = value::configuration(input, found)?;
+    check_version("configuration", found, (CONFIGURATION_VERSION, CONFIGURATION_VERSION))?;
+    let configuration = Field::take(input, "configuration")?;
     input.end()?;
     Ok(configuration)
 }

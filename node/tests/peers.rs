@@ -233,8 +233,8 @@ fn accept(slot: u64, len: usize) -> Message {
 
 fn hello_of(disk: &Disk, to: NodeId, process: u64) -> Hello {
     Hello {
-        version_oldest: 1,
-        version_newest: 1,
+        version_oldest: node::wire::WIRE_VERSION_OLDEST,
+        version_newest: node::wire::WIRE_VERSION,
         cluster: disk.identity.cluster.0,
         id: disk.id(),
         incarnation: disk.identity.incarnation,

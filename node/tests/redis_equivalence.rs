@@ -80,17 +80,6 @@ impl Pair {
         real.last().is_some_and(|reply| reply.starts_with(b"*") && *reply != b"*-1\r\n")
     }
 
-    /// Compares the syntax of a command in the replies to `COMMAND DOCS`, because client programs
-    /// read it. The descriptions are not compared, because our texts are different.
-    fn check_arguments(&mut self, name: &str) {
-        let command = words(&format!("COMMAND DOCS {name}"));
-        self.real.send(std::slice::from_ref(&command));
-        let real = self.real.receive();
-        let ours = self.ours.run(&command);
-        let arguments = |docs: &[u8]| frames::documented_arguments(docs).escape_ascii().to_string();
-        assert_eq!(arguments(&ours), arguments(&real), "{:?} {name}", self.protocol);
-    }
-
     fn check_all(&mut self, lines: &[&str]) {
         for line in lines {
             self.check(&[words(line)]);
@@ -263,7 +252,6 @@ fn command_sequences_get_the_replies_of_redis() {
             "OBJECT ENCODING",
             "COMMAND FOO",
             "COMMAND INFO nosuch",
-            "COMMAND DOCS nosuch",
             "COMMAND LIST FOO",
             "COMMAND LIST FILTERBY",
             "COMMAND LIST FILTERBY MODULE x",
@@ -351,7 +339,7 @@ fn command_sequences_get_the_replies_of_redis() {
 
 /// Commands that the installed version of Redis does not have. Some of them are newer, the others
 /// exist only in our server.
-const YOUNGER: &[&str] = &["client|setinfo", "delex", "delifeq", "once"];
+const YOUNGER: &[&str] = &["client|setinfo", "delex", "delifeq", "once", "setnext"];
 
 /// `COMMAND INFO` must reply with the same information as Redis, because client libraries use it to
 /// route commands.
@@ -370,11 +358,6 @@ fn command_table_equals_that_of_redis() {
             for spec in all.filter(|spec| spec.subcommands.is_empty()) {
                 if !YOUNGER.contains(&spec.name) {
                     pair.check_all(&[&format!("COMMAND INFO {}", spec.name)]);
-                    // Skip `SET`, because ours has options that this version of Redis does not
-                    // know.
-                    if spec.name != "set" {
-                        pair.check_arguments(spec.name);
-                    }
                     count += 1;
                 }
             }

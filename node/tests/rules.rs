@@ -299,8 +299,8 @@ pub(crate) fn failed_sync_of_an_own_snapshot_is_reported() {
 pub(crate) fn older_copy_is_recognized_after_a_restart() {
     let dir = tempfile::tempdir().expect("a folder");
     let hello = |starts| Hello {
-        version_oldest: 1,
-        version_newest: 1,
+        version_oldest: node::wire::WIRE_VERSION_OLDEST,
+        version_newest: node::wire::WIRE_VERSION,
         cluster: [0; 16],
         id: NodeId(2),
         incarnation: 7,

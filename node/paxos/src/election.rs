@@ -63,7 +63,7 @@ pub(crate) struct Health {
     /// record has waited 500 ms for its sync.
     pub(crate) can_accept: bool,
     pub(crate) disk_full: bool,
-    pub(crate) memory_full: bool,
+    pub(crate) data_bytes_max: u64,
 }
 
 /// How long this node waits before its next candidacy, and how often phase 1 has failed.
@@ -126,7 +126,7 @@ impl Election {
     pub(crate) fn new(settings: &Settings, now_us: u64) -> Election {
         let mut election = Election {
             settings: settings.clone(),
-            health: Health { can_accept: true, disk_full: false, memory_full: false },
+            health: Health { can_accept: true, disk_full: false, data_bytes_max: 0 },
             peers: BTreeMap::new(),
             followed: None,
             heartbeats: Heartbeats::default(),

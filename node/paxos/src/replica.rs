@@ -261,9 +261,10 @@ impl Replica {
         self.election.health.disk_full = full;
     }
 
-    /// Sets whether this node has no memory for more data. See [`Replica::others_lack_memory`].
-    pub fn set_memory_full(&mut self, memory_full: bool) {
-        self.election.health.memory_full = memory_full;
+    /// Sets the maximum size of the data in this node's memory; 0 for no limit. See
+    /// [`Replica::data_bytes_max_of_others`].
+    pub fn set_data_bytes_max(&mut self, bytes: u64) {
+        self.election.health.data_bytes_max = bytes;
     }
 
     /// Call this function when a connection to `peer` has closed. If `peer` was the leader, this

@@ -3,9 +3,8 @@
 use config::UserRole;
 use ring::digest::{SHA256, digest};
 
-use super::context::{AuthenticatedUser, ConnectionState, Port, User};
-use super::spec::Spec;
 use crate::resp::Reply;
+use crate::spec::{AuthenticatedUser, ConnectionState, Port, Ports, Spec, User};
 
 const WRONG_PASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const NO_PASSWORD: &str = "WRONGPASS every password of this cluster has 64 hex digits; \
@@ -63,28 +62,20 @@ fn same(one: &[u8; 32], other: &[u8; 32]) -> bool {
 
 /// Returns an error with the text of Redis if this command is not available at this port.
 pub fn exists_at(port: Port, spec: &Spec, argv: &[&[u8]]) -> Result<(), Reply> {
-    match spec.name.split('|').next().unwrap_or_default() {
-        "asking" | "cluster" | "readonly" | "readwrite" if port == Port::Plain => {
+    match (spec.ports, port) {
+        (Ports::Cluster, Port::Plain) => {
             Err(Reply::error("ERR This instance has cluster support disabled"))
         }
-        "sentinel" if port != Port::Sentinel => Err(super::unknown_command(argv)),
-        "acl" | "auth" | "client" | "command" | "hello" | "info" | "ping" | "quit" | "reset"
-        | "role" | "sentinel" => Ok(()),
-        _ if port == Port::Sentinel => Err(super::unknown_command(argv)),
+        (Ports::Data | Ports::Cluster, Port::Sentinel) => Err(super::unknown_command(argv)),
+        (Ports::Sentinel, _) if port != Port::Sentinel => Err(super::unknown_command(argv)),
         _ => Ok(()),
     }
 }
 
-/// Whether a client may run this command before it has logged in. Clients of Redis Sentinel send no
-/// password. They may ask for the address of the master, but not for information about others.
+/// Whether a client may run this command before it has logged in.
 fn serves_strangers(port: Port, spec: &Spec) -> bool {
-    spec.has_flag("no_auth")
-        || port == Port::Sentinel
-            && match spec.name {
-                "client|getname" | "client|id" | "client|info" | "client|setinfo"
-                | "client|setname" | "info" | "ping" | "role" => true,
-                name => name.starts_with("sentinel|"),
-            }
+    let is_open = matches!(spec.ports, Ports::Sentinel | Ports::AllAndOpenAtSentinel);
+    spec.has_flag("no_auth") || is_open && port == Port::Sentinel
 }
 
 /// Returns an error if the user of this connection is not allowed to run this command.

@@ -1,33 +1,61 @@
 //! The `CLIENT` command.
 
-use super::context::{CommandContext, ConnectionState};
 use crate::resp::Reply;
 use crate::resp::number::parse_i64;
+use crate::spec::{
+    CommandContext, ConnectionEffect, ConnectionState, Ports, Spec, answer, container, help, shown,
+    syntax_error,
+};
+
+pub(super) const COMMANDS: &[Spec] = &[container("client", SUBCOMMANDS)];
+
+const FLAGS: &str = "noscript loading stale @connection";
+const ADMIN_FLAGS: &str = "admin noscript loading stale @connection";
+
+const SUBCOMMANDS: &[Spec] = &[
+    answer("client|getname", 2, FLAGS, getname).at(Ports::AllAndOpenAtSentinel),
+    answer("client|id", 2, FLAGS, |context, _| Ok(Reply::Integer(context.connection.id as i64)))
+        .at(Ports::AllAndOpenAtSentinel),
+    answer("client|info", 2, FLAGS, info)
+        .tips("nondeterministic_output")
+        .at(Ports::AllAndOpenAtSentinel),
+    answer("client|list", -2, ADMIN_FLAGS, list).tips("nondeterministic_output").at(Ports::All),
+    answer("client|no-evict", 3, ADMIN_FLAGS, no_evict)
+        .at(Ports::All)
+        .with_effect(ConnectionEffect::Changes),
+    answer("client|setinfo", 4, FLAGS, setinfo)
+        .at(Ports::AllAndOpenAtSentinel)
+        .with_effect(ConnectionEffect::Changes),
+    answer("client|setname", 3, FLAGS, setname)
+        .at(Ports::AllAndOpenAtSentinel)
+        .with_effect(ConnectionEffect::Changes),
+    help("client|help", "loading stale @connection").at(Ports::All),
+];
 
 /// Maximum length of a text that the node stores for a connection, such as its name. The memory
 /// limit for clients does not count these texts.
 const TEXT_BYTES_MAX: usize = 1_024;
 
-pub(super) fn getname(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn getname(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     Ok(match context.connection.name.as_str() {
         "" => Reply::Null,
         name => Reply::bulk(name),
     })
 }
 
-pub(super) fn setname(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn setname(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     context.connection.name = printable("Client names", argv[2])?;
     Ok(Reply::OK)
 }
 
 /// `CLIENT SETINFO LIB-NAME|LIB-VER text`
-pub(super) fn setinfo(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn setinfo(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     if argv[2].eq_ignore_ascii_case(b"lib-name") {
         context.connection.library_name = printable("lib-name", argv[3])?;
     } else if argv[2].eq_ignore_ascii_case(b"lib-ver") {
         context.connection.library_version = printable("lib-ver", argv[3])?;
     } else {
-        let option = super::shown(argv[2]);
+        let option = shown(argv[2]);
         return Err(Reply::error(format!("ERR Unrecognized option '{option}'")));
     }
     Ok(Reply::OK)
@@ -48,22 +76,22 @@ pub(super) fn printable(what: &str, text: &[u8]) -> Result<String, Reply> {
 }
 
 /// `CLIENT NO-EVICT` only sets a flag that `CLIENT LIST` shows. It has no other effect.
-pub(super) fn no_evict(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn no_evict(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let on = argv[2].eq_ignore_ascii_case(b"on");
     if !on && !argv[2].eq_ignore_ascii_case(b"off") {
-        return Err(super::syntax_error());
+        return Err(syntax_error());
     }
     context.connection.no_evict = on;
     Ok(Reply::OK)
 }
 
-pub(super) fn info(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn info(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let now_ms = context.server.wall_clock().as_millis() as u64;
     Ok(Reply::Verbatim(line(context.connection, now_ms)))
 }
 
 /// `CLIENT LIST [TYPE type | ID id …]`
-pub(super) fn list(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn list(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let mut connections = context.server.connections();
     match &argv[2..] {
         [] => {}
@@ -72,7 +100,7 @@ pub(super) fn list(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<R
             if ["master", "replica", "slave", "pubsub"].iter().any(|name| is(name)) {
                 connections.clear();
             } else if !is("normal") {
-                let shown = super::shown(kind);
+                let shown = shown(kind);
                 return Err(Reply::error(format!("ERR Unknown client type '{shown}'")));
             }
         }
@@ -81,7 +109,7 @@ pub(super) fn list(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<R
             let ids = ids.ok_or(Reply::error("ERR Invalid client ID"))?;
             connections.retain(|connection| ids.contains(&(connection.id as i64)));
         }
-        _ => return Err(super::syntax_error()),
+        _ => return Err(syntax_error()),
     }
     let now_ms = context.server.wall_clock().as_millis() as u64;
     Ok(Reply::Verbatim(connections.iter().map(|connection| line(connection, now_ms)).collect()))

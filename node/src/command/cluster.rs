@@ -3,11 +3,45 @@
 //! first member.
 
 use super::access::sha256;
-use super::context::{CommandContext, MemberView, ServerView};
-use super::keyslot::HASH_SLOTS;
-use super::operation::Read;
 use crate::resp::Reply;
 use crate::resp::number::integer;
+use crate::spec::{
+    Access, CommandContext, ConnectionEffect, MemberView, Outcome, Ports, ServerView, Since, Spec,
+    answer, container, help, read, search,
+};
+use crate::store::{HASH_SLOTS, Search, View, hash_slot};
+
+const MODE_FLAGS: &str = "loading stale fast @connection";
+
+pub(super) const COMMANDS: &[Spec] = &[
+    container("cluster", SUBCOMMANDS),
+    // `ASKING` has no effect, because hash slots never move.
+    answer("asking", 1, "fast @connection", |_, _| Ok(Reply::OK))
+        .at(Ports::Cluster)
+        .with_effect(ConnectionEffect::Changes),
+    answer("readonly", 1, MODE_FLAGS, |context, _| set_readonly(context, true))
+        .at(Ports::Cluster)
+        .with_effect(ConnectionEffect::Changes),
+    answer("readwrite", 1, MODE_FLAGS, |context, _| set_readonly(context, false))
+        .at(Ports::Cluster)
+        .with_effect(ConnectionEffect::Changes),
+];
+
+const VARIES: &str = "nondeterministic_output";
+
+const SUBCOMMANDS: &[Spec] = &[
+    read("cluster|countkeysinslot", 3, Since(1), "stale", countkeysinslot).at(Ports::Cluster),
+    search("cluster|getkeysinslot", 4, Since(1), "stale", getkeysinslot)
+        .tips(VARIES)
+        .at(Ports::Cluster),
+    answer("cluster|info", 2, "stale", info).tips(VARIES).at(Ports::Cluster),
+    answer("cluster|keyslot", 3, "stale", keyslot).at(Ports::Cluster),
+    answer("cluster|myid", 2, "stale", myid).at(Ports::Cluster),
+    answer("cluster|nodes", 2, "stale", nodes).tips(VARIES).at(Ports::Cluster),
+    answer("cluster|shards", 2, "stale", shards).tips(VARIES).at(Ports::Cluster),
+    answer("cluster|slots", 2, "stale", slots).tips(VARIES).at(Ports::Cluster),
+    help("cluster|help", "loading stale").at(Ports::Cluster),
+];
 
 /// Returns the id of a node as Redis clients see it: 40 hex digits that never change.
 pub fn node_name(cluster_uuid: &str, id: u32) -> String {
@@ -37,7 +71,7 @@ fn all_slots() -> [Reply; 2] {
     [0, HASH_SLOTS - 1].map(|hash_slot| Reply::Integer(hash_slot.into()))
 }
 
-pub(super) fn slots(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn slots(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let uuid = &context.server.cluster_uuid();
     let mut range = Vec::from(all_slots());
     range.extend(members(context.server).into_iter().map(|member| {
@@ -51,7 +85,7 @@ pub(super) fn slots(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result
     Ok(Reply::Array(vec![Reply::Array(range)]))
 }
 
-pub(super) fn shards(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn shards(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let server = context.server;
     let uuid = &server.cluster_uuid();
     let nodes = members(server).into_iter().enumerate().map(|(index, member)| {
@@ -72,7 +106,7 @@ pub(super) fn shards(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Resul
 }
 
 /// One line for each node: `id host:port@bus flags master ping pong epoch link slots`.
-pub(super) fn nodes(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn nodes(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let server = context.server;
     let uuid = &server.cluster_uuid();
     let members = members(server);
@@ -96,11 +130,11 @@ pub(super) fn nodes(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result
     Ok(Reply::Verbatim(text))
 }
 
-pub(super) fn myid(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn myid(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     Ok(Reply::bulk(node_name(&context.server.cluster_uuid(), context.server.node_id())))
 }
 
-pub(super) fn info(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn info(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let server = context.server;
     let state = if server.has_leader() { "ok" } else { "fail" };
     let known = server.members().len();
@@ -115,15 +149,25 @@ pub(super) fn info(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<
     )))
 }
 
-pub(super) fn countkeysinslot<'a>(argv: &'a [&'a [u8]]) -> Result<Read<'a>, Reply> {
-    let hash_slot = valid_slot(integer(argv[2])?).ok_or(Reply::error("ERR Invalid slot"))?;
-    Ok(Read::CountInSlot { hash_slot })
+fn set_readonly(context: &mut CommandContext<'_>, on: bool) -> Result<Reply, Reply> {
+    context.connection.readonly = on;
+    Ok(Reply::OK)
 }
 
-pub(super) fn getkeysinslot<'a>(argv: &'a [&'a [u8]]) -> Result<Read<'a>, Reply> {
+fn keyslot(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+    super::check_key(argv[2])?;
+    Ok(Reply::Integer(hash_slot(argv[2]).into()))
+}
+
+fn countkeysinslot(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
+    let hash_slot = valid_slot(integer(argv[2])?).ok_or(Reply::error("ERR Invalid slot"))?;
+    Ok(Reply::Integer(view.open()?.count(Some(hash_slot))? as i64))
+}
+
+fn getkeysinslot<'a>(argv: &[&'a [u8]]) -> Result<Search<'a>, Reply> {
     let (slot, count) = (integer(argv[2])?, integer(argv[3])?);
     match (valid_slot(slot), usize::try_from(count)) {
-        (Some(hash_slot), Ok(count)) => Ok(Read::KeysInSlot { hash_slot, count }),
+        (hash_slot @ Some(_), Ok(count_max)) => Ok(Search { pattern: b"*", hash_slot, count_max }),
         _ => Err(Reply::error("ERR Invalid slot or number of keys")),
     }
 }

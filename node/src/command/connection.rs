@@ -1,24 +1,47 @@
 //! Commands that change or show the state of a connection, such as `HELLO` and `AUTH`.
 
-use super::context::{CommandContext, ConnectionState, Port};
 use super::{access, client};
 use crate::resp::number::{integer, parse_i64};
 use crate::resp::{Protocol, Reply};
+use crate::spec::{
+    CommandContext, ConnectionEffect, ConnectionState, OUT_OF_INT, Port, Ports, Spec, answer,
+    container, help, shown, syntax_error, wrong_number_of_arguments,
+};
+
+const NO_AUTH: &str = "noscript loading stale fast no_auth allow_busy @connection";
+
+pub(super) const COMMANDS: &[Spec] = &[
+    container("acl", ACL),
+    answer("auth", -2, NO_AUTH, auth).at(Ports::All).with_effect(ConnectionEffect::Changes),
+    answer("echo", 2, "loading stale fast @connection", |_, argv| Ok(Reply::bulk(argv[1]))),
+    answer("hello", -1, NO_AUTH, hello).at(Ports::All).with_effect(ConnectionEffect::Changes),
+    answer("ping", -1, "fast @connection", ping)
+        .tips("request_policy:all_shards response_policy:all_succeeded")
+        .at(Ports::AllAndOpenAtSentinel),
+    answer("quit", -1, NO_AUTH, quit).at(Ports::All).with_effect(ConnectionEffect::Closes),
+    answer("reset", 1, NO_AUTH, reset).at(Ports::All).with_effect(ConnectionEffect::Resets),
+    answer("select", 2, "loading stale fast @connection", select),
+];
+
+const ACL: &[Spec] = &[
+    answer("acl|whoami", 2, "noscript loading stale", whoami).at(Ports::All),
+    help("acl|help", "loading stale").at(Ports::All),
+];
 
 /// The Redis version that this node reports to clients.
 pub const REDIS_VERSION: &str = "7.0.15";
 
-pub(super) fn ping(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn ping(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     match argv {
         [_] => Ok(Reply::status("PONG")),
         [_, message] => Ok(Reply::bulk(message)),
-        _ => Err(super::wrong_number_of_arguments("ping")),
+        _ => Err(wrong_number_of_arguments("ping")),
     }
 }
 
-pub(super) fn select(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn select(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let index = i32::try_from(integer(argv[1])?);
-    match index.map_err(|_| Reply::error(super::OUT_OF_INT))? {
+    match index.map_err(|_| Reply::error(OUT_OF_INT))? {
         0 => Ok(Reply::OK),
         _ if context.connection.port == Port::Plain => {
             Err(Reply::error("ERR DB index is out of range"))
@@ -27,12 +50,12 @@ pub(super) fn select(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result
     }
 }
 
-pub(super) fn quit(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn quit(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     context.close = true;
     Ok(Reply::OK)
 }
 
-pub(super) fn reset(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn reset(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let open = context.server.users().is_empty();
     let old = std::mem::take(context.connection);
     let fresh = ConnectionState::new(old.id, old.address, old.local_address, open, old.opened_ms);
@@ -47,17 +70,12 @@ pub(super) fn reset(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result
     Ok(Reply::status("RESET"))
 }
 
-pub(super) fn set_readonly(context: &mut CommandContext<'_>, on: bool) -> Result<Reply, Reply> {
-    context.connection.readonly = on;
-    Ok(Reply::OK)
-}
-
 const HELLO_NOAUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, \
 otherwise the HELLO AUTH <user> <pass> option can be used to authenticate the client and select \
 the RESP protocol version at the same time";
 
 /// `HELLO [version [AUTH user password] [SETNAME name]]`
-pub(super) fn hello(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn hello(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     const NO_NUMBER: &str = "ERR Protocol version is not an integer or out of range";
     let protocol = match argv.get(1) {
         None => context.connection.protocol,
@@ -81,7 +99,7 @@ pub(super) fn hello(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<
             context.connection.name = client::printable("Client names", name)?;
             options = rest;
         } else {
-            let shown = super::shown(option);
+            let shown = shown(option);
             return Err(Reply::error(format!("ERR Syntax error in HELLO option '{shown}'")));
         }
     }
@@ -107,7 +125,7 @@ pub(super) fn hello(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<
 }
 
 /// `AUTH password`, or `AUTH user password`. Without a user, the name is `default`.
-pub(super) fn auth(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn auth(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let users = context.server.users();
     let identity = match argv {
         [_, _] if users.is_empty() => Err(Reply::error(
@@ -116,13 +134,13 @@ pub(super) fn auth(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<R
         )),
         [_, password] => access::authenticate(users, b"default", password),
         [_, user, password] => access::authenticate(users, user, password),
-        _ => Err(super::syntax_error()),
+        _ => Err(syntax_error()),
     };
     context.connection.identity = Some(identity?);
     Ok(Reply::OK)
 }
 
-pub(super) fn whoami(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn whoami(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let name = context.connection.identity.as_ref().map_or("default", |identity| &identity.name);
     Ok(Reply::bulk(name))
 }

@@ -1,13 +1,30 @@
 //! The `COMMAND` command. Client libraries use it to find the keys in the arguments of a command.
+//!
+//! There is no `COMMAND DOCS`. If `redis-cli` gets an error for it, it shows its own help texts.
 
-use super::context::CommandContext;
-use super::glob;
-use super::spec::{Keys, Spec};
-use super::{carried, find, syntax, table};
+use super::{carried, find, table};
 use crate::resp::Reply;
+use crate::spec::{CommandContext, Keys, Ports, Spec, answer, help, syntax_error};
+use crate::store::glob;
+
+const FLAGS: &str = "loading stale @connection";
+const ANY_ORDER: &str = "nondeterministic_output_order";
+
+pub(super) const COMMANDS: &[Spec] =
+    &[answer("command", -1, FLAGS, info).tips(ANY_ORDER).at(Ports::All).subcommands(SUBCOMMANDS)];
+
+const SUBCOMMANDS: &[Spec] = &[
+    answer("command|count", 2, FLAGS, |_, _| Ok(Reply::Integer(table::COMMANDS.len() as i64)))
+        .at(Ports::All),
+    answer("command|getkeys", -4, FLAGS, getkeys).at(Ports::All),
+    answer("command|getkeysandflags", -4, FLAGS, getkeysandflags).at(Ports::All),
+    answer("command|info", -2, FLAGS, info).tips(ANY_ORDER).at(Ports::All),
+    answer("command|list", -2, FLAGS, list).tips(ANY_ORDER).at(Ports::All),
+    help("command|help", FLAGS).at(Ports::All),
+];
 
 /// `COMMAND`, or `COMMAND INFO [name …]`. The name of a subcommand is written as `client|id`.
-pub(super) fn info(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn info(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     if argv.len() <= 2 {
         return Ok(Reply::Array(table::COMMANDS.iter().map(info_of).collect()));
     }
@@ -15,17 +32,8 @@ pub(super) fn info(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<
     Ok(Reply::Array(argv[2..].iter().map(one).collect()))
 }
 
-/// `COMMAND DOCS [name …]`. The reply leaves out names of unknown commands.
-pub(super) fn docs(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
-    let specs: Vec<&Spec> = match argv.len() {
-        2 => table::COMMANDS.iter().collect(),
-        _ => argv[2..].iter().filter_map(|name| named(name)).collect(),
-    };
-    Ok(Reply::map(specs.into_iter().map(|spec| (spec.name, docs_of(spec)))))
-}
-
 /// `COMMAND LIST [FILTERBY MODULE name | ACLCAT category | PATTERN pattern]`
-pub(super) fn list(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn list(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let words: Vec<_> = argv[2..].iter().map(|word| word.to_ascii_lowercase()).collect();
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     let is_wanted: fn(&Spec, &[u8]) -> bool = match words[..] {
@@ -37,7 +45,7 @@ pub(super) fn list(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<
         [b"filterby", b"pattern", _] => {
             |spec, pattern| glob::matches(pattern, spec.name.as_bytes())
         }
-        _ => return Err(super::syntax_error()),
+        _ => return Err(syntax_error()),
     };
     let filter = words.last().copied().unwrap_or_default();
     let all = table::COMMANDS.iter().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
@@ -45,22 +53,14 @@ pub(super) fn list(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<
     Ok(Reply::Array(Reply::bulks(wanted.map(|spec| spec.name))))
 }
 
-pub(super) fn getkeys(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn getkeys(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let (spec, command) = keys_of(&argv[2..])?;
     Ok(Reply::Array(Reply::bulks(spec.keys(command))))
 }
 
-pub(super) fn getkeysandflags(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn getkeysandflags(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let (spec, command) = keys_of(&argv[2..])?;
-    let access = |keys: &Keys| match keys.access.strip_suffix(" variable_flags") {
-        None => keys.access,
-        // `SET` reads the old value only with `GET`, `IFEQ` or `IFNE`.
-        Some(with_get) => {
-            let mut options = command[3..].iter().map(|option| option.to_ascii_lowercase());
-            let reads = options.any(|option| matches!(&*option, b"get" | b"ifeq" | b"ifne"));
-            if reads { with_get } else { "OW update" }
-        }
-    };
+    let access = |keys: &Keys| keys.access_of.map_or(keys.access, |access_of| access_of(command));
     let keys = spec.keys.iter().flat_map(|keys| {
         let access = Reply::Set(Reply::statuses(access(keys).split(' ')));
         keys.of(command).map(move |key| Reply::Array(vec![Reply::bulk(key), access.clone()]))
@@ -104,25 +104,6 @@ fn info_of(spec: &Spec) -> Reply {
     ])
 }
 
-fn docs_of(spec: &Spec) -> Reply {
-    let mut fields = vec![
-        ("summary", Reply::bulk(spec.summary)),
-        ("since", Reply::bulk(spec.since)),
-        ("group", Reply::bulk(spec.group)),
-        ("complexity", Reply::bulk(spec.complexity)),
-    ];
-    let arguments = syntax::arguments(spec.arguments);
-    if !arguments.is_empty() {
-        let arguments = arguments.iter().map(syntax::Argument::docs).collect();
-        fields.push(("arguments", Reply::Array(arguments)));
-    }
-    if !spec.subcommands.is_empty() {
-        let docs = spec.subcommands.iter().map(|spec| (spec.name, docs_of(spec)));
-        fields.push(("subcommands", Reply::map(docs)));
-    }
-    Reply::map(fields)
-}
-
 fn key_specification(keys: &Keys) -> Reply {
     let mut fields = Vec::new();
     if !keys.notes.is_empty() {
@@ -142,20 +123,14 @@ fn key_specification(keys: &Keys) -> Reply {
 
 /// Returns all ACL categories of a command, in the order of Redis.
 fn categories(spec: &Spec) -> Vec<&'static str> {
-    const ORDER: &str =
-        "keyspace read write string admin fast slow dangerous connection transaction";
-    let usual = match spec.group {
-        "generic" => "keyspace",
-        "transactions" => "transaction",
-        group => group,
-    };
+    const ORDER: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo \
+        stream pubsub admin fast slow blocking dangerous connection transaction scripting";
     let has = |name: &str| match name {
         "read" => spec.has_flag("readonly"),
         "write" | "fast" => spec.has_flag(name),
         "slow" => !spec.has_flag("fast"),
         "admin" | "dangerous" if spec.has_flag("admin") => true,
-        _ if spec.flags.contains('@') => spec.has_flag(&format!("@{name}")),
-        _ => name == usual,
+        _ => words(spec.flags).any(|flag| flag.strip_prefix('@') == Some(name)),
     };
     words(ORDER).filter(|name| has(name)).collect()
 }

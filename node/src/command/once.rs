@@ -1,14 +1,18 @@
 //! The `ONCE` command: a write that is executed only once, even if the client retries it.
 
-use super::operation::Write;
-use super::spec::Spec;
+use super::execute;
 use crate::resp::Reply;
 use crate::resp::number::parse_u64;
+use crate::spec::{Access, Outcome, Since, Spec, write, wrong_number_of_arguments};
+use crate::store::Store;
+
+pub(super) const COMMANDS: &[Spec] =
+    &[Spec { carries_command: true, ..write("once", -2, Since(1), "write movablekeys", once) }];
 
 /// `ONCE OPEN`, or `ONCE session number command [argument …]`.
-pub(super) fn once<'a>(argv: &'a [&'a [u8]]) -> Result<Write<'a>, Reply> {
+fn once(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
     match argv {
-        [_, open] if open.eq_ignore_ascii_case(b"open") => Ok(Write::OpenSession),
+        [_, open] if open.eq_ignore_ascii_case(b"open") => Ok(store.open()?.open_session()),
         [_, session, number, command @ ..] if !command.is_empty() => {
             let session = parse_u64(session).ok_or(Reply::error(
                 "ERR the session is not valid: send the number that ONCE OPEN returned",
@@ -17,9 +21,20 @@ pub(super) fn once<'a>(argv: &'a [&'a [u8]]) -> Result<Write<'a>, Reply> {
                 "ERR the number after the session must be positive: the first command has number 1",
             ))?;
             check_carried(command)?;
-            Ok(Write::Once { session, number, command })
+            let execute = |store: &mut Store| execute::write(store, command);
+            Ok(store.open()?.once((session, number), command, execute)?)
         }
-        _ => Err(super::wrong_number_of_arguments("once")),
+        _ => Err(wrong_number_of_arguments(argv[0]).into()),
+    }
+}
+
+/// Returns the session id and the number of a `ONCE` command. They are the same in a retry.
+pub fn once_number(spec: &Spec, argv: &[&[u8]]) -> Option<(u64, u64)> {
+    match argv {
+        [_, session, number, _, ..] if spec.carries_command => {
+            Some((parse_u64(session)?, parse_u64(number)?))
+        }
+        _ => None,
     }
 }
 
@@ -27,19 +42,19 @@ pub(super) fn once<'a>(argv: &'a [&'a [u8]]) -> Result<Write<'a>, Reply> {
 /// the invalid command again, for its next command.
 fn check_carried(command: &[&[u8]]) -> Result<(), Reply> {
     let spec = super::check(command)?;
-    if !spec.is_write() || spec.name == "once" {
+    if !spec.is_write() || spec.carries_command {
         return Err(Reply::error(format!(
             "ERR ONCE accepts only write commands, not '{}': send this command without ONCE",
             spec.name
         )));
     }
-    super::parse(spec, command).map(|_| ())
+    super::validate(spec, command)
 }
 
 /// Returns the command that is executed: for `ONCE`, the command inside it.
 pub fn carried<'a>(spec: &'static Spec, argv: &'a [&'a [u8]]) -> (&'static Spec, &'a [&'a [u8]]) {
     match argv.get(3..) {
-        Some(command) if spec.name == "once" => match super::check(command) {
+        Some(command) if spec.carries_command => match super::check(command) {
             Ok(carried) => (carried, command),
             Err(_) => (spec, argv),
         },

@@ -3,8 +3,22 @@
 //! node, which passes requests on to the leader.
 
 use super::cluster::node_name;
-use super::context::{CommandContext, MemberView, ServerView};
 use crate::resp::Reply;
+use crate::spec::{CommandContext, MemberView, Ports, ServerView, Spec, answer, container, help};
+
+pub(super) const COMMANDS: &[Spec] = &[container("sentinel", SUBCOMMANDS)];
+
+const FLAGS: &str = "admin only_sentinel";
+
+const SUBCOMMANDS: &[Spec] = &[
+    answer("sentinel|get-master-addr-by-name", 3, FLAGS, address).at(Ports::Sentinel),
+    answer("sentinel|master", 3, FLAGS, master).at(Ports::Sentinel),
+    answer("sentinel|masters", 2, FLAGS, masters).at(Ports::Sentinel),
+    answer("sentinel|replicas", 3, FLAGS, replicas).at(Ports::Sentinel),
+    answer("sentinel|sentinels", 3, FLAGS, sentinels).at(Ports::Sentinel),
+    answer("sentinel|slaves", 3, FLAGS, replicas).at(Ports::Sentinel),
+    help("sentinel|help", "loading stale only_sentinel").at(Ports::Sentinel),
+];
 
 /// Most clients ask for the master by this name. They can also use the name of the cluster.
 const USUAL_NAME: &str = "mymaster";
@@ -31,7 +45,7 @@ fn serving(server: &dyn ServerView) -> Option<(MemberView, u16)> {
     serves(leader).or_else(|| serves(Some(server.node_id())))
 }
 
-pub(super) fn address(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn address(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let is_known = check_name(context.server, argv[2]).is_ok();
     Ok(match serving(context.server).filter(|_| is_known) {
         Some((member, port)) => Reply::Array(Reply::bulks([member.host, port.to_string()])),
@@ -39,23 +53,23 @@ pub(super) fn address(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Resul
     })
 }
 
-pub(super) fn masters(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn masters(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let names = names(context.server).into_iter();
     Ok(Reply::Array(names.filter_map(|name| describe_master(context.server, name).ok()).collect()))
 }
 
-pub(super) fn master(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn master(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     describe_master(context.server, check_name(context.server, argv[2])?)
 }
 
 /// Returns an empty list, so that client libraries send all reads to the master.
-pub(super) fn replicas(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn replicas(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     check_name(context.server, argv[2])?;
     Ok(Reply::Array(Vec::new()))
 }
 
 /// Returns the other nodes, so that a client that knows one node can find all of them.
-pub(super) fn sentinels(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn sentinels(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     check_name(context.server, argv[2])?;
     let uuid = &context.server.cluster_uuid();
     let others = context.server.other_members().into_iter().filter_map(|member| {

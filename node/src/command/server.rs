@@ -4,17 +4,38 @@ use std::fmt::Display;
 
 use super::cluster::node_name;
 use super::connection::REDIS_VERSION;
-use super::context::{CommandContext, Port, ServerView};
-use super::glob;
 use crate::resp::Reply;
 use crate::resp::number::{integer, parse_i64};
+use crate::spec::{
+    CommandContext, Port, Ports, ServerView, Spec, answer, container, help, shown, syntax_error,
+};
+use crate::store::glob;
 
-pub(super) fn time(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+pub(super) const COMMANDS: &[Spec] = &[
+    container("config", CONFIG),
+    answer("info", -1, "loading stale @dangerous", info)
+        .tips("nondeterministic_output request_policy:all_shards response_policy:special")
+        .at(Ports::AllAndOpenAtSentinel),
+    answer("role", 1, "noscript loading stale fast @admin @dangerous", role)
+        .at(Ports::AllAndOpenAtSentinel),
+    answer("time", 1, "loading stale fast", time).tips("nondeterministic_output"),
+    answer("wait", 3, "noscript @connection", wait)
+        .tips("request_policy:all_shards response_policy:agg_min"),
+];
+
+const CONFIG: &[Spec] = &[
+    answer("config|get", -3, "admin noscript loading stale", config_get),
+    answer("config|set", -4, "admin noscript loading stale", config_set)
+        .tips("request_policy:all_nodes response_policy:all_succeeded"),
+    help("config|help", "loading stale"),
+];
+
+fn time(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let now = context.server.wall_clock();
     Ok(Reply::Array(Reply::bulks([now.as_secs().to_string(), now.subsec_micros().to_string()])))
 }
 
-pub(super) fn role(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn role(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let server = context.server;
     let offset = server.chosen_slots() as i64;
     let master = |replicas: Vec<Reply>| {
@@ -54,7 +75,7 @@ fn leader_address(server: &dyn ServerView) -> (String, u16) {
 
 /// `WAIT` never has to wait, because clients get the reply to a write only after a quorum has
 /// stored it.
-pub(super) fn wait(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn wait(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     integer(argv[1])?;
     match parse_i64(argv[2]) {
         None => Err(Reply::error("ERR timeout is not an integer or out of range")),
@@ -104,7 +125,7 @@ fn parameters(context: &CommandContext<'_>) -> Vec<(&'static str, String)> {
     parameters.map(|(name, value)| (name, value.to_owned())).into()
 }
 
-pub(super) fn config_get(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn config_get(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let patterns: Vec<_> = argv[2..].iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
     let fits = |name: &str| patterns.iter().any(|pattern| glob::matches(pattern, name.as_bytes()));
     let found = parameters(context).into_iter().filter(|(name, _)| fits(name));
@@ -113,12 +134,12 @@ pub(super) fn config_get(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Re
 
 /// `CONFIG SET` cannot change parameters. But it succeeds if every parameter already has the given
 /// value, because some tools always set parameters.
-pub(super) fn config_set(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
-    let (pairs, []) = argv[2..].as_chunks::<2>() else { return Err(super::syntax_error()) };
+fn config_set(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+    let (pairs, []) = argv[2..].as_chunks::<2>() else { return Err(syntax_error()) };
     let parameters = parameters(context);
     for [name, value] in pairs {
         let known = parameters.iter().find(|(own, _)| name.eq_ignore_ascii_case(own.as_bytes()));
-        let name = super::shown(name);
+        let name = shown(name);
         let error = match known {
             Some((_, known)) if known.as_bytes() == *value => continue,
             Some(_) => format!(
@@ -134,7 +155,7 @@ pub(super) fn config_set(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Re
     Ok(Reply::OK)
 }
 
-pub(super) fn info(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn info(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     const TITLES: &str = "Server Clients Memory Persistence Stats Replication Cluster Keyspace";
     let asked =
         |name: &str| argv[1..].iter().any(|asked| asked.eq_ignore_ascii_case(name.as_bytes()));

@@ -44,7 +44,7 @@ mod tests {
         assert_eq!(longest(600_000), 600_000);
         assert_eq!(longest(100_000), 600_000);
         assert_eq!(longest(0), 600_000, "one that takes no part any more");
-        std::fs::write(super::LONGEST_LEASE.path(dir.path()), "long\n").expect("a file");
+        std::fs::write(super::LONGEST_LEASE.path(dir.path()), "long\nversion 2\n").expect("a file");
         let error = longest_lease_us(dir.path(), 0).expect_err("no number").to_string();
         assert!(error.contains("holds `long`"), "{error}");
     }

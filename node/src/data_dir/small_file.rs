@@ -1,12 +1,12 @@
 //! The small text files of a data directory. Each has one line of content and one line with its
-//! format version. The first release wrote no version line, so a file without one has version 1.
+//! format version.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 pub(crate) struct SmallFile {
     pub(crate) name: &'static str,
-    /// The format version that this release writes. This release can also read all older versions.
+    /// The format version that this release writes and reads.
     pub(crate) version: u32,
 }
 
@@ -17,10 +17,10 @@ pub enum SmallFileError {
     #[error("cannot read {path}")]
     Unreadable { path: PathBuf, source: io::Error },
     #[error(
-        "{path} has version {found}, newer than {newest}, the newest that this release reads; \
-         nothing was changed. Start the release that wrote it, or a newer one"
+        "{path} has version {found}, but this release reads only version {ours}; nothing was \
+         changed. Start the release that wrote it"
     )]
-    Newer { path: PathBuf, found: u32, newest: u32 },
+    OtherVersion { path: PathBuf, found: u32, ours: u32 },
     #[error(
         "{path} is damaged: it ends with `{line}` instead of a version; nothing was changed. \
          Replace the node under a new id with `paxosctl member replace`"
@@ -42,11 +42,11 @@ impl SmallFile {
             Err(source) => return Err(SmallFileError::Unreadable { path, source }),
         };
         let text = text.trim_end();
-        let Some((content, line)) = text.rsplit_once('\n') else { return Ok(Some(text.into())) };
+        let (content, line) = text.rsplit_once('\n').unwrap_or(("", text));
         let found = line.strip_prefix(VERSION_LINE).and_then(|version| version.parse::<u32>().ok());
         match found {
-            Some(found) if found > self.version => {
-                Err(SmallFileError::Newer { path, found, newest: self.version })
+            Some(found) if found != self.version => {
+                Err(SmallFileError::OtherVersion { path, found, ours: self.version })
             }
             Some(_) => Ok(Some(content.trim_end().into())),
             None => Err(SmallFileError::NoVersion { path, line: line.into() }),

@@ -130,7 +130,7 @@ impl Engine {
         let began_us = self.counts.stopwatch.map(|now_us| now_us());
         if let Value::Configuration { id, configuration } = &value {
             if self.can_apply_by(configuration) {
-                self.store.change_version(configuration.store_version, slot.0);
+                self.store.set_version(configuration.store_version);
                 self.unapplied.configuration = configuration.clone();
             }
             let outcome = ProposalOutcome::Chosen { number: configuration.number, slot };
@@ -199,6 +199,7 @@ pub(super) fn apply_batch(
     let time_ms = rule!(ApplyUsesLogTime, log_time_ms, instead_of = now.wall_ms);
     let applying = Applying { slot: slot.0, time_ms, seed: batch.seed };
     store.set_behind_ms(batch.behind_ms);
+    store.set_limits(batch.limits);
     store.mark_time(applying);
     let is_read = |request: &ProposedRequest| matches!(request.kind, RequestKind::Read(_));
     let mut requests = requests.into_iter().peekable();

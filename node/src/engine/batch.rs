@@ -2,13 +2,14 @@
 //! - a time stamp, and how many milliseconds the time stamps in the log are behind wall time
 //!   (`clock.rs`),
 //! - a seed for commands that need random numbers,
+//! - the limits for the data, which the commands must not exceed (`store/limits.rs`),
 //! - the commands of clients, in the order in which they are applied.
 //!
 //! The crate `paxos` treats the payload as plain bytes.
 //!
-//! Layout of the payload, with little-endian numbers: version u8 (1), stamp_ms u64, behind_ms u64,
-//! seed u64, steps u32, command count u32. Then for each command: argument count u32, and for each
-//! argument its length u32 and its bytes.
+//! Layout of the payload, with little-endian numbers: version u8, stamp_ms u64, behind_ms u64, seed
+//! u64, data_bytes_max u64, value_bytes_max u64, steps u32, command count u32. Then for each
+//! command: argument count u32, and for each argument its length u32 and its bytes.
 //!
 //! **Steps** are a unit for the work of applying a batch: about half a microsecond on a slow core.
 //! Each argument counts as one step, and so do every 256 bytes. Some commands count as more,
@@ -24,17 +25,19 @@ use super::arguments::{
     Arguments, LONG_BYTES, Part, copy_parts, length, payload_bytes, put_argument, take_argument,
 };
 use super::clients::Call;
-use crate::store::Transaction;
+use crate::command::Transaction;
+use crate::store::Limits;
 
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 /// A payload of up to this size is copied, to free the larger buffer in which it was built.
 const SMALL_BYTES_MAX: usize = 16 << 10;
-const HEADER_LEN: usize = 1 + 8 + 8 + 8 + 4 + 4;
+const HEADER_LEN: usize = 1 + 5 * 8 + 2 * 4;
 
 #[derive(Debug)]
 pub struct BatchBuilder {
     /// How many milliseconds the leader's time stamps are behind wall time.
     pub behind_ms: u64,
+    pub limits: Limits,
     bytes: Vec<u8>,
     /// The rest of the payload, from the first arguments that are not copied yet. Copying several
     /// MB takes milliseconds, so [`BatchBuilder::copy_more`] copies them into `bytes` in several
@@ -57,6 +60,7 @@ impl Default for BatchBuilder {
         bytes.resize(HEADER_LEN, 0);
         BatchBuilder {
             behind_ms: 0,
+            limits: Limits::default(),
             bytes,
             uncopied: VecDeque::new(),
             after_uncopied: Vec::new(),
@@ -159,6 +163,8 @@ impl BatchBuilder {
         header.put_u64_le(stamp_ms);
         header.put_u64_le(self.behind_ms);
         header.put_u64_le(seed);
+        header.put_u64_le(self.limits.data_bytes_max);
+        header.put_u64_le(self.limits.value_bytes_max);
         header.put_u32_le(steps);
         header.put_u32_le(self.command_count);
         // The log keeps the payload for a long time. So copy a small one, because its buffer may be
@@ -174,6 +180,7 @@ impl BatchBuilder {
 pub struct Batch<'a> {
     pub stamp_ms: u64,
     pub behind_ms: u64,
+    pub limits: Limits,
     pub seed: u64,
     pub steps: u32,
     pub command_count: u32,
@@ -200,6 +207,10 @@ impl<'a> Batch<'a> {
                 stamp_ms: header.get_u64_le(),
                 behind_ms: header.get_u64_le(),
                 seed: header.get_u64_le(),
+                limits: Limits {
+                    data_bytes_max: header.get_u64_le(),
+                    value_bytes_max: header.get_u64_le(),
+                },
                 steps: header.get_u32_le(),
                 command_count: header.get_u32_le(),
                 rest,
@@ -277,16 +288,17 @@ mod tests {
         fn a_batch_reads_back_as_it_was_written(
             commands in prop::collection::vec(
                 prop::collection::vec(prop::collection::vec(any::<u8>(), 0..20), 1..5), 0..8),
-            stamp_ms: u64, behind_ms: u64, seed: u64,
+            stamp_ms: u64, behind_ms: u64, seed: u64, data_bytes_max: u64, value_bytes_max: u64,
         ) {
-            let mut builder = BatchBuilder { behind_ms, ..BatchBuilder::default() };
+            let limits = Limits { data_bytes_max, value_bytes_max };
+            let mut builder = BatchBuilder { behind_ms, limits, ..BatchBuilder::default() };
             for argv in &commands {
                 builder.push(argv);
             }
             let payload = builder.finish(stamp_ms, seed);
             let mut batch = Batch::read(&payload).expect("our own bytes");
             prop_assert_eq!((batch.stamp_ms, batch.behind_ms), (stamp_ms, behind_ms));
-            prop_assert_eq!(batch.seed, seed);
+            prop_assert_eq!((batch.seed, batch.limits), (seed, limits));
             let mut argv = Vec::new();
             for expected in &commands {
                 prop_assert!(batch.next_command(&mut argv).expect("our own bytes"));

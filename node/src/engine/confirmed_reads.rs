@@ -8,7 +8,7 @@ use paxos::{Now, Slot};
 
 use super::clients::{Client, ClientId, Clients};
 use super::{Engine, IterationBudget, WaitingRead};
-use crate::command::ReadWork;
+use crate::command::Handler;
 use crate::resp::Reply;
 use crate::store::{PastDeadline, Reading, Store};
 
@@ -19,10 +19,6 @@ const ARGUMENT_READ_BYTES: usize = 128;
 const TURN_BYTES: usize = 64 << 10;
 /// Another thread serves a read of more keys than this.
 const LONG_READ_KEYS: usize = 4 * 1024;
-/// Another thread serves a read whose values have more bytes than this in total.
-const LONG_READ_BYTES: usize = 2 << 20;
-/// Another thread serves `LCS` if the product of the lengths of its values is larger than this.
-const LONG_READ_CELLS: usize = 1 << 20;
 
 /// Each connection in `reads` is in exactly one of the lists `ready`, `set_aside`, `past_deadline`,
 /// `searching` and `long`.
@@ -142,27 +138,9 @@ impl WaitingRead {
 
     /// Whether this read takes too long for the event loop.
     fn is_long(&self, store: &Store) -> bool {
-        let lengths = || self.command.arguments.iter().skip(1).map(|key| store.value_len(key));
-        match self.spec.work() {
-            ReadWork::Slices => false,
-            ReadWork::WholeIteration => lengths().take(2).product::<usize>() > LONG_READ_CELLS,
-            // `RANDOMKEY` may have to visit all expired keys that are still in memory.
-            ReadWork::Little if self.spec.name == "randomkey" => {
-                let first_ms = store.next_deadline_ms();
-                let has_expired = first_ms.is_some_and(|first_ms| first_ms <= store.time_ms());
-                has_expired && store.len() > LONG_READ_KEYS
-            }
-            ReadWork::Little => {
-                // Number of keys whose values the reply can contain.
-                let value_count = match self.spec.name {
-                    "get" | "getrange" | "substr" => 1,
-                    "mget" => LONG_READ_KEYS,
-                    _ => 0,
-                };
-                self.command.arguments.iter().nth(LONG_READ_KEYS).is_some()
-                    || lengths().take(value_count).sum::<usize>() > LONG_READ_BYTES
-            }
-        }
+        let arguments = &self.command.arguments;
+        arguments.iter().nth(LONG_READ_KEYS).is_some()
+            || (self.spec.is_long)(&mut arguments.iter().skip(1), store)
     }
 }
 
@@ -200,7 +178,7 @@ impl Engine {
                 Some(&mut confirmed.ready)
             } else if !takes_reply {
                 Some(&mut confirmed.set_aside)
-            } else if read.spec.work() == ReadWork::Slices {
+            } else if matches!(read.spec.handler, Handler::Search(_)) {
                 Some(&mut confirmed.searching)
             } else if read.is_long(&self.store) {
                 Some(&mut confirmed.long)
@@ -215,7 +193,7 @@ impl Engine {
                 confirmed.reads.insert(id, reads);
                 return;
             }
-            let work = read.spec.work();
+            let is_slow = read.spec.is_slow;
             let argument_count = read.command.arguments.iter().skip(1).count().max(1);
             if let Ok(reply) = read.serve(&self.store, reading) {
                 self.counts.add_read(read.path);
@@ -228,7 +206,7 @@ impl Engine {
             let spent = after.saturating_sub(before) + ARGUMENT_READ_BYTES * argument_count;
             turn_bytes = turn_bytes.saturating_sub(spent);
             let left = budget.reply_bytes.saturating_sub(spent);
-            budget.reply_bytes = if work == ReadWork::WholeIteration { 0 } else { left };
+            budget.reply_bytes = if is_slow { 0 } else { left };
         }
     }
 

@@ -10,7 +10,7 @@ use super::batch::{Batch, BatchBuilder, STEP_BYTES};
 use super::clients::{Call, ClientRequest, HeldRequest, OwnedCommand, RequestId};
 use super::transactions::Exec;
 use super::{BATCH_STEPS_MAX, Engine, IterationBudget, ProposalOutcome};
-use crate::store::Growth;
+use crate::command::Estimate;
 
 /// With this many slots in flight, a small batch waits for more requests, for a higher throughput.
 const SLOTS_BEFORE_WAITING: u64 = 4;
@@ -52,7 +52,8 @@ pub(super) enum RequestKind {
 pub(super) struct OpenBatch {
     commands: BatchBuilder,
     pub(super) requests: Vec<ProposedRequest>,
-    growth: Growth,
+    /// Length of the longest value that the writes can create.
+    longest_bytes: usize,
     /// Whether to propose the batch even without commands, for its time stamp.
     mark_wanted: bool,
 }
@@ -60,7 +61,7 @@ pub(super) struct OpenBatch {
 #[derive(Debug)]
 pub(super) struct InFlight {
     pub(super) requests: Vec<ProposedRequest>,
-    growth: Growth,
+    longest_bytes: usize,
     pub(super) proposed_us: u64,
 }
 
@@ -68,7 +69,8 @@ pub(super) struct InFlight {
 pub(super) struct Proposals {
     pub(super) open: OpenBatch,
     pub(super) in_flight: BTreeMap<BatchId, InFlight>,
-    in_flight_growth: Growth,
+    /// The highest `longest_bytes` in `in_flight`.
+    in_flight_longest_bytes: usize,
     throttle: Option<WriteThrottle>,
     /// When this node last lost its leadership.
     pub(super) deposed_us: u64,
@@ -78,7 +80,7 @@ pub(super) struct Proposals {
 impl Proposals {
     /// Adds a command to the open batch. If `received` holds its arguments and they are long, they
     /// are not copied now.
-    pub(super) fn add_command(&mut self, call: Call<'_>, received: &Arguments, growth: Growth) {
+    pub(super) fn add_command(&mut self, call: Call<'_>, received: &Arguments) {
         match call.owned() {
             Some(command) => self.open.commands.push_parts(
                 vec![command.arguments.clone()],
@@ -87,7 +89,6 @@ impl Proposals {
             ),
             None => self.open.commands.push_from(call.argv, received),
         }
-        self.open.growth.add(growth);
     }
 
     /// Like `add_command`, for the log command of a transaction.
@@ -96,17 +97,15 @@ impl Proposals {
         parts: Vec<Arguments>,
         argument_count: usize,
         arguments_bytes: usize,
-        growth: Growth,
     ) {
         self.open.commands.push_parts(parts, argument_count, arguments_bytes);
-        self.open.growth.add(growth);
     }
 
     /// Adds a request to the open batch. For a write, call [`Proposals::add_command`] first; for a
-    /// transaction, [`Proposals::add_transaction`]. `steps` is additional work that does not depend
-    /// on the length of the command, such as copying an old value.
-    pub(super) fn add_request(&mut self, request: ProposedRequest, steps: usize) {
-        self.open.commands.add_steps(steps);
+    /// transaction, [`Proposals::add_transaction`].
+    pub(super) fn add_request(&mut self, request: ProposedRequest, estimate: Estimate) {
+        self.open.commands.add_steps(estimate.steps);
+        self.open.longest_bytes = self.open.longest_bytes.max(estimate.longest_bytes);
         self.open.requests.push(request);
     }
 
@@ -116,11 +115,9 @@ impl Proposals {
         commands.len_bytes() >= bytes_max || commands.steps() + requests.len() >= BATCH_STEPS_MAX
     }
 
-    /// Returns how much data the unapplied writes can add to the store.
-    pub(super) fn growth(&self) -> Growth {
-        let mut growth = self.in_flight_growth;
-        growth.add(self.open.growth);
-        growth
+    /// Returns the length of the longest value that the unapplied writes can create.
+    pub(super) fn longest_bytes(&self) -> usize {
+        self.in_flight_longest_bytes.max(self.open.longest_bytes)
     }
 
     /// Whether this `ONCE` command is proposed but not applied. A leader applies all entries of
@@ -132,7 +129,8 @@ impl Proposals {
 
     pub(super) fn remove(&mut self, id: BatchId) -> Option<InFlight> {
         let in_flight = self.in_flight.remove(&id)?;
-        self.in_flight_growth = Growth::sum(self.in_flight.values().map(|batch| batch.growth));
+        let lengths = self.in_flight.values().map(|batch| batch.longest_bytes);
+        self.in_flight_longest_bytes = lengths.max().unwrap_or(0);
         Some(in_flight)
     }
 }
@@ -186,18 +184,20 @@ impl Engine {
             budget.propose_steps = 0;
             return;
         }
-        let OpenBatch { mut commands, requests, growth, .. } =
+        let OpenBatch { mut commands, requests, longest_bytes, .. } =
             std::mem::take(&mut self.proposals.open);
         budget.propose_steps = budget.propose_steps.saturating_sub(1 + commands.steps());
         commands.behind_ms = self.log_time.clock.map_or(0, |clock| clock.behind_ms);
+        commands.limits = self.limits();
         let payload = commands.finish(stamp_ms, self.random.next_u64());
         if let Some(throttle) = &mut self.proposals.throttle {
             throttle.bytes -= (payload.len() + RECORD_BYTES) as i64;
         }
         let proposed = self.replica.propose(now, payload, &mut self.output);
         let id = proposed.expect("this node leads, and the replica has room for this batch");
-        self.proposals.in_flight_growth.add(growth);
-        let in_flight = InFlight { requests, growth, proposed_us: now.mono_us };
+        self.proposals.in_flight_longest_bytes =
+            self.proposals.in_flight_longest_bytes.max(longest_bytes);
+        let in_flight = InFlight { requests, longest_bytes, proposed_us: now.mono_us };
         self.proposals.in_flight.insert(id, in_flight);
     }
 

@@ -94,7 +94,7 @@ impl Engine {
     pub(super) fn take_locally(&mut self, now: Now, id: RequestId, call: Call<'_>) -> Option<bool> {
         let client = self.clients.get(id.client_id)?;
         let is_member = self.configuration().contains(self.replica.id());
-        let is_for_followers = call.spec.is_read() && !call.spec.needs_clock();
+        let is_for_followers = call.spec.is_read() && !call.spec.needs_clock;
         let may_be_here = is_for_followers && is_member && self.replica.has_store();
         if !may_be_here || !client.is_readonly(id.sequence) {
             return None;

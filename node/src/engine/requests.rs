@@ -4,30 +4,15 @@ use paxos::Now;
 use rules::rule;
 
 use super::apply::LONG_STEPS;
-use super::batch::STEP_BYTES;
 use super::clients::{
-    Call, ClientId, ClientRequest, HeldRequest, LONG_REPLY_BYTES, RequestId, Stage, request_bytes,
+    Call, ClientId, ClientRequest, HeldRequest, LONG_REPLY_BYTES, RequestId, Stage,
 };
 use super::equal_hashes::KeyHashes;
 use super::{Engine, ProposedRequest, ReadPath, RequestKind, WaitingRead};
-use crate::command::{self, Handler, ReadWork, Spec};
+use crate::command::{self, ConnectionEffect, Estimate, Handler, Spec};
 use crate::metrics::Op;
 use crate::resp::Reply;
-use crate::resp::number::parse_u64;
 
-/// Returns the session id and the number of a `ONCE` command. They are the same in a retry.
-fn once_number(call: Call<'_>) -> Option<(u64, u64)> {
-    // Parse only the numbers: the command inside `ONCE` was validated before, and may be long.
-    match call.argv {
-        [_, session, number, _, ..] if call.spec.name == "once" => {
-            Some((parse_u64(session)?, parse_u64(number)?))
-        }
-        _ => None,
-    }
-}
-
-/// With 4 900 digits, `INCRBYFLOAT` takes up to 400 steps of half a microsecond.
-const DIGITS_SQUARED_PER_STEP: usize = 1 << 16;
 /// The size of a reply is estimated from the values of up to this many keys.
 const MEASURED_KEYS_MAX: usize = 1_024;
 /// A read of more keys than this waits until the earlier writes of its connection are applied.
@@ -45,15 +30,18 @@ impl Engine {
             connection.last_command_ms = now.wall_ms;
             command::authorize(connection, spec)?;
             command::check_size(spec, argv)?;
+            command::check_version(spec, argv, self.store.version())?;
             Ok(spec)
         });
         let spec = allowed.inspect_err(|reply| self.refuse_command(now, id, argv, reply)).ok()?;
         let call = Call::new(spec, argv);
-        if matches!(spec.handler, Handler::Transaction) {
-            self.transact(now, id, call);
-        } else if self.queue_of(id).is_some() && !matches!(spec.name, "quit" | "reset") {
+        let is_never_queued =
+            matches!(spec.connection_effect, ConnectionEffect::Closes | ConnectionEffect::Resets);
+        if let Handler::Transaction(step) = spec.handler {
+            self.transact(now, id, step, argv);
+        } else if self.queue_of(id).is_some() && !is_never_queued {
             return (!self.queue_command(now, id, call)).then_some(spec);
-        } else if let Err(reply) = command::parse(spec, argv) {
+        } else if let Err(reply) = command::validate(spec, argv) {
             self.answer(id, Op::Invalid, &reply);
         } else if let Err(reply) = KeyHashes::check(call, now.mono_us) {
             self.answer(id, Op::Invalid, &reply);
@@ -120,46 +108,42 @@ impl Engine {
         let Call { spec, argv, .. } = call;
         // All reads of a batch are executed in the same iteration. So a long read is not added to a
         // batch, but waits until the earlier writes of its connection are applied.
-        let has_long_work =
-            spec.work() != ReadWork::Little || call.argument_count() > LONG_READ_KEYS;
+        let has_long_work = spec.is_slow || call.argument_count() > LONG_READ_KEYS;
         if !spec.is_write() && has_long_work {
             return false;
         }
-        let once = once_number(call);
-        let growth = match self.admit(call, self.proposals.growth()) {
-            Ok(growth) => growth,
-            Err(reply) => {
-                // A retry of a `ONCE` command may be executed or in flight already. Then `reply`
-                // would be wrong, because it says "not executed".
-                if once.is_some_and(|once| self.proposals.has_once(once)) {
-                    return false;
-                }
-                let settled = once.and_then(|(session, number)| {
-                    let all = call.owned().map(|command| command.arguments.slices());
-                    let command = &all.as_deref().unwrap_or(argv)[3..];
-                    self.store.settled_once(session, number, command)
-                });
-                self.clients.complete(id, &settled.unwrap_or(reply));
-                return true;
+        let once = command::once_number(spec, argv);
+        if let Err(reply) = self.admit(call) {
+            // A retry of a `ONCE` command may be executed or in flight already. Then `reply`
+            // would be wrong, because it says "not executed".
+            if once.is_some_and(|once| self.proposals.has_once(once)) {
+                return false;
             }
-        };
+            let settled = once.and_then(|(session, number)| {
+                let all = call.owned().map(|command| command.arguments.slices());
+                let command = &all.as_deref().unwrap_or(argv)[3..];
+                self.store.settled_once(session, number, command)
+            });
+            self.clients.complete(id, &settled.unwrap_or(reply));
+            return true;
+        }
         // Apply may refuse a read if the client has too many unread replies, but it always creates
         // the reply to a write. So only writes need the higher estimate.
-        let longest_ahead = if spec.is_write() { self.proposals.growth().longest_bytes } else { 0 };
+        let longest_ahead = if spec.is_write() { self.proposals.longest_bytes() } else { 0 };
         let reply_bytes = self.reply_bytes_now(call, longest_ahead);
         let has_long_reply = reply_bytes > Some(LONG_REPLY_BYTES);
         if (!spec.is_write() && has_long_reply) || !self.enter_batch(id, reply_bytes) {
             return false;
         }
-        let (steps, kind) = if spec.is_write() {
-            self.proposals.add_command(call, &self.received, growth);
-            let steps = self.steps_of_values(call);
-            (steps, RequestKind::Write)
+        let (estimate, kind) = if spec.is_write() {
+            self.proposals.add_command(call, &self.received);
+            (self.estimate(call, longest_ahead), RequestKind::Write)
         } else {
-            (call.argument_count(), RequestKind::Read(call.into_owned(&self.received)))
+            let estimate = Estimate { steps: call.argument_count(), longest_bytes: 0 };
+            (estimate, RequestKind::Read(call.into_owned(&self.received)))
         };
         let request = ProposedRequest { id, hash_slot: call.hash_slot(), once, kind };
-        self.proposals.add_request(request, steps);
+        self.proposals.add_request(request, estimate);
         true
     }
 
@@ -206,7 +190,7 @@ impl Engine {
     /// writes can create, because the command may return this value.
     pub(super) fn reply_bytes_now(&self, call: Call<'_>, longest_ahead: usize) -> Option<usize> {
         let call = call.carried();
-        let has_value = !call.spec.is_write() || call.spec.answers_value(call.argv);
+        let has_value = !call.spec.is_write() || (call.spec.returns_value)(call.argv);
         has_value.then(|| {
             // Look up only some of the keys, because this takes time. The step is odd, because every
             // second key may have a short value.
@@ -216,30 +200,34 @@ impl Engine {
         })
     }
 
-    /// Returns the additional [steps](super::batch) for values that a write frees, copies or
-    /// creates. First add the write to the open batch, because the estimate uses the longest value
-    /// that an unapplied write can create.
-    pub(super) fn steps_of_values(&self, call: Call<'_>) -> usize {
+    /// Estimates the work of a command in the log. `longest_ahead` is the length of the longest value
+    /// that earlier, unapplied writes can create.
+    pub(super) fn estimate(&self, call: Call<'_>, longest_ahead: usize) -> Estimate {
         let call = call.carried();
-        // Another thread applies a longer command, so its other steps are not counted.
-        if call.argument_count() > LONG_STEPS || request_bytes(call.argv) > LONG_STEPS * STEP_BYTES
-        {
-            return 0;
+        let Call { spec, argv, .. } = call;
+        if call.argument_count() > LONG_STEPS {
+            return self.estimate_unseen(spec.may_grow);
         }
-        if call.spec.name == "incrbyfloat" {
-            // The work grows with the square of the number of digits.
-            let digits = self.store.digits_of_float(call.argv[1], call.argv[2]);
-            return digits * digits / DIGITS_SQUARED_PER_STEP;
+        if let Some(estimator) = spec.estimate {
+            let estimate = estimator(argv, &self.store, longest_ahead);
+            let value_bytes_max = self.behaviour.command_bytes_max as usize;
+            return Estimate {
+                longest_bytes: estimate.longest_bytes.min(value_bytes_max),
+                ..estimate
+            };
         }
-        let bytes: usize = call.keys().map(|key| self.store.value_len(key)).sum();
-        let answers_value = call.spec.answers_value(call.argv);
-        if !call.spec.moves_value() && !call.spec.extends_value() && !answers_value {
-            return bytes / 1024;
-        }
-        // This command or an earlier one in the log may create a longer value, which this command
-        // then copies, changes or returns.
-        let bytes = bytes.max(self.proposals.growth().longest_bytes);
-        bytes / if call.spec.moves_value() { 256 } else { 1024 }
+        let freed: usize = call.keys().map(|key| self.store.value_len(key)).sum();
+        let returned = if (spec.returns_value)(argv) { longest_ahead } else { 0 };
+        let stored = argv.iter().filter(|_| spec.may_grow).map(|argument| argument.len());
+        let steps = freed.max(returned) / Estimate::STEP_BYTES;
+        Estimate { steps, longest_bytes: stored.max().unwrap_or(0) }
+    }
+
+    /// The estimate for a command or transaction that has too many arguments to look at them all.
+    /// Another thread applies it in any case, so its other steps need not be counted.
+    pub(super) fn estimate_unseen(&self, may_grow: bool) -> Estimate {
+        let longest_bytes = if may_grow { self.behaviour.command_bytes_max as usize } else { 0 };
+        Estimate { steps: 0, longest_bytes }
     }
 
     /// Returns the `MOVED` reply that redirects a client to the leader, if another node leads and

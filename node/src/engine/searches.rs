@@ -6,7 +6,7 @@ use paxos::Now;
 
 use super::clients::Stage;
 use super::{Engine, IterationBudget, WaitingRead};
-use crate::command::{self, Operation};
+use crate::command::Handler;
 use crate::store::{KeyList, SearchId};
 
 const KEYS_PER_ITERATION: usize = 4_096;
@@ -49,11 +49,9 @@ impl Engine {
             && let Some(read) = self.reads.confirmed.take_search(&mut self.clients)
         {
             let reading = read.reading(self.reading(now));
-            let begun = match command::parse(read.spec, &read.command.arguments.slices()) {
-                Ok(Operation::Read(wanted)) => self.store.begin_search(reading, &wanted),
-                _ => unreachable!("a search is a valid read"),
-            };
-            match begun {
+            let Handler::Search(parse) = read.spec.handler else { unreachable!("it is a search") };
+            let search = parse(&read.command.arguments.slices()).expect("the search was validated");
+            match self.store.begin_search(reading, search) {
                 Ok(search) => self.reads.searches.under_way.push_back((read, search)),
                 Err(_past_deadline) => self.reads.confirmed.put_back(read, reading.clock_ms),
             }

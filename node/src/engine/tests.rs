@@ -2,6 +2,7 @@
 //! a client that reads slowly.
 
 mod alone;
+mod commands;
 mod expired;
 mod floats;
 mod holding;

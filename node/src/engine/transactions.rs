@@ -14,7 +14,9 @@ use super::apply::LONG_STEPS;
 use super::arguments::Arguments;
 use super::clients::{Call, ClientId, ClientRequest, HeldRequest, RequestId, request_bytes};
 use super::{Engine, ProposedRequest, RequestKind};
-use crate::command::{Handler, ReadWork, Spec};
+use crate::command::{
+    ConnectionEffect, Estimate, Handler, Spec, Transaction, TransactionStep as Step, table,
+};
 use crate::metrics::Op;
 use crate::resp::{Reply, longer_than};
 use crate::store::REPLY_BYTES_MAX;
@@ -24,10 +26,6 @@ use crate::store::REPLY_BYTES_MAX;
 const WATCHED_KEYS_MAX: usize = 1_000;
 
 const QUEUED: Reply = Reply::Simple(std::borrow::Cow::Borrowed("QUEUED"));
-
-fn discarded(because: &str) -> Reply {
-    Reply::error(format!("EXECABORT Transaction discarded because of: {because}"))
-}
 
 impl Engine {
     /// Sends an error for a refused command. After `MULTI`, the next `EXEC` then fails too.
@@ -41,10 +39,16 @@ impl Engine {
     /// Sends an error for an invalid or forbidden command. If the command is `EXEC`, this also ends
     /// the transaction.
     pub(super) fn refuse_command(&mut self, now: Now, id: ClientId, argv: &[&[u8]], reply: &Reply) {
-        let is_exec = argv.first().is_some_and(|name| name.eq_ignore_ascii_case(b"exec"));
+        let spec = argv.first().and_then(|name| table::lookup(name));
+        let is_exec =
+            spec.is_some_and(|spec| matches!(spec.handler, Handler::Transaction(Step::Exec)));
         match reply {
             Reply::Error(text) if is_exec => {
-                self.discard(now, id, discarded(text.strip_prefix("ERR ").unwrap_or(text)));
+                self.discard(
+                    now,
+                    id,
+                    Transaction::discarded(text.strip_prefix("ERR ").unwrap_or(text)),
+                );
             }
             _ => self.refuse(id, reply),
         }
@@ -60,20 +64,19 @@ impl Engine {
         self.clients.get_mut(id)?.queue.as_mut()
     }
 
-    pub(super) fn transact(&mut self, now: Now, id: ClientId, call: Call<'_>) {
-        let Call { spec, argv, .. } = call;
+    pub(super) fn transact(&mut self, now: Now, id: ClientId, step: Step, argv: &[&[u8]]) {
         let Some(client) = self.clients.get_mut(id) else { return };
         let queue = &mut client.queue;
-        let error = match (spec.name, queue.is_some()) {
-            ("multi", true) => "ERR MULTI calls can not be nested",
-            ("exec", false) => "ERR EXEC without MULTI",
-            ("discard", false) => "ERR DISCARD without MULTI",
-            ("watch", true) => "ERR WATCH inside MULTI is not allowed",
-            ("multi", false) => {
+        let error = match (step, queue.is_some()) {
+            (Step::Multi, true) => "ERR MULTI calls can not be nested",
+            (Step::Exec, false) => "ERR EXEC without MULTI",
+            (Step::Discard, false) => "ERR DISCARD without MULTI",
+            (Step::Watch, true) => "ERR WATCH inside MULTI is not allowed",
+            (Step::Multi, false) => {
                 *queue = Some(Queue::default());
                 return self.answer(id, Op::Local, &Reply::OK);
             }
-            ("exec", true) => {
+            (Step::Exec, true) => {
                 let queue = queue.take().unwrap_or_default();
                 if queue.refused {
                     let text = "EXECABORT Transaction discarded because of previous errors.";
@@ -82,8 +85,8 @@ impl Engine {
                 let exec = Exec { queue, watches: None };
                 return self.submit(now, id, ClientRequest::Exec(Box::new(exec)));
             }
-            ("discard", true) => return self.discard(now, id, Reply::OK),
-            ("watch", false) => {
+            (Step::Discard, true) => return self.discard(now, id, Reply::OK),
+            (Step::Watch, false) => {
                 // `refuse_watch` refuses more than `WATCHED_KEYS_MAX` keys, so keep only one more.
                 let keys = &argv[1..argv.len().min(WATCHED_KEYS_MAX + 2)];
                 let keys = Arguments::new(keys, &self.received);
@@ -91,9 +94,10 @@ impl Engine {
             }
             // After `MULTI`, `UNWATCH` has no effect, because `EXEC` checks the watched keys before
             // it executes the queued commands.
-            ("unwatch", true) => return self.queue_answered(id, Reply::OK),
-            ("unwatch", false) => return self.submit(now, id, ClientRequest::Unwatch(Reply::OK)),
-            (name, _) => unreachable!("`transact` does not support the command {name}"),
+            (Step::Unwatch, true) => return self.queue_answered(id, Reply::OK),
+            (Step::Unwatch, false) => {
+                return self.submit(now, id, ClientRequest::Unwatch(Reply::OK));
+            }
         };
         self.answer(id, Op::Invalid, &Reply::error(error));
     }
@@ -102,23 +106,18 @@ impl Engine {
     /// now. The caller must then execute it, and pass the reply to [`Engine::answered`].
     pub(super) fn queue_command(&mut self, now: Now, id: ClientId, call: Call<'_>) -> bool {
         let Call { spec, argv, .. } = call;
-        let refusal = match (spec.handler, spec.name) {
-            (Handler::Read(_), _) if spec.work() != ReadWork::Little => {
-                Some(Reply::error(format!(
-                    "ERR {} is not allowed inside a transaction: it would delay other clients",
-                    spec.name.to_uppercase()
-                )))
-            }
-            (Handler::Read(_) | Handler::Write(_), _) => {
-                let is_taken_here = self.replica.leading().is_some() || self.is_plain(id);
-                if is_taken_here { None } else { self.moved(now, call.hash_slot()) }
-            }
-            // Refuse these commands: their effect could not be undone if the transaction aborts.
-            (_, "asking" | "auth" | "client|no-evict" | "client|setinfo" | "client|setname")
-            | (_, "hello" | "readonly" | "readwrite") => {
-                Some(Reply::error("ERR Command not allowed inside a transaction"))
-            }
-            _ => return false,
+        let refusal = if spec.is_slow {
+            Some(Reply::error(format!(
+                "ERR {} is not allowed inside a transaction: it would delay other clients",
+                spec.name.to_uppercase()
+            )))
+        } else if spec.is_data() {
+            let is_taken_here = self.replica.leading().is_some() || self.is_plain(id);
+            if is_taken_here { None } else { self.moved(now, call.hash_slot()) }
+        } else if spec.connection_effect == ConnectionEffect::Changes {
+            Some(Reply::error("ERR Command not allowed inside a transaction"))
+        } else {
+            return false;
         };
         let refusal = refusal.or_else(|| self.check_hashes(call).err());
         let refusal = refusal.or_else(|| {
@@ -139,9 +138,9 @@ impl Engine {
     /// the reply is queued, and `EXEC` returns it.
     pub fn answered(&mut self, now: Now, id: ClientId, spec: &'static Spec, reply: Reply) {
         self.clients.now_us = now.mono_us;
-        match spec.name {
-            "reset" => self.discard(now, id, reply),
-            "quit" => self.answer(id, Op::Local, &reply),
+        match spec.connection_effect {
+            ConnectionEffect::Resets => self.discard(now, id, reply),
+            ConnectionEffect::Closes => self.answer(id, Op::Local, &reply),
             _ if self.queue_of(id).is_some() => self.queue_answered(id, reply),
             _ => self.answer(id, Op::Local, &reply),
         }
@@ -229,9 +228,9 @@ impl Engine {
         }
         // A watched key may have expired by the clock, but not by the time stamps in the log. Its
         // later deletion would abort the transaction. So the `WATCH` waits for a new time stamp.
-        let exists = [&[&b"EXISTS"[..]], keys].concat();
         let reading = self.reading(now);
-        if self.store.read(reading, &exists).is_err() {
+        let view = self.store.view(reading);
+        if keys.iter().any(|key| view.find(key).is_err()) {
             self.want_mark();
             return false;
         }
@@ -302,14 +301,12 @@ impl Engine {
         {
             return false;
         }
-        let growth = match self.admit_exec(exec) {
-            Ok(growth) => growth,
-            Err(refusal) => {
-                let Reply::Error(because) = refusal else { unreachable!("a refusal is an error") };
-                self.clients.complete(id, &discarded(&because));
-                return true;
-            }
-        };
+        // Refuse the transaction even if the command that could add data is invalid and would change
+        // nothing. Followers with a full disk would not accept the log entry.
+        if let Some(because) = self.why_full().filter(|_| exec.queue.may_grow) {
+            self.clients.complete(id, &Transaction::discarded(because));
+            return true;
+        }
         let (parts, argument_count) = exec.log_command();
         // The queued commands and the watched keys each have a size limit, but together they form
         // one log entry. So check the size of the entry too. An entry that does not fit into a
@@ -319,20 +316,29 @@ impl Engine {
         if arguments_bytes > bytes_max {
             let longer = longer_than(bytes_max);
             let because = format!("the transaction, together with its watched keys, is {longer}");
-            self.clients.complete(id, &discarded(&because));
+            self.clients.complete(id, &Transaction::discarded(&because));
             return true;
         }
-        self.proposals.add_transaction(parts, argument_count, arguments_bytes, growth);
-        // Another thread applies a transaction with more arguments than `LONG_STEPS`, so its other
-        // steps need not be counted.
-        let steps = match argument_count {
-            ..=LONG_STEPS => exec.sum(|call| self.steps_of_values(call)),
-            _ => 0,
+        self.proposals.add_transaction(parts, argument_count, arguments_bytes);
+        let estimate = match argument_count {
+            ..=LONG_STEPS => self.estimate_exec(exec),
+            _ => self.estimate_unseen(exec.queue.may_grow),
         };
         let (hash_slot, kind) = (exec.hash_slot(), RequestKind::Exec(std::mem::take(exec)));
         let request = ProposedRequest { id, hash_slot, once: None, kind };
-        self.proposals.add_request(request, steps);
+        self.proposals.add_request(request, estimate);
         true
+    }
+
+    fn estimate_exec(&self, exec: &Exec) -> Estimate {
+        let mut all = Estimate::default();
+        for argv in exec.data() {
+            let Ok(call) = Call::of(&argv) else { continue };
+            let one = self.estimate(call, self.proposals.longest_bytes().max(all.longest_bytes));
+            all.steps += one.steps;
+            all.longest_bytes = all.longest_bytes.max(one.longest_bytes);
+        }
+        all
     }
 
     /// Estimates the size of the values in the reply to a transaction. Looks up the values only for
@@ -340,7 +346,7 @@ impl Engine {
     /// similar.
     fn exec_reply_bytes(&self, exec: &Exec) -> usize {
         const MEASURED_MAX: usize = 4_096;
-        let longest_ahead = self.proposals.growth().longest_bytes;
+        let longest_ahead = self.proposals.longest_bytes();
         let (mut bytes, mut arguments) = (0_usize, 0);
         for argv in exec.data() {
             arguments += 1 + argv.len();

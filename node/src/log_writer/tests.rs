@@ -6,8 +6,8 @@ use paxos::{
 };
 
 use super::*;
+use crate::command::Transaction;
 use crate::engine::batch::BatchBuilder;
-use crate::store::Transaction;
 
 const OPTIONS: Options = Options {
     segment_bytes: 16 << 10,

@@ -266,7 +266,7 @@ fn what_a_newer_release_wrote_is_refused_and_left_alone() {
         says(&text, &words);
         says(&text, &[name, what]);
         let cause = error.downcast_ref::<SnapshotError>();
-        assert!(matches!(cause, Some(SnapshotError::Newer { found: 99, .. })), "{text}");
+        assert!(matches!(cause, Some(SnapshotError::OtherVersion { .. })), "{text}");
         file[at] = was;
     }
 }

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use super::connections::{STRANGER_UNSENT_BYTES_MAX, STRANGERS_MAX};
 use super::{ServerHandle, connection};
-use crate::command::Port;
+use crate::command::{ConnectionEffect, Port, table};
 use crate::descriptors;
 use crate::resp::{ProtocolError, RequestLimits, RequestParser};
 use crate::sockets::{self, Places};
@@ -123,7 +123,7 @@ fn answer(parser: &mut RequestParser, rest: &mut Vec<u8>) -> (Vec<u8>, bool) {
                 consumed += request.consumed;
                 match request.arguments.first() {
                     None => {}
-                    Some(name) if name.eq_ignore_ascii_case(b"quit") => {
+                    Some(name) if closes(name) => {
                         replies.extend_from_slice(b"+OK\r\n");
                         break true;
                     }
@@ -145,6 +145,11 @@ fn answer(parser: &mut RequestParser, rest: &mut Vec<u8>) -> (Vec<u8>, bool) {
         *rest = Vec::new();
     }
     (replies, ends)
+}
+
+/// Whether this command closes its connection.
+fn closes(name: &[u8]) -> bool {
+    table::lookup(name).is_some_and(|spec| spec.connection_effect == ConnectionEffect::Closes)
 }
 
 #[cfg(test)]

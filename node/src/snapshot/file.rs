@@ -28,8 +28,6 @@ const END: u8 = b'E';
 const PREFIX: &str = "snapshot-";
 /// Prefix of files that are being received. A restart keeps them, to resume the transfer.
 pub(super) const INCOMING: &str = "incoming-";
-/// Earlier versions gave damaged snapshot files this prefix, and never removed the last one.
-const ROTTEN: &str = "rotten-";
 pub(super) const UNFINISHED: &str = ".part";
 /// An old snapshot file whose disk space the next snapshot reuses. Freeing and allocating that much
 /// space would delay syncs of the journal by tens of milliseconds.
@@ -42,11 +40,8 @@ pub enum SnapshotError {
     Io { doing: &'static str, path: PathBuf, source: io::Error },
     #[error("snapshot {path} is damaged: {what}")]
     Corrupt { path: PathBuf, what: String },
-    #[error(
-        "snapshot {path}: {what} version {found} is newer than {newest}, the newest that this \
-         release reads; nothing was changed. Start the release that wrote it, or a newer one"
-    )]
-    Newer { path: PathBuf, what: &'static str, found: u8, newest: u8 },
+    #[error("snapshot {path}: {version}; nothing was changed. Start the release that wrote it")]
+    OtherVersion { path: PathBuf, version: WireError },
     #[error(
         "none of the {count} snapshots in {dir} can be read (newest: {newest}); nothing was \
          deleted. Rebuild this node from its peers under a new id: paxosctl member replace"
@@ -113,8 +108,8 @@ pub fn load_newest(disk: &dyn Disk) -> Result<Found, SnapshotError> {
     while let Some((below, _)) = found.last() {
         match load(disk, *below) {
             Ok(loaded) => return Ok(Found { newest: Some(loaded), files: found }),
-            // Only a newer program can read this file. Do not load an older snapshot instead.
-            Err(error @ SnapshotError::Newer { .. }) => return Err(error),
+            // Only another release can read this file. Do not load an older snapshot instead.
+            Err(error @ SnapshotError::OtherVersion { .. }) => return Err(error),
             Err(error) => {
                 tracing::error!(%error, "cannot read a snapshot; trying the previous one");
                 newest.get_or_insert(error.to_string());
@@ -187,16 +182,6 @@ pub(super) fn skipped(disk: &dyn Disk, newest: Slot) -> Vec<Slot> {
     names.iter().filter_map(|name| slot_of(name)).filter(|below| *below > newest).collect()
 }
 
-/// Removes the damaged snapshot files of earlier versions. Call this function only when a readable
-/// snapshot is loaded. Until then, an administrator may need the damaged files.
-pub(super) fn remove_rotten(disk: &dyn Disk) {
-    // After an error, the files stay on the disk. The next start of the node removes them.
-    let names = disk.list().unwrap_or_default();
-    for name in names.iter().filter(|name| name.starts_with(ROTTEN)) {
-        let _ = disk.remove(name);
-    }
-}
-
 /// Renames an old snapshot file, so that the next snapshot can reuse its disk space. Shortens it to
 /// `newest_bytes`, the expected size of the next snapshot. Removes the file instead if another
 /// process is reading it for a backup, because its content must not change.
@@ -232,8 +217,8 @@ pub(super) fn open(
         return Err(frames.corrupt("the header is missing"));
     }
     let (below, configuration, head) = decode_head(bytes).map_err(|error| match error {
-        WireError::NewerVersion { what, found, newest } => {
-            SnapshotError::Newer { path: disk.path(name), what, found, newest }
+        WireError::NewerVersion { .. } | WireError::OlderVersion { .. } => {
+            SnapshotError::OtherVersion { path: disk.path(name), version: error }
         }
         error => frames.corrupt(&error.to_string()),
     })?;

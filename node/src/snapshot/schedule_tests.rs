@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use faulty_disk::FaultyDisk;
-use journal::Disk;
 use paxos::{NodeId, Now, Slot};
 
 use super::tests::{
@@ -34,25 +33,6 @@ fn damaged_files_found_at_the_start_are_removed_after_the_next_snapshot() {
     snapshots.tick(NOW, &mut engine, &Nowhere, 0);
     worker.received.try_iter().for_each(|job| drop(files.work(job)));
     assert_eq!(names(&disk), [10, 40].map(name));
-}
-
-/// An earlier version has left a damaged snapshot file. The node must keep it until a readable
-/// snapshot is loaded. `paxosctl recover` reads the disk of a stopped node, and must not remove it.
-#[test]
-fn damaged_file_of_an_earlier_version_is_kept_until_a_node_has_loaded_a_snapshot() {
-    let disk = FaultyDisk::new(1);
-    let rotten = "rotten-00000000000000000005".to_owned();
-    disk.create(&rotten).expect("create");
-    let start = |found| drop(snapshots_found(&disk, found, 1 << 30));
-    assert!(load_newest(&disk).expect("nothing to read").newest.is_none());
-    start(vec![]);
-    assert!(names(&disk).contains(&rotten), "removed without a readable snapshot");
-
-    write_snapshot(&disk, 10, 1_000);
-    assert!(load_newest(&disk).expect("the snapshot is good").newest.is_some());
-    assert!(names(&disk).contains(&rotten), "removed by reading the disk");
-    start(vec![10]);
-    assert!(!names(&disk).contains(&rotten));
 }
 
 /// The node has three snapshot files, because it was sending the oldest one when it completed the

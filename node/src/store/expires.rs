@@ -6,25 +6,25 @@
 
 /// A deadline in milliseconds; 0 means that the key does not expire.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ExpiresAt(pub(super) u64);
+pub(crate) struct ExpiresAt(pub(super) u64);
 
 /// The highest bit of a deadline. It is set if the deadline is in wall time.
 const WALL: u64 = 1 << 63;
 
 impl ExpiresAt {
-    pub(super) const NEVER: ExpiresAt = ExpiresAt(0);
+    pub(crate) const NEVER: ExpiresAt = ExpiresAt(0);
     /// The lowest deadline in wall time. All deadlines in log time are lower.
     pub(super) const FIRST_IN_WALL_TIME: ExpiresAt = ExpiresAt(WALL);
 
-    pub(super) fn at_log_ms(ms: u64) -> ExpiresAt {
+    pub(crate) fn at_log_ms(ms: u64) -> ExpiresAt {
         ExpiresAt(ms.clamp(1, WALL - 1))
     }
 
-    pub(super) fn at_wall_ms(ms: u64) -> ExpiresAt {
+    pub(crate) fn at_wall_ms(ms: u64) -> ExpiresAt {
         ExpiresAt(ms.min(WALL - 1) | WALL)
     }
 
-    pub(super) fn is_never(self) -> bool {
+    pub(crate) fn is_never(self) -> bool {
         self == ExpiresAt::NEVER
     }
 
@@ -35,7 +35,7 @@ impl ExpiresAt {
     }
 
     /// Returns the log time at which the deadline passes.
-    pub(super) fn log_ms(self, behind_ms: u64) -> u64 {
+    pub(crate) fn log_ms(self, behind_ms: u64) -> u64 {
         match self.0 & WALL {
             0 => self.0,
             _ => (self.0 & !WALL).saturating_sub(behind_ms),
@@ -43,7 +43,7 @@ impl ExpiresAt {
     }
 
     /// Returns the wall time at which the deadline passes.
-    pub(super) fn moment_ms(self, behind_ms: u64) -> u64 {
+    pub(crate) fn moment_ms(self, behind_ms: u64) -> u64 {
         match self.0 & WALL {
             0 => self.0.saturating_add(behind_ms),
             _ => self.0 & !WALL,

@@ -5,7 +5,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use super::*;
-use crate::command::table;
+use crate::command::{Transaction, Watch, table};
 use crate::resp::{Protocol, Reply};
 
 /// A log entry with one command: its slot, its time stamp and its arguments.

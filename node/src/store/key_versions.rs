@@ -2,21 +2,16 @@
 //! for the keys that were watched with `WATCH`. The table is a part of the replicated state.
 //!
 //! To keep the table small, several keys share an entry, called a bucket. So a transaction sometimes
-//! aborts because another key in the same bucket was changed. With store version 1, the keys of each
-//! hash slot share four buckets. So this often happened to keys with the same `{tag}`. Since store
-//! version 2, the bucket depends on the whole key.
+//! aborts because another key in the same bucket was changed.
 
 use rules::rule;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::keyspace::KeyHash;
 use super::sparse_array::SparseArray;
-use crate::command::HASH_SLOTS;
 
-const BUCKETS_A_HASH_SLOT: usize = 4;
-const BUCKETS: usize = HASH_SLOTS as usize * BUCKETS_A_HASH_SLOT;
-/// This bucket counts for all keys. Since store version 2, it holds the slot of the last `FLUSHALL`
-/// that removed many keys, or of the change to version 2.
+const BUCKETS: usize = 1 << 16;
+/// This bucket counts for all keys. It holds the slot of the last `FLUSHALL` that removed many keys.
 const ALL_KEYS: usize = BUCKETS;
 const PAGE: usize = 256;
 /// A bucket in a snapshot consists of its number and the log slot of the last change.
@@ -26,8 +21,6 @@ const SAVED_BYTES: usize = 12;
 pub(super) struct KeyVersions {
     /// The log slot that is being applied. 0 while a snapshot is loaded, which changes no key.
     pub(super) slot: u64,
-    /// Whether the bucket of a key depends on the whole key. False with store version 1.
-    pub(super) is_by_key: bool,
     /// For each bucket, the log slot of the last change, or 0.
     last: SparseArray<u64, { BUCKETS / PAGE + 1 }, PAGE>,
     /// The sum of the hashes of all buckets, for the state hash. It may wrap around.
@@ -39,37 +32,19 @@ impl KeyVersions {
         rule!(SnapshotContainsKeyVersions, self.sum)
     }
 
-    fn bucket_of(&self, key: KeyHash) -> usize {
-        match self.is_by_key {
-            true => key.0 as usize % BUCKETS,
-            false => key.slot() * BUCKETS_A_HASH_SLOT + key.quarter(),
-        }
-    }
-
     pub(super) fn last(&self, key: KeyHash) -> u64 {
-        self.last[self.bucket_of(key)].max(self.last[ALL_KEYS])
+        self.last[bucket_of(key)].max(self.last[ALL_KEYS])
     }
 
     pub(super) fn touch(&mut self, key: KeyHash) {
         if self.slot != 0 {
-            self.set(self.bucket_of(key), self.slot);
+            self.set(bucket_of(key), self.slot);
         }
     }
 
-    /// Marks all keys as changed in the log slot `slot`.
-    pub(super) fn touch_all(&mut self, slot: u64) {
-        self.set(ALL_KEYS, slot);
-    }
-
-    /// Marks all keys of a hash slot as changed. May mark other keys too.
-    pub(super) fn touch_hash_slot(&mut self, hash_slot: usize) {
-        if self.is_by_key {
-            return self.touch_all(self.slot);
-        }
-        let first = hash_slot * BUCKETS_A_HASH_SLOT;
-        for bucket in first..first + BUCKETS_A_HASH_SLOT {
-            self.set(bucket, self.slot);
-        }
+    /// Marks all keys as changed.
+    pub(super) fn touch_all(&mut self) {
+        self.set(ALL_KEYS, self.slot);
     }
 
     fn set(&mut self, bucket: usize, slot: u64) {
@@ -104,6 +79,10 @@ impl KeyVersions {
     }
 }
 
+fn bucket_of(key: KeyHash) -> usize {
+    key.0 as usize % BUCKETS
+}
+
 /// Returns the hash of one bucket. A bucket without changes has the hash 0.
 fn weight(bucket: usize, slot: u64) -> u128 {
     if slot == 0 {
@@ -126,9 +105,8 @@ mod tests {
             key_versions.slot = slot;
             key_versions.touch(KeyHash::of(format!("k{}", slot % 70).as_bytes()));
         }
-        key_versions.touch_hash_slot(77);
         assert_eq!(key_versions.last(KeyHash::of(b"k69")), 489);
-        key_versions.touch_all(3);
+        key_versions.touch_all();
         let mut loaded = KeyVersions::default();
         loaded.load(&key_versions.save()).expect("its own bytes");
         assert_eq!(loaded.sum(), key_versions.sum());

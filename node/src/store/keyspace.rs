@@ -1,8 +1,9 @@
 //! All records of the store, grouped by Redis hash slot.
 //!
-//! Only [`Keyspace::put`], [`Keyspace::write_at`], [`Keyspace::touch`], [`Keyspace::remove`] and
-//! [`Keyspace::clear`] change records. They also update the state hash, the index of deadlines and
-//! the table for `WATCH`, and give the old record to running snapshots and searches.
+//! Only this file changes records. Each change also updates the state hash, the index of deadlines
+//! and the table for `WATCH`, and gives the old record to running snapshots and searches.
+
+mod undo;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,13 +11,14 @@ use std::ops::Range;
 use rules::rule;
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::undo::{Change, Undo};
 use super::expires::ExpiresAt;
 use super::hash_slot::{HashSlot, HashSlots, work};
 use super::key_versions::KeyVersions;
 use super::record::{Form, Parts, Record};
 use super::search::KeySearch;
 use super::snapshot_cursor::SnapshotCursor;
-use crate::command::{HASH_SLOTS, hash_slot};
+use super::{HASH_SLOTS, hash_slot};
 
 /// The hash of a key. Fourteen of its bits are the number of the key's hash slot. The hash tables
 /// use only the other bits.
@@ -39,12 +41,6 @@ impl KeyHash {
 
     pub(super) fn slot(self) -> usize {
         ((self.0 & SLOT_MASK) >> SLOT_SHIFT) as usize
-    }
-
-    /// Returns the number of the key's bucket in [`KeyVersions`]. Each hash slot has four buckets:
-    /// 0 to 3.
-    pub(super) fn quarter(self) -> usize {
-        (self.0 >> (SLOT_SHIFT - 2)) as usize & 3
     }
 
     pub(super) fn position(self) -> u64 {
@@ -113,9 +109,20 @@ pub(super) struct Keyspace {
     pub(super) cursor: Option<SnapshotCursor>,
     pub(super) searches: Vec<KeySearch>,
     pub(super) key_versions: KeyVersions,
+    pub(super) undo: Undo,
     /// Data that `FLUSHALL` has removed, but whose memory is not freed yet. Each call of `next`
     /// frees one record or index entry, and returns the work for this: 1 for a short record.
     removed: Vec<Box<dyn Iterator<Item = usize> + Send>>,
+}
+
+/// The records that `FLUSHALL` has removed, with their fields of [`Keyspace`].
+#[derive(Default)]
+struct Cleared {
+    slots: HashSlots,
+    sum: u128,
+    len: usize,
+    record_bytes: usize,
+    deadlines: BTreeMap<(ExpiresAt, KeyHash), u32>,
 }
 
 impl Keyspace {
@@ -128,13 +135,16 @@ impl Keyspace {
         self.epoch
     }
 
-    /// Estimated memory of the records, the hash tables and the index of deadlines.
+    /// Estimated memory of the records, the hash tables and the index of deadlines. It decides
+    /// which commands are refused. So it must depend only on the state, and not on the build or on
+    /// the order of earlier changes.
     pub(super) fn memory_bytes(&self) -> usize {
         // Memory that the hash tables use for each record. A bucket takes nine bytes, and half to
         // seven eighths of the buckets are used.
         const ENTRY: usize = 14;
         const DEADLINE: usize = 40;
-        let tables = size_of::<HashSlot>() * usize::from(HASH_SLOTS);
+        const HASH_SLOT: usize = 64;
+        let tables = HASH_SLOT * usize::from(HASH_SLOTS);
         self.record_bytes + ENTRY * self.len + DEADLINE * self.deadlines.len() + tables
     }
 
@@ -187,13 +197,24 @@ impl Keyspace {
     }
 
     pub(super) fn put(&mut self, parts: Parts<'_>) {
-        let (epoch, hash) = (self.epoch, KeyHash::of(parts.key));
-        if !self.update(hash, parts.key, |record| record.replace(epoch, parts)) {
-            let record = Record::new(epoch, parts);
-            let after = RecordTotals::of(&record);
-            self.slots.insert(hash, record);
+        self.put_record(parts.key, Record::new(self.epoch, parts));
+    }
+
+    pub(super) fn copy(&mut self, from: &[u8], to: &[u8]) {
+        let source = self.find(from).expect("the caller has checked that the key exists");
+        self.put_record(to, Record::new(self.epoch, Parts { key: to, ..source.parts() }));
+    }
+
+    fn put_record(&mut self, key: &[u8], new: Record) {
+        let (hash, after) = (KeyHash::of(key), RecordTotals::of(&new));
+        if let Some(record) = self.slots.all[hash.slot()].find_mut(hash, key) {
+            let old = std::mem::replace(record, new);
+            self.replaced(hash, old, after);
+        } else {
+            self.slots.insert(hash, new);
             self.len += 1;
             self.changed(hash, RecordTotals::default(), after);
+            self.record(hash, || Change::Inserted(hash, key.into()));
         }
     }
 
@@ -201,37 +222,47 @@ impl Keyspace {
     pub(super) fn write_at(&mut self, key: &[u8], offset: usize, value: &[u8]) {
         let epoch = self.epoch;
         let change = |record: &mut Record| record.write_at(epoch, offset, value);
-        let exists = self.update(KeyHash::of(key), key, change);
-        assert!(exists, "the caller has checked that the key exists");
+        self.edit(key, offset..offset + value.len(), change);
     }
 
-    pub(super) fn touch(&mut self, key: &[u8], expires: ExpiresAt) {
+    pub(super) fn set_expires(&mut self, key: &[u8], expires: ExpiresAt) {
         let epoch = self.epoch;
-        let change = |record: &mut Record| record.set_header(epoch, record.form(), expires);
-        self.update(KeyHash::of(key), key, change);
+        self.edit(key, 0..0, |record| record.set_header(epoch, record.form(), expires));
     }
 
-    /// Changes the record of a key. Returns false if the key does not exist.
-    fn update(&mut self, hash: KeyHash, key: &[u8], change: impl FnOnce(&mut Record)) -> bool {
-        let Some(record) = self.slots.all[hash.slot()].find_mut(hash, key) else { return false };
+    /// Changes the record of an existing key in place. `change` may write these bytes of the value.
+    fn edit(&mut self, key: &[u8], written: Range<usize>, change: impl FnOnce(&mut Record)) {
+        let hash = KeyHash::of(key);
+        let record = self.slots.all[hash.slot()].find_mut(hash, key);
+        let record = record.expect("the caller has checked that the key exists");
         hand_over(&mut self.cursor, &mut self.searches, hash, record);
-        let before = RecordTotals::of(record);
+        let (before, length) = (RecordTotals::of(record), record.value().len());
+        let offset = written.start.min(length);
+        let value = &record.value()[offset..written.end.min(length)];
+        let old = Record::new(0, Parts { value, ..record.parts() });
         change(record);
         let after = RecordTotals::of(record);
         self.changed(hash, before, after);
-        true
+        self.record(hash, || Change::Edited { hash, old, offset, length });
     }
 
-    pub(super) fn remove(&mut self, key: &[u8]) -> Option<Record> {
+    /// Returns false if the key was not in memory.
+    pub(super) fn remove(&mut self, key: &[u8]) -> bool {
         self.remove_if(KeyHash::of(key), |record| record.key() == key)
     }
 
-    fn remove_if(&mut self, hash: KeyHash, is: impl Fn(&Record) -> bool) -> Option<Record> {
-        let record = self.slots.remove(hash, is)?;
-        hand_over(&mut self.cursor, &mut self.searches, hash, &record);
+    fn remove_if(&mut self, hash: KeyHash, is: impl Fn(&Record) -> bool) -> bool {
+        let Some(old) = self.slots.remove(hash, is) else { return false };
         self.len -= 1;
-        self.changed(hash, RecordTotals::of(&record), RecordTotals::default());
-        Some(record)
+        self.replaced(hash, old, RecordTotals::default());
+        true
+    }
+
+    /// Called for a record that was taken out of its hash table.
+    fn replaced(&mut self, hash: KeyHash, old: Record, after: RecordTotals) {
+        hand_over(&mut self.cursor, &mut self.searches, hash, &old);
+        self.changed(hash, RecordTotals::of(&old), after);
+        self.record(hash, || Change::Removed(hash, old));
     }
 
     /// Removes up to `records_max` expired records, in an order that is the same on every node.
@@ -256,7 +287,7 @@ impl Keyspace {
             let removed = self.remove_if(hash, |record| Some(record.key().as_ptr()) == smallest);
             self.key_versions.slot = slot;
             assert!(
-                removed.is_some(),
+                removed,
                 "the index of deadlines contains {expires:?}, but no record has this deadline"
             );
         }
@@ -264,27 +295,38 @@ impl Keyspace {
 
     /// Removes all records. This is fast, because their memory is freed later, step by step.
     pub(super) fn clear(&mut self) {
-        self.touch_all();
+        let cleared = self.replace_all(Cleared::default());
+        self.record_cleared(cleared);
+    }
+
+    fn replace_all(&mut self, new: Cleared) -> Cleared {
+        Cleared {
+            slots: std::mem::replace(&mut self.slots, new.slots),
+            sum: std::mem::replace(&mut self.sum, new.sum),
+            len: std::mem::replace(&mut self.len, new.len),
+            record_bytes: std::mem::replace(&mut self.record_bytes, new.record_bytes),
+            deadlines: std::mem::replace(&mut self.deadlines, new.deadlines),
+        }
+    }
+
+    /// Gives the records that `FLUSHALL` has removed to the running snapshot, or frees them later.
+    fn give_away(&mut self, Cleared { slots, deadlines, .. }: Cleared) {
+        self.touch_all(&slots);
         self.searches.iter_mut().for_each(KeySearch::clear);
-        let old = std::mem::take(&mut self.slots);
         match &mut self.cursor {
             // The running snapshot still needs some of the old records.
-            Some(cursor) if cursor.needs_frozen() => cursor.frozen = Some(old),
-            _ => self.free_later(old),
+            Some(cursor) if cursor.needs_frozen() => cursor.frozen = Some(slots),
+            _ => self.free_later(slots),
         }
-        self.sum = 0;
-        self.len = 0;
-        self.record_bytes = 0;
-        let deadlines = std::mem::take(&mut self.deadlines);
         self.removed.push(Box::new(deadlines.into_iter().map(|_| 1)));
     }
 
-    /// Marks all existing keys as changed, for `WATCH`. May mark missing keys too: this is faster.
-    fn touch_all(&mut self) {
+    /// Marks these keys as changed, for `WATCH`. May mark missing keys too: this is faster.
+    fn touch_all(&mut self, slots: &HashSlots) {
         const ONE_BY_ONE_MAX: usize = 4;
-        for (slot, records) in self.slots.occupied(0) {
+        for (_, records) in slots.occupied(0) {
             if records.len > ONE_BY_ONE_MAX {
-                self.key_versions.touch_hash_slot(slot);
+                self.key_versions.touch_all();
             } else {
                 let hashes = records.records().map(|record| KeyHash::of(record.key()));
                 hashes.for_each(|hash| self.key_versions.touch(hash));
@@ -318,7 +360,6 @@ impl Keyspace {
     /// Updates the sums and indexes after a change of a record. `before` is the default value for a
     /// new record, and `after` for a removed one.
     fn changed(&mut self, hash: KeyHash, before: RecordTotals, after: RecordTotals) {
-        self.key_versions.touch(hash);
         self.sum = self.sum.wrapping_sub(before.state_hash).wrapping_add(after.state_hash);
         self.record_bytes = self.record_bytes + after.memory_bytes - before.memory_bytes;
         if before.expires == after.expires {
@@ -364,6 +405,6 @@ fn hand_over(
     searches.iter_mut().for_each(|search| search.keep(hash.place(), record));
 }
 
-pub(super) fn natural<'a>(key: &'a [u8], value: &'a [u8], expires: ExpiresAt) -> Parts<'a> {
+pub(crate) fn natural<'a>(key: &'a [u8], value: &'a [u8], expires: ExpiresAt) -> Parts<'a> {
     Parts { key, value, form: Form::Natural, expires }
 }

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use rules::{required, rule};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::Store;
+use super::{MemoryIsFull, Store};
 use crate::resp::Reply;
 use crate::wire::{Field, Input, Out, WireError};
 
@@ -54,10 +54,18 @@ pub(super) struct OnceSessions {
     pub(super) last_id: u64,
     /// The part of the state hash that comes from the sessions.
     pub(super) sum: u128,
+    /// Set while the changes of a transaction may still be undone (`limits.rs`).
+    before: Option<Before>,
+}
+
+struct Before {
+    last_id: u64,
+    /// The former state of each changed session. `None` if it did not exist.
+    sessions: BTreeMap<u64, Option<Arc<OnceSession>>>,
 }
 
 impl Store {
-    pub(super) fn open_session(&mut self) -> Reply {
+    pub(crate) fn open_session(&mut self) -> Reply {
         let slot = self.keyspace.key_versions.slot;
         self.sessions.open(slot, self.time_ms)
     }
@@ -70,20 +78,50 @@ impl Store {
         self.sessions.judge(session, number, digest(argv), self.time_ms).filter(|_| number <= last)
     }
 
-    /// Executes a command in a session if it has the next number. For a retry, returns the first
-    /// reply again, or an error if this reply is no longer stored.
-    pub(super) fn once(&mut self, session: u64, number: u64, argv: &[&[u8]]) -> Reply {
+    /// Calls `execute` for a command in a session if it has the next number. For a retry, returns
+    /// the first reply again, or an error if this reply is no longer stored. A command that is
+    /// refused because the memory is full does not use its number.
+    pub(crate) fn once(
+        &mut self,
+        (session, number): (u64, u64),
+        argv: &[&[u8]],
+        execute: impl FnOnce(&mut Store) -> Result<Reply, MemoryIsFull>,
+    ) -> Result<Reply, MemoryIsFull> {
         let command = digest(argv);
-        let known = self.sessions.use_session(session, number, command, self.time_ms);
-        known.unwrap_or_else(|| {
-            let reply = self.carry_out(argv);
-            self.sessions.keep(session, number, command, &reply);
-            reply
-        })
+        if let Some(known) = self.sessions.use_session(session, number, command, self.time_ms) {
+            return Ok(known);
+        }
+        let reply = execute(self)?;
+        self.sessions.keep(session, number, command, &reply);
+        Ok(reply)
     }
 }
 
 impl OnceSessions {
+    pub(super) fn begin_changes(&mut self) {
+        self.before = Some(Before { last_id: self.last_id, sessions: BTreeMap::new() });
+    }
+
+    pub(super) fn keep_changes(&mut self) {
+        self.before = None;
+    }
+
+    pub(super) fn undo_changes(&mut self) {
+        let Before { last_id, sessions } = self.before.take().expect("changes were recorded");
+        self.set_last_id(last_id);
+        for (id, session) in sessions {
+            self.remove(id);
+            session.into_iter().for_each(|session| self.insert(session));
+        }
+    }
+
+    /// Call this function before a session is created, changed or removed.
+    fn remember(&mut self, id: u64) {
+        if let Some(before) = &mut self.before {
+            before.sessions.entry(id).or_insert_with(|| self.by_id.get(&id).cloned());
+        }
+    }
+
     pub(super) fn expire(&mut self, time_ms: u64) {
         for _ in 0..EXPIRED_PER_ENTRY {
             let Some(&(used_ms, id)) = self.by_use.first() else { return };
@@ -95,6 +133,7 @@ impl OnceSessions {
     }
 
     fn remove(&mut self, id: u64) -> Option<Arc<OnceSession>> {
+        self.remember(id);
         let session = self.by_id.remove(&id)?;
         self.by_use.remove(&(session.used_ms, id));
         self.sum = self.sum.wrapping_sub(session.weight());
@@ -102,6 +141,7 @@ impl OnceSessions {
     }
 
     fn insert(&mut self, session: Arc<OnceSession>) {
+        self.remember(session.id);
         self.sum = self.sum.wrapping_add(session.weight());
         self.by_use.insert((session.used_ms, session.id));
         self.by_id.insert(session.id, session);

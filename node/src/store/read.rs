@@ -1,21 +1,15 @@
-//! Executes read commands. They need no log entry and change nothing.
+//! The functions with which read commands look at the store. They change nothing.
 
 use std::ops::Range;
 
 use rules::rule;
 
 use super::keyspace::Place;
-use super::lcs;
-use super::record::{Form, Record};
-use super::search::{is_wanted, too_slow};
-use super::{PastDeadline, Reading, Store};
-use crate::command::operation::{Operation, Read, Scan, TimeForm};
-use crate::command::{self, HASH_SLOTS, glob};
+use super::record::{Parts, Record};
+use super::search::{Search, is_wanted, too_slow};
+use super::{HASH_SLOTS, PastDeadline, Reading, Store, glob};
 use crate::resp::Reply;
-use crate::resp::number::parse_i64;
 
-/// `OBJECT ENCODING` returns `embstr` for a text of up to this length, as in Redis.
-const EMBEDDED_BYTES_MAX: usize = 44;
 /// Maximum number of comparisons of bytes in one call of `SCAN`. More would delay other clients.
 const SCAN_STEPS: u64 = 1 << 24;
 /// A call of `SCAN` stops after this many bytes of keys, because it copies them. The next call
@@ -26,130 +20,59 @@ const SCAN_BYTES: usize = 1 << 20;
 pub const REPLY_BYTES_MAX: usize = 64 << 20;
 
 impl Store {
-    /// Executes a read command and returns its reply.
-    pub fn read(&self, reading: Reading, argv: &[&[u8]]) -> Result<Reply, PastDeadline> {
-        match command::check(argv).and_then(|spec| command::parse(spec, argv)) {
-            Ok(Operation::Read(read)) => {
-                let now_ms = reading.clock_ms.max(self.time_ms);
-                View { store: self, now_ms }.read(read, reading.seed)
-            }
-            Ok(_) => {
-                let name = command::shown(argv[0]);
-                Ok(Reply::error(format!("ERR '{name}' is not a read command")))
-            }
-            Err(error) => Ok(error),
-        }
+    pub(crate) fn view(&self, reading: Reading) -> View<'_> {
+        View { store: self, now_ms: reading.clock_ms.max(self.time_ms), seed: reading.seed }
     }
 }
 
-/// The store during one read command. `now_ms` is the time of this command by the leader's clock.
-struct View<'a> {
+/// The store during one read command.
+pub struct View<'a> {
     store: &'a Store,
-    now_ms: u64,
+    /// The time of this command by the leader's clock.
+    pub(crate) now_ms: u64,
+    seed: u64,
 }
 
 impl View<'_> {
-    fn read(&self, read: Read<'_>, seed: u64) -> Result<Reply, PastDeadline> {
-        Ok(match read {
-            Read::Get { key } => self.get(key)?,
-            Read::MultiGet { keys } => {
-                let mut bytes = 0;
-                for key in keys {
-                    bytes += self.value(key)?.len();
-                }
-                if bytes > REPLY_BYTES_MAX {
-                    return Ok(Reply::error(format!(
-                        "ERR the reply would have {bytes} bytes, but at most {REPLY_BYTES_MAX} are \
-                         allowed: read fewer keys at once"
-                    )));
-                }
-                Reply::Array(keys.iter().map(|key| self.get(key)).collect::<Result<_, _>>()?)
-            }
-            Read::Length { key } => Reply::Integer(self.value(key)?.len() as i64),
-            Read::Range { key, start, end } => Reply::bulk(range(self.value(key)?, start, end)),
-            Read::Exists { keys } => {
-                let mut count = 0;
-                for key in keys {
-                    count += i64::from(self.find(key)?.is_some());
-                }
-                Reply::Integer(count)
-            }
-            Read::Type { key } => {
-                Reply::status(if self.find(key)?.is_some() { "string" } else { "none" })
-            }
-            Read::Encoding { key } => {
-                self.find(key)?.map_or(Reply::Null, |record| Reply::bulk(encoding(record)))
-            }
-            Read::TimeToLive { key, form } => Reply::Integer(self.time_to_live(key, form)?),
-            Read::Keys { pattern } => self.keys(pattern)?,
-            Read::Scan(scan) => self.scan(&scan)?,
-            Read::RandomKey => self.random_key(seed)?,
-            Read::Count => {
-                self.store.nothing_past(self.now_ms)?;
-                Reply::Integer(self.store.len() as i64)
-            }
-            Read::CommonSubsequence(query) => {
-                lcs::reply(self.value(query.keys[0])?, self.value(query.keys[1])?, &query)
-            }
-            Read::CountInSlot { hash_slot } => {
-                self.store.nothing_past(self.now_ms)?;
-                Reply::Integer(self.store.keyspace.slots.all[hash_slot.into()].len as i64)
-            }
-            Read::KeysInSlot { hash_slot, count } => {
-                self.store.nothing_past(self.now_ms)?;
-                let slot = usize::from(hash_slot);
-                let live = self.live_in(Place::new(slot, 0)..Place::new(slot + 1, 0), count);
-                Reply::Array(Reply::bulks(live.into_iter().map(Record::key)))
-            }
-        })
+    /// Wall time minus log time.
+    pub(crate) fn behind_ms(&self) -> u64 {
+        self.store.behind_ms
+    }
+
+    /// Returns the number of keys in one hash slot, or in all.
+    pub(crate) fn count(&self, hash_slot: Option<u16>) -> Result<usize, PastDeadline> {
+        self.store.nothing_past(self.now_ms)?;
+        let in_slot = |slot: u16| self.store.keyspace.slots.all[slot.into()].len;
+        Ok(hash_slot.map_or(self.store.len(), in_slot))
     }
 
     /// Returns the record of a key, or `None` if the key does not exist or has expired by log time.
     /// Returns an error if the key has expired only by the leader's clock.
-    fn find(&self, key: &[u8]) -> Result<Option<&Record>, PastDeadline> {
+    pub(crate) fn find(&self, key: &[u8]) -> Result<Option<Parts<'_>>, PastDeadline> {
         let Some(record) = self.store.keyspace.find(key) else { return Ok(None) };
         if record.expires().is_never() {
-            return Ok(Some(record));
+            return Ok(Some(record.parts()));
         }
         match record.expires().log_ms(self.store.behind_ms) {
             deadline_ms if deadline_ms <= self.store.time_ms => Ok(None),
             deadline_ms if rule!(ReadWaitsForTimeMark, deadline_ms <= self.now_ms) => {
                 Err(PastDeadline { deadline_ms })
             }
-            _ => Ok(Some(record)),
+            _ => Ok(Some(record.parts())),
         }
     }
 
     /// Returns the value of a key. It is empty if the key does not exist.
-    fn value(&self, key: &[u8]) -> Result<&[u8], PastDeadline> {
-        Ok(self.find(key)?.map_or(b"", Record::value))
-    }
-
-    fn get(&self, key: &[u8]) -> Result<Reply, PastDeadline> {
-        Ok(self.find(key)?.map_or(Reply::Null, |record| Reply::bulk(record.value())))
-    }
-
-    fn time_to_live(&self, key: &[u8], form: TimeForm) -> Result<i64, PastDeadline> {
-        let Some(record) = self.find(key)? else { return Ok(-2) };
-        let (expires, behind_ms) = (record.expires(), self.store.behind_ms);
-        if expires.is_never() {
-            return Ok(-1);
-        }
-        let ms = match form.absolute {
-            true => expires.moment_ms(behind_ms),
-            // The key has at least 1 ms left, because `find` returns no key that has expired by
-            // this clock.
-            false => expires.log_ms(behind_ms) - self.now_ms,
-        };
-        Ok(if form.seconds { (ms + 500) / 1000 } else { ms } as i64)
+    pub(crate) fn value(&self, key: &[u8]) -> Result<&[u8], PastDeadline> {
+        Ok(self.find(key)?.map_or(b"", |record| record.value))
     }
 
     /// Finds all keys in a single step. The event loop uses [`Store::begin_search`] instead.
-    fn keys(&self, pattern: &[u8]) -> Result<Reply, PastDeadline> {
+    pub(crate) fn search(&self, search: Search<'_>) -> Result<Reply, PastDeadline> {
         self.store.nothing_past(self.now_ms)?;
         let mut found = Vec::new();
-        for record in self.live_in(Place::FIRST..Place::END, usize::MAX) {
-            match is_wanted(pattern, record.key()) {
+        for record in self.live_in(search.places(), search.count_max) {
+            match is_wanted(search.pattern, record.key()) {
                 Ok((true, _)) => found.push(Reply::bulk(record.key())),
                 Ok((false, _)) => {}
                 Err(reply) => return Ok(reply),
@@ -160,12 +83,19 @@ impl View<'_> {
 
     /// The cursor is a position in the store. So a key that exists during the whole scan is
     /// returned exactly once, even if other keys change or another node executes the next call.
-    fn scan(&self, scan: &Scan<'_>) -> Result<Reply, PastDeadline> {
+    /// Looks at about `count` keys, and returns those that `pattern` and `filter` accept.
+    pub(crate) fn scan(
+        &self,
+        cursor: u64,
+        count: usize,
+        pattern: Option<&[u8]>,
+        filter: impl Fn(Parts<'_>) -> bool,
+    ) -> Result<Reply, PastDeadline> {
         self.store.nothing_past(self.now_ms)?;
         let slots = &self.store.keyspace.slots;
-        let mut place = Place(scan.cursor);
+        let mut place = Place(cursor);
         let (mut found, mut bytes) = (Vec::new(), 0);
-        while found.len() < scan.count && bytes < SCAN_BYTES && place < Place::END {
+        while found.len() < count && bytes < SCAN_BYTES && place < Place::END {
             place = slots.visit_part(place..Place::END, |record| {
                 bytes += record.key().len();
                 found.push(record);
@@ -173,12 +103,12 @@ impl View<'_> {
             });
         }
         let cursor = slots.occupied(place.slot()).next().map_or(0, |_| place.0);
-        found.retain(|record| scan.strings && !self.store.has_expired(record.expires()));
+        found.retain(|record| filter(record.parts()) && !self.store.has_expired(record.expires()));
         let mut steps = SCAN_STEPS;
         let mut wanted = Vec::new();
         for key in found.into_iter().map(Record::key) {
             let matches = |pattern| glob::matches_within(pattern, key, &mut steps);
-            match scan.pattern.map_or(Some(true), matches) {
+            match pattern.map_or(Some(true), matches) {
                 Some(true) => wanted.push(Reply::bulk(key)),
                 Some(false) => {}
                 None => return Ok(too_slow()),
@@ -189,12 +119,12 @@ impl View<'_> {
     }
 
     /// Chooses a hash slot, then one of its keys. The same seed gives the same key on every node.
-    fn random_key(&self, seed: u64) -> Result<Reply, PastDeadline> {
+    pub(crate) fn random_key(&self) -> Result<Reply, PastDeadline> {
         self.store.nothing_past(self.now_ms)?;
         // If this many random hash slots are empty, use the next hash slot with keys.
         const TRIES: usize = 64;
         const FEW: usize = 16;
-        let mut dice = seed;
+        let mut dice = self.seed;
         let mut random_below = |limit: usize| {
             // The random number generator SplitMix64 gives the same numbers in every release.
             dice = dice.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -228,27 +158,5 @@ impl View<'_> {
             live.len() >= count
         });
         live
-    }
-}
-
-/// Returns the bytes of `value` from `start` up to and including `end`. Negative positions count
-/// from the end of `value`.
-fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
-    let length = value.len() as i64;
-    if length == 0 || (start < 0 && end < 0 && start > end) {
-        return b"";
-    }
-    let place = |index: i64| if index < 0 { (length + index).max(0) } else { index };
-    let (start, end) = (place(start), place(end).min(length - 1));
-    if start > end { b"" } else { &value[start as usize..=end as usize] }
-}
-
-fn encoding(record: &Record) -> &'static str {
-    let value = record.value();
-    match record.form() {
-        Form::Raw => "raw",
-        Form::Natural if parse_i64(value).is_some() => "int",
-        _ if value.len() <= EMBEDDED_BYTES_MAX => "embstr",
-        _ => "raw",
     }
 }

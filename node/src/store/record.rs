@@ -25,7 +25,7 @@ const SAVED: usize = 4;
 /// The encoding for `OBJECT ENCODING`. In Redis it can depend on the command that set the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(super) enum Form {
+pub(crate) enum Form {
     /// `int` for a number, `embstr` for a short text, `raw` for a long text.
     Natural = 0,
     /// A text, even if the value looks like a number. `INCRBYFLOAT` creates such values.
@@ -42,11 +42,11 @@ impl Form {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Parts<'a> {
-    pub(super) key: &'a [u8],
-    pub(super) value: &'a [u8],
-    pub(super) form: Form,
-    pub(super) expires: ExpiresAt,
+pub(crate) struct Parts<'a> {
+    pub(crate) key: &'a [u8],
+    pub(crate) value: &'a [u8],
+    pub(crate) form: Form,
+    pub(crate) expires: ExpiresAt,
 }
 
 /// Invariant: the pointer leads to the first byte of a boxed slice that only this record owns. The
@@ -60,7 +60,7 @@ unsafe impl Sync for Record {}
 
 /// Returns the memory that an allocation of `length` bytes really takes. The allocator has four
 /// sizes from each power of two to the next.
-pub(super) fn allocated_bytes(length: usize) -> usize {
+fn allocated_bytes(length: usize) -> usize {
     let step = (length.next_power_of_two() / 8).max(16);
     length.next_multiple_of(step)
 }
@@ -137,17 +137,6 @@ impl Record {
 
     pub(super) fn memory_bytes(&self) -> usize {
         allocated_bytes(self.length())
-    }
-
-    /// Replaces everything except the key. Needs no new memory if the value keeps its length.
-    pub(super) fn replace(&mut self, epoch: u32, parts: Parts<'_>) {
-        if self.value().len() == parts.value.len() {
-            let start = HEADER + self.key_length();
-            self.set_header(epoch, parts.form, parts.expires);
-            self.bytes_mut()[start..].copy_from_slice(parts.value);
-        } else {
-            *self = Record::new(epoch, parts);
-        }
     }
 
     /// Writes `value` at `offset`. If `offset` is beyond the end of the old value, zeros fill the
@@ -266,12 +255,7 @@ mod tests {
         assert_eq!(parse_saved(record.saved()), Some((Saved::Record(parts), &b""[..])));
 
         let hash = record.state_hash();
-        let other = Parts { value: b"VALUE", form: Form::Raw, expires: ExpiresAt::NEVER, ..parts };
-        record.replace(6, other);
-        assert_eq!((record.value(), record.form(), record.epoch()), (&b"VALUE"[..], Form::Raw, 6));
-        record.replace(6, Parts { value: b"longer value", ..other });
-        assert_eq!(record.key(), b"key");
-        record.replace(9, parts);
+        record.set_header(9, parts.form, parts.expires);
         assert_eq!(record.state_hash(), hash, "the epoch is not part of the state");
     }
 

@@ -12,10 +12,30 @@ use super::hash_slot::HashSlots;
 use super::keyspace::Place;
 use super::read::REPLY_BYTES_MAX;
 use super::record::Record;
-use super::{PastDeadline, Reading, Store};
-use crate::command::glob;
-use crate::command::operation::Read;
+use super::{PastDeadline, Reading, Store, glob};
 use crate::resp::{Reply, write_bulk, write_integer};
+
+/// The keys that a command asks for.
+#[derive(Clone, Copy, Debug)]
+pub struct Search<'a> {
+    pub pattern: &'a [u8],
+    /// `None` for all hash slots.
+    pub hash_slot: Option<u16>,
+    pub count_max: usize,
+}
+
+impl<'a> Search<'a> {
+    pub const fn matching(pattern: &'a [u8]) -> Search<'a> {
+        Search { pattern, hash_slot: None, count_max: usize::MAX }
+    }
+
+    pub(super) fn places(&self) -> Range<Place> {
+        match self.hash_slot.map(usize::from) {
+            Some(slot) => Place::new(slot, 0)..Place::new(slot + 1, 0),
+            None => Place::FIRST..Place::END,
+        }
+    }
+}
 
 pub(super) struct KeySearch {
     pattern: Vec<u8>,
@@ -160,28 +180,20 @@ impl KeySearch {
 }
 
 impl Store {
-    /// Begins a search for the keys that `read` asks for and that exist now.
+    /// Begins a search for the keys that `search` asks for and that exist now.
     pub fn begin_search(
         &mut self,
         reading: Reading,
-        read: &Read<'_>,
+        search: Search<'_>,
     ) -> Result<SearchId, PastDeadline> {
-        let (pattern, rest, count_max) = match *read {
-            Read::Keys { pattern } => (pattern, Place::FIRST..Place::END, usize::MAX),
-            Read::KeysInSlot { hash_slot, count } => {
-                let slot = usize::from(hash_slot);
-                (&b"*"[..], Place::new(slot, 0)..Place::new(slot + 1, 0), count)
-            }
-            ref other => panic!("{other:?} is not a search for keys"),
-        };
         self.nothing_past(reading.clock_ms)?;
         let epoch = self.keyspace.next_epoch();
         self.keyspace.searches.push(KeySearch {
-            pattern: pattern.to_vec(),
+            pattern: search.pattern.to_vec(),
             epoch,
             began_ms: (self.time_ms, self.behind_ms),
-            rest,
-            count_max,
+            rest: search.places(),
+            count_max: search.count_max,
             handed_over: Vec::new(),
             found: KeyList::default(),
         });

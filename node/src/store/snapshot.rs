@@ -4,9 +4,9 @@
 use rules::required;
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::Store;
 use super::record::{Kind, Saved, parse_saved};
 pub use super::snapshot_cursor::SnapshotStep;
-use super::{STORE_VERSION_FIRST, Store};
 use crate::wire::{Field, Input, Out, WireError, check_version};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,32 +16,24 @@ pub struct SnapshotHead {
     pub behind_ms: u64,
     pub records: u64,
     pub state_hash: u128,
-    /// Whether the state hash includes the store version. True for all versions except the first.
-    pub hashes_version: bool,
 }
 
 impl SnapshotHead {
-    /// The newest format version. Since version 3, the state hash includes the store version. With
-    /// the first store version, snapshots have version 2, so that an upgrade can be undone.
-    pub const VERSION: u8 = 3;
-    pub const VERSION_OLDEST: u8 = 2;
+    pub const VERSION: u8 = 4;
 }
 
 impl Field for SnapshotHead {
     fn put(&self, out: &mut impl Out) {
-        let version = if self.hashes_version { Self::VERSION } else { Self::VERSION_OLDEST };
-        (version, (self.time_ms, self.behind_ms)).put(out);
+        (Self::VERSION, (self.time_ms, self.behind_ms)).put(out);
         (self.records, self.state_hash).put(out);
     }
 
     fn take(input: &mut Input, what: &'static str) -> Result<SnapshotHead, WireError> {
         let version = input.u8(what)?;
-        let versions = (SnapshotHead::VERSION_OLDEST, SnapshotHead::VERSION);
-        check_version("state", version, versions)?;
+        check_version("state", version, (Self::VERSION, Self::VERSION))?;
         let (time_ms, behind_ms) = Field::take(input, what)?;
         let (records, state_hash) = Field::take(input, what)?;
-        let hashes_version = version == SnapshotHead::VERSION;
-        Ok(SnapshotHead { time_ms, behind_ms, records, state_hash, hashes_version })
+        Ok(SnapshotHead { time_ms, behind_ms, records, state_hash })
     }
 }
 
@@ -114,9 +106,7 @@ impl Loader {
         if found != promised {
             return Err(LoadError::Records { found, promised });
         }
-        // Compute the hash in the same way as in the head, which may not include the store version.
-        let version = if head.hashes_version { store.version() } else { STORE_VERSION_FIRST };
-        let (found, promised) = (store.state_hash_with(version), head.state_hash);
+        let (found, promised) = (store.state_hash(), head.state_hash);
         match required!(StateHashIsVerified, found == promised) {
             true => Ok(if only_checks { Store::new() } else { store }),
             false => Err(LoadError::StateHash { found, promised }),

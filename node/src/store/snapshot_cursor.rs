@@ -11,7 +11,7 @@ use super::hash_slot::HashSlots;
 use super::keyspace::Place;
 use super::once_sessions::OnceSession;
 use super::record::{Kind, Record, piece};
-use super::{STORE_VERSION_FIRST, SnapshotHead, Store};
+use super::{SnapshotHead, Store};
 
 /// Maximum length of a chunk with several records. The caller must not divide a chunk.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -91,7 +91,6 @@ impl Store {
             behind_ms: self.behind_ms,
             records: self.len() as u64,
             state_hash: self.state_hash(),
-            hashes_version: self.version() != STORE_VERSION_FIRST,
         }
     }
 

@@ -2,6 +2,7 @@
 //! `tests/redis_equivalence`.
 
 mod hash_slots;
+mod limits;
 mod snapshots;
 
 use super::*;
@@ -155,30 +156,21 @@ fn expired_keys_with_equal_hashes_are_removed_in_the_same_order_on_all_nodes() {
     }
 }
 
-/// PITFALLS 42 and 66: the leader refuses an `APPEND` or `SETRANGE` that would make a value longer
-/// than the limit.
+/// A program that lacks a command changes nothing if it finds the command in the log. A program that
+/// has the command must do the same, until the store version is raised.
 #[test]
-fn values_grow_to_a_limit() {
-    let mut store = Store::new();
-    apply(&mut store, 1, &["SET", "k", "12345"]);
-    let admitted = |store: &Store, words: &[&str]| {
-        let argv: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-        let spec = crate::command::check(&argv).unwrap();
-        match crate::command::parse(spec, &argv).unwrap() {
-            crate::command::Operation::Write(write) => {
-                store.growth(&write, Growth::default(), 10).is_ok()
-            }
-            other => panic!("{other:?}"),
+fn command_of_a_later_store_version_is_applied_like_an_unknown_command() {
+    let [mut newer, mut older] = [Store::new(), Store::new()];
+    for line in ["ONCE OPEN", "? k", "ONCE 1 1 ? k", "MULTI 0 2 ? k 3 SET j v 5 ONCE 1 1 ? k"] {
+        for (store, name) in [(&mut newer, "SETNEXT"), (&mut older, "UNKNOWN")] {
+            apply(store, 1, &line.replace('?', name).split(' ').collect::<Vec<_>>());
         }
-    };
-    assert!(admitted(&store, &["APPEND", "k", "67890"]));
-    assert!(!admitted(&store, &["APPEND", "k", "678901"]));
-    assert!(admitted(&store, &["APPEND", "new", "0123456789"]));
-    assert!(admitted(&store, &["SETRANGE", "k", "9", "x"]));
-    assert!(!admitted(&store, &["SETRANGE", "k", "10", "x"]));
-    assert!(admitted(&store, &["SETRANGE", "k", "9223372036854775807", "x"]), "apply refuses it");
-    assert!(admitted(&store, &["SETRANGE", "k", "10", ""]), "nothing grows");
-    assert!(admitted(&store, &["SET", "k", "longer than ten"]));
+        assert_eq!(newer.state_hash(), older.state_hash(), "{line}");
+    }
+    assert_eq!(newer.len(), 1);
+    newer.set_version(STORE_VERSION_NEWEST + 1);
+    assert_eq!(apply(&mut newer, 1, &["ONCE", "1", "1", "SETNEXT", "k"]), Reply::OK);
+    assert_eq!(read(&newer, 1, &["GET", "k"]), Ok(Reply::bulk("next")));
 }
 
 /// Compare-and-set and compare-and-delete are atomic.

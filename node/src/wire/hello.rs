@@ -157,7 +157,6 @@ variants!(RefusalCode {
     6 => NoCommonVersion,
     7 => SecondProcess,
     8 => OlderCopy,
-    // Do not use 9 again: in older releases it means that the received bytes are not a frame.
     255 => Other,
 });
 

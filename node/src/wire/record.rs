@@ -1,20 +1,13 @@
 //! Encodes [`paxos::Record`] for the journal: version, group, kind, then the fields.
 
 use bytes::{Bytes, BytesMut};
-use paxos::{Ballot, Configuration, NodeId, Record, Slot, Value};
+use paxos::{Ballot, NodeId, Record, Slot};
 
 use super::bytes::{Input, Out};
 use super::field::{Field, Numbered, fields, variants};
-use super::value::{configuration, put_configuration};
 use super::{GROUP, WireError, check_group, check_version};
 
-/// The newest record version. Records without lease settings are still written in version 1, so
-/// that an upgrade can be undone until these settings are used.
-pub const RECORD_VERSION: u8 = 2;
-/// The oldest record version that this release reads. The previous release wrote this version.
-pub const RECORD_VERSION_OLDEST: u8 = 1;
-
-const _: () = assert!(RECORD_VERSION < RECORD_VERSION_OLDEST + 2);
+pub const RECORD_VERSION: u8 = 3;
 
 variants!(Record {
     1 => Promised(ballot),
@@ -25,22 +18,8 @@ variants!(Record {
     6 => Configuration(configuration),
 });
 
-/// The number of the record kind for configurations that have lease settings.
-const CONFIGURATION_WITH_TERMS: u8 = 7;
 /// The number of the record kind for a [`PeerDisk`], which is not a part of the replicated log.
 const PEER_DISK: u8 = 8;
-
-/// Reads configurations without lease settings. Those with lease settings have another record kind,
-/// which [`decode_record`] handles.
-impl Field for Configuration {
-    fn put(&self, out: &mut impl Out) {
-        put_configuration(out, self);
-    }
-
-    fn take(input: &mut Input, _what: &'static str) -> Result<Configuration, WireError> {
-        configuration(input, 2)
-    }
-}
 
 /// A peer's report about the promise and the last log slot that it has synced to its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +45,7 @@ fields!(PeerDisk {
 impl PeerDisk {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
-        put_head(&mut out, RECORD_VERSION_OLDEST, PEER_DISK);
+        put_head(&mut out, PEER_DISK);
         self.put(&mut out);
         out.freeze()
     }
@@ -97,41 +76,24 @@ impl JournalRecord {
     }
 }
 
-fn put_head(out: &mut impl Out, version: u8, kind: u8) {
-    out.u8(version);
+fn put_head(out: &mut impl Out, kind: u8) {
+    out.u8(RECORD_VERSION);
     out.u32(GROUP);
     out.u8(kind);
 }
 
 pub fn encode_record(record: &Record, out: &mut impl Out) {
-    let configuration = match record {
-        Record::Configuration(configuration)
-        | Record::Accepted { value: Value::Configuration { configuration, .. }, .. }
-        | Record::Chosen { value: Value::Configuration { configuration, .. }, .. } => {
-            Some(configuration)
-        }
-        _ => None,
-    };
-    let with_terms = configuration.is_some_and(|configuration| configuration.lease_terms.is_some());
-    let version = if with_terms { RECORD_VERSION } else { RECORD_VERSION_OLDEST };
-    let kind = match record {
-        Record::Configuration(_) if with_terms => CONFIGURATION_WITH_TERMS,
-        _ => record.number(),
-    };
-    put_head(out, version, kind);
+    put_head(out, record.number());
     record.put_fields(out);
 }
 
 pub fn decode_record(bytes: Bytes) -> Result<JournalRecord, WireError> {
     let input = &mut Input::new(bytes);
     let found = input.u8("record version")?;
-    check_version("record", found, (RECORD_VERSION_OLDEST, RECORD_VERSION))?;
+    check_version("record", found, (RECORD_VERSION, RECORD_VERSION))?;
     check_group(input)?;
     let record = match input.u8("record kind")? {
         PEER_DISK => JournalRecord::PeerDisk(Field::take(input, "report about a disk")?),
-        CONFIGURATION_WITH_TERMS => {
-            JournalRecord::Log(Record::Configuration(configuration(input, 3)?))
-        }
         kind => JournalRecord::Log(Record::take_fields(kind, input, "record")?),
     };
     input.end()?;

@@ -78,7 +78,7 @@ fn heartbeats() -> impl Strategy<Value = Heartbeat> {
         (any::<u64>(), any::<u64>(), any::<u64>(), ballots(), prop::option::of(ballots())),
         (prop::option::of(any::<u32>()), any::<bool>(), any::<bool>()),
         (prop::collection::vec(1..=u32::MAX, 0..9), slots(), slots(), any::<u32>()),
-        (any::<u64>(), any::<bool>(), any::<bool>(), any::<bool>()),
+        (any::<u64>(), any::<bool>(), any::<bool>(), any::<u64>()),
     )
         .prop_map(|(clock, state, rest, lease)| Heartbeat {
             sequence: clock.0,
@@ -96,7 +96,7 @@ fn heartbeats() -> impl Strategy<Value = Heartbeat> {
             lease_us: lease.0,
             asks_grant: lease.1,
             full: lease.2,
-            memory_full: lease.3,
+            data_bytes_max: lease.3,
         })
 }
 
@@ -270,9 +270,10 @@ proptest! {
     #[test]
     fn arbitrary_bodies_never_panic(kind in 0..20_u8, message_kind in 0..16_u8, fields in prop::collection::vec(any::<u8>(), 0..600)) {
         let mut bytes = BytesMut::new();
-        put_frame(&mut bytes, 1, kind, |out| { out.put_u8(message_kind); out.put_slice(&fields) });
+        let version = if kind < HANDSHAKE_KIND_MIN { WIRE_VERSION } else { HANDSHAKE_VERSION };
+        put_frame(&mut bytes, version, kind, |out| { out.put_u8(message_kind); out.put_slice(&fields) });
         let _ = decode_in_pieces(&bytes, 1 << 20);
-        let mut record = vec![1, 0, 0, 0, 0, message_kind];
+        let mut record = vec![RECORD_VERSION, 0, 0, 0, 0, message_kind];
         record.extend_from_slice(&fields);
         let _ = decode_record(Bytes::from(record));
     }
@@ -285,7 +286,7 @@ proptest! {
         message.put(&mut fields);
         let cut = cut.index(fields.len());
         let mut bytes = BytesMut::new();
-        put_frame(&mut bytes, 1, PAXOS, |out| out.put_slice(&fields[..cut]));
+        put_frame(&mut bytes, WIRE_VERSION, PAXOS, |out| out.put_slice(&fields[..cut]));
         prop_assert!(decode_in_pieces(&bytes, 1 << 20).is_err());
     }
 
@@ -335,7 +336,7 @@ fn a_stated_length_reserves_nothing() {
 fn a_stated_count_reserves_nothing() {
     let chosen = |count: u32, values: usize| {
         let mut bytes = BytesMut::new();
-        put_frame(&mut bytes, 1, PAXOS, |out| {
+        put_frame(&mut bytes, WIRE_VERSION, PAXOS, |out| {
             out.put_u8(9);
             out.put_u64_le(1);
             out.put_u32_le(count);
@@ -387,7 +388,7 @@ fn newer_versions_are_named() {
     let error = decode_in_pieces(&bytes, 99).expect_err("newer");
     assert_eq!(
         error.to_string(),
-        "frame version 2 is newer than 1, the newest that this release reads"
+        "frame version 3 is newer than 2, the newest that this release reads"
     );
     let next = RECORD_VERSION + 1;
     let error = decode_record(Bytes::copy_from_slice(&[next, 0, 0, 0, 0, 1])).expect_err("newer");
@@ -418,10 +419,10 @@ fn a_longer_hello_is_read() {
 #[test]
 fn versions_are_agreed_on() {
     let agree = |oldest, newest| Versions::OURS.agree(Versions { oldest, newest });
-    assert_eq!(agree(1, 1), Some(1));
-    assert_eq!(agree(1, 2), Some(1));
-    assert_eq!(agree(2, 3), None);
-    assert_eq!(agree(0, 0), None);
+    assert_eq!(agree(2, 2), Some(2));
+    assert_eq!(agree(2, 3), Some(2));
+    assert_eq!(agree(3, 4), None);
+    assert_eq!(agree(1, 1), None);
 }
 
 /// The decoder does not copy a long payload, but returns a slice of the receive buffer. A slice

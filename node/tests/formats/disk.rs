@@ -14,10 +14,10 @@ use node::data_dir::identity::{self, FORMER_COUNT, Process};
 use node::data_dir::retired;
 use node::log_writer::{Append, Appender};
 use node::peers::KnownDisks;
-
+use node::recovery::{Origin, recover};
 use node::snapshot::{Done, Files, Job, load_newest};
-use node::store::{Applying, SnapshotHead, SnapshotStep, Store};
-use node::wire::{self, Hello, JournalRecord, PeerDisk, RECORD_VERSION, RECORD_VERSION_OLDEST};
+use node::store::{Applying, SnapshotStep, Store};
+use node::wire::{self, Hello, JournalRecord, PeerDisk, RECORD_VERSION};
 use paxos::{Ballot, Configuration, NodeId, Position, Record, Slot, Value};
 
 use super::golden;
@@ -31,31 +31,16 @@ fn encode(record: &Record) -> Vec<u8> {
 
 #[test]
 fn records_keep_their_format() {
-    let of_version = |version: u8| match version {
-        1 => one_of_each_record(without_terms()),
-        _ => one_of_each_record(a_configuration()),
-    };
-    // The node writes a record in the oldest version that can express its content.
-    for version in RECORD_VERSION_OLDEST..=RECORD_VERSION {
-        let name = format!("record-{version}.hex");
-        let expected = of_version(version);
-        let today = expected.iter().map(|(name, record)| (*name, encode(record)));
-        golden::check(&name, "RECORD_VERSION in node/src/wire/record.rs", &golden::lines(today));
-        let kept = golden::read_lines(&name);
-        assert_eq!(kept.len(), expected.len());
-        for ((name, bytes), (expected_name, expected)) in kept.into_iter().zip(expected) {
-            assert_eq!(name, expected_name);
-            assert_eq!(
-                wire::decode_record(bytes.into()),
-                Ok(JournalRecord::Log(expected)),
-                "{name}"
-            );
-        }
-    }
-    for (name, mut bytes) in golden::read_lines("record-2.hex") {
+    let name = format!("record-{RECORD_VERSION}.hex");
+    let expected = one_of_each_record(a_configuration());
+    let today = expected.iter().map(|(name, record)| (*name, encode(record)));
+    golden::check(&name, "RECORD_VERSION in node/src/wire/record.rs", &golden::lines(today));
+    for ((name, mut bytes), (_, expected)) in golden::read_lines(&name).into_iter().zip(expected) {
+        let decoded = wire::decode_record(bytes.clone().into());
+        assert_eq!(decoded, Ok(JournalRecord::Log(expected)), "{name}");
         bytes[0] = RECORD_VERSION + 1;
         let error = wire::decode_record(bytes.into()).expect_err("a newer version").to_string();
-        assert!(error.contains("record version 3 is newer than 2"), "{name}: {error}");
+        assert!(error.contains("record version 4 is newer than 3"), "{name}: {error}");
     }
 }
 
@@ -146,7 +131,7 @@ fn journal_segments_keep_their_format() {
     let today = segments(&a_journal());
     assert_eq!(today.len(), 2, "one segment must be full, and one in use");
     let version = u32::from_le_bytes(today[0].1[8..12].try_into().unwrap());
-    let name = format!("journal-{version}.hex");
+    let name = format!("journal-{version}-{RECORD_VERSION}.hex");
     let text = golden::files(today.iter().map(|(name, bytes)| (&name[..], bytes.clone())));
     golden::check(&name, "VERSION in node/journal/src/segment.rs", &text);
 
@@ -220,39 +205,60 @@ fn a_snapshot(store: &mut Store, below: Slot, configuration: Configuration) -> V
 
 const SNAPSHOT: &str = "snapshot-00000000000000000005";
 
-/// A state of the first store version is written in the older format, which does not contain the
-/// store version. A state of a later store version contains it.
 #[test]
 fn snapshot_files_keep_their_format() {
-    let mut versions = Vec::new();
-    for (store_version, configuration) in [(1, without_terms()), (6, a_configuration())] {
-        let mut store = a_store();
-        store.set_version(store_version);
-        let below = Slot(5);
-        let today = a_snapshot(&mut store, below, configuration.clone());
-        // The file begins with a frame header of 9 bytes. Then come the version of the file (1
-        // byte), its slot (8 bytes) and the version of the state.
-        let (version, state_version) = (today[9], today[9 + 1 + 8]);
-        versions.push(state_version);
-        let name = format!("snapshot-{version}-{state_version}.hex");
-        let place = "VERSION in node/src/snapshot/file.rs, or SnapshotHead::VERSION";
-        golden::check(&name, place, &golden::files([(SNAPSHOT, today)]));
+    let (mut store, below, configuration) = (a_store(), Slot(5), a_configuration());
+    store.set_version(configuration.store_version);
+    let today = a_snapshot(&mut store, below, configuration.clone());
+    // The file begins with a frame header of 9 bytes. Then come the version of the file (1 byte),
+    // its slot (8 bytes) and the version of the state.
+    let name = format!("snapshot-{}-{}.hex", today[9], today[9 + 1 + 8]);
+    let place = "VERSION in node/src/snapshot/file.rs, or SnapshotHead::VERSION";
+    golden::check(&name, place, &golden::files([(SNAPSHOT, today)]));
 
-        let loaded = load_newest(&disk_with(&golden::read_files(&name))).unwrap().newest.unwrap();
-        // The configuration in the snapshot file decides which store version applies to the next
-        // slots.
-        store.set_version(configuration.store_version);
-        assert_eq!((loaded.below, &loaded.configuration), (below, &configuration));
-        assert_eq!(loaded.store.version(), 6);
-        assert_eq!(loaded.store.state_hash(), store.state_hash());
-        // The snapshot contains the `ONCE` session, so a retry gets the first reply again.
-        let mut loaded = loaded.store;
-        let applying = Applying { slot: 5, time_ms: 1_000, seed: 0 };
-        let argv: [&[u8]; 5] = [b"ONCE", b"3", b"1", b"INCR", b"counter"];
-        assert_eq!(loaded.apply(applying, &argv), store.apply(applying, &argv));
-        assert_eq!(loaded.state_hash(), store.state_hash());
+    let loaded = load_newest(&disk_with(&golden::read_files(&name))).unwrap().newest.unwrap();
+    assert_eq!((loaded.below, &loaded.configuration), (below, &configuration));
+    assert_eq!(loaded.store.version(), 6);
+    assert_eq!(loaded.store.state_hash(), store.state_hash());
+    // The snapshot contains the `ONCE` session, so a retry gets the first reply again.
+    let mut loaded = loaded.store;
+    let applying = Applying { slot: 5, time_ms: 1_000, seed: 0 };
+    let argv: [&[u8]; 5] = [b"ONCE", b"3", b"1", b"INCR", b"counter"];
+    assert_eq!(loaded.apply(applying, &argv), store.apply(applying, &argv));
+    assert_eq!(loaded.state_hash(), store.state_hash());
+}
+
+/// The files were written by a program whose formats this release does not read. The node must say
+/// so, and must neither call them damaged nor change them.
+#[test]
+fn older_journal_and_snapshot_are_refused_and_not_changed() {
+    for (journal, snapshots, words) in [
+        (golden::read_files("older-journal.hex"), vec![], "record version 1 is older than 3"),
+        (vec![], golden::read_files("older-snapshot.hex"), "state version 3 is older than 4"),
+    ] {
+        let disks = [disk_with(&journal), disk_with(&snapshots)];
+        let origin = Origin {
+            name: "n1".to_owned(),
+            journal: Arc::new(disks[0].clone()),
+            snapshots: Arc::new(disks[1].clone()),
+            options: OPTIONS,
+            initial: a_configuration(),
+            settings: paxos::Settings::new(NodeId(1), 7, 0),
+            granted_us: 0,
+            behaviour: config::Behaviour::default(),
+            first_start: false,
+            seed: 0,
+        };
+        let now = paxos::Now { mono_us: 1, wall_ms: 1 };
+        let error = format!("{:#}", recover(origin, now, &mut |_| {}).err().expect("a refusal"));
+        for words in [words, "othing was changed", "Start the release that wrote it"] {
+            assert!(error.contains(words), "`{words}` is missing: {error}");
+        }
+        for (disk, files) in disks.iter().zip([journal, snapshots]) {
+            assert_eq!(disk.list().unwrap().len(), files.len());
+            assert!(files.iter().all(|(name, bytes)| disk.contents(name) == *bytes));
+        }
     }
-    assert_eq!(versions, [SnapshotHead::VERSION_OLDEST, SnapshotHead::VERSION]);
 }
 
 fn config(data_dir: &Path) -> NodeConfig {
@@ -324,23 +330,13 @@ fn starts_file_keeps_its_format() {
     let today = golden::files([("starts", fs::read(&path).unwrap())]);
     golden::check("starts-2.hex", "STARTS_VERSION in node/src/data_dir/identity.rs", &today);
 
-    // Today's node must read the file `starts` in both versions. Version 1 comes from the first
-    // release and has no version number.
-    for name in ["starts-1.hex", "starts-2.hex"] {
-        fs::write(&path, &golden::read_files(name)[0].1).unwrap();
-        let next = identity::next_process(directory.path()).unwrap();
-        let former = (next.ancestor(5), next.ancestor(4));
-        assert_eq!((next.starts, former), (6, (Some(0xfeed), Some(0xbeef))), "{name}");
-        // When the node starts again, it adds an entry in today's version. The file then has
-        // entries in both versions, and the node must read it correctly.
-        identity::count_process(directory.path(), &next).unwrap();
-        assert_eq!(identity::next_process(directory.path()).unwrap().starts, 7, "{name}");
-    }
+    let next = identity::next_process(directory.path()).unwrap();
+    assert_eq!((next.starts, next.ancestor(5), next.ancestor(4)), (6, Some(0xfeed), Some(0xbeef)));
 }
 
-/// Checks that a file of a newer program is refused. The error must name the file and its version,
+/// Checks that a file of another release is refused. The error must name the file and its version,
 /// and say which release to start.
-fn assert_refused_as_newer(error: &impl std::fmt::Display, path: &Path, versions: &str) {
+fn assert_refused(error: &impl std::fmt::Display, path: &Path, versions: &str) {
     let error = error.to_string();
     let path = path.display().to_string();
     for words in [&path[..], versions, "nothing was changed", "Start the release that wrote it"] {
@@ -355,17 +351,12 @@ fn tombstone_file_keeps_its_format() {
     retired::mark_removed(directory.path(), 7).unwrap();
     let today = fs::read_to_string(&path).unwrap();
     golden::check("tombstone-2.txt", "TOMBSTONE in node/src/data_dir/retired.rs", &today);
-    // Today's node must read the tombstone file in both versions. Version 1 comes from the first
-    // release and has no version number.
-    for name in ["tombstone-1.txt", "tombstone-2.txt"] {
-        fs::write(&path, golden::read(name)).unwrap();
-        let error = retired::refuse(directory.path(), "n3").unwrap_err().to_string();
-        assert!(error.contains("removed by configuration 7. It does not start again"), "{error}");
-    }
+    let error = retired::refuse(directory.path(), "n3").unwrap_err().to_string();
+    assert!(error.contains("removed by configuration 7. It does not start again"), "{error}");
     let newer = today.replace("version 2", "version 3");
     fs::write(&path, &newer).unwrap();
     let error = retired::refuse(directory.path(), "n3").unwrap_err();
-    assert_refused_as_newer(&error, &path, "version 3, newer than 2");
+    assert_refused(&error, &path, "has version 3, but");
     assert_eq!(fs::read_to_string(&path).unwrap(), newer);
 }
 
@@ -387,7 +378,7 @@ fn outvoted_file_keeps_its_format() {
     }
     let newer = today.replace("version 1", "version 2");
     fs::write(&path, &newer).unwrap();
-    assert_refused_as_newer(&refuse().unwrap_err(), &path, "version 2, newer than 1");
+    assert_refused(&refuse().unwrap_err(), &path, "has version 2, but");
     assert_eq!(fs::read_to_string(&path).unwrap(), newer);
 }
 
@@ -404,15 +395,12 @@ fn longest_lease_file_keeps_its_format() {
         "LONGEST_LEASE in node/src/data_dir/longest_lease.rs",
         &today,
     );
-    // Today's node must read the file `longest_lease_us` in both versions. Version 1 comes from the
-    // first release and has no version number.
-    for name in ["longest_lease_us-1.txt", "longest_lease_us-2.txt"] {
-        fs::write(&path, golden::read(name)).unwrap();
-        assert_eq!(longest(50_000).unwrap(), 100_000, "{name}");
-    }
+    assert_eq!(longest(50_000).unwrap(), 100_000);
+    fs::write(&path, today.replace("version 2", "version 1")).unwrap();
+    assert_refused(&longest(200_000).unwrap_err(), &path, "has version 1, but");
     let newer = today.replace("version 2", "version 3");
     fs::write(&path, &newer).unwrap();
-    assert_refused_as_newer(&longest(200_000).unwrap_err(), &path, "version 3, newer than 2");
+    assert_refused(&longest(200_000).unwrap_err(), &path, "has version 3, but");
     assert_eq!(fs::read_to_string(&path).unwrap(), newer);
 }
 
@@ -444,7 +432,7 @@ async fn known_disks_file_keeps_its_format() {
     }
     let newer = today.replace("version 1", "version 2");
     fs::write(&path, &newer).unwrap();
-    assert_refused_as_newer(&load().err().unwrap(), &path, "version 2, newer than 1");
+    assert_refused(&load().err().unwrap(), &path, "has version 2, but");
     assert_eq!(fs::read_to_string(&path).unwrap(), newer);
 }
 
@@ -475,8 +463,8 @@ fn configuration_files_keep_their_format() {
     assert_eq!(ids, [1, 2, 3]);
     assert_eq!(members.members[2].peer, "10.0.0.3:7380");
     assert_eq!(members.members[2].role, config::Role::Learner);
-    // The first release wrote `members.toml` without a schema version. The node reads such a file
-    // as schema 1, and refuses a file with a newer schema.
+    // The node reads a `members.toml` without a schema version as schema 1, and refuses a file with
+    // a newer schema.
     assert!(!text.contains("schema") && members.schema == 1);
     let newer = members.to_toml().replace("schema = 1", "schema = 2");
     refused(Members::parse(&newer, "members.toml").unwrap_err().to_string(), "members.toml");

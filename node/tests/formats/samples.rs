@@ -36,8 +36,7 @@ pub(crate) fn a_configuration() -> Configuration {
     }
 }
 
-/// A configuration without lease settings. This release still writes it in the format of older
-/// releases.
+/// A configuration without lease settings.
 pub(crate) fn without_terms() -> Configuration {
     Configuration { lease_terms: None, ..a_configuration() }
 }
@@ -91,7 +90,7 @@ pub(crate) fn one_of_each(configuration: Configuration) -> Vec<Message> {
             happy_with: Some(NodeId(2)),
             can_accept: true,
             full: false,
-            memory_full: false,
+            data_bytes_max: 1 << 30,
             quorum_connected: false,
             connected: vec![NodeId(1), NodeId(3)],
             first_unchosen: Slot(10),

@@ -10,11 +10,12 @@ use node::engine::batch::{Batch, BatchBuilder};
 use node::engine::{Engine, RestoredState};
 use node::metrics::Metrics;
 use node::snapshot::{Done, FileId, Job, Snapshots};
+use node::store::Limits;
 use node::wire::{
     self, ClientPorts, FRAME_BYTES_MAX, Frame, FrameDecoder, HeardPulse, Hello, Lane, Led, Pulse,
     Refusal, RefusalCode, Versions, WIRE_VERSION, WIRE_VERSION_OLDEST, WireError,
 };
-use paxos::{Heartbeat, Member, Message, NodeId, Now, Output, Recovered, Replica, Settings, Slot};
+use paxos::{Member, NodeId, Now, Output, Recovered, Replica, Settings, Slot};
 
 use super::golden;
 use super::samples::{a_configuration, ballot, one_of_each, without_terms};
@@ -24,8 +25,8 @@ const NOW: Now = Now { mono_us: 1_000_000, wall_ms: 1_000_000 };
 
 pub(crate) fn hello() -> Hello {
     Hello {
-        version_oldest: 1,
-        version_newest: 1,
+        version_oldest: 2,
+        version_newest: 2,
         cluster: *b"\x00\x11\x22\x33\x44\x55\x66\x77\x88\x99\xaa\xbb\xcc\xdd\xee\xff",
         id: NodeId(2),
         incarnation: 0x0123_4567_89ab_cdef,
@@ -36,54 +37,10 @@ pub(crate) fn hello() -> Hello {
         former: [0xbeef, 0xcafe, 0, 0, 0, 0, 0, 0],
         promised: ballot(7),
         last_slot: Slot(12),
-        // The first release did not have the following fields in its frames.
-        store_version_newest: None,
-        led: None,
-        client_ports: None,
+        store_version_newest: Some(3),
+        led: Some(Led { log_ms: 0x0102_0304_0506, ago_us: 0x0708 }),
+        client_ports: Some(ClientPorts { plain: Some(6379), sentinel: Some(26379) }),
     }
-}
-
-/// Checks that this release still writes and reads the frame in a golden file.
-fn check_frame(file: &str, place: &str, name: &str, frame: Frame) {
-    golden::check(file, place, &golden::lines([(name, encode(&frame))]));
-    let kept = golden::read_lines(file).remove(0).1;
-    assert_eq!(decode(&kept), Ok(frame));
-}
-
-/// The version of the handshake never changes. New fields are added at the end of its frames.
-fn check_hello(file: &str, hello: Hello) {
-    check_frame(file, "(a hello only grows at its end)", "hello", Frame::Hello(hello));
-}
-
-const LED: Option<Led> = Some(Led { log_ms: 0x0102_0304_0506, ago_us: 0x0708 });
-
-#[test]
-fn hello_contains_the_supported_store_version() {
-    check_hello("hello-2.hex", Hello { store_version_newest: Some(3), ..hello() });
-}
-
-#[test]
-fn hello_contains_the_log_time() {
-    check_hello("hello-3.hex", Hello { store_version_newest: Some(3), led: LED, ..hello() });
-}
-
-#[test]
-fn hello_contains_the_ports_for_plain_clients() {
-    let client_ports = Some(ClientPorts { plain: Some(6379), sentinel: Some(26379) });
-    let hello = Hello { store_version_newest: Some(3), led: LED, client_ports, ..hello() };
-    check_hello("hello-4.hex", hello);
-}
-
-/// A heartbeat must report a full disk without a new field, because older releases must still read
-/// it. So the node adds an id that no node has to the list of connected nodes. Older releases
-/// ignore this id.
-#[test]
-fn heartbeat_reports_a_full_disk() {
-    let connected = vec![NodeId(1), NodeId(3)];
-    let heartbeat = Heartbeat { full: true, connected, ..Heartbeat::default() };
-    let frame = Frame::Paxos(Message::Heartbeat(heartbeat));
-    let file = format!("heartbeat-{WIRE_VERSION}.hex");
-    check_frame(&file, "WIRE_VERSION in node/src/wire.rs", "heartbeat", frame);
 }
 
 fn one_of_each_frame() -> Vec<(&'static str, Frame)> {
@@ -149,7 +106,7 @@ fn frame_with_the_next_version_is_refused() {
         bytes[4..8].copy_from_slice(&crc.finalize().to_le_bytes());
         let error = decode(&bytes).expect_err("a newer version").to_string();
         assert!(
-            error.contains("frame version 2 is newer than 1, the newest that this release reads"),
+            error.contains(&format!("frame version {} is newer than", bytes[8])),
             "{name}: {error}"
         );
     }
@@ -235,6 +192,8 @@ fn messages_of_a_snapshot_transfer_keep_their_format() {
 #[test]
 fn batches_keep_their_format() {
     let mut builder = BatchBuilder::default();
+    let limits = Limits { data_bytes_max: 1 << 30, value_bytes_max: 8 << 20 };
+    builder.limits = limits;
     builder.push(&["SET", "key", "value"]);
     builder.push(&["DEL", "a", ""]);
     let payload = builder.finish(0x0102_0304_0506, 0x1122_3344);
@@ -244,7 +203,7 @@ fn batches_keep_their_format() {
     golden::check(&name, place, &golden::lines([("batch", payload.to_vec())]));
     let kept = golden::read_lines(&name).remove(0).1;
     let mut batch = Batch::read(&kept).unwrap();
-    assert_eq!((batch.stamp_ms, batch.seed), (0x0102_0304_0506, 0x1122_3344));
+    assert_eq!((batch.stamp_ms, batch.seed, batch.limits), (0x0102_0304_0506, 0x1122_3344, limits));
     let mut argv = Vec::new();
     for expected in [["SET", "key", "value"], ["DEL", "a", ""]] {
         assert!(batch.next_command(&mut argv).unwrap());
@@ -255,36 +214,23 @@ fn batches_keep_their_format() {
     let error = Batch::read(&newer).expect_err("a newer version").to_string();
     assert_eq!(
         error,
-        "the log entry has format version 2, but this release reads only version 1: upgrade this \
+        "the log entry has format version 3, but this release reads only version 2: upgrade this \
          node"
     );
 }
 
 /// Tests the format of a configuration that is not in a log entry, but in the header of a snapshot.
-/// The current code must also read the older versions.
 #[test]
 fn configurations_keep_their_format() {
-    // A configuration is written in the oldest version that can express it.
-    for (version, configuration) in [(2, without_terms()), (3, a_configuration())] {
-        let mut today = Vec::new();
-        wire::put_configuration(&mut today, &configuration);
-        assert_eq!(today[0], version);
-        let name = format!("configuration-{version}.hex");
-        let place = "CONFIGURATION_VERSION in node/src/wire/value.rs";
-        golden::check(&name, place, &golden::lines([("configuration", today)]));
+    let mut today = Vec::new();
+    wire::put_configuration(&mut today, &a_configuration());
+    let name = format!("configuration-{}.hex", today[0]);
+    let place = "CONFIGURATION_VERSION in node/src/wire.rs";
+    golden::check(&name, place, &golden::lines([("configuration", today)]));
+    let kept = golden::read_lines(&name).remove(0).1;
+    assert_eq!(wire::decode_configuration(kept.into()), Ok(a_configuration()));
+    for (version, words) in [(5, "version 5 is newer than 4"), (3, "version 3 is older than 4")] {
+        let error = wire::decode_configuration(vec![version, 0, 0].into()).unwrap_err().to_string();
+        assert!(error.contains(words), "{error}");
     }
-    let read = |version: u8| {
-        let kept = golden::read_lines(&format!("configuration-{version}.hex")).remove(0).1;
-        wire::decode_configuration(kept.into()).unwrap()
-    };
-    assert_eq!(read(3), a_configuration());
-    assert_eq!(read(2), without_terms());
-    // In version 1, a configuration contained neither its own slot nor the ids of the removed
-    // members. So these fields are empty after reading it.
-    let mut before = without_terms();
-    (before.slot, before.removed) = (Slot::ZERO, Default::default());
-    assert_eq!(read(1), before);
-    let newer = Bytes::from(vec![4, 0, 0]);
-    let error = wire::decode_configuration(newer).expect_err("a newer version").to_string();
-    assert!(error.contains("configuration version 4 is newer than 3"), "{error}");
 }

@@ -101,7 +101,7 @@ impl Site {
     }
 
     /// Returns true if some node gives this reply to the request.
-    fn ask_all(&self, request: &str, answer: &str) -> bool {
+    pub(crate) fn ask_all(&self, request: &str, answer: &str) -> bool {
         self.configs.iter().any(|config| {
             let asked = || -> std::io::Result<String> {
                 let mut stream = TcpStream::connect(config.listen.client)?;

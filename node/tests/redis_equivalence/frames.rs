@@ -51,14 +51,6 @@ fn items(array: &[u8]) -> Vec<&[u8]> {
     items
 }
 
-/// Returns the field `arguments` in the reply to `COMMAND DOCS` for one command. The result is
-/// empty if the reply has no such field.
-pub(crate) fn documented_arguments(docs: &[u8]) -> &[u8] {
-    let fields = items(items(docs)[1]);
-    let place = fields.iter().step_by(2).position(|name| *name == b"$9\r\narguments\r\n");
-    place.map_or(b"", |place| fields[2 * place + 1])
-}
-
 /// Returns the reply with its keys in sorted order, because Redis does not define their order.
 pub(crate) fn comparable(command: &[Vec<u8>], reply: &[u8]) -> Vec<u8> {
     let sorted = |array: &[u8]| {

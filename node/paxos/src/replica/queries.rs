@@ -66,9 +66,10 @@ impl Replica {
             || self.election.needs_full_disks(now.mono_us, &self.configuration)
     }
 
-    /// True if a connected node has no memory for more data. Every node has to apply all entries.
-    pub fn others_lack_memory(&self, now: Now) -> bool {
-        self.election.connected(now.mono_us).any(|(_, peer)| peer.heartbeat.memory_full)
+    /// Returns the lowest limit for the data that a connected node has reported.
+    pub fn data_bytes_max_of_others(&self, now: Now) -> Option<u64> {
+        let connected = self.election.connected(now.mono_us);
+        connected.map(|(_, peer)| peer.heartbeat.data_bytes_max).filter(|bytes| *bytes > 0).min()
     }
 
     /// Returns whether the cluster needs this node for a quorum, so that it has to accept proposals

@@ -205,7 +205,7 @@ impl Replica {
                 Some(_) => self.lacks_space(self.now),
                 None => self.election.health.disk_full,
             },
-            memory_full: self.election.health.memory_full,
+            data_bytes_max: self.election.health.data_bytes_max,
             quorum_connected,
             connected: self.election.connected(self.now.mono_us).map(|(node, _)| node).collect(),
             first_unchosen,

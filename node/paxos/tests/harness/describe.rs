@@ -88,12 +88,7 @@ pub fn message(message: &Message) -> String {
             let happy =
                 heartbeat.happy_with.map_or(String::new(), |node| format!(" happy_with={node}"));
             let grey = if heartbeat.can_accept { "" } else { " cannot accept" };
-            let full = match (heartbeat.full, heartbeat.memory_full) {
-                (false, false) => "",
-                (true, false) => " full",
-                (false, true) => " memory_full",
-                (true, true) => " full memory_full",
-            };
+            let full = if heartbeat.full { " full" } else { "" };
             let quorum = if heartbeat.quorum_connected { "" } else { " no quorum" };
             format!(
                 "Heartbeat {}/{} promised={}{leading}{happy} first_unchosen={}{grey}{full}{quorum}",

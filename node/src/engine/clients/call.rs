@@ -5,7 +5,6 @@ use crate::command::{self, Spec};
 use crate::engine::apply::LONG_STEPS;
 use crate::engine::arguments::{Arguments, payload_bytes};
 use crate::resp::{Argv, Reply};
-use crate::store::Growth;
 
 /// A known command with its arguments.
 #[derive(Clone, Copy)]
@@ -35,7 +34,7 @@ impl<'a> Call<'a> {
 
     /// Whether the command could add data, even if its arguments are invalid.
     pub fn may_grow(self) -> bool {
-        self.carried().spec.has_flag("denyoom")
+        self.carried().spec.may_grow
     }
 
     /// Returns the keys among `argv`.
@@ -70,15 +69,6 @@ impl<'a> Call<'a> {
     pub fn request_bytes(self) -> usize {
         self.totals().map_or_else(|| request_bytes(self.argv), |totals| totals.request_bytes)
     }
-
-    /// Estimates how much data the command adds if it stores its arguments.
-    pub fn growth_of_arguments(self) -> Growth {
-        let growth =
-            self.totals().map_or_else(|| Growth::of_arguments(self.argv), |totals| totals.growth);
-        // `FLUSHALL` frees the memory of all keys later, step by step.
-        let is_flush = matches!(self.spec.name, "flushall" | "flushdb");
-        Growth { moved_bytes: if is_flush { usize::MAX } else { 0 }, ..growth }
-    }
 }
 
 /// A call of an [`OwnedCommand`] contains only this many of its arguments. A command with more
@@ -101,7 +91,6 @@ struct Totals {
     /// Size of the arguments in the payload of a slot.
     payload_bytes: usize,
     request_bytes: usize,
-    growth: Growth,
 }
 
 impl OwnedCommand {
@@ -112,7 +101,6 @@ impl OwnedCommand {
                 argument_count: argv.len(),
                 payload_bytes: payload_bytes(argv),
                 request_bytes: request_bytes(argv),
-                growth: Growth::of_arguments(argv),
             })
         });
         OwnedCommand { arguments: Arguments::new(argv, received), totals }

@@ -146,7 +146,7 @@ fn check_command(arguments: &Arguments) -> Result<OwnedCommand, Reply> {
     let argv = arguments.slices();
     let spec = command::check(&argv)?;
     command::check_size(spec, &argv)?;
-    command::parse(spec, &argv)?;
+    command::validate(spec, &argv)?;
     if !spec.is_data() {
         // The other node passes on only data commands. So it runs another release, in which this is
         // a data command.

@@ -1,7 +1,7 @@
 //! Tests `INCRBYFLOAT` with numbers of thousands of digits, which takes long (PITFALLS 46).
 
 use super::TestNode;
-use crate::command::PARSED;
+use crate::types::PARSED;
 
 #[test]
 fn iteration_applies_few_commands_with_long_numbers() {

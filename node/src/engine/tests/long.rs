@@ -212,7 +212,8 @@ fn waiting_long_transaction_is_not_checked() {
             node.ask(client, &[b"GET", b"k"]);
         }
         // The leader refuses this command when it checks the transaction.
-        node.ask(client, &[b"SETRANGE", b"k", b"99999999", b"x"]);
+        node.engine.limit_data(Some(1));
+        node.ask(client, &[b"SET", b"k", b"v"]);
         node.ask(client, &[b"EXEC"]);
         assert!(node.engine.clients.get(client).expect("open").has_held(), "{earlier:?}");
         node.turn();
@@ -444,7 +445,7 @@ fn very_many_keys_with_equal_hashes_are_refused() {
 }
 
 /// A request with hundreds of thousands of options takes long to parse, and the reply to `COMMAND
-/// DOCS client client …` would fill the memory. So only lists of keys can be that long.
+/// INFO client client …` would fill the memory. So only lists of keys can be that long.
 #[test]
 fn only_lists_of_keys_can_be_long() {
     let (mut node, client) = TestNode::single();
@@ -459,7 +460,7 @@ fn only_lists_of_keys_can_be_long() {
         ("ONCE 1 1 SET k v", refused("set")),
         ("LCS a b", refused("lcs")),
         ("SCAN 0", refused("scan")),
-        ("COMMAND DOCS", refused("command|docs")),
+        ("COMMAND INFO", refused("command|info")),
     ] {
         let more = std::iter::repeat_n("k0", 2_000);
         let words: Vec<Vec<u8>> = command.split(' ').chain(more).map(|word| word.into()).collect();
@@ -481,24 +482,6 @@ fn length_of_keys_is_limited() {
         node.turn();
         assert_eq!(node.read_text(client), reply);
     }
-}
-
-/// One `APPEND` depends on the stored value. Its transaction also contains a copy of a short value
-/// and a long value. The copy must not count as long, because it comes first.
-#[test]
-fn growth_of_a_transaction_depends_on_the_order_of_its_commands() {
-    let (mut node, client) = TestNode::single();
-    node.engine.limit_data(Some(64 << 20));
-    node.ask(client, &[b"SET", b"short", b"v"]);
-    node.ask(client, &[b"MULTI"]);
-    for number in 0..100 {
-        node.ask(client, &[b"COPY", b"short", format!("copy{number}").as_bytes()]);
-    }
-    node.ask(client, &[b"SET", b"long", &vec![b'v'; 4 << 20]]);
-    node.ask(client, &[b"APPEND", b"long", b"v"]);
-    node.ask(client, &[b"EXEC"]);
-    node.turn();
-    assert!(node.read_text(client).ends_with(":1\r\n+OK\r\n:4194305\r\n"));
 }
 
 /// The replies to later reads are ready before a search through all keys ends. Together they are

@@ -4,6 +4,7 @@ use paxos::{BatchId, Heartbeat, Message, Slot, Value};
 
 use super::TestNode;
 use crate::command::ConnectionState;
+use crate::engine::batch::{Batch, BatchBuilder};
 use crate::engine::clients::ClientId;
 
 const MIB: usize = 1 << 20;
@@ -55,8 +56,7 @@ fn many(line: impl Fn(usize) -> String) -> Vec<Vec<Vec<u8>>> {
 }
 
 /// PITFALLS 45: a short command can add a lot of data. A client sends many of these commands
-/// together. The node must accept only as many as fit into its memory, although it has not applied
-/// any of them yet.
+/// together. The node must execute only as many as fit into its memory.
 #[test]
 fn a_store_that_is_full_refuses_what_grows_however_little_asks_for_much() {
     // A record with a value of this length fills a block of the allocator.
@@ -73,9 +73,7 @@ fn a_store_that_is_full_refuses_what_grows_however_little_asks_for_much() {
     assert_eq!(node.done_of(client, &many(|nth| format!("COPY k0 copy{nth}"))), 6);
     assert_eq!(node.done_of(client, &many(|nth| format!("DEL copy{nth}"))), 100);
 
-    // The leader estimates how much data a command adds before it executes the command. Here the
-    // copied value is not in the store yet, because the command that creates it is not executed
-    // yet.
+    // The copied value is not in the store yet when the leader takes the copies.
     let mut commands = many(|nth| format!("COPY new copy{nth}"));
     commands.insert(0, vec![b"SET".to_vec(), b"new".to_vec(), vec![b'v'; 4 * MIB]]);
     assert!(node.done_of(client, &commands) > 1);
@@ -146,20 +144,20 @@ fn memory_limit_counts_all_digits_of_a_float() {
     }
     let answers = node.answers(client);
     let done = answers.iter().filter(|answer| *answer == "$4901").count();
-    assert!((30..=(256 << 10) / 4_901).contains(&done), "{done} values of 4 901 bytes in 256 KiB");
+    assert_eq!(done, 51, "each value takes 5 KiB, and there is room for 256 KiB");
     let limit = node.engine.behaviour.store_bytes_max;
     assert!(node.engine.store.memory_bytes() as u64 <= limit, "{limit}");
 }
 
-/// A follower has no memory for more data. The leader refuses writes that add data, because the
-/// follower would have to apply them too. It still accepts deletions. When the follower has memory
-/// again, the leader accepts all writes.
+/// A follower has less memory than the leader. The leader writes the follower's limit into its
+/// batches. If this limit is already reached, it refuses writes that add data at once, but still
+/// accepts deletions.
 #[test]
 fn leader_refuses_data_that_a_follower_has_no_memory_for() {
     let mut node = TestNode::new(3);
     node.lead_under_a_lease();
     let client = node.connect();
-    let hear = |node: &mut TestNode, memory_full| {
+    let hear = |node: &mut TestNode, data_bytes_max| {
         node.effects.sends.clear();
         node.pass(25_000);
         let echo = node.effects.sends.iter().find_map(|envelope| match &envelope.message {
@@ -167,11 +165,11 @@ fn leader_refuses_data_that_a_follower_has_no_memory_for() {
             _ => None,
         });
         let echo = echo.expect("a leader sends heartbeats");
-        let heartbeat = Heartbeat { sequence: echo, echo, memory_full, ..Heartbeat::default() };
+        let heartbeat = Heartbeat { sequence: echo, echo, data_bytes_max, ..Heartbeat::default() };
         node.receive(2, Message::Heartbeat(heartbeat));
         node.pass(1_000);
     };
-    hear(&mut node, true);
+    hear(&mut node, 1);
     node.ask(client, &[b"SET", b"k", b"v"]);
     let answers = node.answers(client);
     assert!(answers[0].starts_with("-OOM another node has no memory"), "{answers:?}");
@@ -184,9 +182,17 @@ fn leader_refuses_data_that_a_follower_has_no_memory_for() {
     assert!(node.answers(client).is_empty(), "a deletion waits for its quorum");
     assert_eq!(node.engine.pending_count(), 1);
 
-    hear(&mut node, false);
+    node.engine.behaviour.store_bytes_max = 2 << 30;
+    hear(&mut node, 1 << 30);
     node.ask(client, &[b"SET", b"k", b"v"]);
     assert!(node.answers(client).is_empty(), "a write waits for its quorum");
+    let limit = node.effects.sends.iter().rev().find_map(|envelope| match &envelope.message {
+        Message::Accept { value: Value::Batch { payload, .. }, .. } => {
+            Some(Batch::read(payload).expect("a batch").limits.data_bytes_max)
+        }
+        _ => None,
+    });
+    assert_eq!(limit, Some(1 << 30));
 }
 
 /// While the machine has little memory left, the data must not become larger than it was when the
@@ -204,18 +210,40 @@ fn data_does_not_grow_while_little_memory_is_left() {
     assert_eq!(node.done_of(client, &[words("SET new v")]), 1);
 }
 
-/// A node applies every log entry, even above its own memory limit. Otherwise its state would
-/// differ from that of the other nodes.
+/// A node applies a batch with the limit in this batch, and not with its own. Otherwise its state
+/// would differ from that of the other nodes.
 #[test]
-fn log_entries_are_applied_above_the_memory_limit() {
-    let mut node = TestNode::new(3);
-    node.engine.behaviour.store_bytes_max = 1;
-    let mut batch = crate::engine::batch::BatchBuilder::default();
-    batch.push(&[&b"SET"[..], b"k", b"v"]);
-    let id = BatchId { incarnation: 99, counter: 1 };
-    let values = vec![Value::Batch { id, payload: batch.finish(1, 0) }];
-    node.receive(2, Message::Chosen { first: Slot::FIRST, values });
-    assert_eq!(node.engine.store.len(), 1);
+fn batch_is_applied_with_the_limit_of_its_leader() {
+    for (own, of_leader, key_count) in [(1, 0, 1), (0, 1, 0)] {
+        let mut node = TestNode::new(3);
+        node.engine.behaviour.store_bytes_max = own;
+        let mut batch = BatchBuilder::default();
+        batch.limits.data_bytes_max = of_leader;
+        batch.push(&[&b"SET"[..], b"k", b"v"]);
+        let id = BatchId { incarnation: 99, counter: 1 };
+        let values = vec![Value::Batch { id, payload: batch.finish(1, 0) }];
+        node.receive(2, Message::Chosen { first: Slot::FIRST, values });
+        assert_eq!((node.engine.first_unapplied(), node.engine.store.len()), (Slot(2), key_count));
+    }
+}
+
+/// The limit of 8 MiB applies to the value that a command really finds. The value that the leader
+/// sees when the command arrives does not matter.
+#[test]
+fn length_of_a_value_is_checked_when_the_command_is_applied() {
+    let (mut node, client) = TestNode::single();
+    let two_mb = vec![b'v'; 2_000_000];
+    let append = [&b"APPEND"[..], b"k", &two_mb];
+    node.ask(client, &[b"SETRANGE", b"k", b"6999999", b"x"]);
+    assert_eq!(node.answers(client), [":7000000"]);
+    for command in [&[&b"MULTI"[..]][..], &[b"DEL", b"k"], &append, &[b"EXEC"]] {
+        node.ask(client, command);
+    }
+    assert_eq!(node.answers(client)[3..], ["*2", ":1", ":2000000"]);
+    (0..4).for_each(|_| node.ask(client, &append));
+    let answers = node.answers(client);
+    assert_eq!(answers[2], ":8000000");
+    assert!(answers[3].starts_with("-ERR string exceeds maximum allowed size"), "{answers:?}");
 }
 
 /// PITFALLS 42: many clients do not read their replies. Each client is within its own limit, but

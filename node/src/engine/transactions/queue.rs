@@ -4,19 +4,17 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::command;
+use crate::command::{self, Transaction, Watch};
 use crate::engine::arguments::{Arguments, LONG_BYTES, put_argument, take_argument};
 use crate::engine::clients::{ARGUMENT_BYTES, Call, request_bytes};
 use crate::engine::equal_hashes::KeyHashes;
 use crate::resp::number::parse_u64;
 use crate::resp::{Argv, Protocol, Reply};
-use crate::store::{Growth, Transaction, Watch};
 
 #[derive(Clone, Debug)]
 enum Queued {
-    /// A data command for the store. Its arguments are in [`Queue::data`]. `growth` is how much data
-    /// it adds. `None` if this depends on existing values, or if the command is invalid.
-    Data { growth: Option<Growth> },
+    /// A data command for the store. Its arguments are in [`Queue::data`].
+    Data,
     /// The reply to a command that needs no store, such as `PING`. `EXEC` returns this reply.
     Answered(Reply),
 }
@@ -34,6 +32,8 @@ pub struct Queue {
     /// Number of arguments in `data` and `data_end`.
     pub argument_count: usize,
     pub bytes: usize,
+    /// Whether one of the commands could add data.
+    pub may_grow: bool,
     pub refused: bool,
     pub(in crate::engine) hashes: KeyHashes,
 }
@@ -54,7 +54,8 @@ impl Queue {
             self.data.push(Arguments::Payload(std::mem::take(&mut self.data_end).into()));
         }
         self.data.extend(shared);
-        self.commands.push(Queued::Data { growth: plain_growth(argv) });
+        self.commands.push(Queued::Data);
+        self.may_grow = self.may_grow || Call::of(argv).is_ok_and(Call::may_grow);
         true
     }
 
@@ -87,41 +88,6 @@ impl Queue {
             Some(arguments.by_ref().take(count as usize).collect())
         })
     }
-
-    fn growths(&self) -> impl Iterator<Item = Option<Growth>> {
-        self.commands.iter().filter_map(|command| match command {
-            Queued::Data { growth } => Some(*growth),
-            Queued::Answered(_) => None,
-        })
-    }
-
-    /// Returns how much data all commands add. `None` if this is unknown for one of them.
-    pub fn growth(&self) -> Option<Growth> {
-        let mut sum = Growth::default();
-        for growth in self.growths() {
-            sum.add(growth?);
-        }
-        Some(sum)
-    }
-
-    /// Returns the data commands, each with its growth if this is known.
-    pub fn data_with_growth(&self) -> impl Iterator<Item = (Argv<'_>, Option<Growth>)> {
-        self.data().zip(self.growths())
-    }
-}
-
-/// Returns how much data a command adds. `None` if this depends on existing values, or if the
-/// command is invalid.
-fn plain_growth(argv: &[&[u8]]) -> Option<Growth> {
-    let spec = command::check(argv).ok()?;
-    if spec.is_read() {
-        return Some(Growth::default());
-    }
-    let is_plain = spec.name != "once"
-        && !spec.extends_value()
-        && !spec.moves_value()
-        && command::parse(spec, argv).is_ok();
-    is_plain.then(|| Call::new(spec, argv).growth_of_arguments())
 }
 
 /// The watched keys, each with the slot of its `WATCH`. The transaction aborts if a key was changed
@@ -161,10 +127,6 @@ pub struct Exec {
 impl Exec {
     pub fn data(&self) -> impl Iterator<Item = Argv<'_>> {
         self.queue.data()
-    }
-
-    pub fn sum(&self, measure: impl Fn(Call<'_>) -> usize) -> usize {
-        self.data().map(|argv| Call::of(&argv).map_or(0, &measure)).sum()
     }
 
     fn watched(&self) -> impl Iterator<Item = Watch<Bytes>> {
@@ -215,9 +177,7 @@ impl Exec {
         let mut of_store = of_store.into_iter();
         let replies = self.queue.commands.into_iter().map(|command| match command {
             Queued::Answered(reply) => reply,
-            Queued::Data { .. } => {
-                of_store.next().expect("the store returns a reply for each command")
-            }
+            Queued::Data => of_store.next().expect("the store returns a reply for each command"),
         });
         Reply::Array(replies.collect())
     }

@@ -54,7 +54,7 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
 fn strangers_that_never_read_get_few_replies() {
     const STRANGERS: usize = 150;
     const BYTES_MAX: usize = STRANGERS * (64 << 10);
-    let requests = "COMMAND DOCS\r\nHELLO\r\nHELLO\r\nHELLO\r\n".repeat(200);
+    let requests = "COMMAND INFO\r\nHELLO\r\nHELLO\r\nHELLO\r\n".repeat(200);
     for port in [Port::Plain, Port::Sentinel] {
         live(&FaultyDisk::new(1), async |alone, _ended| {
             let address = listen_with_user(alone, port).await;
@@ -179,7 +179,7 @@ fn sentinel_port_tells_strangers_nothing_about_others() {
             ("SENTINEL SENTINELS mymaster", "*"),
             ("CLIENT LIST", "-NOAUTH"),
             ("CLIENT LIST ID 1", "-NOAUTH"),
-            ("COMMAND DOCS", "-NOAUTH"),
+            ("COMMAND INFO", "-NOAUTH"),
         ] {
             let answer = ask(&mut stranger, &format!("{request}\r\n")).await;
             assert!(answer.starts_with(expected), "{request}: {answer}");

@@ -6,7 +6,7 @@ use super::*;
 use crate::store::{Applying, SnapshotStep};
 
 const READING: Reading = Reading { clock_ms: 1, seed: 0 };
-const ALL: Read<'_> = Read::Keys { pattern: b"*" };
+const ALL: Search<'_> = Search::matching(b"*");
 
 fn apply_at(store: &mut Store, time_ms: u64, line: &str) {
     let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
@@ -45,7 +45,7 @@ fn search(
     mut change: impl FnMut(&mut Store),
 ) -> BTreeSet<String> {
     let id = store
-        .begin_search(READING, &Read::Keys { pattern: pattern.as_bytes() })
+        .begin_search(READING, Search::matching(pattern.as_bytes()))
         .expect("no deadline is past");
     let mut slices = 0;
     loop {
@@ -130,7 +130,7 @@ fn key_that_expires_during_a_search_is_found() {
 #[test]
 fn search_returns_no_keys_after_flushall() {
     let (mut store, _) = store_of(3_000);
-    let id = store.begin_search(READING, &ALL).expect("no deadline is past");
+    let id = store.begin_search(READING, ALL).expect("no deadline is past");
     assert_eq!(store.search_on(id, 1_000), None);
     apply(&mut store, "FLUSHALL");
     (0..500).for_each(|index| apply(&mut store, &format!("SET k{index} v")));
@@ -143,14 +143,14 @@ fn search_returns_no_keys_after_flushall() {
 #[test]
 fn searches_and_a_snapshot_do_not_disturb_each_other() {
     let (mut store, mut keys) = store_of(3_000);
-    let first = store.begin_search(READING, &ALL).expect("no deadline is past");
+    let first = store.begin_search(READING, ALL).expect("no deadline is past");
     let before = keys.clone();
     apply(&mut store, "DEL k1 k2 k3");
     apply(&mut store, "SET between v");
     ["k1", "k2", "k3"].iter().for_each(|key| assert!(keys.remove(*key)));
     keys.insert("between".to_owned());
     let (head, mut saved) = (store.begin_snapshot(), 0);
-    let second = store.begin_search(READING, &ALL).expect("no deadline is past");
+    let second = store.begin_search(READING, ALL).expect("no deadline is past");
     let mut loader = crate::store::Loader::new(head, 1);
     let (mut founds, mut index) = ([None, None], 0);
     while founds.iter().any(Option::is_none) || store.is_snapshotting() {
@@ -178,7 +178,7 @@ fn searches_and_a_snapshot_do_not_disturb_each_other() {
 #[test]
 fn search_of_a_disconnected_client_is_dropped() {
     let (mut store, _) = store_of(100);
-    let id = store.begin_search(READING, &ALL).expect("no deadline is past");
+    let id = store.begin_search(READING, ALL).expect("no deadline is past");
     store.end_search(id);
     assert!(store.keyspace.searches.is_empty());
 }
@@ -192,8 +192,8 @@ fn keys_of_one_slot_are_found_in_slices() {
     keys.iter().for_each(|key| apply(&mut store, &format!("SET {key} v")));
     let hash_slot = crate::command::hash_slot(b"a");
     for (count, least) in [(usize::MAX, 3_000), (2_500, 2_500), (1, 1), (0, 0)] {
-        let read = Read::KeysInSlot { hash_slot, count };
-        let id = store.begin_search(READING, &read).expect("no deadline is past");
+        let read = Search { hash_slot: Some(hash_slot), count_max: count, ..ALL };
+        let id = store.begin_search(READING, read).expect("no deadline is past");
         let mut next = 0;
         let found = loop {
             apply(&mut store, &format!("DEL {{a}}{next}"));

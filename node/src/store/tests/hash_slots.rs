@@ -1,7 +1,6 @@
 //! Tests hash slots with very many keys: each step stays short, and no key is lost.
 
 use super::*;
-use crate::command::operation::Read;
 use crate::store::hash_slot::{PART_RECORDS_MAX, work};
 
 /// Calls `SCAN` once. Returns the next cursor and the keys.
@@ -108,7 +107,7 @@ fn steps_stay_short_in_a_large_hash_slot() {
     assert!(scan <= TURN_MAX, "a step of SCAN looked at {scan} records");
 
     let reading = Reading { clock_ms: 1, seed: 0 };
-    let search = store.begin_search(reading, &Read::Keys { pattern: b"*" }).unwrap();
+    let search = store.begin_search(reading, Search::matching(b"*")).unwrap();
     let mut keys = 0;
     let mut found = loop {
         let found = store.search_on(search, ASKED);
@@ -248,7 +247,7 @@ fn figures_of_one_slot() {
             }
         }
         let reading = Reading { clock_ms: 1, seed: 0 };
-        let search = store.begin_search(reading, &Read::Keys { pattern: b"*:00*" }).unwrap();
+        let search = store.begin_search(reading, Search::matching(b"*:00*")).unwrap();
         let mut is_through = false;
         while !is_through {
             let began = Instant::now();

@@ -58,11 +58,9 @@ fn a_damaged_snapshot_is_refused() {
         assert!(load(head, &[bytes[..index].to_vec()]).is_err(), "cut at {index}");
     }
     assert!(decode(&[9; 41]).is_err());
-    assert!(decode(&[2; 40]).is_err());
+    assert!(decode(&[SnapshotHead::VERSION; 40]).is_err());
 }
 
-/// The state hash includes the store version, except for the first version. Older programs know no
-/// store versions and must compute the same hash.
 #[test]
 fn state_hash_includes_the_store_version() {
     let mut store = Store::new();
@@ -70,7 +68,6 @@ fn state_hash_includes_the_store_version() {
     let first = store.state_hash();
     store.set_version(0);
     assert_eq!((store.version(), store.state_hash()), (1, first));
-    assert!(!snapshot(&mut store, |_| {}).0.hashes_version);
     store.set_version(2);
     assert_ne!(store.state_hash(), first);
     check_state_hash(&mut store);

@@ -1,14 +1,57 @@
 //! Finds the longest common subsequence of two values, for `LCS`. If there are several, it is the
 //! same one as in Redis, because the table of lengths is read in the same order.
 
-use crate::command::operation::CommonSubsequence;
 use crate::resp::Reply;
+use crate::resp::number::integer;
+use crate::spec::{Access, Outcome, Since, Spec, keys, read, syntax_error};
+use crate::store::View;
 
+pub(super) const COMMANDS: &[Spec] = &[read("lcs", -3, Since(1), "readonly @string", lcs)
+    .keys_at(&[keys(1, 1, 1, "RO access")])
+    .slow()
+    .long_if(|keys, store| {
+        keys.take(2).map(|key| store.value_len(key)).product::<usize>() > LONG_CELLS
+    })];
+
+/// Another thread serves the command if the table of lengths has more cells than this.
+const LONG_CELLS: usize = 1 << 20;
 /// Maximum number of cells in the table of lengths. Redis allows 128 Mi, but this would block other
 /// clients for a second.
 const CELLS_MAX: usize = 16 << 20;
 
-pub(super) fn reply(one: &[u8], other: &[u8], query: &CommonSubsequence<'_>) -> Reply {
+/// Without `with_length` and `with_ranges`, the reply is the subsequence itself.
+#[derive(Default)]
+struct Query {
+    with_length: bool,
+    with_ranges: bool,
+    match_length_min: i64,
+    with_match_length: bool,
+}
+
+fn lcs(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
+    let mut query = Query::default();
+    let mut options = argv[3..].iter();
+    while let Some(option) = options.next() {
+        match option.to_ascii_lowercase().as_slice() {
+            b"idx" => query.with_ranges = true,
+            b"len" => query.with_length = true,
+            b"withmatchlen" => query.with_match_length = true,
+            b"minmatchlen" => {
+                let text = options.next().ok_or(syntax_error())?;
+                query.match_length_min = integer(text)?.max(0);
+            }
+            _ => return Err(syntax_error().into()),
+        }
+    }
+    if query.with_ranges && query.with_length {
+        let text = "ERR If you want both the length and indexes, please just use IDX.";
+        return Err(Reply::error(text).into());
+    }
+    let view = view.open()?;
+    Ok(reply(view.value(argv[1])?, view.value(argv[2])?, &query))
+}
+
+fn reply(one: &[u8], other: &[u8], query: &Query) -> Reply {
     let cells = (one.len() + 1).checked_mul(other.len() + 1);
     if cells.is_none_or(|cells| cells > CELLS_MAX) {
         return Reply::error(format!(

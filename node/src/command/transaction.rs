@@ -1,4 +1,6 @@
-//! Decodes and executes a transaction, which is one command in the log.
+//! The table entries of `MULTI` and its relatives, which `engine/transactions.rs` handles. This file
+//! also decodes and executes a transaction, which is one command in the log.
+//!
 //! `engine/transactions/queue.rs` encodes the queued commands, and [`Transaction::head`] encodes
 //! what is before them. The command consists of `MULTI`, the number of watched keys, the watched
 //! keys, and the queued commands. Each watched key is followed by the last log slot that was
@@ -8,12 +10,24 @@
 
 use rules::rule;
 
-use super::keyspace::KeyHash;
-use super::read::REPLY_BYTES_MAX;
-use super::{Reading, Store};
-use crate::command::{self, Spec};
+use super::execute::{find, write};
+use super::{Handler, Spec, TransactionStep as Step, carried};
 use crate::resp::Reply;
 use crate::resp::number::parse_u64;
+use crate::spec::keys;
+use crate::store::{MemoryIsFull, REPLY_BYTES_MAX, Reading, Store};
+
+const FLAGS: &str = "noscript loading stale fast allow_busy @transaction";
+const EXEC_FLAGS: &str = "noscript loading stale skip_slowlog @transaction";
+
+pub(super) const COMMANDS: &[Spec] = &[
+    Spec::new("multi", 1, FLAGS, Handler::Transaction(Step::Multi)),
+    Spec::new("exec", 1, EXEC_FLAGS, Handler::Transaction(Step::Exec)),
+    Spec::new("discard", 1, FLAGS, Handler::Transaction(Step::Discard)),
+    Spec::new("watch", -2, FLAGS, Handler::Transaction(Step::Watch))
+        .keys_at(&[keys(1, -1, 1, "RO")]),
+    Spec::new("unwatch", 1, FLAGS, Handler::Transaction(Step::Unwatch)),
+];
 
 /// The transaction aborts if `key` was changed after the log slot `slot`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +44,11 @@ pub struct Transaction<'a> {
 
 impl<'a> Transaction<'a> {
     pub const NAME: &'static [u8] = b"MULTI";
+
+    /// The reply to `EXEC` if none of the commands was executed.
+    pub fn discarded(because: &str) -> Reply {
+        Reply::error(format!("EXECABORT Transaction discarded because of: {because}"))
+    }
 
     /// Encodes the log command up to its queued commands.
     pub fn head<A: Clone + From<Vec<u8>>>(watches: &[Watch<A>]) -> Vec<A> {
@@ -73,58 +92,70 @@ impl<'a> Transaction<'a> {
     }
 }
 
-impl Store {
-    /// Executes all commands of a transaction in order, or none of them if a watched key was
-    /// changed. Continues after an error, as in Redis. Skips reads if `reply_wanted` is false.
-    pub(super) fn transaction(&mut self, seed: u64, argv: &[&[u8]], reply_wanted: bool) -> Reply {
-        let Some(Transaction { watches, commands }) = Transaction::read(argv) else {
-            return Reply::error("ERR the log contains a transaction that cannot be read");
-        };
-        for Watch { key, slot } in watches {
-            // `exists` removes an expired key. This is a change, so the transaction aborts.
-            self.exists(key);
-            let touched = self.keyspace.key_versions.last(KeyHash::of(key)) > slot;
-            if rule!(TouchedKeyAbortsTransaction, touched) {
-                return Reply::NullArray;
-            }
+/// Executes all commands of a transaction in order. Executes none of them if a watched key was
+/// changed, or if they exceed the memory limit together.
+pub(super) fn execute(store: &mut Store, seed: u64, argv: &[&[u8]], reply_wanted: bool) -> Reply {
+    let Some(Transaction { watches, commands }) = Transaction::read(argv) else {
+        return Reply::error("ERR the log contains a transaction that cannot be read");
+    };
+    for Watch { key, slot } in watches {
+        let touched = store.was_changed_after(key, slot);
+        if rule!(TouchedKeyAbortsTransaction, touched) {
+            return Reply::NullArray;
         }
-        let reading = Reading { clock_ms: self.time_ms, seed };
-        let (mut replies, mut bytes) = (Vec::new(), 0);
-        for argv in commands {
-            let is_read = command::check(argv).is_ok_and(Spec::is_read);
-            // A read changes nothing. Skip it if its reply is not needed or would be too long.
-            let is_skipped = is_read && (!reply_wanted || bytes >= REPLY_BYTES_MAX);
-            let reply = match is_read {
-                _ if is_skipped => Reply::Null,
-                true => self.read(reading, argv).expect("log time has passed no deadline"),
-                false => self.carry_out(argv),
-            };
-            let continues = !reply.is_error() || rule!(TransactionContinuesAfterError, true);
-            if reply_wanted {
-                bytes += reply.value_bytes();
-                replies.push(if is_skipped || bytes > REPLY_BYTES_MAX {
-                    let code = if is_read { "ERR" } else { "EXECDONE executed, but" };
-                    bytes = REPLY_BYTES_MAX;
-                    Reply::error(format!(
-                        "{code} this reply is left out, because the replies of this transaction \
-                         are longer than {REPLY_BYTES_MAX} bytes"
-                    ))
-                } else {
-                    reply
-                });
-            }
-            if !continues {
-                break;
-            }
-        }
-        Reply::Array(replies)
     }
+    let grows =
+        |argv: &&[&[u8]]| find(store, argv).is_ok_and(|spec| carried(spec, argv).0.may_grow);
+    let may_grow = commands.iter().any(grows);
+    let run = |store: &mut Store| execute_all(store, seed, commands, reply_wanted);
+    let reply = if may_grow { store.within_limit(run) } else { run(store) };
+    reply.unwrap_or_else(|_| Transaction::discarded(MemoryIsFull::TEXT))
+}
+
+/// Continues after the error of a command, as in Redis. Skips reads if `reply_wanted` is false.
+fn execute_all(
+    store: &mut Store,
+    seed: u64,
+    commands: Vec<&[&[u8]]>,
+    reply_wanted: bool,
+) -> Result<Reply, MemoryIsFull> {
+    let reading = Reading { clock_ms: store.time_ms(), seed };
+    let (mut replies, mut bytes) = (Vec::new(), 0);
+    for argv in commands {
+        let is_read = find(store, argv).is_ok_and(Spec::is_read);
+        // A read changes nothing. Skip it if its reply is not needed or would be too long.
+        let is_skipped = is_read && (!reply_wanted || bytes >= REPLY_BYTES_MAX);
+        let reply = match is_read {
+            _ if is_skipped => Reply::Null,
+            true => store.read(reading, argv).expect("log time has passed no deadline"),
+            false => write(store, argv)?,
+        };
+        store.check_memory()?;
+        let continues = !reply.is_error() || rule!(TransactionContinuesAfterError, true);
+        if reply_wanted {
+            bytes += reply.value_bytes();
+            replies.push(if is_skipped || bytes > REPLY_BYTES_MAX {
+                let code = if is_read { "ERR" } else { "EXECDONE executed, but" };
+                bytes = REPLY_BYTES_MAX;
+                Reply::error(format!(
+                    "{code} this reply is left out, because the replies of this transaction \
+                         are longer than {REPLY_BYTES_MAX} bytes"
+                ))
+            } else {
+                reply
+            });
+        }
+        if !continues {
+            break;
+        }
+    }
+    Ok(Reply::Array(replies))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::Applying;
     use super::*;
+    use crate::store::Applying;
 
     fn apply(store: &mut Store, slot: u64, time_ms: u64, argv: &[Vec<u8>]) -> Reply {
         let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
@@ -153,11 +184,9 @@ mod tests {
         apply(store, slot, 1, &argv) == Reply::NullArray
     }
 
-    /// With store version 1, a change of one key in four aborted this transaction.
     #[test]
     fn changes_of_keys_with_the_same_tag_abort_no_transaction() {
         let mut store = Store::new();
-        store.set_version(2);
         for slot in 10..200 {
             run(&mut store, slot, 1, &format!("SET {{t}}{slot} v"));
         }
@@ -165,19 +194,6 @@ mod tests {
         run(&mut store, 201, 1, "FLUSHALL");
         assert!(is_aborted(&mut store, 202, 200));
         assert!(!is_aborted(&mut store, 203, 201));
-    }
-
-    /// The table of changes has another layout since store version 2. So transactions abort if they
-    /// watched their keys before the version was raised.
-    #[test]
-    fn new_store_version_aborts_earlier_transactions() {
-        let mut store = Store::new();
-        run(&mut store, 10, 1, "SET {t}k v");
-        store.change_version(2, 11);
-        assert!(is_aborted(&mut store, 12, 9) && is_aborted(&mut store, 13, 10));
-        assert!(!is_aborted(&mut store, 14, 11));
-        store.change_version(3, 15);
-        assert!(!is_aborted(&mut store, 16, 14));
     }
 
     #[test]

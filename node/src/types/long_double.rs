@@ -14,7 +14,7 @@ const INFINITE: i32 = i32::MAX;
 /// A finite number has the value `mantissa` × 2^`exponent`. The top bit of the mantissa is set,
 /// except for zero and for very small numbers. The exponent of these is `EXPONENT_MIN`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LongDouble {
+pub(super) struct LongDouble {
     negative: bool,
     mantissa: u64,
     exponent: i32,
@@ -22,12 +22,12 @@ pub struct LongDouble {
 
 impl LongDouble {
     /// Maximum length of a formatted number: 2^16384 has 4 933 digits, and there may be a sign.
-    pub const LENGTH_MAX: usize = 4934;
+    pub(super) const LENGTH_MAX: usize = 4934;
 
     const ZERO: LongDouble = LongDouble { negative: false, mantissa: 0, exponent: EXPONENT_MIN };
 
     /// Returns `None` for an invalid text, and for numbers that are too large or too close to zero.
-    pub fn parse(text: &[u8]) -> Option<LongDouble> {
+    pub(super) fn parse(text: &[u8]) -> Option<LongDouble> {
         #[cfg(test)]
         PARSED.set(PARSED.get() + 1);
         if text.len() > TEXT_BYTES_MAX {
@@ -95,7 +95,7 @@ impl LongDouble {
     }
 
     /// Adds two numbers and rounds the result. Returns `None` if it is infinite or not a number.
-    pub fn plus(self, other: LongDouble) -> Option<LongDouble> {
+    pub(super) fn plus(self, other: LongDouble) -> Option<LongDouble> {
         let magnitude = |number: &LongDouble| (number.exponent, number.mantissa);
         let (small, large) =
             if magnitude(&self) < magnitude(&other) { (self, other) } else { (other, self) };
@@ -138,7 +138,7 @@ impl LongDouble {
     }
 
     /// Formats a finite number as Redis does: `%.17Lf` without trailing zeros.
-    pub fn to_text(&self) -> String {
+    pub(super) fn to_text(&self) -> String {
         const DECIMALS: u128 = 100_000_000_000_000_000;
         let (whole, fraction) = if self.exponent >= 0 {
             (decimal(self.mantissa, self.exponent as u32), 0)
@@ -317,7 +317,7 @@ impl Big {
 #[cfg(test)]
 thread_local! {
     /// Counts, in tests, how many numbers were parsed.
-    pub static PARSED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+    pub(crate) static PARSED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 #[cfg(test)]
 mod tests;

@@ -1,0 +1,58 @@
+//! Tests that refused commands do not get into the log.
+
+use super::TestNode;
+use crate::engine::clients::ClientId;
+use crate::store::STORE_VERSION_NEWEST;
+
+impl TestNode {
+    /// Sends commands that are separated by `; `. Returns the replies, and whether a slot was used.
+    fn run(&mut self, client: ClientId, lines: &str) -> (String, bool) {
+        let before = self.engine.first_unapplied();
+        for line in lines.split("; ") {
+            self.ask(client, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+        }
+        self.turn();
+        (self.read_text(client), self.engine.first_unapplied() > before)
+    }
+}
+
+#[test]
+fn invalid_write_does_not_get_into_the_log() {
+    let (mut node, client) = TestNode::single();
+    for line in [
+        "SET k v EX 0",
+        "SETEX k x v",
+        "GETEX k NX",
+        "MSET a 1 b",
+        "MSETNX a 1 b",
+        "SETRANGE k -1 v",
+        "DELEX k FOO v",
+        "INCRBY k x",
+        "DECRBY k -9223372036854775808",
+        "INCRBYFLOAT k x",
+        "EXPIRE k 1 GT LT",
+        "COPY k k",
+        "FLUSHALL now",
+        "ONCE 1 1 INCRBY k x",
+    ] {
+        let (reply, is_logged) = node.run(client, line);
+        assert!(reply.starts_with("-ERR") && !is_logged, "{line}: {reply}");
+    }
+    assert_eq!(node.run(client, "SET k v"), ("+OK\r\n".to_owned(), true));
+}
+
+#[test]
+fn command_of_a_later_store_version_is_refused_on_arrival() {
+    let (mut node, client) = TestNode::single();
+    let lines = ["SETNEXT k", "ONCE 1 1 SETNEXT k", "MULTI; SET j v; SETNEXT k; EXEC"];
+    let refusal = format!("-ERR 'setnext' needs store version {}", STORE_VERSION_NEWEST + 1);
+    for line in lines {
+        let (replies, is_logged) = node.run(client, line);
+        assert!(replies.contains(&refusal) && !is_logged, "{line}: {replies}");
+    }
+    node.engine.store.set_version(STORE_VERSION_NEWEST + 1);
+    for line in lines {
+        let (replies, is_logged) = node.run(client, line);
+        assert!(!replies.contains("-ERR") && is_logged, "{line}: {replies}");
+    }
+}

@@ -1,0 +1,139 @@
+//! Tests the limits that the store checks when it applies a command.
+
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+
+use super::*;
+use crate::command::Transaction;
+
+fn words(line: &str) -> Vec<Vec<u8>> {
+    line.split(' ').map(|word| word.as_bytes().to_vec()).collect()
+}
+
+fn run_at(store: &mut Store, slot: u64, argv: &[Vec<u8>]) -> Reply {
+    let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
+    store.apply(Applying { slot, time_ms: 1, seed: 0 }, &argv)
+}
+
+fn run(store: &mut Store, line: &str) -> Reply {
+    run_at(store, 1, &words(line))
+}
+
+fn leave_room(store: &mut Store, bytes: usize) {
+    let data_bytes_max = (store.memory_bytes() + bytes) as u64;
+    store.set_limits(Limits { data_bytes_max, value_bytes_max: 0 });
+}
+
+/// PITFALLS 42 and 66: `APPEND` and `SETRANGE` must not make a value longer than the limit.
+#[test]
+fn values_grow_to_a_limit() {
+    for (line, is_done) in [
+        ("APPEND k 67890", true),
+        ("APPEND k 678901", false),
+        ("SETRANGE k 9 x", true),
+        ("SETRANGE k 10 x", false),
+        ("SETRANGE new 10 x", false),
+        ("SETRANGE k 9223372036854775807 x", false),
+        ("SETRANGE k 10 ", true),
+    ] {
+        let mut store = Store::new();
+        store.set_limits(Limits { data_bytes_max: 0, value_bytes_max: 10 });
+        run(&mut store, "SET k 12345");
+        let before = store.state_hash();
+        assert_eq!(!run(&mut store, line).is_error(), is_done, "{line}");
+        assert!(is_done || store.state_hash() == before, "{line}");
+    }
+}
+
+#[test]
+fn write_beyond_the_memory_limit_changes_nothing() {
+    let mut store = Store::new();
+    run(&mut store, "SET k 1 EX 100");
+    leave_room(&mut store, 100);
+    let (before, long) = (store.state_hash(), "v".repeat(200));
+    for line in [
+        format!("SET k {long}"),
+        format!("GETSET new {long}"),
+        format!("APPEND k {long}"),
+        format!("MSET k 2 a 1 b {long} c 1"),
+        "SETRANGE new 200 x".to_owned(),
+        "INCRBYFLOAT k 1e4900".to_owned(),
+    ] {
+        let reply = run_at(&mut store, 2, &words(&line));
+        assert_eq!((reply.error_code(), store.state_hash()), (Some("OOM"), before), "{line}");
+    }
+    assert_eq!(run(&mut store, "INCRBYFLOAT k 0.5"), Reply::bulk("1.5"));
+}
+
+#[test]
+fn commands_that_add_no_data_work_above_the_memory_limit() {
+    let mut store = Store::new();
+    run(&mut store, "MSET a 1 b 2 c 3");
+    store.set_limits(Limits { data_bytes_max: 1, value_bytes_max: 0 });
+    for line in ["EXPIRE a 9", "RENAME a d", "SETNX b 1", "DEL b", "MULTI 0 2 DEL c", "FLUSHALL"] {
+        assert!(!run(&mut store, line).is_error(), "{line}");
+    }
+}
+
+#[test]
+fn write_beyond_the_memory_limit_uses_no_once_number() {
+    let mut store = Store::new();
+    run(&mut store, "ONCE OPEN");
+    leave_room(&mut store, 0);
+    assert_eq!(run(&mut store, "ONCE 1 1 INCR k").error_code(), Some("OOM"));
+    assert_eq!(run(&mut store, "MULTI 0 5 ONCE 1 1 INCR k").error_code(), Some("EXECABORT"));
+    leave_room(&mut store, 1_000);
+    assert_eq!(run(&mut store, "ONCE 1 1 INCR k"), Reply::Integer(1));
+}
+
+fn any_write(random: &mut SmallRng) -> Vec<Vec<u8>> {
+    let (key, other) = (random.random_range(0..300), random.random_range(0..300));
+    words(&match random.random_range(0..25) / 2 {
+        0 => format!("SET k{key} {other}"),
+        1 => format!("SET k{key} v EX {}", other + 1),
+        2 => format!("DEL k{key} k{other}"),
+        3 => format!("APPEND k{} {other}", key % 3),
+        4 => format!("SETRANGE k{} {} abc", key % 3, other % 9),
+        5 => format!("EXPIRE k{key} {}", other % 3),
+        6 => format!("PERSIST k{key}"),
+        7 => format!("RENAME k{key} k{other}"),
+        8 => format!("COPY k{key} new{other}"),
+        9 => format!("MSET k{key} 1 k{other} 2 k{key} 3"),
+        10 => "ONCE OPEN".to_owned(),
+        11 => format!("ONCE 1 {} INCR n", 1 + other % 3),
+        _ => "FLUSHALL".to_owned(),
+    })
+}
+
+/// Random transactions exceed the limit with their last command, while a snapshot and a search run.
+/// The store, the snapshot and the search must all be as if there had been no such transaction.
+#[test]
+fn transaction_beyond_the_memory_limit_is_undone_completely() {
+    for seed in 0..20 {
+        let mut random = SmallRng::seed_from_u64(seed);
+        let mut store = Store::new();
+        for line in ["ONCE OPEN", "ONCE 1 1 SET k0 first"] {
+            run(&mut store, line);
+        }
+        for key in 1..300 {
+            run(&mut store, &format!("SET k{key} {key} {}", ["KEEPTTL", "EX 50"][key % 2]));
+        }
+        leave_room(&mut store, 50_000);
+        let figures = |store: &Store| (store.state_hash(), store.memory_bytes(), store.len());
+        let before = figures(&store);
+        let search = store.begin_search(Reading { clock_ms: 1, seed: 0 }, Search::matching(b"*"));
+        let (head, chunks) = snapshot_in_steps(&mut store, 300, |store| {
+            let mut commands: Vec<_> = (0..12).map(|_| any_write(&mut random)).collect();
+            commands.push(words("SETRANGE k1 99999 x"));
+            let reply = run_at(store, 2, &Transaction::write(&[], &commands));
+            assert_eq!(reply.error_code(), Some("EXECABORT"), "seed {seed}");
+            assert_eq!(figures(store), before, "seed {seed}");
+        });
+        assert!(chunks.len() > 10, "only {} transactions", chunks.len());
+        assert_eq!(figures(&load(head, &chunks).expect("a valid snapshot")), before);
+        let found = store.search_on(search.expect("no key has expired"), usize::MAX);
+        let (reply, _) = found.expect("it is complete").expect("it is short").take_part();
+        assert!(reply.starts_with(b"*300\r\n"), "seed {seed}");
+        check_state_hash(&mut store);
+    }
+}

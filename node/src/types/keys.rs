@@ -1,0 +1,206 @@
+//! The commands that work on keys, whatever their values are.
+
+use super::long_double::split_sign;
+use crate::resp::Reply;
+use crate::resp::number::{integer, parse_i64};
+use crate::spec::{
+    Access, Estimate, OUT_OF_INT, Outcome, Since, Spec, container, help, key, keys, read, search,
+    syntax_error, write,
+};
+use crate::store::{Form, Parts, Search, Store, View};
+
+const SUM_OF_SHARDS: &str = "request_policy:multi_shard response_policy:agg_sum";
+
+pub(super) const COMMANDS: &[Spec] = &[
+    write("copy", -3, Since(1), "write denyoom @keyspace", copy)
+        .keys_at(&[key(1, "RO access"), key(2, "OW update")])
+        .estimated_by(estimate_copy),
+    read("dbsize", 1, Since(1), "readonly fast @keyspace", dbsize)
+        .tips("request_policy:all_shards response_policy:agg_sum"),
+    write("del", -2, Since(1), "write @keyspace", del)
+        .keys_at(&[keys(1, -1, 1, "RM delete")])
+        .tips(SUM_OF_SHARDS),
+    read("exists", -2, Since(1), "readonly fast @keyspace", exists)
+        .keys_at(&[keys(1, -1, 1, "RO")])
+        .tips(SUM_OF_SHARDS),
+    write("flushall", -1, Since(1), "write @keyspace @dangerous", flush)
+        .tips("request_policy:all_shards response_policy:all_succeeded"),
+    write("flushdb", -1, Since(1), "write @keyspace @dangerous", flush)
+        .tips("request_policy:all_shards response_policy:all_succeeded"),
+    search("keys", 2, Since(1), "readonly @keyspace @dangerous", |argv| {
+        Ok(Search::matching(argv[1]))
+    })
+    .tips("request_policy:all_shards nondeterministic_output_order"),
+    container("object", OBJECT),
+    read("randomkey", 1, Since(1), "readonly @keyspace", |_, view| {
+        Ok(view.open()?.random_key()?)
+    })
+    .tips("request_policy:all_shards nondeterministic_output")
+    .long_if(|_, store| may_have_many_expired_keys(store)),
+    write("rename", 3, Since(1), "write @keyspace", |argv, store| rename(argv, store, false))
+        .keys_at(&[key(1, "RW access delete"), key(2, "OW update")])
+        .estimated_by(estimate_copy),
+    write("renamenx", 3, Since(1), "write fast @keyspace", |argv, store| rename(argv, store, true))
+        .keys_at(&[key(1, "RW access delete"), key(2, "OW insert")])
+        .estimated_by(estimate_copy),
+    read("scan", -2, Since(1), "readonly @keyspace", scan)
+        .tips("nondeterministic_output request_policy:special")
+        .slow(),
+    read("touch", -2, Since(1), "readonly fast @keyspace", exists)
+        .keys_at(&[keys(1, -1, 1, "RO")])
+        .tips(SUM_OF_SHARDS),
+    read("type", 2, Since(1), "readonly fast @keyspace", |argv, view| {
+        Ok(Reply::status(view.open()?.find(argv[1])?.map_or("none", type_of)))
+    })
+    .keys_at(&[key(1, "RO")]),
+    write("unlink", -2, Since(1), "write fast @keyspace", del)
+        .keys_at(&[keys(1, -1, 1, "RM delete")])
+        .tips(SUM_OF_SHARDS),
+];
+
+const OBJECT: &[Spec] = &[
+    read("object|encoding", 3, Since(1), "readonly @keyspace", encoding)
+        .keys_at(&[key(2, "RO")])
+        .tips("nondeterministic_output"),
+    help("object|help", "loading stale @keyspace"),
+];
+
+fn type_of(_record: Parts<'_>) -> &'static str {
+    "string"
+}
+
+fn encoding(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
+    // A text of up to this length has the encoding `embstr`, as in Redis.
+    const EMBEDDED_BYTES_MAX: usize = 44;
+    let view = view.open()?;
+    let Some(Parts { form, value, .. }) = view.find(argv[2])? else { return Ok(Reply::Null) };
+    Ok(Reply::bulk(match form {
+        Form::Raw => "raw",
+        Form::Natural if parse_i64(value).is_some() => "int",
+        _ if value.len() <= EMBEDDED_BYTES_MAX => "embstr",
+        _ => "raw",
+    }))
+}
+
+fn dbsize(_argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
+    Ok(Reply::Integer(view.open()?.count(None)? as i64))
+}
+
+fn exists(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
+    let view = view.open()?;
+    let mut count = 0;
+    for key in &argv[1..] {
+        count += i64::from(view.find(key)?.is_some());
+    }
+    Ok(Reply::Integer(count))
+}
+
+/// `RANDOMKEY` may have to visit all expired keys that are still in memory.
+fn may_have_many_expired_keys(store: &Store) -> bool {
+    const MANY: usize = 4 * 1024;
+    store.len() > MANY && store.next_deadline_ms().is_some_and(|first| first <= store.time_ms())
+}
+
+fn del(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
+    let store = store.open()?;
+    Ok(Reply::Integer(argv[1..].iter().map(|key| i64::from(store.delete(key))).sum()))
+}
+
+/// `ASYNC` and `SYNC` make no difference: the memory is always freed later, in small steps.
+fn flush(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
+    match argv[1..] {
+        [] => {}
+        [mode] if mode.eq_ignore_ascii_case(b"async") || mode.eq_ignore_ascii_case(b"sync") => {}
+        _ => return Err(syntax_error().into()),
+    }
+    store.open()?.clear();
+    Ok(Reply::OK)
+}
+
+fn rename(argv: &[&[u8]], store: Access<&mut Store>, only_if_absent: bool) -> Outcome {
+    let (store, from, to) = (store.open()?, argv[1], argv[2]);
+    if !store.exists(from) {
+        return Err(Reply::error("ERR no such key").into());
+    }
+    if only_if_absent && store.exists(to) {
+        return Ok(Reply::Integer(0));
+    }
+    if from != to {
+        store.copy(from, to);
+        store.delete(from);
+    }
+    Ok(if only_if_absent { Reply::Integer(1) } else { Reply::OK })
+}
+
+fn copy(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
+    let mut replace = false;
+    let mut options = argv[3..].iter();
+    while let Some(option) = options.next() {
+        if option.eq_ignore_ascii_case(b"replace") {
+            replace = true;
+        } else if option.eq_ignore_ascii_case(b"db")
+            && let Some(text) = options.next()
+        {
+            let index = i32::try_from(integer(text)?);
+            if index.map_err(|_| Reply::error(OUT_OF_INT))? != 0 {
+                return Err(Reply::error("ERR DB index is out of range").into());
+            }
+        } else {
+            return Err(syntax_error().into());
+        }
+    }
+    if argv[1] == argv[2] {
+        return Err(Reply::error("ERR source and destination objects are the same").into());
+    }
+    let (store, from, to) = (store.open()?, argv[1], argv[2]);
+    let copies = store.exists(from) && (replace || !store.exists(to));
+    if copies {
+        store.copy(from, to);
+    }
+    Ok(Reply::Integer(copies.into()))
+}
+
+/// Copying a value into new memory takes four times as long as hashing it.
+fn estimate_copy(argv: &[&[u8]], store: &Store, ahead: usize) -> Estimate {
+    let longest_bytes = store.value_len(argv[1]).max(ahead);
+    let bytes = longest_bytes + store.value_len(argv[2]);
+    Estimate { steps: 4 * bytes / Estimate::STEP_BYTES, longest_bytes }
+}
+
+/// Maximum number of keys that one call of `SCAN` looks at. More would delay other clients.
+const SCAN_COUNT_MAX: usize = 10_000;
+
+fn scan(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
+    let cursor = cursor(argv[1]).ok_or(Reply::error("ERR invalid cursor"))?;
+    let (mut count, mut pattern, mut wanted_type) = (10, None, None);
+    let mut options = argv[2..].iter();
+    while let Some(option) = options.next() {
+        let value = *options.next().ok_or_else(syntax_error)?;
+        if option.eq_ignore_ascii_case(b"count") {
+            let asked = usize::try_from(integer(value)?).ok().filter(|asked| *asked > 0);
+            count = asked.ok_or_else(syntax_error)?.min(SCAN_COUNT_MAX);
+        } else if option.eq_ignore_ascii_case(b"match") {
+            pattern = (value != b"*").then_some(value);
+        } else if option.eq_ignore_ascii_case(b"type") {
+            wanted_type = Some(value);
+        } else {
+            return Err(syntax_error().into());
+        }
+    }
+    let has_type = |record: Parts<'_>| {
+        wanted_type.is_none_or(|wanted| wanted.eq_ignore_ascii_case(type_of(record).as_bytes()))
+    };
+    Ok(view.open()?.scan(cursor, count, pattern, has_type)?)
+}
+
+/// Parses the cursor of `SCAN` like C's `strtoul`, which Redis uses: `-1` is 2^64 − 1.
+fn cursor(text: &[u8]) -> Option<u64> {
+    let (negative, digits) = split_sign(text);
+    // `strtoul` returns zero for an empty text.
+    if text.is_empty() {
+        return Some(0);
+    }
+    digits.first().filter(|digit| digit.is_ascii_digit())?;
+    let value: u64 = std::str::from_utf8(digits).ok()?.parse().ok()?;
+    Some(if negative { value.wrapping_neg() } else { value })
+}
