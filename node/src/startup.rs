@@ -47,10 +47,26 @@ const RECOVERY_STACK_BYTES: usize = 8 << 20;
 const ANSWERS_LEAVE: Duration = Duration::from_millis(50);
 
 /// Creates the node's identity, its key and an empty journal. Run this only once for each node.
+/// After an error, for example on a disk that is too small, it can be run again.
 pub fn format(config: &NodeConfig) -> Result<identity::Public> {
     let public = identity::format(config)?;
-    let disk = RealDisk::create(config.data_dir.join(JOURNAL_DIR))?;
-    Journal::create(Arc::new(disk), journal_options(config), &[])?;
+    let (dir, journal_dir) = (&config.data_dir, config.data_dir.join(JOURNAL_DIR));
+    // A node may start as soon as the identity exists. Never remove the files of such a node: it
+    // needs the journal's folder, locks it, and counts its start before it promises anything.
+    let disk = RealDisk::create(&journal_dir).inspect_err(|_| {
+        if !journal_dir.exists() {
+            identity::undo_format(dir);
+        }
+    });
+    let disk: Arc<dyn Disk> = Arc::new(disk?);
+    let created = Journal::create(Arc::clone(&disk), journal_options(config), &[]);
+    if created.is_err() && identity::next_process(dir)?.starts == 1 {
+        identity::undo_format(dir);
+        let _ = std::fs::remove_dir_all(&journal_dir);
+    }
+    created.context(
+        "cannot create the journal: free disk space or correct the cause, then format again",
+    )?;
     Ok(public)
 }
 

@@ -6,6 +6,7 @@ mod broken_rules;
 mod copies;
 mod exactly_once;
 mod follower_reads;
+mod format_command;
 mod formats;
 mod installing;
 #[cfg(feature = "mutants")]

@@ -174,7 +174,7 @@ pub fn format(config: &NodeConfig) -> Result<Public, IdentityError> {
     let starts = encode_starts(&Process { starts: 0, nonce: 0, former: [0; FORMER_COUNT] });
     write_new(&dir.join(STARTS), &[&starts[..], &[0; SLOT_LEN as usize][..]].concat())?;
     let partial = dir.join(PARTIAL);
-    write_new(&partial, identity.to_file().as_bytes())?;
+    write_new(&partial, identity.to_file().as_bytes()).inspect_err(|_| undo_format(dir))?;
     let path = dir.join(IDENTITY);
     fs::rename(&partial, &path).map_err(io_error("rename the new identity file to", &path))?;
     sync_dir(dir)?;
@@ -183,6 +183,13 @@ pub fn format(config: &NodeConfig) -> Result<Public, IdentityError> {
         sync_dir(if parent.as_os_str().is_empty() { Path::new(".") } else { parent })?;
     }
     Ok(identity.public())
+}
+
+/// Removes the files of a [`format`] that has failed, so that it can be repeated. No process may have
+/// run on this directory. If a file stays, the next `format` names it.
+pub(crate) fn undo_format(dir: &Path) {
+    let _ = fs::remove_file(dir.join(IDENTITY));
+    let _ = fs::remove_file(dir.join(STARTS));
 }
 
 /// Reads the identity of this node, and checks that it matches the configuration.
@@ -355,11 +362,12 @@ fn refuse_used(dir: &Path) -> Result<(), IdentityError> {
     Ok(())
 }
 
+/// Creates a file, or leaves none behind.
 fn write_new(path: &Path, bytes: &[u8]) -> Result<(), IdentityError> {
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     let mut file = file.map_err(io_error("create", path))?;
-    file.write_all(bytes).map_err(io_error("write", path))?;
-    file.sync_all().map_err(io_error("sync", path))
+    let written = file.write_all(bytes).and_then(|()| file.sync_all());
+    written.inspect_err(|_| drop(fs::remove_file(path))).map_err(io_error("write", path))
 }
 
 fn sync_dir(dir: &Path) -> Result<(), IdentityError> {
@@ -378,7 +386,7 @@ const SLOT_LEN: u64 = 4096;
 /// entries.
 const STARTS_LEN: usize = 8 * (2 + FORMER_COUNT) + 4;
 /// Format version of an entry in the file `starts`. It is stored in two bytes: the version, and the
-/// version with all bits inverted. In files of the first release, both bytes are zero.
+/// version with all bits inverted.
 const STARTS_VERSION: u8 = 2;
 
 fn encode_starts(process: &Process) -> Vec<u8> {
@@ -395,13 +403,10 @@ fn encode_starts(process: &Process) -> Vec<u8> {
 fn decode_starts(slot: &[u8]) -> Result<Option<Process>, u8> {
     let (numbers, rest) = slot.split_at(STARTS_LEN - 4);
     match rest[4..6] {
-        [0, 0] => {}
         [version, turned] if version != !turned => return Ok(None),
         [version, _] if version > STARTS_VERSION => return Err(version),
         _ => {}
     }
-    // An entry that was never written has only zeros. It is invalid too, because the checksum of
-    // zeros is not zero.
     if rest[..4] != crc32fast::hash(numbers).to_le_bytes() {
         return Ok(None);
     }
