@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use monitoring::format::mebibytes;
+use monitoring::status::NodeStatus;
 
 use crate::cluster_state;
 use crate::digest;
@@ -130,35 +131,34 @@ async fn begin_trial(
     plan: &HostPlan,
     script: &str,
 ) -> Option<(NodeState, Error)> {
-    let lacked_memory = without_memory(run, plan).await.is_some();
+    let before = cluster_state::read_some(run.fleet, |host| host.id == plan.id).await;
+    let lacked_memory = before.statuses().any(NodeStatus::lacks_memory);
     if let Err(error) = start_again(run, member, script).await {
         return Some((NodeState::after(&error), error));
     }
     let deadline = Instant::now() + run.healthy_within;
-    let waited = wait_healthy::run(run).await;
-    // A node that was full before must not fail its trial, or no update would work in a full cluster.
-    if let Some(error) = without_memory(run, plan).await.filter(|_| !lacked_memory) {
-        return Some((NodeState::NotHealthy, error));
-    }
-    let error = waited.err()?;
-    let state = match wait_healthy::wait(run, deadline, |host| host.id == plan.id).await {
-        Ok(()) => NodeState::Healthy,
-        Err(own) => NodeState::after(&own),
+    let (statuses, error) = match wait_healthy::wait_for_all(run).await {
+        Ok(statuses) => (statuses, None),
+        Err(error) => match wait_healthy::wait(run, deadline, |host| host.id == plan.id).await {
+            Ok(own) => (own, Some(error)),
+            Err(own) => return Some((NodeState::after(&own), error)),
+        },
     };
-    Some((state, error))
+    // A node that was full before must not fail its trial, or no update would work in a full cluster.
+    match statuses.iter().find(|status| status.id == plan.id) {
+        Some(own) if own.lacks_memory() && !lacked_memory => {
+            Some((NodeState::NotHealthy, without_memory(plan, own)))
+        }
+        _ => error.map(|error| (NodeState::Healthy, error)),
+    }
 }
 
-/// Returns an error if the node reports that it has no memory for more data.
-async fn without_memory(run: &Run<'_>, plan: &HostPlan) -> Option<Error> {
-    let now = cluster_state::read_some(run.fleet, |host| host.id == plan.id).await;
-    let status = now.statuses().find(|status| status.lacks_memory())?;
+fn without_memory(plan: &HostPlan, status: &NodeStatus) -> Error {
     let [data, limit] = [status.store_bytes, status.store_limit_bytes].map(mebibytes);
-    Some(
-        Error::new(Kind::Remote, "the node had no memory for more data, so writes were refused")
-            .on(&*plan.name)
-            .because(format!("the data needs {data}, but the new limit is {limit}"))
-            .hint("raise `store_bytes_max`, or delete keys first"),
-    )
+    Error::new(Kind::Remote, "the node had no memory for more data, so writes were refused")
+        .on(&*plan.name)
+        .because(format!("the data needs {data}, but the new limit is {limit}"))
+        .hint("raise `store_bytes_max`, or delete keys first")
 }
 
 /// Writes the former addresses of a node into the log again, after a failed trial.

@@ -33,15 +33,20 @@ pub(crate) fn is_needed(plan: &Plan) -> bool {
 }
 
 pub(crate) async fn run(run: &Run<'_>) -> Result<()> {
+    wait_for_all(run).await.map(drop)
+}
+
+pub(crate) async fn wait_for_all(run: &Run<'_>) -> Result<Vec<NodeStatus>> {
     wait(run, Instant::now() + run.healthy_within, |host| run.takes_part(host.id)).await
 }
 
-/// Waits until the nodes of the hosts that `which` accepts are healthy. Ignores all other nodes.
+/// Waits until the nodes of the hosts that `which` accepts are healthy, and returns their statuses.
+/// Ignores all other nodes.
 pub(crate) async fn wait(
     run: &Run<'_>,
     deadline: Instant,
     which: impl Fn(&hosts::Host) -> bool,
-) -> Result<()> {
+) -> Result<Vec<NodeStatus>> {
     let mut good = 0;
     let mut chosen_before = None;
     let (mut said, mut has_waited) = (String::new(), false);
@@ -68,7 +73,7 @@ pub(crate) async fn wait(
                 let names = names.collect::<Vec<_>>().join(", ");
                 run.progress.step("cluster", format!("caught up: {names}"));
             }
-            return Ok(());
+            return Ok(readings.into_iter().filter_map(|(_, status)| status).collect());
         }
         let now = unmet.join("; ");
         if now != said && !now.is_empty() {
