@@ -157,7 +157,8 @@ fn refused_recover_leaves_the_last_node_running(site: &Site, inventory: &Path) {
 
 /// Returns the only command that `status` suggests. `start` must refuse, and lead to that command.
 fn next_step_of_unfinished_restore(site: &Site, inventory: &Path) -> String {
-    let said = site.ctl(inventory, &["start"]).expect(7).says("was interrupted on this host");
+    let said =
+        site.ctl(inventory, &["start", "-n", "n3"]).expect(7).says("was interrupted on this");
     assert_eq!(said.suggested(), ["status"], "{said:?}");
     let said = site.ctl(inventory, &["status"]).expect(5).says("has begun, but has not finished");
     let [command] = &said.suggested()[..] else { panic!("{said:?}") };

@@ -39,7 +39,7 @@ fn pitfall_89_failed_step_is_reported_with_its_host() {
         let said = site.ctl(inventory, &["up", "--settle", "120s"]).expect(9);
         assert!(said.stderr.contains("n3"), "{}", said.stderr);
         assert!(said.stderr.contains("7380"), "the node's message is missing: {}", said.stderr);
-        said.says("the same command continues after them");
+        said.says("the completed steps stay in effect").says("the same command");
         site.lab.output("n3", "kill $(pidof python3)").unwrap();
     } else {
         crate::skipped("a taken port, as there is no python3 to take it");

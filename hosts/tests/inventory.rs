@@ -175,7 +175,7 @@ fn two_spellings_of_one_address_are_one_machine() {
         + &host(2, "fd00:0:0:0:0:0:0:12");
     let said = complaints(&text);
     assert!(said.contains("hosts n1 and n2 would both listen on port"), "{said}");
-    assert!(said.contains("address = \"fd00:0:0:0:0:0:0:12\""), "the line is shown: {said}");
+    assert!(said.contains("--> mine.toml:8:1"), "the error is not at the second host: {said}");
 }
 
 #[test]

@@ -161,7 +161,7 @@ impl Ended {
     pub fn publish(&self, folder: &Path, context: &Context) -> Result<()> {
         let path: PathBuf = folder.join(format!("chaos-{}.html", self.seed));
         let path = std::path::absolute(&path).unwrap_or(path);
-        write_atomically(&path, &self.report.html())?;
+        write_atomically(&path, self.report.html())?;
         let Report { outcome, verdict, numbers, strikes, problems, .. } = &self.report;
         let numbers: Vec<String> =
             numbers.iter().map(|(value, name, _)| format!("{name} {value}")).collect();

@@ -282,7 +282,7 @@ impl StatusReader {
         let has_drift = rows.iter().any(|row| row.version_drift);
         for (host, row) in self.hosts.iter().zip(rows) {
             let is_down = row.state == State::Down;
-            if !is_down && !(has_drift && row.via.is_some()) {
+            if !(is_down || has_drift && row.via.is_some()) {
                 continue;
             }
             let Ok(session) = session(host, &self.sessions).await else { continue };

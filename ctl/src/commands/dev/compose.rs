@@ -71,7 +71,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     write_nodes(&inventory, &out, &node)?;
     write_image(&out, &node, &ctl)?;
     write_atomically(&out.join("inventory.toml"), &inventory.text)?;
-    write_atomically(&out.join("docker-compose.yml"), &compose::project(&project))?;
+    write_atomically(&out.join("docker-compose.yml"), compose::project(&project))?;
     let out = args.out.display();
     context.ui.say(format!("wrote {servers} nodes and {clients} clients to {out}"));
     context.ui.hint(format!(
@@ -116,12 +116,12 @@ fn write_nodes(inventory: &Inventory, out: &Path, program: &Path) -> Result<()> 
             .map_err(|problems| Error::usage("cannot write node.toml").because(problems))?;
         // Write the trace to stderr too, so that `docker logs` shows it.
         node.trace.stderr = true;
-        write_atomically(&folder.join("node.toml"), &node.to_toml())?;
+        write_atomically(&folder.join("node.toml"), node.to_toml())?;
         // The commands `format` and `identity` run outside the container. So they need the path of
         // the data on this machine.
         let outside = folder.join("node.outside.toml");
         node.data_dir.clone_from(&data);
-        write_atomically(&outside, &node.to_toml())?;
+        write_atomically(&outside, node.to_toml())?;
         if fs::read_dir(&data).map_err(file_error("read", &data))?.next().is_none() {
             run_node_program(program, "format", &outside)?;
         }
