@@ -28,9 +28,13 @@ use crate::error::{Error, Kind, Result};
 /// The text must not contain `!`, `\` or line breaks, because each login shell treats them
 /// differently. A restricted login shell refuses the path `/bin/sh`, so the second part runs `sh`
 /// by its name.
+///
+/// If the first part failed after it has begun, the second part would run the rest of stdin as
+/// commands of the login account. This rest may be a file with data of clients. So the outer shell
+/// always succeeds. It stays under the login account, so the account of the node cannot kill it.
 macro_rules! read_commands {
     () => {
-        "'while read -r s; do eval \"$s\"; done; echo no-command-arrived'"
+        "'(while read -r s; do eval \"$s\"; done; echo no-command-arrived); exit 0'"
     };
 }
 const LOGIN_COMMAND: &str =
@@ -77,7 +81,7 @@ impl Marks {
     /// `command` under the account that owns `folders`. The caller sends the input of the command
     /// after them.
     ///
-    /// The line replaces the login shell. Otherwise, if the command ends early, the login shell
+    /// The line replaces the shell that reads it. Otherwise, if the command ends early, this shell
     /// would run the rest of the input as commands.
     fn first_lines(
         &self,
@@ -334,6 +338,7 @@ impl Session {
 #[cfg(test)]
 mod tests {
     use std::io::Write;
+    use std::os::unix::fs::PermissionsExt;
     use std::path::Path;
     use std::process::Stdio;
 
@@ -385,6 +390,23 @@ mod tests {
         let said = String::from_utf8_lossy(&said).into_owned();
         let own = |(output, status): (&str, &str)| (output.to_owned(), status.to_owned());
         (marks.split(&said).map(own), said)
+    }
+
+    /// The account of the node makes its folder unsafe, or kills the shell that it owns.
+    #[test]
+    fn input_of_a_failed_command_is_not_run_by_the_login() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::set_permissions(&folder, PermissionsExt::from_mode(0o777)).unwrap();
+        let folders = [folder.path().to_owned()];
+        let refused = Marks::new().first_lines("cat", Duration::from_secs(60), None, &folders);
+        let killed = run_as_owner(&[], "kill -9 $$") + "\n";
+        for first_lines in [refused, killed] {
+            let input = folder.path().join("input");
+            std::fs::write(&input, first_lines + "echo the data was run\n").unwrap();
+            let mut login = std::process::Command::new("sh");
+            login.args(["-c", LOGIN_COMMAND]).stdin(std::fs::File::open(input).unwrap());
+            assert_eq!(String::from_utf8_lossy(&login.output().unwrap().stdout), "");
+        }
     }
 
     #[test]
