@@ -18,6 +18,9 @@ use crate::foreign_files;
 const ENDING: &str = ".paxos";
 /// Number of characters of the time in the name of a backup, for example 20261221T140211Z.
 const STAMP_LEN: usize = 16;
+/// Maximum memory for the check of a backup. The check keeps no keys, so only a forged file needs
+/// more.
+const CHECK_KIB_MAX: u32 = 1536 << 10;
 
 /// Returns a new file name. It contains the time, so backups that are sorted by name are in the
 /// order of their age.
@@ -91,7 +94,9 @@ pub async fn check(
     path: &Path,
 ) -> Result<Option<BackupFacts>> {
     let Some(release) = releases.get(std::env::consts::ARCH) else { return Ok(None) };
-    let mut program = tokio::process::Command::new(&release.path);
+    let mut program = tokio::process::Command::new("/bin/sh");
+    let limited = format!("ulimit -c 0; ulimit -d {CHECK_KIB_MAX} 2>/dev/null; exec \"$@\"");
+    program.args(["-c", &limited, "sh"]).arg(&release.path);
     program.args(["backup", "check"]).arg(path).stdin(Stdio::null()).kill_on_drop(true);
     let doing = format!("read the backup {}", path.display());
     let output = program.output().await.map_err(internal(&doing))?;
@@ -155,6 +160,19 @@ mod tests {
             std::fs::remove_file(foreign).unwrap();
         }
         assert_eq!(surplus(&new, "demo", 2).unwrap(), [] as [PathBuf; 0]);
+    }
+
+    #[tokio::test]
+    async fn check_of_a_backup_has_a_memory_limit() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("paxos-node");
+        std::fs::write(&path, "#!/bin/sh\nulimit -d >&2; exit 1\n").unwrap();
+        std::fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o755))
+            .unwrap();
+        let release = Release { path, digest: String::new(), bytes: 0 };
+        let releases = BTreeMap::from([(std::env::consts::ARCH.to_owned(), release)]);
+        let error = check(&releases, Path::new("forged.paxos")).await.unwrap_err();
+        assert_eq!(error.causes[1], CHECK_KIB_MAX.to_string());
     }
 
     #[test]

@@ -2,7 +2,10 @@
 //! of the operator, and must notice a changed node program.
 
 use std::fs;
+use std::io::{ErrorKind, Read, Write};
+use std::net::TcpListener;
 
+use crate::inventory::paxosctl;
 use crate::lab_site::{Site, eventually};
 
 #[test]
@@ -18,6 +21,31 @@ fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
     site.ctl(inventory, &["up", "--dry-run"])
         .expect(3)
         .says("the host sent a longer output than 16 MiB");
+}
+
+#[test]
+fn redirect_to_an_address_outside_the_inventory_is_not_followed() {
+    let [node, victim] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let moved = format!("-MOVED 1 {}\r\n", victim.local_addr().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("mine.toml");
+    let inventory = format!(
+        "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"n1\"\nid = 1\n\
+         address = \"127.0.0.1\"\nclient_port = {}\n[security]\nclients = \"open\"\n",
+        node.local_addr().unwrap().port()
+    );
+    fs::write(&path, inventory).unwrap();
+    std::thread::spawn(move || {
+        for mut client in node.incoming().map_while(Result::ok).take(20) {
+            let _ = client.read(&mut [0; 512]).and_then(|_| client.write_all(moved.as_bytes()));
+        }
+    });
+    victim.set_nonblocking(true).unwrap();
+    for command in [&["call", "GET", "k"][..], &["import", "redis://127.0.0.1:1"]] {
+        let said = paxosctl(&[&["-i", path.to_str().unwrap()], command].concat());
+        assert_eq!(victim.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
+        said.says("in the inventory");
+    }
 }
 
 /// The host sends codes that write to the clipboard, clear the screen and forge a line.

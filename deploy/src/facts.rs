@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use monitoring::format::harmless;
 use monitoring::status::{self, NodeStatus};
@@ -112,13 +112,26 @@ pub enum Data {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     pub id: u32,
+    #[serde(deserialize_with = "read_hex")]
     pub cluster_uuid: String,
+    #[serde(deserialize_with = "read_hex")]
     pub incarnation: String,
+    #[serde(deserialize_with = "read_hex")]
     pub public_key: String,
     /// The newest store version that the program supports. `None` if the release is too old to
     /// report it.
     #[serde(default)]
     pub store_version_newest: Option<u32>,
+}
+
+/// Reads hex digits, which `-` may separate. The parts of an identity go into files and arguments on
+/// other hosts. So a host must not send a path or an option instead.
+fn read_hex<'a, D: Deserializer<'a>>(from: D) -> Result<String, D::Error> {
+    let text = String::deserialize(from)?;
+    if text.starts_with('-') || !text.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-') {
+        return Err(serde::de::Error::custom("an identity may contain only hex digits"));
+    }
+    Ok(text)
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -403,8 +416,15 @@ data_disk 1000 500 -
         }
     }
 
-    /// The account of the node writes `; reboot` into `node.toml`, and the hint says how to move the
-    /// data as root.
+    #[test]
+    fn identity_of_a_host_is_no_option_or_path_on_other_hosts() {
+        for (own, forged) in [("1f", "--config=/tmp/x"), ("ab", "-c"), ("c0", r"c0\nid = 7")] {
+            let said = FORMATTED.replace(&format!("\"{own}\""), &format!("\"{forged}\""));
+            assert_eq!(parse(&said).unwrap().identity(), None, "{forged}");
+        }
+    }
+
+    /// For example, the account of the node writes `; reboot` into `node.toml`.
     #[test]
     fn words_of_a_host_add_no_command_to_a_hint() {
         let said = "arch x86_64\ndata_left_in /x; reboot\nbackup backup-x'`id`\nuser $(id)\n\
@@ -413,6 +433,7 @@ data_disk 1000 500 -
         assert_eq!(facts.data_left_in.unwrap(), "/x__reboot");
         assert_eq!((&*facts.backup.unwrap(), &*facts.user), ("backup-x__id_", "__id_"));
         assert_eq!(facts.data_disk.unwrap().mount.at, "/_id");
+        assert_eq!(harmless("-Hevil-host"), "_Hevil-host");
     }
 
     #[test]

@@ -19,7 +19,8 @@ const UNMOUNTED: &str = "unmounted";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trouble {
     pub cause: String,
-    pub remedy: String,
+    /// A constant text, because a host must not choose the words of a command for root.
+    pub remedy: &'static str,
 }
 
 impl Mount {
@@ -38,23 +39,19 @@ impl Mount {
                 format!(
                     "the disk for {folder} is not mounted at {at}, where /etc/fstab expects it"
                 ),
-                format!("run `mount {at}` as root on the host"),
+                "run `mount -a` as root on the host",
             )
         } else if has("ro") {
             (
                 format!("{folder} is read-only: {at} is mounted with the option `ro`"),
-                format!(
-                    "run `mount -o remount,rw {at}` as root on the host. If `dmesg` shows disk \
-                     errors, the kernel has made the disk read-only: replace the disk"
-                ),
+                "run `mount -o remount,rw MOUNT_POINT` as root on the host. If `dmesg` shows disk \
+                 errors, the kernel has made the disk read-only: replace the disk",
             )
         } else if runs && has("noexec") {
             (
                 format!("no program can run in {folder}: {at} is mounted with the option `noexec`"),
-                format!(
-                    "run `mount -o remount,exec {at}` as root on the host and remove `noexec` from \
-                     /etc/fstab, or choose another deploy_dir in the inventory"
-                ),
+                "run `mount -o remount,exec MOUNT_POINT` as root on the host and remove `noexec` \
+                 from /etc/fstab, or choose another deploy_dir in the inventory",
             )
         } else {
             return None;
@@ -67,6 +64,12 @@ impl Mount {
 /// node's program.
 pub fn of(host: &Host) -> [(String, bool); 2] {
     [(host.deploy_dir.display().to_string(), true), (host.data_dir.display().to_string(), false)]
+}
+
+/// Returns the login account for a suggested command. The name does not come from the host, because
+/// a host must not choose the words of a command for root.
+pub(crate) fn login_in_hints(host: &Host) -> &str {
+    host.ssh.user.as_deref().unwrap_or("ACCOUNT")
 }
 
 /// Returns the shell function `data_names`, which lists the files of the node in a data folder. It

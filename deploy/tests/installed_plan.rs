@@ -196,7 +196,7 @@ fn a_start_uses_what_is_installed() {
     let mount = Mount { at: "/var/lib/paxos".to_owned(), options: "unmounted".to_owned() };
     world.of(2).data_disk = Some(Disk { total_bytes: 9, free_bytes: 9, free_inodes: 9, mount });
     let error = start(&world).unwrap_err();
-    assert!(error.hint.as_ref().unwrap().contains("run `mount /var/lib/paxos`"), "{error:?}");
+    assert!(error.hint.as_ref().unwrap().contains("run `mount -a`"), "{error:?}");
     (world.of(2).data, world.of(2).data_disk) = (data, None);
 
     world.of(2).current = None;
@@ -263,6 +263,7 @@ fn data_left_in_a_former_folder_is_found() {
     let mut world = World::running();
     world.of(2).data = Data::Blank;
     world.of(2).data_left_in = Some("/old".to_owned());
-    let hint = "mv /old /var/lib/paxos'`, then `paxosctl up -n n2`";
+    // The host has chosen the path `/old`, so the command must not contain it.
+    let hint = "--as-node -- 'cp -a OLD/. /var/lib/paxos && sync && rm OLD/identity'`";
     refused(&world, &["n2", "is still in /old"], hint);
 }

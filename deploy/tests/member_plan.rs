@@ -312,7 +312,7 @@ fn harmful_change_is_refused_with_a_solution() {
 
     let mut world = serving();
     world.of(4).data = Data::Unread { files: 7 };
-    refuses(add(&world, "n4"), Kind::Guard, &["7 files", "mv /var/lib/paxos"]);
+    refuses(add(&world, "n4"), Kind::Guard, &["7 files", "--as-node -- 'cd /var/lib/paxos &&"]);
     world.of(4).data =
         Data::Identity(deploy::facts::Identity { cluster_uuid: "ff".to_owned(), ..identity(4) });
     refuses(add(&world, "n4"), Kind::Guard, &["cluster ff"]);

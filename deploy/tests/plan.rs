@@ -279,7 +279,11 @@ fn a_host_that_lost_its_deploy_dir_is_installed_again() {
     // All hosts have lost their deploy folders. So no host can show that the data belongs to the
     // cluster of the inventory.
     [1, 3].into_iter().for_each(|id| lose(&mut world, id));
-    refused(&world, &["n1", UUID, "no other host"], "touch /opt/paxos/inventory.toml");
+    refused(
+        &world,
+        &["n1", UUID, "no other host"],
+        "--as-node -- 'mkdir -p /opt/paxos && touch /opt/paxos/inventory.toml'",
+    );
     let hosts: Vec<&hosts::Host> = world.inventory.hosts.iter().collect();
     plan::stop(&world.inventory, &hosts, &world.facts, Quorum::MayBeLost, true).unwrap_err();
     world.of(1).files.insert("inventory.toml".to_owned(), digest::of_bytes(b""));
@@ -357,7 +361,7 @@ fn a_node_that_is_down_needs_folders_that_work() {
     world.of(2).data_disk = Some(disk);
     world.plan().unwrap();
     world.of(2).process = None;
-    refused(&world, &["n2", "/data is mounted with the option `ro`"], "remount,rw /data");
+    refused(&world, &["n2", "/data is mounted with the option `ro`"], "remount,rw MOUNT_POINT");
 }
 
 #[test]

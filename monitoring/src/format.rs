@@ -41,7 +41,9 @@ pub fn mebibytes(bytes: u64) -> String {
 /// from hosts, and the user may copy such a command into a shell. An attacker may control a host.
 pub fn harmless(word: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "-_./:@%+,".contains(c);
-    word.chars().map(|c| if is_plain(c) { c } else { '_' }).collect()
+    // A word that begins with `-` would be an option.
+    let replace = |(at, c)| if is_plain(c) && (at, c) != (0, '-') { c } else { '_' };
+    word.char_indices().map(replace).collect()
 }
 
 /// Reads the name of a node from an answer of a host.

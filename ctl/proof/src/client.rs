@@ -31,6 +31,8 @@ pub enum CommandResult {
 pub struct Target {
     /// The addresses of the nodes as `host:port`.
     pub nodes: Vec<String>,
+    /// The only addresses to which the client follows a redirect. `None` allows all addresses.
+    pub redirects: Option<Vec<String>>,
     /// User name and password.
     pub credentials: Option<(String, String)>,
     /// Timeout for each connection attempt and for each reply.
@@ -40,7 +42,7 @@ pub struct Target {
 impl Target {
     /// Returns a target for a cluster without authentication.
     pub fn open(nodes: Vec<String>) -> Target {
-        Target { nodes, credentials: None, patience: Duration::from_secs(5) }
+        Target { nodes, redirects: None, credentials: None, patience: Duration::from_secs(5) }
     }
 }
 
@@ -50,7 +52,7 @@ pub struct Client {
     target: Target,
     /// Address for the next connection: a node of `target`, or the node that the last `-MOVED`
     /// named.
-    pub(crate) address: String,
+    address: String,
     next_node: usize,
     pub(crate) connection: Option<Connection>,
 }
@@ -104,9 +106,10 @@ impl Client {
         let (mut redirected, mut moved_to, mut cut_off) = (Vec::new(), None, false);
         let pipeline = pending.iter().map(|index| &commands[*index]);
         let mut lost = connection.send_all(pipeline).await.err().map(|lost| lost.word());
+        let mut kept = 0;
         for &index in pending {
             let reply = match lost {
-                None => connection.receive().await.map_err(|lost| lost.word()),
+                None => connection.receive_more(&mut kept).await.map_err(|lost| lost.word()),
                 Some(why) => Err(why),
             };
             match reply {
@@ -127,7 +130,7 @@ impl Client {
             }
         }
         match moved_to {
-            Some(address) => self.address = address,
+            Some(address) => self.follow(address),
             None if lost.is_some() || cut_off => self.turn_to_next_node(),
             None => self.connection = Some(connection),
         }
@@ -162,10 +165,29 @@ impl Client {
         Ok(connection)
     }
 
+    /// Follows a redirect. If the address is not allowed, tries the next node instead.
+    pub(crate) fn follow(&mut self, address: String) {
+        let allowed = match &self.target.redirects {
+            Some(known) => find_redirect(known, &address).cloned(),
+            None => Some(address),
+        };
+        match allowed {
+            Some(address) => self.address = address,
+            None => self.turn_to_next_node(),
+        }
+    }
+
     pub(crate) fn turn_to_next_node(&mut self) {
         self.next_node = (self.next_node + 1) % self.target.nodes.len();
         self.address = self.target.nodes[self.next_node].clone();
     }
+}
+
+/// Returns the address in `known` that a redirect names. A hostile node could name any other address,
+/// which would then get the password and the command. Redirects have no brackets around IPv6
+/// addresses.
+pub fn find_redirect<'a>(known: &'a [String], moved_to: &str) -> Option<&'a String> {
+    known.iter().find(|address| address.replace(['[', ']'], "") == moved_to)
 }
 
 /// Returns true if the client should try another node after this error. A node without a quorum may

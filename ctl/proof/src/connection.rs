@@ -10,6 +10,9 @@ use tokio::time::timeout;
 
 use crate::resp::{self, Garbled, Reply};
 
+/// Maximum memory for the replies to one pipeline.
+const PIPELINE_BYTES_MAX: usize = 1 << 30;
+
 /// Why a connection can no longer be used. Commands without a reply have an unknown outcome.
 #[derive(Debug, thiserror::Error)]
 pub enum Lost {
@@ -81,6 +84,17 @@ impl Connection {
         }
     }
 
+    /// Returns the next reply of a pipeline whose replies the caller keeps. `kept` counts their
+    /// memory, in bytes.
+    pub(crate) async fn receive_more(&mut self, kept: &mut usize) -> Result<Reply, Lost> {
+        let reply = self.receive().await?;
+        *kept += reply.memory_bytes();
+        if *kept > PIPELINE_BYTES_MAX {
+            return Err(resp::too_long().into());
+        }
+        Ok(reply)
+    }
+
     pub async fn send_all<'a>(
         &mut self,
         commands: impl IntoIterator<Item = &'a Command>,
@@ -94,8 +108,9 @@ impl Connection {
     pub async fn call_all(&mut self, commands: &[Command]) -> Result<Vec<Reply>, Lost> {
         self.send_all(commands).await?;
         let mut replies = Vec::with_capacity(commands.len());
+        let mut kept = 0;
         for _ in commands {
-            replies.push(self.receive().await?);
+            replies.push(self.receive_more(&mut kept).await?);
         }
         Ok(replies)
     }

@@ -7,8 +7,11 @@ use bytes::{Buf, Bytes, BytesMut};
 
 /// Maximum nesting depth of arrays. Redis never sends deeper arrays.
 const DEPTH_MAX: usize = 16;
-/// Maximum length of a bulk string or an array. The parser rejects a longer one at once.
-const LENGTH_MAX: i64 = 512 << 20;
+/// Maximum length of a reply. A node sends at most half as many bytes of values.
+const REPLY_BYTES_MAX: usize = 128 << 20;
+/// Maximum number of elements in all arrays of a reply. An element needs three bytes in the reply,
+/// but much more memory.
+const ELEMENTS_MAX: usize = 1 << 23;
 
 /// A reply of the server. A boolean of RESP3 becomes an integer, and a map of RESP3 becomes an
 /// array of keys and values.
@@ -29,6 +32,16 @@ impl Reply {
             Reply::Error(text) => Some(text.split(' ').next().unwrap_or(text)),
             _ => None,
         }
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        size_of::<Reply>()
+            + match self {
+                Reply::Simple(text) | Reply::Error(text) => text.len(),
+                Reply::Bulk(bytes) => bytes.len(),
+                Reply::Array(elements) => elements.iter().map(Reply::memory_bytes).sum(),
+                Reply::Integer(_) | Reply::Nil => 0,
+            }
     }
 
     /// Returns the address in the error reply `-MOVED <hash slot> <host:port>`.
@@ -60,16 +73,14 @@ pub fn encode(out: &mut BytesMut, arguments: &[impl AsRef<[u8]>]) {
 /// Removes one reply from the front of `input`. Returns `None` if the reply is incomplete, and
 /// leaves `input` unchanged.
 pub fn take(input: &mut BytesMut) -> Result<Option<Reply>, Garbled> {
-    let mut cursor = Cursor { bytes: input, at: 0 };
+    let mut cursor = Cursor { bytes: input, at: 0, elements: 0 };
     match cursor.reply(0) {
         Ok(reply) => {
             let consumed = cursor.at;
             input.advance(consumed);
             Ok(Some(reply))
         }
-        Err(None) if input.len() > 2 * LENGTH_MAX as usize => {
-            Err(Garbled("a reply that is too long".to_owned()))
-        }
+        Err(None) if input.len() > REPLY_BYTES_MAX => Err(too_long()),
         Err(None) => Ok(None),
         Err(Some(garbled)) => Err(garbled),
     }
@@ -78,6 +89,8 @@ pub fn take(input: &mut BytesMut) -> Result<Option<Reply>, Garbled> {
 struct Cursor<'a> {
     bytes: &'a [u8],
     at: usize,
+    /// Number of elements that the arrays have announced so far.
+    elements: usize,
 }
 
 impl<'a> Cursor<'a> {
@@ -112,6 +125,10 @@ impl<'a> Cursor<'a> {
 
     fn array(&mut self, length: Option<usize>, depth: usize) -> Parsed<Reply> {
         let Some(length) = length else { return Ok(Reply::Nil) };
+        self.elements += length;
+        if self.elements > ELEMENTS_MAX {
+            return Err(Some(too_long()));
+        }
         // Do not reserve memory for all elements, because the server may announce many and send
         // none.
         let elements = (0..length).map(|_| self.reply(depth + 1));
@@ -124,6 +141,10 @@ impl<'a> Cursor<'a> {
         self.at += end + 2;
         Ok(&rest[..end])
     }
+}
+
+pub(crate) fn too_long() -> Garbled {
+    Garbled("an answer that needs too much memory".to_owned())
 }
 
 fn garbled(what: impl Into<String>) -> Option<Garbled> {
@@ -142,7 +163,8 @@ fn number(bytes: &[u8]) -> Parsed<i64> {
 fn length(bytes: &[u8]) -> Parsed<Option<usize>> {
     match number(bytes)? {
         -1 => Ok(None),
-        length @ 0..=LENGTH_MAX => Ok(Some(length as usize)),
+        length if length > REPLY_BYTES_MAX as i64 => Err(Some(too_long())),
+        length @ 0.. => Ok(Some(length as usize)),
         length => Err(garbled(format!("the invalid length {length}"))),
     }
 }
@@ -204,6 +226,13 @@ mod tests {
         }
         let deep = b"*1\r\n".repeat(DEPTH_MAX + 2);
         assert!(take(&mut BytesMut::from(&deep[..])).is_err());
+    }
+
+    #[test]
+    fn huge_reply_is_refused_before_it_arrives() {
+        for head in ["$500000000\r\n", "*100000000\r\n_\r\n", "*5000000\r\n*5000000\r\n"] {
+            assert_eq!(take(&mut BytesMut::from(head)), Err(too_long()), "{head}");
+        }
     }
 
     #[test]

@@ -47,7 +47,7 @@ pub async fn guarded(
         let result = match attempt {
             Attempt::Ended(result) => result,
             Attempt::MovedTo(address) => {
-                client.address = address;
+                client.follow(address);
                 continue;
             }
         };

@@ -1,10 +1,10 @@
 //! A Redis client for machines without redis-cli. It tries the nodes one after the other, and
-//! follows redirects to the leader.
+//! follows redirects to the leader, if its address is in the inventory.
 
 use std::io::Read;
 use std::time::Duration;
 
-use proof::client::{REDIRECTS_MAX, is_cut_off, word_of};
+use proof::client::{REDIRECTS_MAX, find_redirect, is_cut_off, word_of};
 use proof::connection::Connection;
 use proof::resp::Reply;
 
@@ -52,6 +52,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let mut addresses: Vec<String> =
         hosts.iter().rev().map(|host| host.client_endpoint()).collect();
     let mut error = Error::new(Kind::Unavailable, "no node can execute the command");
+    let known: Vec<String> = inventory.hosts.iter().map(|host| host.client_endpoint()).collect();
     let mut redirects = 0;
     while let Some(address) = addresses.pop() {
         let reply = match ask(&address, &args.command, login.as_ref()).await {
@@ -65,7 +66,14 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         match (&reply, reply.moved_to()) {
             (_, Some(leader)) if redirects < REDIRECTS_MAX => {
                 redirects += 1;
-                addresses.push(leader.to_owned());
+                match find_redirect(&known, leader) {
+                    Some(leader) => addresses.push(leader.clone()),
+                    None => {
+                        error = error.because(format!(
+                            "{address} redirects to {leader}, which is not in the inventory"
+                        ));
+                    }
+                }
             }
             (Reply::Error(said), _) => return Err(refused(&args.command[0], said)),
             _ => {

@@ -43,6 +43,8 @@ struct Source {
 const REPLY_WITHIN: Duration = Duration::from_secs(30);
 /// Approximate number of keys that one `SCAN` returns. They are then copied together.
 const BATCH: &[u8] = b"200";
+/// Maximum number of types of keys that are counted separately.
+const TYPES_MAX: usize = 32;
 const RETRY_FOR: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
@@ -57,6 +59,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let hosts = common::select(context, &inventory)?;
     let target = Target {
         nodes: hosts.iter().map(|host| host.client_endpoint()).collect(),
+        redirects: Some(inventory.hosts.iter().map(|host| host.client_endpoint()).collect()),
         credentials: args.login.credentials()?,
         patience: REPLY_WITHIN,
     };
@@ -137,6 +140,7 @@ fn failed(doing: &str, word: &str) -> Error {
                 "CONNECT" | "CLOSED" | "TIMEOUT" | "BROKEN" | "GARBLED" => {
                     format!("the connection to the cluster failed ({word})")
                 }
+                "MOVED" => "no node in the inventory is the leader (MOVED)".to_owned(),
                 _ => format!("the cluster returned the error {word}"),
             };
             Error::new(Kind::Unavailable, doing)
@@ -152,7 +156,13 @@ async fn other_types(source: &mut Connection) -> Result<BTreeMap<String, (u64, S
     for_each_batch(source, async |_, keys| {
         // If a key has expired since `SCAN` returned it, its type is `none`.
         for (key, kind) in keys.into_iter().filter(|(_, kind)| kind != "string" && kind != "none") {
-            let example = || (0, String::from_utf8_lossy(&key).into_owned());
+            // A hostile server could send endless long names of types and keys.
+            let short = |name: &[u8]| String::from_utf8_lossy(&name[..name.len().min(200)]).into();
+            let mut kind: String = short(kind.as_bytes());
+            if others.len() >= TYPES_MAX && !others.contains_key(&kind) {
+                kind = "unknown".to_owned();
+            }
+            let example = || (0, short(&key));
             others.entry(kind).or_insert_with(example).0 += 1;
         }
         Ok(())

@@ -11,7 +11,7 @@ use hosts::Inventory;
 use monitoring::http;
 use monitoring::monitor::{self, CommandLine, ScrapeTarget, Settings};
 use monitoring::sample::Failure;
-use monitoring::status::{self, Configuration, Member};
+use monitoring::status::{self, Configuration};
 
 use crate::commands::status::StatusReader;
 use crate::common::{self, Context};
@@ -132,7 +132,8 @@ async fn render(args: &Args, dir: &Path, context: &Context) -> Result<(Settings,
     Ok((settings, inventory))
 }
 
-/// Returns the members of the cluster, or all hosts of the inventory if `members` is `None`.
+/// Returns the hosts of the inventory that are members, or all of them if `members` is `None`. Other
+/// members are left out, because a host must not choose the addresses that this machine connects to.
 fn targets(inventory: &Inventory, members: Option<&Configuration>) -> Vec<ScrapeTarget> {
     let of_host = |host: &hosts::Host| ScrapeTarget {
         node: host.name.clone(),
@@ -140,17 +141,8 @@ fn targets(inventory: &Inventory, members: Option<&Configuration>) -> Vec<Scrape
         zone: host.labels.get("zone").cloned().unwrap_or_default(),
         address: host.http_endpoint(),
     };
-    let Some(members) = members else { return inventory.hosts.iter().map(of_host).collect() };
-    let of_member = |member: &Member| match inventory.host_by_id(member.id) {
-        Some(host) => of_host(host),
-        None => ScrapeTarget {
-            node: member.name.clone(),
-            host: member.http.rsplit_once(':').map_or("", |(host, _)| host).to_owned(),
-            zone: String::new(),
-            address: member.http.clone(),
-        },
-    };
-    members.members.iter().map(of_member).collect()
+    let is_member = |host: &&hosts::Host| members.is_none_or(|it| it.member(host.id).is_some());
+    inventory.hosts.iter().filter(is_member).map(of_host).collect()
 }
 
 /// Updates the target list of each Prometheus on this machine that monitors this cluster. Every
@@ -290,6 +282,24 @@ mod tests {
     use super::*;
 
     /// Another account runs a program with the option `--config.file=FOLDER/prometheus/prometheus.yml`.
+    #[test]
+    fn member_outside_the_inventory_is_no_target() {
+        let text = "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"n1\"\nid = 1\n\
+                    address = \"10.0.0.1\"\n";
+        let inventory = hosts::parse(text, "demo.toml", Path::new("/")).unwrap();
+        let member = |id| status::Member {
+            id,
+            name: format!("n{id}"),
+            role: status::MemberRole::Voter,
+            peer: String::new(),
+            client: String::new(),
+            http: "127.0.0.1:22".to_owned(),
+        };
+        let members = Configuration { members: vec![member(1), member(2)], ..Default::default() };
+        let targets = targets(&inventory, Some(&members));
+        assert_eq!(targets.iter().map(|it| &*it.address).collect::<Vec<_>>(), ["10.0.0.1:7381"]);
+    }
+
     #[test]
     fn list_of_nodes_is_not_written_through_a_link_of_another_account() {
         let folder = tempfile::tempdir().unwrap();

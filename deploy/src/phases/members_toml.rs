@@ -13,9 +13,8 @@ use crate::run::Run;
 
 const FILE: &str = "members.toml";
 
-/// Writes the first list of members. If an interrupted run has written it on some hosts, the other
-/// hosts get the same list. Returns an error if the list does not match the identities on all
-/// disks.
+/// Writes the first list of members. It comes only from the inventory and from the identity of each
+/// disk. Returns an error if a host already has another list.
 pub(crate) async fn write_initial(run: &Run<'_>) -> Result<()> {
     let read = async |member: Member| {
         let script = "cat \"$d/members.toml\" 2>/dev/null || true";
@@ -26,22 +25,10 @@ pub(crate) async fn write_initial(run: &Run<'_>) -> Result<()> {
     for (member, (identity, text)) in run.fleet.all(|host| run.takes_part(host.id), read).await? {
         identities.insert(member.host.id, identity);
         if !text.trim().is_empty() {
-            written.push((member, text));
+            written.push((member.host.name.clone(), text));
         }
     }
-    let text = match written.first() {
-        Some((first, text)) => {
-            if let Some((other, _)) = written.iter().find(|(_, other)| other != text) {
-                return Err(Error::new(Kind::Guard, "the hosts have different lists of members")
-                    .on(&*other.host.name)
-                    .because(format!("members.toml differs from the one on {}", first.host.name))
-                    .hint("`paxosctl exec --as-node -- cat members.toml` shows the files of all hosts"));
-            }
-            text.clone()
-        }
-        None => render::members_toml(run.inventory, &run.plan.cluster_uuid, &identities)?,
-    };
-    compare(run, &text, &identities)?;
+    let text = first_list(run.inventory, &run.plan.cluster_uuid, &identities, &written)?;
     let write =
         async |_: &Run<'_>, member: &Member, _: &_| member.write_file(FILE, 0o644, &text).await;
     run.on_each(Phase::WriteInitialMembers, write).await
@@ -69,29 +56,76 @@ pub(super) async fn identity(member: &Member) -> Result<Identity> {
     member.parse(doing, &member.run(doing, script).await?)
 }
 
-fn compare(run: &Run<'_>, text: &str, identities: &BTreeMap<u32, Identity>) -> Result<()> {
-    let doing = "members.toml does not match the disks of the nodes";
-    let members = config::Members::parse(text, "members.toml")
-        .map_err(|problems| Error::new(Kind::Remote, doing).because(problems))?;
-    for (id, identity) in identities {
-        let cause = match members.members.iter().find(|member| member.id == *id) {
-            None => "members.toml on the other hosts does not contain this node",
-            Some(member)
-                if member.incarnation != identity.incarnation
-                    || member.public_key != identity.public_key =>
-            {
-                "members.toml on the other hosts lists this node with another disk or key"
-            }
-            Some(_) if identity.cluster_uuid != members.cluster_uuid => {
+/// Returns the first list of members. `written` holds the names of the hosts that already have a
+/// list, each with its list. These lists are only compared, because a host may have forged its list.
+fn first_list(
+    inventory: &hosts::Inventory,
+    cluster_uuid: &str,
+    identities: &BTreeMap<u32, Identity>,
+    written: &[(String, String)],
+) -> Result<String> {
+    let refusal = |name: &str, cause: &str| {
+        Error::new(Kind::Guard, "cannot write the first list of members").on(name).because(cause).hint(
+            "if the first `up` was interrupted, run it again with the same hosts and addresses, or \
+             begin again after `paxosctl destroy`. If the cluster has run before, start its other \
+             nodes with `paxosctl start -n NODES` first",
+        )
+    };
+    for host in &inventory.hosts {
+        let cause = match identities.get(&host.id) {
+            None => "this host was skipped, or the list on another host leaves it out",
+            Some(identity) if identity.cluster_uuid != cluster_uuid => {
                 "the disk of this node belongs to another cluster"
             }
             Some(_) => continue,
         };
-        let name = run.inventory.host_by_id(*id).map_or("?", |host| host.name.as_str());
-        return Err(Error::new(Kind::Guard, doing).on(name).because(cause).hint(format!(
-            "if the cluster exists already, add the node with `paxosctl member add {name}`, or with \
-             `paxosctl member replace OLD {name}`"
-        )));
+        return Err(refusal(&host.name, cause));
     }
-    Ok(())
+    let text = render::members_toml(inventory, cluster_uuid, identities)?;
+    let members = config::Members::parse(&text, FILE).map_err(|problems| {
+        Error::new(Kind::Remote, "a host has sent an invalid identity").because(problems)
+    })?;
+    let differs = |list: &str| config::Members::parse(list, FILE).ok().as_ref() != Some(&members);
+    match written.iter().find(|(_, list)| differs(list)) {
+        Some((name, _)) => Err(refusal(
+            name,
+            "members.toml on this host does not match the inventory and the disks of the nodes",
+        )),
+        None => Ok(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_host_cannot_choose_the_first_members_of_the_others() {
+        let uuid = "0a".repeat(16);
+        let inventory = |count: u32| {
+            let host =
+                |id| format!("[[host]]\nname = \"n{id}\"\nid = {id}\naddress = \"10.0.0.{id}\"\n");
+            let hosts: String = (1..=count).map(host).collect();
+            let text = format!("schema = 1\n[cluster]\nname = \"demo\"\n{hosts}");
+            hosts::parse(&text, "demo.toml", "/".as_ref()).unwrap()
+        };
+        let identity = |id: u32| Identity {
+            id,
+            cluster_uuid: uuid.clone(),
+            incarnation: format!("{id:016x}"),
+            public_key: format!("{id:064x}"),
+            store_version_newest: None,
+        };
+        let identities = |count| (1..=count).map(|id| (id, identity(id))).collect();
+        let list = |count| first_list(&inventory(count), &uuid, &identities(count), &[]).unwrap();
+        let beside = |list: String, disks| {
+            first_list(&inventory(3), &uuid, &identities(disks), &[("n1".to_owned(), list)])
+        };
+        assert_eq!(beside(format!("# forged\n{}", list(3)), 3).unwrap(), list(3));
+        for (forged, disks) in
+            [(list(5), 3), (list(3).replace("10.0.0.2", "10.6.6.6"), 3), (list(1), 1)]
+        {
+            assert_eq!(beside(forged, disks).unwrap_err().kind, Kind::Guard);
+        }
+    }
 }

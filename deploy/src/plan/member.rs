@@ -327,7 +327,9 @@ impl<'a> MembershipPlanner<'a> {
                 ),
                 format!(
                     "if this file is not needed, remove it with `paxosctl exec -n {name} --as-node \
-                     -- 'rm {data_dir}/{backup}'`, then run the command again"
+                     -- 'rm {data_dir}/{}'`, then run the command again",
+                    // The host chooses the name, which could lead to another folder.
+                    if crate::backup::is_of_restore(backup) { backup } else { "FILE" }
                 ),
             ),
             (Data::Blank, _) if is_member => (

@@ -148,11 +148,19 @@ pub(super) const OTHER_FOLDER: &str = "choose another data_dir for this node in 
 
 /// The hint for files that no node needs. Never use it for the data of a member.
 pub(super) fn move_data_away(host: &Host) -> String {
-    let data_dir = host.data_dir.display();
     format!(
-        "if this data is not needed, move it away with `paxosctl exec -n {} -- 'mkdir {data_dir}.old \
-         && mv {data_dir}/* {data_dir}.old'`, then run the command again",
-        host.name
+        "if this data is not needed, move it away with {}, then run the command again",
+        set_aside_command(host)
+    )
+}
+
+/// Returns a command that moves all files of the data folder into a subfolder, which nodes ignore.
+fn set_aside_command(host: &Host) -> String {
+    format!(
+        "`paxosctl exec -n {} --as-node -- 'cd {} && set -- ./* && mv \"$@\" \"$(mktemp -d \
+         replaced-XXXXXX)\"'`",
+        host.name,
+        host.data_dir.display()
     )
 }
 
@@ -220,9 +228,10 @@ pub(super) fn one_cluster(hosts: &[&Host], facts: &AllFacts) -> Result<Option<St
          shows that this is the cluster of the inventory"
     );
     Err(unusable(host, cause).hint(format!(
-        "if this is the data of {name}, confirm it with `paxosctl exec -n {name} -- 'mkdir -p \
-         {deploy_dir} && touch {deploy_dir}/inventory.toml'`, then run the command again. If it is \
-         not, {OTHER_FOLDER}"
+        "if this is the data of {name}, confirm it with `paxosctl exec -n {name} --as-node -- 'mkdir \
+         -p {deploy_dir} && touch {deploy_dir}/inventory.toml'`, then run the command again. \
+         `paxosctl bootstrap -n {name}` helps if the account may not create this folder. If it is \
+         other data, {OTHER_FOLDER}"
     )))
 }
 
@@ -235,15 +244,17 @@ pub(super) fn data_is_not_elsewhere(members: &[&Host], facts: &AllFacts) -> Resu
         let (name, new) = (&host.name, host.data_dir.display());
         let aside = match facts.data {
             Data::Blank => String::new(),
-            _ => format!("mv {new} {new}.copy && "),
+            _ => format!("Empty the new folder with {}. ", set_aside_command(host)),
         };
         return Err(Error::new(Kind::Guard, "cannot change data_dir of a node with data")
             .on(&**name)
             .because(format!("the data of the node is still in {old}, not in {new}"))
             .hint(format!(
-                "stop the node, move its data, and start it again: run `paxosctl stop -n {name}`, \
-                 then `paxosctl exec --within 1h -n {name} -- '{aside}mkdir -p {new} && rmdir {new} \
-                 && mv {old} {new}'`, then `paxosctl up -n {name}`"
+                "stop the node with `paxosctl stop -n {name}`. If {new} is missing, create it for the \
+                 account of the node: see `paxosctl bootstrap -n {name}`. {aside}Move the data with \
+                 `paxosctl exec --within 1h -n {name} --as-node -- 'cp -a OLD/. {new} && sync && rm \
+                 OLD/identity'`, where OLD is the former data_dir of your inventory. Then run \
+                 `paxosctl up -n {name}`, and delete OLD"
             )));
     }
     Ok(())
@@ -347,16 +358,16 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
     }
     let has_systemd = matches!(service.offered, Boot::System | Boot::User);
     if host.supervisor == hosts::Supervisor::Systemd && !has_systemd {
-        let account = &facts.user;
+        let (account, name) = (&facts.user, &host.name);
         return match facts.init.as_str() {
             "systemd" => refused(
                 &format!(
                     "supervisor = \"systemd\", but {account} may not start services on this host"
                 ),
                 format!(
-                    "run `loginctl enable-linger {account}` on the host as root, or prepare the \
-                     host with `paxosctl bootstrap -n {}`",
-                    host.name
+                    "run `loginctl enable-linger {}` on the host as root, or prepare the host with \
+                     `paxosctl bootstrap -n {name}`",
+                    folders::login_in_hints(host)
                 ),
             ),
             init => refused(

@@ -189,10 +189,10 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
         if let Some(folder) = &found.data_left_in {
             let cause =
                 format!("the data of the node is in {folder}, not in {}", host.data_dir.display());
-            return Err(refused(&cause).hint(format!(
-                "nothing was changed. Write `data_dir = \"{folder}\"` for this host in the inventory, \
-                 then run `paxosctl recover` again"
-            )));
+            return Err(refused(&cause).hint(
+                "nothing was changed. Write the former data_dir of this host into the inventory, \
+                 then run `paxosctl recover` again",
+            ));
         }
         let (unreadable, remedy) = match &found.data {
             Data::Blank => continue,

@@ -49,8 +49,8 @@ pub(super) fn host(host: &Host, architectures: &[String], probe: &Probe) -> Vec<
         ("fsync", syncs(host, probe)),
         ("nofile", vec![nofile(host, &service, probe.one("nofile"))]),
         ("clock", vec![clock(probe)]),
-        ("logind", logind(user, probe)),
-        ("boot", vec![boot(host, probe, &service, user)]),
+        ("logind", logind(host, user, probe)),
+        ("boot", vec![boot(host, probe, &service)]),
         ("reach", probe.all("reach").iter().map(|reach| peer(reach)).collect()),
     ];
     let finding =
@@ -120,13 +120,14 @@ fn clock(probe: &Probe) -> Judgement {
     (result, format!("the clock differs from this machine by {offset:+} ms (±{doubt} ms){remedy}"))
 }
 
-fn logind(user: &str, probe: &Probe) -> Vec<Judgement> {
+fn logind(host: &Host, user: &str, probe: &Probe) -> Vec<Judgement> {
     if probe.all("killuser").is_empty() || user == "root" {
         return Vec::new();
     }
     vec![warn(format!(
         "systemd stops the node when {user} logs out (KillUserProcesses=yes): run `loginctl \
-         enable-linger {user}` to prevent this"
+         enable-linger {}` to prevent this",
+        folders::login_in_hints(host)
     ))]
 }
 
@@ -142,7 +143,7 @@ fn folders(host: &Host, user: &str, probe: &Probe) -> Vec<Judgement> {
         }
         if let Some((_, said)) = about("unwritable", &folder) {
             let (place, said) = said.split_once(' ').unwrap_or((said, ""));
-            return Some(fail(unwritable(&folder, place, said, user)));
+            return Some(fail(unwritable(host, &folder, place, said, user)));
         }
         let (_, said) = about("unrunnable", &folder)?;
         let (place, said) = said.split_once(' ').unwrap_or((said, ""));
@@ -161,8 +162,10 @@ fn folders(host: &Host, user: &str, probe: &Probe) -> Vec<Judgement> {
 
 /// Returns why `user` cannot write to `folder`, and what to do. `place` is `folder`, or the nearest
 /// folder above it that exists. `said` is the error text of the system.
-fn unwritable(folder: &str, place: &str, said: &str, user: &str) -> String {
-    let place = harmless(place);
+fn unwritable(host: &Host, folder: &str, place: &str, said: &str, user: &str) -> String {
+    // The remedy names `place`, so the host must not choose any other path.
+    let mut above = std::path::Path::new(folder).ancestors().filter_map(|above| above.to_str());
+    let place = above.find(|above| *above == place).unwrap_or(folder);
     let remedy = if said.contains("No space left") {
         "delete files on that disk".to_owned()
     } else if said.contains("quota") {
@@ -173,21 +176,23 @@ fn unwritable(folder: &str, place: &str, said: &str, user: &str) -> String {
         format!("`lsattr -d {place}` shows whether the folder is protected against changes")
     } else {
         return format!(
-            "{user} may not write to {place}: run `mkdir -p {folder} && chown {user} {folder}` as root"
+            "{user} may not write to {place}: prepare the host with `paxosctl bootstrap -n {}`",
+            host.name
         );
     };
     let reason = said.rsplit(": ").next().unwrap_or_default();
     format!("cannot write to {place} ({reason}): {remedy}")
 }
 
-fn boot(host: &Host, probe: &Probe, service: &Service, user: &str) -> Judgement {
+fn boot(host: &Host, probe: &Probe, service: &Service) -> Judgement {
     if service.offered != Boot::None {
         return pass(format!("{} starts the node at boot and after a crash", service.offered));
     }
     let remedy = match probe.one("init") {
         "systemd" if host.supervisor != hosts::Supervisor::Process => format!(
-            "run `loginctl enable-linger {user}` on the host as root, or prepare the host with \
+            "run `loginctl enable-linger {}` on the host as root, or prepare the host with \
              `paxosctl bootstrap -n {}`",
+            folders::login_in_hints(host),
             host.name
         ),
         _ => "install cron, or run `paxosctl start` after each reboot".to_owned(),
@@ -404,7 +409,9 @@ mod tests {
         let folders = |word| [("folders", Fail, word)];
         let unwritable =
             |said: &str| and(&format!("unwritable /opt/paxos /opt dd: failed: {said}"));
-        check(&unwritable("Permission denied"), &folders("chown ops /opt/paxos"));
+        check(&unwritable("Permission denied"), &folders("`paxosctl bootstrap -n n1`"));
+        let forged = and("unwritable /opt/paxos /etc/shadow Not a directory");
+        check(&forged, &folders("/opt/paxos is a file"));
         check(&unwritable("No space left on device"), &folders("delete files on that disk"));
         check(&unwritable("Disk quota exceeded"), &folders("disk quota of ops"));
         check(&unwritable("Not a directory"), &folders("/opt is a file"));
@@ -417,7 +424,7 @@ mod tests {
         // must not report a slow disk.
         let busy = sound.replacen("sync 0.0001", "sync 0.5", SYNCS / 2);
         check(&busy, &[]);
-        check(&(sound.clone() + "killuser yes\n"), &[("logind", Warn, "enable-linger ops")]);
+        check(&(sound.clone() + "killuser yes\n"), &[("logind", Warn, "enable-linger ACCOUNT")]);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use crate::error::{Error, Kind, Result};
 /// Run clients that read and write until Ctrl-C, and print their speed.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Addresses of the nodes, with their client ports.
+    /// Addresses of the nodes, with their client ports. Only these addresses get the password.
     #[arg(required = true, value_name = "HOST:PORT", value_parser = endpoint)]
     nodes: Vec<String>,
     #[command(flatten)]
@@ -34,7 +34,9 @@ pub struct Args {
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let target = Target { credentials: args.login.credentials()?, ..Target::open(args.nodes) };
+    let credentials = args.login.credentials()?;
+    let redirects = credentials.is_some().then(|| args.nodes.clone());
+    let target = Target { credentials, redirects, ..Target::open(args.nodes) };
     let load = start("load", target, usize::from(args.clients));
     let stats = load.stats().clone();
     repeat(async || show(&stats, context), args.every, args.duration, context).await;
