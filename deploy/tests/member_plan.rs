@@ -128,8 +128,11 @@ fn refuses(outcome: Result<Plan>, kind: Kind, words: &[&str]) {
 #[test]
 fn host_with_the_rest_of_a_restore_is_not_added() {
     let mut world = serving();
-    world.of(4).backup = Some("backup-0123".to_owned());
-    refuses(add(&world, "n4"), Kind::Guard, &["interrupted `restore`", "backup-0123'`"]);
+    world.of(4).backup = Some("backup-0123456789ab".to_owned());
+    refuses(add(&world, "n4"), Kind::Guard, &["interrupted `restore`", "backup-0123456789ab'`"]);
+    // The host must not choose another file for the suggested command.
+    world.of(4).backup = Some("backup-/../identity".to_owned());
+    refuses(add(&world, "n4"), Kind::Guard, &["'rm /var/lib/paxos/FILE'"]);
 }
 
 #[test]
