@@ -186,7 +186,7 @@ fn a_dead_host_and_a_dead_node_need_different_help(cluster: &Cluster) {
 fn disks_are_judged_by_the_last_minute(cluster: &Cluster) {
     let free = "df -Pk /var/lib/paxos | awk 'NR==2 {print int($4 * 1024 - $2 * 1024 * 0.07)}'";
     cluster.on("n3", &format!("fallocate -l $({free}) /var/lib/paxos/trace/filler"));
-    cluster.until(0, &["the disk of n3 is 9", "full", " exec -n n3 --as-node -- df -h"]);
+    cluster.until(0, &["the disk of n3 is 9", "full", " exec -n n3 -- df -h"]);
     cluster.on("n3", "rm /var/lib/paxos/trace/filler");
 
     let leader = cluster.leader();

@@ -81,7 +81,7 @@ impl Reading {
     /// Parses the page `/status`. Returns an error if it is not the page of this node.
     pub(crate) fn from_page(target: &Target, page: &str, via: Via) -> Result<Reading, Failure> {
         let unexpected = |what| Failure::Unexpected(format!("{}: {what}", target.http));
-        let status: NodeStatus = serde_json::from_str(page).map_err(|error| {
+        let mut status: NodeStatus = serde_json::from_str(page).map_err(|error| {
             unexpected(format!("/status did not return a node status: {error}"))
         })?;
         if status.id != target.id {
@@ -89,6 +89,8 @@ impl Reading {
             let what = format!("answers as {name} (id {id}), not as id {}", target.id);
             return Err(unexpected(what));
         }
+        // Hints use this name in commands. A hostile node could send the name of another node.
+        status.name.clone_from(&target.node);
         Ok(Reading { status, via })
     }
 }
@@ -100,11 +102,13 @@ mod tests {
     #[test]
     fn another_node_and_other_software_are_told_apart() {
         let read = |id, page: &str| {
-            let target = Target { id, http: "h1:7381".into(), ..Target::default() };
+            let (node, http) = (format!("own{id}"), "h1:7381".into());
+            let target = Target { id, node, http, ..Target::default() };
             Reading::from_page(&target, page, Via::Http).map_err(|error| error.to_string())
         };
         let page = r#"{"id":1,"name":"n1","chosen_slot":"1203918"}"#;
         assert_eq!(read(1, page).unwrap().status.chosen_slot, 1_203_918);
+        assert_eq!(read(1, page).unwrap().status.name, "own1");
         assert_eq!(read(7, page).unwrap_err(), "h1:7381: answers as n1 (id 1), not as id 7");
         let error = read(1, "<html>").unwrap_err();
         assert!(error.starts_with("h1:7381: /status did not return a node status: "), "{error}");

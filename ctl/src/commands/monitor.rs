@@ -281,7 +281,6 @@ mod tests {
 
     use super::*;
 
-    /// Another account runs a program with the option `--config.file=FOLDER/prometheus/prometheus.yml`.
     #[test]
     fn member_outside_the_inventory_is_no_target() {
         let text = "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"n1\"\nid = 1\n\
@@ -300,6 +299,7 @@ mod tests {
         assert_eq!(targets.iter().map(|it| &*it.address).collect::<Vec<_>>(), ["10.0.0.1:7381"]);
     }
 
+    /// Another account runs a program with the option `--config.file=FOLDER/prometheus/prometheus.yml`.
     #[test]
     fn list_of_nodes_is_not_written_through_a_link_of_another_account() {
         let folder = tempfile::tempdir().unwrap();
