@@ -207,16 +207,16 @@ fn needed_node_with_a_full_disk_accepts_values_in_flight() {
     ];
     let state = SyncState::default();
     let taken = || messages.each_ref().map(|message| takes_in(&state, message));
-    state.set_leeway(Leeway { urgent_bytes: 500, patient_bytes: 200 });
+    state.set_leeway(Leeway { urgent_bytes: 650, patient_bytes: 240 });
     state.set_full(true);
     assert_eq!(taken(), [false, false]);
     state.set_participates_when_full(true);
     assert_eq!(taken(), [true, true]);
     let count = (0..100).take_while(|_| taken()[1]).count();
     assert!((5..10).contains(&count), "{count} more in one turn, each of which has room by itself");
-    state.hand_over(150, 1);
+    state.hand_over(195, 1);
     assert_eq!(taken(), [false, true], "what can wait leaves room for what cannot");
-    state.hand_over(300, 1);
+    state.hand_over(390, 1);
     assert_eq!(taken(), [false, false], "what waits for the disk will take up the room");
 }
 

@@ -204,7 +204,7 @@ fn iteration_accepts_few_waiting_requests_with_many_keys() {
 /// transaction does not have to wait for earlier requests of its connection.
 #[test]
 fn waiting_long_transaction_is_not_checked() {
-    for earlier in [&[&b"GET"[..], b"k"][..], &[b"GETSET", b"k", b"v"]] {
+    for earlier in [&[&b"GET"[..], b"k"][..], &[b"GETSET", b"k", &[b'v'; 100]]] {
         let (mut node, client) = TestNode::single();
         node.ask(client, earlier);
         node.ask(client, &[b"MULTI"]);
