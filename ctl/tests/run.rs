@@ -12,6 +12,7 @@ use std::process::{Child, Command, Stdio};
 use crate::clients::python;
 use crate::lab_site::{Said, eventually};
 use crate::make_target::{checkout, free_base_port};
+use crate::node_program::{node_binary, paxosctl_binary};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Runs `paxosctl` until it ends. It must end within ten minutes, with this exit code.
