@@ -102,6 +102,9 @@ impl Estimate {
     pub(crate) const STEP_BYTES: usize = 1024;
 }
 
+/// Returns the flags of a key specification for a call with these arguments.
+type AccessOf = fn(&[&[u8]]) -> &'static str;
+
 /// The positions of the keys in the arguments. The first key is at `first`, and the last one at
 /// `first + last`. The distance between two keys is `step`. If `last` is negative, it counts from
 /// the end of the arguments: -1 is the last one.
@@ -112,8 +115,8 @@ pub struct Keys {
     pub step: usize,
     /// The flags of the key specification in Redis, for example `RO access`.
     pub access: &'static str,
-    /// Returns the flags for one call, if they depend on its arguments.
-    pub access_of: Option<fn(&[&[u8]]) -> &'static str>,
+    /// Set if the flags depend on the arguments of a call.
+    pub access_of: Option<AccessOf>,
     pub notes: &'static str,
 }
 

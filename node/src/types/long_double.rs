@@ -138,7 +138,7 @@ impl LongDouble {
     }
 
     /// Formats a finite number as Redis does: `%.17Lf` without trailing zeros.
-    pub(super) fn to_text(&self) -> String {
+    pub(super) fn to_text(self) -> String {
         const DECIMALS: u128 = 100_000_000_000_000_000;
         let (whole, fraction) = if self.exponent >= 0 {
             (decimal(self.mantissa, self.exponent as u32), 0)
