@@ -19,8 +19,13 @@ use crate::validate::{self, Parsed};
 pub struct Findings(RefCell<Vec<Problem>>);
 
 impl Findings {
+    /// Keeps a limited number of errors and of warnings, because a file may come from a hostile host.
     pub fn add(&self, problem: Problem) {
-        self.0.borrow_mut().push(problem);
+        const KEPT_MAX: usize = 100;
+        let mut kept = self.0.borrow_mut();
+        if kept.iter().filter(|other| other.severity == problem.severity).count() < KEPT_MAX {
+            kept.push(problem);
+        }
     }
 
     pub fn has_errors_in(&self, range: &Span) -> bool {

@@ -115,9 +115,10 @@ pub fn merge(mut json: Value, more: Value) -> Value {
     json
 }
 
-/// Returns true if `-i` names the folder of a cluster of `paxosctl run`, and not an inventory.
-pub fn is_folder_of_run(path: &Path) -> bool {
-    path.join("members.toml").is_file()
+/// Returns true if the selected cluster is the folder of a `paxosctl run`, and not an inventory. The
+/// default inventory is never such a folder, because another account may have created it.
+pub fn is_folder_of_run(global: &Global) -> bool {
+    global.source != Source::Default && global.inventory.join("members.toml").is_file()
 }
 
 pub fn load_inventory(context: &Context) -> Result<Inventory> {
@@ -130,7 +131,7 @@ pub fn load_inventory(context: &Context) -> Result<Inventory> {
 
 /// Reads the inventory without showing warnings, for commands that do not deploy it.
 pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
-    if is_folder_of_run(&context.global.inventory) {
+    if is_folder_of_run(&context.global) {
         return Err(Error::usage("this command cannot work with a cluster of `paxosctl run`")
             .because("it needs hosts with sshd, and an inventory of them")
             .hint("only `status`, `logs`, `call` and `start` work with this cluster"));

@@ -102,7 +102,7 @@ pub fn load(
     read: fn(&Context) -> Result<Inventory>,
 ) -> Result<(Inventory, Option<RunCluster>)> {
     let Global { inventory: path, source, .. } = &context.global;
-    if !common::is_folder_of_run(path) {
+    if !common::is_folder_of_run(&context.global) {
         // `read` names the default file itself, for all commands.
         if *source != Source::Default {
             context.ui.say(format!("inventory: {} ({source})", path.display()));
@@ -117,6 +117,7 @@ pub fn load(
 impl RunCluster {
     fn read(dir: &Path) -> Result<RunCluster> {
         let path = dir.join("members.toml");
+        foreign_files::refuse_planted(&path)?;
         let members = Members::load(&path).map_err(file_error("read", &path))?.members;
         let servers = members.len() as u32;
         let first = members.first().and_then(|member| member.client.parse::<SocketAddr>().ok());

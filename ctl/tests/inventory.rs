@@ -229,6 +229,12 @@ fn files_of_other_accounts_around_the_current_folder_are_not_used() {
     run(".", &add).expect(2).says("another account can write").says(&format!("-i {shown}"));
     run(".", &[&["-i", &*shown], &add[..]].concat()).expect(0);
 
+    // A folder in place of the default inventory must not count as a cluster of `paxosctl run`.
+    let folder = root.join("work/hosts/inventories/default.toml");
+    std::fs::create_dir_all(&folder).unwrap();
+    std::fs::write(folder.join("members.toml"), "").unwrap();
+    run("work", &["call", "-n", "none", "PING"]).expect(2).never_says("default.toml/members.toml");
+
     // Another account could put links into these folders.
     let dir = root.join("hosts").display().to_string();
     for command in [&["monitor"][..], &["dev", "lab"]] {

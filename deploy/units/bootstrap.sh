@@ -29,6 +29,9 @@ refuse() { echo "error: $1 $2, or choose another folder in the inventory" >&2; e
 # Prints the first account other than root that owns a part of the path $1, also behind links.
 owner_of() { namei -o "$1" | awk '$1 ~ /^[-dl]$/ && $2 != "-" && $2 != "root" { print $2; exit }'; }
 
+# Prints the parts of the path $1 in which a group or all accounts can replace the files of root.
+shared_part() { namei -om "$1" | awk '$1 ~ /^d........[-x]/ && ($1 ~ /^d.......w/ || $1 ~ /^d....w/ && $3 != "root")'; }
+
 # Gives the folder $1 to {{user}}, with the permissions $2. Root may only change a folder if no other account
 # could have put a link there. So look again after `mkdir`: in a folder like /tmp, a link may have come first.
 give() {
@@ -38,6 +41,8 @@ give() {
         '') # An operator lock of root may be there, because `up` locks all hosts.
             [ -z "$(data_names "$1" | grep -vxE 'lock|lock\..+|audit\.ndjson')" ] ||
                 refuse "$1" "has files of root: if they belong to this node, run \`chown -R {{user}} $1\`"
+            [ -z "$(shared_part "${1%/*}/")" ] ||
+                refuse "$1" "is below a folder that other accounts can write to: run \`chmod go-w\` on that folder"
             chown -R "{{user}}:$group" "$1/." ;;
         {{user}}) as_user mkdir -p "$1" ;;
         *) refuse "$1" "is in a folder of $owner: log in as $owner" ;;

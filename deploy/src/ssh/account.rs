@@ -9,8 +9,9 @@
 //! and no other account can write the files that they use. But if a missing folder would be in a
 //! folder like `/tmp`, every account could create it while a script runs. So the script is refused.
 //!
-//! Under every account, a script is also refused if a third account can write to the deploy folder.
-//! For example, the account of the node must not get the rights of a login that may use `sudo`.
+//! Under every account, a script is also refused if a third account can write to the deploy folder,
+//! or to a folder above it. For example, the account of the node must not get the rights of a
+//! login that may use `sudo`.
 
 use std::path::{Path, PathBuf};
 
@@ -47,14 +48,27 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
 }
 
 /// Returns shell text that fails if another account than root and the present one can write to
-/// `folder`.
+/// `folder`, or can replace it or a folder above it.
 fn refuse_foreign(folder: &Path) -> String {
     let folder = quote(&folder.display().to_string());
+    // `$p` is the last part of the path that exists. In a sticky folder like /tmp, other accounts
+    // cannot replace the next part, but they could create it. So create it first.
+    let find_last = format!(
+        "p={folder}; next=; while [ ! -e \"$p\" ] && [ ! -L \"$p\" ]; do next=$p; p=${{p%/*}}; p=${{p:-/}}; done; \
+         if [ -n \"$next\" ] && [ -k \"$p\" ] && mkdir -m 755 \"$next\"; then p=$next; fi"
+    );
+    // List the folders above `$p`, before and behind symbolic links.
+    let list_parts = "set -- /; for q in \"$p\" \"$(cd -P \"$p\" && pwd)\"; do \
+         while [ -n \"$q\" ]; do set -- \"$@\" \"$q\"; q=${q%/*}; done; done";
+    // Many systems give each account a group of its name. Any other group may have more members.
+    let is_open = "'(' -perm -002 -o -perm -020 ! -group 0 ! -group \"$g\" ')'";
     format!(
-        "if [ -n \"$(find {folder}/. -prune '(' ! -user 0 ! -user \"$(id -u)\" -o -perm -002 \
-         -o -perm -020 ! -group \"$(id -g)\" ')' 2>/dev/null)\" ]; then \
-         echo {REFUSED} another account than \"$(id -un)\" can write to {folder}: log in as its owner \
-         or as root, and run chmod go-w on this folder >&2; exit 1; fi"
+        "foreign=$({{ {find_last}; {list_parts}; g=0; [ \"$(id -gn)\" != \"$(id -un)\" ] || g=$(id -g); \
+         find \"$@\" -prune '(' ! -user 0 ! -user \"$(id -u)\" -o ! -type l ! -perm -1000 {is_open} ')'; \
+         find \"$p/.\" -prune {is_open}; }} 2>/dev/null | head -n 1); \
+         if [ -n \"$foreign\" ]; then \
+         echo {REFUSED} another account than \"$(id -un)\" can write to \"${{foreign%/.}}\": log in as its \
+         owner or as root, and run chmod go-w on this folder >&2; exit 1; fi"
     )
 }
 
@@ -86,17 +100,21 @@ mod tests {
 
     #[test]
     fn no_login_uses_a_deploy_folder_that_a_third_account_can_write() {
-        let folder = tempfile::tempdir().unwrap();
-        let line = run_as_owner(&[folder.path().to_owned()], "echo ran");
-        let runs = |login: u32, (owner, group, mode)| {
-            chown(&folder, Some(owner), Some(group)).ok()?;
-            set_permissions(&folder, Permissions::from_mode(mode)).unwrap();
-            let output = Command::new("sh").args(["-c", &line]).uid(login).gid(login).output();
-            Some(output.unwrap().stdout == b"ran\n")
+        let above = tempfile::tempdir().unwrap();
+        let (above, deploy) = (above.path(), above.path().join("deploy"));
+        let line = run_as_owner(std::slice::from_ref(&deploy), "echo ran");
+        let set = |folder: &Path, (owner, group, mode)| {
+            chown(folder, Some(owner), Some(group)).ok()?;
+            set_permissions(folder, Permissions::from_mode(mode)).ok()
         };
-        if runs(0, (0, 0, 0o755)).is_none() {
+        let runs = |login: u32| {
+            let output = Command::new("sh").args(["-c", &line]).uid(login).gid(login).output();
+            output.unwrap().stdout == b"ran\n"
+        };
+        if set(above, (0, 0, 0o1777)).is_none() {
             return eprintln!("skipped: this test needs root");
         }
+        assert!(runs(4_242) && deploy.is_dir(), "another account could still create the folder");
         for (login, folder, expected) in [
             (0, (0, 0, 0o755), true),
             (0, (0, 0, 0o1777), false),
@@ -105,7 +123,16 @@ mod tests {
             (4_242, (4_242, 4_242, 0o775), true),
             (4_242, (4_243, 4_243, 0o755), false),
         ] {
-            assert_eq!(runs(login, folder), Some(expected), "{login} {folder:?}");
+            set(&deploy, folder).unwrap();
+            assert_eq!(runs(login), expected, "{login} {folder:?}");
+        }
+        // The deploy folder is safe, but another account could replace it.
+        set(&deploy, (0, 0, 0o755)).unwrap();
+        for (login, folder) in
+            [(0, (0, 4_243, 0o2775)), (0, (0, 0, 0o777)), (4_242, (4_243, 4_243, 0o755))]
+        {
+            set(above, folder).unwrap();
+            assert!(!runs(login), "{login} {folder:?}");
         }
     }
 }

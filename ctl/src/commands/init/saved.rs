@@ -17,6 +17,7 @@ use crate::error::{Error, Kind, Result};
 
 /// The configuration file of the nodes has this name on the hosts, and beside the new inventory.
 const PRESET: &str = "preset.toml";
+const FILE_BYTES_MAX: usize = 256 << 10;
 
 /// The files of one host, after [`clean`].
 #[derive(Debug, PartialEq)]
@@ -97,6 +98,9 @@ async fn fetch(place: &str, identity_file: Option<PathBuf>) -> Result<Saved> {
 
 /// Removes the comments and the settings about this machine, and checks the rest.
 fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
+    if inventory.len().max(preset.map_or(0, str::len)) > FILE_BYTES_MAX {
+        return Err(format!("the host has sent a file of more than {FILE_BYTES_MAX} bytes"));
+    }
     let text = inventory.trim_start_matches('\u{feff}');
     let mut inventory: Table = match text.trim_start().starts_with('{') {
         true => serde_json::from_str(text).map_err(|error| error.to_string())?,
@@ -156,6 +160,18 @@ id = 1
 address = "10.0.0.11"
 ssh = { port = 8022, jump = ["evil"], identity_file = "/dev/null" }
 "#;
+
+    #[test]
+    fn forged_copy_causes_few_errors() {
+        let error = |count: usize| {
+            let host = |id| format!("[[host]]\nname = \"n{id}\"\nid = {id}\naddress = \"a\"\n");
+            let hosts: String = (1..=count).map(host).collect();
+            clean(&format!("schema = 1\ncluster.name = \"demo\"\n{hosts}"), None).unwrap_err()
+        };
+        assert!(error(40).len() < 100_000);
+        assert!(error(400).contains("at most 100 hosts"));
+        assert!(error(9_000).contains("a file of more than"));
+    }
 
     #[test]
     fn copy_chooses_nothing_on_this_machine() {
