@@ -193,14 +193,18 @@ impl Cluster {
         self.edit("name = \"n2\"", "name = \"n2\"\ndata_dir = \"/var/lib/paxos-data\"");
         let said = self.ctl(&["up"]).expect(7);
         assert!(said.stderr.contains("is still in /var/lib/paxos"), "{}", said.stderr);
-        let (_, hint) = said.stderr.split_once("start it again: ").unwrap();
+        let (_, hint) = said.stderr.split_once("stop the node with ").unwrap();
         let steps: Vec<&str> = hint.lines().next().unwrap().split('`').skip(1).step_by(2).collect();
-        assert_eq!(steps.len(), 3, "{}", said.stderr);
+        assert_eq!(steps.len(), 4, "{}", said.stderr);
         for step in steps {
             // The command must contain `-i`, because the inventory is not in this folder.
             let program = paxosctl_binary();
             let line = step.replacen("paxosctl", &format!("{program} --yes"), 1);
-            Said::of(Command::new("sh").args(["-c", &line]).output().unwrap()).expect(0);
+            let line = line.replace("OLD/", "/var/lib/paxos/");
+            let said = Said::of(Command::new("sh").args(["-c", &line]).output().unwrap()).expect(0);
+            if step.contains(" bootstrap ") {
+                self.releases.site.lab.output("n2", &said.stdout).unwrap();
+            }
         }
         self.ctl(&["up"]).expect(0).says("0 nodes to restart");
         self.ctl(&HEALTHY).expect(0);

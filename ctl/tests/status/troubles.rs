@@ -66,14 +66,14 @@ impl Cluster {
         says_so.then(|| said.says("degraded")).inspect(|said| crate::show(&said.stdout))
     }
 
-    /// Writes 100 kB under this key. Returns false if the cluster refuses it with `OOM`.
-    fn write(&self, key: usize) -> bool {
-        let said = self.ctl(&["call", "SET", &format!("k{key}"), &"v".repeat(100_000)]);
+    /// Returns false if the cluster refuses the write with `OOM`.
+    fn write(&self, key: usize, bytes: usize) -> bool {
+        let said = self.ctl(&["call", "SET", &format!("k{bytes}-{key}"), &"v".repeat(bytes)]);
         !said.stdout.contains("OOM") && !said.stderr.contains("OOM")
     }
 
-    fn write_until_refused(&self) {
-        assert!((0..300).any(|key| !self.write(key)), "no write was refused");
+    fn write_until_refused(&self, bytes: usize) {
+        assert!((0..300).any(|key| !self.write(key, bytes)), "no write was refused");
     }
 
     fn is_healthy_again(&self) {
@@ -86,7 +86,7 @@ impl Cluster {
 fn one_small_memory_limit_refuses_all_writes(cluster: &Cluster) {
     let settings = cluster.site.path("patient.toml");
     let without_limit = fs::read_to_string(&settings).unwrap();
-    assert!((0..20).all(|key| cluster.write(key)));
+    assert!((0..20).all(|key| cluster.write(key, 100_000)));
     fs::write(&settings, format!("{without_limit}{SMALL_LIMIT}")).unwrap();
     let said = cluster.ctl(&["up", "-n", "n2"]).expect(4).says("went back to release");
     crate::show(&said.stderr);
@@ -96,7 +96,10 @@ fn one_small_memory_limit_refuses_all_writes(cluster: &Cluster) {
     // Without data, the trial passes. The limit is reached later.
     cluster.ctl(&["call", "FLUSHALL"]).expect(0);
     cluster.ctl(&["up", "-n", "n2"]).expect(0);
-    cluster.write_until_refused();
+    // A short value may still fit after a long one was refused.
+    for bytes in [100_000, 10_000, 2_000] {
+        cluster.write_until_refused(bytes);
+    }
     let said = cluster.degraded("writes are refused: n2 has no memory for more data");
     said.says("raise `store_bytes_max`").says(" up -n n2`");
     fs::write(&settings, without_limit).unwrap();
@@ -191,7 +194,7 @@ fn full_disks_are_read_only(cluster: &Cluster, fill: &str, state: &str, df: &str
     cluster.on_all(&format!("cd /var/lib/paxos; {fill}; true"));
     cluster.degraded(&format!("the disk of n3 {state}")).says(&format!(" exec -n n3 -- {df}`"));
     let said = eventually("the cluster is read-only", || {
-        cluster.write_until_refused();
+        cluster.write_until_refused(100_000);
         cluster.degraded_now("read-only: disks are full")
     });
     said.says("writes are refused").says(" call DEL KEY`").says(state);
