@@ -6,7 +6,6 @@
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use config::Members;
@@ -36,10 +35,9 @@ pub fn announce(dir: &Path) -> Result<File> {
 /// Returns the folders of the clusters that this account runs now.
 fn running() -> Vec<PathBuf> {
     let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten();
-    let account = rustix::process::geteuid().as_raw();
     let is_run = |process: &PathBuf| {
         let line = || fs::read(process.join("cmdline")).unwrap_or_default();
-        fs::metadata(process).is_ok_and(|process| process.uid() == account)
+        foreign_files::is_own_process(process)
             && line().split(|byte| *byte == 0).any(|word| word == b"run")
     };
     let folder = |process: PathBuf| {

@@ -267,7 +267,7 @@ fn parse(said: &str) -> Result<Facts, String> {
             "former_inventory" => facts.former_inventory += &format!("{value}\n"),
             "loads_users" => facts.loads_users = true,
             "service" => facts.service = Service::read(value).ok_or_else(invalid)?,
-            "status" => facts.status = serde_json::from_str(value).ok(),
+            "status" => facts.status = NodeStatus::parse(value).ok(),
             "identity" => facts.data = parse_identity(value).ok_or_else(invalid)?,
             "identity_file" => identity_file = serde_json::from_str(value).ok(),
             "deploy_disk" => facts.deploy_disk = parse_disk(value),

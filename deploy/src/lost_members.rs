@@ -25,6 +25,9 @@ use crate::ssh::quote;
 const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
 const ANSWER_BYTES_MAX: u64 = 1 << 18;
 
+/// Hosts name the addresses of former members, and each address costs processes on all hosts.
+const ADDRESSES_MAX: usize = 100;
+
 /// A member of the former cluster that the operator considers lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostMember {
@@ -171,6 +174,12 @@ pub async fn refuse_living(
         others.map(|address| (address, false)).chain(pages).collect();
     if addresses.is_empty() {
         return Ok(Vec::new());
+    }
+    if addresses.len() > ADDRESSES_MAX {
+        return Err(Error::new(Kind::Guard, doing)
+            .because(format!("the hosts name {} addresses of former members", addresses.len()))
+            .because("no cluster is that large, so an attacker may have changed a host")
+            .hint("check inventory.toml on each host, and leave this host out of the inventory"));
     }
     let script = script(&addresses);
     let ask =
@@ -350,6 +359,15 @@ mod tests {
     fn page(status: &NodeStatus) -> String {
         let status = serde_json::to_string(status).unwrap();
         format!("HTTP/1.1 200 OKcontent-type: application/jsonconnection: close{status}")
+    }
+
+    #[tokio::test]
+    async fn forged_list_of_members_is_not_probed() {
+        let (fleet, _) = crate::fleet::connect(&[], 1).await;
+        let members: Vec<_> =
+            (1..=150).map(|n| lost("n1", &format!("127.0.1.{n}:1"), "")).collect();
+        let refused = refuse_living(&fleet, &members, &former(), &[], "cannot", "").await;
+        assert!(refused.unwrap_err().causes[0].contains("150 addresses"));
     }
 
     #[test]

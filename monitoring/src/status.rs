@@ -7,6 +7,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::format::{grouped, read_name};
 
@@ -346,7 +347,31 @@ pub const RESTARTS_WITHIN_MS: u64 = 300_000;
 /// would exceed its limit, so the data never reaches the limit exactly.
 const SMALL_WRITE_BYTES: u64 = 4_096;
 
+/// The fields with whole messages of a node. Only they may mark words with backquotes.
+const MESSAGES: [&str; 4] = ["alone", "can_accept_reason", "detail", "why"];
+
+/// Replaces the characters with which a text could forge a line of output, or a command in a hint.
+fn clean(value: &mut Value, is_message: bool) {
+    match value {
+        Value::String(text) => {
+            *text = text.replace(|c: char| c.is_control() || (c == '`' && !is_message), " ");
+        }
+        Value::Array(items) => items.iter_mut().for_each(|item| clean(item, is_message)),
+        Value::Object(fields) => {
+            fields.iter_mut().for_each(|(key, item)| clean(item, MESSAGES.contains(&key.as_str())));
+        }
+        _ => {}
+    }
+}
+
 impl NodeStatus {
+    /// Parses the page `/status` of a node, which an attacker may control.
+    pub fn parse(page: &str) -> serde_json::Result<NodeStatus> {
+        let mut value = serde_json::from_str(page)?;
+        clean(&mut value, false);
+        serde_json::from_value(value)
+    }
+
     /// Returns the version and the build, such as `0.1.0+eb9f2c31aabb`.
     pub fn version_and_build(&self) -> String {
         match self.build.as_str() {

@@ -97,6 +97,8 @@ pub(super) async fn serve(
         let with_body = request.is_none_or(|request| request.method != "HEAD");
         let bytes = answer.encode(with_body, keep_alive);
         timeout(SEND_WITHIN, stream.write_all(&bytes)).await??;
+        // Otherwise, a client that sends many requests at once would delay the health pages.
+        tokio::task::yield_now().await;
         if !keep_alive {
             return stream.shutdown().await;
         }

@@ -25,8 +25,7 @@ pub fn write(plan: &Plan, path: &Path) -> Result<()> {
         "pins": plan.pins,
         "lines": plan.lines(),
     });
-    crate::foreign_files::refuse_planted(path)?;
-    std::fs::write(path, format!("{saved:#}\n")).map_err(common::file_error("write", path))
+    common::write_atomically(path, format!("{saved:#}\n"))
 }
 
 pub fn read(path: &Path) -> Result<Saved> {
