@@ -8,6 +8,10 @@
 # node's folders, limits or supervisor in the inventory.
 set -eu
 
+# Because of these braces, the shell reads the whole script before it runs a command. Otherwise, the account of
+# the node would inherit stdin with the rest of the script, and could make root skip parts of it.
+{
+
 [ "$(id -u)" = 0 ] || { echo 'error: run this script as root' >&2; exit 1; }
 
 # The account that the node runs under.
@@ -57,3 +61,4 @@ give {{data_dir}} 0700
 {{remove_units}}
 {{units}}
 echo 'ready: {{deploy_dir}} and {{data_dir}} belong to {{user}}'
+} </dev/null

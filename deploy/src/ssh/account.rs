@@ -57,18 +57,20 @@ fn refuse_foreign(folder: &Path) -> String {
         "p={folder}; next=; while [ ! -e \"$p\" ] && [ ! -L \"$p\" ]; do next=$p; p=${{p%/*}}; p=${{p:-/}}; done; \
          if [ -n \"$next\" ] && [ -k \"$p\" ] && mkdir -m 755 \"$next\"; then p=$next; fi"
     );
-    // List the folders above `$p`, before and behind symbolic links.
-    let list_parts = "set -- /; for q in \"$p\" \"$(cd -P \"$p\" && pwd)\"; do \
+    // List the folders above `$p`, before and behind symbolic links. `$p/.` marks the last part.
+    let list_parts = "set -- / \"$p/.\"; cd -P \"$p\" || PWD=; for q in \"$p\" \"$PWD\"; do \
          while [ -n \"$q\" ]; do set -- \"$@\" \"$q\"; q=${q%/*}; done; done";
-    // Many systems give each account a group of its name. Any other group may have more members.
-    let is_open = "'(' -perm -002 -o -perm -020 ! -group 0 ! -group \"$g\" ')'";
+    // `id` prints `uid=1000(ann) gid=1000(ann) …`. Many systems give each account a group of its
+    // name. Any other group may have more members.
+    let read_ids = "g=$(id); u=${g#uid=}; u=${u%% *}; g=${g#* gid=}; g=${g%% *}; \
+         [ \"${u#*[(]}\" = \"${g#*[(]}\" ] || g=0; u=${u%%[(]*}; g=${g%%[(]*}";
     format!(
-        "foreign=$({{ {find_last}; {list_parts}; g=0; [ \"$(id -gn)\" != \"$(id -un)\" ] || g=$(id -g); \
-         find \"$@\" -prune '(' ! -user 0 ! -user \"$(id -u)\" -o ! -type l ! -perm -1000 {is_open} ')'; \
-         find \"$p/.\" -prune {is_open}; }} 2>/dev/null | head -n 1); \
+        "foreign=$(exec 2>/dev/null; {find_last}; {list_parts}; {read_ids}; \
+         exec find \"$@\" -prune '(' ! -user 0 ! -user \"$u\" -o ! -type l '(' ! -perm -1000 -o -path '*/.' ')' \
+         '(' -perm -002 -o -perm -020 ! -group 0 ! -group \"$g\" ')' ')'); \
          if [ -n \"$foreign\" ]; then \
-         echo {REFUSED} another account than \"$(id -un)\" can write to \"${{foreign%/.}}\": log in as its \
-         owner or as root, and run chmod go-w on this folder >&2; exit 1; fi"
+         echo {REFUSED} another account than \"$(id -un)\" can write to \"$(echo \"$foreign\" | tail -n 1)\": \
+         log in as its owner or as root, and run chmod go-w on this folder >&2; exit 1; fi"
     )
 }
 
