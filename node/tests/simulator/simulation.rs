@@ -314,7 +314,10 @@ impl Simulation {
     fn judge_history(&mut self) {
         let operations = std::mem::take(&mut self.clients.history);
         let history = History { operations };
-        let limits = Limits { ok_min: 1, ..Limits::default() };
+        // The result of a seed must not depend on the load of the machine. So the number of states
+        // limits the search, and the time practically does not.
+        let time = std::time::Duration::from_secs(3_600);
+        let limits = Limits { ok_min: 1, time, ..Limits::default() };
         match linearizable(&history, limits) {
             Verdict::Holds => {}
             Verdict::Violated(text) => self.checker.fail(format!("not linearizable: {text}")),
