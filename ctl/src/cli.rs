@@ -56,7 +56,7 @@ pub struct Global {
     pub color: ColorChoice,
 }
 
-/// What has chosen [`Global::inventory`]. The first one that applies wins.
+/// The origin of [`Global::inventory`]. An earlier variant has priority over a later one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Source {
     #[default]

@@ -113,7 +113,7 @@ pub(super) fn host_plan(
     // `Stop` and `Start` instead.
     let has_lost_files = facts.process.is_some() && written.is_none();
     // If the former IPv4 addresses are gone, the nodes find each other only after all of them listen
-    // on IPv6. Restarts one by one would wait for a leader in vain.
+    // on IPv6. Restarts one by one would never find a leader.
     let is_alone = |status: &NodeStatus| status.leader.is_none() || status.alone.is_some();
     let is_cut_off =
         addresses::needs_ipv6(host, facts) && facts.status.as_ref().is_some_and(is_alone);

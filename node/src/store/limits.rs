@@ -1,5 +1,5 @@
 //! The limits for the data. The leader writes them into each batch, and all nodes check them when
-//! they apply the batch. So all nodes refuse the same commands, whatever their own settings are.
+//! they apply the batch. So all nodes refuse the same commands, even if their settings differ.
 //!
 //! A command does not compute in advance how much data it adds. It is executed, and its changes are
 //! undone if the data exceeds the limit.

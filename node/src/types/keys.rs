@@ -1,4 +1,4 @@
-//! The commands that work on keys, whatever their values are.
+//! The commands that work on keys with values of any type.
 
 use super::long_double::split_sign;
 use crate::resp::Reply;
