@@ -1,10 +1,9 @@
 //! Runs `make` commands from the guides in this checkout, as a person would. The commands use the
 //! release programs. `make compile` builds these programs if they are missing or outdated.
 
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 
 use crate::guides;
 use crate::lab_site::Said;
@@ -41,16 +40,16 @@ pub(crate) fn make(words: &[&str]) -> Said {
 }
 
 /// Finds a base port that is free together with the next 200 ports, which a benchmark needs. All
-/// these ports are below the range from which the system assigns ports.
+/// these ports are below the range from which the system assigns ports. No other test gets them until
+/// this process ends, because it keeps a UDP socket at the base port.
 pub(crate) fn free_base_port() -> u16 {
-    // Number of searches so far. Tests of one process run at the same time, so each search must
-    // begin at a different port.
-    static LOOKS: AtomicU16 = AtomicU16::new(0);
-    let first = (std::process::id() % 220) as u16 + 23 * LOOKS.fetch_add(1, Ordering::SeqCst);
-    (0..220)
-        .map(|step| 10_000 + (first + step) % 220 * 100)
-        .find(|base| {
-            (0..=200).all(|offset| TcpListener::bind(("127.0.0.1", base + offset)).is_ok())
-        })
+    let reserve = |base: u16| {
+        let reservation = UdpSocket::bind(("127.0.0.1", base)).ok()?;
+        let is_free = |offset| TcpListener::bind(("127.0.0.1", base + offset)).is_ok();
+        (0..=200).all(is_free).then(|| std::mem::forget(reservation))
+    };
+    (10_000..32_000)
+        .step_by(300)
+        .find(|base| reserve(*base).is_some())
         .expect("free ports in a row")
 }

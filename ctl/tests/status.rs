@@ -76,6 +76,17 @@ impl Cluster {
         self.site.lab.output(host, script).unwrap()
     }
 
+    /// Lets sshd read its configuration again, and waits until it listens with a new socket.
+    fn reload_sshd(&self, host: &str) {
+        let socket =
+            || self.on(host, "awk '$2 ~ /:0016$/ && $4 == \"0A\" {print $10}' /proc/net/tcp");
+        let before = socket();
+        self.on(host, "kill -HUP 1");
+        eventually("sshd listens", || {
+            Some(socket()).filter(|now| ![&*before, ""].contains(&&**now))
+        });
+    }
+
     fn kill(&self, host: &str) {
         assert_eq!(self.site.kill_node(host), 1);
     }
@@ -125,7 +136,7 @@ fn what_cannot_be_read_is_not_called_dead(cluster: &Cluster) {
             let path = cluster.site.lab.dir().join(format!("hosts/{host}/etc/sshd_config"));
             let text = fs::read_to_string(&path).unwrap();
             fs::write(&path, format!("{slow}{text}")).unwrap();
-            cluster.on(host, "kill -HUP 1");
+            cluster.reload_sshd(host);
             (path, text)
         })
         .into();
@@ -139,7 +150,7 @@ fn what_cannot_be_read_is_not_called_dead(cluster: &Cluster) {
         fs::write(path, text).unwrap();
     }
     for host in ["n1", "n2", "n3"] {
-        cluster.on(host, "kill -HUP 1");
+        cluster.reload_sshd(host);
     }
 
     // Use an ssh key that the hosts do not accept.
