@@ -87,6 +87,7 @@ async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Pages
             false => (&mut strangers, STRANGER_LIFETIME_MAX),
         };
         let place = places.take(from.ip());
+        sockets::limit_stranger(&stream);
         let pages = Arc::clone(&pages);
         tokio::spawn(async move {
             let answer = |request: &Request| pages.answer(from.ip(), request);

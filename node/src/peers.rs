@@ -180,7 +180,7 @@ pub fn reserve_port(address: SocketAddr, security: PeerSecurity) -> Result<TcpSo
         let (who, address) = ("this node's peer port".to_owned(), address.to_string());
         return Err(LinksError::PlainBeyondLoopback { who, address });
     }
-    inbound::bind(address).map_err(|source| LinksError::Listen { address, source })
+    crate::sockets::reserve(address).map_err(|source| LinksError::Listen { address, source })
 }
 
 /// Messages with more bytes than this are sent on the bulk lane.

@@ -13,7 +13,6 @@ mod event_trace;
 pub mod fault_injection;
 mod isolation;
 mod leadership_transfer;
-pub mod loading;
 mod loop_load;
 pub mod membership;
 mod memory_limits;

@@ -3,12 +3,12 @@
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Shutdown};
+use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
 use tokio::io::Interest;
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -17,6 +17,33 @@ use crate::descriptors;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// A closing connection ends when the other side has sent nothing for this long.
 const HANG_UP_WITHIN: Duration = Duration::from_millis(200);
+
+/// Maximum number of unsent bytes that the kernel buffers for a stranger, and for how long.
+const STRANGER_UNSENT_BYTES_MAX: u32 = 16 << 10;
+const STRANGER_READS_WITHIN: Duration = Duration::from_secs(10);
+
+/// Limits the replies that the kernel keeps for a stranger who does not read them. The kernel would
+/// keep them for minutes after the node has closed the connection.
+pub(crate) fn limit_stranger(stream: &TcpStream) {
+    limit_unsent(stream, STRANGER_UNSENT_BYTES_MAX, Some(STRANGER_READS_WITHIN));
+}
+
+/// Lets the kernel buffer about `bytes_max` unsent bytes. It resets the connection if the other
+/// side takes no bytes for `time_max`.
+pub(crate) fn limit_unsent(stream: &TcpStream, bytes_max: u32, time_max: Option<Duration>) {
+    let socket = socket2::SockRef::from(stream);
+    // These calls fail only if the connection has ended.
+    let _ = socket.set_tcp_notsent_lowat(bytes_max);
+    let _ = socket.set_tcp_user_timeout(time_max);
+}
+
+/// Reserves a port. The kernel refuses connections to it until `listen` is called.
+pub(crate) fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    Ok(socket)
+}
 
 /// Calls `accept` until it succeeds, with a short pause after each error. The most likely error is
 /// that no file descriptor is free.

@@ -1,7 +1,8 @@
-//! Starts a node from its configuration. The ports are opened before the recovery, which may take
-//! long. So if a port is in use, the start fails immediately. During the recovery, clients get a
-//! loading error (`server/loading.rs`).
+//! Starts a node from its configuration. The ports are reserved before the node reads its disk, which
+//! may take long. So if a port is in use, the start fails immediately. Connections are refused until
+//! the node can serve them, so that clients and load balancers use another node.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,8 +12,8 @@ use anyhow::{Context, Result, anyhow, bail};
 use config::{Members, NodeConfig};
 use journal::{Disk, Journal, Options, RealDisk};
 use paxos::{Configuration, NodeId};
-use tokio::net::TcpListener;
-use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::net::TcpSocket;
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::clock;
 use crate::command::{Port, split_address};
@@ -29,12 +30,12 @@ use crate::memory::{self, Memory, MemoryGuard};
 use crate::metrics::Metrics;
 use crate::peers::{self, LinkSettings, Links};
 use crate::recovery::{self, Origin, Start};
-use crate::server::loading::{self, Recovered};
 use crate::server::membership::Membership;
 use crate::server::shutdown::ExitReason;
-use crate::server::{self, ServerHandle, Setup, TickTimer, admin, relay};
+use crate::server::{self, ServerHandle, Setup, TickTimer, admin, connection, relay};
 use crate::settings::{configuration, refuse_unprotected_ports, settings, users};
 use crate::snapshot::{Snapshots, backup};
+use crate::sockets;
 use crate::trace::SetFilter;
 use crate::wire::{ClientPorts, Versions};
 
@@ -43,6 +44,8 @@ const MEMBERS_COPY: &str = "members.toml";
 
 /// Stack size of the recovery thread in bytes: the usual size for a main thread.
 const RECOVERY_STACK_BYTES: usize = 8 << 20;
+/// Maximum number of connections to a client port that the node has not accepted yet.
+const CLIENT_BACKLOG: u32 = 1_024;
 /// A removed node waits this long before it stops, so that its last replies can be sent.
 const ANSWERS_LEAVE: Duration = Duration::from_millis(50);
 
@@ -100,8 +103,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path, set_filter: SetFilt
     let journal_disk = journal_disk(&config)?;
     let process = identity::next_process(&config.data_dir)?;
     let users = users(&config);
-    let (has_recovered, recovered) = watch::channel(None);
-    listen_for_clients(&config, &recovered).await?;
+    let client_ports = reserve_client_ports(&config)?;
     let peer_port = peers::reserve_port(config.listen.peer, config.security.peers)?;
     let snapshot_disk: Arc<dyn Disk> =
         Arc::new(RealDisk::create(config.data_dir.join(SNAPSHOT_DIR))?);
@@ -190,7 +192,12 @@ pub async fn run(mut config: NodeConfig, config_path: &Path, set_filter: SetFilt
         ServerHandle::new(setup, engine, links, log_writer, snapshots, membership, latest_status);
     handle.server.borrow_mut().memory_guard = MemoryGuard::new(memory);
     handle.server.borrow_mut().restarts = restarts;
-    has_recovered.send_replace(Some(Rc::clone(&handle)));
+    for (port, address, socket) in client_ports {
+        let listener = socket.listen(CLIENT_BACKLOG);
+        let listener =
+            listener.with_context(|| format!("cannot listen for clients on {address}"))?;
+        tokio::task::spawn_local(connection::accept(Rc::clone(&handle), listener, port));
+    }
     tokio::task::spawn_local(relay::accept(Rc::clone(&handle), relays));
     let stop = Rc::new(Notify::new());
     stop_on_signals(Rc::clone(&stop))?;
@@ -249,26 +256,23 @@ async fn finish(handle: &ServerHandle, reason: ExitReason) -> Result<()> {
     }
 }
 
-/// Opens all ports for clients. The clients get a loading error until the node has recovered.
-async fn listen_for_clients(config: &NodeConfig, recovered: &Recovered) -> Result<()> {
-    let listen = &config.listen;
-    let places = loading::places(config);
+fn reserve_client_ports(config: &NodeConfig) -> Result<Vec<(Port, SocketAddr, TcpSocket)>> {
+    let (listen, mut reserved) = (&config.listen, Vec::new());
     for (port, key, address) in [
         (Port::Cluster, "client", Some(listen.client)),
         (Port::Plain, "plain", listen.plain),
         (Port::Sentinel, "sentinel", listen.sentinel),
     ] {
         let Some(address) = address else { continue };
-        let listener = TcpListener::bind(address).await.with_context(|| {
+        let socket = sockets::reserve(address).with_context(|| {
             format!(
                 "cannot listen for clients on {address} (listen.{key} in node.toml, {key}_port in \
                  the inventory)"
             )
         })?;
-        let accept = loading::accept(port, listener, Rc::clone(&places), recovered.clone());
-        tokio::task::spawn_local(accept);
+        reserved.push((port, address, socket));
     }
-    Ok(())
+    Ok(reserved)
 }
 
 /// Returns the initial configuration. The first start copies it from `members.toml` into the data

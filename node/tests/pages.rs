@@ -221,6 +221,22 @@ fn idle_connections_do_not_block_the_health_pages() {
 }
 
 #[test]
+fn kernel_keeps_few_unread_answers() {
+    let (address, _latest_status) = start(HEADER_TIMEOUT);
+    let mut silent = connect(address);
+    silent.write_all(&b"GET /runbook HTTP/1.1\n\n".repeat(200)).unwrap();
+    // The pages share one thread, and each connection gets one answer in turn.
+    for _ in 0..200 {
+        get(address, "/healthz");
+    }
+    let ports = [address.port(), silent.local_addr().unwrap().port()];
+    let ends = format!("0100007F:{:04X} 0100007F:{:04X} 01 ", ports[0], ports[1]);
+    let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
+    let unsent_bytes = u32::from_str_radix(&table.split_once(&ends).unwrap().1[..8], 16).unwrap();
+    assert!(unsent_bytes < 256 << 10, "{unsent_bytes}");
+}
+
+#[test]
 fn port_in_use_is_an_error() {
     let (address, latest_status) = start(HEADER_TIMEOUT);
     let again = http::start(address, Vec::new(), Vec::new(), HEADER_TIMEOUT, latest_status);
@@ -253,7 +269,7 @@ fn watch_recovery(config: &NodeConfig) -> (Process, Vec<u64>) {
     let ask = |path: &str| TcpStream::connect(http).is_ok().then(|| get(http, path));
     let mut records = Vec::new();
     until("the recovery ends", || {
-        // Send the `PING` before reading the page. If its reply is not `-LOADING`, the recovery is
+        // Send the `PING` before reading the page. If it gets a reply, the recovery is
         // over, and the page must show that all records were read.
         let answer = ping(config.listen.client);
         let Some((head, text)) = ask("/readyz") else { return false };
@@ -263,8 +279,7 @@ fn watch_recovery(config: &NodeConfig) -> (Process, Vec<u64>) {
         records.push(read);
         let (head, text) = get(http, "/healthz");
         assert!(head.starts_with("HTTP/1.1 200 ") && text.starts_with("ok"), "{head} {text}");
-        let is_served = answer.is_some_and(|answer| !answer.starts_with("-LOADING"));
-        assert!(!is_served || read >= 200_000, "a client was served after {read}");
+        assert!(answer.is_none() || read >= 200_000, "a client was served after {read}");
         false
     });
     (node, records)

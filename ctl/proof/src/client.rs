@@ -138,7 +138,7 @@ impl Client {
     }
 
     /// Returns the open connection, or opens a new one. If opening fails, the next call tries
-    /// another node. The error is a single word, such as `LOADING`.
+    /// another node. The error is a single word, such as `AUTH`.
     pub(crate) async fn connected(&mut self) -> Result<Connection, String> {
         if let Some(connection) = self.connection.take() {
             return Ok(connection);
@@ -156,10 +156,8 @@ impl Client {
         let mut connection = opened.map_err(word)?;
         if let Some((user, password)) = &self.target.credentials {
             let words: [&[u8]; 3] = [b"AUTH", user.as_bytes(), password.as_bytes()];
-            match connection.call(&words).await.map_err(word)?.error_word() {
-                None => {}
-                Some("LOADING") => return Err("LOADING".to_owned()),
-                Some(_) => return Err("AUTH".to_owned()),
+            if connection.call(&words).await.map_err(word)?.error_word().is_some() {
+                return Err("AUTH".to_owned());
             }
         }
         Ok(connection)
@@ -193,7 +191,7 @@ pub fn find_redirect<'a>(known: &'a [String], moved_to: &str) -> Option<&'a Stri
 /// Returns true if the client should try another node after this error. A node without a quorum may
 /// repeat its error forever (PITFALLS 39), and a node with too many clients closes the connection.
 pub fn is_cut_off(word: &str) -> bool {
-    matches!(word, "CLUSTERDOWN" | "LOADING" | "MASTERDOWN" | MAXCLIENTS)
+    matches!(word, "CLUSTERDOWN" | "MASTERDOWN" | MAXCLIENTS)
 }
 
 /// Our own word for the error "too many clients". The node sends this error as a plain `ERR`,

@@ -153,7 +153,7 @@ async fn ask(address: &str, command: &[String], login: Option<&(String, String)>
     let mut connection = connected
         .map_err(|_| unavailable(format!("no connection within {CONNECT_WITHIN:?}")))?
         .map_err(|lost| unavailable(lost.to_string()))?;
-    // A node that answers with an error such as `CLUSTERDOWN` or `LOADING` has not executed the
+    // A node that answers with an error such as `CLUSTERDOWN` has not executed the
     // request. Another node may be able to execute it.
     let executed = |reply: Reply| match word_of(&reply) {
         Some(word) if is_cut_off(word) => Err(unavailable(text(&reply))),

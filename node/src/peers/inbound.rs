@@ -1,11 +1,10 @@
 //! Incoming connections: a bounded number of handshakes, then one task per connection.
 
-use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
 use config::PeerSecurity;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, timeout};
 
@@ -25,13 +24,6 @@ const LOOKS: u32 = 4;
 const BURST_BYTES_MAX: usize = 256 << 10;
 /// Maximum number of connections that the kernel has established and this node has not accepted.
 pub(super) const BACKLOG: u32 = 128;
-
-pub(super) fn bind(address: SocketAddr) -> io::Result<TcpSocket> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
-    Ok(socket)
-}
 
 pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
     // Members finish their handshake within about a round trip, so they keep their places.

@@ -11,7 +11,6 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::client_limit;
 use super::connections::ClientSocket;
-use super::loading::EarlyClient;
 use super::status::StatusView;
 use super::{Server, ServerHandle};
 use crate::clock;
@@ -33,21 +32,13 @@ thread_local! {
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES].into());
 }
 
-/// Accepts clients until the shutdown. `early` holds clients that connected during the recovery.
-pub async fn accept(
-    handle: Rc<ServerHandle>,
-    listener: TcpListener,
-    port: Port,
-    early: Vec<EarlyClient>,
-) {
-    for EarlyClient { stream, address, rest } in early {
-        welcome(&handle, stream, address, port, rest);
-    }
+/// Accepts clients until the shutdown.
+pub async fn accept(handle: Rc<ServerHandle>, listener: TcpListener, port: Port) {
     let mut stop_accepting = handle.server.borrow().connections.stop_accepting.subscribe();
     loop {
         tokio::select! {
             (stream, peer) = sockets::accept(|| listener.accept(), "cannot accept a client") => {
-                welcome(&handle, stream, peer, port, Vec::new());
+                welcome(&handle, stream, peer, port);
             }
             _ = stop_accepting.wait_for(|stop| *stop) => break,
         }
@@ -56,19 +47,13 @@ pub async fn accept(
     if let Ok(listener) = listener.into_std() {
         while let Ok((stream, peer)) = listener.accept() {
             let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream));
-            stream.into_iter().for_each(|stream| welcome(&handle, stream, peer, port, Vec::new()));
+            stream.into_iter().for_each(|stream| welcome(&handle, stream, peer, port));
         }
     }
 }
 
-/// Starts to serve a client. `rest` holds bytes that were already read from its socket.
-fn welcome(
-    handle: &Rc<ServerHandle>,
-    stream: TcpStream,
-    peer: SocketAddr,
-    port: Port,
-    rest: Vec<u8>,
-) {
+/// Starts to serve a client.
+fn welcome(handle: &Rc<ServerHandle>, stream: TcpStream, peer: SocketAddr, port: Port) {
     let _ = stream.set_nodelay(true);
     let socket = socket2::SockRef::from(&stream);
     let keepalive = socket2::TcpKeepalive::new().with_time(Duration::from_secs(60));
@@ -97,7 +82,7 @@ fn welcome(
     let handle = Rc::clone(handle);
     tokio::task::spawn_local(async move {
         let until_closed = async {
-            let ended_here = serve(&handle, id, &connection, BytesMut::from(&rest[..])).await;
+            let ended_here = serve(&handle, id, &connection).await;
             // If a command was too long, the client sends the rest of it before it reads the error.
             // Before login, commands must be short, so the node ignores only few bytes.
             let ignored_bytes_max = 4 * handle.server.borrow().request_limits(id).command_bytes_max;
@@ -115,14 +100,10 @@ fn welcome(
 }
 
 /// Serves one client. Returns true if all replies were sent and the caller has to close the
-/// connection, and false if the connection was lost or has timed out. `rest` holds the received
-/// bytes of an incomplete request.
-async fn serve(
-    handle: &Rc<ServerHandle>,
-    id: ClientId,
-    connection: &ClientSocket,
-    mut rest: BytesMut,
-) -> bool {
+/// connection, and false if the connection was lost or has timed out.
+async fn serve(handle: &Rc<ServerHandle>, id: ClientId, connection: &ClientSocket) -> bool {
+    // The received bytes of an incomplete request.
+    let mut rest = BytesMut::new();
     let mut parser = RequestParser::new();
     // True if `parse_requests` has stopped early, so that `rest` may hold complete requests.
     let mut has_requests = false;

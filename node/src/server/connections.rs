@@ -12,7 +12,7 @@ use super::client_limit::{Limit, Refusals};
 use super::relay::Relays;
 use crate::command::Port;
 use crate::engine::clients::ClientId;
-use crate::sockets::first_to_close;
+use crate::sockets::{first_to_close, limit_stranger, limit_unsent};
 use crate::trace::LogLimiter;
 
 /// Maximum number of clients that have not logged in. If one more connects, it gets the place of an
@@ -22,8 +22,6 @@ pub(super) const STRANGERS_MAX: usize = 1_000;
 /// Maximum number of unsent bytes of replies that the kernel buffers for one client. The kernel's
 /// default is up to 4 MiB, which control groups (version 2) count as memory of the node.
 const UNSENT_BYTES_MAX: u32 = 256 << 10;
-/// Like `UNSENT_BYTES_MAX`, for a client that has not logged in.
-pub(super) const STRANGER_UNSENT_BYTES_MAX: u32 = 16 << 10;
 
 pub(super) struct ClientSocket {
     pub(super) stream: TcpStream,
@@ -93,14 +91,13 @@ impl Connections {
     /// Call this when a client has logged in, and when it has logged out with `RESET`.
     pub(super) fn set_stranger(&mut self, id: ClientId, is_stranger: bool) {
         let Some(socket) = self.sockets.get(&id) else { return };
-        let unsent_bytes_max = if is_stranger {
+        if is_stranger {
             self.strangers.insert(id, Rc::clone(socket));
-            STRANGER_UNSENT_BYTES_MAX
+            limit_stranger(&socket.stream);
         } else {
             self.strangers.remove(&id);
-            UNSENT_BYTES_MAX
-        };
-        let _ = socket2::SockRef::from(&socket.stream).set_tcp_notsent_lowat(unsent_bytes_max);
+            limit_unsent(&socket.stream, UNSENT_BYTES_MAX, None);
+        }
     }
 
     /// Makes a place for one more client at `port`, if `limit` is reached or if there are too many

@@ -146,7 +146,7 @@ impl Alone {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("it has one");
         let handle = Rc::clone(&self.handle);
-        tokio::task::spawn_local(connection::accept(handle, listener, port, Vec::new()));
+        tokio::task::spawn_local(connection::accept(handle, listener, port));
         address
     }
 

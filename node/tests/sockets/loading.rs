@@ -1,13 +1,12 @@
-//! A node opens its ports before it reads its disk. Until the recovery is complete, clients get
-//! `-LOADING` errors.
+//! A node reserves its ports before it reads its disk, and accepts clients only afterwards.
 
 use std::fs;
-use std::io::Write;
-use std::net::TcpListener;
+use std::io::ErrorKind;
+use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::Command;
 
-use super::{ask, connect, read_line};
+use super::ask;
 use crate::processes::{Site, until};
 
 /// Puts a named pipe in place of a file that the recovery of a node must read. So the recovery
@@ -36,17 +35,15 @@ fn port_in_use_stops_the_start_before_the_disk_is_read() {
 }
 
 #[test]
-fn clients_and_pages_report_that_the_node_is_recovering() {
-    const LOADING: &str = "-LOADING Redis is loading the dataset in memory\r\n";
+fn node_that_reads_its_disk_refuses_clients_and_says_why_on_its_pages() {
     let site = Site::format();
     let pipe = hold_recovery(&site, 1);
     let address = site.configs[0].listen.client;
     let nodes = [1, 2, 3].map(|id| site.start(id, &[]));
-    until("an answer", || ask(address, b"GET k\r\n").as_deref() == Some(LOADING));
+    let admin = || String::from_utf8(site.ask(1, &["admin", "status"]).stderr).unwrap();
+    until("the node reads its disk", || admin().contains("this node is recovering for "));
 
-    let mut waits = connect(address);
-    waits.write_all(b"SET k v\r\nPING\r\nPI").unwrap();
-    assert_eq!([read_line(&mut waits), read_line(&mut waits)], [LOADING, LOADING]);
+    assert_eq!(TcpStream::connect(address).unwrap_err().kind(), ErrorKind::ConnectionRefused);
     let page = |page: &str| {
         let output = site.ask(1, &["get", page]);
         (output.status.success(), String::from_utf8(output.stdout).unwrap())
@@ -55,15 +52,8 @@ fn clients_and_pages_report_that_the_node_is_recovering() {
     assert!(is_healthy && healthz.starts_with("ok: recovering for "), "{healthz}");
     let (is_ready, readyz) = page("/readyz");
     assert!(!is_ready && readyz.starts_with("not ready: recovering for "), "{readyz}");
-    let output = site.ask(1, &["admin", "status"]);
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert!(!output.status.success() && said.contains("this node is recovering for "), "{said}");
 
     fs::write(&pipe, "0\nversion 2\n").unwrap();
-    until("the end of the recovery", || ask(address, b"PING\r\n").unwrap() == "+PONG\r\n");
-    // The client sent the first half of `PING` during the recovery. It sends the rest now, on the
-    // same connection, and must get the reply.
-    waits.write_all(b"NG\r\n").unwrap();
-    assert_eq!(read_line(&mut waits), "+PONG\r\n");
+    until("the node serves clients", || ask(address, b"PING\r\n").as_deref() == Some("+PONG\r\n"));
     drop(nodes);
 }

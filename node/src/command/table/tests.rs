@@ -77,7 +77,7 @@ fn only_the_file_of_a_command_names_it() {
     const ALSO_WORDS: &[&str] =
         &["client", "cluster", "persist", "readonly", "role", "sentinel", "type"];
     const SEES_COMMANDS: &[&str] =
-        &["command", "engine", "server/connection", "server/loading", "spec", "store", "types"];
+        &["command", "engine", "server/connection", "spec", "store", "types"];
     const ASKS_FOR_NAME: &[&str] =
         &["spec.name==\"", "spec.name!=\"", "matchspec.name", "matches!(spec.name"];
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
