@@ -227,10 +227,10 @@ fn parse(said: &str) -> Result<Facts, String> {
         let word = || harmless(value);
         let invalid = || format!("the answer of the host contains the unexpected line `{line}`");
         match key {
-            "arch" => value.clone_into(&mut facts.arch),
+            "arch" => facts.arch = word(),
             "machine" => facts.machine = Machine::parse(value),
             "user" => facts.user = word(),
-            "init" => value.clone_into(&mut facts.init),
+            "init" => facts.init = word(),
             "release" | "current" | "former" if !is_release_name(value) => return Err(invalid()),
             "release" => facts.releases.push(value.to_owned()),
             "current" => facts.current = Some(value.to_owned()),
@@ -267,7 +267,7 @@ fn parse(said: &str) -> Result<Facts, String> {
             "former_inventory" => facts.former_inventory += &format!("{value}\n"),
             "loads_users" => facts.loads_users = true,
             "service" => facts.service = Service::read(value).ok_or_else(invalid)?,
-            "status" => facts.status = NodeStatus::parse(value).ok(),
+            "status" => facts.status = serde_json::from_str(value).ok(),
             "identity" => facts.data = parse_identity(value).ok_or_else(invalid)?,
             "identity_file" => identity_file = serde_json::from_str(value).ok(),
             "deploy_disk" => facts.deploy_disk = parse_disk(value),
@@ -427,10 +427,10 @@ data_disk 1000 500 -
     /// For example, the account of the node writes `; reboot` into `node.toml`.
     #[test]
     fn words_of_a_host_add_no_command_to_a_hint() {
-        let said = "arch x86_64\ndata_left_in /x; reboot\nbackup backup-x'`id`\nuser $(id)\n\
+        let said = "arch `id`\ndata_left_in /x; reboot\nbackup backup-x'`id`\nuser $(id)\n\
                     data_disk 1 1 1 /;id rw\n";
         let facts = parse(said).unwrap();
-        assert_eq!(facts.data_left_in.unwrap(), "/x__reboot");
+        assert_eq!((&*facts.arch, &*facts.data_left_in.unwrap()), ("_id_", "/x__reboot"));
         assert_eq!((&*facts.backup.unwrap(), &*facts.user), ("backup-x__id_", "__id_"));
         assert_eq!(facts.data_disk.unwrap().mount.at, "/_id");
         assert_eq!(harmless("-Hevil-host"), "_Hevil-host");

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use monitoring::format::harmless;
 use serde::{Deserialize, Serialize};
 
 use crate::digest;
@@ -83,7 +84,7 @@ impl Service {
         let [version, boot, offered, memory, watched, stopped, trial] = words[..] else {
             return None;
         };
-        let given = |word: &str| (word != "-").then(|| word.to_owned());
+        let given = |word: &str| (word != "-").then(|| harmless(word));
         let boot_of = |word: &str| serde_json::from_value::<Boot>(word.into()).ok();
         Some(Service {
             version: given(version).unwrap_or_default(),

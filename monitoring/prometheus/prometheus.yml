@@ -13,6 +13,9 @@ scrape_configs:
     metrics_path: /metrics
     # A node has about 600 series. A target with more than 10 000 is no node, so ignore its data.
     sample_limit: 10000
+    # An attacker may control a node. It must not choose other addresses, or fill the memory.
+    follow_redirects: false
+    body_size_limit: 5MB
     file_sd_configs:
       - files: [targets/*.json]
         refresh_interval: 10s

@@ -1,6 +1,7 @@
 //! Formats numbers, durations and names for people.
 
 use serde::{Deserialize, Deserializer};
+use serde_json::Value;
 
 /// Formats a number with groups of three digits, such as `1 203 918`.
 pub fn grouped(number: u64) -> String {
@@ -49,6 +50,27 @@ pub fn harmless(word: &str) -> String {
 /// Reads the name of a node from an answer of a host.
 pub(crate) fn read_name<'a, D: Deserializer<'a>>(from: D) -> Result<String, D::Error> {
     String::deserialize(from).map(|name| harmless(&name))
+}
+
+/// Replaces the characters with which a text of a host could forge a line of output, or a command in a
+/// hint: backquotes mark the commands that `paxosctl` itself suggests.
+pub fn harmless_text(text: &str) -> String {
+    text.replace(char::is_control, " ").replace('`', "'")
+}
+
+/// Reads an answer of a host, and passes all its texts through [`harmless_text`].
+pub(crate) fn read_harmless_json<'a, D: Deserializer<'a>>(from: D) -> Result<Value, D::Error> {
+    fn clean(value: &mut Value) {
+        match value {
+            Value::String(text) => *text = harmless_text(text),
+            Value::Array(items) => items.iter_mut().for_each(clean),
+            Value::Object(fields) => fields.values_mut().for_each(clean),
+            _ => {}
+        }
+    }
+    let mut value = Value::deserialize(from)?;
+    clean(&mut value);
+    Ok(value)
 }
 
 /// Returns a number with its noun, such as `1 node` or `3 nodes`.

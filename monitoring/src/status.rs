@@ -6,10 +6,9 @@
 
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::format::{grouped, read_name};
+use crate::format::{grouped, read_harmless_json, read_name};
 
 /// Version of the page `/status`. It is raised if a field is removed or changes its meaning.
 pub const SCHEMA_VERSION: u32 = 1;
@@ -18,7 +17,7 @@ pub const SCHEMA_VERSION: u32 = 1;
 /// chosen, has applied all slots up to `applied_slot`, and has a snapshot of all slots up to
 /// `snapshot_slot`. These fields are 0 if there is no such slot yet.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct NodeStatus {
     pub schema_version: u32,
     pub cluster: String,
@@ -347,31 +346,21 @@ pub const RESTARTS_WITHIN_MS: u64 = 300_000;
 /// would exceed its limit, so the data never reaches the limit exactly.
 const SMALL_WRITE_BYTES: u64 = 4_096;
 
-/// The fields with whole messages of a node. Only they may mark words with backquotes.
-const MESSAGES: [&str; 4] = ["alone", "can_accept_reason", "detail", "why"];
+/// An attacker may control the node. So every way to read a status cleans its texts first.
+impl<'a> Deserialize<'a> for NodeStatus {
+    fn deserialize<D: Deserializer<'a>>(from: D) -> Result<NodeStatus, D::Error> {
+        // With `remote = "Self"`, the derived code is an inherent function, which is called here.
+        NodeStatus::deserialize(read_harmless_json(from)?).map_err(serde::de::Error::custom)
+    }
+}
 
-/// Replaces the characters with which a text could forge a line of output, or a command in a hint.
-fn clean(value: &mut Value, is_message: bool) {
-    match value {
-        Value::String(text) => {
-            *text = text.replace(|c: char| c.is_control() || (c == '`' && !is_message), " ");
-        }
-        Value::Array(items) => items.iter_mut().for_each(|item| clean(item, is_message)),
-        Value::Object(fields) => {
-            fields.iter_mut().for_each(|(key, item)| clean(item, MESSAGES.contains(&key.as_str())));
-        }
-        _ => {}
+impl Serialize for NodeStatus {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        NodeStatus::serialize(self, to)
     }
 }
 
 impl NodeStatus {
-    /// Parses the page `/status` of a node, which an attacker may control.
-    pub fn parse(page: &str) -> serde_json::Result<NodeStatus> {
-        let mut value = serde_json::from_str(page)?;
-        clean(&mut value, false);
-        serde_json::from_value(value)
-    }
-
     /// Returns the version and the build, such as `0.1.0+eb9f2c31aabb`.
     pub fn version_and_build(&self) -> String {
         match self.build.as_str() {
@@ -589,6 +578,13 @@ mod tests {
         assert_eq!(hash("ffffffffffffffffffff00000000000a"), 10);
         assert_eq!(hash("0000ffffffffffff"), (1 << 48) - 1);
         assert_eq!(hash("a"), 10);
+    }
+
+    #[test]
+    fn texts_of_a_node_add_no_line_and_no_command_to_a_hint() {
+        let page = r#"{"version":"1\nhint: x","refused":[{"name":"n2","why":"run \u0060id`"}]}"#;
+        let status: NodeStatus = serde_json::from_str(page).unwrap();
+        assert_eq!((&*status.version, &*status.refused[0].why), ("1 hint: x", "run 'id'"));
     }
 
     #[test]

@@ -79,7 +79,7 @@ async fn refused_removed_node_stops_when_an_operator_tells_it() {
         })
         .await;
         let alone = alone.expect("just seen");
-        for words in ["refuses this node", "run `paxosctl up`", &advice] {
+        for words in ["refuses this node", "run 'paxosctl up'", &advice.replace('`', "'")] {
             assert!(alone.contains(words), "no `{words}` in: {alone}");
         }
         assert!(last_lines(&cluster.node(sleeper).log_path(), 200).contains(&advice));

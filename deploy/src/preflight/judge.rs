@@ -41,7 +41,7 @@ pub(super) fn host(host: &Host, architectures: &[String], probe: &Probe) -> Vec<
     let service = Service::read(probe.one("service")).unwrap_or_default();
     let checks = [
         ("ssh", vec![pass(format!("logged in as {user}"))]),
-        ("arch", vec![arch(architectures, probe.one("arch"))]),
+        ("arch", vec![arch(architectures, &harmless(probe.one("arch")))]),
         ("tools", tools(probe.all("missing"))),
         ("folders", folders(host, user, probe)),
         ("ports", ports(host, probe.all("port"))),
