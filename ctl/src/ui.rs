@@ -94,7 +94,7 @@ impl Ui {
 
     /// Prints a text of one or more lines.
     pub fn data(&self, text: impl AsRef<str>) {
-        self.write(&escape::lines(text.as_ref(), self.stdout_color));
+        self.write(&escape::lines(text.as_ref()));
     }
 
     /// Prints a value that belongs to the user. A file or a pipe gets it unchanged.
@@ -111,7 +111,7 @@ impl Ui {
     /// cursor to the first line of the older text.
     pub fn redraw(&self, to_start: &str, text: &str) {
         // Overwrite the lines instead of clearing them first, to avoid flicker.
-        let text = escape::lines(text.trim_end(), self.stdout_color).replace('\n', "\x1b[K\n");
+        let text = escape::lines(text.trim_end()).replace('\n', "\x1b[K\n");
         self.write(&format!("{to_start}{text}\x1b[J"));
     }
 
@@ -136,7 +136,7 @@ impl Ui {
     }
 
     pub fn say_lines(&self, text: impl AsRef<str>) {
-        let text = escape::lines(text.as_ref().trim_end_matches('\n'), self.stderr_color);
+        let text = escape::lines(text.as_ref().trim_end_matches('\n'));
         self.lines().suspend(|| {
             let mut stderr = io::stderr().lock();
             // Ignore the error. If stderr cannot be written, the program has no other way to tell
@@ -209,7 +209,7 @@ impl Ui {
 
     fn ask(&self, prompt: &str) -> Result<String, Error> {
         self.lines().suspend(|| {
-            let _ = io::stderr().write_all(escape::lines(prompt, false).as_bytes());
+            let _ = io::stderr().write_all(escape::lines(prompt).as_bytes());
             let mut line = String::new();
             self.is_asking.store(true, Ordering::Relaxed);
             let read = io::stdin().read_line(&mut line);
@@ -334,7 +334,7 @@ struct EscapedStderr;
 
 impl Write for EscapedStderr {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let text = escape::lines(&String::from_utf8_lossy(line), false);
+        let text = escape::lines(&String::from_utf8_lossy(line));
         io::stderr().write_all(text.as_bytes()).map(|()| line.len())
     }
 
@@ -352,13 +352,13 @@ fn cannot_ask(question: &str, flag: &str) -> Error {
 fn paint(text: &str, style: Style, color: bool) -> String {
     let text = escape::line(text);
     let code = match style {
-        Style::Good => escape::GREEN,
-        Style::Warn => escape::YELLOW,
-        Style::Bad => escape::RED,
-        Style::Bold => escape::BOLD,
+        Style::Good => 32,
+        Style::Warn => 33,
+        Style::Bad => 31,
+        Style::Bold => 1,
         Style::Plain => return text,
     };
-    if color { format!("{code}{text}{}", escape::PLAIN) } else { text }
+    if color { escape::styled(&text, code) } else { text }
 }
 
 #[cfg(test)]

@@ -2,12 +2,18 @@
 //! attacker may control a host. On the terminal, such words could hide or forge output, or write to
 //! the clipboard.
 
-/// The terminal codes of this program: plain, bold, red, green and yellow text.
-pub(super) const PLAIN: &str = "\x1b[0m";
-pub(super) const BOLD: &str = "\x1b[1m";
-pub(super) const RED: &str = "\x1b[31m";
-pub(super) const GREEN: &str = "\x1b[32m";
-pub(super) const YELLOW: &str = "\x1b[33m";
+use std::sync::LazyLock;
+
+/// Stands for the escape character in the colour codes of this program, until a text is printed. It is
+/// random, so a host cannot send it.
+static OWN_ESCAPE: LazyLock<String> = LazyLock::new(|| {
+    format!("<{}>", deploy::digest::random(16).expect("the system has random bytes"))
+});
+
+/// Adds the terminal code `ESC [ code m` before `text`, and the code for plain text after it.
+pub(super) fn styled(text: &str, code: u8) -> String {
+    format!("{escape}[{code}m{text}{escape}[0m", escape = *OWN_ESCAPE)
+}
 
 /// Returns whether `c` is a control character, a line separator, or a character that changes the
 /// direction of the text.
@@ -21,38 +27,30 @@ fn is_control(c: char) -> bool {
 
 /// Escapes all control characters, also line breaks.
 pub(super) fn line(text: &str) -> String {
-    escape(text, |c, _| c.escape_default().to_string())
+    escape(text, |c| c.escape_default().to_string())
 }
 
-/// Escapes the control characters in a text of several lines. Keeps line breaks and tabs, and with
-/// `color` the codes that this program uses itself.
-pub(super) fn lines(text: &str, color: bool) -> String {
-    let codes = if color { &[PLAIN, BOLD, RED, GREEN, YELLOW][..] } else { &[] };
-    escape(text, |c, rest| match c {
-        '\n' | '\t' => c.to_string(),
-        _ if codes.iter().any(|code| rest.starts_with(code)) => c.to_string(),
-        _ => c.escape_default().to_string(),
-    })
+/// Escapes the control characters in a text of several lines, except line breaks and tabs. Turns the
+/// results of [`styled`] into terminal codes.
+pub(super) fn lines(text: &str) -> String {
+    let is_kept = |c| matches!(c, '\n' | '\t');
+    let text = escape(text, |c| if is_kept(c) { c.into() } else { c.escape_default().collect() });
+    text.replace(&*OWN_ESCAPE, "\x1b")
 }
 
 /// Escapes the control characters that `serde_json` leaves in its output. They occur only in
 /// strings.
 pub(super) fn json(text: &str) -> String {
-    escape(text, |c, _| format!("\\u{:04x}", u32::from(c)))
+    escape(text, |c| format!("\\u{:04x}", u32::from(c)))
 }
 
-/// Replaces each control character by the result of `replace`, which also gets the text from this
-/// character on.
-fn escape(text: &str, replace: impl Fn(char, &str) -> String) -> String {
+/// Replaces each control character by the result of `replace`.
+fn escape(text: &str, replace: impl Fn(char) -> String) -> String {
     let mut escaped = String::with_capacity(text.len());
-    let mut copied = 0;
-    for (at, control) in text.match_indices(is_control) {
-        let c = control.chars().next().expect("a match is one character");
-        escaped += &text[copied..at];
-        escaped += &replace(c, &text[at..]);
-        copied = at + control.len();
+    for c in text.chars() {
+        if is_control(c) { escaped += &replace(c) } else { escaped.push(c) }
     }
-    escaped + &text[copied..]
+    escaped
 }
 
 #[cfg(test)]
@@ -67,9 +65,9 @@ mod tests {
     fn only_own_codes_reach_the_terminal() {
         let escaped = r"\u{1b}]52;c;cm0gLXJm\u{7}\rok\u{9b}2J\u{202e}é";
         assert_eq!(line(&format!("a\n{HOSTILE}")), format!(r"a\n{escaped}"));
-        let text = format!("{GREEN}a{PLAIN}\tb\n{HOSTILE}");
-        assert_eq!(lines(&text, true), format!("{GREEN}a{PLAIN}\tb\n{escaped}"));
-        assert!(!lines(&text, false).contains('\x1b'));
+        let text = format!("{}\tb\n{HOSTILE}", styled("a", 32));
+        assert_eq!(lines(&text), format!("\x1b[32ma\x1b[0m\tb\n{escaped}"));
+        assert_eq!(lines("\x1b[32mhealthy"), r"\u{1b}[32mhealthy");
     }
 
     #[test]
