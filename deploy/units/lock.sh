@@ -6,7 +6,7 @@
 # 75 if another operator holds the lock, 76 if the lock no longer exists, 77 if a script of an earlier command
 # still runs.
 
-boot=$(cat /proc/sys/kernel/random/boot_id); now=$(cut -d. -f1 /proc/uptime)
+read -r boot < /proc/sys/kernel/random/boot_id; read -r now < /proc/uptime; now=${now%%.*}
 
 # Prints the seconds since the last renewal. If the host has rebooted since then, prints the seconds since the
 # boot.

@@ -42,8 +42,12 @@ read_settings "$s/settings"
 
 # --- The processes of the node ---
 
-start_of() { sed 's/.*) //' "/proc/$1/stat" 2>/dev/null | cut -d' ' -f20; }
-state_of() { sed 's/.*) //' "/proc/$1/stat" 2>/dev/null | cut -d' ' -f1; }
+# Sets `state`, `parent` and `born` (the start time) of the process $1. They are empty if it has ended. This
+# function starts no program, because scripts call it often.
+read_stat() {
+  stat=; read -r stat 2>/dev/null < "/proc/$1/stat"
+  set -- ${stat##*") "}; state=${1-} parent=${2-} born=${20-}
+}
 
 # True if the process $1 runs a release of this cluster. A container or a test host on this machine can
 # have a program with the same path, so the process must also see our folder at this path. In a unit of
@@ -52,12 +56,12 @@ state_of() { sed 's/.*) //' "/proc/$1/stat" 2>/dev/null | cut -d' ' -f1; }
 # A process of another account is never our node, even if it looks like one. Scripts run the program of the
 # node, so on a host without a node, root would run the program of that account.
 ours() {
-  [ -n "$1" ] && [ -O "/proc/$1" ] && [ "$(state_of "$1")" != Z ] || return 1
+  [ -n "$1" ] && [ -O "/proc/$1" ] && read_stat "$1" && [ "$state" != Z ] || return 1
   case "$(readlink "/proc/$1/exe")" in
     "$real"/releases/*/paxos-node*|/releases/*/paxos-node*" (deleted)") ;;
     *) return 1;;
   esac
-  [ "$(stat -L -c %d:%i "/proc/$1/root$real" 2>/dev/null)" = "$(stat -L -c %d:%i "$real" 2>/dev/null)" ]
+  [ "/proc/$1/root$real" -ef "$real" ] || { [ ! -e "/proc/$1/root$real" ] && [ ! -e "$real" ]; }
 }
 
 # True if the process $1 was started as a node. Other uses of the program have more arguments.
@@ -67,8 +71,8 @@ is_node() { case "$(tr '\0' ' ' < "/proc/$1/cmdline")" in *"paxos-node --config 
 # The watcher in a unit of systemd has fewer rights than a node that root has started without systemd.
 # Then it may not read which program this node runs, only its command line.
 lives() {
-  [ -n "$2" ] && [ "$(start_of "$1")" = "$2" ] || return 1
-  if readlink "/proc/$1/exe" >/dev/null 2>&1; then ours "$1"; else is_node "$1" 2>/dev/null; fi
+  [ -n "$2" ] && read_stat "$1" && [ "$born" = "$2" ] || return 1
+  if [ -e "/proc/$1/exe" ]; then ours "$1"; else is_node "$1" 2>/dev/null; fi
 }
 
 # Finds the running node. Sets `pid`, `start` (its start time), and `config` (the digest of the
@@ -81,7 +85,7 @@ node_find() {
   fi
   config=
   for pid in $(ls -l /proc/[0-9]*/exe 2>/dev/null | grep -F -e " -> $real/releases/" -e ' -> /releases/' | sed 's|.* /proc/\([0-9]*\)/exe.*|\1|'); do
-    if ours "$pid" && is_node "$pid"; then start=$(start_of "$pid"); return 0; fi
+    if ours "$pid" && is_node "$pid"; then start=$born; return 0; fi
   done
   pid= start=; return 1
 }
@@ -109,7 +113,7 @@ end() {
 }
 
 # Prints the seconds since the boot.
-now() { cut -d. -f1 /proc/uptime; }
+now() { read -r uptime < /proc/uptime; echo "${uptime%%.*}"; }
 
 # Waits until the process $1 with the start time $2 has ended, but at most $3 seconds. It compares the
 # uptime, because on a busy host each iteration takes longer.
@@ -127,15 +131,12 @@ end_node() {
   if lives "$pid" "$start"; then echo "process $pid does not end, even by SIGKILL" >&2; return 1; fi
 }
 
-# Prints the pid of the parent of the process $1.
-parent_of() { sed 's/.*) //' "/proc/$1/stat" 2>/dev/null | cut -d' ' -f2; }
-
 # True if a watcher runs. A watcher holds a lock on the file `watcher` as long as it runs. If this file was
 # lost, the lock is lost too. Then the watcher is still the parent of the node that node_find has found.
 watched() {
   if [ -f "$s/watcher" ] && ! ( flock -n 8 ) 8>>"$s/watcher"; then return 0; fi
-  [ -n "${pid-}" ] || return 1
-  case "$(tr '\0' ' ' 2>/dev/null < "/proc/$(parent_of "$pid")/cmdline")" in *"sh $d/service.sh run ") ;; *) false;; esac
+  [ -n "${pid-}" ] && read_stat "$pid" || return 1
+  case "$(tr '\0' ' ' 2>/dev/null < "/proc/$parent/cmdline")" in *"sh $d/service.sh run ") ;; *) false;; esac
 }
 
 # --- The watcher ---
@@ -249,7 +250,7 @@ run() {
     config=$(sha256sum < node.toml | cut -d' ' -f1)
     [ ! -f node.out ] || mv -f node.out node.out.1
     current/paxos-node --config "$d/node.toml" </dev/null >node.out 2>&1 9>&- &
-    pid=$!; start=$(start_of "$pid")
+    pid=$!; read_stat "$pid"; start=$born
     echo "$pid $start $config" > paxos-node.pid.part; mv -f paxos-node.pid.part paxos-node.pid
     [ -z "$ended" ] || kill -TERM "$pid"
   fi
@@ -397,7 +398,8 @@ node_install() {
   if node_find; then
     # Raise the limit of open files for the node and for its parent, the watcher. The next process of
     # the node inherits the limit of the watcher.
-    for process in "$pid" "$(parent_of "$pid")"; do
+    read_stat "$pid"
+    for process in "$pid" "$parent"; do
       [ -z "$nofile" ] || [ "$process" = 1 ] || prlimit --pid "$process" --nofile="$nofile" 2>/dev/null
     done
     node_start >/dev/null || return 1

@@ -38,12 +38,20 @@ name_of() { sha256sum < "$1" | cut -c1-12; }
 # Prints the state of the node and its files. $1: `supervisor` of the inventory. The variables $tombstone,
 # $unfinished and $replaced_by are names of files in the data folder.
 read_facts() {
+  node_find; runs= current=
   for release in $(ls -1tr "$d/releases" 2>/dev/null); do
     program=$d/releases/$release/paxos-node
     # Leave out a program that was changed after its installation: its digest no longer begins with its name.
-    if [ -x "$program" ] && [ "$(name_of "$program")" = "$release" ]; then say release "$release"; fi
+    [ -x "$program" ] && [ "$(name_of "$program")" = "$release" ] || continue
+    say release "$release"
+    [ ! "$program" -ef "$d/current/paxos-node" ] || current=$release
+    [ ! "$program" -ef "/proc/$pid/exe" ] || runs=$release
   done
-  [ ! -L "$d/current" ] || say current "$(basename "$(readlink "$d/current")")"
+  if [ -L "$d/current" ]; then
+    # The name in the link does not prove which program is behind it. It is used only if the program is missing.
+    [ -n "$current" ] || current=$(name_of "$d/current/paxos-node" 2>/dev/null)
+    say current "${current:-$(basename "$(readlink "$d/current")")}"
+  fi
   members=$d/members.toml; [ -f "$members" ] || members=$data/members.toml
   for file in "$d/node.toml" "$members" "$d/inventory.toml" "$d/preset.toml" "$d/wiping"; do
     [ ! -f "$file" ] || say file "${file##*/} $(sha256sum < "$file" | cut -d' ' -f1)"
@@ -70,11 +78,10 @@ read_facts() {
   done
   [ ! -s "$data/$unfinished" ] || say missing_backup "$(head -n 1 "$data/$unfinished")"
   for file in "$data"/replaced-*/"$replaced_by"; do [ ! -f "$file" ] || say replaced_by "$(head -n 1 "$file")"; done
-  if node_find; then
-    now=$(cut -d. -f1 /proc/uptime); hertz=$(getconf CLK_TCK)
-    runs=$(name_of "/proc/$pid/exe" 2>/dev/null)
-    if [ -n "$start" ] && [ -n "$runs" ]; then
-      say process "$pid $start $((now - start / hertz)) $runs $config"
+  if [ -n "$pid" ]; then
+    [ -n "$runs" ] || runs=$(name_of "/proc/$pid/exe" 2>/dev/null)
+    if [ -n "$runs" ] && lives "$pid" "$start"; then
+      say process "$pid $start $(($(now) - start / $(getconf CLK_TCK))) $runs $config"
       page=$(timeout 3 "/proc/$pid/exe" get /status --config "$d/node.toml" 2>/dev/null | tr -d '\n')
       [ -z "$page" ] || say status "$page"
       ! "/proc/$pid/exe" admin --help 2>/dev/null | grep -q '^ *reload ' || say loads_users yes
