@@ -21,8 +21,11 @@ fi
 group=$(id -gn {{user}})
 
 # {{user}} can put links into its own folders. So all commands that change such a folder run with the rights of
-# {{user}}, never with those of root.
-as_user() { setpriv --reuid {{user}} --regid "$group" --init-groups "$@"; }
+# {{user}}, never with those of root. They do not get the terminal of root, because they could type into it.
+as_user() {
+    said=$(setsid -w setpriv --reuid {{user}} --regid "$group" --init-groups "$@" 2>&1) && return
+    echo "$said" | tr -cd '[:print:]\n' >&2; return 1
+}
 cd /
 {{keys}}
 # Prints the names of all files in the folder $1, except those that a new disk or a backup for a new node has.

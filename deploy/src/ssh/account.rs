@@ -9,11 +9,11 @@
 //! and no other account can write the files that they use. But if a missing folder would be in a
 //! folder like `/tmp`, every account could create it while a script runs. So the script is refused.
 //!
-//! Under every account, a script is also refused if a third account can write to the deploy folder,
-//! or to a folder above it. For example, the account of the node must not get the rights of a
+//! Under every account, a script is also refused if a third account can write to one of the two
+//! folders, or to a folder above them. For example, the account of the node must not get the rights of a
 //! login that may use `sudo`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::quote;
 
@@ -23,13 +23,13 @@ pub(super) const REFUSED: &str = "unsafe-folder:";
 /// Returns one line of shell text that runs `line` in place of the present shell, under the account
 /// that owns `folders`. The first folder is the deploy folder. Without `folders`, `line` runs under the login account.
 pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
-    let Some(deploy_dir) = folders.first() else {
+    if folders.is_empty() {
         return format!("exec sh -c {}", quote(line));
-    };
-    let line = quote(&format!("{}; {line}", refuse_foreign(deploy_dir)));
+    }
     let folders: Vec<String> =
         folders.iter().map(|folder| quote(&folder.display().to_string())).collect();
     let folders = folders.join(" ");
+    let line = quote(&format!("{}; {line}", refuse_foreign(&folders)));
     // `namei -om` prints the permissions and the owner of each part of a path, also behind symbolic
     // links. For a missing part, it prints the name and `-`.
     format!(
@@ -47,25 +47,24 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
     )
 }
 
-/// Returns shell text that fails if another account than root and the present one can write to
-/// `folder`, or can replace it or a folder above it.
-fn refuse_foreign(folder: &Path) -> String {
-    let folder = quote(&folder.display().to_string());
+/// Returns shell text that fails if another account than root and the present one can write to one of
+/// the quoted `folders`, or can replace it or a folder above it. The data folder may be sticky, like
+/// a new tmpfs, because it must be empty when it gets its permissions.
+fn refuse_foreign(folders: &str) -> String {
     // `$p` is the last part of the path that exists. In a sticky folder like /tmp, other accounts
     // cannot replace the next part, but they could create it. So create it first.
-    let find_last = format!(
-        "p={folder}; next=; while [ ! -e \"$p\" ] && [ ! -L \"$p\" ]; do next=$p; p=${{p%/*}}; p=${{p:-/}}; done; \
-         if [ -n \"$next\" ] && [ -k \"$p\" ] && mkdir -m 755 \"$next\"; then p=$next; fi"
-    );
-    // List the folders above `$p`, before and behind symbolic links. `$p/.` marks the last part.
-    let list_parts = "set -- / \"$p/.\"; cd -P \"$p\" || PWD=; for q in \"$p\" \"$PWD\"; do \
+    let find_last = "next=; while [ ! -e \"$p\" ] && [ ! -L \"$p\" ]; do next=$p; p=${p%/*}; p=${p:-/}; done; \
+         if [ -n \"$next\" ] && [ -k \"$p\" ]; then mkdir -m 755 \"$next\"; [ ! -e \"$next\" ] && [ ! -L \"$next\" ] || p=$next; fi";
+    // List the folders above `$p`, before and behind symbolic links. `/.` marks the deploy folder.
+    let list_parts = "set -- \"$@\" \"$p$mark\"; mark=; cd -P \"$p\" || PWD=; for q in \"$p\" \"$PWD\"; do \
          while [ -n \"$q\" ]; do set -- \"$@\" \"$q\"; q=${q%/*}; done; done";
     // `id` prints `uid=1000(ann) gid=1000(ann) …`. Many systems give each account a group of its
     // name. Any other group may have more members.
     let read_ids = "g=$(id); u=${g#uid=}; u=${u%% *}; g=${g#* gid=}; g=${g%% *}; \
          [ \"${u#*[(]}\" = \"${g#*[(]}\" ] || g=0; u=${u%%[(]*}; g=${g%%[(]*}";
     format!(
-        "foreign=$(exec 2>/dev/null; {find_last}; {list_parts}; {read_ids}; \
+        "foreign=$(exec 2>/dev/null; set -- /; mark=/.; \
+         for p in {folders}; do {find_last}; {list_parts}; done; {read_ids}; \
          exec find \"$@\" -prune '(' ! -user 0 ! -user \"$u\" -o ! -type l '(' ! -perm -1000 -o -path '*/.' ')' \
          '(' -perm -002 -o -perm -020 ! -group 0 ! -group \"$g\" ')' ')'); \
          if [ -n \"$foreign\" ]; then \
@@ -79,6 +78,7 @@ mod tests {
     use std::fs::{Permissions, create_dir, set_permissions};
     use std::os::unix::fs::{PermissionsExt, chown};
     use std::os::unix::process::CommandExt;
+    use std::path::Path;
     use std::process::Command;
 
     use super::*;
@@ -98,6 +98,18 @@ mod tests {
         assert!(!refused.status.success() && refused.stdout.is_empty(), "{refused:?}");
         create_dir(&folder).unwrap();
         assert_eq!(run().stdout, b"0\n");
+    }
+
+    #[test]
+    fn data_folder_that_every_account_can_replace_is_refused() {
+        let [deploy, above] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let data = above.path().join("data");
+        create_dir(&data).unwrap();
+        let line = run_as_owner(&[deploy.path().to_owned(), data], "true");
+        let runs = || Command::new("sh").args(["-c", &line]).output().unwrap().status.success();
+        assert!(runs());
+        set_permissions(&above, Permissions::from_mode(0o777)).unwrap();
+        assert!(!runs());
     }
 
     #[test]
