@@ -20,7 +20,7 @@ fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
     fs::write(site.lab.dir().join("hosts/n1/disk/root/.bashrc"), "cat /dev/zero\n").unwrap();
     site.ctl(inventory, &["up", "--dry-run"])
         .expect(3)
-        .says("the host sent a longer output than 16 MiB");
+        .says("the host sent a longer output than 256 KiB");
 }
 
 #[test]
@@ -86,6 +86,14 @@ fn control_characters_are_escaped(site: &Site) {
 fn changed_program_is_replaced(site: &Site) {
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let inventory = &site.open_inventory();
+    // The link `current` leads to a changed program in another folder of the same name.
+    let release = on("basename $(readlink /opt/paxos/current)");
+    let (own, other) = (format!("releases/{}", release.trim()), format!("x/{}", release.trim()));
+    on(&format!("cd /opt/paxos && mkdir x && cp -r {own} x && echo >> {other}/paxos-node"));
+    on(&format!("ln -sfn {other} /opt/paxos/current"));
+    site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("the node program on n1 was changed");
+    on(&format!("ln -sfn {own} /opt/paxos/current"));
+
     on("cd /opt/paxos/current && cp paxos-node new && echo >> new && mv new paxos-node");
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("the node program on n1 was changed");
     site.ctl(inventory, &["restart"]).expect(7).says("the node program was changed");

@@ -249,6 +249,15 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     site.lab.switch_on("n1").unwrap();
     site.ctl(inventory, &["check", "--trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
 
+    // The old key is only in a file that the configuration of ssh names.
+    let global = site.path("global_known_hosts");
+    fs::rename(&known_hosts, &global).unwrap();
+    let path = site.path_with_ssh_option(&format!("GlobalKnownHostsFile={}", global.display()));
+    let mut trust = site.command(inventory, &["check", "--trust", "--yes"]);
+    Said::of(trust.env("PATH", path).output().unwrap()).expect(3);
+    assert!(!known_hosts.exists());
+    fs::rename(&global, &known_hosts).unwrap();
+
     // The old key is only in the operator's own known_hosts file, with a hashed name.
     let home = site.path("home");
     let own_file = home.join(".ssh/known_hosts");

@@ -64,6 +64,8 @@ fn account_of_a_node_gets_no_root_rights_from_an_operator_who_logs_in_as_root() 
     let ran = on("sort -u /tmp/runs_as");
     assert_eq!(ran, "4243\n", "the planted files must have run, but never as root");
     assert_eq!(on("cat /root/victim"), "", "root has written through a link");
+    site.ctl(inventory, &["exec", "pwd"]).says("n1: /root\n");
+    site.ctl(inventory, &["exec", "--as-node", "pwd"]).says("n1: /opt/paxos\n");
 }
 
 #[test]
@@ -77,6 +79,16 @@ fn second_bootstrap_follows_no_link_of_the_account() {
     on(&script);
     let keys = on("cat /home/paxos/.ssh/authorized_keys");
     assert_eq!(keys, std::fs::read_to_string(key).unwrap());
+
+    // With `sudo sh FILE`, root has a terminal. No command of the account may get it.
+    let disk = site.lab.dir().join("hosts/n1/disk");
+    let spy = "seen=$(ls -l /proc/$$/fd; (: </dev/tty) 2>/dev/null && echo /dev/pts)";
+    std::fs::write(disk.join("tmp/spy"), format!("{spy}; echo \"$seen\" > /tmp/seen")).unwrap();
+    let spied = script.replace("\ncd /\n", "\ncd /\nas_user sh /tmp/spy\n");
+    std::fs::write(disk.join("root/bootstrap.sh"), spied).unwrap();
+    on("script -qec 'sh /root/bootstrap.sh' /dev/null");
+    let seen = on("cat /tmp/seen");
+    assert!(seen.contains("pipe:") && !seen.contains("/dev/pts"), "{seen}");
 
     // The account replaces its files by links to files of root.
     on("echo old > /root/keys; mkdir /root/folder; chmod 755 /root /root/folder");

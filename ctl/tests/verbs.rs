@@ -173,7 +173,7 @@ impl Cluster {
         let (new, http) = (format!("{address}:7480 {address}:7479"), format!("{address}:7381"));
         let change =
             format!("current/paxos-node --config node.toml admin member move 1 {new} {http}");
-        self.ctl(&["exec", "-n", "n2", "--", &change]).expect(0);
+        self.ctl(&["exec", "-n", "n2", "--as-node", "--", &change]).expect(0);
         let before = self.pids();
         self.releases.site.lab.kill_processes("n1", "paxos-node").unwrap();
         eventually("n1 runs again", || {

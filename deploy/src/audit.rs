@@ -40,6 +40,7 @@ pub async fn append(fleet: &Fleet, entry: &Entry) -> Vec<String> {
 /// Returns the last `count` commands in the audit log of one host, oldest first.
 pub async fn read(member: &Member, count: usize) -> Result<Vec<Entry>> {
     let script = format!("tail -n {} \"$d/{FILE}\" 2>/dev/null || true", 2 * count);
+    let member = Member { session: member.session.for_long_output(), ..member.clone() };
     let said = member.run("read the audit log", &script).await?;
     let mut entries: Vec<Entry> = Vec::new();
     // A hostile host may send more lines, and the search below would then take minutes.

@@ -4,11 +4,14 @@
 use std::time::Duration;
 
 use crate::fleet::{Fleet, Member};
+use crate::ssh::Output;
 use crate::supervisor;
 
 /// Time limit for each item, so that a bad disk does not delay the other items for long.
 const ITEM_WITHIN: Duration = Duration::from_secs(5);
 const ITEM_BYTES_MAX: u64 = 4 << 20;
+/// Maximum length of all items of one host together. A hostile host ignores `ITEM_BYTES_MAX`.
+const HOST_BYTES_MAX: usize = 32 << 20;
 
 /// The file name and the shell command of each item. [`script`] defines the shell variables in
 /// these commands.
@@ -56,25 +59,35 @@ pub struct Item {
     pub problem: Option<String>,
 }
 
+impl Item {
+    /// Keeps the output of a command only if it fits into `bytes_left`, and subtracts its length.
+    fn within(bytes_left: &mut usize, name: String, output: Output) -> Item {
+        let Some(left) = bytes_left.checked_sub(output.stdout.len() + output.stderr.len()) else {
+            let problem = format!("the host sent more than {} MiB in all", HOST_BYTES_MAX >> 20);
+            return Item { name, text: String::new(), problem: Some(problem) };
+        };
+        *bytes_left = left;
+        let failure = || format!("exit status {}: {}", output.status, output.stderr.trim());
+        Item { name, problem: (output.status != 0).then(failure), text: output.stdout }
+    }
+}
+
 pub async fn collect(fleet: &Fleet) -> Vec<Item> {
     let (hosts, _) = fleet.gather(async |member| Ok(collect_one(&member).await)).await;
     hosts.into_iter().flat_map(|(_, items)| items).collect()
 }
 
 async fn collect_one(member: &Member) -> Vec<Item> {
-    let mut items = Vec::new();
+    let (mut items, mut bytes_left) = (Vec::new(), HOST_BYTES_MAX);
     for (name, command) in ITEMS {
         let name = format!("{}/{name}", member.host.name);
         let output = member
             .session
+            .for_long_output()
             .try_run("read this item", &script(&member.host, command), ITEM_WITHIN)
             .await;
         items.push(match output {
-            Ok(output) if output.status == 0 => Item { name, text: output.stdout, problem: None },
-            Ok(output) => {
-                let problem = format!("exit status {}: {}", output.status, output.stderr.trim());
-                Item { name, text: output.stdout, problem: Some(problem) }
-            }
+            Ok(output) => Item::within(&mut bytes_left, name, output),
             Err(error) => Item { name, text: String::new(), problem: Some(error.to_string()) },
         });
     }
@@ -93,4 +106,18 @@ exit $status
 "#,
         supervisor::prelude_with_program(host)
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn items_of_one_host_have_a_common_limit() {
+        let output = Output { status: 0, stdout: "abc".to_owned(), stderr: "de".to_owned() };
+        let mut bytes_left = 9;
+        let items = [(); 2].map(|()| Item::within(&mut bytes_left, String::new(), output.clone()));
+        assert_eq!((&*items[0].text, &items[0].problem), ("abc", &None));
+        assert!(items[1].text.is_empty() && items[1].problem.is_some());
+    }
 }

@@ -24,7 +24,8 @@ mod transfer;
 
 pub(crate) use command::Condition;
 pub use connect::{
-    Destination, Session, is_unknown_key, known_hosts_files, scan_host_keys, user_known_hosts,
+    Destination, Session, is_unknown_key, known_hosts_files, knows_other_key, scan_host_keys,
+    user_known_hosts,
 };
 pub use hosts::{HostKeys, Ssh};
 pub use transfer::OnProgress;

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::TcpListener;
+use std::io::Write;
+use std::net::{Shutdown, TcpListener};
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -61,12 +62,31 @@ async fn endless_answer_of_a_host_is_refused() {
     let session = Session::connect(&sshd.trusted()).await.unwrap();
     let (endless, bound) = ("head -c 300000000 /dev/zero", Duration::from_secs(60));
     let error = session.run("read", endless).await.unwrap_err();
-    assert_eq!(error.causes, ["the host sent a longer output than 16 MiB"]);
+    assert_eq!(error.causes, ["the host sent a longer output than 256 KiB"]);
+    let error = session.for_long_output().run("read", endless).await.unwrap_err();
+    assert_eq!(error.causes, ["the host sent a longer output than 16384 KiB"]);
     let followed = session.follow("follow", endless, bound, |_| true).await;
     let copied = session.download("copy", endless, &mut Vec::new(), &|_, _| {}).await;
     for error in [followed.unwrap_err(), copied.unwrap_err()] {
-        assert_eq!(error.causes, ["the host sent a longer line than 1 MiB"]);
+        assert_eq!(error.causes, ["the host sent a longer line than 256 KiB"]);
     }
+}
+
+/// Before the key exchange, the server sends packets of an unknown type. ssh logs a line for each.
+#[tokio::test]
+async fn endless_log_of_ssh_takes_little_memory() {
+    let Some(sshd) = Sshd::start() else { return };
+    let (listener, mut host) = (TcpListener::bind("127.0.0.1:0").unwrap(), sshd.trusted());
+    host.ssh.port = Some(listener.local_addr().unwrap().port());
+    std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        let packet = [0, 0, 0, 12, 10, 15, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+        stream.write_all(&[&b"SSH-2.0-x\r\n"[..], &packet.repeat(1_000)].concat()).unwrap();
+        stream.shutdown(Shutdown::Write).unwrap();
+        let _ = std::io::copy(&mut stream, &mut std::io::sink());
+    });
+    let said = Session::connect(&host).await.unwrap_err().causes.concat();
+    assert!(said.contains("type 15") && said.len() <= 4 << 10, "{said}");
 }
 
 #[tokio::test]

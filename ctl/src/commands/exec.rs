@@ -10,15 +10,13 @@ use crate::ui::Style;
 
 /// Run a shell command on the hosts.
 ///
-/// The command runs in the deploy folder of each host.
-///
 /// To select hosts, write -n or -l before the command: paxosctl exec -n n2 -- df -h
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Time limit for the command on each host.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = cli::duration)]
     within: Duration,
-    /// Run the command under the account of the node, even if you log in as root. Use this option for
+    /// Run the command in the deploy folder, under the account of the node. Use this option for
     /// programs and files in the folders of the node, because this account can change them.
     #[arg(long)]
     as_node: bool,
@@ -48,9 +46,13 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let (fleet, mut errors) = common::connect_selected(context, &inventory).await?;
     let run = |member: Member| {
         let folder = quote(&member.host.deploy_dir.display().to_string());
-        let script = format!("cd {folder} 2>/dev/null; {line}");
-        let session = if args.as_node { member.session.clone() } else { member.session.as_login() };
-        async move { session.try_run("run the command", &script, args.within).await }
+        // Root must not work in the deploy folder, because many programs load files from the current
+        // folder.
+        let (session, script) = match args.as_node {
+            true => (member.session.clone(), format!("cd {folder} 2>/dev/null; {line}")),
+            false => (member.session.as_login(), line.clone()),
+        };
+        async move { session.for_long_output().try_run("run the command", &script, args.within).await }
     };
     for (member, outcome) in fleet.each(|_| true, run).await {
         let name = &member.host.name;

@@ -55,7 +55,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     }
     let read = |member: Member| {
         let script = script(&member, &args);
-        async move { member.session.run("read the traces", &script).await }
+        async move { member.session.for_long_output().run("read the traces", &script).await }
     };
     let (traces, failed) = fleet.gather(read).await;
     errors.extend(failed);

@@ -48,10 +48,12 @@ const ENVIRONMENT: &str = "umask 022; unset ENV BASH_ENV CDPATH; LC_ALL=C; \
     PATH=\"$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin\"; export LC_ALL PATH";
 pub(super) const CHUNK_BYTES: usize = 256 << 10;
 /// Maximum length of the output of a command. Without limits, a host could fill the memory of this
-/// machine.
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+/// machine. The limit is small, because parsed TOML can take several hundred times its length.
+pub(super) const ANSWER_BYTES_MAX: usize = 256 << 10;
+/// The limit for output that is only shown or saved (see [`Session::for_long_output`]).
+pub(super) const LONG_OUTPUT_BYTES_MAX: usize = 16 << 20;
 /// Maximum length of a line that is read on its own.
-const LINE_BYTES_MAX: u64 = 1 << 20;
+const LINE_BYTES_MAX: u64 = ANSWER_BYTES_MAX as u64;
 /// Time to wait for ssh after the command has ended. Programs that a login profile has started may
 /// keep ssh open for longer.
 const END_WITHIN: Duration = Duration::from_millis(50);
@@ -111,8 +113,12 @@ impl Marks {
     }
 
     /// Reads a stream until the mark at the end of the command's output, or until the stream ends.
-    /// Returns an error if the output is longer than [`ANSWER_BYTES_MAX`].
-    pub(super) async fn read(&self, mut stream: impl AsyncRead + Unpin) -> io::Result<String> {
+    /// Returns an error if the output is longer than `bytes_max`.
+    pub(super) async fn read(
+        &self,
+        mut stream: impl AsyncRead + Unpin,
+        bytes_max: usize,
+    ) -> io::Result<String> {
         let end = format!("\n{}", self.end());
         let mut said = Vec::new();
         loop {
@@ -120,8 +126,8 @@ impl Marks {
             if stream.read_buf(&mut said).await? == 0 {
                 break;
             }
-            if said.len() > ANSWER_BYTES_MAX {
-                return Err(too_long("output", ANSWER_BYTES_MAX as u64));
+            if said.len() > bytes_max {
+                return Err(too_long("output", bytes_max as u64));
             }
             // The mark may arrive in pieces. Stop reading only after its whole line has arrived.
             let from = known.saturating_sub(end.len() + 8);
@@ -166,7 +172,7 @@ pub(super) async fn read_line(
 }
 
 fn too_long(what: &str, bytes_max: u64) -> io::Error {
-    let text = format!("the host sent a longer {what} than {} MiB", bytes_max >> 20);
+    let text = format!("the host sent a longer {what} than {} KiB", bytes_max >> 10);
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
 
@@ -271,8 +277,8 @@ impl Session {
             Ok(())
         };
         let lost = |error: io::Error| self.lost(doing, &error);
-        let stdout = async { marks.read(from_child).await.map_err(lost) };
-        let stderr = async { marks.read(errors).await.map_err(lost) };
+        let stdout = async { marks.read(from_child, self.output_bytes_max).await.map_err(lost) };
+        let stderr = async { marks.read(errors, self.output_bytes_max).await.map_err(lost) };
         let ((), stdout, stderr) = tokio::try_join!(send, stdout, stderr)?;
         // If the last mark is missing, wait for ssh's own exit code, because it shows the reason.
         let ssh_failed = if marks.split(&stdout).is_some() {

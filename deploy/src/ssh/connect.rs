@@ -1,34 +1,35 @@
 //! Connects to a host, and explains the errors of ssh.
 //!
-//! The crate `openssh` starts a background process of `ssh` (a ControlMaster), which holds the
-//! connection. This process ends one minute after its last client, so the next `paxosctl` command
-//! can use the connection too.
+//! A background process of `ssh` (a ControlMaster) holds the connection, and the crate `openssh` runs
+//! commands through it. This process ends one minute after its last client, so the next `paxosctl`
+//! command can use the connection too.
 
 use std::fs;
 use std::io;
-use std::num::NonZeroUsize;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hosts::{HostKeys, Ssh};
-use openssh::{ControlPersist, KnownHosts, SessionBuilder};
+use hosts::{HostKeys, Ssh, SshAddress};
+use tokio::io::AsyncReadExt;
+use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::command::Condition;
+use super::command::{ANSWER_BYTES_MAX, Condition, LONG_OUTPUT_BYTES_MAX};
 use crate::digest;
 use crate::error::{Error, Kind, Result};
 
 /// Maximum length of the path of the folder for ssh's sockets. The kernel allows 107 bytes for the
-/// path of a socket, and ssh temporarily appends 17 bytes. The longest name in this folder is the
-/// one that `openssh` gives to the socket of a new connection.
-const CONTROL_FOLDER_BYTES_MAX: usize = 90 - "/.ssh-connectionXXXXXX/master".len();
+/// path of a socket, and ssh temporarily appends 17 bytes. The name of a socket has 16 bytes.
+const CONTROL_FOLDER_BYTES_MAX: usize = 107 - 17 - "/".len() - 16;
 /// Extra time for the login. Some hosts ask a slow directory service about the account.
 const HANDSHAKE_GRACE: Duration = Duration::from_secs(25);
 const RESUME_WITHIN: Duration = Duration::from_millis(1_500);
-const KEEP_OPEN_SECONDS: NonZeroUsize = NonZeroUsize::new(60).unwrap();
+/// The part of ssh's log that is used to explain a failed login.
+const LOG_BYTES_MAX: usize = 4 << 10;
 
 const UNKNOWN_KEY: &str = "this machine does not know the ssh key of the host yet";
 const CHANGED_KEY: &str = "IDENTIFICATION HAS CHANGED";
@@ -56,6 +57,7 @@ pub struct Session {
     pub(super) condition: Option<Arc<Condition>>,
     /// [`Destination::folders`], or empty for scripts that run under the login account.
     pub(super) folders: Arc<[PathBuf]>,
+    pub(super) output_bytes_max: usize,
 }
 
 impl Session {
@@ -69,12 +71,8 @@ impl Session {
         {
             return Ok(session);
         }
-        // For `~`, ssh would ignore the variable HOME, and read another file than `check --trust`.
-        let own_file = format!(" \"{}\"", in_config(&user_known_hosts()));
-        let configuration = configuration(destination, &own_file);
-        let (created, _) = log_in(destination, &configuration).await?.detach();
-        fs::rename(&created, &socket).map_err(no_folder)?;
-        let _ = created.parent().map(fs::remove_dir_all);
+        let configuration = own_known_hosts(&destination.ssh) + &configuration(destination);
+        fs::rename(log_in(destination, &configuration).await?, &socket).map_err(no_folder)?;
         Session::resume(destination, &socket).ok_or_else(|| {
             connect_error(destination)
                 .because("the host closed the connection right after the login")
@@ -91,6 +89,7 @@ impl Session {
             _client: Some(Arc::new(client)),
             condition: None,
             folders: destination.folders.clone().into(),
+            output_bytes_max: ANSWER_BYTES_MAX,
         })
     }
 
@@ -109,8 +108,15 @@ impl Session {
         let (name, address) = ("n1".to_owned(), String::new());
         let destination = Arc::new(Destination { name, address, ssh, folders });
         let connection = Arc::new(openssh::Session::resume(Path::new("").into(), None));
-        let folders = [].into();
-        Session { destination, connection, _client: None, condition: None, folders }
+        let (folders, output_bytes_max) = ([].into(), ANSWER_BYTES_MAX);
+        Session {
+            destination,
+            connection,
+            _client: None,
+            condition: None,
+            folders,
+            output_bytes_max,
+        }
     }
 
     pub(crate) fn only_if(&self, condition: Condition) -> Session {
@@ -129,6 +135,11 @@ impl Session {
         Session { folders: [folder.to_owned()].into(), ..self.clone() }
     }
 
+    /// Returns a session for scripts with long output, such as traces. Do not parse it as a whole.
+    pub fn for_long_output(&self) -> Session {
+        Session { output_bytes_max: LONG_OUTPUT_BYTES_MAX, ..self.clone() }
+    }
+
     pub(super) fn unconditional(&self) -> Session {
         Session { condition: None, ..self.clone() }
     }
@@ -138,49 +149,64 @@ impl Session {
     }
 }
 
-/// Opens a new connection. `configuration` is the text of ssh's configuration file.
-async fn log_in(destination: &Destination, configuration: &str) -> Result<openssh::Session> {
+/// Opens a new connection, and returns the path of its socket. `configuration` is the text of ssh's
+/// configuration file.
+///
+/// The crate `openssh` could log in too, but it lets ssh write its log to a file. A hostile host can
+/// make this log endless. Here the log goes to a pipe, which holds only a few KiB.
+async fn log_in(destination: &Destination, configuration: &str) -> Result<PathBuf> {
     let cannot_write = |error| {
         Error::new(Kind::Internal, "cannot write a configuration file for ssh").because(error)
     };
     let config = tempfile::NamedTempFile::new().map_err(cannot_write)?;
     fs::write(&config, configuration).map_err(cannot_write)?;
-    let Ssh { user, port, identity_file, jump, host_keys, connect_timeout, .. } = &destination.ssh;
-    let mut ssh = SessionBuilder::default();
-    ssh.control_directory(control_folder()?)
-        .control_persist(ControlPersist::IdleFor(KEEP_OPEN_SECONDS))
-        .config_file(config.path())
-        .jump_hosts(jump)
-        .known_hosts_check(match host_keys {
-            HostKeys::Strict => KnownHosts::Strict,
-            HostKeys::AcceptNew => KnownHosts::Add,
-        });
+    let socket = control_folder()?.join(digest::random(8).map_err(no_folder)?);
+    let Ssh { user, port, identity_file, jump, connect_timeout, .. } = &destination.ssh;
+    let mut ssh = Command::new("ssh");
+    ssh.args(["-M", "-N", "-f", "-o", "ControlPersist=60", "-E", "/dev/stdout"]);
+    ssh.arg("-S").arg(in_config(&socket)).arg("-F").arg(config.path());
     if let Some(user) = user {
-        ssh.user(user.clone());
+        ssh.args(["-l", user]);
     }
     if let Some(port) = port {
-        ssh.port(*port);
+        ssh.args(["-p", &port.to_string()]);
     }
-    if let Some(identity_file) = identity_file {
-        ssh.keyfile(identity_file);
+    if identity_file.is_some() {
+        ssh.args(["-o", "IdentitiesOnly=yes"]);
     }
-    // After this time limit, the ssh process may continue. It ends after the login at the latest,
-    // because the folder for its socket is gone.
+    if !jump.is_empty() {
+        ssh.args(["-J", &jump.join(",")]);
+    }
+    ssh.arg(&destination.address).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+    let cannot_run = |cause| explain(destination, &reason(&openssh::Error::Ssh(cause)));
+    let mut ssh = ssh.kill_on_drop(true).spawn().map_err(cannot_run)?;
     let bound = *connect_timeout + HANDSHAKE_GRACE;
-    match timeout(bound, ssh.connect(&destination.address)).await {
-        Ok(outcome) => outcome.map_err(|error| explain(destination, &reason(&error))),
-        Err(_) => Err(connect_error(destination)
+    let Ok(status) = timeout(bound, ssh.wait()).await else {
+        return Err(connect_error(destination)
             .because(format!("the ssh login was not complete within {bound:?}"))
-            .hint(unreachable_hint(destination))),
+            .hint(unreachable_hint(destination)));
+    };
+    if status.map_err(cannot_run)?.success() {
+        return Ok(socket);
     }
+    // Do not wait for the end of the log, because the ssh process for a jump host may keep it open.
+    let (mut log, mut pipe) =
+        (Vec::with_capacity(LOG_BYTES_MAX), ssh.stdout.expect("it was piped"));
+    let _ = timeout(RESUME_WITHIN, pipe.read_buf(&mut log)).await;
+    Err(explain(destination, String::from_utf8_lossy(&log).trim_start_matches("ssh: ")))
+}
+
+/// Ends a connection that no command will use. After an error, it ends by itself in a minute.
+async fn log_out(socket: PathBuf) {
+    let mut ssh = Command::new("ssh");
+    ssh.args(["-F", "/dev/null", "-O", "exit", "-S", &in_config(&socket), "none"]);
+    let _ = ssh.stdin(Stdio::null()).output().await;
 }
 
 /// Returns what ssh has said, or why it did not run.
 pub(super) fn reason(error: &openssh::Error) -> String {
     match error {
-        openssh::Error::Connect(cause) | openssh::Error::Ssh(cause)
-            if cause.raw_os_error().is_some() =>
-        {
+        openssh::Error::Ssh(cause) if cause.raw_os_error().is_some() => {
             format!("cannot run `ssh` on this machine: {cause}")
         }
         other => {
@@ -233,16 +259,42 @@ pub async fn scan_host_keys(destination: &Destination) -> Result<Vec<String>> {
     probe.ssh.host_keys = HostKeys::AcceptNew;
     // ssh must not compare the key with other files, because it would refuse a changed key without
     // showing it.
-    let configuration = configuration(&probe, "\nGlobalKnownHostsFile /dev/null");
-    let outcome = log_in(&probe, &configuration).await;
+    let files = format!(
+        "UserKnownHostsFile \"{}\"\nGlobalKnownHostsFile /dev/null\n",
+        in_config(&probe.ssh.known_hosts)
+    );
+    let outcome = log_in(&probe, &(files + &configuration(&probe))).await;
     let seen = fs::read_to_string(&probe.ssh.known_hosts).unwrap_or_default();
     match outcome {
         Err(error) if seen.is_empty() => return Err(error),
         Err(_) => {}
-        // Ignore an error, because the background process ends by itself after a minute.
-        Ok(connection) => drop(connection.close().await),
+        Ok(socket) => log_out(socket).await,
     }
     Ok(seen.lines().map(str::to_owned).collect())
+}
+
+/// Asks ssh whether it knows another key for the host, or for one of its jump hosts. The
+/// configuration of ssh may name more sources of keys than [`known_hosts_files`].
+pub async fn knows_other_key(destination: &Destination) -> bool {
+    let strict = Ssh { host_keys: HostKeys::Strict, ..destination.ssh.clone() };
+    let mut hops = vec![Destination { ssh: strict.clone(), ..destination.clone() }];
+    for (before, jump) in strict.jump.iter().enumerate() {
+        let Ok(SshAddress { user, address, port }) = SshAddress::parse(jump) else { continue };
+        let (user, jump) = (user.map(str::to_owned), strict.jump[..before].to_vec());
+        let ssh = Ssh { user, port, jump, ..strict.clone() };
+        hops.push(Destination { address: address.to_owned(), ssh, ..destination.clone() });
+    }
+    for hop in &hops {
+        // Our files come last, so that ssh prefers the files in the configuration of the user.
+        match log_in(hop, &(configuration(hop) + &own_known_hosts(&hop.ssh))).await {
+            Err(error) if error.causes.iter().any(|said| said.contains(CHANGED_KEY)) => {
+                return true;
+            }
+            Err(_) => {}
+            Ok(socket) => log_out(socket).await,
+        }
+    }
+    false
 }
 
 fn refuse_option_like(destination: &Destination) -> Result<()> {
@@ -303,24 +355,29 @@ fn no_folder(error: io::Error) -> Error {
         .because(error)
 }
 
+/// Returns the line of ssh's configuration that names the known_hosts files.
+fn own_known_hosts(ssh: &Ssh) -> String {
+    // For `~`, ssh would ignore the variable HOME, and read another file than `check --trust`.
+    let [first, second] = [&ssh.known_hosts, &user_known_hosts()].map(|path| in_config(path));
+    format!("UserKnownHostsFile \"{first}\" \"{second}\"\n")
+}
+
 /// Returns the text of the file for ssh's flag `-F`. This flag replaces the configuration of the
 /// user and of the system, so the text includes both. Our options come first, because ssh uses the
 /// first value of a setting. They must be in a file, because ssh does not apply its command-line
-/// options to jump hosts. `more_files` follows the name of the known_hosts file.
-fn configuration(destination: &Destination, more_files: &str) -> String {
-    let Ssh { known_hosts, host_keys, identity_file, connect_timeout, .. } = &destination.ssh;
+/// options to jump hosts.
+fn configuration(destination: &Destination) -> String {
+    let Ssh { host_keys, identity_file, connect_timeout, .. } = &destination.ssh;
     let strict = match host_keys {
         HostKeys::Strict => "yes",
         HostKeys::AcceptNew => "accept-new",
     };
-    // The configuration names the key file too, because ssh does not use the flag `-i` for jump
-    // hosts.
     let identity =
         identity_file.as_ref().map(|path| format!("IdentityFile \"{}\"", in_config(path)));
     format!(
-        "Host *\n\
-         UserKnownHostsFile \"{}\"{more_files}\n\
-         StrictHostKeyChecking {strict}\n\
+        "StrictHostKeyChecking {strict}\n\
+         CheckHostIP no\n\
+         LogLevel INFO\n\
          UpdateHostKeys no\n\
          HashKnownHosts no\n\
          BatchMode yes\n\
@@ -333,7 +390,6 @@ fn configuration(destination: &Destination, more_files: &str) -> String {
          {}\n\
          Include ~/.ssh/config\n\
          Include /etc/ssh/ssh_config\n",
-        in_config(known_hosts),
         connect_timeout.as_secs().max(1),
         identity.unwrap_or_default()
     )
@@ -390,7 +446,8 @@ fn essence(said: &str) -> String {
     const NOISE: [&str; 3] = ["@@@", "debug", "Warning: Permanently added"];
     const OF_CHANGED_KEY: [&str; 4] =
         [CHANGED_KEY, "SHA256:", "Offending", "Host key verification failed"];
-    let is_useful = |line: &&str| match said.contains(CHANGED_KEY) {
+    let has_changed = said.contains(CHANGED_KEY);
+    let is_useful = |line: &&str| match has_changed {
         true => OF_CHANGED_KEY.iter().any(|text| line.contains(text)),
         false => !line.is_empty() && !NOISE.iter().any(|noise| line.starts_with(noise)),
     };

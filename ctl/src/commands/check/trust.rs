@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use deploy::ssh::{Destination, HostKeys, Session, Ssh, known_hosts_files, scan_host_keys};
+use deploy::ssh::{
+    Destination, HostKeys, Session, Ssh, known_hosts_files, knows_other_key, scan_host_keys,
+};
 use serde_json::json;
 
 use crate::common::{self, Context};
@@ -108,6 +110,10 @@ async fn scan(host: Destination) -> Result<Vec<HostKey>> {
         if Session::connect(&Destination { ssh: strict, ..host.clone() }).await.is_ok() {
             keys.iter_mut().for_each(HostKey::keep_recorded);
         }
+    }
+    if keys.iter().any(|key| key.state == State::New) && knows_other_key(&host).await {
+        let new = keys.iter_mut().filter(|key| key.state == State::New);
+        new.for_each(|key| key.state = State::Changed);
     }
     Ok(keys)
 }
