@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use deploy::foreign_files;
 use deploy::part_file::PartFile;
 use deploy::release::Release;
 use monitoring::backup::BackupFacts;
@@ -13,7 +14,6 @@ use tokio::fs::File;
 
 use crate::common::{self, internal};
 use crate::error::{Error, Kind, Result};
-use crate::foreign_files;
 
 const ENDING: &str = ".paxos";
 /// Number of characters of the time in the name of a backup, for example 20261221T140211Z.

@@ -3,11 +3,13 @@
 use std::fmt::Display;
 use std::fs;
 use std::io::Write;
-use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use clap::ArgMatches;
+use clap::parser::ValueSource;
 use deploy::fleet::Fleet;
+use deploy::foreign_files;
 use deploy::lock;
 use deploy::part_file::PartFile;
 use deploy::progress::{Event, Progress};
@@ -17,7 +19,6 @@ use serde_json::{Value, json};
 
 use crate::cli::{Format, Global, Source};
 use crate::error::{self, Error, Kind, Result};
-use crate::foreign_files;
 use crate::ui::{Cell, Interrupt, Style, Ui};
 
 #[derive(Debug)]
@@ -160,7 +161,10 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
         let errors = counted(problems.errors().count(), "error");
         Error::usage(format!("the inventory {} has {errors}", path.display()))
     })?;
-    inventory.local_files().try_for_each(foreign_files::refuse_planted)?;
+    for host in &inventory.hosts {
+        foreign_files::create_if_shared(&host.ssh.known_hosts);
+    }
+    inventory.local_files().try_for_each(foreign_files::refuse_planted_input)?;
     Ok(inventory)
 }
 
@@ -170,7 +174,7 @@ fn check_default_inventory(context: &Context) -> Result<()> {
     let inventory = &context.global.inventory;
     let path = std::path::absolute(inventory).map_err(file_error("find", inventory))?;
     let part = foreign_files::writable_by_others(&path).map_err(file_error("check", &path))?;
-    let path = path.display();
+    let path = quoted(&path);
     if let Some(part) = part {
         return Err(Error::usage(format!("cannot use the inventory {path} without `-i`"))
             .because(format!("another account can write to {}", part.display()))
@@ -327,20 +331,23 @@ pub fn file_error<Cause: Display>(doing: &str, path: &Path) -> impl Fn(Cause) ->
     move |cause| Error::usage(format!("cannot {doing} {}", path.display())).because(cause)
 }
 
-/// Creates the folder `dir`, unless it exists. Returns an error if another account can write there,
-/// because this account could replace our files by links, and change the settings of the programs
-/// that we start.
-pub fn make_own_folder(dir: &Path) -> Result<()> {
-    let dir = std::path::absolute(dir).map_err(file_error("find the folder", dir))?;
-    foreign_files::refuse_planted(&dir)?;
-    let created = fs::DirBuilder::new().recursive(true).mode(0o755).create(&dir);
-    created.map_err(file_error("create the folder", &dir))?;
-    match foreign_files::writable_by_others(&dir).map_err(file_error("check the folder", &dir))? {
-        None => Ok(()),
-        Some(part) => Err(Error::usage(format!("cannot use the folder {}", dir.display()))
-            .because(format!("another account can write to {}", part.display()))
-            .hint("choose a folder of your own, with `--dir` or `--out`")),
+/// Checks all paths on the command line, so that no command can forget this. A path is an input,
+/// unless its argument is named `dir`, `out` or `file`.
+pub fn check_paths(matches: &ArgMatches) -> Result<()> {
+    for name in matches.ids().map(clap::Id::as_str) {
+        let Ok(Some(paths)) = matches.try_get_many::<PathBuf>(name) else { continue };
+        // `-` stands for stdin or stdout.
+        let mut paths = paths.filter(|path| *path != Path::new("-"));
+        match name {
+            // Commands check a default path only if they use it.
+            _ if matches.value_source(name) == Some(ValueSource::DefaultValue) => {}
+            "dir" | "out" | "file" => {
+                paths.try_for_each(|path| foreign_files::refuse_planted(path))?
+            }
+            _ => paths.try_for_each(|path| foreign_files::refuse_planted_input(path))?,
+        }
     }
+    matches.subcommand().map_or(Ok(()), |(_, inner)| check_paths(inner))
 }
 
 /// Replaces a file atomically, and keeps its permissions and a symbolic link to it.
@@ -358,6 +365,11 @@ pub fn write_atomically(path: &Path, text: impl AsRef<[u8]>) -> Result<()> {
         part.finish(&target)
     };
     write().map_err(file_error("write", path))
+}
+
+/// Returns `path` as one word of a shell, for a command in a hint.
+pub fn quoted(path: &Path) -> String {
+    deploy::ssh::quote(&path.display().to_string())
 }
 
 pub fn random(bytes: usize) -> Result<String> {

@@ -5,7 +5,9 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use crate::common::{file_error, make_own_folder};
+use deploy::foreign_files::{make_own_folder, refuse_planted_input};
+
+use crate::common::file_error;
 use crate::error::{Error, Kind, Result};
 use crate::local::{Spec, highest_base_port, ports};
 use crate::ui::Ui;
@@ -25,6 +27,9 @@ impl NodeProgram {
 }
 
 pub fn behaviour(preset: &str) -> Result<config::Behaviour> {
+    if config::is_path(preset) {
+        refuse_planted_input(Path::new(preset))?;
+    }
     config::preset(preset)
         .map_err(|problems| Error::usage("cannot read the configuration").because(problems))
 }

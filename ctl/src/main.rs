@@ -9,7 +9,6 @@ mod cli;
 mod commands;
 mod common;
 mod error;
-mod foreign_files;
 mod former_names;
 mod help;
 mod local_setup;
@@ -48,12 +47,14 @@ fn main() -> ExitCode {
         Some(ValueSource::EnvVariable) => Source::Variable,
         _ => Source::Option,
     };
+    let ui = ui::Ui::new(&cli.global);
+    let mut checked = common::check_paths(&matches);
     if cli.verb.works_with_run() {
-        let ui = ui::Ui::new(&cli.global);
-        if let Err(error) = run_cluster::prefer(&mut cli.global, &ui) {
-            ui.show_error(&error);
-            return error::exit_code(error.kind);
-        }
+        checked = checked.and_then(|()| run_cluster::prefer(&mut cli.global, &ui));
+    }
+    if let Err(error) = checked {
+        ui.show_error(&error);
+        return error::exit_code(error.kind);
     }
     if cli.global.verbose > 0 {
         ui::start_tracing(cli.global.verbose);

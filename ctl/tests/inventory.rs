@@ -269,7 +269,18 @@ fn files_that_another_account_has_put_into_a_shared_folder_are_not_used() {
 
     std::fs::write(shared.join("mine.toml"), run("init 127.0.0.1").expect(0).stdout).unwrap();
     refused("-i mine.toml monitor render --dir .");
-    for (name, line) in [("backups", "backup backups"), ("known_hosts", "status")] {
+    // Another account can no longer create this file between the check and the start of ssh.
+    std::fs::remove_file(shared.join("known_hosts")).expect("paxosctl has created it");
+    run("run --binary missing").expect(2).says("every account could create it");
+    for (name, line) in [
+        ("backups", "backup backups"),
+        ("old", "restore old"),
+        ("node", "run --binary node"),
+        ("set.toml", "run --config ./set.toml"),
+        ("key.pub", "bootstrap --key key.pub"),
+        ("known_hosts", "status"),
+    ] {
+        let _ = std::fs::remove_file(shared.join(name));
         std::os::unix::fs::symlink(&victim, shared.join(name)).unwrap();
         plant(name).unwrap();
         refused(&format!("-i mine.toml {line}"));

@@ -15,6 +15,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::digest;
 use crate::error::{Error, Kind, Result};
+use crate::foreign_files::make_own_folder;
 use crate::part_file::PartFile;
 
 const TRAILER_BYTES: u64 = 128;
@@ -50,7 +51,10 @@ impl Carried {
                 )
         })?;
         let cache = cache.join("paxosctl");
-        let path = cache.join(self.release_name()).join("paxos-node");
+        let folder = cache.join(self.release_name());
+        let hint = "set XDG_CACHE_HOME to a folder that only you can write to";
+        make_own_folder(&folder).map_err(|error| error.hint(hint))?;
+        let path = folder.join("paxos-node");
         let written = own_file().and_then(|own| self.write(own, &path));
         // Record the time of this use for `remove_unused`. Ignore errors, because a program that is
         // removed too early is copied again.
@@ -59,7 +63,7 @@ impl Carried {
         let is_intact = written.map_err(|error| {
             Error::usage(format!("cannot write the node program to {}", path.display()))
                 .because(error)
-                .hint("set XDG_CACHE_HOME to a folder that you can write to")
+                .hint(hint)
         })?;
         if is_intact {
             return Ok(path);

@@ -17,6 +17,7 @@ pub mod execute;
 pub mod facts;
 pub mod fleet;
 pub mod folders;
+pub mod foreign_files;
 pub mod guard;
 pub mod lock;
 pub mod lost_members;

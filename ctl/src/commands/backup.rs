@@ -34,7 +34,7 @@ pub struct Args {
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     common::refuse_selection(context, "`backup` cannot be limited to selected nodes")?;
     let given = args.file.unwrap_or_else(|| PathBuf::from("."));
-    crate::foreign_files::refuse_planted(&given)?;
+    deploy::foreign_files::refuse_planted(&given)?;
     if let Some(at) = args.schedule {
         context.ui.data(schedule::text(&given, at, args.keep.unwrap_or(14), context)?);
         return Ok(());

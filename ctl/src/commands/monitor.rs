@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use deploy::cluster_state;
 use deploy::fleet::Fleet;
+use deploy::foreign_files;
 use hosts::Inventory;
 use monitoring::http;
 use monitoring::monitor::{self, CommandLine, ScrapeTarget, Settings};
@@ -16,7 +17,6 @@ use monitoring::status::{self, Configuration};
 use crate::commands::status::StatusReader;
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
-use crate::foreign_files;
 use crate::local::{last_lines, ports};
 
 mod process;
@@ -107,7 +107,7 @@ async fn alerts_page(prometheus: &CommandLine) -> &'static str {
 /// the hosts that are members. If no node could be read, the inventory keeps all hosts.
 async fn render(args: &Args, dir: &Path, context: &Context) -> Result<(Settings, Inventory)> {
     let mut inventory = common::load_inventory(context)?;
-    common::make_own_folder(dir)?;
+    deploy::foreign_files::make_own_folder(dir)?;
     let settings = Settings {
         prometheus: ([127, 0, 0, 1], args.prometheus_port).into(),
         grafana: ([127, 0, 0, 1], args.grafana_port).into(),

@@ -50,7 +50,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     local_setup::warn_of_size(servers, &context.ui);
     local_setup::behaviour(&args.config)?;
     let config = config_name(&args.config)?;
-    crate::foreign_files::refuse_planted(&args.out)?;
+    deploy::foreign_files::refuse_planted(&args.out)?;
     let node = args.program.path()?;
     let ctl =
         std::env::current_exe().map_err(file_error("find this program", Path::new("paxosctl")))?;
@@ -67,7 +67,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     };
     let inventory = compose::inventory(&project)?;
     let out = std::path::absolute(&args.out).map_err(file_error("find", &args.out))?;
-    crate::common::make_own_folder(&out)?;
+    deploy::foreign_files::make_own_folder(&out)?;
     write_nodes(&inventory, &out, &node)?;
     write_image(&out, &node, &ctl)?;
     write_atomically(&out.join("inventory.toml"), &inventory.text)?;

@@ -4,7 +4,7 @@ use clap::Subcommand;
 use hosts::lab::{Lab, LabError, LabSettings, Removed, Summary};
 use serde_json::json;
 
-use crate::common::{self, Context, internal};
+use crate::common::{Context, internal};
 use crate::error::{Error, Kind, Result};
 use crate::ui::{Cell, Style};
 
@@ -48,13 +48,13 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
     match action {
         Action::Up { hosts, systemd, place } => {
             // A lab is created as root, and contains files such as `etc/shadow`.
-            common::make_own_folder(&place.dir)?;
+            deploy::foreign_files::make_own_folder(&place.dir)?;
             let settings = LabSettings { name: place.name, dir: place.dir, hosts, systemd };
             let lab = blocking(move || Lab::up(&settings)).await?;
             show_up(&lab, context)?;
         }
         Action::Down { place } => {
-            crate::foreign_files::refuse_planted(&place.dir.join(&place.name))?;
+            deploy::foreign_files::refuse_planted(&place.dir.join(&place.name))?;
             let name = place.name.clone();
             let removed = blocking(move || Lab::down(&place.dir, &place.name)).await?;
             if context.print_json(json!({ "removed": removed })) {

@@ -23,7 +23,7 @@ impl Detached {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         entries.filter_map(|entry| {
             // Any account can start a program whose command line names our files.
-            crate::foreign_files::is_own_process(&entry.path()).then_some(())?;
+            deploy::foreign_files::is_own_process(&entry.path()).then_some(())?;
             let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
             Some(Detached { pid, config: config_of(pid)? })
         })

@@ -3,7 +3,7 @@
 
 use std::fs::{self, Metadata};
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
@@ -15,15 +15,14 @@ const STICKY: u32 = 0o1000;
 /// account: an account that can write there can replace the whole program.
 pub fn writable_by_others(path: &Path) -> io::Result<Option<PathBuf>> {
     let program = std::env::current_exe()?;
-    // Check the links on the way to the file, and the folders that they lead to.
     let target = fs::canonicalize(path)?;
     // Other accounts can create files in a sticky folder, so it may only be on the way.
     if fs::metadata(&target)?.mode() & 0o002 != 0 {
         return Ok(Some(target));
     }
-    for part in path.ancestors().chain(target.ancestors()) {
-        if !program.starts_with(part) && !is_own(&fs::symlink_metadata(part)?) {
-            return Ok(Some(part.to_owned()));
+    for part in parts_on_the_way(path) {
+        if !program.starts_with(&part) && !is_own(&fs::symlink_metadata(&part)?) {
+            return Ok(Some(part));
         }
     }
     Ok(None)
@@ -35,19 +34,81 @@ pub fn refuse_planted(path: &Path) -> Result<()> {
     let refusal = || Error::usage(format!("cannot use {}", path.display()));
     let path = std::path::absolute(path).map_err(|cause| refusal().because(cause))?;
     let program = std::env::current_exe().unwrap_or_default();
-    let is_shared = |folder: &Path| fs::metadata(folder).is_ok_and(|it| it.mode() & 0o002 != 0);
-    let is_planted = |part: &&Path| {
+    let is_planted = |part: &PathBuf| {
         !program.starts_with(part)
             && part.parent().is_some_and(is_shared)
             && fs::symlink_metadata(part).is_ok_and(|file| !has_own_owner(&file))
     };
-    let target = fs::canonicalize(&path).unwrap_or_default();
-    let Some(part) = path.ancestors().chain(target.ancestors()).find(is_planted) else {
+    let Some(part) = parts_on_the_way(&path).into_iter().find(is_planted) else {
         return Ok(());
     };
     Err(refusal()
         .because(format!("another account has put {} into a shared folder", part.display()))
         .hint("work in a folder that other accounts cannot write to"))
+}
+
+/// Like [`refuse_planted`], for a file that will be read or run. In a shared folder, this file must
+/// exist. Otherwise, another account could create it after this check.
+pub fn refuse_planted_input(path: &Path) -> Result<()> {
+    if is_missing_in_shared_folder(path) {
+        return Err(Error::usage(format!("cannot use {}", path.display()))
+            .because("the file does not exist, and every account could create it")
+            .hint("check the path"));
+    }
+    refuse_planted(path)
+}
+
+/// Creates an empty file if it is missing in a shared folder, before another account does so.
+pub fn create_if_shared(path: &Path) {
+    if is_missing_in_shared_folder(path) {
+        // Ignore an error, because `refuse_planted_input` reports a missing or foreign file.
+        let _ = fs::File::options().write(true).create_new(true).mode(0o644).open(path);
+    }
+}
+
+/// Creates the folder `dir`, unless it exists. Returns an error if another account can write there,
+/// because this account could replace our files by links, and change the settings of the programs
+/// that we start.
+pub fn make_own_folder(dir: &Path) -> Result<()> {
+    let refusal = || Error::usage(format!("cannot use the folder {}", dir.display()));
+    refuse_planted(dir)?;
+    let created = fs::DirBuilder::new().recursive(true).mode(0o755).create(dir);
+    let checked = created.and_then(|()| writable_by_others(&std::path::absolute(dir)?));
+    match checked.map_err(|cause| refusal().because(cause))? {
+        None => Ok(()),
+        Some(part) => Err(refusal()
+            .because(format!("another account can write to {}", part.display()))
+            .hint("choose a folder of your own, with `--dir` or `--out`")),
+    }
+}
+
+/// Returns the absolute `path` and all folders above it. For each symbolic link among them, also returns
+/// its target and the folders above the target.
+fn parts_on_the_way(path: &Path) -> Vec<PathBuf> {
+    // The kernel follows at most 40 links, so a longer way leads to no file.
+    const LINKS_MAX: usize = 40;
+    let (mut parts, mut paths) = (Vec::new(), vec![path.to_owned()]);
+    for at in 0..=LINKS_MAX {
+        let Some(path) = paths.get(at).cloned() else { break };
+        for part in path.ancestors() {
+            if parts.iter().all(|known| known != part) {
+                let target = fs::read_link(part).ok().zip(part.parent());
+                paths.extend(target.map(|(target, folder)| folder.join(target)));
+                parts.push(part.to_owned());
+            }
+        }
+    }
+    parts
+}
+
+fn is_shared(folder: &Path) -> bool {
+    fs::metadata(folder).is_ok_and(|folder| folder.mode() & 0o002 != 0)
+}
+
+fn is_missing_in_shared_folder(path: &Path) -> bool {
+    let path = std::path::absolute(path).unwrap_or_default();
+    let last_part = path.ancestors().find(|part| part.exists());
+    last_part.is_some_and(|part| part != path && is_shared(part))
 }
 
 /// Returns true if the file belongs to this account or to root.
@@ -141,6 +202,22 @@ mod tests {
         set("a/b/file", 0o666);
         std::os::unix::fs::symlink(&file, root.join("link")).unwrap();
         assert_eq!(writable_by_others(&root.join("link")).unwrap(), Some(file));
+    }
+
+    #[test]
+    fn planted_link_in_the_middle_of_a_chain_is_found() {
+        let folder = tempfile::tempdir().unwrap();
+        let [own, shared, file] = ["own", "shared", "file"].map(|name| folder.path().join(name));
+        fs::write(&file, "").unwrap();
+        fs::create_dir(&shared).unwrap();
+        fs::set_permissions(&shared, fs::Permissions::from_mode(0o1777)).unwrap();
+        std::os::unix::fs::symlink("shared/middle", &own).unwrap();
+        std::os::unix::fs::symlink("../file", shared.join("middle")).unwrap();
+        assert!(refuse_planted(&own).is_ok());
+        if std::os::unix::fs::lchown(shared.join("middle"), Some(65_534), None).is_err() {
+            return eprintln!("skipped: this test needs root");
+        }
+        assert!(refuse_planted(&own).is_err());
     }
 
     #[test]
