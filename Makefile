@@ -154,7 +154,7 @@ check: style docs ## check format, language, docs and lints, without running tes
 
 # The tests run the node that `make compile` has built. Skipped tests are listed at the end, with the
 # reasons. With PAXOS_REQUIRE=all, a skipped test is a failure.
-test: test-setup compile style ## check format, lints and documentation, and run all tests; TESTS=regex selects tests by package::target::name
+test: test-setup compile style ## check format, lints and documentation, and run the tests; TESTS=regex selects by package::target::name, also long tests
 	@$(if $(TESTS),,$(MAKE) --no-print-directory docs)
 	@PAXOS_NODE='$(CURDIR)/$(BIN)/paxos-node' PAXOS_NODE_IS_BUILT=1 .ci/skips .ci/tests '$(TESTS)'
 
@@ -162,7 +162,8 @@ test-setup:
 	@.ci/setup test
 
 # Takes hours. Each command can also run alone.
-test-long: ## run the tests that take hours: 100 000 seeds, all models, all mutants, 10 minutes of faults, soak, all measurements
+test-long: ## run the tests that take hours: the tests in .ci/long, 100 000 seeds, all models, all mutants, 10 minutes of faults, soak, all measurements
+	$(MAKE) test TESTS=.
 	$(MAKE) sim SEEDS=100000 PROFILE=sim
 	$(MAKE) model
 	$(MAKE) mutants
