@@ -21,9 +21,10 @@ fi
 group=$(id -gn {{user}})
 
 # {{user}} can put links into its own folders. So all commands that change such a folder run with the rights of
-# {{user}}, never with those of root. They do not get the terminal of root, because they could type into it.
+# {{user}}, never with those of root.
+# They get neither the environment of root nor its terminal, into which they could type.
 as_user() {
-    said=$(setsid -w setpriv --reuid {{user}} --regid "$group" --init-groups "$@" 2>&1) && return
+    said=$(env -i PATH="$PATH" setsid -w setpriv --reuid {{user}} --regid "$group" --init-groups "$@" 2>&1) && return
     echo "$said" | tr -cd '[:print:]\n' >&2; return 1
 }
 cd /

@@ -253,7 +253,8 @@ pub fn known_hosts_files(ssh: &Ssh) -> Vec<PathBuf> {
 /// login.
 pub async fn scan_host_keys(destination: &Destination) -> Result<Vec<String>> {
     refuse_option_like(destination)?;
-    let scratch = tempfile::tempdir().map_err(no_folder)?;
+    // Not in /tmp: the ssh process for a jump host may outlive this folder.
+    let scratch = tempfile::tempdir_in(control_folder()?).map_err(no_folder)?;
     let mut probe = destination.clone();
     probe.ssh.known_hosts = scratch.path().join("known_hosts");
     probe.ssh.host_keys = HostKeys::AcceptNew;
