@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, ColorChoice, ValueEnum};
 pub use config::validate::duration;
-use deploy::ssh::quote;
+use deploy::ssh::quote_path;
 
 use crate::error::{self, Error, Kind};
 
@@ -85,7 +85,7 @@ impl Global {
         let default = std::env::var_os("PAXOS_INVENTORY");
         match self.inventory == default.map_or_else(|| DEFAULT_INVENTORY.into(), PathBuf::from) {
             true => "paxosctl".to_owned(),
-            false => format!("paxosctl -i {}", quote(&self.inventory.display().to_string())),
+            false => format!("paxosctl -i {}", quote_path(&self.inventory)),
         }
     }
 }

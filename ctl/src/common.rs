@@ -13,6 +13,7 @@ use deploy::foreign_files;
 use deploy::lock;
 use deploy::part_file::PartFile;
 use deploy::progress::{Event, Progress};
+use deploy::ssh::quote_path;
 use hosts::{Host, Inventory, Selection, SshAddress};
 use monitoring::format::counted;
 use serde_json::{Value, json};
@@ -174,7 +175,7 @@ fn check_default_inventory(context: &Context) -> Result<()> {
     let inventory = &context.global.inventory;
     let path = std::path::absolute(inventory).map_err(file_error("find", inventory))?;
     let part = foreign_files::writable_by_others(&path).map_err(file_error("check", &path))?;
-    let path = quoted(&path);
+    let path = quote_path(&path);
     if let Some(part) = part {
         return Err(Error::usage(format!("cannot use the inventory {path} without `-i`"))
             .because(format!("another account can write to {}", part.display()))
@@ -365,11 +366,6 @@ pub fn write_atomically(path: &Path, text: impl AsRef<[u8]>) -> Result<()> {
         part.finish(&target)
     };
     write().map_err(file_error("write", path))
-}
-
-/// Returns `path` as one word of a shell, for a command in a hint.
-pub fn quoted(path: &Path) -> String {
-    deploy::ssh::quote(&path.display().to_string())
 }
 
 pub fn random(bytes: usize) -> Result<String> {

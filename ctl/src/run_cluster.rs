@@ -10,10 +10,11 @@ use std::path::{Path, PathBuf};
 
 use config::Members;
 use deploy::foreign_files;
+use deploy::ssh::quote_path;
 use hosts::Inventory;
 
 use crate::cli::{Global, Source};
-use crate::common::{self, Context, file_error, quoted};
+use crate::common::{self, Context, file_error};
 use crate::error::{Error, Result};
 use crate::local::{LocalNode, SERVERS_MAX, Spec, highest_base_port};
 use crate::ui::Ui;
@@ -59,7 +60,7 @@ pub fn prefer(global: &mut Global, ui: &Ui) -> Result<()> {
     let mut folders = running();
     folders.retain(|dir| match foreign_files::writable_by_others(&dir.join("members.toml")) {
         Ok(Some(part)) => {
-            let (dir, part) = (quoted(dir), part.display());
+            let (dir, part) = (quote_path(dir), part.display());
             ui.warn(format!(
                 "ignoring the cluster in {dir}, because another account can write to {part}; if it \
                  is yours, select it with `-i {dir}`"
@@ -88,7 +89,8 @@ fn the_one<'a>(folders: &'a [PathBuf], here: &Path) -> Result<Option<&'a Path>> 
     if choices.len() <= 1 {
         return Ok(choices.pop());
     }
-    let options: Vec<String> = choices.iter().map(|dir| format!("`-i {}`", quoted(dir))).collect();
+    let options: Vec<String> =
+        choices.iter().map(|dir| format!("`-i {}`", quote_path(dir))).collect();
     Err(Error::usage(format!("{} clusters of `paxosctl run` run on this machine", options.len()))
         .hint(format!("select one with {}", options.join(" or "))))
 }
@@ -156,7 +158,7 @@ impl RunCluster {
         if running().contains(dir) {
             return Ok(());
         }
-        let parent = quoted(dir.parent().unwrap_or(dir));
+        let parent = quote_path(dir.parent().unwrap_or(dir));
         Err(Error::usage("the `paxosctl run` of this cluster has ended").hint(format!(
             "to continue with its data, run: paxosctl run --keep --servers {servers} --base-port \
              {base_port} --dir {parent}"

@@ -351,6 +351,7 @@ fn cannot_ask(question: &str, flag: &str) -> Error {
 /// Escapes `text`, which is a part of a line, and adds the codes for its colour.
 fn paint(text: &str, style: Style, color: bool) -> String {
     let text = escape::line(text);
+    // The terminal codes for green, yellow, red and bold text.
     let code = match style {
         Style::Good => 32,
         Style::Warn => 33,

@@ -31,6 +31,7 @@ pub use hosts::{HostKeys, Ssh};
 pub use transfer::OnProgress;
 
 use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use openssh::Stdio;
@@ -129,6 +130,11 @@ pub fn quote(text: &str) -> String {
         return text.to_owned();
     }
     format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// Quotes `path` as one word of a POSIX shell.
+pub fn quote_path(path: &Path) -> String {
+    quote(&path.display().to_string())
 }
 
 /// Returns the script as one compound command. The shell reads such a command completely before it

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use deploy::fleet::Member;
-use deploy::ssh::quote;
+use deploy::ssh::{quote, quote_path};
 
 use crate::cli;
 use crate::common::{self, Context};
@@ -45,7 +45,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     };
     let (fleet, mut errors) = common::connect_selected(context, &inventory).await?;
     let run = |member: Member| {
-        let folder = quote(&member.host.deploy_dir.display().to_string());
+        let folder = quote_path(&member.host.deploy_dir);
         // Root must not work in the deploy folder, because many programs load files from the current
         // folder.
         let (session, script) = match args.as_node {

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use deploy::fleet::{Fleet, Member};
-use deploy::ssh::quote;
+use deploy::ssh::{quote, quote_path};
 use serde::Serialize;
 use tokio::sync::mpsc;
 
@@ -116,7 +116,7 @@ fn script(Member { host, .. }: &Member, args: &Args) -> String {
 /// it. Then it prints the trace files. With `--follow`, it also prints new lines and new trace
 /// files, until its output is closed.
 fn shell(trace: &Path, out: &Path, args: &Args) -> String {
-    let (trace, out) = (quote(&trace.display().to_string()), quote(&out.display().to_string()));
+    let (trace, out) = (quote_path(trace), quote_path(out));
     let lines = args.lines;
     // The filters for old and new lines. For new lines, the shell itself searches for the text,
     // because some versions of `grep` cannot write line by line.

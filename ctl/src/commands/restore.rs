@@ -8,7 +8,7 @@ use deploy::lost_members::{self, FormerCluster, LostMember, refuse_living};
 use deploy::plan::{self, DesiredState, Plan};
 use deploy::procedures;
 use deploy::run::Run;
-use deploy::ssh::quote;
+use deploy::ssh::quote_path;
 use serde_json::json;
 
 use crate::apply::{Change, LockWait, apply};
@@ -28,6 +28,7 @@ use crate::error::{Error, Result};
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The file that `backup` or `recover` has written.
+    // With the name `file`, `common::check_paths` would treat this path as an output.
     #[arg(id = "backup", value_name = "FILE")]
     pub file: PathBuf,
     /// Move data on the hosts into the folder `replaced-TIME` of the data folder. It stays there
@@ -130,7 +131,7 @@ impl Restore<'_> {
     fn as_typed(&self) -> String {
         let path = std::path::absolute(&self.file.path).unwrap_or_else(|_| self.file.path.clone());
         let option = if self.set_aside { " --set-aside" } else { "" };
-        format!("restore{option} {}", quote(&path.display().to_string()))
+        format!("restore{option} {}", quote_path(&path))
     }
 
     async fn refuse_living(&self, fleet: &Fleet) -> Result<Vec<String>> {

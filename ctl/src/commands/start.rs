@@ -10,7 +10,7 @@ use deploy::fleet::Fleet;
 use deploy::plan::{self, Plan, Step};
 use deploy::procedures;
 use deploy::run::Run;
-use deploy::ssh::quote;
+use deploy::ssh::{quote, quote_path};
 use hosts::{Host, Inventory};
 
 use crate::apply::{Change, LockWait, apply, restart_question};
@@ -136,7 +136,7 @@ impl Installed<'_> {
              inventory. To keep release {to}, copy it from a host:\n{} {}\nand write this line under [cluster] in the inventory:\n\
              binary = \"{file}\"",
             read_release(&member.host, to),
-            quote(&target.display().to_string()),
+            quote_path(&target),
         ));
     }
 }

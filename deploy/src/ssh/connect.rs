@@ -30,6 +30,8 @@ const HANDSHAKE_GRACE: Duration = Duration::from_secs(25);
 const RESUME_WITHIN: Duration = Duration::from_millis(1_500);
 /// The part of ssh's log that is used to explain a failed login.
 const LOG_BYTES_MAX: usize = 4 << 10;
+/// Time to wait for the log of an ssh process that has ended.
+const LOG_WITHIN: Duration = Duration::from_millis(1_500);
 
 const UNKNOWN_KEY: &str = "this machine does not know the ssh key of the host yet";
 const CHANGED_KEY: &str = "IDENTIFICATION HAS CHANGED";
@@ -135,7 +137,8 @@ impl Session {
         Session { folders: [folder.to_owned()].into(), ..self.clone() }
     }
 
-    /// Returns a session for scripts with long output, such as traces. Do not parse it as a whole.
+    /// Returns a session for scripts with long output, such as traces. Show or save this output, or
+    /// parse it line by line: parsing all of it at once could take too much memory.
     pub fn for_long_output(&self) -> Session {
         Session { output_bytes_max: LONG_OUTPUT_BYTES_MAX, ..self.clone() }
     }
@@ -153,7 +156,7 @@ impl Session {
 /// configuration file.
 ///
 /// The crate `openssh` could log in too, but it lets ssh write its log to a file. A hostile host can
-/// make this log endless. Here the log goes to a pipe, which holds only a few KiB.
+/// make this log endless. Here the log goes to a pipe, so ssh stops when the pipe is full.
 async fn log_in(destination: &Destination, configuration: &str) -> Result<PathBuf> {
     let cannot_write = |error| {
         Error::new(Kind::Internal, "cannot write a configuration file for ssh").because(error)
@@ -192,7 +195,7 @@ async fn log_in(destination: &Destination, configuration: &str) -> Result<PathBu
     // Do not wait for the end of the log, because the ssh process for a jump host may keep it open.
     let (mut log, mut pipe) =
         (Vec::with_capacity(LOG_BYTES_MAX), ssh.stdout.expect("it was piped"));
-    let _ = timeout(RESUME_WITHIN, pipe.read_buf(&mut log)).await;
+    let _ = timeout(LOG_WITHIN, pipe.read_buf(&mut log)).await;
     Err(explain(destination, String::from_utf8_lossy(&log).trim_start_matches("ssh: ")))
 }
 
