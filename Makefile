@@ -118,10 +118,11 @@ greedy: compile ## measure how each kind of greedy client affects a normal clien
 # The measurements run one after the other, because each needs the whole machine. They need root, to drop
 # packets. With STRICT they fail if a result is worse than promised. `make test` does not check this,
 # because it runs several tests at the same time.
-measures: compile ## measure snapshots, join and restart with KEYS keys, and ROUNDS fail-overs and leadership transfers (needs root)
+measures: compile ## measure snapshots, join and restart with KEYS keys, and ROUNDS fail-overs, leadership transfers and faults (needs root)
 	STRICT=1 PAXOS_NODE_IS_BUILT=1 KEYS=$(or $(KEYS),1000000) cargo test --locked --release -p ctl --test all -- --include-ignored --nocapture --test-threads=1 measures::
 	STRICT=1 PAXOS_NODE_IS_BUILT=1 FAILOVER_KILLS=$(or $(ROUNDS),50) FAILOVER_DROPS=$(or $(ROUNDS),50) HANDOVERS=$(or $(ROUNDS),50) cargo test --locked --release -p ctl \
 	  --test all -- --nocapture --test-threads=1 failover:: failover_dropped:: handover::
+	PAXOS_NODE_IS_BUILT=1 ROUNDS=$(or $(ROUNDS),100) cargo test --locked --release -p ctl --test all -- --nocapture no_doubt::
 
 # Uses the same build as `make test`: clippy-driver compiles like rustc, and also reports lints. PROFILE=sim
 # takes longer to build but runs faster. Use it for tens of thousands of seeds.
@@ -132,6 +133,7 @@ sim: ## simulate the protocol and whole nodes with SEEDS random seeds, starting 
 
 model: ## check the states of each protocol model; STATES=n sets the maximum number (0: no limit), ONLY=part of a name
 	STATES=$(or $(STATES),full) cargo test --locked -p paxos --test simulator models:: -- --nocapture --test-threads=1
+	cargo test --locked -p node --lib store::order::model -- --nocapture
 
 mutants: ## break each rule of the protocol, journal, node, disks and clients, and list the tests that detect it
 	@.ci/mutants

@@ -25,11 +25,12 @@ settings!(Behaviour {
     reads: Reads = Reads::Lease, word();
     lease_ms: u64 = 100, integer(LEASE_MS);
     drift_percent: u32 = 20, integer(DRIFT_PERCENT);
-    follower_reads: FollowerReads = FollowerReads::Moved, word();
     window_slots: u64 = 256, integer(1..=65_536);
     window_bytes: u64 = 16 << 20, integer(64 << 10..=1 << 30);
     /// How long a command waits for a leader before the node answers `-CLUSTERDOWN`.
     hold_ms: u64 = 1_000, integer(0..=MINUTE_MS);
+    /// True if a follower answers `-MOVED` and names the leader, instead of serving its clients.
+    redirect: bool = false, boolean();
     /// Maximum size of a client command with its key and value.
     command_bytes_max: u64 = 8 << 20, integer(1 << 10..=15 << 20);
     connections_max: u64 = 20_000, integer(1..=1_000_000);
@@ -55,20 +56,6 @@ pub enum Reads {
 }
 
 words!(Reads { Lease = "lease", Quorum = "quorum" });
-
-/// How a follower handles a read from a client that has sent `READONLY`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FollowerReads {
-    /// The follower redirects the client to the leader, as if the client had not sent `READONLY`.
-    Moved,
-    /// The follower asks the leader for the read index, which is a slot. It serves the read after
-    /// it has applied this slot.
-    Linearizable,
-    /// Serves the read immediately from its own data, which may be stale.
-    Stale,
-}
-
-words!(FollowerReads { Moved = "moved", Linearizable = "linearizable", Stale = "stale" });
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Election {

@@ -146,13 +146,11 @@ pub(crate) fn node(config: &NodeConfig, root: &Spanned, findings: &Findings) {
         findings.add(problem);
     }
     let needs_user = config.security.clients == ClientSecurity::Auth && config.users.is_empty();
-    let for_clients = [("client", Some(config.listen.client)), ("plain", config.listen.plain)];
-    for (key, address) in for_clients.into_iter().filter(|_| needs_user) {
-        let Some(address) = address.filter(|address| !address.ip().is_loopback()) else { continue };
-        let message = format!(
-            "clients on other machines can connect to {address}, but no user is configured"
-        );
-        let problem = Problem::error(root.place(&format!("listen.{key}")), message);
+    let client = config.listen.client;
+    if needs_user && !client.ip().is_loopback() {
+        let message =
+            format!("clients on other machines can connect to {client}, but no user is configured");
+        let problem = Problem::error(root.place("listen.client"), message);
         findings.add(problem.hint(
             "add a user with `paxosctl user add app`, or allow every client without a password: \
              clients = \"open\"",

@@ -21,7 +21,7 @@ pub mod reader;
 pub mod spanned;
 pub mod validate;
 
-pub use behaviour::{Behaviour, Election, FollowerReads, Reads};
+pub use behaviour::{Behaviour, Election, Reads};
 pub use check::VOTERS_MAX;
 pub use node::*;
 pub use presets::{PRESETS, is_path, preset, preset_names, unknown_preset};

@@ -67,29 +67,20 @@ pub fn is_name_of_disk(name: &str) -> bool {
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Listen {
-    /// Address for Redis clients with cluster support, which follow a `MOVED` to the leader.
+    /// Address for all Redis clients: plain clients, and those for Redis Cluster and Redis Sentinel.
     pub client: SocketAddr,
     pub peer: SocketAddr,
     pub http: SocketAddr,
-    /// Address for Redis clients without cluster support, whose requests the node forwards.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub plain: Option<SocketAddr>,
-    /// Address where the node answers like a Redis Sentinel.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sentinel: Option<SocketAddr>,
 }
 
 impl Listen {
     pub fn new(client: SocketAddr, peer: SocketAddr, http: SocketAddr) -> Listen {
-        Listen { client, peer, http, plain: None, sentinel: None }
+        Listen { client, peer, http }
     }
 
     /// Returns all listen addresses, each with its key in the configuration file.
     pub fn named(&self) -> Vec<(&'static str, SocketAddr)> {
-        let always = [("client", self.client), ("peer", self.peer), ("http", self.http)];
-        let optional = [("plain", self.plain), ("sentinel", self.sentinel)];
-        let given = optional.into_iter().filter_map(|(key, address)| Some((key, address?)));
-        always.into_iter().chain(given).collect()
+        vec![("client", self.client), ("peer", self.peer), ("http", self.http)]
     }
 }
 
@@ -231,11 +222,9 @@ pub(crate) mod tests {
             name: "n1".to_owned(),
             data_dir: "/var/lib/paxos".into(),
             listen: Listen {
-                client: "10.0.0.11:7379".parse().unwrap(),
+                client: "10.0.0.11:6379".parse().unwrap(),
                 peer: "10.0.0.11:7380".parse().unwrap(),
                 http: "10.0.0.11:7381".parse().unwrap(),
-                plain: Some("10.0.0.11:6379".parse().unwrap()),
-                sentinel: Some("10.0.0.11:26379".parse().unwrap()),
             },
             security: Security::default(),
             users: vec![User {
@@ -256,7 +245,7 @@ pub(crate) mod tests {
             incarnation: format!("{id:016x}"),
             public_key: format!("{id:064x}"),
             peer: format!("10.0.0.{id}:7380"),
-            client: format!("10.0.0.{id}:7379"),
+            client: format!("10.0.0.{id}:6379"),
             http: format!("10.0.0.{id}:7381"),
         };
         Members {

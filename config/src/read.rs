@@ -93,9 +93,9 @@ fn node(root: &Section<'_>) -> Option<NodeConfig> {
 
 fn listen(table: &Section<'_>) -> Option<Listen> {
     table.require(&["client", "peer", "http"]);
-    let [client, peer, http, plain, sentinel] = ["client", "peer", "http", "plain", "sentinel"]
-        .map(|key| table.parsed(key, validate::socket_address));
-    Some(Listen { client: client?, peer: peer?, http: http?, plain, sentinel })
+    let [client, peer, http] =
+        ["client", "peer", "http"].map(|key| table.parsed(key, validate::socket_address));
+    Some(Listen { client: client?, peer: peer?, http: http? })
 }
 
 pub fn users(root: &Section<'_>) -> Vec<User> {

@@ -57,7 +57,7 @@ pub fn socket_address(text: &str) -> Parsed<SocketAddr> {
     match text.parse::<SocketAddr>() {
         Ok(address) if address.port() > 0 => Ok(address),
         Ok(_) => Err("port 0 cannot be used: write a port from 1 to 65535".to_owned()),
-        Err(_) => Err("write an IP address and a port, such as \"127.0.0.1:7379\"".to_owned()),
+        Err(_) => Err("write an IP address and a port, such as \"127.0.0.1:6379\"".to_owned()),
     }
 }
 

@@ -130,7 +130,7 @@ name = "n1"
 data_dir = "/var/lib/paxos"
 
 [listen]
-client = "127.0.0.1:7379"
+client = "127.0.0.1:6379"
 peer = "127.0.0.1:7380"
 http = "127.0.0.1:7381"
 "#;
@@ -173,7 +173,7 @@ fn all_that_is_wrong_with_a_node_file_is_said_at_once() {
       |
     9 | peer = "localhost:7380"
       |        ^^^^^^^^^^^^^^^^
-      = hint: write an IP address and a port, such as "127.0.0.1:7379"
+      = hint: write an IP address and a port, such as "127.0.0.1:6379"
 
     error: node.toml has no key `behavior`
       --> node.toml:11:2
@@ -211,9 +211,9 @@ fn all_that_is_wrong_with_a_node_file_is_said_at_once() {
 #[test]
 fn insecure_and_invalid_node_settings_are_refused() {
     let text = NODE
-        .replace("127.0.0.1:7379", "0.0.0.0:7379")
+        .replace("127.0.0.1:6379", "0.0.0.0:6379")
         .replace("127.0.0.1:7380", "10.0.0.1:7380")
-        .replace("127.0.0.1:7381", "0.0.0.0:7379")
+        .replace("127.0.0.1:7381", "0.0.0.0:6379")
         .replace("abcdef\"", "abcdeg\"")
         + "[security]\npeers = \"plain\"\nscrape_from = [\"10.0.0.0/40\"]\n";
     insta::assert_snapshot!(NodeConfig::parse(&text, "node.toml").unwrap_err(), @r#"
@@ -224,19 +224,19 @@ fn insecure_and_invalid_node_settings_are_refused() {
       |                ^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^
       = hint: write 32 lower-case hex digits
 
-    error: clients on other machines can connect to 0.0.0.0:7379, but no user is configured
+    error: clients on other machines can connect to 0.0.0.0:6379, but no user is configured
      --> node.toml:9:10
       |
-    9 | client = "0.0.0.0:7379"
+    9 | client = "0.0.0.0:6379"
       |          ^^^^^^^^^^^^^^
       = hint: add a user with `paxosctl user add app`, or allow every client without a password: clients = "open"
 
-    error: listen.http and listen.client are both 0.0.0.0:7379
+    error: listen.http and listen.client are both 0.0.0.0:6379
       --> node.toml:11:8
        |
-     9 | client = "0.0.0.0:7379"
+     9 | client = "0.0.0.0:6379"
        |          --------------
-    11 | http = "0.0.0.0:7379"
+    11 | http = "0.0.0.0:6379"
        |        ^^^^^^^^^^^^^^
        = hint: use a different port for each
 
@@ -289,7 +289,7 @@ fn a_password_in_the_place_of_its_digest_is_not_repeated_pitfall_94() {
 
 #[test]
 fn clients_beyond_loopback_need_a_user_or_an_explicit_word() {
-    let beyond = NODE.replace("127.0.0.1:7379", "10.0.0.11:7379");
+    let beyond = NODE.replace("127.0.0.1:6379", "10.0.0.11:6379");
     assert!(NodeConfig::parse(&beyond, "node.toml").is_err());
     let open = beyond.clone() + "[security]\nclients = \"open\"\n";
     assert!(NodeConfig::parse(&open, "node.toml").is_ok());

@@ -28,7 +28,7 @@ pub use node::{LocalNode, last_lines, metric, status};
 /// Maximum number of nodes. It is also the maximum number of voters in an inventory.
 pub const SERVERS_MAX: u32 = 9;
 const PORTS_APART: u16 = 10;
-const PORTS_OF_A_NODE: u16 = 5;
+const PORTS_OF_A_NODE: u16 = 3;
 
 #[derive(Clone, Debug)]
 pub struct Spec {
@@ -57,6 +57,7 @@ impl Spec {
         Spec {
             servers,
             address: Ipv4Addr::LOCALHOST.into(),
+            // Not 6379, because a Redis may run on this machine.
             base_port: 7379,
             dir,
             binary,
@@ -71,13 +72,7 @@ impl Spec {
     pub fn listen(&self, id: u32) -> Listen {
         let first = self.base_port + PORTS_APART * (id as u16 - 1);
         let at = |offset| (self.address, first + offset).into();
-        Listen {
-            client: at(0),
-            peer: at(1),
-            http: at(2),
-            plain: Some(at(3)),
-            sentinel: Some(at(4)),
-        }
+        Listen::new(at(0), at(1), at(2))
     }
 
     pub fn addresses(&self) -> Vec<SocketAddr> {
@@ -152,7 +147,7 @@ impl LocalCluster {
         &mut self.nodes[id as usize - 1]
     }
 
-    /// Returns the addresses (`host:port`) for Redis clients with cluster support.
+    /// Returns the addresses (`host:port`) for Redis clients.
     pub fn client_addresses(&self) -> Vec<String> {
         self.nodes.iter().map(|node| node.listen.client.to_string()).collect()
     }

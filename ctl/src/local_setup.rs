@@ -142,7 +142,7 @@ mod tests {
             let error = number("SERVERS", wrong, 1..=9).unwrap_err();
             assert!(error.to_string().contains(&format!("SERVERS is `{wrong}`")), "{error}");
         }
-        assert!(check_base_port(65_511, 3).is_ok() && check_base_port(65_512, 3).is_err());
+        assert!(check_base_port(65_513, 3).is_ok() && check_base_port(65_514, 3).is_err());
         assert!(check_base_port(0, 1).is_err());
     }
 

@@ -1,10 +1,11 @@
-//! Tests unmodified Redis clients in cluster mode during a change of the leader. The clients are
-//! redirected, and may still know addresses of dead nodes and former leaders (CLIENTS §1; PITFALLS
-//! 38 and 39).
+//! Tests unmodified Redis clients in cluster mode during a change of the leader. The clients get
+//! only the addresses of followers, and find the leader themselves. Later they may still know
+//! addresses of dead nodes and former leaders (PITFALLS 38 and 39).
 //!
-//! Some client libraries retry writes by themselves when a connection closes (PITFALLS 82), so a
-//! counter may be higher than the number of acknowledged increments, but never lower. The tests
-//! check this, and that each client finishes within a time limit.
+//! The killed leader is the own node of these clients. Some libraries retry writes by themselves when
+//! a connection closes (PITFALLS 82), so a counter may be higher than the number of acknowledged
+//! increments, but never lower. The tests check this, and that each client finishes within a time
+//! limit. `plain_clients.rs` shows that clients of the other nodes count exactly.
 
 mod resends;
 
@@ -23,9 +24,8 @@ const INCREMENTS: i64 = 300;
 /// Timeout for a client to make all increments.
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// A program that increments `key` until it has `INCREMENTS` acknowledgements, and then prints
-/// `ok`. Its arguments are the key, the number of increments and the nodes' addresses.
-struct Program {
+/// A running client program. It is killed when this value is dropped.
+pub(crate) struct Program {
     child: Child,
     name: &'static str,
 }
@@ -38,20 +38,14 @@ impl Drop for Program {
 }
 
 impl Program {
-    fn start(
-        name: &'static str,
-        mut command: Command,
-        cluster: &TestCluster,
-        key: &str,
-    ) -> Program {
-        command.arg(key).arg(INCREMENTS.to_string()).args(cluster.client_addresses());
+    pub(crate) fn start(name: &'static str, mut command: Command) -> Program {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit());
         let child = command.spawn().unwrap_or_else(|error| panic!("start {name}: {error}"));
         Program { child, name }
     }
 
     /// Waits until the program has succeeded, and returns its last line of output.
-    async fn result(mut self) -> String {
+    pub(crate) async fn result(mut self) -> String {
         let name = self.name;
         let out = BufReader::new(self.child.stdout.take().expect("its output is a pipe"));
         let lines = tokio::task::spawn_blocking(move || {
@@ -72,11 +66,13 @@ enum Killed {
     ComesBack,
 }
 
-/// Runs the program, kills the leader after a third of the increments, and checks the counter.
-async fn through_a_leader_change(name: &'static str, command: Command, killed: Killed) {
+/// Runs the program, kills the leader after a third of the increments, and checks the counter. The
+/// program gets a key, the number of increments and some addresses. It prints `ok` at its end.
+async fn through_a_leader_change(name: &'static str, mut command: Command, killed: Killed) {
     let mut cluster = start(3, |_| ()).await;
     let key = format!("counter:{name}");
-    let program = Program::start(name, command, &cluster, &key);
+    command.arg(&key).arg(INCREMENTS.to_string()).args(cluster.follower_addresses().await);
+    let program = Program::start(name, command);
     let leader = kill_leader_when_a_third_is_done(&mut cluster, &key).await;
     if killed == Killed::ComesBack {
         cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap();
@@ -223,15 +219,19 @@ async fn redis_cli() {
     through_a_leader_change("redis-cli", script("sh", "redis_cli.sh"), Killed::StaysAway).await;
 }
 
-/// `redis-cli -c` can connect to any node and read what was written through another node.
+/// With the setting `redirect`, followers name the leader, and `redis-cli -c` follows them.
 #[tokio::test]
 async fn redis_cli_follows_redirects_from_any_node() {
     if !has_redis_cli() {
         return;
     }
-    let cluster = start(3, |_| ()).await;
+    let mut cluster = start(3, |spec| spec.behaviour.redirect = true).await;
     let cli = redis_cluster_cli;
     let addresses = cluster.client_addresses();
+    for follower in cluster.follower_addresses().await {
+        let said = run_redis_cli(&follower, &["GET", "k"]);
+        assert!(said.starts_with("MOVED "), "{said}");
+    }
     for (index, address) in addresses.iter().enumerate() {
         let value = format!("by way of {index}");
         assert_eq!(cli(address, &["SET", "k", &value]), "OK");
@@ -246,7 +246,7 @@ async fn redis_cli_follows_redirects_from_any_node() {
 #[tokio::test]
 async fn redis_rs() {
     let mut cluster = start(3, |_| ()).await;
-    let client = redis_rs_builder(cluster.client_addresses()).build().unwrap();
+    let client = redis_rs_builder(cluster.follower_addresses().await).build().unwrap();
     let work = tokio::spawn(async move {
         let mut connection = client.get_async_connection().await.unwrap();
         let mut acknowledged = 0;
@@ -262,8 +262,7 @@ async fn redis_rs() {
     check_counter(&mut cluster, leader, "counter:redis-rs").await;
 }
 
-/// Commands about the whole keyspace, such as `DBSIZE`, have no key. Followers answer them with
-/// `MOVED 0` and the address of the leader, because only the leader's answer is linearizable.
+/// Commands about the whole keyspace, such as `DBSIZE`, have no key. Every node answers them.
 #[tokio::test]
 async fn redis_cli_finds_the_whole_keyspace_from_any_node() {
     if !has_redis_cli() {
@@ -284,7 +283,7 @@ async fn redis_cli_finds_the_whole_keyspace_from_any_node() {
 }
 
 /// Pauses the leader until another node is elected. Then the old leader continues as a follower.
-/// Clients may still send it commands, and it must redirect them.
+/// Clients may still send it commands, and it must serve them.
 async fn depose_by_a_pause(cluster: &mut TestCluster) {
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     cluster.node(leader).pause();
@@ -299,7 +298,7 @@ async fn redis_py_finds_the_whole_keyspace_after_a_leader_change() {
     let Some(python) = python() else { return };
     let mut cluster = start(3, |_| ()).await;
     let mut command = script(python, "redis_py_keyspace.py");
-    command.args(cluster.client_addresses()).stdin(Stdio::piped()).stdout(Stdio::piped());
+    command.args(cluster.follower_addresses().await).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut client = command.spawn().unwrap();
     let mut said = BufReader::new(client.stdout.take().unwrap()).lines();
     assert_eq!(said.next().unwrap().unwrap(), "before");
@@ -307,22 +306,19 @@ async fn redis_py_finds_the_whole_keyspace_after_a_leader_change() {
     client.stdin.take().unwrap().write_all(b"go on\n").unwrap();
     let last = said.next().unwrap().unwrap();
     assert!(client.wait().unwrap().success());
-    // redis-py does not follow a `MOVED` for a command without a key. It returns errors until it
-    // has sent a command with a key, or has failed ten times. Then it finds the new leader, and
-    // this program prints `after`.
     assert_eq!(last, "after");
 }
 
 #[tokio::test]
 async fn redis_rs_finds_the_whole_keyspace_after_a_leader_change() {
     let mut cluster = start(3, |_| ()).await;
-    let client = redis_rs_builder(cluster.client_addresses()).build().unwrap();
+    let client = redis_rs_builder(cluster.follower_addresses().await).build().unwrap();
     let mut connection = client.get_async_connection().await.unwrap();
     for round in 0..2 {
         let () = redis::cmd("SET").arg("a").arg(1).query_async(&mut connection).await.unwrap();
         if round == 1 {
             // Change the leader while the client is connected to the old one. The next command has
-            // no key, and must still reach the new leader.
+            // no key, and the old leader must serve it.
             depose_by_a_pause(&mut cluster).await;
         }
         let size: i64 = redis::cmd("DBSIZE").query_async(&mut connection).await.unwrap();

@@ -47,7 +47,7 @@ async fn writes_come_back_after_the_leaders_packets_are_dropped() {
     let inventory = site.lab.inventory();
     site.ctl(&inventory, &["up", "--yes"]).expect(0);
     let hosts = ["n1", "n2", "n3"];
-    let nodes = hosts.iter().map(|host| format!("{}:7379", site.address(host))).collect();
+    let nodes = hosts.iter().map(|host| format!("{}:6379", site.address(host))).collect();
     let mut target = Target::open(nodes);
     target.patience = CLIENT_PATIENCE;
     let load = Load::start(LoadSpec::new(target.clone(), CLIENTS));
@@ -131,7 +131,7 @@ fn settled(site: &Site, inventory: &Path) -> Option<String> {
 /// to the host must time out instead of being refused.
 fn prove_silence(site: &Site, host: &str) {
     assert_eq!(site.lab.processes(host, "paxos-node").unwrap().len(), 1, "the leader still runs");
-    let address: SocketAddr = format!("{}:7379", site.address(host)).parse().unwrap();
+    let address: SocketAddr = format!("{}:6379", site.address(host)).parse().unwrap();
     let error = TcpStream::connect_timeout(&address, Duration::from_millis(300))
         .expect_err("nothing answers behind the cut");
     assert_eq!(error.kind(), std::io::ErrorKind::TimedOut, "{error}");

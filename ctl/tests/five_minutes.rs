@@ -178,7 +178,7 @@ fn as_in_guide(site: &Site, password: &str) {
     }
 }
 
-/// Runs `redis-cli -c`, if it is installed. The password is passed in the environment. Repeats the
+/// Runs `redis-cli`, if it is installed. The password is passed in the environment. Repeats the
 /// command while it is refused, as a person would do.
 fn redis_cli(site: &Site, host: &str, password: &str, command: &[&str], expect: &str) {
     if !has_redis_cli() {
@@ -186,7 +186,7 @@ fn redis_cli(site: &Site, host: &str, password: &str, command: &[&str], expect: 
     }
     let mut cli = Command::new("redis-cli");
     cli.env("REDISCLI_AUTH", password)
-        .args(["-c", "--user", "app", "-h", &site.address(host), "-p", "7379"])
+        .args(["--user", "app", "-h", &site.address(host)])
         .args(command);
     eventually(&format!("{command:?} is answered by {expect}"), || {
         let said = cli.output().unwrap();

@@ -96,7 +96,7 @@ fn the_protocol_has_no_io_no_clock_and_no_threads() {
 
 /// The files with the state machine and everything that it calls. This code computes the effect of
 /// a log entry.
-const APPLY: [&str; 14] = [
+const APPLY: [&str; 15] = [
     "node/src/store",
     "node/src/store.rs",
     "node/src/spec",
@@ -106,6 +106,7 @@ const APPLY: [&str; 14] = [
     "node/src/command",
     "node/src/command.rs",
     "node/src/engine/batch.rs",
+    "node/src/engine/entry.rs",
     "node/src/engine/arguments.rs",
     "node/src/resp/reply.rs",
     "node/src/wire/bytes.rs",
@@ -114,9 +115,21 @@ const APPLY: [&str; 14] = [
 ];
 
 /// The modules of `node` that the files in [`APPLY`] may import. This test does not search
-/// `clients` for forbidden words, so the state of the store must not depend on that module.
-const APPLY_MAY_NAME: [&str; 9] =
-    ["store", "spec", "types", "command", "resp", "wire", "batch", "arguments", "clients"];
+/// the last three for forbidden words, so only replies may depend on them, and never the store.
+const APPLY_MAY_NAME: [&str; 12] = [
+    "store",
+    "spec",
+    "types",
+    "command",
+    "resp",
+    "wire",
+    "batch",
+    "entry",
+    "arguments",
+    "clients",
+    "own_batches",
+    "data_limit",
+];
 
 /// Words that the files in [`APPLY`] must not contain, except for the uses in [`ALLOWED`]. Each
 /// word names something, such as a clock, that could make two nodes compute different states from
@@ -188,7 +201,9 @@ fn apply_code_uses_nothing_that_differs_between_nodes() {
     let mut allowed_for = BTreeSet::new();
     for (name, text) in APPLY.into_iter().flat_map(sources) {
         let is_test = name.ends_with("tests.rs") || name.contains("/tests/");
-        if is_test || !name.ends_with(".rs") {
+        // Only tests compile this model checker.
+        let is_model = name == "node/src/store/order/model.rs";
+        if is_test || is_model || !name.ends_with(".rs") {
             continue;
         }
         looked_at += 1;

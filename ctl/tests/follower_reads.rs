@@ -1,7 +1,6 @@
-//! Tests real Redis clients that read from followers, with `follower_reads = "linearizable"`. A
-//! read must never return an older value than the last acknowledged write, even after a change of
-//! the leader. Some clients send `READONLY` by themselves, so `READONLY` must not allow older
-//! values (CLIENTS §1).
+//! Tests real cluster clients with their option to read from replicas. A read must never return an
+//! older value than the last acknowledged write, even after a change of the leader. These clients
+//! send `READONLY`, which must not allow older values.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -9,7 +8,6 @@ use std::time::Duration;
 use crate::clients::{has_ruby_redis, node_js, path_of, python, redis_rs_builder, script};
 use crate::local_cluster::{SOON, TestCluster, ask_node, counter, start, until};
 use crate::show;
-use config::FollowerReads;
 use ctl::local::LocalNode;
 use monitoring::exposition::metric_value;
 use proof::client::Client;
@@ -19,10 +17,6 @@ use redis::cluster_read_routing::RandomReplicaStrategy;
 /// the test pauses the leader once.
 const ROUNDS: i64 = 200;
 const PATIENCE: Duration = Duration::from_secs(300);
-
-async fn linearizable() -> TestCluster {
-    start(3, |spec| spec.behaviour.follower_reads = FollowerReads::Linearizable).await
-}
 
 /// Checks that the followers have served reads, according to the metrics of all nodes. One read is
 /// enough, because the number depends on the client. node-redis, for example, may stop reading from
@@ -40,16 +34,17 @@ fn followers_have_served_reads(cluster: &TestCluster, name: &str) {
 /// Pauses the leader until another node leads. The old leader then continues as a follower, and its
 /// client connections are still open.
 async fn change_the_leader(cluster: &mut TestCluster, key: &str) {
-    let mut ours = Client::new(cluster.target(), 0);
-    until("a third of the rounds", async || counter(&mut ours, key).await >= ROUNDS / 3).await;
     let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    // Read at the leader, so that all reads at followers come from the tested client.
+    let mut ours = Client::new(cluster.target(), leader as usize - 1);
+    until("a third of the rounds", async || counter(&mut ours, key).await >= ROUNDS / 3).await;
     cluster.node(leader).pause();
     cluster.wait_for_leader(SOON, |other| other != leader).await.unwrap();
     cluster.node(leader).resume();
 }
 
 async fn through_a_leader_change(name: &str, mut command: Command) {
-    let mut cluster = linearizable().await;
+    let mut cluster = start(3, |_| ()).await;
     let key = format!("read:{name}");
     command.arg(&key).arg(ROUNDS.to_string()).args(cluster.client_addresses());
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit());
@@ -83,7 +78,7 @@ async fn node_redis_reads_what_was_written() {
 /// Tests the Rust client `redis`, which sends `READONLY` on every connection.
 #[tokio::test]
 async fn redis_rs_reads_what_was_written() {
-    let mut cluster = linearizable().await;
+    let mut cluster = start(3, |_| ()).await;
     let client = redis_rs_builder(cluster.client_addresses())
         .read_routing_strategy(RandomReplicaStrategy)
         .build()

@@ -22,7 +22,7 @@ async fn greedy_clients_change_no_leader() {
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let status = cluster.node(leader).status().await.expect("it runs");
     let address = cluster.node(leader).listen.client.to_string();
-    let follower = cluster.node(leader % 3 + 1).listen.plain.unwrap().to_string();
+    let follower = cluster.node(leader % 3 + 1).listen.client.to_string();
     for kind in KINDS {
         let (address, follower) = (address.clone(), follower.clone());
         let measured = tokio::task::spawn_blocking(move || {

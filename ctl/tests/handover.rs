@@ -1,6 +1,6 @@
 //! Tests leadership transfers while clients are running: on request, and when the leader is told to
-//! stop. The tests print how long no write succeeded. They check that clients get no errors except
-//! redirects, that no write is lost or has an unknown outcome, and that the requested node leads.
+//! stop. The tests print how long no write succeeded. They check that clients get no errors, that
+//! no write is lost or has an unknown outcome, and that the requested node leads.
 //!
 //! `HANDOVERS=50 cargo test --release -p ctl --test all -- --nocapture handover::` measures the
 //! figures for a report.
@@ -36,22 +36,21 @@ fn pipelined(cluster: &TestCluster) -> LoadSpec {
     LoadSpec { pipeline: 16, prefix, seed: 2, ..load_on(cluster, 4) }
 }
 
-/// Stops the test workloads. Checks that clients got no errors except redirects, that every command
-/// was answered, and that no write is lost.
-async fn were_redirected_at_most(loads: [Load; 2], target: &Target) {
+/// Stops the test workloads. Checks that clients got no errors, that every command was answered,
+/// and that no write is lost.
+async fn assert_no_errors(loads: [Load; 2], target: &Target) {
     for load in loads {
         let finished = load.stop().await;
         let total = finished.stats.total();
         show(&format!("clients were told: {:?}; unknown outcome {}", total.words, total.unknown));
         assert_eq!(total.unknown, 0, "no write has an unknown outcome: {:?}", total.words);
-        let others: Vec<_> = total.words.keys().filter(|word| *word != "MOVED").collect();
-        assert!(others.is_empty(), "{:?}", total.words);
+        assert!(total.words.is_empty(), "{:?}", total.words);
         assert_no_lost_writes(finished, target).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transfer_only_redirects_clients() {
+async fn transfer_costs_clients_no_error() {
     let mut cluster = start_patient().await;
     let load = Load::start(load_on(&cluster, 8));
     let pipelines = Load::start(pipelined(&cluster));
@@ -77,7 +76,7 @@ async fn transfer_only_redirects_clients() {
     let (_, worst) = show_times("transfer, time without a write", gaps);
     within("transfer", worst, Duration::from_millis(50));
     show_times("the same without a transfer", undisturbed);
-    were_redirected_at_most([load, pipelines], &cluster.target()).await;
+    assert_no_errors([load, pipelines], &cluster.target()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -103,7 +102,7 @@ async fn stopping_leader_transfers_its_leadership_first() {
     }
     let (_, worst) = show_times("SIGTERM of the leader, time without a write", gaps);
     within("SIGTERM of the leader", worst, Duration::from_millis(50));
-    were_redirected_at_most([load, pipelines], &cluster.target()).await;
+    assert_no_errors([load, pipelines], &cluster.target()).await;
 }
 
 /// A transfer is requested during a membership change. The leader must finish the change first, and

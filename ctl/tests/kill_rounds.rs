@@ -111,7 +111,7 @@ async fn twenty_kills_lose_no_write_and_repeat_none() {
 }
 
 /// PITFALLS 36 and 110: kills the leader while clients use pipelines. Then some commands of a
-/// pipeline are redirected or refused, and others are not.
+/// pipeline are answered, and others are not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pipelines_survive_kills_of_the_leader() {
     let mut cluster = start(3, |_| ()).await;

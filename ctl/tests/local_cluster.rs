@@ -51,6 +51,16 @@ impl std::ops::DerefMut for TestCluster {
     }
 }
 
+impl TestCluster {
+    /// Returns the client addresses of all nodes except the leader.
+    pub(crate) async fn follower_addresses(&mut self) -> Vec<String> {
+        let leader = self.wait_for_leader(SOON, |_| true).await.unwrap();
+        let mut addresses = self.client_addresses();
+        addresses.remove(leader as usize - 1);
+        addresses
+    }
+}
+
 impl Drop for TestCluster {
     /// If the test has failed, prints the last lines of each node's trace, because the trace files
     /// are removed together with the cluster.

@@ -27,9 +27,6 @@ async fn take(cluster: &TestCluster, token: &str) -> Option<i64> {
     let mut client = Client::new(cluster.target(), 0);
     let mut results = Vec::new();
     until("an answer to EXEC", async || {
-        // This read makes the client find the leader. The transaction must begin at the leader,
-        // because a client cannot be redirected in the middle of a transaction.
-        call(&mut client, &[b"GET", b"lock"]).await;
         results = client.run(&commands).await;
         !matches!(results.last(), Some(CommandResult::Refused(_)))
     })

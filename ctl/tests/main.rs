@@ -35,6 +35,7 @@ mod memory;
 mod mixed_presets;
 mod monitor;
 mod nemesis;
+mod no_doubt;
 mod node_program;
 mod odd_hosts;
 mod once;

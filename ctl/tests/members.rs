@@ -1,7 +1,7 @@
 //! Tests of the `paxosctl member` commands on lab hosts, while clients write. A cluster grows and
 //! shrinks, hosts are replaced, and an interrupted command is continued.
 //!
-//! The tests check that clients get no errors except redirects and requests to retry, that no write
+//! The tests check that clients get no errors except requests to retry, that no write
 //! is lost, and that a removed node never votes again. They print the longest time without an
 //! acknowledged write.
 
@@ -85,7 +85,7 @@ impl Cluster {
     }
 
     fn target(&self, machines: &[&str]) -> Target {
-        let nodes = machines.iter().map(|machine| format!("{}:7379", self.site.address(machine)));
+        let nodes = machines.iter().map(|machine| format!("{}:6379", self.site.address(machine)));
         let mut target = Target::open(nodes.collect());
         // Set a long timeout. Otherwise a slow answer would count as an unknown outcome, which
         // these tests do not allow.
@@ -103,7 +103,7 @@ async fn writes_go_on(load: &Load) {
     until("more acknowledged writes", async || load.stats().total().writes_ok > before + 100).await;
 }
 
-/// Checks that no write is lost or has an unknown outcome. Clients may get redirects, requests to
+/// Checks that no write is lost or has an unknown outcome. Clients may get requests to
 /// retry and the errors in `also`, but no other errors.
 async fn prove(mut finished: Finished, target: &Target, also: &[&str]) {
     let total = finished.stats.total();
@@ -112,7 +112,7 @@ async fn prove(mut finished: Finished, target: &Target, also: &[&str]) {
         total.writes_ok, total.words, total.unknown
     ));
     assert_eq!(total.unknown, 0, "{:?}", total.words);
-    let allowed = |word: &str| ["MOVED", "TRYAGAIN"].contains(&word) || also.contains(&word);
+    let allowed = |word: &str| word == "TRYAGAIN" || also.contains(&word);
     assert!(total.words.keys().all(|word| allowed(word)), "{:?}", total.words);
     let proof = finished.verify(target, SOON, Limits::default()).await;
     assert_eq!(proof.verdict, Verdict::Holds, "{:#?}", proof.audit.findings);
@@ -204,8 +204,7 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
     // as a member.
     let old = "cd /opt && mkdir old && cp /opt/paxos/node.toml /opt/paxos/members.toml old/ && \
                sed -i 's/^id = 6/id = 2/; s/^name = \"n6\"/name = \"n2\"/; \
-               s|/var/lib/paxos|/opt/found|; s/:7379/:8379/; s/:7380/:8380/; s/:7381/:8381/; \
-               s/:6379/:8382/; s/:26379/:8383/' \
+               s|/var/lib/paxos|/opt/found|; s/:6379/:8379/; s/:7380/:8380/; s/:7381/:8381/' \
                old/node.toml && \
                (setsid /opt/paxos/current/paxos-node --config old/node.toml >old/out 2>&1 </dev/null &)";
     lab.output("n2", old).unwrap();
@@ -239,14 +238,13 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
 async fn three_hosts_are_replaced_by_three_others_under_load() {
     let Some(cluster) = Cluster::new("swap", 6, 3) else { return };
     cluster.ctl(&["member", "lead", "n1"]).expect(0);
-    let load = cluster.load(16, &["n1", "n2", "n3", "n4", "n5", "n6"]);
+    // No client uses n3, because its host is switched off later. Pending writes of its own clients
+    // would have an unknown outcome, which this test does not allow.
+    let load = cluster.load(16, &["n1", "n2", "n4", "n5", "n6"]);
     writes_go_on(&load).await;
     let stats = load.stats().clone();
     for (old, new, id) in [("n1", "n4", 4), ("n2", "n5", 5), ("n3", "n6", 6)] {
         if old == "n3" {
-            // The next step switches off the host of n3, so another node must lead. If the host of
-            // a leader is switched off, pending writes have an unknown outcome, which this test
-            // does not allow.
             cluster.ctl(&["member", "lead", "n5"]).expect(0);
             writes_go_on(&load).await;
             cluster.site.lab.switch_off("n3").unwrap();
@@ -271,9 +269,11 @@ async fn three_hosts_are_replaced_by_three_others_under_load() {
     cluster.ctl(&["up"]).expect(0);
     cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(0).says("No changes");
     cluster.ctl(&HEALTHY).expect(0).says("can lose 1 more");
-    // Allow `CONNECT` errors, because clients also try hosts whose node is not running. Such an
-    // error means that the client has not sent its command.
-    prove(load.stop().await, &cluster.target(&["n4", "n5", "n6"]), &["CONNECT"]).await;
+    // Allow `CONNECT` errors, because clients also try hosts whose node is not running. Allow
+    // `CLUSTERDOWN`, because a node cannot serve before it is added or after it is removed. Both errors
+    // mean that the command was not executed.
+    let target = cluster.target(&["n4", "n5", "n6"]);
+    prove(load.stop().await, &target, &["CONNECT", "CLUSTERDOWN"]).await;
 }
 
 /// PITFALLS 113: all other members were replaced while n3 was stopped, so n3 knows none of the

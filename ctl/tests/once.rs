@@ -1,6 +1,6 @@
-//! Tests writes with the command `ONCE` while the leader is killed. The clients are our Rust client
-//! and the Python client from `node/CLIENTS.md`. Each write must be executed exactly once, although
-//! the clients retry it (PITFALLS 35, 82).
+//! Tests writes with the command `ONCE` while the client's own node, the leader, is killed. The
+//! clients are our Rust client and the Python client from `node/CLIENTS.md`. Each write must be
+//! executed exactly once, although the clients retry it (PITFALLS 35, 82).
 
 mod client;
 
@@ -9,17 +9,28 @@ use std::time::Duration;
 
 use crate::local_cluster::{SOON, TestCluster, counter, start, until};
 use crate::skipped;
-use proof::client::Client;
+use proof::client::{Client, Target};
 use proof::once::{OnceClient, OnceError};
 use proof::resp::Reply;
 
 const WRITES: i64 = 400;
+
+/// Returns the client addresses, with the leader first. Both clients begin with the first address.
+async fn leader_first(cluster: &mut TestCluster) -> Vec<String> {
+    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let mut addresses = cluster.client_addresses();
+    addresses.rotate_left(leader as usize - 1);
+    addresses
+}
 
 /// Kills the leader after a third of the writes, and restarts it when another node leads.
 async fn change_the_leader(cluster: &mut TestCluster, key: &str) {
     let mut ours = Client::new(cluster.target(), 0);
     until("a third of the writes", async || counter(&mut ours, key).await >= WRITES / 3).await;
     let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    // Freeze the leader first, so that the client certainly waits for a reply at the kill.
+    cluster.node(leader).pause();
+    tokio::time::sleep(Duration::from_millis(100)).await;
     cluster.node(leader).kill();
     cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap();
     cluster.node(leader).start().unwrap();
@@ -28,7 +39,7 @@ async fn change_the_leader(cluster: &mut TestCluster, key: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_write_of_the_rust_client_is_done_once() {
     let mut cluster = start(3, |_| ()).await;
-    let mut target = cluster.target();
+    let mut target = Target::open(leader_first(&mut cluster).await);
     target.patience = Duration::from_millis(200);
     let mut once = OnceClient::open(target, SOON).await.unwrap();
     assert_eq!(
@@ -91,7 +102,7 @@ async fn each_write_of_the_guides_python_client_is_done_once() {
     let script = cluster.dir.path().join("once.py");
     std::fs::write(&script, guide()).unwrap();
     let mut python = Command::new("python3");
-    python.arg(&script).arg(WRITES.to_string()).args(cluster.client_addresses());
+    python.arg(&script).arg(WRITES.to_string()).args(leader_first(&mut cluster).await);
     let mut child = python.stdin(Stdio::null()).spawn().unwrap();
     change_the_leader(&mut cluster, "n").await;
     let ended = tokio::task::spawn_blocking(move || child.wait());

@@ -1,19 +1,16 @@
-//! Tests plain clients, which know only one address and do not follow `MOVED`. They must work with
-//! every node.
+//! Tests plain clients, which know only one address, and Sentinel clients. They must work with every
+//! node.
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::clients::{has_redis_cli, python, run_redis_cli, script};
-use crate::local_cluster::{
-    SOON, TestCluster, admin, assert_no_lost_writes, counter, start, start_patient, until,
-    wait_for_writes,
+use crate::clients::{
+    Program, has_redis_cli, has_ruby_redis, node_js, path_of, python, run_redis_cli, script,
 };
-use crate::show;
+use crate::local_cluster::{SOON, TestCluster, admin, call, counter, start, start_patient, until};
 use config::{User, UserRole};
-use proof::client::{Client, Target};
-use proof::load::{Load, Spec as LoadSpec};
+use proof::client::Client;
 
 async fn transfer(cluster: &mut TestCluster) {
     let leader = cluster.wait_until_close(SOON, 200).await.unwrap();
@@ -22,69 +19,51 @@ async fn transfer(cluster: &mut TestCluster) {
     cluster.wait_for_leader(SOON, |id| id == to).await.unwrap();
 }
 
-/// Returns the addresses for Redis clients without cluster support.
-fn plain_addresses(cluster: &TestCluster) -> Vec<String> {
-    cluster.nodes.iter().filter_map(|node| Some(node.listen.plain?.to_string())).collect()
-}
-
-fn plain(cluster: &TestCluster) -> Target {
-    let mut target = Target::open(plain_addresses(cluster));
-    target.patience = SOON;
-    target
-}
-
-fn loads(cluster: &TestCluster) -> [Load; 2] {
-    let single = LoadSpec { prefix: "single".to_owned(), ..LoadSpec::new(plain(cluster), 6) };
-    let prefix = "pipelines".to_owned();
-    let pipelined = LoadSpec { pipeline: 16, prefix, seed: 2, ..LoadSpec::new(plain(cluster), 3) };
-    [Load::start(single), Load::start(pipelined)]
-}
-
-/// The leadership is transferred while clients are connected to the old leader, the new leader and
-/// the third node. No client may get an error.
+/// The libraries increment a counter at a follower without a pause, while the leader is killed. They
+/// would repeat a write if its connection closed (PITFALLS 82). Each client stops at the first reply
+/// that is not the next number, and reports by how much this reply is too high.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_planned_change_of_leader_costs_plain_clients_no_error() {
+async fn libraries_at_a_follower_count_exactly_when_the_leader_is_killed() {
+    /// The test adds this number to each counter, to stop its client.
+    const JUMP: &str = "1000000000";
     let mut cluster = start_patient().await;
-    let loads = loads(&cluster);
-    for _ in 0..6 {
-        let writes = || loads.iter().map(|load| load.stats().total().writes_ok);
-        let before: Vec<u64> = writes().collect();
-        until("writes of every kind", async || {
-            writes().zip(&before).all(|(now, before)| now > before + 50)
-        })
-        .await;
-        transfer(&mut cluster).await;
+    let follower = cluster.follower_addresses().await.remove(0);
+    let commands = [
+        ("redis-py", python().map(|python| script(python, "redis_py_exact.py"))),
+        ("node-redis", node_js(&path_of("node_redis_exact.js"))),
+        ("ruby-redis", has_ruby_redis().then(|| script("ruby", "ruby_redis_exact.rb"))),
+    ];
+    let (mut keys, mut programs) = (vec!["redis-rs"], Vec::new());
+    for (name, command) in commands {
+        let Some(mut command) = command else { continue };
+        command.args([name, &follower]);
+        keys.push(name);
+        programs.push((name, Program::start(name, command)));
     }
-    for load in loads {
-        let finished = load.stop().await;
-        let total = finished.stats.total();
-        assert!(total.words.is_empty(), "clients were told {:?}", total.words);
-        assert_eq!(total.unknown, 0, "no write may have an unknown outcome");
-        assert_no_lost_writes(finished, &cluster.target()).await;
+    let redis_rs = tokio::task::spawn_blocking(move || {
+        let client = redis::Client::open(format!("redis://{follower}")).unwrap();
+        let mut connection = client.get_connection().unwrap();
+        let mut incr = || redis::cmd("INCR").arg("redis-rs").query::<i64>(&mut connection).unwrap();
+        (1..).map(|expected| incr() - expected).find(|excess| *excess != 0).unwrap()
+    });
+    let mut ours = Client::new(cluster.target(), 0);
+    all_counters_grow(&mut ours, &keys).await;
+    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    cluster.node(leader).kill();
+    all_counters_grow(&mut ours, &keys).await;
+    for key in keys {
+        call(&mut ours, &[b"INCRBY", key.as_bytes(), JUMP.as_bytes()]).await;
+    }
+    assert_eq!(redis_rs.await.unwrap().to_string(), JUMP, "redis-rs");
+    for (name, program) in programs {
+        assert_eq!(program.result().await, JUMP, "{name}");
     }
 }
 
-/// The leader is killed. Every acknowledged write must have been executed exactly once. If the
-/// outcome of a write is unknown, the node must close the connection instead of sending a reply.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_leader_costs_plain_clients_no_acknowledged_write() {
-    let mut cluster = start(3, |_| ()).await;
-    let loads = loads(&cluster);
-    for _ in 0..3 {
-        // Clients write, so the nodes never report the same slot at the same time.
-        let leader = cluster.wait_until_close(SOON, 1_000).await.unwrap();
-        wait_for_writes(&loads[0], 100).await;
-        cluster.node(leader).kill();
-        cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap();
-        wait_for_writes(&loads[1], 100).await;
-        cluster.node(leader).start().unwrap();
-    }
-    for load in loads {
-        let finished = load.stop().await;
-        let total = finished.stats.total();
-        show(&format!("clients were told {:?}; unknown {}", total.words, total.unknown));
-        assert!(!total.words.contains_key("MOVED"), "{:?}", total.words);
-        assert_no_lost_writes(finished, &cluster.target()).await;
+async fn all_counters_grow(client: &mut Client, keys: &[&str]) {
+    for key in keys {
+        let enough = counter(client, key).await + 50;
+        until(&format!("increments of {key}"), async || counter(client, key).await > enough).await;
     }
 }
 
@@ -98,7 +77,7 @@ async fn redis_py_works_at_every_node_through_changes_of_leader() {
         .map(|place| {
             let mut command = script(python, "redis_py_plain.py");
             command.stdout(Stdio::piped());
-            let address = &plain_addresses(&cluster)[place];
+            let address = &cluster.client_addresses()[place];
             let mut client = command.args(["count", address, "12"]).spawn().unwrap();
             let mut said = BufReader::new(client.stdout.take().unwrap()).lines();
             assert_eq!(said.next().unwrap().unwrap(), "ready");
@@ -124,7 +103,7 @@ async fn redis_py_works_at_every_node_through_changes_of_leader() {
 async fn redis_py_with_sentinels_outlives_the_leader() {
     let Some(python) = python() else { return };
     let mut cluster = start(3, |_| ()).await;
-    let sentinels = (1..=3).filter_map(|id| Some(cluster.spec.listen(id).sentinel?.to_string()));
+    let sentinels = cluster.follower_addresses().await;
     let mut command = script(python, "redis_py_sentinel.py");
     let client =
         command.args(["sentinel", "300"]).args(sentinels).stdout(Stdio::piped()).spawn().unwrap();
@@ -143,12 +122,14 @@ async fn redis_cli_sees_a_standalone_redis_at_every_node() {
     }
     let password = &"c0ffee".repeat(11)[..64];
     let digest = deploy::digest::of_bytes(password.as_bytes());
-    let cluster = start(3, |spec| {
+    let mut cluster = start(3, |spec| {
         let (name, role) = ("app".to_owned(), UserRole::Rw);
         spec.users = vec![User { name, role, password_sha256: vec![digest] }];
     })
     .await;
-    for (place, address) in plain_addresses(&cluster).iter().enumerate() {
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.node(leader).listen.client.to_string();
+    for (place, address) in cluster.client_addresses().iter().enumerate() {
         let with = |words: &[&str]| {
             run_redis_cli(address, &[&["-a", password, "--no-auth-warning"], words].concat())
         };
@@ -159,11 +140,14 @@ async fn redis_cli_sees_a_standalone_redis_at_every_node() {
         assert_eq!(with(&["ROLE"]).lines().next(), Some("master"));
         assert!(with(&["INFO", "server"]).contains("redis_mode:standalone"));
         assert!(with(&["INFO", "replication"]).contains("role:master"));
-        assert_eq!(with(&["CLUSTER", "INFO"]), "ERR This instance has cluster support disabled");
+        assert!(with(&["INFO", "cluster"]).contains("cluster_enabled:1"));
+        assert!(with(&["CLUSTER", "INFO"]).contains("cluster_state:ok"));
         assert_eq!(with(&["SELECT", "0"]), "OK");
         assert_eq!(with(&["SELECT", "1"]), "ERR DB index is out of range");
         assert!(with(&["HELLO", "3"]).contains("standalone"));
-        assert!(with(&["SENTINEL", "MASTERS"]).starts_with("ERR unknown command"));
+        // Sentinel clients ask for the leader without a password.
+        let master = run_redis_cli(address, &["SENTINEL", "get-master-addr-by-name", "mymaster"]);
+        assert_eq!(master.replace('\n', ":"), leader);
         assert_eq!(with(&["DBSIZE"]), "1");
     }
 }

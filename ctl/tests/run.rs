@@ -146,7 +146,7 @@ fn lines_until(voice: &mut impl BufRead, word: &str) -> String {
 fn connect_as_in_readme(page: &str, base_port: u16) {
     let (_, program) = page.split_once("```python\n").expect("a program in Python");
     let (program, _) = program.split_once("```").expect("an end of the program");
-    let program = program.replace("7382", &(base_port + 3).to_string());
+    let program = program.replace("7379", &base_port.to_string());
     let Some(python) = python() else { return };
     let output = Command::new(python).args(["-c", &program]).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stdout), "True hello\n", "{output:?}");

@@ -217,8 +217,7 @@ async fn holds(mib: u64) {
 
     let leader = machines.leader().await;
     let at_leader = machines.cluster.node(leader).listen.client;
-    // This follower receives the leader's answers for its clients.
-    let at_follower = machines.cluster.node(leader % 3 + 1).listen.plain.unwrap();
+    let at_follower = machines.cluster.node(leader % 3 + 1).listen.client;
     for (address, place) in [(at_leader, "the leader"), (at_follower, "a follower")] {
         let connections = flood(address);
         tokio::time::sleep(Duration::from_secs(3)).await;

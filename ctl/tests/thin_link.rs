@@ -41,8 +41,9 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
     site.ctl(&inventory, &["up", "--yes"]).expect(0);
     let leader = eventually("a leader", || leader(&site.status(&inventory)));
     let far = *HOSTS.iter().find(|host| **host != leader).expect("three hosts");
-    let nodes: Vec<String> = HOSTS.map(|host| format!("{}:7379", site.address(host))).into();
-    let target = Target::open(nodes);
+    // The far node cannot serve clients while it lacks the data.
+    let near = HOSTS.iter().filter(|host| **host != far);
+    let target = Target::open(near.map(|host| format!("{}:6379", site.address(host))).collect());
 
     // The follower is down, so it misses all data that is written now.
     assert_eq!(site.kill_node(far), 1);

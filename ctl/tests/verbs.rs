@@ -63,7 +63,7 @@ impl Cluster {
     }
 
     fn login(&self, host: &str, user: &str, password: &str) -> (BufReader<TcpStream>, String) {
-        let stream = TcpStream::connect((self.releases.site.address(host), 7379)).unwrap();
+        let stream = TcpStream::connect((self.releases.site.address(host), 6379)).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
         let mut stream = BufReader::new(stream);
         let said = ask(&mut stream, &format!("AUTH {user} {password}"));
@@ -165,7 +165,7 @@ impl Cluster {
         self.edit("name = \"n1\"", "name = \"n1\"\nclient_port = 22");
         self.ctl(&["up"]).expect(4).says("went back to release");
         let address = self.releases.site.address("n1");
-        self.ctl(&["status", "-o", "wide"]).says(&format!("{address}:7379"));
+        self.ctl(&["status", "-o", "wide"]).says(&format!("{address}:6379"));
 
         // Simulate an interrupted `up`: the list of members already has new ports for n1, but n1
         // still runs with its former ports.
@@ -184,8 +184,12 @@ impl Cluster {
         self.ctl(&["up"]).expect(0).says("write the former ports into the log");
         self.ctl(&["member", "lead", "n1"]).expect(0);
         let (mut client, _) = self.login("n2", "web", web);
-        let said = ask(&mut client, "GET k");
-        assert!(said.starts_with("-MOVED ") && said.trim().ends_with(":7479"), "{said}");
+        // The reply has five lines. The last one is the port of the leader.
+        let mut said = ask(&mut client, "SENTINEL get-master-addr-by-name mymaster");
+        for _ in 0..4 {
+            client.read_line(&mut said).unwrap();
+        }
+        assert!(said.ends_with("\n7479\r\n"), "{said}");
         TcpStream::connect((self.releases.site.address("n1"), 7479)).unwrap();
 
         // `up` does not move data. Its hint must contain the commands with which an operator can do

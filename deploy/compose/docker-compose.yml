@@ -2,9 +2,8 @@
 # `docker compose` v2 and for docker-compose 1.29.
 #
 # The folder of each node holds its configuration, its data and its private key. There is no other copy
-# of this key. Commands to connect from this machine:
-# redis-cli -h {{first_address}}              plain clients
-# redis-cli -c -h {{first_address}} -p 7379   cluster clients
+# of this key. To connect from this machine:
+# redis-cli -h {{first_address}}
 x-common: &common
   image: {{image}}
   build: ./image

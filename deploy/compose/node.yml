@@ -4,7 +4,7 @@
     command: ["--config", "/paxos/node.toml"]
     volumes: ["./{{name}}:/paxos"]
     networks: {paxos: {ipv4_address: {{address}}}}
-    ports: ["127.0.0.1:{{client_port}}:7379", "127.0.0.1:{{http_port}}:7381", "127.0.0.1:{{plain_port}}:6379"]
+    ports: ["127.0.0.1:{{client_port}}:6379", "127.0.0.1:{{http_port}}:7381"]
     # Before the node ends, it transfers its leadership and syncs its journal.
     stop_grace_period: 20s
     # A restart does not repair damaged data. So Docker gives up after five failed starts, and the node

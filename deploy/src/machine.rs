@@ -106,7 +106,7 @@ mod tests {
         check("", ["b1 net:1 mnt:1", "b2 net:1 mnt:1"], None);
         check("", ["b1 net:1 mnt:1", "b1 net:2 mnt:2"], None);
         // Conflict: two containers on one machine that share its network.
-        check("", ["b1 net:1 mnt:1", "b1 net:1 mnt:2"], Some("port 7379"));
+        check("", ["b1 net:1 mnt:1", "b1 net:1 mnt:2"], Some("port 6379"));
         check("", ["", ""], None);
         let ports = "client_port = 8379\npeer_port = 8380\nhttp_port = 8381\n";
         let same = ["b1 net:1 mnt:1", "b1 net:1 mnt:1"];

@@ -27,13 +27,11 @@ pub fn node_toml(
         id: host.id,
         name: host.name.clone(),
         data_dir: host.data_dir.clone(),
-        listen: Listen {
-            client: listen(host.client_port),
-            peer: listen(host.peer_port),
-            http: listen(host.http_port),
-            plain: Some(listen(host.plain_port)),
-            sentinel: Some(listen(host.sentinel_port)),
-        },
+        listen: Listen::new(
+            listen(host.client_port),
+            listen(host.peer_port),
+            listen(host.http_port),
+        ),
         security: inventory.security.clone(),
         users: inventory.users.clone(),
         behaviour: behaviour(inventory)?,

@@ -9,7 +9,7 @@ use deploy::plan::{self, Plan};
 use deploy::supervisor::Boot;
 use world::{World, refused, text};
 
-const OWN: &str = "data_dir = \"/var/lib/paxos\"\n[listen]\nclient = \"0.0.0.0:7379\"\n";
+const OWN: &str = "data_dir = \"/var/lib/paxos\"\n[listen]\nclient = \"0.0.0.0:6379\"\n";
 
 /// Returns a cluster of three running nodes. The string of each node has two letters: the release
 /// that it runs, and the release that it ran before the last change.
@@ -169,7 +169,7 @@ fn rollback_shows_its_steps_or_is_refused() {
     // because n1 would listen on the old port, and the other nodes could not reach it.
     let mut moved = changed(["ba", "ba", "ba"]);
     let n1 = moved.of(1);
-    n1.settings = n1.settings.replace("7379", "7479");
+    n1.settings = n1.settings.replace("6379", "7479");
     let error = roll_back(&moved).unwrap_err().to_string();
     assert!(error.contains("n1: cannot return to the former configuration"), "{error}");
     assert!(roll_back(&changed(["aa", "aa", "aa"])).is_err(), "there is nothing to return to");

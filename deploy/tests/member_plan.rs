@@ -44,7 +44,7 @@ fn members(world: &mut World, roles: &[(u32, MemberRole)]) {
         name: format!("n{id}"),
         role: *role,
         peer: format!("10.0.0.1{id}:7380"),
-        client: format!("10.0.0.1{id}:7379"),
+        client: format!("10.0.0.1{id}:6379"),
         http: format!("10.0.0.1{id}:7381"),
     };
     let configuration = Configuration {
@@ -301,7 +301,7 @@ fn host_with_the_name_of_a_member_can_only_replace_it() {
     refuses(
         add(&world, "n4"),
         Kind::Guard,
-        &["same client address", "10.0.0.13:7379", "n3 (id 3)"],
+        &["same client address", "10.0.0.13:6379", "n3 (id 3)"],
     );
 }
 
@@ -430,7 +430,7 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
     ~ n1  (voter, id 1)
         ~ rewrite node.toml
-        ~ change the addresses in the log: clients 10.0.0.11:7379 -> 10.0.0.11:7479
+        ~ change the addresses in the log: clients 10.0.0.11:6379 -> 10.0.0.11:7479
         ~ restart the node: its configuration changed
     ! n4 (id 4) is in the inventory, but not a member of the cluster: `paxosctl member add n4` adds it
     Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leader transfers. The quorum is kept at every step (at least 2 of 3 voters run).
@@ -446,7 +446,7 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     facts.files.insert("node.toml".to_owned(), digest);
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
     ~ n1  (voter, id 1)
-        ~ change the addresses in the log: clients 10.0.0.11:7379 -> 10.0.0.11:7479
+        ~ change the addresses in the log: clients 10.0.0.11:6379 -> 10.0.0.11:7479
     ! n4 (id 4) is in the inventory, but not a member of the cluster: `paxosctl member add n4` adds it
     Plan: 1 host to update, 0 hosts to add, 0 nodes to restart, 0 leader transfers.
     ");
@@ -458,7 +458,7 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     facts.process.as_mut().unwrap().config = Some(former.clone());
     facts.files.insert("node.toml".to_owned(), former);
     facts.settings =
-        ["client = \"0.0.0.0:7379\"", "peer = \"0.0.0.0:7380\"", "http = \"0.0.0.0:7381\""]
+        ["client = \"0.0.0.0:6379\"", "peer = \"0.0.0.0:7380\"", "http = \"0.0.0.0:7381\""]
             .iter()
             .fold("[listen]\n".to_owned(), |text, line| format!("{text}{line}\n"));
     for status in world.facts.values_mut().filter_map(|facts| facts.status.as_mut()) {
@@ -467,7 +467,7 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
     ~ n1  (voter, id 1)
         ~ rewrite node.toml
-        ~ write the former ports into the log until the node restarts: clients 10.0.0.11:7479 -> 10.0.0.11:7379
+        ~ write the former ports into the log until the node restarts: clients 10.0.0.11:7479 -> 10.0.0.11:6379
         ~ restart the node: its configuration changed
     ! n4 (id 4) is in the inventory, but not a member of the cluster: `paxosctl member add n4` adds it
     Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leader transfers. The quorum is kept at every step (at least 2 of 3 voters run).

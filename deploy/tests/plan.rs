@@ -339,7 +339,7 @@ fn new_addresses_are_found_while_all_nodes_are_down() {
         world.of(id).former_inventory.clone_from(&former);
     }
     let plan = text(&world.plan().unwrap());
-    assert!(plan.contains("clients 10.9.9.12:7379 -> 10.0.0.12:7379"), "{plan}");
+    assert!(plan.contains("clients 10.9.9.12:6379 -> 10.0.0.12:6379"), "{plan}");
     world.of(2).former_inventory.clear();
     assert!(!text(&world.plan().unwrap()).contains("10.9.9.12"));
 }

@@ -140,8 +140,6 @@ fn port_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findi
         numbers.join(", "),
         host.advertise
     );
-    // The hint leaves out `plain_port` and `sentinel_port`, because their defaults change together
-    // with `client_port`.
     let free = before.client_port.max(before.peer_port).max(before.http_port);
     let problem = Problem::error(places[0], message)
         .label(host.name.clone())

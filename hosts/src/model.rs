@@ -67,10 +67,6 @@ pub struct Host {
     pub client_port: u16,
     pub peer_port: u16,
     pub http_port: u16,
-    /// Port for Redis clients without cluster support.
-    pub plain_port: u16,
-    /// Port where the node answers like a Redis Sentinel.
-    pub sentinel_port: u16,
     pub deploy_dir: PathBuf,
     pub data_dir: PathBuf,
     pub supervisor: Supervisor,
@@ -221,13 +217,11 @@ impl Inventory {
 }
 
 impl Host {
-    pub fn ports(&self) -> [(&'static str, u16); 5] {
+    pub fn ports(&self) -> [(&'static str, u16); 3] {
         [
             ("client_port", self.client_port),
             ("peer_port", self.peer_port),
             ("http_port", self.http_port),
-            ("plain_port", self.plain_port),
-            ("sentinel_port", self.sentinel_port),
         ]
     }
 

@@ -29,7 +29,6 @@ pub(crate) struct Draft<'a> {
 }
 
 const PORT: RangeInclusive<i128> = 1..=65_535;
-const CLIENT_PORT: u16 = 7_379;
 
 pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
     root.require(&["schema", "cluster", "host"]);
@@ -106,7 +105,7 @@ fn read_binary(table: &Section<'_>, folder: &Path) -> Option<Binary> {
     files.map(Binary::PerArchitecture)
 }
 
-/// Returns the default settings of a host. [`read_host`] computes the ports that are 0 here.
+/// Returns the default settings of a host.
 fn default_host(folder: &Path) -> Host {
     Host {
         name: String::new(),
@@ -116,11 +115,9 @@ fn default_host(folder: &Path) -> Host {
         listen: Ipv4Addr::UNSPECIFIED.into(),
         role: Role::Voter,
         labels: BTreeMap::new(),
-        client_port: CLIENT_PORT,
+        client_port: 6_379,
         peer_port: 7_380,
         http_port: 7_381,
-        plain_port: 0,
-        sentinel_port: 0,
         deploy_dir: "/opt/paxos".into(),
         data_dir: "/var/lib/paxos".into(),
         supervisor: Supervisor::Auto,
@@ -134,8 +131,9 @@ fn read_settings(table: &Section<'_>, host: &mut Host) {
     set(&mut host.client_port, table.integer("client_port", PORT));
     set(&mut host.peer_port, table.integer("peer_port", PORT));
     set(&mut host.http_port, table.integer("http_port", PORT));
-    set(&mut host.plain_port, table.integer("plain_port", PORT));
-    set(&mut host.sentinel_port, table.integer("sentinel_port", PORT));
+    for key in ["plain_port", "sentinel_port"] {
+        table.removed(key, "remove this key: all Redis clients use client_port (default: 6379)");
+    }
     set(&mut host.deploy_dir, table.parsed("deploy_dir", validate::host_dir));
     set(&mut host.data_dir, table.parsed("data_dir", validate::host_dir));
     set(&mut host.supervisor, table.word("supervisor"));
@@ -171,19 +169,10 @@ fn read_host(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<Host
     host.labels = read_labels(table);
     read_settings(table, &mut host);
     table.table("ssh", |ssh| read_ssh(ssh, &mut host.ssh, folder));
-    // If `client_port` is not the standard port, compute the defaults of `plain_port` and
-    // `sentinel_port` from it. So several nodes on one machine have different ports.
-    let beside = |standard: u16, offset: u16| match host.client_port {
-        CLIENT_PORT => standard,
-        port => port.saturating_add(offset),
-    };
-    let or = |port: u16, default: u16| if port == 0 { default } else { port };
-    let plain_port = or(host.plain_port, beside(6_379, 3));
-    let sentinel_port = or(host.sentinel_port, beside(26_379, 4));
     let (name, id, address) = (name?, id?, address?);
     let advertise = advertise.unwrap_or_else(|| address.clone());
     let listen = listen.unwrap_or_else(|| listen_for(&advertise));
-    Some(Host { name, id, address, advertise, listen, plain_port, sentinel_port, ..host })
+    Some(Host { name, id, address, advertise, listen, ..host })
 }
 
 fn read_labels(table: &Section<'_>) -> BTreeMap<String, String> {

@@ -94,7 +94,7 @@ fn everything_that_is_left_out_has_a_value() {
     );
     assert_eq!(host.listen, IpAddr::V4(Ipv4Addr::UNSPECIFIED));
     assert_eq!(host.role, Role::Voter);
-    assert_eq!(host.client_endpoint(), "10.0.0.12:7379");
+    assert_eq!(host.client_endpoint(), "10.0.0.12:6379");
     assert_eq!(host.peer_endpoint(), "10.0.0.12:7380");
     assert_eq!(host.http_endpoint(), "10.0.0.12:7381");
     assert_eq!(host.deploy_dir, PathBuf::from("/opt/paxos"));
@@ -105,7 +105,6 @@ fn everything_that_is_left_out_has_a_value() {
     assert_eq!(inventory.cluster.config, ConfigChoice::Preset("default".to_owned()));
     assert_eq!(inventory.security.peers, PeerSecurity::Tls);
     assert_eq!(inventory.guard.max_lag_slots, 1_000);
-    assert_eq!((host.plain_port, host.sentinel_port), (6379, 26_379));
     assert_eq!(inventory.max_parallel, 8);
     assert!(inventory.warnings.is_empty());
 }
@@ -118,7 +117,7 @@ schema = 1
 name = "demo"
 binary.aarch64 = "bin/paxos-node"
 [defaults]
-client_port = 6379
+client_port = 6390
 data_dir = "/data/paxos"
 [defaults.ssh]
 user = "ops"
@@ -142,7 +141,6 @@ clients = "open"
     let inventory = read(text).unwrap();
     let host = &inventory.hosts[0];
     assert_eq!((host.client_port, host.peer_port), (6400, 7380));
-    assert_eq!((host.plain_port, host.sentinel_port), (6403, 6404), "they follow client_port");
     assert_eq!(host.client_endpoint(), "[fd00::7]:6400");
     assert_eq!((host.ssh.user.as_deref(), host.ssh.port), (Some("root"), Some(22)));
     assert_eq!(host.ssh.jump, ["ops@bastion:2200"]);
@@ -240,8 +238,17 @@ fn one_machine_needs_ports_and_folders_of_its_own() {
 
 #[test]
 fn a_port_is_used_once_on_a_host() {
-    let text = change("id = 2", "id = 2\nhttp_port = 7379");
-    assert_eq!(messages(&text), ["error: host n2 uses port 7379 twice"]);
+    let text = change("id = 2", "id = 2\nhttp_port = 6379");
+    assert_eq!(messages(&text), ["error: host n2 uses port 6379 twice"]);
+}
+
+#[test]
+fn removed_port_keys_are_refused_with_a_hint() {
+    for key in ["plain_port", "sentinel_port"] {
+        let said = complaints(&change("id = 2", &format!("id = 2\n{key} = 7000")));
+        assert!(said.contains(&format!("host n2 has no key `{key}`")), "{said}");
+        assert!(said.contains("remove this key: all Redis clients use client_port"), "{said}");
+    }
 }
 
 #[test]

@@ -131,9 +131,9 @@ fn excessive_memory_use_is_detected() {
 fn numbers_are_read_as_toml_writes_them() {
     let text = include_str!("../inventories/example.toml")
         .replace("nofile = 1000000", "nofile = 1_000_000")
-        .replace("client_port = 7379", "client_port = 0x1cd3");
+        .replace("client_port = 6379", "client_port = 0x18eb");
     let host = read(&text).unwrap().hosts.swap_remove(0);
-    assert_eq!((host.limits.nofile, host.client_port), (Some(1_000_000), 7379));
+    assert_eq!((host.limits.nofile, host.client_port), (Some(1_000_000), 6379));
 }
 
 #[test]

@@ -143,7 +143,8 @@ table! {
 
     // Batches that the node proposes
     PROPOSALS = counter("paxos_proposals_total",
-        "Batches proposed by the node, by their outcome.").by(&["result"]);
+        "Batches of the node's own clients, by their outcome. `resent` counts batches that the node \
+         sent again, for example to a new leader.").by(&["result"]);
     PROPOSALS_PENDING = gauge("paxos_proposals_pending",
         "Batches proposed by the node whose slot is not chosen yet.");
     COMMIT_DURATION = histogram("paxos_commit_duration_seconds", COMMIT_BUCKETS,
@@ -249,7 +250,7 @@ table! {
          (`store_bytes_max`); 0 for no limit.");
     READS = counter("paxos_reads_total",
         "Reads served, by how the node made sure that they are current: the leader's lease, a \
-         quorum round, or the leader's read index at a follower; stale reads are not checked.")
+         quorum round, or the leader's read index at a follower.")
         .by(&["path"]);
 
     // Comparison of the nodes' data, and injected faults

@@ -202,7 +202,7 @@ pub struct Member {
     pub role: MemberRole,
     /// Address for connections from other nodes, as host:port.
     pub peer: String,
-    /// Address that clients are redirected to, as host:port.
+    /// Address for connections from clients, as host:port.
     pub client: String,
     /// Address of the HTTP pages, as host:port.
     pub http: String,

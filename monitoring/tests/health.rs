@@ -20,7 +20,7 @@ fn sample(id: u32, count: u32) -> Sample {
         name: format!("n{id}"),
         role: MemberRole::Voter,
         peer: format!("10.0.0.{id}:7380"),
-        client: format!("10.0.0.{id}:7379"),
+        client: format!("10.0.0.{id}:6379"),
         http: format!("10.0.0.{id}:7381"),
     };
     let peer = |peer: u32| Peer {
@@ -217,7 +217,7 @@ golden! {
     /// An operator has edited `node.toml`, so n3 listens on a new port. The cluster does not know
     /// this port, and still redirects clients to the old one.
     a_node_on_a_port_that_the_cluster_does_not_know: 3, |s| {
-        let ports = "listen.client = \"0.0.0.0:7479\", the cluster knows 10.0.0.3:7379";
+        let ports = "listen.client = \"0.0.0.0:7479\", the cluster knows 10.0.0.3:6379";
         status(s, 3).listens_elsewhere = vec![ports.to_owned()];
     };
     /// No host can be reached. The reason may be the network of this machine, so the hosts may all

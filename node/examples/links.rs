@@ -11,7 +11,7 @@ use node::data_dir::identity::{self, Identity};
 use node::peers::{
     LinkEvent, LinkEvents, LinkLimits, LinkSettings, Links, Remembered, Sent, reserve_port,
 };
-use node::wire::{ClientPorts, Frame, Versions};
+use node::wire::{Frame, Versions};
 use paxos::{Ballot, BatchId, Configuration, Member, Message, NodeId, Slot, Value};
 
 const EACH: Duration = Duration::from_secs(2);
@@ -76,7 +76,6 @@ fn run<T>(
         remembered: Remembered::default(),
         peer_disks: Vec::new(),
         store_version_newest: 1,
-        client_ports: ClientPorts::default(),
         versions: Versions::OURS,
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

@@ -1,5 +1,5 @@
-//! Finds, checks and executes the commands of Redis clients. [`table::COMMANDS`] lists them all. The
-//! commands on data are in `types/`. The others, such as `PING` or `ONCE`, are in this folder.
+//! Finds, checks and executes the commands of Redis clients. [`table::COMMANDS`] lists them all.
+//! The commands on data are in `types/`. The others, such as `PING` or `ONCE`, are in this folder.
 //!
 //! [`check`], [`authorize`] and [`validate`], called in this order, find every error that does not
 //! depend on the store. So an invalid command never gets into the log. The order and the texts of
@@ -18,7 +18,7 @@ mod server;
 pub mod table;
 mod transaction;
 
-pub use access::{authenticate, authorize, exists_at};
+pub use access::{authenticate, authorize};
 pub use cluster::{moved, node_name, split_address};
 pub use connection::REDIS_VERSION;
 pub use once::{carried, once_number};
@@ -26,7 +26,7 @@ pub use transaction::{Transaction, Watch};
 
 pub use crate::spec::{
     AuthenticatedUser, CommandContext, ConnectionEffect, ConnectionState, Estimate, Handler,
-    MemberView, Port, ServerFigures, ServerView, Spec, TransactionStep, User,
+    MemberView, ServerFigures, ServerView, Spec, TransactionStep, User,
 };
 pub use crate::store::hash_slot;
 
@@ -35,8 +35,8 @@ use crate::spec::{Access, Stop, shown, wrong_number_of_arguments};
 
 /// Maximum number of arguments of a command that does not end with a list of keys.
 const ARGUMENTS_MAX: usize = 1_024;
-/// Maximum length of a key. Each command computes the hash slots of its keys, which takes long for a
-/// key of several MB.
+/// Maximum length of a key. Each command computes the hash slots of its keys, which takes long for
+/// a key of several MB.
 const KEY_BYTES_MAX: usize = 64 << 10;
 
 /// Finds the command that `argv` calls, and checks the number of arguments.

@@ -33,8 +33,7 @@ pub(crate) fn limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(1 << 30)
 }
 
-/// Maximum number of connections for clients, including those between nodes that carry the requests
-/// of clients.
+/// Maximum number of connections of clients.
 pub(crate) fn for_clients() -> u64 {
     limit().saturating_sub(RESERVED)
 }

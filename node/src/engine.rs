@@ -5,15 +5,15 @@
 //! [`Engine::received`], [`Engine::synced`], [`Engine::tick`]). Then it calls [`Engine::turn_by`]
 //! once, and does the I/O in the returned [`Effects`].
 //!
-//! How a request is served:
-//! - A write is added to a batch. The batch is proposed, chosen and applied. Then the client gets
-//!   its reply.
-//! - A read at the leader is confirmed by the lease or by a quorum round, and served from the
-//!   store. If an earlier write of its connection is not applied yet, it is added to a batch
-//!   instead, so that it sees the write.
-//! - While there is no leader, a request waits, by default for at most one second. Then the client
-//!   gets an error, which means that the request was not executed.
-//! - A read on a connection that sent `READONLY` may be served by a follower.
+//! Every node serves its own clients:
+//! - A write joins the node's open batch (`own_batches.rs`). The leader puts the batch into a log
+//!   entry (`leading.rs`). When the node has applied the entry, the client gets its reply
+//!   (`apply.rs`).
+//! - A read is confirmed by the leader, and served from the node's store (`reads.rs`). If an
+//!   earlier write of its connection is not applied yet, it joins a batch instead, so that it sees
+//!   the write.
+//! - While there is no leader, a new request waits, by default for at most one second. Then the
+//!   client gets an error, which means that the request was not executed (`held_requests.rs`).
 
 mod apply;
 pub mod arguments;
@@ -22,43 +22,44 @@ pub mod clients;
 mod confirmed_reads;
 mod data_limit;
 pub mod divergence;
+pub mod entry;
 mod equal_hashes;
 mod held_requests;
+mod leading;
 mod log_time;
 mod long_task;
-mod lost_batches;
-mod proposals;
+mod own_batches;
 mod reads;
-mod relay;
 mod requests;
 mod searches;
 mod snapshot_install;
 pub mod transactions;
 
 use config::Behaviour;
+use monitoring::status::LAG_SLOTS_MAX;
 use paxos::{
-    BatchId, Change, ChangeRefusal, Configuration, Envelope, HandoverRefusal, NodeId, Note, Now,
-    Output, Position, Record, Replica,
+    Ballot, BatchId, Change, ChangeRefusal, Configuration, Envelope, HandoverRefusal, NodeId, Note,
+    Now, Output, Position, Record, Replica, Slot,
 };
 use rand::{RngCore, SeedableRng, rngs::SmallRng};
 use rules::rule;
 
 use self::apply::UnappliedSlots;
-pub use self::apply::UnsupportedStoreVersion;
+pub use self::apply::{ProposalOutcome, UnsupportedStoreVersion};
 use self::arguments::Arguments;
+use self::batch::BATCH_STEPS_MAX;
 use self::clients::{ClientId, Clients};
 use self::data_limit::DataLimit;
 use self::divergence::DivergenceCheck;
+use self::leading::{Leading, WriteThrottle};
 use self::log_time::LogTimeTracker;
 use self::long_task::LentStore;
 pub use self::long_task::{FinishedTask, LongTask};
-pub use self::lost_batches::ProposalOutcome;
-use self::proposals::{Proposals, ProposedRequest, RequestKind};
+use self::own_batches::OwnBatches;
 use self::reads::{PendingReads, ReadPath, WaitingRead};
-pub use self::relay::Relayed;
-use self::relay::Relaying;
 pub use self::snapshot_install::RestoredState;
-use crate::store::Store;
+pub use crate::store::ProcessId;
+use crate::store::{BatchName, Store};
 
 /// The work with files and sockets that `server.rs` has to do after one iteration.
 #[derive(Default)]
@@ -73,8 +74,6 @@ pub struct Effects {
     pub sends: Vec<Envelope>,
     /// Connections with replies to write.
     pub dirty: Vec<ClientId>,
-    /// Requests for the leader, from Redis clients without cluster support.
-    pub relayed: Vec<Relayed>,
     pub snapshot_for: Vec<NodeId>,
     pub notes: Vec<Note>,
     /// Whether the next iteration has work to do already, so that it need not wait for an event.
@@ -92,14 +91,17 @@ pub struct Counts {
     /// Reads that were confirmed by a quorum round or executed in a batch.
     pub reads_served: u64,
     pub reads_leased: u64,
-    /// Linearizable reads that this node served as a follower.
+    /// Reads that this node served as a follower.
     pub reads_followed: u64,
-    pub reads_stale: u64,
-    pub batches_lost: u64,
+    /// How often this node has sent one of its batches again.
+    pub batches_resent: u64,
+    /// Batches of this node whose clients lost their connection without an answer.
     pub batches_unknown: u64,
+    /// Entries and batches in the log that had no effect (`store/order.rs`).
+    pub entries_void: u64,
+    pub batches_void: u64,
     pub held_refused: u64,
-    /// For each batch that this node proposed: microseconds until it was applied, and request
-    /// count.
+    /// For each batch of this node: microseconds until it was applied, and request count.
     pub committed: Vec<(u64, u32)>,
     /// For each applied slot, how long this took. Filled only if `stopwatch` is set.
     pub applied_us: Vec<u64>,
@@ -114,8 +116,7 @@ impl Counts {
         *match path {
             ReadPath::Round => &mut self.reads_served,
             ReadPath::Lease => &mut self.reads_leased,
-            ReadPath::Follower { .. } => &mut self.reads_followed,
-            ReadPath::Stale => &mut self.reads_stale,
+            ReadPath::Follower => &mut self.reads_followed,
         } += 1;
     }
 }
@@ -135,10 +136,6 @@ struct IterationBudget {
     reply_bytes: usize,
     retries: usize,
 }
-
-/// A batch takes no more requests when applying it needs this many steps ([`batch`]). A step takes
-/// about half a microsecond.
-const BATCH_STEPS_MAX: usize = 2 * 1024;
 
 impl IterationBudget {
     fn full() -> IterationBudget {
@@ -172,9 +169,16 @@ pub struct Engine {
     /// to copy. Use it only for [`Arguments::new`] and [`Arguments::part`], because it can also
     /// contain headers of requests.
     pub received: Arguments,
-    proposals: Proposals,
+    own: OwnBatches,
     reads: PendingReads,
-    relaying: Relaying,
+    leading: Leading,
+    throttle: Option<WriteThrottle>,
+    /// Whether the leader has chosen many more slots than this node knows.
+    is_far_behind: bool,
+    /// Whether this node takes no more entries, because its disk is full and the others have space.
+    is_stuck_on_full_disk: bool,
+    /// The new outcomes of this node's proposals.
+    outcomes: Vec<(BatchId, ProposalOutcome)>,
     log_time: LogTimeTracker,
     data_limit: DataLimit,
     /// Compares the hashes of the newest states of all nodes, to detect a node with different data.
@@ -190,14 +194,15 @@ impl Engine {
         replica: Replica,
         loaded: RestoredState,
         behaviour: Behaviour,
-        seed: u64,
+        process: ProcessId,
         output: Output,
         now: Now,
     ) -> Engine {
         let RestoredState { below, configuration, mut store } = loaded;
         store.set_version(configuration.store_version);
-        let mut random = SmallRng::seed_from_u64(seed);
-        let reads = PendingReads { last_round: random.next_u64() >> 1, ..Default::default() };
+        let mut random = SmallRng::seed_from_u64(process.nonce);
+        let reads = PendingReads::new(random.next_u64());
+        let own = OwnBatches::new(BatchName { node: replica.id(), process, number: 0 }, now);
         let mut clients = Clients::default();
         clients.limit_bytes(behaviour.clients_bytes_max);
         let mut engine = Engine {
@@ -211,9 +216,13 @@ impl Engine {
             clients,
             retries_more: false,
             received: Arguments::default(),
-            proposals: Proposals::default(),
+            own,
             reads,
-            relaying: Relaying::default(),
+            leading: Leading::default(),
+            throttle: None,
+            is_far_behind: false,
+            is_stuck_on_full_disk: false,
+            outcomes: Vec::new(),
             log_time: LogTimeTracker::new(now),
             data_limit: DataLimit::default(),
             divergence: DivergenceCheck::default(),
@@ -230,6 +239,7 @@ impl Engine {
     // ---- new events ---------------------------------------------------------------------------
 
     pub fn received(&mut self, now: Now, envelope: Envelope) {
+        self.reads.note_clock(&envelope);
         self.replica.step(now, envelope, &mut self.output);
     }
 
@@ -244,6 +254,7 @@ impl Engine {
         if self.serves_as_leader() {
             self.want_mark();
         }
+        self.own.connected(peer);
         self.replica.connected(now, peer, &mut self.output);
     }
 
@@ -254,6 +265,11 @@ impl Engine {
     /// Proposes a configuration change. [`Engine::take_outcomes`] returns its outcome.
     pub fn change(&mut self, now: Now, change: &Change) -> Result<BatchId, ChangeRefusal> {
         self.replica.change(now, change, &mut self.output)
+    }
+
+    /// Returns the new outcomes of this node's proposals.
+    pub fn take_outcomes(&mut self) -> Vec<(BatchId, ProposalOutcome)> {
+        std::mem::take(&mut self.outcomes)
     }
 
     /// Asks `peer` for log entries that this node lacks. `peer` need not be the leader.
@@ -282,10 +298,11 @@ impl Engine {
         let confirmed = &mut self.reads.confirmed;
         confirmed.ready.append(&mut confirmed.set_aside);
         self.update_leader_seen(now);
-        self.hold_overdue_reads(now);
-        self.reads.was_up_to_date = self.reads.was_up_to_date || self.is_up_to_date(now);
+        let lag_max = Slot(self.replica.first_unchosen().0 + LAG_SLOTS_MAX);
+        self.is_far_behind = self.replica.leader_first_unchosen() > lag_max;
+        self.refuse_overdue_reads(now);
         self.refuse_held_for(now, self.behaviour.hold_ms * 1_000);
-        self.close_overdue(now);
+        self.check_own_batches(now);
         self.mark_deadline(now);
     }
 
@@ -304,9 +321,30 @@ impl Engine {
         self.replica.configuration()
     }
 
+    /// Returns the ballot of the leader, if the leader works and this node has applied its first
+    /// entry. After that entry, no entry of an earlier leader can take effect.
+    fn serving_leader(&self, now: Now) -> Option<Ballot> {
+        let ballot = self.store.order.ballot();
+        let serves = match self.replica.leading() {
+            Some(own) => own == ballot && self.serves_as_leader(),
+            None => {
+                let leader = self.replica.happy_with(now).filter(|id| *id != self.replica.id());
+                leader.is_some() && self.replica.leader_ballot() == Some(ballot)
+            }
+        };
+        serves.then_some(ballot)
+    }
+
+    /// Whether this node accepts new requests. A follower that cannot apply the log soon accepts
+    /// none: its writes would be executed, but it could not answer them.
+    fn serves(&self, now: Now) -> bool {
+        let keeps_up = !self.is_far_behind && !self.is_stuck_on_full_disk;
+        self.serving_leader(now).is_some_and(|leader| keeps_up || leader.node == self.replica.id())
+    }
+
     /// Returns the number of batches, reads and tasks on the store that are in progress.
     pub fn pending_count(&self) -> usize {
-        self.proposals.in_flight.len() + self.reads.count() + usize::from(self.has_lent_store())
+        self.own.sent_count() + self.reads.count() + usize::from(self.has_lent_store())
     }
 
     /// Returns the replica and its output, for code that trims the log or installs a snapshot.
@@ -340,25 +378,25 @@ impl Engine {
             self.retry_held(now, &mut budget);
         }
         loop {
-            self.propose(now, &mut budget);
-            self.start_reads(now);
-            let progress = self.settle(now, effects);
+            let sent = self.send_batches(now, &mut budget);
+            let proposed = self.propose(now, &mut budget);
+            let settled = self.settle(now, effects);
             let applied = self.apply_backlog(now, &mut budget);
             let opened = self.open_leadership(now);
-            let leased = self.confirm_by_lease(now, clock);
-            let served = self.serve_confirmed(now, &mut budget);
-            if !progress && !applied && !opened && !leased && !served {
+            let confirmed = self.confirm_reads(now, clock);
+            let served = self.serve_confirmed(&mut budget);
+            if !(sent || proposed || settled || applied || opened || confirmed || served) {
                 break;
             }
             self.retry_held(now, &mut budget);
         }
         let searched = self.search_on(now);
+        effects.more = searched;
         self.lend_store(now, effects);
-        effects.more = searched || self.has_more(&budget);
+        self.report_chosen(&mut effects.sends);
+        effects.more |= self.has_more(&budget);
         effects.position = self.position;
         self.clients.take_dirty(&mut effects.dirty);
-        let is_open = |relayed: &Relayed| self.clients.get(relayed.client_id).is_some();
-        effects.relayed.extend(self.relaying.requests.drain(..).filter(is_open));
     }
 
     /// Returns true if the next iteration has work to do already, so that it need not wait for an
@@ -368,22 +406,10 @@ impl Engine {
         let for_store =
             if is_idle { self.replica.has_more_chosen() } else { budget.apply_steps == 0 };
         let to_read = budget.reply_bytes == 0 && !self.reads.confirmed.ready.is_empty();
-        let to_propose = budget.propose_steps == 0 && !self.proposals.open.requests.is_empty();
+        let has_batches = self.own.has_open_requests() || self.leading.has_batches();
+        let to_propose = budget.propose_steps == 0 && has_batches;
         let has_store = !self.has_lent_store();
         has_store && (for_store || to_read) || to_propose || self.retries_more
-    }
-
-    /// Begins to serve requests if this node was elected and has applied all chosen slots. Returns
-    /// true if it begins in this call.
-    fn open_leadership(&mut self, now: Now) -> bool {
-        let opens = !self.serves_as_leader()
-            && self.replica.is_ready_to_serve()
-            && self.unapplied.chosen.is_empty()
-            && !self.has_lent_store();
-        if opens {
-            self.start_clock(now);
-        }
-        opens
     }
 
     /// Processes the replica's output. Returns true if this may have created new work.
@@ -392,9 +418,13 @@ impl Engine {
         let progress = !output.applicable.is_empty()
             || !output.reads.is_empty()
             || !output.reads_refused.is_empty()
-            || !output.lost.is_empty()
+            || !output.forwarded.is_empty()
             || !output.notes.is_empty();
-        self.process_outcomes(now, &mut output);
+        self.take_chosen(&mut output);
+        for (from, batch) in output.forwarded {
+            self.take_forwarded(from, batch);
+        }
+        self.complete_read_indexes(now, &mut output.now);
         self.append_records(output.records, effects);
         effects.sends.extend(output.now);
         effects.snapshot_for.extend(output.snapshot_for);
@@ -402,11 +432,9 @@ impl Engine {
         if let Some(clock_ms) = output.leader_clock_ms {
             self.log_time.quorum_clock = Now { mono_us: now.mono_us, wall_ms: clock_ms };
         }
-        self.end_rounds(output.reads, output.reads_refused);
-        for id in output.unknown {
-            self.proposals.outcomes.push((id, ProposalOutcome::Unknown));
-            self.cut_off(id);
-        }
+        self.end_rounds(now, output.reads, &output.reads_refused);
+        self.outcomes.extend(output.lost.into_iter().map(|id| (id, ProposalOutcome::Lost)));
+        self.outcomes.extend(output.unknown.into_iter().map(|id| (id, ProposalOutcome::Unknown)));
         effects.notes.extend(output.notes);
         progress
     }
@@ -429,21 +457,16 @@ impl Engine {
         effects.records.extend(records);
     }
 
-    /// Handles the end of this node's leadership: requests that are not proposed wait for the next
-    /// leader. Also refuses the requests in lost batches: another value was chosen in their slots.
-    /// This must happen before the next slots are applied. Otherwise a later request of the same
-    /// connection could be answered although an earlier one was not executed.
-    fn process_outcomes(&mut self, now: Now, output: &mut Output) {
+    /// Takes the chosen entries from `output`. If this node's leadership has ended, first drops the
+    /// batches that it has not proposed: their nodes send them to the next leader.
+    fn take_chosen(&mut self, output: &mut Output) {
         if output.notes.iter().any(|note| matches!(note, Note::Deposed { led: true, .. })) {
             self.log_time.clock = None;
-            self.hold_open_batch(now);
-            self.hold_unconfirmed();
-            self.reads.confirmed.retry_past_deadline();
+            self.leading = Leading::default();
         }
-        self.refuse_lost(now, std::mem::take(&mut output.lost));
         self.unapplied.chosen.extend(std::mem::take(&mut output.applicable));
     }
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

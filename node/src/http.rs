@@ -5,7 +5,7 @@
 //! `/healthz` tells whether to restart the process. It fails only if the event loop no longer
 //! publishes its status (PITFALLS 87). If it also failed without a leader, a supervisor would
 //! restart all nodes and so prevent the next election (PITFALLS 86). `/readyz` tells whether the
-//! node can serve requests, so it fails without a leader (PITFALLS 50).
+//! node can serve requests, so it fails without a leader (PITFALLS 50), and while the node stops.
 
 pub mod client;
 mod cluster;
@@ -40,8 +40,8 @@ const CONNECTION_LIFETIME_MAX: Duration = Duration::from_secs(600);
 const STRANGERS_MAX: usize = 32;
 const STRANGER_LIFETIME_MAX: Duration = Duration::from_secs(10);
 
-/// Opens the port and serves the pages on a separate thread, until the process ends. `own_names` are
-/// the host names of this node's pages until the status with the current members is known.
+/// Opens the port and serves the pages on a separate thread, until the process ends. `own_names`
+/// are the host names of this node's pages until the status with the current members is known.
 pub fn start(
     listen: SocketAddr,
     own_names: Vec<String>,
@@ -178,6 +178,9 @@ impl Pages {
     }
 
     fn readyz(&self) -> Answer {
+        if self.latest_status.is_stopping() {
+            return Answer::plain(503, "not ready: this node is stopping\n");
+        }
         match self.latest_status.newest().and_then(|status| status.readiness(LAG_SLOTS_MAX)) {
             Ok(()) => Answer::plain(200, "ready\n"),
             Err(reason) => Answer::plain(503, format!("not ready: {reason}\n")),
@@ -280,6 +283,15 @@ mod tests {
             can_accept: true,
             ..NodeStatus::default()
         }
+    }
+
+    #[test]
+    fn stopping_node_is_healthy_but_not_ready() {
+        let pages = pages(&[]);
+        pages.latest_status.store(ready());
+        assert_eq!(pages.readyz().status, 200);
+        pages.latest_status.note_stop();
+        assert_eq!((pages.healthz().status, pages.readyz().status), (200, 503));
     }
 
     #[test]

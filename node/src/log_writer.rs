@@ -25,7 +25,7 @@ use tokio::sync::Notify;
 
 use self::sync_times::SyncTimes;
 use crate::clock;
-use crate::engine::batch;
+use crate::engine::entry;
 
 pub use self::appender::{Append, Appender, Entry, Settled};
 pub use self::disk_full::DiskFullPolicy;
@@ -117,7 +117,7 @@ impl SyncState {
         }
         let values = replica.unheld(message);
         let participates_when_full = self.participates_when_full.load(Relaxed);
-        let room_bytes = match (message, values.iter().any(|value| batch::may_grow(value))) {
+        let room_bytes = match (message, values.iter().any(|value| entry::may_grow(value))) {
             (_, true) if !participates_when_full => return false,
             (Message::Accept { .. }, true) | (Message::Promise { .. }, false) => &self.accept_bytes,
             (_, true) => &self.learn_bytes,

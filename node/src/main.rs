@@ -105,7 +105,8 @@ fn admin_help() -> String {
 const EXIT_REFUSED: u8 = 3;
 /// Exit code if the data directory contains no node, or a removed member. A restart would not help.
 const EXIT_NO_NODE: u8 = 4;
-/// Exit code if the data on disk is damaged or differs from other nodes. A restart would not help.
+/// Exit code if the data on disk is damaged, is a copy, or differs from other nodes. A restart
+/// would not help.
 const EXIT_DATA: u8 = 74;
 
 /// Time limit for the answer to an admin request, or for an HTTP page.
@@ -136,6 +137,7 @@ fn exit_code(error: &anyhow::Error) -> u8 {
             || matches!(cause.downcast_ref(), Some(journal::Error::Missing { .. }))
             || matches!(cause.downcast_ref(), Some(SnapshotError::NoneGood { .. }))
             || matches!(cause.downcast_ref(), Some(RetiredError::Outvoted { .. }))
+            || cause.is::<startup::RunsTwice>()
         {
             return EXIT_DATA;
         }

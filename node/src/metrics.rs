@@ -82,8 +82,8 @@ impl Metrics {
         }
         for (metric, values) in [
             (&table::ELECTIONS, table::ELECTION_RESULTS),
-            (&table::PROPOSALS, &["chosen", "lost", "unknown", "refused"]),
-            (&table::READS, &["lease", "quorum", "follower", "stale"]),
+            (&table::PROPOSALS, &["chosen", "resent", "unknown", "refused"]),
+            (&table::READS, &["lease", "quorum", "follower"]),
         ] {
             for value in values {
                 e.counter_with(metric, &[value]);

@@ -33,7 +33,6 @@ mod known_disks;
 mod lane;
 mod members;
 mod outbound;
-mod relay;
 mod reports;
 
 use std::cell::{Cell, RefCell};
@@ -50,7 +49,6 @@ use paxos::{Configuration, Message, NodeId, Slot};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::net::TcpSocket;
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use self::duplicates::DuplicateCheck;
@@ -61,19 +59,16 @@ use self::reports::Reports;
 use crate::data_dir::identity::{Identity, Process};
 use crate::tls::{KeyError, PeerTls};
 use crate::trace::LogLimiter;
-use crate::wire::{self, ClientPorts, Frame, Hello, Lane, PeerDisk, PeerDisks, Versions};
+use crate::wire::{self, Frame, Hello, Lane, PeerDisk, PeerDisks, Versions};
 
 pub use self::admission::{KnownPeer, admit};
-pub use self::channel::Channel;
 pub use self::counters::PeerCounters;
 pub use self::disk_history::{DiskHistory, for_journal};
 pub use self::error::OlderCopy;
 pub use self::events::{LinkEvent, LinkEvents};
 pub use self::known_disks::{KnownDisks, KnownDisksError};
 pub use self::lane::Introduction;
-pub(crate) use self::lane::WRITE_BYTES_MAX;
 pub use self::members::check_own;
-pub use self::relay::Incoming;
 pub use self::reports::Remembered;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,7 +91,6 @@ pub struct LinkSettings {
     /// The promise and the last log slot of each peer, as recorded in this node's journal.
     pub peer_disks: Vec<PeerDisk>,
     pub store_version_newest: u32,
-    pub client_ports: ClientPorts,
     /// Always [`Versions::OURS`], except in tests that simulate the next release.
     pub versions: Versions,
 }
@@ -207,7 +201,6 @@ struct Shared {
     /// that many unknown senders cannot hide warnings about members.
     quiet_strangers: LogLimiter,
     random: RefCell<SmallRng>,
-    relay_dials: Semaphore,
 }
 
 impl Links {
@@ -248,7 +241,6 @@ impl Links {
                 last_slot: settings.remembered.last_slot,
                 store_version_newest: Some(settings.store_version_newest),
                 led: None,
-                client_ports: Some(settings.client_ports),
             },
             reports: Reports { durable: Cell::new(settings.remembered), ..Reports::default() },
             settings,
@@ -262,7 +254,6 @@ impl Links {
             quiet: LogLimiter::default(),
             quiet_strangers: LogLimiter::default(),
             random: RefCell::new(SmallRng::seed_from_u64(process.nonce)),
-            relay_dials: Semaphore::new(relay::DIALS_MAX),
         });
         shared.replace_members(members);
         shared.spawn(inbound::accept(shared.clone(), listener));
@@ -281,7 +272,9 @@ impl Links {
         if let Message::Heartbeat(_) = message {
             peer.lane(Lane::Control).push_frame(&self.shared.pulse());
         }
-        let lane = if is_long { Lane::Bulk } else { Lane::Control };
+        // Forwarded batches must arrive in order, so short and long ones use the same lane.
+        let is_bulk = is_long || matches!(message, Message::Forward { .. });
+        let lane = if is_bulk { Lane::Bulk } else { Lane::Control };
         let sent = peer.send(&self.shared, lane, len, |out, version| match is_long {
             false => wire::put_message(out.short(), version, message, len),
             true => out.push_pieces(wire::message_pieces(version, message)),
@@ -352,9 +345,9 @@ impl Links {
         self.shared.peer(to).map_or(0, |peer| peer.lane(Lane::Bulk).bytes_queued())
     }
 
-    /// Connects to new members, and disconnects former ones. From now on, handshakes accept only the
-    /// keys in `configuration`. If it also lists a member as removed, this member can only learn of
-    /// its removal.
+    /// Connects to new members, and disconnects former ones. From now on, handshakes accept only
+    /// the keys in `configuration`. If it also lists a member as removed, this member can only
+    /// learn of its removal.
     pub fn update_members(&self, configuration: &Configuration) -> Result<(), LinksError> {
         let members = members::read(configuration, self.shared.settings.security)?;
         self.shared.replace_members(members);

@@ -12,7 +12,7 @@ use paxos::{
     Ballot, Configuration, NodeId, Now, Output, Record, Recovered, Replica, Settings, Slot,
 };
 
-use crate::engine::{Engine, RestoredState, UnsupportedStoreVersion};
+use crate::engine::{Engine, ProcessId, RestoredState, UnsupportedStoreVersion};
 use crate::snapshot;
 use crate::wire::{self, JournalRecord, PeerDisk};
 
@@ -27,9 +27,7 @@ pub struct Origin {
     /// Longest lease that any process on this disk may have granted: see [`Recovered`].
     pub granted_us: u64,
     pub behaviour: Behaviour,
-    /// True if no process has run on this disk before. The journal may then be missing.
-    pub first_start: bool,
-    pub seed: u64,
+    pub process: ProcessId,
 }
 
 pub struct Start {
@@ -63,7 +61,7 @@ pub fn recover(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result
         Ok(opened) => opened,
         // The command `format` was interrupted. No process has run here, so this node has promised
         // nothing and can start with an empty journal.
-        Err(JournalError::NotCreated { .. }) if origin.first_start => {
+        Err(JournalError::NotCreated { .. }) if origin.process.start == 1 => {
             (Journal::create(origin.journal, origin.options, &[])?, Default::default())
         }
         Err(error) => return Err(refusal(&origin.name, error)),
@@ -73,11 +71,11 @@ pub fn recover(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result
     }
     let loaded = loaded.unwrap_or_else(|| RestoredState::nothing(origin.initial));
     let (snapshot_below, snapshot_version) = (loaded.below, loaded.configuration.store_version);
-    let Origin { settings, granted_us, behaviour, seed, .. } = origin;
+    let Origin { settings, granted_us, behaviour, process, .. } = origin;
     let recovered = Recovered { snapshot_below, records: kept.records, granted_us };
     Ok(Start {
         journal,
-        engine: start_engine(settings, behaviour, seed, loaded, recovered, now)?,
+        engine: start_engine(settings, behaviour, process, loaded, recovered, now)?,
         snapshots,
         snapshot_below,
         snapshot_version,
@@ -90,7 +88,7 @@ pub fn recover(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result
 pub(crate) fn start_engine(
     settings: Settings,
     behaviour: Behaviour,
-    seed: u64,
+    process: ProcessId,
     loaded: RestoredState,
     recovered: Recovered,
     now: Now,
@@ -101,7 +99,7 @@ pub(crate) fn start_engine(
     refuse_unsupported(UnsupportedStoreVersion::of(&loaded.configuration, newest))?;
     let configuration = loaded.configuration.clone();
     let replica = Replica::recover(settings, configuration, recovered, now, &mut output);
-    let engine = Engine::new(replica, loaded, behaviour, seed, output, now);
+    let engine = Engine::new(replica, loaded, behaviour, process, output, now);
     refuse_unsupported(engine.unsupported_store_version())?;
     refuse_unsupported(UnsupportedStoreVersion::of(engine.configuration(), newest))?;
     Ok(engine)

@@ -17,7 +17,6 @@ mod loop_load;
 pub mod membership;
 mod memory_limits;
 mod metrics;
-pub mod relay;
 mod replies;
 pub mod shutdown;
 mod status;
@@ -212,7 +211,6 @@ impl Server {
         }
         self.keep_within_budget(now);
         if now.mono_us >= self.tracker.next_publish_us {
-            self.end_former_relays(now);
             self.publish(now);
         }
     }
@@ -256,11 +254,15 @@ impl Server {
         ControlFlow::Continue(more)
     }
 
-    /// If the node must stop immediately, returns the reason: a failed disk, or a divergence.
+    /// If the node must stop immediately, returns the reason: a failed disk, a second process of
+    /// this node, or a divergence.
     fn failure(&mut self, now: Now) -> Option<ExitReason> {
         let of_journal = self.log_writer.state.failure();
         if let Some(failure) = of_journal.or_else(|| self.snapshots.failure.clone()) {
             return Some(ExitReason::Disk(failure));
+        }
+        if self.engine.runs_twice() {
+            return Some(ExitReason::RunsTwice);
         }
         let divergence = &mut self.engine.divergence;
         if let Some(contradiction) = divergence.outvoted() {
@@ -297,7 +299,6 @@ impl Server {
         for peer in effects.snapshot_for.drain(..) {
             self.snapshots.wanted(now, peer, &self.engine, &self.links);
         }
-        effects.relayed.drain(..).for_each(|relayed| self.connections.relays.send(relayed));
         if let Some(task) = effects.long_task.take() {
             self.store_thread.start(task);
         }
@@ -376,7 +377,6 @@ pub async fn run(
             tokio::task::yield_now().await;
         }
         handle.scheduler.reopen();
-        relay::open_new(&handle);
     }
 }
 

@@ -54,10 +54,9 @@ pub(crate) fn users(config: &NodeConfig) -> Vec<User> {
 
 /// Returns an error if other machines could connect without a password (DESIGN §7).
 pub(crate) fn refuse_unprotected_ports(config: &NodeConfig) -> Result<()> {
-    let for_clients = [Some(config.listen.client), config.listen.plain];
-    let reachable = for_clients.into_iter().flatten().find(|address| !address.ip().is_loopback());
+    let address = config.listen.client;
     let needs_users = config.security.clients == ClientSecurity::Auth && config.users.is_empty();
-    if let Some(address) = reachable.filter(|_| needs_users) {
+    if needs_users && !address.ip().is_loopback() {
         bail!(
             "no users are configured, but clients on other machines could connect to {address}: \
              add a user with `paxosctl user add`, or allow every client without a password: \

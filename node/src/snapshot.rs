@@ -462,7 +462,7 @@ impl Snapshots {
         self.log_share.snapshot_begins();
         let (started_us, all_bytes) = (now.mono_us, engine.store.memory_bytes());
         self.writing = Some(Writing { below, started_us, handed_bytes: 0, all_bytes });
-        self.worker.order(Job::Begin { below, head, configuration });
+        self.worker.order(Job::Begin { below, head: head.clone(), configuration });
         tracing::info!(%below, records = head.records, "writing a snapshot");
     }
 

@@ -8,8 +8,7 @@ mod errors;
 
 pub(crate) use access::{Access, Outcome, Stop};
 pub use context::{
-    AuthenticatedUser, CommandContext, ConnectionState, MemberView, Port, ServerFigures,
-    ServerView, User,
+    AuthenticatedUser, CommandContext, ConnectionState, MemberView, ServerFigures, ServerView, User,
 };
 pub(crate) use errors::{OUT_OF_INT, shown, syntax_error, wrong_number_of_arguments};
 
@@ -30,7 +29,8 @@ type IsLong = fn(&mut dyn Iterator<Item = &[u8]>, &Store) -> bool;
 pub enum Handler {
     /// Every node executes the command on its store when it applies the log entry.
     Write(Write),
-    /// The leader executes the command on its store, without a log entry. This is linearizable.
+    /// The client's node executes the command on its store, without a log entry. This is
+    /// linearizable.
     Read(Read),
     /// A read that can look at all keys. The event loop divides it over several iterations.
     Search(ParseSearch),
@@ -58,21 +58,6 @@ pub enum TransactionStep {
 /// command, because some of its nodes may be unable to execute it.
 #[derive(Clone, Copy, Debug)]
 pub struct Since(pub u32);
-
-/// The ports at which a command exists.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ports {
-    /// All ports except the Sentinel port.
-    Data,
-    /// Only the port for cluster clients.
-    Cluster,
-    /// Only the Sentinel port. The command needs no login.
-    Sentinel,
-    All,
-    /// All ports. At the Sentinel port, the command needs no login, because Sentinel clients send
-    /// no password. So it must not return information about other clients.
-    AllAndOpenAtSentinel,
-}
 
 /// What a command does to its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,14 +129,15 @@ pub struct Spec {
     pub keys: &'static [Keys],
     pub handler: Handler,
     pub subcommands: &'static [Spec],
-    pub ports: Ports,
+    /// Whether a client may run the command before it has logged in. The reply must then be short,
+    /// and must contain no information about the data or about other clients.
+    pub serves_strangers: bool,
     pub connection_effect: ConnectionEffect,
-    /// Whether the command can add data (flag `denyoom`). It is refused if memory or disks are full.
+    /// Whether the command can add data (flag `denyoom`). It is refused if memory or disks are
+    /// full.
     pub may_grow: bool,
     /// Whether the command is `ONCE`, whose last arguments are another command.
     pub carries_command: bool,
-    /// Whether the reply depends on the current time. Only the leader can serve such a read.
-    pub needs_clock: bool,
     /// Whether a read may take long. It is then the last read of its iteration of the event loop,
     /// and it is refused in a transaction.
     pub is_slow: bool,
@@ -274,11 +260,10 @@ impl Spec {
             keys: &[],
             handler,
             subcommands: &[],
-            ports: Ports::Data,
+            serves_strangers: false,
             connection_effect: ConnectionEffect::None,
             may_grow: false,
             carries_command: false,
-            needs_clock: false,
             is_slow: false,
             is_long: |_, _| false,
             returns_value: |_| false,
@@ -299,16 +284,12 @@ impl Spec {
         Spec { subcommands, ..self }
     }
 
-    pub(crate) const fn at(self, ports: Ports) -> Spec {
-        Spec { ports, ..self }
+    pub(crate) const fn for_strangers(self) -> Spec {
+        Spec { serves_strangers: true, ..self }
     }
 
     pub(crate) const fn with_effect(self, connection_effect: ConnectionEffect) -> Spec {
         Spec { connection_effect, ..self }
-    }
-
-    pub(crate) const fn with_clock(self) -> Spec {
-        Spec { needs_clock: true, ..self }
     }
 
     pub(crate) const fn slow(self) -> Spec {

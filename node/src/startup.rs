@@ -1,9 +1,8 @@
-//! Starts a node from its configuration. The ports are reserved before the node reads its disk, which
-//! may take long. So if a port is in use, the start fails immediately. Connections are refused until
-//! the node can serve them, so that clients and load balancers use another node.
+//! Starts a node from its configuration. The ports are reserved before the node reads its disk,
+//! which may take long. So if a port is in use, the start fails immediately. Connections are
+//! refused until the node can serve them, so that clients and load balancers use another node.
 
-use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +11,10 @@ use anyhow::{Context, Result, anyhow, bail};
 use config::{Members, NodeConfig};
 use journal::{Disk, Journal, Options, RealDisk};
 use paxos::{Configuration, NodeId};
-use tokio::net::TcpSocket;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::clock;
-use crate::command::{Port, split_address};
+use crate::command::split_address;
 use crate::data_dir::identity::{self, Process};
 use crate::data_dir::longest_lease::longest_lease_us;
 use crate::data_dir::recent_starts::{self, Restarts};
@@ -24,6 +22,7 @@ use crate::data_dir::retired::{self, RetiredError};
 use crate::data_dir::small_file::write_durably;
 use crate::data_dir::{ADMIN_SOCKET, JOURNAL_DIR, SNAPSHOT_DIR};
 use crate::descriptors;
+use crate::engine::ProcessId;
 use crate::http::{self, latest_status::LatestStatus};
 use crate::log_writer::LogWriter;
 use crate::memory::{self, Memory, MemoryGuard};
@@ -32,22 +31,35 @@ use crate::peers::{self, LinkSettings, Links};
 use crate::recovery::{self, Origin, Start};
 use crate::server::membership::Membership;
 use crate::server::shutdown::ExitReason;
-use crate::server::{self, ServerHandle, Setup, TickTimer, admin, connection, relay};
+use crate::server::{self, ServerHandle, Setup, TickTimer, admin, connection};
 use crate::settings::{configuration, refuse_unprotected_ports, settings, users};
 use crate::snapshot::{Snapshots, backup};
 use crate::sockets;
 use crate::trace::SetFilter;
-use crate::wire::{ClientPorts, Versions};
+use crate::wire::Versions;
 
 /// Name of the file with this node's copy of the initial configuration.
 const MEMBERS_COPY: &str = "members.toml";
 
 /// Stack size of the recovery thread in bytes: the usual size for a main thread.
 const RECOVERY_STACK_BYTES: usize = 8 << 20;
-/// Maximum number of connections to a client port that the node has not accepted yet.
+/// Maximum number of connections to the client port that the node has not accepted yet.
 const CLIENT_BACKLOG: u32 = 1_024;
 /// A removed node waits this long before it stops, so that its last replies can be sent.
 const ANSWERS_LEAVE: Duration = Duration::from_millis(50);
+
+/// The error for [`ExitReason::RunsTwice`].
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the log contains writes from another process of {name}, which did not start before this one. \
+     So this machine was cloned, or {data_dir} is an older copy of the data directory. This process \
+     stops; do not start it again. If no other process runs as {name}, replace this node with \
+     `paxosctl member replace`"
+)]
+pub struct RunsTwice {
+    name: String,
+    data_dir: PathBuf,
+}
 
 /// Creates the node's identity, its key and an empty journal. Run this only once for each node.
 /// After an error, for example on a disk that is too small, it can be run again.
@@ -103,7 +115,14 @@ pub async fn run(mut config: NodeConfig, config_path: &Path, set_filter: SetFilt
     let journal_disk = journal_disk(&config)?;
     let process = identity::next_process(&config.data_dir)?;
     let users = users(&config);
-    let client_ports = reserve_client_ports(&config)?;
+    let client = config.listen.client;
+    let cannot_listen = || {
+        format!(
+            "cannot listen for clients on {client} (listen.client in node.toml, client_port in the \
+             inventory)"
+        )
+    };
+    let client_port = sockets::reserve(client).with_context(cannot_listen)?;
     let peer_port = peers::reserve_port(config.listen.peer, config.security.peers)?;
     let snapshot_disk: Arc<dyn Disk> =
         Arc::new(RealDisk::create(config.data_dir.join(SNAPSHOT_DIR))?);
@@ -175,30 +194,22 @@ pub async fn run(mut config: NodeConfig, config_path: &Path, set_filter: SetFilt
         remembered: peers::Remembered::of(&engine.replica),
         peer_disks,
         store_version_newest: engine.replica.store_version_newest(),
-        client_ports: ClientPorts::of(&config.listen),
         versions: Versions::OURS,
     };
     let membership = Membership::new(identity.id, engine.configuration(), members);
     let reachable = membership.reachable(engine.configuration());
-    let (links, mut link_events) =
+    let (links, link_events) =
         Links::start(peer_port, &identity, process, &reachable, link_settings)?;
-    let relays = link_events.relays.take().expect("the receiver is taken only here");
 
-    let (client, peer, http) = (config.listen.client, config.listen.peer, config.listen.http);
-    let plain = config.listen.plain.map(tracing::field::display);
-    tracing::info!(name = config.name, id = config.id, %client, plain, %peer, %http, "node started");
+    let (peer, http) = (config.listen.peer, config.listen.http);
+    tracing::info!(name = config.name, id = config.id, %client, %peer, %http, "node started");
     let setup = Setup { config, identity, users, set_filter };
     let handle =
         ServerHandle::new(setup, engine, links, log_writer, snapshots, membership, latest_status);
     handle.server.borrow_mut().memory_guard = MemoryGuard::new(memory);
     handle.server.borrow_mut().restarts = restarts;
-    for (port, address, socket) in client_ports {
-        let listener = socket.listen(CLIENT_BACKLOG);
-        let listener =
-            listener.with_context(|| format!("cannot listen for clients on {address}"))?;
-        tokio::task::spawn_local(connection::accept(Rc::clone(&handle), listener, port));
-    }
-    tokio::task::spawn_local(relay::accept(Rc::clone(&handle), relays));
+    let listener = client_port.listen(CLIENT_BACKLOG).with_context(cannot_listen)?;
+    tokio::task::spawn_local(connection::accept(Rc::clone(&handle), listener));
     let stop = Rc::new(Notify::new());
     stop_on_signals(Rc::clone(&stop))?;
     // Do not run the event loop as the main future of the runtime. Before each run of the main
@@ -211,7 +222,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path, set_filter: SetFilt
 
 /// Returns an error, unless the node was asked to stop or was removed from the cluster.
 async fn finish(handle: &ServerHandle, reason: ExitReason) -> Result<()> {
-    // Sync the last records, unless the disk has failed or the node has diverged.
+    // Sync the last records, unless the disk has failed, or the node has diverged or runs twice.
     if matches!(
         reason,
         ExitReason::Asked | ExitReason::Removed(_) | ExitReason::UnsupportedStoreVersion(_)
@@ -239,6 +250,7 @@ async fn finish(handle: &ServerHandle, reason: ExitReason) -> Result<()> {
         ExitReason::UnsupportedStoreVersion(beyond) => Err(beyond.into()),
         ExitReason::Disk(failure) => Err(anyhow!(failure)
             .context("the disk failed, so it is unknown which data it holds; this node stops")),
+        ExitReason::RunsTwice => Err(RunsTwice { name, data_dir }.into()),
         ExitReason::Divided(contradiction) => {
             Err(anyhow!(RetiredError::Divided { name, data_dir, contradiction }))
         }
@@ -254,25 +266,6 @@ async fn finish(handle: &ServerHandle, reason: ExitReason) -> Result<()> {
             })
         }
     }
-}
-
-fn reserve_client_ports(config: &NodeConfig) -> Result<Vec<(Port, SocketAddr, TcpSocket)>> {
-    let (listen, mut reserved) = (&config.listen, Vec::new());
-    for (port, key, address) in [
-        (Port::Cluster, "client", Some(listen.client)),
-        (Port::Plain, "plain", listen.plain),
-        (Port::Sentinel, "sentinel", listen.sentinel),
-    ] {
-        let Some(address) = address else { continue };
-        let socket = sockets::reserve(address).with_context(|| {
-            format!(
-                "cannot listen for clients on {address} (listen.{key} in node.toml, {key}_port in \
-                 the inventory)"
-            )
-        })?;
-        reserved.push((port, address, socket));
-    }
-    Ok(reserved)
 }
 
 /// Returns the initial configuration. The first start copies it from `members.toml` into the data
@@ -337,8 +330,7 @@ fn recover(
         settings,
         granted_us,
         behaviour: config.behaviour.clone(),
-        first_start: process.starts == 1,
-        seed: process.nonce ^ now.mono_us,
+        process: ProcessId { start: process.starts, nonce: process.nonce },
     };
     let start = recovery::recover(origin, now, &mut |bytes| {
         metrics.recovery_records.inc();

@@ -22,6 +22,7 @@ mod keyslot;
 mod keyspace;
 mod limits;
 mod once_sessions;
+mod order;
 mod read;
 mod record;
 mod search;
@@ -38,6 +39,7 @@ pub use keyspace::key_with_equal_hash;
 pub(crate) use keyspace::natural;
 pub(crate) use limits::STRING_BYTES_MAX;
 pub use limits::{Limits, MemoryIsFull};
+pub use order::{BatchName, Order, ProcessId};
 pub use read::{REPLY_BYTES_MAX, View};
 pub(crate) use record::{Form, Parts};
 pub use search::{KeyList, Search, SearchId};
@@ -73,8 +75,8 @@ pub struct Reading {
     pub seed: u64,
 }
 
-/// A key has expired by the leader's clock, but not by log time. The caller must propose a time
-/// mark (an entry without commands), and read again when log time has reached `deadline_ms`.
+/// A key has expired by the leader's clock, but not by log time. The leader must propose a time
+/// mark (an entry without commands). Read again when log time has reached `deadline_ms`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PastDeadline {
     pub deadline_ms: u64,
@@ -97,6 +99,8 @@ pub struct StoreFigures {
 pub struct Store {
     keyspace: Keyspace,
     sessions: OnceSessions,
+    /// Decides which batches of the log are executed.
+    pub order: Order,
     time_ms: u64,
     /// Wall time minus log time. It grows while there is no leader, and never decreases.
     behind_ms: u64,
@@ -116,11 +120,12 @@ impl Store {
         StoreFigures { keys: self.len(), expiring, memory_bytes: self.memory_bytes() }
     }
 
-    /// Returns the store, so that another thread can use it. An empty store with the same time and
-    /// version stays here.
+    /// Returns the store, so that another thread can use it. An empty store with the same time,
+    /// version and order stays here.
     pub fn lend(&mut self) -> Store {
         let Store { time_ms, behind_ms, version, .. } = *self;
-        let stand_in = Store { time_ms, behind_ms, version, ..Store::new() };
+        let stand_in =
+            Store { time_ms, behind_ms, version, order: self.order.clone(), ..Store::new() };
         std::mem::replace(self, stand_in)
     }
 

@@ -21,8 +21,8 @@ use paxos::{Ballot, BatchId, NodeId, Record, Recovered, Role, Slot, Value};
 use serde_json::json;
 
 use crate::data_dir::{JOURNAL_DIR, SNAPSHOT_DIR, identity, retired};
-use crate::engine::batch::Batch;
-use crate::engine::{Engine, RestoredState};
+use crate::engine::entry::Entry as LogEntry;
+use crate::engine::{Engine, ProcessId, RestoredState};
 use crate::recovery::{NeededRecords, start_engine};
 use crate::settings::settings;
 use crate::snapshot::{self, SnapshotError, backup};
@@ -190,7 +190,7 @@ pub fn survey(config: &NodeConfig, path: &Path) -> Result<Survey> {
     let Found { loaded, log, damage } = read(config, path)?;
     let stamp = |value: &Value| match value {
         Value::Batch { payload, .. } => {
-            Batch::read(payload).ok().map(|batch| batch.stamp_ms + batch.behind_ms)
+            LogEntry::read(payload).ok().map(|entry| entry.head.stamp_ms + entry.head.behind_ms)
         }
         _ => None,
     };
@@ -253,11 +253,21 @@ fn apply(
     let recover = |loaded: RestoredState, records| {
         let recovered = Recovered { snapshot_below: loaded.below, records, granted_us: 0 };
         let settings = settings(behaviour, id, 1);
-        start_engine(settings, behaviour.clone(), 1, loaded, recovered, clock::now())
+        start_engine(
+            settings,
+            behaviour.clone(),
+            ProcessId::default(),
+            loaded,
+            recovered,
+            clock::now(),
+        )
     };
     // A node applies only consecutive slots, so begin again after each gap.
     for run in entries.chunk_by(|(slot, _), (next, _)| slot.next() == *next) {
         let (from, end) = (run[0].0, run[run.len() - 1].0.next());
+        if from != loaded.below {
+            loaded.store.order.skip_lost_slots();
+        }
         let records = run.iter().cloned().map(|(slot, value)| Record::Chosen { slot, value });
         let engine = recover(RestoredState { below: from, ..loaded }, records.collect())?;
         let applied = engine.first_unapplied();
@@ -278,7 +288,8 @@ mod tests {
     use paxos::Configuration;
 
     use super::*;
-    use crate::engine::batch::BatchBuilder;
+    use crate::engine::entry::Head;
+    use crate::engine::tests::{entry, write};
 
     fn ballot(round: u64) -> Ballot {
         Ballot { configuration: 0, round, node: NodeId(1) }
@@ -286,13 +297,6 @@ mod tests {
 
     fn set(value: &str) -> Value {
         write(1, &["SET", "k", value])
-    }
-
-    fn write(counter: u64, words: &[&str]) -> Value {
-        let mut batch = BatchBuilder::default();
-        batch.push(words);
-        let id = paxos::BatchId { incarnation: 1, counter };
-        Value::Batch { id, payload: batch.finish(1_000, 1) }
     }
 
     fn run(from: u64, values: &[&str]) -> Vec<(Slot, Value)> {
@@ -484,11 +488,12 @@ mod tests {
         assert_eq!(merged, Merged { below: 7, unconfirmed: 2, ..Merged::default() });
     }
 
+    /// The batches with the numbers 2 to 6 were in the lost slots. A copy of a batch is still void.
     #[test]
     fn entries_after_a_gap_continue_the_state_before_it() {
         let mut log = Log::default();
-        for (counter, slot) in (1..).zip([5, 6, 1 << 40]) {
-            let value = write(counter, &["APPEND", "k", "abcde"]);
+        for (number, slot) in [(0, 5), (1, 6), (7, (1 << 40) - 1), (7, 1 << 40)] {
+            let value = entry(Head::default(), (1, number), [["APPEND", "k", "abcde"]]);
             log.add(Record::Chosen { slot: Slot(slot), value });
         }
         let (entries, merged) = log.decide(Slot(5), 0);

@@ -32,7 +32,7 @@ use self::pieces::Pieces;
 pub(crate) use self::bytes::Input;
 pub use self::bytes::Out;
 pub(crate) use self::field::{Field, Numbered, fields, variants};
-pub use self::hello::{ClientPorts, Hello, Lane, Led, Refusal, RefusalCode};
+pub use self::hello::{Hello, Lane, Led, Refusal, RefusalCode};
 pub use self::message::kind_index;
 pub use self::pulse::{HeardPulse, Pulse};
 pub use self::record::{
@@ -40,10 +40,10 @@ pub use self::record::{
     encode_record, encode_records,
 };
 
-pub const WIRE_VERSION: u8 = 2;
+pub const WIRE_VERSION: u8 = 3;
 /// The oldest frame version that this release reads. If a release raises [`WIRE_VERSION`], it must
 /// still read the version of the release before it.
-pub const WIRE_VERSION_OLDEST: u8 = 2;
+pub const WIRE_VERSION_OLDEST: u8 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions {

@@ -10,9 +10,9 @@
 mod caught;
 
 #[cfg(feature = "mutants")]
-use crate::exactly_once::{self, pace, time};
+use crate::exactly_once::{self, forwarding, full, order, pace, time};
 #[cfg(feature = "mutants")]
-use crate::rules;
+use crate::{follower_reads, rules};
 #[cfg(feature = "mutants")]
 use node::{Rule, break_rules};
 
@@ -44,8 +44,21 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     OnceNumberNamesOneCommand: exactly_once::other_command_with_a_used_once_number_is_refused,
     PassedDeadlineGetsTimeMark: time::an_idle_cluster_expires_its_keys,
     ReadWaitsForTimeMark: time::read_of_an_expired_key_waits_for_the_time_mark,
-    ReadsAfterLostWriteAreRefused:
-        exactly_once::read_after_a_lost_write_of_its_connection_is_refused,
+    OlderBallotIsVoid: order::entry_of_an_older_ballot_is_void_with_its_time_stamp,
+    ConfigurationEndsOlderBallots: order::entry_of_an_older_ballot_is_void_with_its_time_stamp,
+    BatchIsExecutedOnce: order::copy_of_a_batch_in_the_log_is_void,
+    NoBatchIsSkipped: forwarding::writes_stay_in_order_if_only_the_second_batch_is_chosen,
+    ProcessBeginsWithFirstBatch:
+        forwarding::writes_stay_in_order_if_only_the_second_batch_is_chosen,
+    EarlierProcessIsVoid: order::batches_of_an_earlier_process_are_void_after_a_new_one,
+    SnapshotContainsOrder: order::order_survives_a_restart_from_a_snapshot,
+    BatchesAreSentAgain: forwarding::lost_batch_is_sent_again_after_a_timeout_or_a_new_connection,
+    LeaderTakesOnlyNextBatch: forwarding::repeated_and_reordered_batches_get_into_the_log_once,
+    FullLeaderRefusesCommands:
+        full::full_leader_refuses_only_the_growing_commands_of_a_forwarded_batch,
+    GivenUpBatchIsEmptied: forwarding::end_of_the_waiting_time_closes_clients_and_drops_writes,
+    RestoreClearsOrder: order::restored_cluster_can_write,
+    ReadIndexCarriesClock: follower_reads::follower_never_returns_a_key_that_is_due_at_the_leader,
     WritersAreThrottledForPeer: pace::throttled_writers_let_a_peer_catch_up_with_one_snapshot,
     OutvotedNodeStops: exactly_once::node_with_a_different_state_is_outvoted,
     DividedNodesStop: exactly_once::two_nodes_with_different_states_stop_without_a_majority,

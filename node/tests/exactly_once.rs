@@ -1,13 +1,16 @@
-//! Transactions, `ONCE` and key expiry across changes of the leader, restarts and snapshots. The
-//! nodes have no sockets, so each test is one exact sequence of events.
+//! Writes, transactions, `ONCE` and key expiry across changes of the leader, restarts and
+//! snapshots. The nodes have no sockets, so each test is one exact sequence of events.
 
 pub(crate) mod cluster;
-mod full;
+pub(crate) mod forwarding;
+pub(crate) mod full;
 mod minority;
+pub(crate) mod order;
 pub(crate) mod pace;
 pub(crate) mod time;
 
 use cluster::Cluster;
+use config::Behaviour;
 use node::engine::divergence::DISPUTE_US;
 use node::resp::Reply;
 use node::store::{Applying, Store};
@@ -55,19 +58,28 @@ pub(crate) fn write_or_expiry_of_a_watched_key_aborts_the_transaction() {
 }
 
 #[test]
-fn follower_redirects_a_transaction_to_the_leader() {
-    let mut cluster = Cluster::new(3);
-    let leader = cluster.leader();
+fn follower_with_the_setting_redirect_names_the_leader() {
+    let behaviour = Behaviour { redirect: true, ..Behaviour::default() };
+    let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
+    let (leader, at_leader) = cluster.client_of_leader();
     cluster.wait(200);
     let follower = (leader + 1) % 3;
     let client = cluster.client(follower);
-    let address = format!("host{}:7379", leader + 1);
-    let replies = cluster.ask(follower, client, "WATCH k; MULTI; PING; SET k 1; EXEC");
-    let moved = format!("-MOVED 7629 {address}");
-    let aborted = "-EXECABORT Transaction discarded because of previous errors.";
-    assert_eq!(replies, format!("{moved} +OK +QUEUED {moved} {aborted}"));
+    let moved = format!("-MOVED 7629 host{}:7379", leader + 1);
+    assert_eq!(cluster.ask(follower, client, "SET k 1; GET k"), format!("{moved} {moved}"));
+    let replies = cluster.ask(follower, client, "MULTI; PING; SET k 1; EXEC");
+    assert_eq!(replies, format!("+OK +QUEUED +QUEUED {moved}"));
+    let replies = cluster.ask(follower, client, "WATCH k; MULTI; SET k 1; EXEC");
+    assert_eq!(replies, format!("{moved} +OK +QUEUED *-1"));
     // This transaction needs no data from the store, so the follower executes it itself.
     assert_eq!(cluster.ask(follower, client, "MULTI; PING; EXEC"), "+OK +QUEUED *1 +PONG");
+    assert_eq!(cluster.ask(leader, at_leader, "INCR k; GET k"), ":1 $1");
+
+    // PITFALLS 39: clients are not sent to a dead leader.
+    (0..3).for_each(|place| cluster.cut_off(place));
+    cluster.wait(500);
+    let reply = cluster.ask(follower, client, "GET k");
+    assert!(reply.starts_with("-CLUSTERDOWN The cluster has no leader"), "{reply}");
 }
 
 /// The leader is replaced while a client watches a key. The next leader changes the key. This must
@@ -137,10 +149,10 @@ pub(crate) fn failed_command_does_not_stop_its_transaction() {
     cluster.assert_equal();
 }
 
-/// A leader was deposed before its `EXEC` was chosen. So the transaction was not executed, and the
-/// reply must be a redirection to the new leader.
+/// A leader was deposed before its `EXEC` was chosen. It sends the transaction to the new leader,
+/// and the client gets the true answer.
 #[test]
-fn exec_that_a_deposed_leader_lost_is_refused() {
+fn exec_that_a_deposed_leader_lost_is_executed_once() {
     let (mut cluster, old, client) = Cluster::with_client(3);
     cluster.ask(old, client, "SET n 1");
     cluster.cut_off(old);
@@ -151,10 +163,8 @@ fn exec_that_a_deposed_leader_lost_is_refused() {
     assert_eq!(cluster.ask(new, other, "INCR n"), ":2");
     cluster.heal();
     cluster.wait(2_000);
-    let replies = cluster.replies(old, client);
-    let expected = format!("+OK +QUEUED +QUEUED -MOVED 3432 host{}:7379", new + 1);
-    assert_eq!(replies, expected);
-    assert_eq!(cluster.ask(new, other, "GET n"), "$2");
+    assert_eq!(cluster.replies(old, client), "+OK +QUEUED +QUEUED *2 :3 :4");
+    assert_eq!(cluster.ask(new, other, "GET n"), "$4");
     cluster.assert_equal();
 }
 
@@ -243,14 +253,13 @@ fn once_commands_after_a_lost_one_are_refused_until_its_retry() {
     let rest = format!("ONCE {session} 2 APPEND k b; ONCE {session} 3 APPEND k c");
     let replies = cluster.ask(new, other, &rest);
     assert_eq!(replies.matches("-ONCEGAP").count(), 2, "{replies}");
-    cluster.heal();
-    cluster.wait(2_000);
-    assert!(
-        cluster.replies(old, client).starts_with("-MOVED"),
-        "the lost command must be refused as not executed"
-    );
     let all = format!("ONCE {session} 1 APPEND k a; {rest}; GET k");
     assert_eq!(cluster.ask(new, other, &all), ":1 :2 :3 $abc");
+    // The first attempt arrives late, and gets the reply of the retry.
+    cluster.heal();
+    cluster.wait(2_000);
+    assert_eq!(cluster.replies(old, client), ":1");
+    assert_eq!(cluster.ask(new, other, "GET k"), "$abc");
     cluster.assert_equal();
 }
 
@@ -264,32 +273,6 @@ pub(crate) fn other_command_with_a_used_once_number_is_refused() {
     let other = cluster.ask(leader, client, &format!("ONCE {session} 1 INCR m"));
     assert!(other.starts_with("-ONCEOTHER"), "{other}");
     assert_eq!(cluster.ask(leader, client, "GET n; GET m"), "$1 $-1");
-    cluster.assert_equal();
-}
-
-/// PITFALLS 110: a leader is deposed while a write and a read of one connection are in flight, each
-/// in its own batch. Only the batch of the read is chosen. The client must get an error for the
-/// read too, because the result would not contain its own write.
-#[test]
-pub(crate) fn read_after_a_lost_write_of_its_connection_is_refused() {
-    let (mut cluster, old, client) = Cluster::with_client(3);
-    assert_eq!(cluster.ask(old, client, "SET k 1"), "+OK");
-    cluster.wait(100);
-    let slot = cluster.nodes[old].first_unapplied();
-    cluster.lose_accepts(Some(slot));
-    for line in ["SET k 2", "GET k"] {
-        cluster.send(old, client, line);
-        cluster.step();
-    }
-    cluster.cut_off(old);
-    cluster.lose_accepts(None);
-    let (new, other) = cluster.client_of_leader();
-    assert_eq!(cluster.ask(new, other, "GET k"), "$1");
-    assert!(cluster.nodes[new].first_unapplied() > slot.next(), "the read's batch was lost, too");
-    cluster.heal();
-    cluster.wait(2_000);
-    let moved = format!("-MOVED 7629 host{}:7379", new + 1);
-    assert_eq!(cluster.replies(old, client), format!("{moved} {moved}"));
     cluster.assert_equal();
 }
 

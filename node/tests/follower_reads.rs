@@ -1,11 +1,12 @@
-//! Tests of reads at followers, with every setting of `follower_reads`. The nodes have no sockets.
-//! In some tests the leader changes, and the linearizability checker of the crate `proof` checks
-//! all replies.
+//! Tests of reads at followers. The nodes have no sockets. In some tests the leader changes, and
+//! the linearizability checker of the crate `proof` checks all replies.
 
 use crate::exactly_once::cluster::Cluster;
 use bytes::Bytes;
-use config::{Behaviour, FollowerReads};
+use config::Behaviour;
 use node::engine::clients::ClientId;
+use node::metrics::Op;
+use node::resp::Reply;
 use paxos::Message;
 use proof::check::{Limits, Verdict, linearizable};
 use proof::history::{Action, Answer, History, Operation, Outcome};
@@ -13,89 +14,119 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-fn cluster(settings: &[FollowerReads]) -> Cluster {
-    let behaviour = |setting: &FollowerReads| Behaviour { follower_reads: *setting, ..default() };
-    Cluster::start(&vec![0; settings.len()], settings.iter().map(behaviour).collect())
-}
-
-fn default() -> Behaviour {
-    Behaviour::default()
-}
-
-/// Returns a leader, a follower, and the reply that redirects clients to the leader for the key
-/// `k`.
-fn ready(cluster: &mut Cluster) -> (usize, usize, String) {
-    let leader = cluster.leader();
-    cluster.wait(200);
-    (leader, (leader + 1) % cluster.nodes.len(), format!("-MOVED 7629 host{}:7379", leader + 1))
-}
-
 #[test]
-fn follower_serves_reads_after_readonly() {
-    let mut cluster = cluster(&[FollowerReads::Linearizable; 3]);
-    let (leader, follower, moved) = ready(&mut cluster);
+fn follower_reads_what_the_leader_has_written() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
     let (at_leader, reader) = (cluster.client(leader), cluster.client(follower));
     for value in 0..20 {
         cluster.ask(leader, at_leader, &format!("SET k {value}"));
-        let replies = cluster.ask(follower, reader, "READONLY; GET k; EXISTS k; DBSIZE");
-        assert_eq!(replies, format!("+OK ${value} :1 :1"));
+        let replies = cluster.ask(follower, reader, "GET k; EXISTS k; DBSIZE");
+        assert_eq!(replies, format!("${value} :1 :1"));
     }
     assert_eq!(cluster.nodes[follower].counts.reads_followed, 60);
-    // Commands that are not plain reads go to the leader. So do reads that depend on the leader's
-    // clock.
-    for command in ["SET k 1", "GETDEL k", "TTL k", "PTTL k"] {
-        assert_eq!(cluster.ask(follower, reader, command), moved, "{command}");
+}
+
+/// No time passes in this test, so no heartbeat tells the follower which slots are chosen.
+#[test]
+fn follower_answers_without_waiting_for_a_heartbeat() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let (at_leader, at_follower) = (cluster.client(leader), cluster.client(follower));
+    for (place, client, line, reply) in [
+        (follower, at_follower, "INCR n", ":1"),
+        (leader, at_leader, "INCR n", ":2"),
+        (follower, at_follower, "GET n", "$2"),
+    ] {
+        cluster.send(place, client, line);
+        cluster.one_by_one(|_, _| ());
+        assert_eq!(cluster.replies(place, client), reply);
     }
-    assert_eq!(cluster.ask(follower, reader, "EXPIRETIME k"), ":-1");
-    let aborted = "-EXECABORT Transaction discarded because of previous errors.";
-    let replies = cluster.ask(follower, reader, "WATCH k; MULTI; GET k; EXEC; GET k");
-    assert_eq!(replies, format!("{moved} +OK {moved} {aborted} $19"));
 }
 
+/// The follower has not applied the leader's write when `WATCH` arrives. This write must not abort
+/// the transaction, but a write after `WATCH` must.
 #[test]
-fn follower_redirects_reads_after_readwrite_and_on_new_connections() {
-    let mut cluster = cluster(&[FollowerReads::Linearizable; 3]);
-    let (leader, follower, moved) = ready(&mut cluster);
-    let (at_leader, reader) = (cluster.client(leader), cluster.client(follower));
-    cluster.ask(leader, at_leader, "SET k v");
-    assert_eq!(cluster.ask(follower, reader, "GET k; READONLY"), format!("{moved} +OK"));
-    assert_eq!(cluster.ask(follower, reader, "GET k"), "$v");
-    assert_eq!(cluster.ask(follower, reader, "READWRITE; GET k"), format!("+OK {moved}"));
-    let other = cluster.client(follower);
-    assert_eq!(cluster.ask(follower, other, "GET k"), moved);
-    // At the leader, `READONLY` has no effect.
-    assert_eq!(cluster.ask(leader, at_leader, "READONLY; INCR n; GET n; TTL n"), "+OK :1 $1 :-1");
+fn watch_at_a_follower_notices_only_later_writes() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let (writer, watcher) = (cluster.client(leader), cluster.client(follower));
+    cluster.send(leader, writer, "SET k 1");
+    cluster.one_by_one(|_, _| ());
+    assert!(cluster.nodes[follower].store.is_empty());
+    let replies = cluster.ask(follower, watcher, "WATCH k; MULTI; INCR k; EXEC; WATCH k");
+    assert_eq!(replies, "+OK +OK +QUEUED *1 :2 +OK");
+    cluster.ask(leader, writer, "SET k 5");
+    assert_eq!(cluster.ask(follower, watcher, "MULTI; INCR k; EXEC"), "+OK +QUEUED *-1");
 }
 
-/// `READONLY` applies only to later commands, even if an earlier command still waits for a leader.
+/// The log has no new time stamp for two seconds, and the follower's own clock is wrong.
 #[test]
-fn read_sent_before_readonly_is_never_stale() {
-    let mut cluster = cluster(&[FollowerReads::Stale; 3]);
-    let (leader, follower, _) = ready(&mut cluster);
-    let (at_leader, reader) = (cluster.client(leader), cluster.client(follower));
-    cluster.ask(leader, at_leader, "SET k v");
-    cluster.wait(300);
-    cluster.cut_off(follower);
-    cluster.wait(400);
-    assert_eq!(cluster.ask(follower, reader, "READONLY; GET k; READWRITE"), "+OK $v +OK");
-    let replies = cluster.ask(follower, reader, "GET k; READONLY; GET k");
-    let refused = "-CLUSTERDOWN The cluster has no leader, the command was not executed";
-    assert_eq!(replies, format!("{refused} +OK {refused}"));
+fn time_to_live_at_a_follower_follows_the_clock_of_the_leader() {
+    let (mut cluster, _, follower) = Cluster::with_follower();
+    cluster.set_wall_clock(follower, 3_600_000);
+    let client = cluster.client(follower);
+    assert_eq!(cluster.ask(follower, client, "SET k v PX 10000; PTTL k"), "+OK :10000");
+    cluster.wait(1_995);
+    assert_eq!(cluster.ask(follower, client, "PTTL k"), ":8000");
+}
+
+/// Returns a cluster whose key `k` expires in 30 ms, and the indexes of the leader and a follower.
+fn with_short_key() -> (Cluster, usize, usize) {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let client = cluster.client(leader);
+    assert_eq!(cluster.ask(leader, client, "SET k v PX 200"), "+OK");
+    cluster.wait(170);
+    (cluster, leader, follower)
+}
+
+/// The key has expired by the leader's clock, but the leader has not proposed a time mark yet.
+#[test]
+pub(crate) fn follower_never_returns_a_key_that_is_due_at_the_leader() {
+    for (lines, replies) in [
+        ("GET k", "$-1"),
+        ("KEYS *", "*0"),
+        ("WATCH k; MULTI; SET j v; EXEC", "+OK +OK +QUEUED *1 +OK"),
+    ] {
+        let (mut cluster, _, follower) = with_short_key();
+        let client = cluster.client(follower);
+        cluster.stand_still(40);
+        cluster.send(follower, client, lines);
+        cluster.one_by_one(|_, _| ());
+        cluster.step();
+        assert_eq!(cluster.replies(follower, client), replies);
+    }
+}
+
+/// A client renews a key just before its deadline. A follower finds the key due before the renewal
+/// is chosen. The leader then needs no time mark, so the read must not wait for one.
+#[test]
+fn read_of_a_due_key_continues_when_the_key_is_renewed() {
+    for (line, reply) in [("GET k", "$v"), ("KEYS *", "*1 $k")] {
+        let (mut cluster, leader, follower) = with_short_key();
+        let (writer, reader) = (cluster.client(leader), cluster.client(follower));
+        cluster.send(leader, writer, "PERSIST k");
+        let mut unsent = Some(line);
+        cluster.one_by_one(|cluster, _| {
+            if let Some(line) = unsent.take() {
+                cluster.stand_still(40);
+                cluster.send(follower, reader, line);
+            }
+        });
+        assert_eq!(cluster.replies(leader, writer), ":1");
+        cluster.wait(50);
+        assert_eq!(cluster.replies(follower, reader), reply);
+    }
 }
 
 #[test]
 fn follower_read_without_a_leader_is_held_and_then_refused() {
-    let mut cluster = cluster(&[FollowerReads::Linearizable; 3]);
-    let (leader, follower, _) = ready(&mut cluster);
+    let (mut cluster, leader, follower) = Cluster::with_follower();
     let (at_leader, reader) = (cluster.client(leader), cluster.client(follower));
     cluster.ask(leader, at_leader, "SET k v");
-    assert_eq!(cluster.ask(follower, reader, "READONLY"), "+OK");
     cluster.cut_off(follower);
     // Send the reads twice. First the isolated node still believes that it has a leader. Later it
     // knows that it has none.
     for _ in 0..2 {
         cluster.send(follower, reader, "GET k; GET k");
-        cluster.wait(default().hold_ms - 100);
+        cluster.wait(Behaviour::default().hold_ms - 100);
         assert_eq!(cluster.replies(follower, reader), "");
         cluster.wait(200);
         let refused = "-CLUSTERDOWN The cluster has no leader, the command was not executed";
@@ -113,12 +144,10 @@ fn follower_read_without_a_leader_is_held_and_then_refused() {
 /// Reads wait at a node while it is elected. A quorum may confirm its leadership before the first
 /// slot of this leadership is chosen. The node must not serve the reads before that slot is chosen.
 #[test]
-pub(crate) fn new_leader_serves_waiting_reads_after_its_first_slot_is_chosen() {
-    let mut cluster = cluster(&[FollowerReads::Linearizable; 3]);
-    let (leader, next, _) = ready(&mut cluster);
+fn new_leader_serves_waiting_reads_after_its_first_slot_is_chosen() {
+    let (mut cluster, leader, next) = Cluster::with_follower();
     let (at_leader, reader) = (cluster.client(leader), cluster.client(next));
     cluster.ask(leader, at_leader, "SET k v");
-    assert_eq!(cluster.ask(next, reader, "READONLY"), "+OK");
     let id = cluster.nodes[next].replica.id();
     let now = cluster.now(leader);
     cluster.nodes[leader].hand_over(now, Some(id)).expect("it could lead");
@@ -135,79 +164,26 @@ pub(crate) fn new_leader_serves_waiting_reads_after_its_first_slot_is_chosen() {
     assert_eq!(cluster.replies(next, reader), vec!["$v"; asked].join(" "));
 }
 
-/// A client sends a write and a read to an isolated leader. The read must wait for the write. When
-/// the leader learns that it was deposed, it refuses both.
+/// A client sends a write and a read to an isolated leader. The read must wait for the write, which
+/// the next leader executes.
 #[test]
 fn a_read_waits_for_the_write_of_its_own_connection() {
-    for setting in [FollowerReads::Linearizable, FollowerReads::Stale] {
-        let mut cluster = cluster(&[setting; 3]);
-        let (old, _, _) = ready(&mut cluster);
-        let client = cluster.client(old);
-        assert_eq!(cluster.ask(old, client, "READONLY; SET k old"), "+OK +OK");
-        cluster.cut_off(old);
-        cluster.send(old, client, "SET k mine; GET k");
-        let new = cluster.leader();
-        cluster.wait(300);
-        assert_eq!(cluster.replies(old, client), "", "the outcome of the write is not known yet");
-        cluster.heal();
-        cluster.wait(2_000);
-        let moved = format!("-MOVED 7629 host{}:7379", new + 1);
-        assert_eq!(cluster.replies(old, client), format!("{moved} {moved}"));
-    }
-}
-
-#[test]
-fn isolated_follower_serves_stale_reads_until_it_restarts() {
-    let mut cluster = cluster(&[FollowerReads::Stale; 3]);
-    let (leader, follower, _) = ready(&mut cluster);
-    let (at_leader, reader) = (cluster.client(leader), cluster.client(follower));
-    cluster.ask(leader, at_leader, "SET k old");
-    cluster.wait(300);
-    cluster.cut_off(follower);
-    cluster.ask(leader, at_leader, "SET k new");
-    cluster.wait(5_000);
-    assert_eq!(cluster.ask(follower, reader, "READONLY; GET k"), "+OK $old");
-    assert_eq!(cluster.nodes[follower].counts.reads_stale, 1);
-    // After a restart, an isolated node does not know whether its data was ever up to date. So it
-    // refuses the read.
-    cluster.restart(follower);
-    let reader = cluster.client(follower);
-    let refused = "-CLUSTERDOWN The cluster has no leader, the command was not executed";
-    assert_eq!(cluster.ask(follower, reader, "READONLY; GET k"), format!("+OK {refused}"));
+    let (mut cluster, old, client) = Cluster::with_client(3);
+    assert_eq!(cluster.ask(old, client, "SET k old"), "+OK");
+    cluster.cut_off(old);
+    cluster.send(old, client, "SET k mine; GET k");
+    cluster.leader();
+    cluster.wait(2_000);
+    assert_eq!(cluster.replies(old, client), "", "the outcome of the write is not known yet");
     cluster.heal();
     cluster.wait(1_000);
-    assert_eq!(cluster.ask(follower, reader, "GET k"), "$new");
+    assert_eq!(cluster.replies(old, client), "+OK $mine");
 }
 
-/// Each node has a different value of `follower_reads`.
-#[test]
-fn nodes_with_different_follower_reads_work_together() {
-    let settings = [FollowerReads::Moved, FollowerReads::Linearizable, FollowerReads::Stale];
-    let mut cluster = cluster(&settings);
-    for turn in 0..6 {
-        let (leader, _, moved) = ready(&mut cluster);
-        let writer = cluster.client(leader);
-        cluster.ask(leader, writer, &format!("SET k {turn}"));
-        let value = format!("${turn}");
-        cluster.wait(300);
-        for (place, setting) in settings.iter().enumerate() {
-            let reader = cluster.client(place);
-            let reply = cluster.ask(place, reader, "READONLY; GET k");
-            let is_moved = place != leader && *setting == FollowerReads::Moved;
-            let expected = if is_moved { &moved } else { &value };
-            assert_eq!(reply, format!("+OK {expected}"), "turn {turn}, node {place}");
-        }
-        cluster.cut_off(leader);
-        cluster.leader();
-        cluster.heal();
-        cluster.wait(1_000);
-    }
-}
+// ---- histories
+// ------------------------------------------------------------------------------------
 
-// ---- histories ------------------------------------------------------------------------------------
-
-/// A client that sends one request at a time to one node. If the client writes, it follows
-/// redirections to the leader.
+/// A client that sends one request at a time to one node.
 struct Client {
     number: u32,
     place: usize,
@@ -227,17 +203,19 @@ struct Run {
     clock_ns: u64,
     value: u64,
     reads_followed: u64,
+    /// Whether reads take their value from the store at once, without a read index.
+    is_stale: bool,
     leaders: Vec<usize>,
 }
 
 impl Run {
-    fn new(setting: FollowerReads, seed: u64) -> Run {
-        let mut cluster = cluster(&[setting; 3]);
+    fn new(seed: u64) -> Run {
+        let mut cluster = Cluster::new(3);
         let leader = cluster.leader();
         let open = |number: u32| {
             let place = number as usize % 3;
             let reads_only = number < 6;
-            let session = open(&mut cluster, place, reads_only);
+            let session = cluster.client(place);
             Client { number, place, session, reads_only, asked: None }
         };
         let clients = (0..9).map(open).collect();
@@ -249,6 +227,7 @@ impl Run {
             clock_ns: 0,
             value: 0,
             reads_followed: 0,
+            is_stale: false,
             leaders: vec![leader],
         }
     }
@@ -289,19 +268,10 @@ impl Run {
     fn restart(&mut self, place: usize) {
         self.reads_followed += self.cluster.nodes[place].counts.reads_followed;
         self.cluster.restart(place);
-        for index in 0..self.clients.len() {
-            if self.clients[index].place == place {
-                self.go_to(index, place);
-            }
+        // If a request has no reply yet, its outcome stays unknown.
+        for client in self.clients.iter_mut().filter(|client| client.place == place) {
+            (client.session, client.asked) = (self.cluster.client(place), None);
         }
-    }
-
-    /// Connects the client to a node. If a request has no reply yet, its outcome stays unknown.
-    fn go_to(&mut self, index: usize, place: usize) {
-        let client = &mut self.clients[index];
-        client.place = place;
-        client.session = open(&mut self.cluster, place, client.reads_only);
-        client.asked = None;
     }
 
     fn ask(&mut self, index: usize) {
@@ -327,6 +297,12 @@ impl Run {
             returned_ns: 0,
             outcome: Outcome::Unknown,
         });
+        if self.is_stale && client.reads_only {
+            let node = &mut self.cluster.nodes[client.place];
+            let value = node.store.peek(key.as_bytes()).to_vec();
+            let reply = if value.is_empty() { Reply::Null } else { Reply::bulk(value) };
+            return node.answer(client.session, Op::Read, &reply);
+        }
         self.cluster.send(client.place, client.session, &line);
     }
 
@@ -352,30 +328,14 @@ impl Run {
             }
             _ => Outcome::Ok(Answer::Stored),
         };
-        if client.reads_only || operation.outcome != Outcome::Failed {
-            return;
-        }
-        // Connect to the leader that the reply names. If it names none, try any node.
-        let host = reply.split("host").nth(1).and_then(|text| text.split(':').next()?.parse().ok());
-        let place = host.map_or(self.random.random_range(0..3), |host: usize| host - 1);
-        self.go_to(index, place);
     }
-}
-
-fn open(cluster: &mut Cluster, place: usize, reads_only: bool) -> ClientId {
-    let session = cluster.client(place);
-    if reads_only {
-        cluster.send(place, session, "READONLY");
-        cluster.replies(place, session);
-    }
-    session
 }
 
 #[test]
 fn reads_at_followers_are_linearizable_through_changes_of_the_leader() {
     let (mut followed, mut changes) = (0, 0);
     for seed in 0..12 {
-        let mut run = Run::new(FollowerReads::Linearizable, seed);
+        let mut run = Run::new(seed);
         assert_eq!(run.go(), Verdict::Holds, "seed {seed}");
         followed += run.reads_followed;
         changes += run.leaders.len() - 1;
@@ -389,7 +349,8 @@ fn reads_at_followers_are_linearizable_through_changes_of_the_leader() {
 /// did not, its success in the other tests would prove nothing.
 #[test]
 fn checker_detects_stale_reads() {
-    let caught = (0..4)
-        .filter(|seed| matches!(Run::new(FollowerReads::Stale, *seed).go(), Verdict::Violated(_)));
+    let caught = (0..4).filter(|seed| {
+        matches!(Run { is_stale: true, ..Run::new(*seed) }.go(), Verdict::Violated(_))
+    });
     assert_eq!(caught.count(), 4);
 }

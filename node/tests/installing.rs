@@ -9,9 +9,9 @@ use std::sync::Arc;
 use crate::exactly_once::cluster::Cluster;
 use crate::snapshot_driver::SnapshotDriver;
 use bytes::Bytes;
-use config::{Behaviour, FollowerReads};
+use config::Behaviour;
 use journal::{Disk, RealDisk};
-use node::engine::{Effects, Engine, RestoredState};
+use node::engine::{Effects, Engine, ProcessId, RestoredState};
 use node::settings;
 use node::snapshot::{Done, Files, Job, load_newest};
 use node::store::{Applying, SnapshotStep, Store};
@@ -19,18 +19,18 @@ use paxos::{
     Configuration, Envelope, Member, Message, NodeId, Now, Output, Recovered, Replica, Slot,
 };
 
-// ---- between two stores ---------------------------------------------------------------------------
+// ---- between two stores
+// ---------------------------------------------------------------------------
 
 /// Returns a cluster whose last node is behind the leader's snapshot. This node has already dropped
 /// its store to make space for the snapshot.
-fn without_a_store(follower_reads: FollowerReads) -> (Cluster, usize, RestoredState) {
-    let behaviour = Behaviour { follower_reads, ..Behaviour::default() };
-    let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
+fn without_a_store() -> (Cluster, usize, RestoredState) {
+    let mut cluster = Cluster::new(3);
     cluster.make_lead(0);
     let (writer, reader) = (cluster.client(0), cluster.client(2));
     cluster.ask(0, writer, "SET k old");
     cluster.wait(300);
-    assert_eq!(cluster.ask(2, reader, "READONLY; GET k"), "+OK $old");
+    assert_eq!(cluster.ask(2, reader, "GET k"), "$old");
     cluster.cut_off(2);
     cluster.ask(0, writer, "SET k new");
     let loaded = cluster.snapshot(0);
@@ -46,32 +46,24 @@ fn install(cluster: &mut Cluster, place: usize, loaded: RestoredState) {
     cluster.assert_equal();
 }
 
-/// A node without a store redirects all reads to the leader, for every setting of `follower_reads`.
-/// Otherwise it would tell clients that existing keys do not exist.
+/// A node without a store must not tell clients that existing keys do not exist.
 #[test]
-fn node_without_a_store_redirects_reads() {
-    for setting in [FollowerReads::Linearizable, FollowerReads::Stale] {
-        let (mut cluster, place, loaded) = without_a_store(setting);
-        let reader = cluster.client(place);
-        for command in ["GET k", "EXISTS k", "DBSIZE", "KEYS *"] {
-            let reply = cluster.ask(place, reader, &format!("READONLY; {command}"));
-            assert!(reply.starts_with("+OK -MOVED "), "{setting:?}, {command}: {reply}");
-        }
-        install(&mut cluster, place, loaded);
-        assert_eq!(cluster.ask(place, reader, "GET k"), "$new");
-    }
+fn node_without_a_store_refuses_requests() {
+    let (mut cluster, place, loaded) = without_a_store();
+    let reader = cluster.client(place);
+    let replies = cluster.ask(place, reader, "GET k; EXISTS k; DBSIZE; KEYS *; DEL k");
+    assert_eq!(replies.matches("-CLUSTERDOWN This node is behind").count(), 5, "{replies}");
+    install(&mut cluster, place, loaded);
+    assert_eq!(cluster.ask(place, reader, "GET k"), "$new");
 }
 
-/// A follower drops its store while reads wait for a reply. It must redirect these reads to the
-/// leader.
+/// A follower drops its store while reads wait for their read index. It serves them from the new
+/// store.
 #[test]
-fn waiting_reads_are_redirected_when_the_store_is_dropped() {
-    let behaviour =
-        Behaviour { follower_reads: FollowerReads::Linearizable, ..Behaviour::default() };
-    let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
+fn waiting_reads_are_served_from_the_new_store() {
+    let mut cluster = Cluster::new(3);
     cluster.make_lead(0);
     let (writer, reader) = (cluster.client(0), cluster.client(2));
-    cluster.ask(2, reader, "READONLY");
     cluster.wait(300);
     cluster.cut_off(2);
     cluster.ask(0, writer, "SET k new");
@@ -81,15 +73,16 @@ fn waiting_reads_are_redirected_when_the_store_is_dropped() {
     cluster.make_room(2, &loaded);
     cluster.heal();
     cluster.wait(300);
-    assert_eq!(cluster.replies(2, reader), "-MOVED 7629 host1:7379 -MOVED 7629 host1:7379");
+    assert_eq!(cluster.replies(2, reader), "");
     install(&mut cluster, 2, loaded);
+    assert_eq!(cluster.replies(2, reader), "$new :1");
 }
 
 /// Another node is isolated, so the node without a store is needed for a quorum. It must accept
 /// entries, but it must not become the leader, although its id is the highest.
 #[test]
 fn node_without_a_store_accepts_but_does_not_lead() {
-    let (mut cluster, place, loaded) = without_a_store(FollowerReads::Stale);
+    let (mut cluster, place, loaded) = without_a_store();
     cluster.cut_off(1);
     let writer = cluster.client(0);
     assert_eq!(cluster.ask(0, writer, "SET k 1; INCR k"), "+OK :2");
@@ -104,32 +97,31 @@ fn node_without_a_store_accepts_but_does_not_lead() {
     install(&mut cluster, place, loaded);
 }
 
-/// A leader is isolated and deposed, and then installs a snapshot of the new leader. One of its
-/// clients still waits for the reply to a write. The old leader does not know whether the snapshot
-/// contains this write, so it closes the connection without a reply. Another client has sent a part
-/// of a transaction with a watched key. It is redirected to the new leader.
+/// A leader is isolated and deposed, and then installs a snapshot of the new leader. The snapshot
+/// shows that the write of one client was not executed, so the node sends it to the new leader.
+/// Another client watches a key that the snapshot changes, so its transaction aborts.
 #[test]
-fn former_leader_does_not_reply_from_its_new_store() {
+fn former_leader_continues_its_requests_with_its_new_store() {
     let mut cluster = Cluster::new(3);
     cluster.make_lead(0);
     let (writer, watcher) = (cluster.client(0), cluster.client(0));
     assert_eq!(cluster.ask(0, watcher, "WATCH k; MULTI; INCR k"), "+OK +OK +QUEUED");
     cluster.cut_off(0);
-    cluster.send(0, writer, "SET k lost; GET k");
+    cluster.send(0, writer, "APPEND k +own; GET k");
     let (leader, other) = cluster.client_of_leader();
     assert_eq!(cluster.ask(leader, other, "SET k new"), "+OK");
     let loaded = cluster.snapshot(leader);
     cluster.make_room(0, &loaded);
     cluster.heal();
     cluster.wait(300);
-    let reply = cluster.ask(0, watcher, "EXEC");
-    assert!(reply.starts_with("-MOVED "), "{reply}");
+    cluster.send(0, watcher, "EXEC");
     install(&mut cluster, 0, loaded);
-    assert_eq!(cluster.replies(0, writer), "");
-    assert!(cluster.nodes[0].clients.get(writer).expect("its session").is_closing());
+    assert_eq!(cluster.replies(0, writer), ":7 $new+own");
+    assert_eq!(cluster.replies(0, watcher), "*-1");
 }
 
-// ---- memory ---------------------------------------------------------------------------------------
+// ---- memory
+// ---------------------------------------------------------------------------------------
 
 const KEYS: usize = 60_000;
 const OWN_BELOW: Slot = Slot(50);
@@ -152,7 +144,7 @@ impl Machine {
         let mut output = Output::default();
         let settings = settings::settings(&behaviour, id, 7);
         let replica = Replica::recover(settings, members(), recovered, now(0), &mut output);
-        let node = Engine::new(replica, loaded, behaviour, 0, output, now(0));
+        let node = Engine::new(replica, loaded, behaviour, ProcessId::default(), output, now(0));
         Machine { id, node, driver: SnapshotDriver::new(disk, 1 << 40, found.files) }
     }
 

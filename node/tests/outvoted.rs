@@ -1,16 +1,18 @@
 //! Tests with real nodes that must no longer take part in the cluster: a node whose state differs
-//! from that of the two others, a removed node, and a node with an empty directory. Each of them
-//! exits with a code that tells its supervisor not to start it again.
+//! from that of the two others, a node that runs twice, a removed node, and a node with an empty
+//! directory. Each of them exits with a code that tells its supervisor not to start it again.
 
 use std::sync::Arc;
 
-use crate::processes::Site;
+use crate::processes::{Process, Site, until};
 use bytes::BytesMut;
 use config::NodeConfig;
 use journal::{Group, Journal, Options, RealDisk};
 use node::engine::batch::BatchBuilder;
+use node::engine::entry::{Entry, Head};
+use node::store::{BatchName, ProcessId};
 use node::wire;
-use paxos::{BatchId, Record, Slot, Value};
+use paxos::{Ballot, BatchId, NodeId, Record, Slot, Value};
 
 /// Exit code for damaged data. The supervisor does not start the node again after this code.
 const EXIT_DATA: i32 = 74;
@@ -18,6 +20,8 @@ const EXIT_DATA: i32 = 74;
 const EXIT_NO_NODE: i32 = 4;
 /// The nodes compare their states each time they have applied this number of slots.
 const SLOTS: u64 = 64;
+/// A node that has written to the log, and no longer runs.
+const FORMER_MEMBER: NodeId = NodeId(9);
 
 /// Simulates a node whose memory had a wrong byte when the node wrote its log. The files of this
 /// node are valid, but its state differs from the state of the two other nodes.
@@ -25,7 +29,7 @@ const SLOTS: u64 = 64;
 fn outvoted_node_stops_and_does_not_start_again() {
     let site = Site::format();
     for config in &site.configs {
-        write_log(config, if config.id == 3 { b"wrong" } else { b"right" });
+        write_log(config, FORMER_MEMBER, if config.id == 3 { b"wrong" } else { b"right" });
     }
     let _others = [site.start(1, &[]), site.start(2, &[])];
     // Start the node twice, because an operator, or a supervisor that ignores the exit code, may
@@ -43,6 +47,24 @@ fn outvoted_node_stops_and_does_not_start_again() {
     }
 }
 
+/// The log holds a write from another process of n3, which had the same number of starts as the
+/// process that starts now. So the data directory of n3 is a copy.
+#[test]
+fn node_that_finds_writes_of_its_clone_stops() {
+    let site = Site::format();
+    for config in &site.configs[..2] {
+        write_log(config, NodeId(3), b"from the clone");
+    }
+    let mut others = [site.start(1, &[]), site.start(2, &[])];
+    let (code, said) = site.start(3, &[]).ended();
+    assert_eq!(code, Some(EXIT_DATA), "{said}");
+    for words in ["writes from another process of n3", "do not start it again"] {
+        assert!(said.contains(words), "`{words}` is missing: {said}");
+    }
+    until("a write without n3", || site.set("later"));
+    assert!(others.iter_mut().all(Process::is_running));
+}
+
 #[test]
 fn removed_node_and_empty_directory_do_not_start() {
     let site = Site::format();
@@ -57,8 +79,9 @@ fn removed_node_and_empty_directory_do_not_start() {
     }
 }
 
-/// Writes a log of chosen slots. The last slot sets a key to `value`.
-fn write_log(config: &NodeConfig, value: &[u8]) {
+/// Writes a log of chosen slots. In the last slot, the first process of `node` sets a key to
+/// `value`.
+fn write_log(config: &NodeConfig, node: NodeId, value: &[u8]) {
     let disk = Arc::new(RealDisk::open(config.data_dir.join("journal")).unwrap());
     let options = Options {
         segment_bytes: config.behaviour.segment_bytes,
@@ -70,7 +93,9 @@ fn write_log(config: &NodeConfig, value: &[u8]) {
     let mut batch = BatchBuilder::default();
     batch.push(&[b"SET", &b"key"[..], value]);
     let id = BatchId { incarnation: 1, counter: 1 };
-    let last = Value::Batch { id, payload: batch.finish(1_700_000_000_000, 1) };
+    let name = BatchName { node, process: ProcessId { start: 1, nonce: 1 }, number: 0 };
+    let head = Head { ballot: Ballot::ZERO, stamp_ms: 1_700_000_000_000, ..Head::default() };
+    let last = Value::Batch { id, payload: Entry::encode(head, [batch.finish(name)]) };
     for slot in 1..=SLOTS {
         let value = if slot < SLOTS { Value::Noop } else { last.clone() };
         let mut bytes = BytesMut::new();

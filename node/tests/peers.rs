@@ -25,9 +25,7 @@ use node::peers::{
     LinkEvent, LinkEvents, LinkLimits, LinkSettings, Links, LinksError, Remembered, Sent,
     reserve_port,
 };
-use node::wire::{
-    self, ClientPorts, Frame, Hello, Lane, Refusal, RefusalCode, Versions, WIRE_VERSION,
-};
+use node::wire::{self, Frame, Hello, Lane, Refusal, RefusalCode, Versions, WIRE_VERSION};
 use paxos::{Ballot, BatchId, Configuration, Heartbeat, Member, Message, NodeId, Slot, Value};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -85,7 +83,6 @@ impl Disk {
             remembered: Remembered::default(),
             peer_disks: Vec::new(),
             store_version_newest: 1,
-            client_ports: ClientPorts::default(),
             versions: Versions::OURS,
         }
     }
@@ -247,7 +244,6 @@ fn hello_of(disk: &Disk, to: NodeId, process: u64) -> Hello {
         last_slot: Slot::ZERO,
         store_version_newest: None,
         led: None,
-        client_ports: None,
     }
 }
 

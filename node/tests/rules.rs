@@ -114,8 +114,8 @@ fn jobs(below: u64, value: &[u8], change: impl Fn(&mut Vec<u8>)) -> Vec<Job> {
     let applying = Applying { slot: 1, time_ms: 1, seed: 0 };
     store.apply(applying, &[b"SET", b"key", value]);
     let head = store.begin_snapshot();
+    let mut loader = Loader::new(head.clone(), 1);
     let mut jobs = vec![Job::Begin { below, head, configuration: members() }];
-    let mut loader = Loader::new(head, 1);
     let mut whole = true;
     while let Some(step) = store.snapshot_step(1 << 20) {
         match step {
@@ -313,7 +313,6 @@ pub(crate) fn older_copy_is_recognized_after_a_restart() {
         last_slot: Slot::ZERO,
         store_version_newest: None,
         led: None,
-        client_ports: None,
     };
     let known = KnownDisks::load(dir.path(), &[]).expect("nothing yet");
     known.disk(NodeId(2), 7).met(&hello(5));

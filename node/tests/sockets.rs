@@ -5,12 +5,15 @@ mod few_files;
 mod half_closed;
 mod limits;
 mod loading;
-mod redirects;
+mod planned_stop;
+mod topology;
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 
 use crate::processes::{Process, SOON, Site, until};
+
+const WRITE: &[u8] = b"SET leader found\r\n";
 
 /// Three running nodes, and the id of the leader.
 struct Cluster {
@@ -33,6 +36,12 @@ impl Cluster {
             site.write_config(id);
         }
         let nodes = [1, 2, 3].map(|id| Some(start(&site, id)));
+        for config in &site.configs {
+            let has_leader = |reply: String| reply == "+OK\r\n" || reply.starts_with("-MOVED ");
+            until("a leader at each node", || {
+                ask(config.listen.client, WRITE).is_some_and(has_leader)
+            });
+        }
         let leader = wait_for_leader(&site);
         Cluster { site, nodes, leader }
     }
@@ -45,16 +54,9 @@ impl Cluster {
         self.client_address(self.leader)
     }
 
-    /// Returns the leader's reply to a client that closes its sending side. On a busy machine the
-    /// leader may change meanwhile; then the client tries again.
+    /// Returns a follower's reply to a client that closes its sending side.
     fn half_closed(&self, bytes: &[u8]) -> Vec<u8> {
-        loop {
-            let leader = wait_for_leader(&self.site);
-            let answer = half_closed(self.client_address(leader), bytes);
-            if !answer.starts_with(b"-MOVED ") {
-                return answer;
-            }
-        }
+        half_closed(self.client_address(self.follower()), bytes)
     }
 
     fn follower(&self) -> u32 {
@@ -62,13 +64,14 @@ impl Cluster {
     }
 }
 
-/// Waits until a node executes a write. Returns the id of this node.
+/// Waits until a node executes a write and calls itself the master. Returns the id of this node.
 fn wait_for_leader(site: &Site) -> u32 {
     let mut leader = 0;
     until("a leader", || {
         let leads = |id: &u32| {
             let address = site.configs[*id as usize - 1].listen.client;
-            ask(address, b"SET leader found\r\n").as_deref() == Some("+OK\r\n")
+            ask(address, WRITE).as_deref() == Some("+OK\r\n")
+                && text(address, "CLUSTER NODES").contains("myself,master")
         };
         leader = (1..=3).find(leads).unwrap_or(0);
         leader != 0
@@ -107,4 +110,9 @@ fn half_closed(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).unwrap();
     answer
+}
+
+/// Returns the whole reply to one command.
+fn text(address: SocketAddr, command: &str) -> String {
+    String::from_utf8(half_closed(address, format!("{command}\r\n").as_bytes())).unwrap()
 }

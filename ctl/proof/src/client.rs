@@ -1,10 +1,10 @@
 //! A client of the whole cluster. It never retries a command with an unknown outcome, because the
 //! retry could execute the command twice.
 //!
-//! The client keeps one connection, to the node that it believes to be the leader. A node that
-//! answers `-MOVED` did not execute the command, so the client sends it to the node that the reply
-//! names. If the connection ends, the unanswered commands have an unknown outcome, and the next
-//! commands go to another node.
+//! The client keeps one connection, to any node. If the connection ends, the unanswered commands
+//! have an unknown outcome, and the next commands go to another node. A node with the setting
+//! `redirect` may answer `-MOVED`. It did not execute the command, so the client sends it to the
+//! node that the reply names.
 
 use std::time::Duration;
 
@@ -140,8 +140,11 @@ impl Client {
     /// Returns the open connection, or opens a new one. If opening fails, the next call tries
     /// another node. The error is a single word, such as `AUTH`.
     pub(crate) async fn connected(&mut self) -> Result<Connection, String> {
-        if let Some(connection) = self.connection.take() {
-            return Ok(connection);
+        match self.connection.take() {
+            Some(connection) if connection.is_open() => return Ok(connection),
+            // The node has stopped. A command on this connection would have an unknown outcome.
+            Some(_) => self.turn_to_next_node(),
+            None => {}
         }
         let opened = self.open().await;
         if opened.is_err() {

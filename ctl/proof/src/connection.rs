@@ -4,6 +4,8 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, recv};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -65,6 +67,13 @@ impl Connection {
         };
         stream.set_nodelay(true)?;
         Ok(Connection { stream, input: BytesMut::with_capacity(4096), patience })
+    }
+
+    /// Returns false if the node has closed this connection. Call it only while no reply is due. It
+    /// asks the kernel, because the runtime may not have noticed the end yet.
+    pub fn is_open(&self) -> bool {
+        let peeked = recv(&self.stream, &mut [0; 1], RecvFlags::PEEK | RecvFlags::DONTWAIT);
+        peeked == Err(Errno::AGAIN)
     }
 
     /// Sends bytes that hold one or more complete commands.

@@ -20,8 +20,7 @@ pub struct Greedy {
     /// If true, the client reads all replies, and then repeats its request. If false, it sends the
     /// request once and reads nothing.
     reads: bool,
-    /// If true, the client uses the port for plain clients at a follower, which passes the requests
-    /// on to the leader. If false, it uses the leader.
+    /// If true, the client connects to a follower. If false, it connects to the leader.
     at_follower: bool,
 }
 
@@ -134,8 +133,8 @@ const REPLY_WITHIN: Duration = Duration::from_secs(60);
 /// The last reply to each request. It comes from the `ECHO` that [`complete`] appends.
 const END: &str = "end-of-greed\r\n";
 
-/// Runs greedy clients, and measures a normal client at the leader. `leader` is the leader's
-/// address for cluster clients, and `follower` is a follower's address for plain clients.
+/// Runs greedy clients, and measures a normal client at the leader. `leader` and `follower` are
+/// the client addresses of these nodes.
 pub fn measure(
     greedy: Greedy,
     leader: &str,

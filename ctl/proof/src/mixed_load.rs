@@ -282,9 +282,6 @@ impl Worker {
         };
         let address = &target.nodes[self.rng.random_range(0..target.nodes.len())];
         let Ok(mut connection) = Connection::open(address, target.patience).await else { return };
-        if connection.call(&[b"READONLY"]).await.is_err() {
-            return;
-        }
         // Send several reads on one connection, so that some are pending when a fault begins.
         for _ in 0..20 {
             let invoked_ns = self.shared.now_ns();

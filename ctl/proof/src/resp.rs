@@ -197,14 +197,14 @@ mod tests {
     #[test]
     fn only_a_moved_error_names_another_node() {
         let moved_to = |text: &str| Reply::Error(text.into()).moved_to().map(str::to_owned);
-        assert_eq!(moved_to("MOVED 3999 10.0.0.12:7379").as_deref(), Some("10.0.0.12:7379"));
+        assert_eq!(moved_to("MOVED 3999 10.0.0.12:6379").as_deref(), Some("10.0.0.12:6379"));
         assert_eq!(moved_to("ERR MOVED 1 x:1"), None);
         assert_eq!(moved_to("MOVED 1"), None);
     }
 
     #[test]
     fn half_a_reply_stays_where_it_is() {
-        let whole = b"*2\r\n$3\r\nabc\r\n-MOVED 1 127.0.0.1:7379\r\n";
+        let whole = b"*2\r\n$3\r\nabc\r\n-MOVED 1 127.0.0.1:6379\r\n";
         for cut in 0..whole.len() {
             let mut input = BytesMut::from(&whole[..cut]);
             assert_eq!(take(&mut input), Ok(None), "cut at {cut}");
@@ -213,7 +213,7 @@ mod tests {
         let mut input = BytesMut::from(&whole[..]);
         input.extend_from_slice(b"+next");
         let Ok(Some(Reply::Array(elements))) = take(&mut input) else { panic!("an array") };
-        assert_eq!(elements[1].moved_to(), Some("127.0.0.1:7379"));
+        assert_eq!(elements[1].moved_to(), Some("127.0.0.1:6379"));
         assert_eq!(elements[1].error_word(), Some("MOVED"));
         assert_eq!(&input[..], b"+next");
     }

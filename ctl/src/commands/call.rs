@@ -1,5 +1,5 @@
-//! A Redis client for machines without redis-cli. It tries the nodes one after the other, and
-//! follows redirects to the leader, if its address is in the inventory.
+//! A Redis client for machines without redis-cli. It tries the nodes one after the other. It
+//! follows a redirect (setting `redirect`) only to an address in the inventory.
 
 use std::io::Read;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
 use crate::run_cluster;
 
-/// Send one Redis command to the leader; print the reply.
+/// Send one Redis command to the cluster; print the reply.
 ///
 /// The password comes from an environment variable or from stdin. It is never an argument, because
 /// other users of this machine can read the arguments of every program.

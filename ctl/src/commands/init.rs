@@ -88,7 +88,7 @@ fn describe(id: u32, host: &SshAddress<'_>, nth: u32) -> String {
         text += &format!("ssh = {{ {} }}\n", ssh.join(", "));
     }
     if nth > 0 {
-        let [client, peer, http] = [0, 1, 2].map(|port| 7_379 + 10 * nth + port);
+        let [client, peer, http] = [6_379, 7_380, 7_381].map(|port| port + 10 * nth);
         text += &format!(
             "client_port = {client}\npeer_port = {peer}\nhttp_port = {http}\n\
              deploy_dir = \"/opt/paxos-n{id}\"\ndata_dir = \"/var/lib/paxos-n{id}\"\n"
@@ -131,7 +131,7 @@ mod tests {
     fn nodes_on_one_machine_get_different_ports_and_folders() {
         let inventory = read(&written(&["10.0.0.1", "10.0.0.1", "10.0.0.1"]));
         let ports: Vec<u16> = inventory.hosts.iter().map(|host| host.client_port).collect();
-        assert_eq!(ports, [7379, 7389, 7399]);
+        assert_eq!(ports, [6379, 6389, 6399]);
     }
 
     #[test]

@@ -3,7 +3,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use config::{FollowerReads, Listen};
+use config::Listen;
 use monitoring::format::{grouped, millis};
 use monitoring::status::{self, Ballot, NodeStatus, Role};
 use proof::check::{Limits, Verdict};
@@ -42,7 +42,7 @@ pub struct Args {
     /// Stop after this time, such as `20s` [default: run until Ctrl-C].
     #[arg(long, value_name = "TIME", value_parser = duration)]
     duration: Option<Duration>,
-    /// First port of the first node. A node uses five ports, and the next node starts 10 ports
+    /// First port of the first node. A node uses three ports, and the next node starts 10 ports
     /// higher.
     #[arg(long, value_name = "PORT", default_value_t = 7379)]
     base_port: u16,
@@ -80,8 +80,6 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let mut behaviour = local_setup::behaviour(&args.config)?;
     if args.chaos.chaos {
         behaviour.chaos = true;
-        // Some clients read at followers. Stale answers would look like errors.
-        behaviour.follower_reads = FollowerReads::Linearizable;
         if servers < chaos::SERVERS_MIN {
             let doing = format!("--chaos needs at least {} servers", chaos::SERVERS_MIN);
             return Err(Error::usage(doing).because("fewer servers survive no fault"));
@@ -161,7 +159,7 @@ fn show_ports(cluster: &LocalCluster, context: &Context) {
         let ports = cluster.nodes.iter().map(|node| port(&node.listen).to_string());
         ports.collect::<Vec<_>>().join(", ")
     };
-    let clients = ports(|listen| listen.plain.unwrap_or(listen.client).port());
+    let clients = ports(|listen| listen.client.port());
     let pages = ports(|listen| listen.http.port());
     let first = clients.split(',').next().unwrap_or_default();
     context.ui.say(format!("starting {} servers on this machine", cluster.nodes.len()));
@@ -330,7 +328,7 @@ impl<'a> LiveView<'a> {
 
     fn redraw(&mut self, cluster: &LocalCluster, statuses: &[Option<NodeStatus>]) {
         let rows = cluster.nodes.iter().zip(statuses).map(|(node, status)| {
-            let client = node.listen.plain.unwrap_or(node.listen.client).to_string();
+            let client = node.listen.client.to_string();
             let Some(status) = status else {
                 return vec![(&node.name).into(), Cell::new("down", Style::Bad), client.into()];
             };

@@ -7,7 +7,6 @@ Arguments: NODE…
 import sys
 
 from redis.cluster import ClusterNode, RedisCluster
-from redis.exceptions import RedisClusterException, RedisError
 
 nodes = [ClusterNode(*node.rsplit(":", 1)) for node in sys.argv[1:]]
 client = RedisCluster(startup_nodes=nodes, socket_timeout=5)
@@ -28,13 +27,7 @@ def whole_keyspace():
 look()
 print("before", flush=True)
 sys.stdin.readline()
-# The old leader redirects the client to the new one. redis-py follows a redirect only for a command
-# with a key, so the first DBSIZE may fail.
-try:
-    client.dbsize()
-except (RedisError, RedisClusterException):
-    pass
-assert client.get("a") == b"1"
+# The client still sends its commands to the old leader, which now serves them as a follower.
 whole_keyspace()
 assert client.flushall() is True
 assert client.dbsize() == 0

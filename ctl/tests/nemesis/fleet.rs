@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use config::{
-    Behaviour, ClientSecurity, FollowerReads, Listen, MemberConfig, Members, NodeConfig,
-    PeerSecurity, Role, Security, Trace,
+    Behaviour, ClientSecurity, Listen, MemberConfig, Members, NodeConfig, PeerSecurity, Role,
+    Security, Trace,
 };
 use ctl::local::{random_uuid, status};
 use monitoring::status::{MemberRole, NodeStatus};
@@ -43,7 +43,7 @@ impl Node {
     }
 
     pub(crate) fn client(&self) -> SocketAddr {
-        (self.address, 7379).into()
+        (self.address, 6379).into()
     }
 
     fn http(&self) -> SocketAddr {
@@ -115,7 +115,7 @@ impl Fleet {
     /// The addresses of all hosts, for clients. A host without a running node refuses connections.
     pub(crate) fn target(&self) -> Target {
         let hosts = self.site.lab.host_names();
-        let address = |host: &String| format!("{}:7379", self.site.address(host));
+        let address = |host: &String| format!("{}:6379", self.site.address(host));
         let mut target = Target::open(hosts.iter().map(address).collect());
         target.patience = Duration::from_millis(1_200);
         target
@@ -142,11 +142,10 @@ impl Fleet {
             command_bytes_max: 64 << 10,
             segment_bytes: 256 << 10,
             snapshot_every_bytes: 1 << 20,
-            follower_reads: FollowerReads::Linearizable,
             chaos: true,
             ..Behaviour::default()
         };
-        let listen = Listen::new(at(7379), at(7380), at(7381));
+        let listen = Listen::new(at(6379), at(7380), at(7381));
         let config = NodeConfig {
             security: Security {
                 peers: PeerSecurity::Tls,
@@ -168,7 +167,7 @@ impl Fleet {
         let said = self.program(id, "format").expect("format a node");
         let Identity { incarnation, public_key } =
             serde_json::from_str(&said).expect("an identity");
-        let (peer, client, http) = (7380, 7379, 7381);
+        let (peer, client, http) = (7380, 6379, 7381);
         let [peer, client, http] = [peer, client, http].map(|port| format!("{address}:{port}"));
         let name = format!("n{id}");
         MemberConfig { id, name, role: Role::Learner, incarnation, public_key, peer, client, http }

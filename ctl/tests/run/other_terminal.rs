@@ -41,7 +41,7 @@ impl Terminal<'_> {
 
     /// `talk` is the output of `run` at its start.
     pub(super) fn uses_the_cluster(&self, talk: &str) {
-        let [n1, n2, n3] = [3, 13, 23].map(|offset| self.port + offset);
+        let [n1, n2, n3] = [0, 10, 20].map(|offset| self.port + offset);
         let program = paxosctl_binary();
         let offer =
             format!("ports {n1}, {n2}, {n3}, for example `{program} call SET greeting hello`");

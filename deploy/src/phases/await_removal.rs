@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     fn voter(id: u32) -> Member {
-        let [peer, client, http] = [7380, 7379, 7381].map(|port| format!("10.0.0.{id}:{port}"));
+        let [peer, client, http] = [7380, 6379, 7381].map(|port| format!("10.0.0.{id}:{port}"));
         Member { id, name: format!("n{id}"), role: MemberRole::Voter, peer, client, http }
     }
 

@@ -354,7 +354,7 @@ mod tests {
 
     fn sound() -> String {
         let mut said = "arch x86_64\nuser ops 1000\nnofile 1048576\n\
-                        disk 100000000 1000000\nport 7379 free\nport 7380 ours\nreach n2 400\n\
+                        disk 100000000 1000000\nport 6379 free\nport 7380 ours\nreach n2 400\n\
                         service - none cron no no no -\n"
             .to_owned();
         for _ in 0..SYNCS {
@@ -382,11 +382,11 @@ mod tests {
         use Outcome::{Fail, Warn};
         check(&with("x86_64", "aarch64"), &[("arch", Fail, "binary.aarch64")]);
         check(
-            &with("7379 free", "7379 held 812 redis-server"),
+            &with("6379 free", "6379 held 812 redis-server"),
             &[("ports", Fail, "redis-server (pid 812)")],
         );
-        check(&with("7379 free", "6379 held 812 redis-server"), &[("ports", Fail, "plain_port")]);
-        check(&with("7379 free", "7379 held "), &[("ports", Fail, "another user")]);
+        check(&with("7380 ours", "7380 held 812 etcd"), &[("ports", Fail, "peer_port")]);
+        check(&with("6379 free", "6379 held "), &[("ports", Fail, "another user")]);
         check(
             &with("100000000 1000000", "1000000 1000000"),
             &[("disk", Warn, "delete files on that disk soon")],

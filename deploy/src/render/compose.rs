@@ -74,7 +74,7 @@ pub fn inventory(project: &Project<'_>) -> Result<Inventory> {
 
 pub fn project(project: &Project<'_>) -> String {
     let targets: Vec<String> =
-        (1..=project.servers).map(|id| format!("\"{}:7379\"", project.node_address(id))).collect();
+        (1..=project.servers).map(|id| format!("\"{}:6379\"", project.node_address(id))).collect();
     let names: Vec<String> = (1..=project.servers).map(|id| format!("n{id}")).collect();
     let mut services = String::new();
     for id in 1..=project.servers {
@@ -89,7 +89,6 @@ pub fn project(project: &Project<'_>) -> String {
                 ("address", &project.node_address(id).to_string()),
                 ("client_port", &port(0)),
                 ("http_port", &port(2)),
-                ("plain_port", &port(3)),
             ],
         ));
     }

@@ -45,7 +45,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} is down"
-          description: "{{ $labels.node }} on {{ $labels.host }} has not answered for 30 s. Clients notice at most a short pause while the other nodes form a quorum. `paxosctl logs -n {{ $labels.node }}` shows the reason, and `paxosctl restart -n {{ $labels.node }}` starts the node, also if it is frozen."
+          description: "{{ $labels.node }} on {{ $labels.host }} has not answered for 30 s. Clients of the other nodes notice at most a short pause while these form a quorum. `paxosctl logs -n {{ $labels.node }}` shows the reason, and `paxosctl restart -n {{ $labels.node }}` starts the node, also if it is frozen."
           runbook_url: "monitoring/RUNBOOK.md#paxosnodedown"
 
       - alert: PaxosNodeRestarting
@@ -101,7 +101,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $value }} nodes lead at the same time"
-          description: "The leaders of {{ $labels.cluster }} do not know of each other. Clients may be redirected back and forth, so requests are slow. No data is lost, because only one leader can have a quorum. Look for a link that works in one direction only."
+          description: "The leaders of {{ $labels.cluster }} do not know of each other. Clients of some nodes may wait or get errors. No data is lost, because only one leader can have a quorum. Look for a link that works in one direction only."
           runbook_url: "monitoring/RUNBOOK.md#paxostwoleaders"
 
       - alert: PaxosFrequentLeaderChanges
@@ -130,7 +130,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} is {{ $value | humanize }} slots behind"
-          description: "Clients notice nothing, but {{ $labels.node }} cannot replace a failed node until it has caught up. If the lag does not shrink, check the disk of {{ $labels.node }} and its link to the leader."
+          description: "Clients of {{ $labels.node }} wait or get errors, and {{ $labels.node }} cannot replace a failed node until it has caught up. If the lag does not shrink, check the disk of {{ $labels.node }} and its link to the leader."
           runbook_url: "monitoring/RUNBOOK.md#paxosfollowerlagging"
 
       - alert: PaxosFollowerStuck
@@ -147,7 +147,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} is up but does not catch up"
-          description: "{{ $labels.node }} lacks {{ $value | humanize }} slots and has acknowledged none for minutes. Clients notice nothing, but {{ $labels.node }} cannot replace a failed node. `paxosctl logs -n {{ $labels.node }}` shows the reason."
+          description: "{{ $labels.node }} lacks {{ $value | humanize }} slots and has acknowledged none for minutes. Clients of {{ $labels.node }} wait or get errors, and {{ $labels.node }} cannot replace a failed node. `paxosctl logs -n {{ $labels.node }}` shows the reason."
           runbook_url: "monitoring/RUNBOOK.md#paxosfollowerstuck"
 
       - alert: PaxosWritersSlowed
@@ -172,7 +172,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} and {{ $labels.peer }} refuse to connect to each other"
-          description: "{{ $labels.node }} or {{ $labels.peer }} runs twice, or an older copy of its disk was restored. Clients notice nothing while the other nodes form a quorum. Run `paxosctl status`: it says which node is a copy."
+          description: "{{ $labels.node }} or {{ $labels.peer }} runs twice, or an older copy of its disk was restored. Clients of the other nodes notice nothing while these form a quorum. Run `paxosctl status`: it says which node is a copy."
           runbook_url: "monitoring/RUNBOOK.md#paxosmemberrefused"
 
       - alert: PaxosChosenStalled
@@ -190,7 +190,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} lacks {{ $value }} slots in the middle of its log"
-          description: "{{ $labels.node }} cannot apply later slots until it has received the missing ones. Reads through {{ $labels.node }} wait; other clients notice nothing. `paxosctl logs -n {{ $labels.node }}` shows the reason."
+          description: "{{ $labels.node }} cannot apply later slots until it has received the missing ones. Clients of {{ $labels.node }} wait; other clients notice nothing. `paxosctl logs -n {{ $labels.node }}` shows the reason."
           runbook_url: "monitoring/RUNBOOK.md#paxoslogholes"
 
   - name: paxos-speed

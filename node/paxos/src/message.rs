@@ -179,8 +179,15 @@ pub enum Message {
     /// A follower asks the leader for the read index: the slot that the follower must apply before
     /// it serves its read number `read`.
     ReadIndex { read: u64 },
-    /// The answer to `ReadIndex`. `slot` is `None` if the sender does not lead.
-    ReadFrom { read: u64, slot: Option<Slot> },
+    /// The answer to `ReadIndex`. `slot` is `None` if the sender does not lead. `clock_ms` is the
+    /// leader's log time, which only the `node` crate writes and reads.
+    ReadFrom { read: u64, slot: Option<Slot>, clock_ms: u64 },
+    /// A follower passes commands of its clients to the leader of `ballot`. Only the `node` crate
+    /// interprets the bytes, and sends them again if they are lost.
+    Forward { ballot: Ballot, batch: Bytes },
+    /// The leader of `ballot` reports chosen slots to a follower whose clients wait for them. For
+    /// `below`, see `chosen_below` in [`Heartbeat`].
+    ChosenBelow { ballot: Ballot, below: Slot },
 }
 
 impl Message {
@@ -203,11 +210,13 @@ impl Message {
             Message::Release { .. } => "release",
             Message::ReadIndex { .. } => "read_index",
             Message::ReadFrom { .. } => "read_from",
+            Message::Forward { .. } => "forward",
+            Message::ChosenBelow { .. } => "chosen_below",
         }
     }
 
     /// The names of all message kinds. The metrics show a counter for each, even if it is 0.
-    pub const KINDS: [&'static str; 17] = [
+    pub const KINDS: [&'static str; 19] = [
         "prepare",
         "promise",
         "nack",
@@ -225,5 +234,7 @@ impl Message {
         "release",
         "read_index",
         "read_from",
+        "forward",
+        "chosen_below",
     ];
 }

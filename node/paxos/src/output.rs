@@ -5,6 +5,8 @@
 //! immediately. An answer that states something about this node's disk, such as a Promise, has the
 //! private type `Withheld`. Only `Replica::durable` turns it into an [`Envelope`], after the sync.
 
+use bytes::Bytes;
+
 use crate::ballot::{Ballot, NodeId, Slot};
 use crate::configuration::Configuration;
 use crate::message::{BatchId, Envelope, Message, Value};
@@ -135,6 +137,8 @@ pub struct Output {
     pub lost: Vec<BatchId>,
     /// Batches of this process with an unknown outcome, because a snapshot covers their slot.
     pub unknown: Vec<BatchId>,
+    /// Commands that members have passed to this leader: see [`Message::Forward`].
+    pub forwarded: Vec<(NodeId, Bytes)>,
     /// Confirmed reads. Each of them may be served when its slot is applied.
     pub reads: Vec<(ReadId, Slot)>,
     /// Reads that this node can no longer serve.

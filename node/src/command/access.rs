@@ -4,7 +4,7 @@ use config::UserRole;
 use ring::digest::{SHA256, digest};
 
 use crate::resp::Reply;
-use crate::spec::{AuthenticatedUser, ConnectionState, Port, Ports, Spec, User};
+use crate::spec::{AuthenticatedUser, ConnectionState, Spec, User};
 
 const WRONG_PASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const NO_PASSWORD: &str = "WRONGPASS every password of this cluster has 64 hex digits; \
@@ -60,29 +60,11 @@ fn same(one: &[u8; 32], other: &[u8; 32]) -> bool {
     std::hint::black_box(difference) == 0
 }
 
-/// Returns an error with the text of Redis if this command is not available at this port.
-pub fn exists_at(port: Port, spec: &Spec, argv: &[&[u8]]) -> Result<(), Reply> {
-    match (spec.ports, port) {
-        (Ports::Cluster, Port::Plain) => {
-            Err(Reply::error("ERR This instance has cluster support disabled"))
-        }
-        (Ports::Data | Ports::Cluster, Port::Sentinel) => Err(super::unknown_command(argv)),
-        (Ports::Sentinel, _) if port != Port::Sentinel => Err(super::unknown_command(argv)),
-        _ => Ok(()),
-    }
-}
-
-/// Whether a client may run this command before it has logged in.
-fn serves_strangers(port: Port, spec: &Spec) -> bool {
-    let is_open = matches!(spec.ports, Ports::Sentinel | Ports::AllAndOpenAtSentinel);
-    spec.has_flag("no_auth") || is_open && port == Port::Sentinel
-}
-
 /// Returns an error if the user of this connection is not allowed to run this command.
 pub fn authorize(connection: &ConnectionState, spec: &Spec) -> Result<(), Reply> {
     let role = match &connection.identity {
         Some(identity) => identity.role,
-        None if serves_strangers(connection.port, spec) => return Ok(()),
+        None if spec.serves_strangers => return Ok(()),
         None => return Err(Reply::error("NOAUTH Authentication required.")),
     };
     if role == UserRole::Ro && spec.is_write() {

@@ -3,7 +3,7 @@
 use crate::resp::Reply;
 use crate::resp::number::parse_i64;
 use crate::spec::{
-    CommandContext, ConnectionEffect, ConnectionState, Ports, Spec, answer, container, help, shown,
+    CommandContext, ConnectionEffect, ConnectionState, Spec, answer, container, help, shown,
     syntax_error,
 };
 
@@ -13,23 +13,18 @@ const FLAGS: &str = "noscript loading stale @connection";
 const ADMIN_FLAGS: &str = "admin noscript loading stale @connection";
 
 const SUBCOMMANDS: &[Spec] = &[
-    answer("client|getname", 2, FLAGS, getname).at(Ports::AllAndOpenAtSentinel),
-    answer("client|id", 2, FLAGS, |context, _| Ok(Reply::Integer(context.connection.id as i64)))
-        .at(Ports::AllAndOpenAtSentinel),
-    answer("client|info", 2, FLAGS, info)
-        .tips("nondeterministic_output")
-        .at(Ports::AllAndOpenAtSentinel),
-    answer("client|list", -2, ADMIN_FLAGS, list).tips("nondeterministic_output").at(Ports::All),
-    answer("client|no-evict", 3, ADMIN_FLAGS, no_evict)
-        .at(Ports::All)
-        .with_effect(ConnectionEffect::Changes),
+    answer("client|getname", 2, FLAGS, getname),
+    answer("client|id", 2, FLAGS, |context, _| Ok(Reply::Integer(context.connection.id as i64))),
+    answer("client|info", 2, FLAGS, info).tips("nondeterministic_output"),
+    answer("client|list", -2, ADMIN_FLAGS, list).tips("nondeterministic_output"),
+    answer("client|no-evict", 3, ADMIN_FLAGS, no_evict).with_effect(ConnectionEffect::Changes),
     answer("client|setinfo", 4, FLAGS, setinfo)
-        .at(Ports::AllAndOpenAtSentinel)
+        .for_strangers()
         .with_effect(ConnectionEffect::Changes),
     answer("client|setname", 3, FLAGS, setname)
-        .at(Ports::AllAndOpenAtSentinel)
+        .for_strangers()
         .with_effect(ConnectionEffect::Changes),
-    help("client|help", "loading stale @connection").at(Ports::All),
+    help("client|help", "loading stale @connection"),
 ];
 
 /// Maximum length of a text that the node stores for a connection, such as its name. The memory
@@ -119,12 +114,7 @@ fn line(connection: &ConnectionState, now_ms: u64) -> String {
     let age = now_ms.saturating_sub(connection.opened_ms) / 1000;
     let idle = now_ms.saturating_sub(connection.last_command_ms) / 1000;
     let user = connection.identity.as_ref().map_or("default", |identity| &identity.name);
-    let flags = match (connection.readonly, connection.no_evict) {
-        (true, true) => "re",
-        (true, false) => "r",
-        (false, true) => "e",
-        (false, false) => "N",
-    };
+    let flags = if connection.no_evict { "e" } else { "N" };
     let ConnectionState { id, address, local_address, name, last_command, .. } = connection;
     let ConnectionState { protocol, library_name, library_version, .. } = connection;
     format!(

@@ -6,8 +6,8 @@ use super::access::sha256;
 use crate::resp::Reply;
 use crate::resp::number::integer;
 use crate::spec::{
-    Access, CommandContext, ConnectionEffect, MemberView, Outcome, Ports, ServerView, Since, Spec,
-    answer, container, help, read, search,
+    Access, CommandContext, MemberView, Outcome, ServerView, Since, Spec, answer, container, help,
+    read, search,
 };
 use crate::store::{HASH_SLOTS, Search, View, hash_slot};
 
@@ -16,31 +16,24 @@ const MODE_FLAGS: &str = "loading stale fast @connection";
 pub(super) const COMMANDS: &[Spec] = &[
     container("cluster", SUBCOMMANDS),
     // `ASKING` has no effect, because hash slots never move.
-    answer("asking", 1, "fast @connection", |_, _| Ok(Reply::OK))
-        .at(Ports::Cluster)
-        .with_effect(ConnectionEffect::Changes),
-    answer("readonly", 1, MODE_FLAGS, |context, _| set_readonly(context, true))
-        .at(Ports::Cluster)
-        .with_effect(ConnectionEffect::Changes),
-    answer("readwrite", 1, MODE_FLAGS, |context, _| set_readonly(context, false))
-        .at(Ports::Cluster)
-        .with_effect(ConnectionEffect::Changes),
+    answer("asking", 1, "fast @connection", |_, _| Ok(Reply::OK)),
+    // These two commands have no effect, because every node serves reads and writes.
+    answer("readonly", 1, MODE_FLAGS, |_, _| Ok(Reply::OK)),
+    answer("readwrite", 1, MODE_FLAGS, |_, _| Ok(Reply::OK)),
 ];
 
 const VARIES: &str = "nondeterministic_output";
 
 const SUBCOMMANDS: &[Spec] = &[
-    read("cluster|countkeysinslot", 3, Since(1), "stale", countkeysinslot).at(Ports::Cluster),
-    search("cluster|getkeysinslot", 4, Since(1), "stale", getkeysinslot)
-        .tips(VARIES)
-        .at(Ports::Cluster),
-    answer("cluster|info", 2, "stale", info).tips(VARIES).at(Ports::Cluster),
-    answer("cluster|keyslot", 3, "stale", keyslot).at(Ports::Cluster),
-    answer("cluster|myid", 2, "stale", myid).at(Ports::Cluster),
-    answer("cluster|nodes", 2, "stale", nodes).tips(VARIES).at(Ports::Cluster),
-    answer("cluster|shards", 2, "stale", shards).tips(VARIES).at(Ports::Cluster),
-    answer("cluster|slots", 2, "stale", slots).tips(VARIES).at(Ports::Cluster),
-    help("cluster|help", "loading stale").at(Ports::Cluster),
+    read("cluster|countkeysinslot", 3, Since(1), "stale", countkeysinslot),
+    search("cluster|getkeysinslot", 4, Since(1), "stale", getkeysinslot).tips(VARIES),
+    answer("cluster|info", 2, "stale", info).tips(VARIES),
+    answer("cluster|keyslot", 3, "stale", keyslot),
+    answer("cluster|myid", 2, "stale", myid),
+    answer("cluster|nodes", 2, "stale", nodes).tips(VARIES),
+    answer("cluster|shards", 2, "stale", shards).tips(VARIES),
+    answer("cluster|slots", 2, "stale", slots).tips(VARIES),
+    help("cluster|help", "loading stale"),
 ];
 
 /// Returns the id of a node as Redis clients see it: 40 hex digits that never change.
@@ -149,11 +142,6 @@ fn info(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Repl
     )))
 }
 
-fn set_readonly(context: &mut CommandContext<'_>, on: bool) -> Result<Reply, Reply> {
-    context.connection.readonly = on;
-    Ok(Reply::OK)
-}
-
 fn keyslot(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     super::check_key(argv[2])?;
     Ok(Reply::Integer(hash_slot(argv[2]).into()))
@@ -185,9 +173,9 @@ mod tests {
         let check = |address: &str, expect: &str| {
             assert_eq!(moved(12182, address), Reply::error(format!("MOVED 12182 {expect}")));
         };
-        check("[fd77::12]:7379", "fd77::12:7379");
-        check("[::1]:7379", "::1:7379");
-        check("10.0.0.12:7379", "10.0.0.12:7379");
-        check("n2.example:7379", "n2.example:7379");
+        check("[fd77::12]:6379", "fd77::12:6379");
+        check("[::1]:6379", "::1:6379");
+        check("10.0.0.12:6379", "10.0.0.12:6379");
+        check("n2.example:6379", "n2.example:6379");
     }
 }

@@ -4,29 +4,27 @@ use super::{access, client};
 use crate::resp::number::{integer, parse_i64};
 use crate::resp::{Protocol, Reply};
 use crate::spec::{
-    CommandContext, ConnectionEffect, ConnectionState, OUT_OF_INT, Port, Ports, Spec, answer,
-    container, help, shown, syntax_error, wrong_number_of_arguments,
+    CommandContext, ConnectionEffect, ConnectionState, OUT_OF_INT, Spec, answer, container, help,
+    shown, syntax_error, wrong_number_of_arguments,
 };
 
 const NO_AUTH: &str = "noscript loading stale fast no_auth allow_busy @connection";
 
 pub(super) const COMMANDS: &[Spec] = &[
     container("acl", ACL),
-    answer("auth", -2, NO_AUTH, auth).at(Ports::All).with_effect(ConnectionEffect::Changes),
+    answer("auth", -2, NO_AUTH, auth).for_strangers().with_effect(ConnectionEffect::Changes),
     answer("echo", 2, "loading stale fast @connection", |_, argv| Ok(Reply::bulk(argv[1]))),
-    answer("hello", -1, NO_AUTH, hello).at(Ports::All).with_effect(ConnectionEffect::Changes),
+    answer("hello", -1, NO_AUTH, hello).for_strangers().with_effect(ConnectionEffect::Changes),
     answer("ping", -1, "fast @connection", ping)
         .tips("request_policy:all_shards response_policy:all_succeeded")
-        .at(Ports::AllAndOpenAtSentinel),
-    answer("quit", -1, NO_AUTH, quit).at(Ports::All).with_effect(ConnectionEffect::Closes),
-    answer("reset", 1, NO_AUTH, reset).at(Ports::All).with_effect(ConnectionEffect::Resets),
+        .for_strangers(),
+    answer("quit", -1, NO_AUTH, quit).for_strangers().with_effect(ConnectionEffect::Closes),
+    answer("reset", 1, NO_AUTH, reset).for_strangers().with_effect(ConnectionEffect::Resets),
     answer("select", 2, "loading stale fast @connection", select),
 ];
 
-const ACL: &[Spec] = &[
-    answer("acl|whoami", 2, "noscript loading stale", whoami).at(Ports::All),
-    help("acl|help", "loading stale").at(Ports::All),
-];
+const ACL: &[Spec] =
+    &[answer("acl|whoami", 2, "noscript loading stale", whoami), help("acl|help", "loading stale")];
 
 /// The Redis version that this node reports to clients.
 pub const REDIS_VERSION: &str = "7.0.15";
@@ -39,14 +37,11 @@ fn ping(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
     }
 }
 
-fn select(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn select(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let index = i32::try_from(integer(argv[1])?);
     match index.map_err(|_| Reply::error(OUT_OF_INT))? {
         0 => Ok(Reply::OK),
-        _ if context.connection.port == Port::Plain => {
-            Err(Reply::error("ERR DB index is out of range"))
-        }
-        _ => Err(Reply::error("ERR SELECT is not allowed in cluster mode")),
+        _ => Err(Reply::error("ERR DB index is out of range")),
     }
 }
 
@@ -64,17 +59,13 @@ fn reset(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Rep
         last_command_ms: old.last_command_ms,
         library_name: old.library_name,
         library_version: old.library_version,
-        port: old.port,
         ..fresh
     };
     Ok(Reply::status("RESET"))
 }
 
-const HELLO_NOAUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, \
-otherwise the HELLO AUTH <user> <pass> option can be used to authenticate the client and select \
-the RESP protocol version at the same time";
-
-/// `HELLO [version [AUTH user password] [SETNAME name]]`
+/// `HELLO [version [AUTH user password] [SETNAME name]]`. Unlike in Redis, it also works without a
+/// login, because Sentinel clients send it without a password.
 fn hello(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     const NO_NUMBER: &str = "ERR Protocol version is not an integer or out of range";
     let protocol = match argv.get(1) {
@@ -103,23 +94,14 @@ fn hello(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
             return Err(Reply::error(format!("ERR Syntax error in HELLO option '{shown}'")));
         }
     }
-    if context.connection.is_stranger() && context.connection.port != Port::Sentinel {
-        return Err(Reply::error(HELLO_NOAUTH));
-    }
     context.connection.protocol = protocol;
-    let (mode, role) = match context.connection.port {
-        Port::Plain => ("standalone", "master"),
-        Port::Sentinel => ("sentinel", "sentinel"),
-        _ if context.server.is_leader() => ("cluster", "master"),
-        _ => ("cluster", "replica"),
-    };
     Ok(Reply::map([
         ("server", Reply::bulk("redis")),
         ("version", Reply::bulk(REDIS_VERSION)),
         ("proto", Reply::Integer(protocol as i64)),
         ("id", Reply::Integer(context.connection.id as i64)),
-        ("mode", Reply::bulk(mode)),
-        ("role", Reply::bulk(role)),
+        ("mode", Reply::bulk("standalone")),
+        ("role", Reply::bulk("master")),
         ("modules", Reply::Array(Vec::new())),
     ]))
 }

@@ -4,23 +4,22 @@
 
 use super::{carried, find, table};
 use crate::resp::Reply;
-use crate::spec::{CommandContext, Keys, Ports, Spec, answer, help, syntax_error};
+use crate::spec::{CommandContext, Keys, Spec, answer, help, syntax_error};
 use crate::store::glob;
 
 const FLAGS: &str = "loading stale @connection";
 const ANY_ORDER: &str = "nondeterministic_output_order";
 
 pub(super) const COMMANDS: &[Spec] =
-    &[answer("command", -1, FLAGS, info).tips(ANY_ORDER).at(Ports::All).subcommands(SUBCOMMANDS)];
+    &[answer("command", -1, FLAGS, info).tips(ANY_ORDER).subcommands(SUBCOMMANDS)];
 
 const SUBCOMMANDS: &[Spec] = &[
-    answer("command|count", 2, FLAGS, |_, _| Ok(Reply::Integer(table::COMMANDS.len() as i64)))
-        .at(Ports::All),
-    answer("command|getkeys", -4, FLAGS, getkeys).at(Ports::All),
-    answer("command|getkeysandflags", -4, FLAGS, getkeysandflags).at(Ports::All),
-    answer("command|info", -2, FLAGS, info).tips(ANY_ORDER).at(Ports::All),
-    answer("command|list", -2, FLAGS, list).tips(ANY_ORDER).at(Ports::All),
-    help("command|help", FLAGS).at(Ports::All),
+    answer("command|count", 2, FLAGS, |_, _| Ok(Reply::Integer(table::COMMANDS.len() as i64))),
+    answer("command|getkeys", -4, FLAGS, getkeys),
+    answer("command|getkeysandflags", -4, FLAGS, getkeysandflags),
+    answer("command|info", -2, FLAGS, info).tips(ANY_ORDER),
+    answer("command|list", -2, FLAGS, list).tips(ANY_ORDER),
+    help("command|help", FLAGS),
 ];
 
 /// `COMMAND`, or `COMMAND INFO [name …]`. The name of a subcommand is written as `client|id`.

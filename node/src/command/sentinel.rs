@@ -1,30 +1,30 @@
 //! The `SENTINEL` command, which gives clients the address of the master. The master is the leader.
-//! If the leader has no port for these clients or cannot be reached, the address is that of this
-//! node, which passes requests on to the leader.
+//! If the leader cannot be reached, the master is this node, because every node serves all
+//! commands.
 
 use super::cluster::node_name;
 use crate::resp::Reply;
-use crate::spec::{CommandContext, MemberView, Ports, ServerView, Spec, answer, container, help};
+use crate::spec::{CommandContext, MemberView, ServerView, Spec, answer, container, help};
 
 pub(super) const COMMANDS: &[Spec] = &[container("sentinel", SUBCOMMANDS)];
 
 const FLAGS: &str = "admin only_sentinel";
 
 const SUBCOMMANDS: &[Spec] = &[
-    answer("sentinel|get-master-addr-by-name", 3, FLAGS, address).at(Ports::Sentinel),
-    answer("sentinel|master", 3, FLAGS, master).at(Ports::Sentinel),
-    answer("sentinel|masters", 2, FLAGS, masters).at(Ports::Sentinel),
-    answer("sentinel|replicas", 3, FLAGS, replicas).at(Ports::Sentinel),
-    answer("sentinel|sentinels", 3, FLAGS, sentinels).at(Ports::Sentinel),
-    answer("sentinel|slaves", 3, FLAGS, replicas).at(Ports::Sentinel),
-    help("sentinel|help", "loading stale only_sentinel").at(Ports::Sentinel),
+    answer("sentinel|get-master-addr-by-name", 3, FLAGS, address).for_strangers(),
+    answer("sentinel|master", 3, FLAGS, master).for_strangers(),
+    answer("sentinel|masters", 2, FLAGS, masters).for_strangers(),
+    answer("sentinel|replicas", 3, FLAGS, replicas).for_strangers(),
+    answer("sentinel|sentinels", 3, FLAGS, sentinels).for_strangers(),
+    answer("sentinel|slaves", 3, FLAGS, replicas).for_strangers(),
+    help("sentinel|help", "loading stale only_sentinel").for_strangers(),
 ];
 
 /// Most clients ask for the master by this name. They can also use the name of the cluster.
 const USUAL_NAME: &str = "mymaster";
 const NO_SUCH_MASTER: &str = "ERR No such master with that name";
 
-pub(super) fn names(server: &dyn ServerView) -> Vec<&str> {
+fn names(server: &dyn ServerView) -> Vec<&str> {
     let own = server.cluster_name();
     if own == USUAL_NAME { vec![own] } else { vec![own, USUAL_NAME] }
 }
@@ -34,21 +34,21 @@ fn check_name<'a>(server: &'a dyn ServerView, name: &[u8]) -> Result<&'a str, Re
     known.ok_or(Reply::error(NO_SUCH_MASTER))
 }
 
-/// Returns the node to which clients should connect, and its port for them.
-fn serving(server: &dyn ServerView) -> Option<(MemberView, u16)> {
+/// Returns the node to which clients should connect. Returns `None` if this node is no member and
+/// reaches no leader.
+fn serving(server: &dyn ServerView) -> Option<MemberView> {
     let members = server.members();
-    let serves = |wanted: Option<u32>| {
-        let member = members.iter().find(|member| Some(member.id) == wanted && member.reachable)?;
-        Some((member.clone(), member.plain_port?))
+    let reachable = |wanted: Option<u32>| {
+        members.iter().find(|member| Some(member.id) == wanted && member.reachable).cloned()
     };
     let leader = server.leader().filter(|_| server.has_leader());
-    serves(leader).or_else(|| serves(Some(server.node_id())))
+    reachable(leader).or_else(|| reachable(Some(server.node_id())))
 }
 
 fn address(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let is_known = check_name(context.server, argv[2]).is_ok();
     Ok(match serving(context.server).filter(|_| is_known) {
-        Some((member, port)) => Reply::Array(Reply::bulks([member.host, port.to_string()])),
+        Some(member) => Reply::Array(Reply::bulks([member.host, member.port.to_string()])),
         None => Reply::NullArray,
     })
 }
@@ -72,33 +72,31 @@ fn replicas(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, R
 fn sentinels(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     check_name(context.server, argv[2])?;
     let uuid = &context.server.cluster_uuid();
-    let others = context.server.other_members().into_iter().filter_map(|member| {
+    let others = context.server.other_members().into_iter().map(|member| {
         let name = &node_name(uuid, member.id);
-        Some(fields([
+        fields([
             ("name", name),
             ("ip", &member.host),
-            ("port", &member.sentinel_port?.to_string()),
+            ("port", &member.port.to_string()),
             ("runid", name),
             ("flags", if member.reachable { "sentinel" } else { "s_down,sentinel" }),
-        ]))
+        ])
     });
     Ok(Reply::Array(others.collect()))
 }
 
 fn describe_master(server: &dyn ServerView, name: &str) -> Result<Reply, Reply> {
-    let (member, port) = serving(server).ok_or(Reply::error(NO_SUCH_MASTER))?;
-    let others = server.other_members();
-    let sentinels = others.iter().filter(|member| member.sentinel_port.is_some()).count();
+    let member = serving(server).ok_or(Reply::error(NO_SUCH_MASTER))?;
     Ok(fields([
         ("name", name),
         ("ip", &member.host),
-        ("port", &port.to_string()),
+        ("port", &member.port.to_string()),
         ("runid", &node_name(&server.cluster_uuid(), member.id)),
         ("flags", "master"),
         ("role-reported", "master"),
         ("config-epoch", &server.round().to_string()),
         ("num-slaves", "0"),
-        ("num-other-sentinels", &sentinels.to_string()),
+        ("num-other-sentinels", &server.other_members().len().to_string()),
         ("quorum", &(server.members().len() / 2 + 1).to_string()),
     ]))
 }

@@ -1,4 +1,7 @@
 //! Commands about the server: `TIME`, `ROLE`, `WAIT`, `CONFIG` and `INFO`.
+//!
+//! Every node describes itself as a standalone master without replicas, because it serves reads and
+//! writes. It also reports `cluster_enabled:1`, because some cluster clients require that.
 
 use std::fmt::Display;
 
@@ -6,18 +9,14 @@ use super::cluster::node_name;
 use super::connection::REDIS_VERSION;
 use crate::resp::Reply;
 use crate::resp::number::{integer, parse_i64};
-use crate::spec::{
-    CommandContext, Port, Ports, ServerView, Spec, answer, container, help, shown, syntax_error,
-};
+use crate::spec::{CommandContext, Spec, answer, container, help, shown, syntax_error};
 use crate::store::glob;
 
 pub(super) const COMMANDS: &[Spec] = &[
     container("config", CONFIG),
     answer("info", -1, "loading stale @dangerous", info)
-        .tips("nondeterministic_output request_policy:all_shards response_policy:special")
-        .at(Ports::AllAndOpenAtSentinel),
-    answer("role", 1, "noscript loading stale fast @admin @dangerous", role)
-        .at(Ports::AllAndOpenAtSentinel),
+        .tips("nondeterministic_output request_policy:all_shards response_policy:special"),
+    answer("role", 1, "noscript loading stale fast @admin @dangerous", role),
     answer("time", 1, "loading stale fast", time).tips("nondeterministic_output"),
     answer("wait", 3, "noscript @connection", wait)
         .tips("request_policy:all_shards response_policy:agg_min"),
@@ -36,41 +35,8 @@ fn time(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Repl
 }
 
 fn role(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
-    let server = context.server;
-    let offset = server.chosen_slots() as i64;
-    let master = |replicas: Vec<Reply>| {
-        vec![Reply::bulk("master"), Reply::Integer(offset), Reply::Array(replicas)]
-    };
-    Ok(Reply::Array(match context.connection.port {
-        Port::Plain => master(Vec::new()),
-        Port::Sentinel => {
-            let names = Reply::bulks(super::sentinel::names(server));
-            vec![Reply::bulk("sentinel"), Reply::Array(names)]
-        }
-        Port::Cluster | Port::Relay if server.is_leader() => {
-            let replicas = server.other_members().into_iter().map(|member| {
-                let fields = [member.host, member.port.to_string(), offset.to_string()];
-                Reply::Array(Reply::bulks(fields))
-            });
-            master(replicas.collect())
-        }
-        Port::Cluster | Port::Relay => {
-            let (host, port) = leader_address(server);
-            vec![
-                Reply::bulk("slave"),
-                Reply::bulk(host),
-                Reply::Integer(port.into()),
-                Reply::bulk(if server.has_leader() { "connected" } else { "connect" }),
-                Reply::Integer(offset),
-            ]
-        }
-    }))
-}
-
-/// Returns host and port of the last known leader, or an empty text and 0 if there is none.
-fn leader_address(server: &dyn ServerView) -> (String, u16) {
-    let leader = server.members().into_iter().find(|member| Some(member.id) == server.leader());
-    leader.map(|member| (member.host, member.port)).unwrap_or_default()
+    let offset = Reply::Integer(context.server.chosen_slots() as i64);
+    Ok(Reply::Array(vec![Reply::bulk("master"), offset, Reply::Array(Vec::new())]))
 }
 
 /// `WAIT` never has to wait, because clients get the reply to a write only after a quorum has
@@ -87,23 +53,17 @@ fn wait(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
 fn own_port(context: &CommandContext<'_>) -> u16 {
     let server = context.server;
     let own = server.members().into_iter().find(|member| member.id == server.node_id());
-    let port = own.and_then(|own| match context.connection.port {
-        Port::Plain => own.plain_port,
-        Port::Sentinel => own.sentinel_port,
-        Port::Cluster | Port::Relay => Some(own.port),
-    });
-    port.unwrap_or(0)
+    own.map_or(0, |own| own.port)
 }
 
 /// Returns the parameters that `CONFIG GET` supports, sorted by name.
 fn parameters(context: &CommandContext<'_>) -> Vec<(&'static str, String)> {
     let figures = context.server.figures();
-    let is_cluster = context.connection.port == Port::Cluster;
     let parameters = [
         ("appendfsync", "always"),
         ("appendonly", "yes"),
         ("client-output-buffer-limit", ""),
-        ("cluster-enabled", if is_cluster { "yes" } else { "no" }),
+        ("cluster-enabled", "yes"),
         ("cluster-require-full-coverage", "yes"),
         ("databases", "1"),
         ("hash-max-listpack-entries", "128"),
@@ -160,12 +120,7 @@ fn info(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
     let asked =
         |name: &str| argv[1..].iter().any(|asked| asked.eq_ignore_ascii_case(name.as_bytes()));
     let all = argv.len() == 1 || ["all", "default", "everything"].into_iter().any(asked);
-    // A client that has not logged in learns nothing about the data and other clients.
-    let is_shown = |title: &&str| {
-        !context.connection.is_stranger()
-            || !matches!(*title, "Clients" | "Memory" | "Stats" | "Keyspace")
-    };
-    let titles = TITLES.split(' ').filter(is_shown).filter(|title| all || asked(title));
+    let titles = TITLES.split(' ').filter(|title| all || asked(title));
     let sections = titles.map(|title| format!("# {title}\r\n{}", section(title, context)));
     Ok(Reply::Verbatim(sections.collect::<Vec<_>>().join("\r\n")))
 }
@@ -176,16 +131,11 @@ fn lines(fields: &[(&str, &dyn Display)]) -> String {
 
 fn section(title: &str, context: &CommandContext<'_>) -> String {
     let server = context.server;
-    let mode = match context.connection.port {
-        Port::Cluster | Port::Relay => "cluster",
-        Port::Plain => "standalone",
-        Port::Sentinel => "sentinel",
-    };
     let figures = server.figures();
     match title {
         "Server" => lines(&[
             ("redis_version", &REDIS_VERSION),
-            ("redis_mode", &mode),
+            ("redis_mode", &"standalone"),
             ("paxos_node_version", &crate::VERSION),
             ("os", &format!("{} {}", std::env::consts::OS, std::env::consts::ARCH)),
             ("arch_bits", &usize::BITS),
@@ -209,9 +159,9 @@ fn section(title: &str, context: &CommandContext<'_>) -> String {
             ("maxmemory_policy", &"noeviction"),
         ]),
         "Persistence" => lines(&[
-            // While this node receives a snapshot, the leader still serves its plain clients. With
-            // `loading:1`, ioredis would send no commands.
-            ("loading", &u8::from(figures.is_loading && context.connection.port == Port::Cluster)),
+            // A node accepts clients only after it has read its disk. While it receives a snapshot,
+            // requests wait. With `loading:1`, ioredis would send no commands.
+            ("loading", &0),
             ("async_loading", &0),
             ("rdb_bgsave_in_progress", &0),
             ("aof_enabled", &1),
@@ -222,53 +172,19 @@ fn section(title: &str, context: &CommandContext<'_>) -> String {
             ("total_commands_processed", &figures.commands_processed),
             ("evicted_clients", &figures.clients_evicted),
         ]),
-        "Replication" => replication(context),
-        "Cluster" => lines(&[("cluster_enabled", &u8::from(mode == "cluster"))]),
+        "Replication" => lines(&[
+            ("role", &"master"),
+            ("connected_slaves", &0),
+            ("master_failover_state", &"no-failover"),
+            ("master_replid", &node_name(&server.cluster_uuid(), 0)),
+            ("master_repl_offset", &server.chosen_slots()),
+            ("repl_backlog_active", &0),
+        ]),
+        "Cluster" => lines(&[("cluster_enabled", &1)]),
         "Keyspace" if figures.key_count > 0 => {
             let (keys, expires) = (figures.key_count, figures.expiring_count);
             lines(&[("db0", &format!("keys={keys},expires={expires},avg_ttl=0"))])
         }
         _ => String::new(),
     }
-}
-
-fn replication(context: &CommandContext<'_>) -> String {
-    let server = context.server;
-    let offset = server.chosen_slots();
-    let role = if context.connection.port != Port::Cluster {
-        // Clients without cluster support see the node as a standalone master without replicas.
-        lines(&[("role", &"master"), ("connected_slaves", &0)])
-    } else if server.is_leader() {
-        let replicas = server.other_members();
-        let role = lines(&[("role", &"master"), ("connected_slaves", &replicas.len())]);
-        replicas.iter().enumerate().fold(role, |role, (index, replica)| {
-            let state = if replica.reachable { "online" } else { "wait_bgsave" };
-            let (host, port) = (&replica.host, replica.port);
-            format!(
-                "{role}slave{index}:ip={host},port={port},state={state},offset={offset},lag=0\r\n"
-            )
-        })
-    } else {
-        let (host, port) = leader_address(server);
-        lines(&[
-            ("role", &"slave"),
-            ("master_host", &host),
-            ("master_port", &port),
-            ("master_link_status", &if server.has_leader() { "up" } else { "down" }),
-            ("master_last_io_seconds_ago", &0),
-            ("master_sync_in_progress", &0),
-            ("slave_read_repl_offset", &offset),
-            ("slave_repl_offset", &offset),
-            ("slave_priority", &100),
-            ("slave_read_only", &1),
-            ("connected_slaves", &0),
-        ])
-    };
-    let common = lines(&[
-        ("master_failover_state", &"no-failover"),
-        ("master_replid", &node_name(&server.cluster_uuid(), 0)),
-        ("master_repl_offset", &offset),
-        ("repl_backlog_active", &0),
-    ]);
-    role + &common
 }

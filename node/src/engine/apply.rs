@@ -2,22 +2,43 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
-use paxos::{Configuration, Now, Slot, Value};
+use paxos::{Ballot, BatchId, Configuration, Now, Slot, Value};
 use rules::rule;
+use smallvec::SmallVec;
 
 use super::arguments::Arguments;
-use super::batch::{Batch, BatchError};
+use super::batch::{BATCH_STEPS_MAX, Batch};
 use super::clients::{Clients, OUT_BYTES_REFUSE, RequestId};
-use super::{
-    BATCH_STEPS_MAX, Engine, IterationBudget, ProposalOutcome, ProposedRequest, RequestKind,
-};
+use super::data_limit::DISK_IS_FULL;
+use super::entry::{Entry, Head};
+use super::own_batches::{BatchedRequest, RequestKind};
+use super::{Engine, IterationBudget};
+use crate::command::Transaction;
 use crate::resp::Reply;
 use crate::store::{Applying, Reading, Store};
 
 /// If applying a slot needs more steps (of about half a microsecond) than this, another thread
 /// applies it, because it would block the event loop.
 pub(super) const LONG_STEPS: usize = 2 * BATCH_STEPS_MAX;
+
+/// The outcome of a configuration change that this node has proposed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProposalOutcome {
+    /// The value was chosen in `slot`. In the slots after it, configuration `number` is in effect.
+    Chosen { number: u32, slot: Slot },
+    /// Another value was chosen in the slot.
+    Lost,
+    /// The outcome is unknown, because this node got a snapshot instead of the log entry.
+    Unknown,
+}
+
+/// An entry that is not void.
+pub(super) struct ValidEntry {
+    slot: Slot,
+    head: Head,
+    /// The batches that are not void, each with the requests of this node that wait for it.
+    pub(super) batches: SmallVec<[(Batch, Vec<BatchedRequest>); 2]>,
+}
 
 /// A configuration with a store version that this program does not support. The node has to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -108,14 +129,16 @@ impl Engine {
         self.first_unapplied() > before
     }
 
-    /// Returns the [steps](super::batch) for applying the next chosen slot. `None` if there is none.
+    /// Returns the [steps](super::batch) for applying the next chosen slot. `None` if there is
+    /// none.
     pub(super) fn next_steps(&self) -> Option<usize> {
         let (_, value) = self.unapplied.chosen.front()?;
         let Value::Batch { payload, .. } = value else { return Some(1) };
-        let Ok(batch) = Batch::read(payload) else { return Some(1) };
-        let commands = batch.command_count as usize;
-        let due_steps = self.store.due_steps(batch.stamp_ms, batch.behind_ms, commands);
-        Some(1 + batch.steps as usize + due_steps)
+        let Ok(entry) = Entry::read(payload) else { return Some(1) };
+        let (steps, commands) = entry.batches().fold((1, 0), |(steps, commands), batch| {
+            (steps + batch.steps, commands + batch.command_count)
+        });
+        Some(steps + self.store.due_steps(entry.head.stamp_ms, entry.head.behind_ms, commands))
     }
 
     pub(super) fn apply_all(&mut self, now: Now) {
@@ -128,40 +151,78 @@ impl Engine {
     fn apply_next(&mut self, now: Now) {
         let Some((slot, value)) = self.unapplied.take_next() else { return };
         let began_us = self.counts.stopwatch.map(|now_us| now_us());
-        if let Value::Configuration { id, configuration } = &value {
-            if self.can_apply_by(configuration) {
-                self.store.set_version(configuration.store_version);
-                self.unapplied.configuration = configuration.clone();
-            }
-            let outcome = ProposalOutcome::Chosen { number: configuration.number, slot };
-            self.proposals.outcomes.push((*id, outcome));
-        }
-        if let Some((payload, requests)) = self.begin_batch(value) {
+        if let Value::Configuration { id, configuration } = value {
+            self.apply_configuration(slot, id, configuration);
+        } else if let Some(entry) = self.begin_entry(now, slot, &value) {
             let Engine { store, clients, counts, .. } = self;
-            apply_batch(store, now, slot, &payload, requests, &mut |id, is_write, reply| {
+            entry.apply(store, now, &mut |id, is_write, reply| {
                 let client = clients.get(id.client_id);
                 let takes_replies =
                     client.is_some_and(|client| client.reply_bytes() < OUT_BYTES_REFUSE);
                 counts.reads_served += u64::from(takes_replies && !is_write);
                 let reply = if takes_replies || is_write { reply() } else { too_long() };
-                if may_answer(clients, id, is_write.then_some(slot)) {
-                    clients.complete(id, &reply);
-                }
+                note_write(clients, id, is_write.then_some(slot));
+                clients.complete(id, &reply);
             });
             self.measure_time(now);
         }
         self.end_slot(slot, began_us);
     }
 
-    /// Removes a chosen batch from those in flight. Returns its payload and its requests.
-    pub(super) fn begin_batch(&mut self, value: Value) -> Option<(Bytes, Vec<ProposedRequest>)> {
-        let Value::Batch { id, payload } = value else { return None };
-        let requests = self.proposals.remove(id).map(|batch| {
-            let took_us = self.clients.now_us.saturating_sub(batch.proposed_us);
-            self.counts.committed.push((took_us, batch.requests.len() as u32));
-            batch.requests
-        });
-        Some((payload, requests.unwrap_or_default()))
+    fn apply_configuration(&mut self, slot: Slot, id: BatchId, configuration: Configuration) {
+        let number = configuration.number;
+        self.outcomes.push((id, ProposalOutcome::Chosen { number, slot }));
+        if !self.can_apply_by(&configuration) {
+            return;
+        }
+        self.store.set_version(configuration.store_version);
+        let lowest = Ballot { configuration: number, ..Ballot::ZERO };
+        rule!(ConfigurationEndsOlderBallots, self.store.order.enter(lowest));
+        if configuration.removed.contains(&self.replica.id()) {
+            self.refuse_batches_after_removal();
+        }
+        self.unapplied.configuration = configuration;
+    }
+
+    /// Decides which batches of a chosen value are executed (`store/order.rs`). Returns `None` if
+    /// the value is no entry with batches or a time stamp, or if it is void.
+    pub(super) fn begin_entry(
+        &mut self,
+        now: Now,
+        slot: Slot,
+        value: &Value,
+    ) -> Option<ValidEntry> {
+        let Value::Batch { payload, .. } = value else { return None };
+        let entry = Entry::read(payload)
+            .unwrap_or_else(|error| panic!("slot {slot} cannot be applied: {error}"));
+        let has_new_leader = entry.head.ballot > self.store.order.ballot();
+        if !self.store.order.enter(entry.head.ballot) {
+            self.counts.entries_void += 1;
+            return None;
+        }
+        if has_new_leader {
+            self.restart_reads();
+            self.own.progress_us = now.mono_us;
+        }
+        let mut batches = SmallVec::new();
+        for batch in entry.batches() {
+            if self.store.order.take(batch.name) {
+                let requests = self.take_executed(now, batch.name);
+                batches.push((batch, requests));
+            } else {
+                self.counts.batches_void += 1;
+            }
+        }
+        if self.serves_as_leader() {
+            // All nodes wait for the first entry of a leader. The reads of any node may wait for a
+            // time mark.
+            let to_report = &mut self.leading.to_report;
+            match has_new_leader || batches.is_empty() {
+                true => to_report.extend(self.replica.configuration().members.keys()),
+                false => to_report.extend(entry.batches().map(|batch| batch.name.node)),
+            }
+        }
+        Some(ValidEntry { slot, head: entry.head, batches })
     }
 
     /// Called when the store has applied `slot`. `began_us` is the start time, if it was measured.
@@ -181,55 +242,59 @@ impl Engine {
 /// reply to a read need not be created.
 type Answer<'a> = dyn FnMut(RequestId, bool, &mut dyn FnMut() -> Reply) + 'a;
 
-/// Applies a batch, and calls `answer` for each request. A read sees only earlier commands.
-#[cfg_attr(
-    not(feature = "mutants"),
-    expect(unused_variables, reason = "only tests that break a rule use `now`")
-)]
-pub(super) fn apply_batch(
+impl ValidEntry {
+    /// Executes the commands, and calls `answer` for each request of this node.
+    #[cfg_attr(
+        not(feature = "mutants"),
+        expect(unused_variables, reason = "only tests that break a rule use `now`")
+    )]
+    pub(super) fn apply(self, store: &mut Store, now: Now, answer: &mut Answer<'_>) {
+        let ValidEntry { slot, head, batches } = self;
+        let log_time_ms = head.stamp_ms.max(rule!(LogTimeNeverGoesBack, store.time_ms()));
+        let time_ms = rule!(ApplyUsesLogTime, log_time_ms, instead_of = now.wall_ms);
+        let applying = Applying { slot: slot.0, time_ms, seed: head.seed };
+        store.set_behind_ms(head.behind_ms);
+        store.set_limits(head.limits);
+        store.mark_time(applying);
+        for (batch, requests) in batches {
+            apply_batch(store, applying, &batch, requests, answer);
+        }
+    }
+}
+
+/// Executes the commands of a batch, and the reads between them.
+fn apply_batch(
     store: &mut Store,
-    now: Now,
-    slot: Slot,
-    payload: &[u8],
-    requests: Vec<ProposedRequest>,
+    applying: Applying,
+    batch: &Batch,
+    requests: Vec<BatchedRequest>,
     answer: &mut Answer<'_>,
 ) {
-    let mut batch = Batch::read(payload).unwrap_or_else(|error| cannot_apply(slot, &error));
-    let log_time_ms = batch.stamp_ms.max(rule!(LogTimeNeverGoesBack, store.time_ms()));
-    let time_ms = rule!(ApplyUsesLogTime, log_time_ms, instead_of = now.wall_ms);
-    let applying = Applying { slot: slot.0, time_ms, seed: batch.seed };
-    store.set_behind_ms(batch.behind_ms);
-    store.set_limits(batch.limits);
-    store.mark_time(applying);
-    let is_read = |request: &ProposedRequest| matches!(request.kind, RequestKind::Read(_));
-    let mut requests = requests.into_iter().peekable();
-    let mut argv = Vec::new();
+    let is_read = |request: &BatchedRequest| matches!(request.kind, RequestKind::Read(_));
+    let (mut requests, mut commands) = (requests.into_iter().peekable(), batch.commands());
     loop {
-        while let Some(ProposedRequest { id, kind: RequestKind::Read(read), .. }) =
+        while let Some(BatchedRequest { id, kind: RequestKind::Read(read) }) =
             requests.next_if(is_read)
         {
             answer(id, false, &mut || read_in_batch(store, applying, &read.arguments));
         }
-        if !batch.next_command(&mut argv).unwrap_or_else(|error| cannot_apply(slot, &error)) {
-            break;
-        }
-        let reply = store.apply_for(applying, &argv, requests.peek().is_some());
-        if let Some(ProposedRequest { id, kind, .. }) = requests.next() {
-            let mut reply = Some(match kind {
-                RequestKind::Exec(exec) => exec.reply(reply),
-                RequestKind::Write | RequestKind::Read(_) => reply,
-            });
-            answer(id, true, &mut || reply.take().expect("the reply is taken once"));
-        }
+        let Some(argv) = commands.next() else { break };
+        let request = requests.next();
+        // The leader has refused a command without arguments.
+        let reply = (!argv.is_empty()).then(|| store.apply_for(applying, &argv, request.is_some()));
+        let Some(BatchedRequest { id, kind }) = request else { continue };
+        let mut reply = Some(match (kind, reply) {
+            (RequestKind::Exec(exec), Some(reply)) => exec.reply(reply),
+            (RequestKind::Exec(_), None) => Transaction::discarded(DISK_IS_FULL),
+            (_, reply) => reply.unwrap_or_else(|| Reply::error(DISK_IS_FULL)),
+        });
+        answer(id, true, &mut || reply.take().expect("the reply is taken once"));
     }
     assert!(
         requests.next().is_none(),
-        "slot {slot} has fewer commands than requests that wait for their replies"
+        "slot {} has fewer commands than requests that wait for their replies",
+        applying.slot
     );
-}
-
-fn cannot_apply(slot: Slot, error: &BatchError) -> ! {
-    panic!("slot {slot} cannot be applied: {error}")
 }
 
 fn read_in_batch(store: &Store, applying: Applying, arguments: &Arguments) -> Reply {
@@ -238,15 +303,9 @@ fn read_in_batch(store: &Store, applying: Applying, arguments: &Arguments) -> Re
     reply.expect("a read that uses log time never returns `PastDeadline`")
 }
 
-/// Returns true if the client may get the reply to an applied request. If an earlier request of the
-/// connection was not executed, closes the connection and returns false. `written_in` is the slot
-/// of a write, and `None` for a read.
-pub(super) fn may_answer(clients: &mut Clients, id: RequestId, written_in: Option<Slot>) -> bool {
-    let Some(client) = clients.get_mut(id.client_id) else { return false };
-    client.last_write_slot = written_in.map_or(client.last_write_slot, |slot| slot.0);
-    let is_behind_lost = client.has_lost_before(id.sequence);
-    if is_behind_lost {
-        clients.close_with_unknown_outcome(id.client_id);
+/// Stores the slot of a client's write, for `WAIT`. `written_in` is `None` for a read.
+pub(super) fn note_write(clients: &mut Clients, id: RequestId, written_in: Option<Slot>) {
+    if let (Some(client), Some(slot)) = (clients.get_mut(id.client_id), written_in) {
+        client.last_write_slot = slot.0;
     }
-    !is_behind_lost
 }

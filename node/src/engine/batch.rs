@@ -1,45 +1,39 @@
-//! The payload of a slot. It contains:
-//! - a time stamp, and how many milliseconds the time stamps in the log are behind wall time
-//!   (`clock.rs`),
-//! - a seed for commands that need random numbers,
-//! - the limits for the data, which the commands must not exceed (`store/limits.rs`),
-//! - the commands of clients, in the order in which they are applied.
+//! A batch: the commands that one node has collected from its clients, in the order in which they
+//! are applied. The leader puts batches into log entries (`entry.rs`).
 //!
-//! The crate `paxos` treats the payload as plain bytes.
-//!
-//! Layout of the payload, with little-endian numbers: version u8, stamp_ms u64, behind_ms u64, seed
-//! u64, data_bytes_max u64, value_bytes_max u64, steps u32, command count u32. Then for each
-//! command: argument count u32, and for each argument its length u32 and its bytes.
+//! Layout, with little-endian numbers: the name as node u32, start u64, nonce u64 and number u64;
+//! steps u32; command count u32; length of the commands u32. Then for each command: argument count
+//! u32, and for each argument its length u32 and its bytes. A command without arguments stands for
+//! a command that the leader has refused, because disks are full.
 //!
 //! **Steps** are a unit for the work of applying a batch: about half a microsecond on a slow core.
 //! Each argument counts as one step, and so do every 256 bytes. Some commands count as more,
-//! because their work depends on the store: `APPEND` of one byte may copy a long value. The leader
-//! writes the number of steps into the batch, so that all nodes use the same number.
+//! because their work depends on the store: `APPEND` of one byte may copy a long value.
 
 use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut, Bytes};
-use paxos::Value;
+use paxos::NodeId;
 
 use super::arguments::{
     Arguments, LONG_BYTES, Part, copy_parts, length, payload_bytes, put_argument, take_argument,
 };
 use super::clients::Call;
 use crate::command::Transaction;
-use crate::store::Limits;
+use crate::resp::Argv;
+use crate::store::{BatchName, ProcessId};
 
-const VERSION: u8 = 2;
-/// A payload of up to this size is copied, to free the larger buffer in which it was built.
-const SMALL_BYTES_MAX: usize = 16 << 10;
-const HEADER_LEN: usize = 1 + 5 * 8 + 2 * 4;
+/// A batch of this size takes no more requests.
+pub(super) const BATCH_BYTES_MAX: usize = 1 << 20;
+/// A batch takes no more requests when applying it needs this many steps.
+pub(super) const BATCH_STEPS_MAX: usize = 2 * 1024;
+pub(super) const STEP_BYTES: usize = 256;
+const HEADER_LEN: usize = 4 + 3 * 8 + 3 * 4;
 
 #[derive(Debug)]
 pub struct BatchBuilder {
-    /// How many milliseconds the leader's time stamps are behind wall time.
-    pub behind_ms: u64,
-    pub limits: Limits,
     bytes: Vec<u8>,
-    /// The rest of the payload, from the first arguments that are not copied yet. Copying several
+    /// The rest of the batch, from the first arguments that are not copied yet. Copying several
     /// MB takes milliseconds, so [`BatchBuilder::copy_more`] copies them into `bytes` in several
     /// parts.
     uncopied: VecDeque<Part>,
@@ -59,8 +53,6 @@ impl Default for BatchBuilder {
         let mut bytes = Vec::with_capacity(1024);
         bytes.resize(HEADER_LEN, 0);
         BatchBuilder {
-            behind_ms: 0,
-            limits: Limits::default(),
             bytes,
             uncopied: VecDeque::new(),
             after_uncopied: Vec::new(),
@@ -88,7 +80,7 @@ impl BatchBuilder {
     }
 
     /// Adds a command whose arguments are in `parts`. Long parts are not copied now, but later.
-    /// `arguments_bytes` is the size of the arguments in the payload.
+    /// `arguments_bytes` is the size of the arguments in the batch.
     pub fn push_parts(
         &mut self,
         parts: Vec<Arguments>,
@@ -109,13 +101,13 @@ impl BatchBuilder {
         self.command_count += 1;
         self.argument_count += argument_count;
         self.len_bytes += size_of::<u32>() + arguments_bytes;
-        // Reserve the memory for the whole payload, so that the buffer does not have to grow and
+        // Reserve the memory for the whole batch, so that the buffer does not have to grow and
         // move again.
         self.bytes.reserve(self.len_bytes - self.bytes.len());
         self.end().put_u32_le(length(argument_count));
     }
 
-    /// Returns the buffer that holds the end of the payload.
+    /// Returns the buffer that holds the end of the batch.
     fn end(&mut self) -> &mut Vec<u8> {
         if self.uncopied.is_empty() { &mut self.bytes } else { &mut self.after_uncopied }
     }
@@ -154,106 +146,81 @@ impl BatchBuilder {
         self.more_steps += steps;
     }
 
-    /// Returns the payload. Commands that need random numbers derive them from `seed`.
-    pub fn finish(mut self, stamp_ms: u64, seed: u64) -> Bytes {
+    pub fn finish(mut self, name: BatchName) -> Batch {
         self.copy_more(usize::MAX);
         let steps = u32::try_from(self.steps()).unwrap_or(u32::MAX);
         let mut header = &mut self.bytes[..HEADER_LEN];
-        header.put_u8(VERSION);
-        header.put_u64_le(stamp_ms);
-        header.put_u64_le(self.behind_ms);
-        header.put_u64_le(seed);
-        header.put_u64_le(self.limits.data_bytes_max);
-        header.put_u64_le(self.limits.value_bytes_max);
+        header.put_u32_le(name.node.0);
+        header.put_u64_le(name.process.start);
+        header.put_u64_le(name.process.nonce);
+        header.put_u64_le(name.number);
         header.put_u32_le(steps);
         header.put_u32_le(self.command_count);
-        // The log keeps the payload for a long time. So copy a small one, because its buffer may be
-        // much larger.
-        match self.bytes.len() {
-            ..=SMALL_BYTES_MAX => Bytes::copy_from_slice(&self.bytes),
-            _ => self.bytes.into(),
-        }
+        header.put_u32_le(length(self.len_bytes - HEADER_LEN));
+        Batch::take(&mut self.bytes.into()).expect("the header has the length of the commands")
     }
 }
 
-#[derive(Debug)]
-pub struct Batch<'a> {
-    pub stamp_ms: u64,
-    pub behind_ms: u64,
-    pub limits: Limits,
-    pub seed: u64,
-    pub steps: u32,
-    pub command_count: u32,
-    rest: &'a [u8],
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Batch {
+    pub name: BatchName,
+    pub steps: usize,
+    pub command_count: usize,
+    /// The encoded batch, with its header.
+    bytes: Bytes,
 }
 
-#[derive(Debug, thiserror::Error, PartialEq, Eq)]
-pub enum BatchError {
-    #[error(
-        "the log entry has format version {0}, but this release reads only version {VERSION}: \
-         upgrade this node"
-    )]
-    Version(u8),
-    #[error("the log entry ends in the middle of a command")]
-    Truncated,
-}
-
-impl<'a> Batch<'a> {
-    pub fn read(payload: &'a [u8]) -> Result<Batch<'a>, BatchError> {
-        let (mut header, rest) =
-            payload.split_at_checked(HEADER_LEN).ok_or(BatchError::Truncated)?;
-        match header.get_u8() {
-            VERSION => Ok(Batch {
-                stamp_ms: header.get_u64_le(),
-                behind_ms: header.get_u64_le(),
-                seed: header.get_u64_le(),
-                limits: Limits {
-                    data_bytes_max: header.get_u64_le(),
-                    value_bytes_max: header.get_u64_le(),
-                },
-                steps: header.get_u32_le(),
-                command_count: header.get_u32_le(),
-                rest,
-            }),
-            version => Err(BatchError::Version(version)),
-        }
+impl Batch {
+    /// Removes the first batch from `input`. Returns `None` if there is no complete one.
+    pub fn take(input: &mut Bytes) -> Option<Batch> {
+        let mut header = input.get(..HEADER_LEN)?;
+        let name = BatchName {
+            node: NodeId(header.get_u32_le()),
+            process: ProcessId { start: header.get_u64_le(), nonce: header.get_u64_le() },
+            number: header.get_u64_le(),
+        };
+        let [steps, command_count, commands_bytes] = [(); 3].map(|()| header.get_u32_le() as usize);
+        let len_bytes = HEADER_LEN + commands_bytes;
+        let bytes = (len_bytes <= input.len()).then(|| input.split_to(len_bytes))?;
+        Some(Batch { name, steps, command_count, bytes })
     }
 
-    /// Puts the arguments of the next command into `argv`. Returns false if there is none.
-    pub fn next_command(&mut self, argv: &mut Vec<&'a [u8]>) -> Result<bool, BatchError> {
-        argv.clear();
-        if self.command_count == 0 {
-            return Ok(false);
-        }
-        self.command_count -= 1;
-        let argument_count = self.rest.try_get_u32_le().map_err(|_| BatchError::Truncated)?;
-        for _ in 0..argument_count {
-            argv.push(take_argument(&mut self.rest).ok_or(BatchError::Truncated)?);
-        }
-        Ok(true)
+    pub fn len_bytes(&self) -> usize {
+        self.bytes.len()
     }
-}
 
-pub const STEP_BYTES: usize = 256;
+    pub fn into_bytes(self) -> Bytes {
+        self.bytes
+    }
 
-/// Whether applying this value could add data. Also true for an invalid payload.
-pub fn may_grow(value: &Value) -> bool {
-    let Value::Batch { payload, .. } = value else { return false };
-    let Ok(mut batch) = Batch::read(payload) else { return true };
-    let mut argv = Vec::new();
-    loop {
-        match batch.next_command(&mut argv) {
-            Ok(false) => return false,
-            Ok(true) if !command_may_grow(&argv) => {}
-            Ok(true) | Err(_) => return true,
+    /// Returns the arguments of each command. Ends at an incomplete command, so that all nodes
+    /// treat even a wrong batch alike.
+    pub fn commands(&self) -> impl Iterator<Item = Argv<'_>> {
+        let mut rest = &self.bytes[HEADER_LEN..];
+        std::iter::from_fn(move || {
+            let argument_count = rest.try_get_u32_le().ok()?;
+            (0..argument_count).map(|_| take_argument(&mut rest)).collect()
+        })
+    }
+
+    /// Returns this batch with all commands refused that could add data.
+    pub(super) fn without_growth(self) -> Batch {
+        if !self.commands().any(|argv| command_may_grow(&argv)) {
+            return self;
         }
+        let mut builder = BatchBuilder::default();
+        for argv in self.commands() {
+            builder.push(if command_may_grow(&argv) { &[] } else { &argv[..] });
+        }
+        builder.add_steps(self.steps.saturating_sub(builder.steps()));
+        builder.finish(self.name)
     }
 }
 
 /// Returns true if this command of a log entry could add data. When a disk is full, the leader and
 /// the followers use this same test to refuse such commands. Otherwise the leader could propose an
 /// entry that is never accepted, and each new leader would propose it again.
-fn command_may_grow(argv: &[&[u8]]) -> bool {
+pub(super) fn command_may_grow(argv: &[&[u8]]) -> bool {
     // An unknown command only gets an error reply.
     let may_grow = |argv: &[&[u8]]| Call::of(argv).is_ok_and(Call::may_grow);
     match Transaction::read(argv) {
@@ -284,30 +251,7 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn a_batch_reads_back_as_it_was_written(
-            commands in prop::collection::vec(
-                prop::collection::vec(prop::collection::vec(any::<u8>(), 0..20), 1..5), 0..8),
-            stamp_ms: u64, behind_ms: u64, seed: u64, data_bytes_max: u64, value_bytes_max: u64,
-        ) {
-            let limits = Limits { data_bytes_max, value_bytes_max };
-            let mut builder = BatchBuilder { behind_ms, limits, ..BatchBuilder::default() };
-            for argv in &commands {
-                builder.push(argv);
-            }
-            let payload = builder.finish(stamp_ms, seed);
-            let mut batch = Batch::read(&payload).expect("our own bytes");
-            prop_assert_eq!((batch.stamp_ms, batch.behind_ms), (stamp_ms, behind_ms));
-            prop_assert_eq!((batch.seed, batch.limits), (seed, limits));
-            let mut argv = Vec::new();
-            for expected in &commands {
-                prop_assert!(batch.next_command(&mut argv).expect("our own bytes"));
-                prop_assert_eq!(&argv, expected);
-            }
-            prop_assert!(!batch.next_command(&mut argv).expect("our own bytes"));
-        }
-
-        /// Long arguments, and many arguments, are copied in several parts. The payload must be the
+        /// Long arguments, and many arguments, are copied in several parts. The batch must be the
         /// same as with one copy.
         #[test]
         fn a_batch_is_the_same_if_it_is_copied_in_parts(
@@ -338,15 +282,8 @@ mod tests {
             let sums = commands.iter().map(|lengths| lengths.iter().sum::<usize>());
             let later_bytes: usize = sums.filter(|bytes| *bytes > LONG_BYTES).sum();
             prop_assert!((parts + 1) * (part_bytes + LONG_BYTES) >= later_bytes);
-            prop_assert_eq!(in_parts.finish(1, 2), at_once.finish(1, 2));
-        }
-
-        #[test]
-        fn arbitrary_bytes_never_panic(payload in prop::collection::vec(any::<u8>(), 0..200)) {
-            let mut argv = Vec::new();
-            if let Ok(mut batch) = Batch::read(&payload) {
-                while let Ok(true) = batch.next_command(&mut argv) {}
-            }
+            let name = BatchName::default();
+            prop_assert_eq!(in_parts.finish(name), at_once.finish(name));
         }
     }
 }

@@ -2,32 +2,26 @@
 //! and the replies in the order of the requests. The rules are:
 //! - Replies are sent in the order of the requests (PITFALLS 36).
 //! - If a request has to wait, all later requests of its connection wait too (PITFALLS 110).
-//! - If a request was not executed, later requests of its connection are refused too, or the
-//!   connection is closed (`lost_batches.rs`).
+//! - If a request is refused because it has waited too long, the later requests that wait behind it
+//!   are refused too.
 //! - The node stops reading from a connection that has too many or too large requests, and from all
 //!   connections if they take too much memory together (`memory_limit.rs`).
 
 mod call;
 mod memory_limit;
-mod relay_frames;
 mod replies;
 
 use std::collections::{HashMap, VecDeque};
 
-use super::ProposedRequest;
-use super::arguments::Arguments;
 use super::transactions::{Exec, Queue, Watches};
-use crate::command::{self, ConnectionState, Port, Spec};
+use crate::command::ConnectionState;
 use crate::metrics::{Code, Op};
-use crate::resp::{Argv, Reply};
+use crate::resp::Reply;
 
 pub use call::{Call, OwnedCommand};
 pub use memory_limit::Evicted;
 use memory_limit::{ClientMemory, MemoryLimit};
-pub use relay_frames::{
-    PassedOn, RelayAnswer, request_frame, take_answer, take_frame, take_request,
-};
-pub use replies::{Encoded, Format, Stage};
+pub use replies::{Encoded, Stage};
 use replies::{Pending, ReplyQueue};
 
 /// Identifies one connection. An id is not used again while the process runs.
@@ -53,9 +47,8 @@ pub struct HeldRequest {
 
 #[derive(Clone, Debug)]
 pub enum ClientRequest {
-    /// A command that reads or writes keys.
+    /// A command that reads, writes or watches keys.
     Command(OwnedCommand),
-    Watch(Arguments),
     /// `UNWATCH`, or another command that ends the watching of keys, with its reply.
     Unwatch(Reply),
     Exec(Box<Exec>),
@@ -70,31 +63,8 @@ impl ClientRequest {
     pub fn len_bytes(&self) -> usize {
         match self {
             ClientRequest::Command(command) => command.arguments.buffer().len() + ARGUMENT_BYTES,
-            ClientRequest::Watch(keys) => request_bytes(&keys.slices()),
             ClientRequest::Unwatch(_) => ARGUMENT_BYTES,
             ClientRequest::Exec(exec) => exec.queue.bytes + ARGUMENT_BYTES,
-        }
-    }
-
-    pub fn may_write(&self) -> bool {
-        match self {
-            ClientRequest::Command(command) => {
-                // The name of a command has at most two words.
-                let name: Argv<'_> = command.arguments.iter().take(2).collect();
-                command::find(&name).is_ok_and(Spec::is_write)
-            }
-            ClientRequest::Exec(_) => true,
-            ClientRequest::Watch(_) | ClientRequest::Unwatch(_) => false,
-        }
-    }
-
-    /// Hash slot of the first key; 0 if there is none.
-    pub fn hash_slot(&self) -> u16 {
-        match self {
-            ClientRequest::Command(command) => command.call(&command.first_arguments()).hash_slot(),
-            ClientRequest::Watch(keys) => keys.iter().next().map_or(0, command::hash_slot),
-            ClientRequest::Unwatch(_) => 0,
-            ClientRequest::Exec(exec) => exec.hash_slot(),
         }
     }
 }
@@ -113,18 +83,8 @@ pub struct Client {
     /// The commands that the client has sent since `MULTI`. `None` outside a transaction.
     pub queue: Option<Queue>,
     pub watches: Watches,
-    /// Requests of a Redis client without cluster support that the leader has not answered yet.
-    pub passed_on: PassedOn,
-    /// Whether this node has refused a request from another node as not executed. It then ignores
-    /// all later requests of the connection, because the other node sends them to the next leader.
-    pub has_refused: bool,
-    /// Slot of the client's last write; 0 before its first write. `u64::MAX` if the write was
-    /// passed on to another node, because this node does not know its slot.
+    /// Slot of the client's last write; 0 before its first write.
     pub last_write_slot: u64,
-    /// Requests that were not executed, because another value was chosen in the slot of their
-    /// batch. They get errors when it is certain that no later write of the connection will be
-    /// executed. Until then, new requests are refused too.
-    pub(super) lost: Vec<ProposedRequest>,
     held: VecDeque<HeldRequest>,
     memory: ClientMemory,
     /// Whether to close the connection when the replies that are ready have been sent.
@@ -158,11 +118,6 @@ const STRANGER_OUT_BYTES_PAUSE: usize = 16 << 10;
 pub(super) const OUT_BYTES_REFUSE: usize = OUT_BYTES_PAUSE + VALUES_MAX as usize * LONG_REPLY_BYTES;
 
 impl Client {
-    /// Returns true if a request before `sequence` was not executed, and still waits for its error.
-    pub fn has_lost_before(&self, sequence: Sequence) -> bool {
-        self.lost.first().is_some_and(|lost| lost.id.sequence < sequence)
-    }
-
     pub fn has_held(&self) -> bool {
         !self.held.is_empty()
     }
@@ -172,8 +127,8 @@ impl Client {
         self.reply_bytes() < self.out_bytes_pause()
     }
 
-    /// Like `takes_replies`, for one request. Replies that wait for the reply to this request do not
-    /// count, because the client cannot read them yet.
+    /// Like `takes_replies`, for one request. Replies that wait for the reply to this request do
+    /// not count, because the client cannot read them yet.
     pub fn takes_reply_to(&self, sequence: Sequence) -> bool {
         let is_first = self.is_first(sequence);
         let bytes = if is_first { self.ready_bytes() } else { self.reply_bytes() };
@@ -230,7 +185,7 @@ impl Clients {
         id
     }
 
-    /// Removes a connection. Proposed requests may still be executed, without a reply.
+    /// Removes a connection. Its requests in batches may still be executed, without a reply.
     pub fn close(&mut self, id: ClientId) {
         if let Some(client) = self.by_id.remove(&id) {
             self.budget.count(client.memory.counted_bytes, 0);
@@ -258,8 +213,8 @@ impl Clients {
 
     pub fn complete(&mut self, id: RequestId, reply: &Reply) {
         self.finish(id, code_of(reply), |client| {
-            let format = client.format(id.sequence);
-            client.complete(id.sequence, |out| format.put(out, reply))
+            let protocol = client.protocol(id.sequence);
+            client.complete(id.sequence, |out| reply.encode(protocol, out))
         });
     }
 
@@ -267,24 +222,9 @@ impl Clients {
         self.finish(id, reply.code, |client| client.complete_encoded(id.sequence, reply.bytes));
     }
 
-    /// Reports that a request was not executed. A client gets `reply`. A node that has passed the
-    /// request on gets only "not executed", and sends the request to the next leader.
-    pub fn redirect(&mut self, id: RequestId, reply: &Reply) {
-        let client = self.get(id.client_id);
-        if client.is_none_or(|client| client.connection.port != Port::Relay) {
-            return self.complete(id, reply);
-        }
-        self.finish(id, code_of(reply), |client| {
-            client.has_refused = true;
-            client.complete(id.sequence, relay_frames::put_not_executed)
-        });
-    }
-
     /// Sends a part of the reply to `id`, which must be the oldest unanswered request of its
     /// connection.
-    pub fn reply_part(&mut self, id: RequestId, part: Vec<u8>, is_last: bool) {
-        let Some(client) = self.get(id.client_id) else { return };
-        let bytes = client.format(id.sequence).part(part, is_last);
+    pub fn reply_part(&mut self, id: RequestId, bytes: Vec<u8>, is_last: bool) {
         if is_last {
             self.complete_encoded(id, Encoded { code: Code::Ok, bytes });
         } else {
@@ -297,11 +237,9 @@ impl Clients {
         let finished = self.change(id.client_id, |client| {
             let &Pending { op, arrived_us, .. } = client.unanswered(id.sequence);
             complete(client);
-            let took_us = now_us.saturating_sub(arrived_us);
-            // Do not count a request that another node has passed on, because that node counts it.
-            (client.connection.port != Port::Relay).then_some(Finished { op, code, took_us })
+            Finished { op, code, took_us: now_us.saturating_sub(arrived_us) }
         });
-        self.finished.extend(finished.flatten());
+        self.finished.extend(finished);
         self.budget.since_us = self.budget.since_us.map(|_| now_us);
     }
 
@@ -368,7 +306,7 @@ impl Clients {
     }
 
     /// Adds a request that has to wait. The waiting requests of a connection stay in the order of
-    /// arrival. So a request that returns from an unproposed batch comes before newer requests.
+    /// arrival. So a read that has to begin again comes before newer requests.
     pub fn hold(&mut self, held: HeldRequest) {
         let client_id = held.id.client_id;
         let Some(client) = self.by_id.get_mut(&client_id) else { return };

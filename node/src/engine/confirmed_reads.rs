@@ -4,9 +4,10 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use paxos::{Now, Slot};
+use paxos::Slot;
 
 use super::clients::{Client, ClientId, Clients};
+use super::transactions::is_watch;
 use super::{Engine, IterationBudget, WaitingRead};
 use crate::command::Handler;
 use crate::resp::Reply;
@@ -29,7 +30,7 @@ pub(super) struct ConfirmedReads {
     /// Connections that wait until their client reads earlier replies. Each tick retries them.
     pub(super) set_aside: VecDeque<ClientId>,
     /// Connections whose next read needs a newer time stamp in the log: see
-    /// [`WaitingRead::after_ms`].
+    /// [`WaitingRead::retry_after`].
     past_deadline: VecDeque<ClientId>,
     /// Connections whose next read is a search through all keys (`searches.rs`).
     searching: VecDeque<ClientId>,
@@ -103,11 +104,16 @@ impl ConfirmedReads {
         read
     }
 
-    /// Makes `read` the next read of its connection again. It waits until log time has reached
-    /// `after_ms`. Later reads wait behind it, so that they see no older data.
-    pub(super) fn put_back(&mut self, mut read: WaitingRead, after_ms: u64) {
-        read.after_ms = Some(after_ms);
+    /// Makes `read` the next read of its connection again. It waits until the slot `next` is
+    /// applied. Later reads wait behind it, so that they see no older data.
+    pub(super) fn put_back(&mut self, mut read: WaitingRead, next: Slot) {
+        read.retry_after = Some(next);
         self.reads_of(read.id.client_id).push_front(read);
+    }
+
+    /// Returns the first read of each connection that waits for a new time stamp.
+    pub(super) fn past_deadline(&self) -> impl Iterator<Item = &WaitingRead> {
+        self.past_deadline.iter().filter_map(|id| self.reads.get(id)?.front())
     }
 
     #[cfg(test)]
@@ -128,12 +134,7 @@ impl ConfirmedReads {
 
 impl WaitingRead {
     pub(super) fn serve(&self, store: &Store, reading: Reading) -> Result<Reply, PastDeadline> {
-        store.read(self.reading(reading), &self.command.arguments.slices())
-    }
-
-    /// Returns `reading` with `after_ms` as its clock, if `after_ms` is set.
-    pub(super) fn reading(&self, reading: Reading) -> Reading {
-        Reading { clock_ms: self.after_ms.unwrap_or(reading.clock_ms), ..reading }
+        store.read(reading, &self.command.arguments.slices())
     }
 
     /// Whether this read takes too long for the event loop.
@@ -147,34 +148,35 @@ impl WaitingRead {
 impl Engine {
     /// Serves confirmed reads, up to the limit for one iteration of the event loop. The others stay
     /// confirmed and are served later. Returns false if no read was served.
-    pub(super) fn serve_confirmed(&mut self, now: Now, budget: &mut IterationBudget) -> bool {
+    pub(super) fn serve_confirmed(&mut self, budget: &mut IterationBudget) -> bool {
         if self.reads.confirmed.ready.is_empty() || self.has_lent_store() {
             return false;
         }
         let bytes_before = budget.reply_bytes;
-        let reading = self.reading(now);
         while budget.reply_bytes > 0
             && let Some(client_id) = self.reads.confirmed.ready.pop_front()
         {
-            self.serve_connection(reading, client_id, budget);
+            self.serve_connection(client_id, budget);
         }
         budget.reply_bytes < bytes_before
     }
 
     /// Serves the reads of one connection, until its turn ends or its next read has to wait.
-    fn serve_connection(&mut self, reading: Reading, id: ClientId, budget: &mut IterationBudget) {
+    fn serve_connection(&mut self, id: ClientId, budget: &mut IterationBudget) {
         let mut reads = self.reads.confirmed.reads.remove(&id).unwrap_or_default();
         let mut turn_bytes = TURN_BYTES;
         while let Some(mut read) = reads.pop_front() {
             let Some(client) = self.clients.get(id) else { return };
             let (before, takes_reply) =
                 (client.reply_bytes(), client.takes_reply_to(read.id.sequence));
-            if read.after_ms.is_some_and(|after_ms| after_ms > self.store.time_ms()) {
-                reads.push_front(read);
-                return self.wait_for_time_mark(id, reads);
+            let needs_mark = read.retry_after == Some(self.first_unapplied());
+            if needs_mark {
+                self.want_mark();
             }
             let confirmed = &mut self.reads.confirmed;
-            let waits_in = if turn_bytes == 0 || budget.reply_bytes == 0 {
+            let waits_in = if needs_mark {
+                Some(&mut confirmed.past_deadline)
+            } else if turn_bytes == 0 || budget.reply_bytes == 0 {
                 Some(&mut confirmed.ready)
             } else if !takes_reply {
                 Some(&mut confirmed.set_aside)
@@ -195,12 +197,12 @@ impl Engine {
             }
             let is_slow = read.spec.is_slow;
             let argument_count = read.command.arguments.iter().skip(1).count().max(1);
-            if let Ok(reply) = read.serve(&self.store, reading) {
-                self.counts.add_read(read.path);
-                self.clients.complete(read.id, &reply);
-            } else {
-                read.after_ms = Some(reading.clock_ms);
-                reads.push_front(read);
+            match self.serve_read(&read) {
+                Ok(reply) => self.clients.complete(read.id, &reply),
+                Err(PastDeadline { .. }) => {
+                    read.retry_after = Some(self.first_unapplied());
+                    reads.push_front(read);
+                }
             }
             let after = self.clients.get(id).map_or(before, Client::reply_bytes);
             let spent = after.saturating_sub(before) + ARGUMENT_READ_BYTES * argument_count;
@@ -210,23 +212,11 @@ impl Engine {
         }
     }
 
-    /// Lets the reads of one connection wait for a new time stamp in the log. The first read needs
-    /// it, because a key has expired by the leader's clock, but not by log time. The later reads
-    /// wait too, because they must not see older data than the first one.
-    fn wait_for_time_mark(&mut self, id: ClientId, reads: VecDeque<WaitingRead>) {
-        if !self.serves_as_leader() {
-            // Only a leader can write a new time stamp, so the next leader must serve these reads,
-            // and the later reads of this connection.
-            let confirmed = &mut self.reads.confirmed;
-            let (later, others): (VecDeque<_>, VecDeque<_>) = std::mem::take(&mut confirmed.after)
-                .into_iter()
-                .partition(|(_, read)| read.id.client_id == id);
-            confirmed.after = others;
-            return self
-                .hold_reads(reads.into_iter().chain(later.into_iter().map(|(_, read)| read)));
+    fn serve_read(&mut self, read: &WaitingRead) -> Result<Reply, PastDeadline> {
+        let reading = self.reading(read);
+        if is_watch(read.spec) {
+            return self.watch(read.id.client_id, &read.command.arguments.slices()[1..], reading);
         }
-        self.want_mark();
-        self.reads.confirmed.past_deadline.push_back(id);
-        self.reads.confirmed.reads.insert(id, reads);
+        read.serve(&self.store, reading).inspect(|_| self.counts.add_read(read.path))
     }
 }

@@ -1,7 +1,7 @@
 //! Decides how much data clients may add, based on the memory and disk space of all nodes.
 //!
-//! The leader writes the lowest memory limit into each batch, and the store checks it at apply
-//! (`store/limits.rs`). If a disk or the memory is already full, the leader refuses writes that
+//! The leader writes the lowest memory limit into each entry, and the store checks it at apply
+//! (`store/limits.rs`). If a disk or the memory is already full, each node refuses writes that
 //! could add data at once, so that they do not fill the log.
 
 use paxos::Now;
@@ -12,7 +12,7 @@ use super::equal_hashes::{EQUAL_HASHES, some_keys};
 use crate::resp::Reply;
 use crate::store::{Limits, MemoryIsFull};
 
-const DISK_IS_FULL: &str = "OOM the disks of the leader or of too many followers are full: the \
+pub(super) const DISK_IS_FULL: &str = "OOM the disks of the leader or of too many followers are full: the \
      command was not executed. Delete keys, or free disk space on these nodes";
 const ANOTHER_MEMORY_IS_FULL: &str = "OOM another node has no memory for more data: the command was not \
      executed. Delete keys, or give that node more memory";
@@ -32,6 +32,8 @@ pub(super) struct DataLimit {
     of_others: Option<u64>,
     /// Whether the disk of this node is full, or the nodes with free disk space form no quorum.
     disks_are_full: bool,
+    /// Whether the leader of this follower reports that disks are full.
+    leader_refuses: bool,
     /// Whether `FLUSHALL` has removed keys whose memory is not freed yet.
     pub(super) reclaims: bool,
 }
@@ -58,6 +60,7 @@ impl Engine {
         self.replica.set_can_accept(can_accept);
         self.replica.set_full(full);
         self.data_limit.disks_are_full = full;
+        self.is_stuck_on_full_disk = full && !can_accept;
     }
 
     /// Whether writes that add data are refused because disks are full.
@@ -70,10 +73,12 @@ impl Engine {
         self.replica.set_data_bytes_max(self.data_bytes_max());
         self.data_limit.of_others = self.replica.data_bytes_max_of_others(now);
         self.data_limit.disks_are_full = self.replica.lacks_space(now);
+        self.data_limit.leader_refuses =
+            self.replica.leading().is_none() && self.replica.is_needed(now) == Some(true);
         self.data_limit.reclaims = self.store.reclaim(RECLAIM_RECORDS);
     }
 
-    /// Returns the limits for the next batch.
+    /// Returns the limits for the next entry.
     pub(super) fn limits(&self) -> Limits {
         let own = Some(self.data_bytes_max()).filter(|bytes| *bytes > 0);
         let data_bytes_max = own.into_iter().chain(self.data_limit.of_others).min().unwrap_or(0);
@@ -83,7 +88,7 @@ impl Engine {
     /// Returns the error text for writes that could add data, if a disk or the memory is full.
     pub(super) fn why_full(&self) -> Option<&'static str> {
         let bytes = self.store_figures().memory_bytes as u64;
-        if self.data_limit.disks_are_full {
+        if self.data_limit.disks_are_full || self.data_limit.leader_refuses {
             Some(DISK_IS_FULL)
         } else if (1..=bytes).contains(&self.data_bytes_max()) {
             Some(MemoryIsFull::TEXT)
@@ -101,8 +106,8 @@ impl Engine {
     /// Refuses a write that could add a key if very many other keys have the same hash. Clients can
     /// construct such keys. If there were 100 000, each access to one of them would delay all
     /// clients. Compares the keys only with those in the store. If there are many keys, checks only
-    /// some of them, which a client cannot predict. `equal_hashes.rs` compares the keys of a command
-    /// or transaction with each other.
+    /// some of them, which a client cannot predict. `equal_hashes.rs` compares the keys of a
+    /// command or transaction with each other.
     pub(super) fn check_hashes(&self, call: Call<'_>) -> Result<(), Reply> {
         let call = call.carried();
         let may_add = call.spec.may_add_key();

@@ -1,11 +1,12 @@
-//! Requests that wait for a leader, for free slots, or for an earlier request of their connection.
-//! If a waiting request is refused, the later ones of its connection are refused too.
+//! Requests that wait for a leader, for room in a batch, or for an earlier request of their
+//! connection. If a waiting request is refused, the later ones of its connection are refused too.
 
 use std::cmp::Reverse;
 
 use paxos::Now;
 
 use super::clients::{ClientRequest, HeldRequest, Stage};
+use super::transactions::is_watch;
 use super::{Engine, IterationBudget, WaitingRead};
 use crate::resp::Reply;
 
@@ -16,27 +17,25 @@ const RETRY_BYTES: usize = 1024;
 /// arguments were checked.
 const FAILED_RETRY_MAX: usize = 32;
 
+pub(super) const REMOVED: &str =
+    "CLUSTERDOWN This node was removed from the cluster, the command was not executed";
+
 impl Engine {
     /// Tries to accept the waiting requests, one connection after the other.
     pub(super) fn retry_held(&mut self, now: Now, budget: &mut IterationBudget) {
         let mut is_any_taken = false;
         for _ in 0..self.clients.holding_count() {
-            if budget.retries == 0 || self.proposals.is_full() {
+            if budget.retries == 0 || self.batch_is_full() {
                 break;
             }
             let Some((client_id, mut requests)) = self.clients.take_next_held() else { break };
             while budget.retries > 0
                 && let Some(held) = requests.pop_front()
             {
-                // `WATCH` looks up each key, even if it then has to wait again.
-                let watched = match &held.request {
-                    ClientRequest::Watch(keys) => keys.iter().count(),
-                    _ => 0,
-                };
                 let retries = held.request.len_bytes() / RETRY_BYTES;
                 let left = self.take_held(now, held);
                 let retries = if left.is_none() { retries } else { retries.min(FAILED_RETRY_MAX) };
-                budget.retries = budget.retries.saturating_sub(1 + watched + retries);
+                budget.retries = budget.retries.saturating_sub(1 + retries);
                 if let Some(held) = left {
                     requests.push_front(held);
                     break;
@@ -54,14 +53,29 @@ impl Engine {
             return;
         }
         self.retry_held(now, &mut IterationBudget::full());
-        // If this node leads, it was too busy to accept the request within `hold_us`.
-        let reply = Reply::error(match self.replica.leading() {
-            Some(_) => "TRYAGAIN The cluster is overloaded, the command was not executed",
-            None if self.replica.happy_with(now).is_some() => {
-                "CLUSTERDOWN The leader does not answer this node, the command was not executed"
-            }
-            None => "CLUSTERDOWN The cluster has no leader, the command was not executed",
-        });
+        self.refuse_overdue(now, hold_us);
+    }
+
+    /// Returns the error for a request that has waited too long.
+    pub(super) fn why_overdue(&self, now: Now) -> &'static str {
+        if self.configuration().removed.contains(&self.replica.id()) {
+            REMOVED
+        } else if self.replica.leading().is_some() || self.serves(now) && self.batch_is_full() {
+            "TRYAGAIN The cluster is overloaded, the command was not executed"
+        } else if self.replica.happy_with(now).is_none() {
+            "CLUSTERDOWN The cluster has no leader, the command was not executed"
+        } else if self.is_stuck_on_full_disk {
+            "CLUSTERDOWN The disk of this node is full, the command was not executed: use another node"
+        } else if self.serves(now) {
+            "CLUSTERDOWN The leader does not answer this node, the command was not executed"
+        } else {
+            "CLUSTERDOWN This node is behind the leader, the command was not executed: use another node"
+        }
+    }
+
+    /// Like [`Engine::refuse_held_for`], but does not try to accept the requests first.
+    pub(super) fn refuse_overdue(&mut self, now: Now, hold_us: u64) {
+        let reply = Reply::error(self.why_overdue(now));
         for _ in 0..self.clients.holding_count() {
             let Some((client_id, requests)) = self.clients.take_next_held() else { break };
             let Some(client) = self.clients.get(client_id) else { continue };
@@ -69,9 +83,8 @@ impl Engine {
             // Do not refuse requests that only wait for earlier requests of the same connection, or
             // until the client reads earlier replies. A node that stops (`hold_us` is 0) does not
             // wait for the client.
-            let waits_for_client = client.is_at_work()
-                || !client.passed_on.is_empty()
-                || (hold_us > 0 && !client.takes_reply_to(first));
+            let waits_for_client =
+                client.is_at_work() || (hold_us > 0 && !client.takes_reply_to(first));
             let is_due = client.unanswered(first).arrived_us + hold_us <= now.mono_us;
             if waits_for_client || !is_due {
                 self.clients.put_back(client_id, requests);
@@ -86,15 +99,18 @@ impl Engine {
         let HeldRequest { id, request } = held;
         self.counts.held_refused += 1;
         match request {
-            ClientRequest::Command(_) => {}
-            ClientRequest::Watch(_) => self.watch_failed(id.client_id),
+            ClientRequest::Command(command) => {
+                if is_watch(command.spec()) {
+                    self.watch_failed(id.client_id);
+                }
+            }
             ClientRequest::Exec(_) => self.unwatch(id.client_id),
             ClientRequest::Unwatch(own_reply) => {
                 self.unwatch(id.client_id);
                 return self.clients.complete(*id, own_reply);
             }
         }
-        self.clients.redirect(*id, reply);
+        self.clients.complete(*id, reply);
     }
 
     /// Turns accepted reads into waiting requests again. This is safe: a read changes no data.
@@ -103,10 +119,7 @@ impl Engine {
             let request = ClientRequest::Command(read.command);
             HeldRequest { id: read.id, request }
         });
-        self.hold_again(held.collect());
-    }
-
-    pub(super) fn hold_again(&mut self, mut accepted: Vec<HeldRequest>) {
+        let mut accepted: Vec<HeldRequest> = held.collect();
         // Sort the newest first. Each request is then inserted at the front of its queue, which is
         // fast.
         accepted.sort_by_key(|held| (held.id.client_id, Reverse(held.id.sequence)));

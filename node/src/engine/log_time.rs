@@ -1,4 +1,4 @@
-//! Computes *log time*, the time that the leader writes into every batch. `clock.rs` explains why
+//! Computes *log time*, the time that the leader writes into every entry. `clock.rs` explains why
 //! log time exists.
 
 use paxos::{Ballot, Now};
@@ -17,23 +17,23 @@ const LONG_PAUSE_US: u64 = 1_000_000;
 /// A newly connected peer reports its log time. This node ignores the report if the peer is ahead
 /// by less than this, because such differences are normal.
 const AHEAD_MS_MIN: u64 = 1_000;
-/// While a key can expire, the leader writes at least one time stamp in this time. If all nodes fail,
-/// the log time continues at the last time stamp. So a key may live longer by up to this time, in
-/// addition to the time without a leader.
+/// While a key can expire, the leader writes at least one time stamp in this time. If all nodes
+/// fail, the log time continues at the last time stamp. So a key may live longer by up to this
+/// time, in addition to the time without a leader.
 const STAMP_INTERVAL_MS: u64 = 30_000;
-/// Minimum time between two *time marks*, which are batches that only write a new time stamp.
+/// Minimum time between two *time marks*, which are entries that only write a new time stamp.
 const MARK_INTERVAL_US: u64 = 10_000;
 
 #[derive(Debug, Default)]
 pub(super) struct LogTimeTracker {
-    /// Provides the time stamps for this node's batches. `None` if it does not serve as leader.
+    /// Provides the time stamps for this node's entries. `None` if it does not serve as leader.
     pub(super) clock: Option<LogClock>,
     /// The time of this node's last election. `wall_ms` is the median of the wall clocks of its
     /// quorum.
     pub(super) quorum_clock: Now,
-    /// The last known time of the log, from an applied batch or a peer's report.
+    /// The last known time of the log, from an applied entry or a peer's report.
     measured: Option<LogTimeSample>,
-    /// Ballot of the leader whose batch set `measured`. `None` for a peer's report.
+    /// Ballot of the leader whose entry set `measured`. `None` for a peer's report.
     measured_under: Option<Ballot>,
     /// When this node last heard from a leader.
     led_us: u64,
@@ -43,7 +43,7 @@ pub(super) struct LogTimeTracker {
     awake_us: u64,
     /// Until this time, the node does not trust what it knew about the leader before a pause.
     doubts_until_us: u64,
-    /// Earliest time for the next batch that is proposed only for its time stamp.
+    /// Earliest time for the next entry that is proposed only for its time stamp.
     next_mark_us: u64,
 }
 
@@ -73,15 +73,15 @@ impl Engine {
         self.log_time.clock.is_some()
     }
 
-    /// Returns the time stamp for a new batch, if this node serves as leader.
+    /// Returns the time stamp for a new entry, if this node serves as leader.
     pub fn log_time_ms(&self, now: Now) -> Option<u64> {
         let not_before_ms = rule!(LogTimeNeverGoesBack, self.store.time_ms());
         self.log_time.clock.map(|clock| clock.ms(now.mono_us).max(not_before_ms))
     }
 
-    /// Returns when the leader must write the next time stamp into the log, because a key expires or
-    /// because the last time stamp is old. `u64::MAX` if no key can expire, or if this node does not
-    /// serve as leader.
+    /// Returns when the leader must write the next time stamp into the log, because a key expires
+    /// or because the last time stamp is old. `u64::MAX` if no key can expire, or if this node does
+    /// not serve as leader.
     pub(super) fn next_mark_us(&self, now: Now) -> u64 {
         let deadline = self.log_time_ms(now).zip(self.store.next_deadline_ms());
         let old_ms = self.store.time_ms().saturating_add(STAMP_INTERVAL_MS);
@@ -100,20 +100,12 @@ impl Engine {
         }
     }
 
-    /// Requests a time stamp in the log if any key can expire, so that all nodes learn the time.
-    fn want_mark_for_deadlines(&mut self) {
-        if self.store.next_deadline_ms().is_some() {
-            self.want_mark();
-        }
-    }
-
     pub(super) fn start_clock(&mut self, now: Now) {
         let last = LogTime { ms: self.store.time_ms(), behind_ms: self.store.behind_ms() };
         let Now { mono_us, wall_ms } = self.log_time.quorum_clock;
         let quorum_ms = LogTimeSample::new(mono_us, wall_ms).ms(now.mono_us);
         let led = self.log_time.last_led();
         self.log_time.clock = Some(LogClock::start(now.mono_us, last, quorum_ms, led));
-        self.want_mark_for_deadlines();
     }
 
     /// Detects a pause of this process. Another node may have become leader during the pause. If
@@ -125,11 +117,17 @@ impl Engine {
         if rule!(NewsBeforePauseIsIgnored, paused_us >= PAUSE_US) {
             self.log_time.doubts_until_us = now.mono_us + IGNORE_LEADER_US;
         }
+        if paused_us >= LONG_PAUSE_US {
+            // The answers to this node's batches may have arrived during the pause.
+            self.own.progress_us = now.mono_us;
+        }
         let was_long = rule!(LongPauseStopsLogTime, paused_us >= LONG_PAUSE_US);
         if let Some(clock) = self.log_time.clock.filter(|_| was_long) {
             self.log_time.clock = Some(clock.after_sleep(awake_until_us, now.mono_us));
             // Tell the other nodes the log time. Otherwise they would include the pause in it.
-            self.want_mark_for_deadlines();
+            if self.store.next_deadline_ms().is_some() {
+                self.want_mark();
+            }
         }
     }
 
@@ -149,7 +147,7 @@ impl Engine {
         }
     }
 
-    /// Stores the time stamp of an applied batch, if there is an active leader. Otherwise the time
+    /// Stores the time stamp of an applied entry, if there is an active leader. Otherwise the time
     /// stamp may be old, so this function ignores it.
     pub(super) fn measure_time(&mut self, now: Now) {
         if self.has_active_leader(now) {

@@ -9,9 +9,10 @@ use std::collections::HashMap;
 
 use paxos::Now;
 
-use super::apply::{LONG_STEPS, apply_batch, may_answer, too_long};
-use super::clients::{ClientId, Encoded, Format, OUT_BYTES_REFUSE, RequestId};
+use super::apply::{LONG_STEPS, note_write, too_long};
+use super::clients::{ClientId, Encoded, OUT_BYTES_REFUSE, RequestId};
 use super::{Effects, Engine, IterationBudget};
+use crate::resp::Protocol;
 use crate::store::{Store, StoreFigures};
 
 /// Work for another thread. Returns what the event loop must do when it has the store back.
@@ -63,10 +64,13 @@ impl Engine {
         if !has_store || self.unsupported_store_version().is_some() {
             return;
         }
+        let applied = self.first_unapplied();
         let work = match self.lent.was_for_slot {
-            true => self.long_read(now).or_else(|| self.long_slot(now)),
-            false => self.long_slot(now).or_else(|| self.long_read(now)),
+            true => self.long_read().or_else(|| self.long_slot(now)),
+            false => self.long_slot(now).or_else(|| self.long_read()),
         };
+        // A long entry that is void needs no task. Then the slots after it are due.
+        effects.more |= self.first_unapplied() > applied;
         if let Some(work) = work {
             self.lent.figures = Some(self.store.figures());
             effects.long_task = Some(LongTask { store: self.store.lend(), work });
@@ -78,34 +82,37 @@ impl Engine {
     fn long_slot(&mut self, now: Now) -> Option<Work> {
         self.next_steps().filter(|steps| *steps > LONG_STEPS)?;
         let (slot, value) = self.unapplied.take_next()?;
-        let (payload, requests) = self.begin_batch(value)?;
+        let Some(entry) = self.begin_entry(now, slot, &value) else {
+            self.end_slot(slot, None);
+            return None;
+        };
         self.lent.was_for_slot = true;
         let began_us = self.counts.stopwatch.map(|now_us| now_us());
-        // The format of each reply. The requests are answered in this order.
-        let formats: Vec<Format> =
-            requests.iter().map(|request| self.format_of(request.id)).collect();
-        let mut formats = formats.into_iter();
-        // The total size of the replies to each connection in this batch. At `OUT_BYTES_REFUSE`
+        // The protocol of each reply. The requests are answered in this order.
+        let requests = entry.batches.iter().flat_map(|(_, requests)| requests);
+        let protocols: Vec<Protocol> =
+            requests.map(|request| self.protocol_of(request.id)).collect();
+        let mut protocols = protocols.into_iter();
+        // The total size of the replies to each connection in this entry. At `OUT_BYTES_REFUSE`
         // bytes, later reads get an error, so that the replies do not fill the memory.
         let mut reply_bytes: HashMap<ClientId, usize> = HashMap::new();
         Some(Box::new(move |store| {
             let mut replies = Vec::new();
             let mut reads_served = 0;
-            apply_batch(store, now, slot, &payload, requests, &mut |id, is_write, reply| {
-                let format = formats.next().expect("each request is answered once");
+            entry.apply(store, now, &mut |id, is_write, reply| {
+                let protocol = protocols.next().expect("each request is answered once");
                 let bytes = reply_bytes.entry(id.client_id).or_default();
                 let takes_replies = *bytes < OUT_BYTES_REFUSE;
                 reads_served += u64::from(takes_replies && !is_write);
                 let reply = if takes_replies || is_write { reply() } else { too_long() };
                 *bytes += reply.value_bytes();
-                replies.push((id, is_write, Encoded::of(&reply, format)));
+                replies.push((id, is_write, Encoded::of(&reply, protocol)));
             });
             Box::new(move |engine, now| {
                 engine.counts.reads_served += reads_served;
                 for (id, is_write, reply) in replies {
-                    if may_answer(&mut engine.clients, id, is_write.then_some(slot)) {
-                        engine.clients.complete_encoded(id, reply);
-                    }
+                    note_write(&mut engine.clients, id, is_write.then_some(slot));
+                    engine.clients.complete_encoded(id, reply);
                 }
                 engine.measure_time(now);
                 engine.end_slot(slot, began_us);
@@ -113,25 +120,25 @@ impl Engine {
         }))
     }
 
-    fn long_read(&mut self, now: Now) -> Option<Work> {
+    fn long_read(&mut self) -> Option<Work> {
         let read = self.reads.confirmed.take_long(&mut self.clients)?;
         self.lent.was_for_slot = false;
-        let (reading, format) = (self.reading(now), self.format_of(read.id));
+        let (reading, protocol) = (self.reading(&read), self.protocol_of(read.id));
         Some(Box::new(move |store| {
-            let reply = read.serve(store, reading).map(|reply| Encoded::of(&reply, format));
+            let reply = read.serve(store, reading).map(|reply| Encoded::of(&reply, protocol));
             Box::new(move |engine, _now| match reply {
                 Ok(reply) => {
                     engine.counts.add_read(read.path);
                     engine.clients.complete_encoded(read.id, reply);
                 }
-                Err(_past_deadline) => engine.reads.confirmed.put_back(read, reading.clock_ms),
+                Err(_) => engine.reads.confirmed.put_back(read, engine.first_unapplied()),
             })
         }))
     }
 
-    fn format_of(&self, id: RequestId) -> Format {
+    fn protocol_of(&self, id: RequestId) -> Protocol {
         let client = self.clients.get(id.client_id);
-        client.map(|client| client.format(id.sequence)).unwrap_or_default()
+        client.map(|client| client.protocol(id.sequence)).unwrap_or_default()
     }
 
     /// Takes the store back after a task, and answers the requests of this task.

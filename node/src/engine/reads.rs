@@ -1,30 +1,20 @@
-//! Reads that the node serves from its store, without a log entry. First the read must be
-//! *confirmed*: the lease or a quorum round shows that this node still leads, or a follower gets
-//! the read index from the leader. Then it is served (`confirmed_reads.rs`). A search through all
-//! keys takes several iterations (`searches.rs`).
+//! Reads that the node serves from its store, without a log entry. First a read must be
+//! *confirmed*: the node learns the *read index*, a slot at or above all writes that were answered
+//! before the read arrived. The leader knows it from its lease or from a quorum round. A follower
+//! asks the leader. When the store has applied this slot, the read is served
+//! (`confirmed_reads.rs`).
 //!
-//! # Reads at a follower
-//!
-//! A follower serves reads only for connections that have sent `READONLY`. The setting
-//! `follower_reads` selects the mode:
-//! - *linearizable*: the follower asks the leader for its read index, and serves the read when it
-//!   has applied this slot. If this takes too long, it redirects the client to the leader.
-//! - *stale*: the follower serves the read immediately, from data that may be old. After a start,
-//!   it leaves all reads to the leader until it has been up to date once. Without this rule, a new
-//!   node would answer that no key exists.
-//!
-//! A read waits until earlier writes of its own connection are applied. A follower can have such
-//! writes if it was the leader until recently. Commands that need the leader's clock, such as
-//! `TTL`, are always served by the leader.
+//! With the index, a read gets the time of the leader's clock. A key that has expired by this
+//! clock, but not in the log, lets the read wait for a time mark. So all nodes agree which keys
+//! exist.
 
 use std::collections::BTreeMap;
 
-use config::FollowerReads;
-use paxos::{Now, ReadId, Slot};
+use paxos::{Envelope, Message, Now, ReadId, Slot};
 use rand::RngCore;
 
 use super::Engine;
-use super::clients::{Call, OwnedCommand, RequestId};
+use super::clients::{Call, OwnedCommand, RequestId, Stage};
 use super::confirmed_reads::ConfirmedReads;
 use super::searches::Searches;
 use crate::command::Spec;
@@ -36,13 +26,14 @@ pub(super) struct WaitingRead {
     pub(super) spec: &'static Spec,
     pub(super) command: OwnedCommand,
     pub(super) path: ReadPath,
-    /// If set, the read waits until log time has reached this value, and then uses this value as
-    /// its clock.
-    ///
-    /// This is the leader's clock when the read found a key that has expired by this clock, but not
-    /// by log time. With the current clock, the retry could find another key that has just expired,
-    /// and would have to wait again and again.
-    pub(super) after_ms: Option<u64>,
+    /// When the node began to confirm the read.
+    accepted_us: u64,
+    /// The leader's log time when the read was confirmed.
+    clock_ms: u64,
+    /// Set if the read has found a key that has expired by `clock_ms`, but not in the log. The read
+    /// is tried again when this slot is applied. It must not wait for the deadline itself: if the
+    /// slot renews the key, the leader proposes no time mark.
+    pub(super) retry_after: Option<Slot>,
 }
 
 /// How a read is confirmed.
@@ -52,197 +43,176 @@ pub(super) enum ReadPath {
     Round,
     /// By the leader's lease.
     Lease,
-    /// By the leader's read index. This follower waits for the index until `until_us`.
-    Follower { until_us: u64 },
-    /// The read is not confirmed: a follower serves it from data that may be old.
-    Stale,
+    /// By a question of this follower to the leader.
+    Follower,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct PendingReads {
-    /// Reads that are not confirmed yet, and for which no quorum round has started.
-    pub(super) waiting: Vec<WaitingRead>,
+    /// Reads that are not confirmed yet, and for which no round has started.
+    waiting: Vec<WaitingRead>,
     /// Reads that wait for a round: a leader asks a quorum whether it still leads, or a follower
     /// asks the leader for its read index.
     pub(super) in_rounds: BTreeMap<ReadId, Vec<WaitingRead>>,
     /// Number of the last round. The first number is random, so that a late answer to a read of an
     /// earlier process is not mistaken for an answer to a new read.
-    pub(super) last_round: u64,
+    last_round: u64,
+    /// The highest log time that the current leader has sent with a read index.
+    leader_clock_ms: u64,
     pub(super) confirmed: ConfirmedReads,
     pub(super) searches: Searches,
-    /// Whether this node was up to date once since its start. Only then does it serve stale reads.
-    pub(super) was_up_to_date: bool,
 }
 
 impl PendingReads {
-    /// Returns the number of quorum rounds and searches in progress, plus 1 if confirmed reads
-    /// wait.
+    pub(super) fn new(random: u64) -> PendingReads {
+        PendingReads { last_round: random >> 1, ..PendingReads::default() }
+    }
+
+    /// Returns the number of rounds and searches in progress, plus 1 if confirmed reads wait.
     pub(super) fn count(&self) -> usize {
         self.in_rounds.len() + usize::from(!self.confirmed.is_empty()) + self.searches.len()
+    }
+
+    /// Takes the leader's clock from the answer to a round that is in progress.
+    pub(super) fn note_clock(&mut self, envelope: &Envelope) {
+        if let Message::ReadFrom { read, clock_ms, .. } = envelope.message
+            && self.in_rounds.contains_key(&ReadId(read))
+        {
+            self.leader_clock_ms = self.leader_clock_ms.max(clock_ms);
+        }
+    }
+
+    /// Removes and returns the reads of the round `last` and of all earlier rounds.
+    fn take_rounds(&mut self, last: ReadId) -> impl Iterator<Item = WaitingRead> + use<> {
+        let later = self.in_rounds.split_off(&ReadId(last.0 + 1));
+        std::mem::replace(&mut self.in_rounds, later).into_values().flatten()
+    }
+
+    fn take_unconfirmed(&mut self) -> impl Iterator<Item = WaitingRead> + use<> {
+        self.take_rounds(ReadId(self.last_round)).chain(std::mem::take(&mut self.waiting))
     }
 }
 
 impl Engine {
     /// Returns the time and the random seed for a read. The time decides which keys have expired.
-    pub(super) fn reading(&mut self, now: Now) -> Reading {
-        let clock_ms = self.log_time_ms(now).unwrap_or_else(|| self.store.time_ms());
-        Reading { clock_ms, seed: self.random.next_u64() }
+    pub(super) fn reading(&mut self, read: &WaitingRead) -> Reading {
+        Reading { clock_ms: read.clock_ms, seed: self.random.next_u64() }
     }
 
-    /// Accepts a read if this node may serve it as a follower. Returns `Some(true)` if the read was
-    /// accepted, `Some(false)` if it has to wait, and `None` if only the leader may serve it.
-    pub(super) fn take_locally(&mut self, now: Now, id: RequestId, call: Call<'_>) -> Option<bool> {
-        let client = self.clients.get(id.client_id)?;
-        let is_member = self.configuration().contains(self.replica.id());
-        let is_for_followers = call.spec.is_read() && !call.spec.needs_clock;
-        let may_be_here = is_for_followers && is_member && self.replica.has_store();
-        if !may_be_here || !client.is_readonly(id.sequence) {
-            return None;
-        }
-        let until_us = client.unanswered(id.sequence).arrived_us + self.behaviour.hold_ms * 1_000;
-        let path = match self.behaviour.follower_reads {
-            FollowerReads::Stale if self.reads.was_up_to_date => ReadPath::Stale,
-            FollowerReads::Linearizable if now.mono_us < until_us => {
-                ReadPath::Follower { until_us }
-            }
-            _ => return None,
-        };
-        let is_stale = path == ReadPath::Stale;
-        if client.count_in_batches() > 0 || (!is_stale && self.replica.happy_with(now).is_none()) {
-            return Some(false);
-        }
-        let read = self.add_read(id, call, path);
-        if is_stale {
-            self.confirm(Slot::ZERO, vec![read]);
-        } else {
-            self.reads.waiting.push(read);
-        }
-        Some(true)
+    pub(super) fn accept_read(&mut self, now: Now, id: RequestId, call: Call<'_>) {
+        self.clients.set_stage(id, Stage::Read, 0);
+        self.reads.waiting.push(WaitingRead {
+            id,
+            spec: call.spec,
+            command: call.into_owned(&self.received),
+            path: ReadPath::Round,
+            accepted_us: now.mono_us,
+            clock_ms: 0,
+            retry_after: None,
+        });
     }
 
-    /// Redirects all reads to the leader from now on, because this node is going to stop.
-    pub fn leave_reads_to_the_leader(&mut self) {
-        self.behaviour.follower_reads = FollowerReads::Moved;
-    }
-
-    /// Whether this node leads, or has applied the chosen slots that its leader has reported.
-    pub(super) fn is_up_to_date(&self, now: Now) -> bool {
-        let applied = self.first_unapplied();
-        match self.replica.happy_with(now) {
-            Some(leader) if leader == self.replica.id() => self.serves_as_leader(),
-            Some(leader) => self.replica.peer_views(now).iter().any(|peer| {
-                peer.node == leader && peer.connected && peer.first_unchosen <= applied
-            }),
-            None => false,
-        }
-    }
-
-    pub(super) fn start_reads(&mut self, now: Now) {
+    /// Confirms the waiting reads by the lease, or starts one round for all of them. Returns false
+    /// if no read waits.
+    ///
+    /// The reads may have arrived later than `now`, so the lease must be valid at the current time
+    /// of `clock`. Then no newer leader has chosen a value before the reads arrived (PITFALLS 29).
+    pub(super) fn confirm_reads(&mut self, now: Now, clock: &mut dyn FnMut() -> Now) -> bool {
         if self.reads.waiting.is_empty() {
-            return;
+            return false;
         }
-        let leads = self.replica.leading().is_some();
-        if leads && !self.serves_as_leader() {
-            // This node was elected after it had accepted the reads as a follower. Before it can
-            // serve them, it must apply all entries of earlier leaders.
-            return self.hold_unconfirmed();
-        }
-        let leased = self.replica.reads_under();
-        // Without a lease, start a quorum round. With a lease, `confirm_by_lease` confirms the
-        // reads later in this iteration.
-        if !leads || !leased.is_some_and(|ballot| self.replica.holds_lease(now, ballot)) {
-            self.start_round(now);
-        }
-    }
-
-    /// Starts a round that confirms all reads that wait now. If there is no leader, these reads
-    /// become waiting requests again.
-    fn start_round(&mut self, now: Now) {
-        self.reads.last_round += 1;
-        let id = ReadId(self.reads.last_round);
-        let started = match self.replica.leading() {
-            Some(_) => self.replica.read(now, id, &mut self.output),
-            None => self.replica.read_at_follower(now, id, &mut self.output),
+        let Some(leader) = self.serving_leader(now) else {
+            self.restart_unconfirmed();
+            return true;
         };
-        if started.is_ok() {
-            self.reads.in_rounds.insert(id, std::mem::take(&mut self.reads.waiting));
-        } else {
-            self.hold_unconfirmed();
-        }
-    }
-
-    pub(super) fn hold_unconfirmed(&mut self) {
-        let waiting = std::mem::take(&mut self.reads.waiting);
-        self.hold_reads(waiting);
-    }
-
-    /// Confirms the waiting reads if this leader holds a valid lease. The reads may have arrived
-    /// later than `now`, so the lease must be valid at the current time of `clock`. Then no newer
-    /// leader has chosen a value before the reads arrived (PITFALLS 29). They are served when all
-    /// slots that are chosen now are applied. Without a valid lease, starts a quorum round. Returns
-    /// false if no read waits, or if leases are not in use.
-    pub(super) fn confirm_by_lease(&mut self, now: Now, clock: &mut dyn FnMut() -> Now) -> bool {
-        let ballot = self.replica.reads_under().filter(|_| !self.reads.waiting.is_empty());
-        let Some(ballot) = ballot else { return false };
-        if !self.replica.holds_lease(clock(), ballot) {
-            self.start_round(now);
+        let leads = leader.node == self.replica.id();
+        let uses_leases = self.replica.reads_under() == Some(leader);
+        if leads && uses_leases && self.replica.holds_lease(clock(), leader) {
+            let reads = self.reads.take_unconfirmed();
+            self.confirm(now, reads, self.replica.first_unchosen().previous(), ReadPath::Lease);
             return true;
         }
-        let mut waiting = std::mem::take(&mut self.reads.waiting);
-        waiting.iter_mut().for_each(|read| read.path = ReadPath::Lease);
-        self.confirm(self.replica.first_unchosen().previous(), waiting);
+        self.reads.last_round += 1;
+        let id = ReadId(self.reads.last_round);
+        self.reads.in_rounds.insert(id, std::mem::take(&mut self.reads.waiting));
+        let started = match leads {
+            true => self.replica.read(now, id, &mut self.output),
+            false => self.replica.read_at_follower(now, id, &mut self.output),
+        };
+        if started.is_err() {
+            self.restart_unconfirmed();
+        }
         true
     }
 
-    /// Handles the results of rounds. The reads of a confirmed round can be served when its slot is
-    /// applied. Refused reads become waiting requests again.
-    pub(super) fn end_rounds(&mut self, confirmed: Vec<(ReadId, Slot)>, refused: Vec<ReadId>) {
+    /// Handles the results of rounds. The index of a round is also valid for the reads of all
+    /// earlier rounds. So the reads of a connection stay in order, even if the answers do not.
+    pub(super) fn end_rounds(
+        &mut self,
+        now: Now,
+        confirmed: Vec<(ReadId, Slot)>,
+        refused: &[ReadId],
+    ) {
+        let path = if self.serves_as_leader() { ReadPath::Round } else { ReadPath::Follower };
         for (id, slot) in confirmed {
-            let reads = self.reads.in_rounds.remove(&id).unwrap_or_default();
-            self.confirm(slot, reads);
+            let reads = self.reads.take_rounds(id);
+            self.confirm(now, reads, slot, path);
         }
-        // `hold_reads` is faster if the newest reads come first.
-        for id in refused.into_iter().rev() {
-            let reads = self.reads.in_rounds.remove(&id).unwrap_or_default();
-            self.hold_reads(reads);
+        if refused.iter().any(|id| self.reads.in_rounds.contains_key(id)) {
+            self.restart_unconfirmed();
         }
     }
 
-    /// Adds confirmed reads, which may be served when `slot` is applied.
-    pub(super) fn confirm(&mut self, slot: Slot, reads: Vec<WaitingRead>) {
-        self.reads.confirmed.after.extend(reads.into_iter().map(|read| (slot, read)));
+    /// Lets reads be served when the store has applied the slot `index`.
+    fn confirm(
+        &mut self,
+        now: Now,
+        reads: impl Iterator<Item = WaitingRead>,
+        index: Slot,
+        path: ReadPath,
+    ) {
+        let clock_ms = self.log_time_ms(now).unwrap_or(self.reads.leader_clock_ms);
+        let reads = reads.map(|read| (index, WaitingRead { path, clock_ms, ..read }));
+        self.reads.confirmed.after.extend(reads);
         self.reads.confirmed.applied(self.first_unapplied());
     }
 
-    fn hold_rounds(&mut self, last: ReadId) {
-        self.replica.forget_reads_at_follower(last);
-        let later = self.reads.in_rounds.split_off(&ReadId(last.0 + 1));
-        let ended = std::mem::replace(&mut self.reads.in_rounds, later);
-        self.hold_reads(ended.into_values().flatten());
+    /// Turns all unconfirmed reads into waiting requests again.
+    fn restart_unconfirmed(&mut self) {
+        self.replica.forget_reads_at_follower(ReadId(self.reads.last_round));
+        let reads = self.reads.take_unconfirmed();
+        self.hold_reads(reads);
     }
 
-    /// Gives up reads whose read index has not arrived in time. The leader must serve them.
-    pub(super) fn hold_overdue_reads(&mut self, now: Now) {
-        let is_overdue = |read: &WaitingRead| match read.path {
-            ReadPath::Follower { until_us } => until_us <= now.mono_us,
-            _ => false,
-        };
-        let mut rounds = self.reads.in_rounds.iter();
-        if let Some((last, _)) = rounds.rfind(|(_, reads)| reads.iter().any(is_overdue)) {
-            self.hold_rounds(*last);
-        }
-    }
-
-    /// Lets the leader serve all accepted reads, because this node has no store now.
-    pub(super) fn give_up_reads(&mut self) {
+    /// Turns all reads into waiting requests again. A new leader needs this, because its clock may
+    /// be behind that of the former leader.
+    pub(super) fn restart_reads(&mut self) {
         // Begin with the unconfirmed reads, because they are the newest. Then all older reads can
         // be inserted at the front of their client's queue, which is fast.
-        self.hold_unconfirmed();
-        if let Some((last, _)) = self.reads.in_rounds.last_key_value() {
-            self.hold_rounds(*last);
-        }
+        self.restart_unconfirmed();
         let confirmed = self.reads.confirmed.take_all();
-        let searches = self.reads.searches.take_under_way();
-        self.hold_reads(confirmed.chain(searches));
+        self.hold_reads(confirmed);
+        self.reads.leader_clock_ms = 0;
+    }
+
+    /// Called at each tick. Refuses reads that have waited too long for the leader.
+    pub(super) fn refuse_overdue_reads(&mut self, now: Now) {
+        let (hold_us, resend_us) =
+            (self.behaviour.hold_ms * 1_000, self.behaviour.resend_ms * 1_000);
+        // A read may have used up `hold_us` behind other requests of its connection. So the leader
+        // always gets `resend_us` for its answer.
+        let is_overdue = |read: &WaitingRead| {
+            now.mono_us >= read.accepted_us + resend_us
+                && self.clients.get(read.id.client_id).is_none_or(|client| {
+                    now.mono_us >= client.unanswered(read.id.sequence).arrived_us + hold_us
+                })
+        };
+        let oldest_round = self.reads.in_rounds.values().take(1).flatten();
+        let mut waiting = oldest_round.chain(self.reads.confirmed.past_deadline());
+        if self.replica.leading().is_none() && waiting.any(is_overdue) {
+            drop(waiting);
+            self.restart_reads();
+            self.refuse_overdue(now, hold_us);
+        }
     }
 }

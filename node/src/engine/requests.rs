@@ -1,14 +1,16 @@
-//! Processes the requests of clients: accepts, refuses, redirects, passes on or holds them.
+//! Processes the requests of clients: accepts, refuses or holds them.
 
 use paxos::Now;
 use rules::rule;
 
+use super::Engine;
 use super::apply::LONG_STEPS;
 use super::clients::{
     Call, ClientId, ClientRequest, HeldRequest, LONG_REPLY_BYTES, RequestId, Stage,
 };
 use super::equal_hashes::KeyHashes;
-use super::{Engine, ProposedRequest, ReadPath, RequestKind, WaitingRead};
+use super::own_batches::{BatchedRequest, RequestKind};
+use super::transactions::is_watch;
 use crate::command::{self, ConnectionEffect, Estimate, Handler, Spec};
 use crate::metrics::Op;
 use crate::resp::Reply;
@@ -25,7 +27,6 @@ impl Engine {
         self.clients.now_us = now.mono_us;
         let connection = &mut self.clients.get_mut(id)?.connection;
         let allowed = command::check(argv).and_then(|spec| {
-            command::exists_at(connection.port, spec, argv)?;
             connection.last_command = spec.name;
             connection.last_command_ms = now.wall_ms;
             command::authorize(connection, spec)?;
@@ -38,7 +39,7 @@ impl Engine {
         let is_never_queued =
             matches!(spec.connection_effect, ConnectionEffect::Closes | ConnectionEffect::Resets);
         if let Handler::Transaction(step) = spec.handler {
-            self.transact(now, id, step, argv);
+            self.transact(now, id, step, call);
         } else if self.queue_of(id).is_some() && !is_never_queued {
             return (!self.queue_command(now, id, call)).then_some(spec);
         } else if let Err(reply) = command::validate(spec, argv) {
@@ -58,9 +59,6 @@ impl Engine {
         let added = self.clients.add_request(client_id, op, call.request_bytes());
         let Some(id) = added else { return };
         let Some(client) = self.clients.get(client_id) else { return };
-        if !client.lost.is_empty() {
-            return self.refuse_not_done(now, id, call.hash_slot());
-        }
         if client.has_held() || !self.take(now, id, call) {
             let request = ClientRequest::Command(call.into_owned(&self.received));
             self.clients.hold(HeldRequest { id, request });
@@ -74,33 +72,26 @@ impl Engine {
         }
     }
 
-    /// Accepts, redirects or refuses a command. Returns false if the command has to wait.
+    /// Accepts or refuses a command. Returns false if the command has to wait.
     pub(super) fn take(&mut self, now: Now, id: RequestId, call: Call<'_>) -> bool {
-        if self.replica.leading().is_none() {
-            if let Some(taken) = self.take_locally(now, id, call) {
-                return taken;
+        if self.redirects() {
+            let is_redirected = self.redirect(now, id, call.hash_slot());
+            if is_redirected && is_watch(call.spec) {
+                self.watch_failed(id.client_id);
             }
-            if self.is_plain(id.client_id) {
-                let request = ClientRequest::Command(call.into_owned(&self.received));
-                return self.pass_on(now, HeldRequest { id, request }).is_none();
-            }
-            let Some(moved) = self.moved(now, call.hash_slot()) else { return false };
-            self.clients.redirect(id, &moved);
-            return true;
+            return is_redirected;
         }
         let Some(client) = self.clients.get(id.client_id) else { return true };
-        // This request must not overtake earlier ones that the former leader has not answered yet.
-        if !self.serves_as_leader() || !client.passed_on.is_empty() {
+        if !self.serves(now) {
             return false;
         }
         let waits_for_writes = rule!(ReadWaitsForEarlierWrites, client.count_in_batches() > 0);
         if !call.spec.is_write() && !waits_for_writes {
-            let read = self.add_read(id, call, ReadPath::Round);
-            self.reads.waiting.push(read);
+            self.accept_read(now, id, call);
             return true;
         }
         // The checks before a command joins a batch need the store. If another thread has it, wait.
-        !self.has_lent_store() && self.take_in_batch(id, call)
+        !is_watch(call.spec) && !self.has_lent_store() && self.take_in_batch(id, call)
     }
 
     /// Adds a command to the open batch, or refuses it. Returns false if the command has to wait.
@@ -112,11 +103,11 @@ impl Engine {
         if !spec.is_write() && has_long_work {
             return false;
         }
-        let once = command::once_number(spec, argv);
         if let Err(reply) = self.admit(call) {
-            // A retry of a `ONCE` command may be executed or in flight already. Then `reply`
-            // would be wrong, because it says "not executed".
-            if once.is_some_and(|once| self.proposals.has_once(once)) {
+            // The retry of a `ONCE` command gets the first reply, because `reply` says "not
+            // executed". So the retry waits if the first attempt is in flight.
+            let once = command::once_number(spec, argv);
+            if once.is_some_and(|once| self.own.has_once(once)) {
                 return false;
             }
             let settled = once.and_then(|(session, number)| {
@@ -129,30 +120,29 @@ impl Engine {
         }
         // Apply may refuse a read if the client has too many unread replies, but it always creates
         // the reply to a write. So only writes need the higher estimate.
-        let longest_ahead = if spec.is_write() { self.proposals.longest_bytes() } else { 0 };
+        let longest_ahead = if spec.is_write() { self.own.longest_bytes() } else { 0 };
         let reply_bytes = self.reply_bytes_now(call, longest_ahead);
         let has_long_reply = reply_bytes > Some(LONG_REPLY_BYTES);
         if (!spec.is_write() && has_long_reply) || !self.enter_batch(id, reply_bytes) {
             return false;
         }
         let (estimate, kind) = if spec.is_write() {
-            self.proposals.add_command(call, &self.received);
+            self.own.add_command(call, &self.received);
             (self.estimate(call, longest_ahead), RequestKind::Write)
         } else {
             let estimate = Estimate { steps: call.argument_count(), longest_bytes: 0 };
             (estimate, RequestKind::Read(call.into_owned(&self.received)))
         };
-        let request = ProposedRequest { id, hash_slot: call.hash_slot(), once, kind };
-        self.proposals.add_request(request, estimate);
+        self.own.add_request(BatchedRequest { id, kind }, estimate);
         true
     }
 
-    /// Whether a request must wait before it can join a batch: for space, or for earlier reads of its
-    /// connection, because they must not see its effect.
+    /// Whether a request must wait before it can join a batch: for space, or for earlier reads of
+    /// its connection, because they must not see its effect.
     pub(super) fn waits_for_batch(&self, id: RequestId) -> bool {
         let client = self.clients.get(id.client_id);
         let is_reading = client.is_some_and(|client| client.count_in(Stage::Read) > 0);
-        is_reading || self.proposals.is_full()
+        is_reading || self.batch_is_full()
     }
 
     /// Counts a request as part of the open batch. Returns false if it has to wait.
@@ -169,22 +159,6 @@ impl Engine {
         true
     }
 
-    pub(super) fn add_read(
-        &mut self,
-        id: RequestId,
-        call: Call<'_>,
-        path: ReadPath,
-    ) -> WaitingRead {
-        self.clients.set_stage(id, Stage::Read, 0);
-        WaitingRead {
-            id,
-            spec: call.spec,
-            command: call.into_owned(&self.received),
-            path,
-            after_ms: None,
-        }
-    }
-
     /// Estimates the size of the values in the reply from the current data. `None` if the reply
     /// never contains a value. `longest_ahead` is the length of the longest value that unapplied
     /// writes can create, because the command may return this value.
@@ -192,16 +166,16 @@ impl Engine {
         let call = call.carried();
         let has_value = !call.spec.is_write() || (call.spec.returns_value)(call.argv);
         has_value.then(|| {
-            // Look up only some of the keys, because this takes time. The step is odd, because every
-            // second key may have a short value.
+            // Look up only some of the keys, because this takes time. The step is odd, because
+            // every second key may have a short value.
             let step = call.argv.len() / MEASURED_KEYS_MAX * 2 + 1;
             let keys = call.keys().step_by(step);
             step * keys.map(|key| self.store.value_len(key).max(longest_ahead)).sum::<usize>()
         })
     }
 
-    /// Estimates the work of a command in the log. `longest_ahead` is the length of the longest value
-    /// that earlier, unapplied writes can create.
+    /// Estimates the work of a command in the log. `longest_ahead` is the length of the longest
+    /// value that earlier, unapplied writes can create.
     pub(super) fn estimate(&self, call: Call<'_>, longest_ahead: usize) -> Estimate {
         let call = call.carried();
         let Call { spec, argv, .. } = call;
@@ -230,11 +204,21 @@ impl Engine {
         Estimate { steps: 0, longest_bytes }
     }
 
-    /// Returns the `MOVED` reply that redirects a client to the leader, if another node leads and
-    /// has sent messages lately. Clients must not be sent to a dead leader (PITFALLS 39).
-    pub(super) fn moved(&self, now: Now, hash_slot: u16) -> Option<Reply> {
-        let leader = self.replica.happy_with(now).filter(|leader| *leader != self.replica.id())?;
-        let address = &self.configuration().members.get(&leader)?.client_address;
-        Some(command::moved(hash_slot, address))
+    /// Whether this node leaves its clients to the leader, because of the setting `redirect`.
+    pub(super) fn redirects(&self) -> bool {
+        self.behaviour.redirect && self.replica.leading().is_none()
+    }
+
+    /// Refuses a request with a `MOVED` reply that names the leader. Returns false if the request
+    /// has to wait, because clients must not be sent to a dead leader (PITFALLS 39).
+    pub(super) fn redirect(&mut self, now: Now, id: RequestId, hash_slot: u16) -> bool {
+        let leader = self.replica.happy_with(now);
+        let Some(leader) = leader.and_then(|leader| self.configuration().members.get(&leader))
+        else {
+            return false;
+        };
+        let moved = command::moved(hash_slot, &leader.client_address);
+        self.clients.complete(id, &moved);
+        true
     }
 }

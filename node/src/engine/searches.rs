@@ -38,22 +38,22 @@ impl Engine {
     /// Continues one search, and sends a part of one result. Returns false if neither was possible.
     pub(super) fn search_on(&mut self, now: Now) -> bool {
         let searched = !self.has_lent_store() && {
-            self.begin_searches(now);
+            self.begin_searches();
             self.search_slice(now)
         };
         self.hand_over_keys(now) || searched
     }
 
-    fn begin_searches(&mut self, now: Now) {
+    fn begin_searches(&mut self) {
         while self.reads.searches.under_way.len() < UNDER_WAY_MAX
             && let Some(read) = self.reads.confirmed.take_search(&mut self.clients)
         {
-            let reading = read.reading(self.reading(now));
+            let reading = self.reading(&read);
             let Handler::Search(parse) = read.spec.handler else { unreachable!("it is a search") };
             let search = parse(&read.command.arguments.slices()).expect("the search was validated");
             match self.store.begin_search(reading, search) {
                 Ok(search) => self.reads.searches.under_way.push_back((read, search)),
-                Err(_past_deadline) => self.reads.confirmed.put_back(read, reading.clock_ms),
+                Err(_) => self.reads.confirmed.put_back(read, self.first_unapplied()),
             }
         }
     }

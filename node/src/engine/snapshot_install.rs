@@ -1,8 +1,8 @@
 //! Replaces the store by a snapshot from a peer. The old store is dropped first, because there may
 //! not be enough memory for both. If the node crashes in between, it starts from the snapshot file.
 //!
-//! Without a store, this node still votes. But it applies nothing, does not lead, and sends all
-//! reads to the leader.
+//! Without a store, this node still votes. But it applies nothing, does not lead, and lets the
+//! requests of its clients wait.
 
 use paxos::{Configuration, Now, Slot, Trimmed};
 
@@ -34,7 +34,7 @@ impl Engine {
 
     fn apply_pending(&mut self, now: Now) {
         let mut output = std::mem::take(&mut self.output);
-        self.process_outcomes(now, &mut output);
+        self.take_chosen(&mut output);
         // The next iteration processes the output again. The parts that were processed here then
         // have no effect.
         self.output = output;
@@ -57,7 +57,9 @@ impl Engine {
         self.replica.give_up_store(now, &mut self.output);
         // If this node was the leader, process the end of its leadership before the store is gone.
         self.apply_pending(now);
-        self.give_up_reads();
+        self.restart_reads();
+        let searches = self.reads.searches.take_under_way();
+        self.hold_reads(searches);
         Some(std::mem::take(&mut self.store))
     }
 
@@ -70,6 +72,7 @@ impl Engine {
         self.unapplied = UnappliedSlots::new(below, configuration.clone());
         self.store = store;
         self.store.set_version(configuration.store_version);
+        self.drop_covered_batches();
         self.divergence.add((below.previous(), self.store.state_hash()));
         self.replica.install(now, below, configuration, &mut self.output)
     }

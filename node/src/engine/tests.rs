@@ -5,23 +5,42 @@ mod alone;
 mod commands;
 mod expired;
 mod floats;
+mod following;
 mod holding;
 mod long;
-mod lost;
 mod memory;
-mod relaying;
 mod searching;
 
-use config::FollowerReads;
 use paxos::{
-    Ballot, BatchId, Configuration, Envelope, Heartbeat, Member, Message, NodeId, Now, Output,
-    Recovered, Replica, Settings, Slot, Value,
+    Ballot, BatchId, Configuration, Envelope, Member, Message, NodeId, Now, Output, Recovered,
+    Replica, Settings, Slot, Value,
 };
 
-use super::RestoredState;
+use super::batch::BatchBuilder;
 use super::clients::ClientId;
-use super::{Effects, Engine};
+use super::entry::{Entry, Head};
+use super::{Effects, Engine, RestoredState};
 use crate::command::ConnectionState;
+use crate::store::{BatchName, ProcessId};
+
+/// Returns a log entry with one batch of node 9. `start` and `number` are the name of the batch.
+pub(crate) fn entry<A: AsRef<[u8]>>(
+    head: Head,
+    (start, number): (u64, u64),
+    commands: impl IntoIterator<Item = impl AsRef<[A]>>,
+) -> Value {
+    let mut batch = BatchBuilder::default();
+    commands.into_iter().for_each(|argv| batch.push(argv.as_ref()));
+    let name = BatchName { node: NodeId(9), process: ProcessId { start, nonce: 0 }, number };
+    let id = BatchId { incarnation: start, counter: number };
+    Value::Batch { id, payload: Entry::encode(head, [batch.finish(name)]) }
+}
+
+/// Returns a log entry with one command. It is executed if `start` is higher than in earlier slots,
+/// because it is the first batch of a new process.
+pub(crate) fn write(start: u64, argv: &[impl AsRef<[u8]>]) -> Value {
+    entry(Head { stamp_ms: 1, ..Head::default() }, (start, 0), [argv])
+}
 
 pub(super) struct TestNode {
     pub(super) engine: Engine,
@@ -48,7 +67,8 @@ impl TestNode {
         let loaded = RestoredState::nothing(configuration.clone());
         let replica = Replica::recover(settings, configuration, recovered, now, &mut output);
         let behaviour = config::Behaviour::default();
-        let engine = Engine::new(replica, loaded, behaviour, seed, output, now);
+        let process = ProcessId { start: 1, nonce: seed };
+        let engine = Engine::new(replica, loaded, behaviour, process, output, now);
         TestNode { engine, effects: Effects::default(), now }
     }
 
@@ -99,7 +119,10 @@ impl TestNode {
             2,
             Message::Promise { ballot, from_slot, to_slot, entries, first_unchosen, wall_ms },
         );
-        self.receive(2, Message::Accepted { ballot, slot: first, first_unchosen: first });
+        // The leader's first entries are a no-op and a time mark.
+        for slot in [first, first.next()] {
+            self.receive(2, Message::Accepted { ballot, slot, first_unchosen: slot });
+        }
         self.effects.sends.clear();
         self.pass(25_000);
         let sequence = self.effects.sends.iter().find_map(|envelope| match &envelope.message {
@@ -110,43 +133,6 @@ impl TestNode {
         self.receive(2, Message::Grant { ballot, sequence, length_us });
         assert!(self.engine.replica.holds_lease(self.now, ballot));
         ballot
-    }
-
-    /// Lets this much time pass, while the leader n2 sends heartbeats to this node.
-    fn follow(&mut self, us: u64) {
-        for sequence in 1..=us / 10_000 {
-            self.pass(10_000);
-            let heartbeat = Heartbeat {
-                sequence,
-                leading: Some(Ballot { configuration: 0, round: 1, node: NodeId(2) }),
-                happy_with: Some(NodeId(2)),
-                can_accept: true,
-                quorum_connected: true,
-                connected: vec![NodeId(1), NodeId(3)],
-                first_unchosen: Slot::FIRST,
-                chosen_below: Slot::FIRST,
-                ..Heartbeat::default()
-            };
-            self.receive(2, Message::Heartbeat(heartbeat));
-        }
-    }
-
-    /// Sends a read to this follower, on a new connection in `READONLY` mode. Returns the
-    /// connection, and the number of the follower's request for the read index of the leader n2.
-    fn ask_as_follower(&mut self) -> (ClientId, u64) {
-        self.engine.behaviour.follower_reads = FollowerReads::Linearizable;
-        self.follow(100_000);
-        let client = self.connect();
-        self.engine.clients.get_mut(client).expect("it is there").connection.readonly = true;
-        self.effects.sends.clear();
-        self.ask(client, &[b"GET", b"k"]);
-        self.turn();
-        let mut asked = self.effects.sends.iter().filter_map(|envelope| match envelope.message {
-            Message::ReadIndex { read } => Some(read),
-            _ => None,
-        });
-        let read = asked.next().expect("the leader is asked");
-        (client, read)
     }
 
     pub(super) fn connect(&mut self) -> ClientId {
@@ -235,39 +221,6 @@ fn one_heavy_read_a_turn() {
         assert_eq!(node.read(client), b":0\r\n");
         assert_eq!(node.effects.more, served < 5, "after {served}");
     }
-}
-
-/// A follower redirects a read to the leader if the leader does not answer with a read index, or if
-/// the follower cannot apply all slots up to the read index in time.
-#[test]
-fn overdue_read_at_follower_is_redirected() {
-    for answer in [None, Some(Slot(99))] {
-        let mut node = TestNode::new(3);
-        let (client, read) = node.ask_as_follower();
-        if answer.is_some() {
-            node.receive(2, Message::ReadFrom { read, slot: answer });
-        }
-        node.follow(800_000);
-        assert_eq!(node.read(client), b"", "{answer:?}");
-        node.follow(300_000);
-        assert_eq!(node.read(client), b"-MOVED 7629 10.0.0.2:7379\r\n", "{answer:?}");
-        // The client was already redirected, so a late answer of the leader has no effect.
-        node.receive(2, Message::ReadFrom { read, slot: Some(Slot::ZERO) });
-        assert_eq!(node.read(client), b"");
-    }
-}
-
-/// A follower asks its leader n2 for a read index, and is then restarted. The answer of n2 arrives
-/// at the new process, which must not use it for one of its own reads.
-#[test]
-fn no_process_asks_under_the_numbers_of_the_one_before() {
-    let (_, before) = TestNode::seeded(3, 1).ask_as_follower();
-    let mut node = TestNode::seeded(3, 2);
-    let (client, read) = node.ask_as_follower();
-    node.receive(2, Message::ReadFrom { read: before, slot: Some(Slot::ZERO) });
-    assert_eq!(node.read(client), b"", "asked under {read}, {before} was answered");
-    node.receive(2, Message::ReadFrom { read, slot: Some(Slot::ZERO) });
-    assert_eq!(node.read(client), b"$-1\r\n");
 }
 
 /// PITFALLS 29: the process of a leader is paused for longer than its lease, while a client waits
@@ -426,10 +379,15 @@ fn retry_once_command(pairs: usize) {
     };
     let first = once("1", "v");
     ask(&mut node, &first);
+    node.engine.turn(node.now, &mut node.effects);
+    while node.engine.leading.has_batches() || node.engine.own.has_open_requests() {
+        node.engine.turn(node.now, &mut node.effects);
+    }
     node.engine.set_can_accept(true, true);
     // The client retries a command that is still in flight. The retry gets the result of the
     // command, and not the error that the disk is full.
     ask(&mut node, &first);
+    node.engine.synced(node.now, node.effects.position);
     node.turn();
     node.pass(5_000);
     assert_eq!(node.read(client), b"+OK\r\n+OK\r\n");
@@ -496,12 +454,10 @@ fn unsupported_store_version_stops_apply() {
     let former = node.engine.configuration().clone();
     let configuration = Configuration { number: 1, slot: Slot(1), store_version: 2, ..former };
     let id = BatchId { incarnation: 2, counter: 1 };
-    let above = BatchId { incarnation: 2, counter: 2 };
-    let mut batch = crate::engine::batch::BatchBuilder::default();
-    batch.push(&["SET", "k", "v"]);
+    let ballot = Ballot { configuration: 1, ..Ballot::ZERO };
     let values = vec![
         Value::Configuration { id, configuration: configuration.clone() },
-        Value::Batch { id: above, payload: batch.finish(1, 1) },
+        entry(Head { ballot, ..Head::default() }, (1, 0), [["SET", "k", "v"]]),
     ];
     let message = Message::Chosen { first: Slot(1), values };
     node.engine.received(node.now, Envelope { from: NodeId(2), to: NodeId(1), message });

@@ -10,22 +10,29 @@ pub use self::queue::{Exec, Queue, Watches};
 
 use paxos::Now;
 
+use super::Engine;
 use super::apply::LONG_STEPS;
 use super::arguments::Arguments;
-use super::clients::{Call, ClientId, ClientRequest, HeldRequest, RequestId, request_bytes};
-use super::{Engine, ProposedRequest, RequestKind};
+use super::clients::{Call, ClientId, ClientRequest, HeldRequest, RequestId, Stage, request_bytes};
+use super::own_batches::{BatchedRequest, RequestKind};
 use crate::command::{
     ConnectionEffect, Estimate, Handler, Spec, Transaction, TransactionStep as Step, table,
 };
 use crate::metrics::Op;
 use crate::resp::{Reply, longer_than};
-use crate::store::REPLY_BYTES_MAX;
+use crate::store::{PastDeadline, REPLY_BYTES_MAX, Reading};
 
 /// Maximum number of watched keys of one client. The event loop looks up all keys of a `WATCH` in
 /// one iteration.
 const WATCHED_KEYS_MAX: usize = 1_000;
 
 const QUEUED: Reply = Reply::Simple(std::borrow::Cow::Borrowed("QUEUED"));
+
+/// Whether a command that waits for the store is `WATCH`. It is confirmed like a read. Otherwise a
+/// follower would watch from an old slot, and `EXEC` would abort without need.
+pub(super) fn is_watch(spec: &Spec) -> bool {
+    matches!(spec.handler, Handler::Transaction(Step::Watch))
+}
 
 impl Engine {
     /// Sends an error for a refused command. After `MULTI`, the next `EXEC` then fails too.
@@ -64,7 +71,7 @@ impl Engine {
         self.clients.get_mut(id)?.queue.as_mut()
     }
 
-    pub(super) fn transact(&mut self, now: Now, id: ClientId, step: Step, argv: &[&[u8]]) {
+    pub(super) fn transact(&mut self, now: Now, id: ClientId, step: Step, call: Call<'_>) {
         let Some(client) = self.clients.get_mut(id) else { return };
         let queue = &mut client.queue;
         let error = match (step, queue.is_some()) {
@@ -87,10 +94,9 @@ impl Engine {
             }
             (Step::Discard, true) => return self.discard(now, id, Reply::OK),
             (Step::Watch, false) => {
-                // `refuse_watch` refuses more than `WATCHED_KEYS_MAX` keys, so keep only one more.
-                let keys = &argv[1..argv.len().min(WATCHED_KEYS_MAX + 2)];
-                let keys = Arguments::new(keys, &self.received);
-                return self.submit(now, id, ClientRequest::Watch(keys));
+                // `watch` refuses more than `WATCHED_KEYS_MAX` keys, so keep only one more.
+                let argv = &call.argv[..call.argv.len().min(WATCHED_KEYS_MAX + 2)];
+                return self.request(now, id, Call::new(call.spec, argv));
             }
             // After `MULTI`, `UNWATCH` has no effect, because `EXEC` checks the watched keys before
             // it executes the queued commands.
@@ -112,8 +118,7 @@ impl Engine {
                 spec.name.to_uppercase()
             )))
         } else if spec.is_data() {
-            let is_taken_here = self.replica.leading().is_some() || self.is_plain(id);
-            if is_taken_here { None } else { self.moved(now, call.hash_slot()) }
+            None
         } else if spec.connection_effect == ConnectionEffect::Changes {
             Some(Reply::error("ERR Command not allowed inside a transaction"))
         } else {
@@ -170,10 +175,6 @@ impl Engine {
         let Some(id) = self.clients.add_request(client_id, op, bytes) else { return };
         let held = HeldRequest { id, request };
         let Some(client) = self.clients.get(client_id) else { return };
-        if !client.lost.is_empty() {
-            let reply = self.not_done(now, client_id, held.request.hash_slot());
-            return self.refuse_held(&held, &reply);
-        }
         let left = if client.has_held() { Some(held) } else { self.take_held(now, held) };
         if let Some(held) = left {
             self.clients.hold(held);
@@ -182,32 +183,31 @@ impl Engine {
 
     /// Processes a request, or returns it if it has to wait.
     pub(super) fn take_held(&mut self, now: Now, mut held: HeldRequest) -> Option<HeldRequest> {
-        if self.waits_for_relay(held.id.client_id, &held.request) {
-            return Some(held);
-        }
         let id = held.id;
-        if let ClientRequest::Exec(exec) = &mut held.request
-            && self.answer_without_log(id, exec)
-        {
-            return None;
-        }
+        // Drop the request if the node has given up an earlier one, because it must not overtake
+        // it.
+        let client = self.clients.get(id.client_id).filter(|client| !client.is_closing())?;
+        // `UNWATCH` and `EXEC` need the watched keys, so they wait for an earlier `WATCH`.
+        let is_reading = client.count_in(Stage::Read) > 0;
         let is_taken = match &mut held.request {
             ClientRequest::Command(command) => {
                 self.take(now, id, command.call(&command.first_arguments()))
             }
+            _ if is_reading => false,
             ClientRequest::Unwatch(reply) => {
                 self.unwatch(id.client_id);
                 self.clients.complete(id, reply);
                 true
             }
-            ClientRequest::Watch(_) | ClientRequest::Exec(_)
-                if self.replica.leading().is_none() =>
-            {
-                return self.send_elsewhere(now, held);
+            ClientRequest::Exec(exec) => {
+                self.answer_without_log(id, exec)
+                    || match self.redirects() {
+                        true => self.redirect(now, id, exec.hash_slot()),
+                        false => {
+                            self.serves(now) && !self.has_lent_store() && self.take_exec(id, exec)
+                        }
+                    }
             }
-            _ if !self.serves_as_leader() || self.has_lent_store() => false,
-            ClientRequest::Watch(keys) => self.take_watch(now, id, &keys.slices()),
-            ClientRequest::Exec(exec) => self.take_exec(id, exec),
         };
         (!is_taken).then_some(held)
     }
@@ -216,31 +216,27 @@ impl Engine {
         self.clients.update(id, |client| client.watches = Watches::default());
     }
 
-    /// Processes a `WATCH`. Returns false if it has to wait.
-    fn take_watch(&mut self, now: Now, id: RequestId, keys: &[&[u8]]) -> bool {
-        // Wait for this client's earlier writes, because they could change a watched key.
-        if self.clients.get(id.client_id).is_some_and(|client| client.count_in_batches() > 0) {
-            return false;
-        }
-        if let Some(refusal) = self.refuse_watch(id.client_id, keys) {
-            self.clients.complete(id, &refusal);
-            return true;
+    /// Serves a confirmed `WATCH`: the client's next transaction aborts if one of `keys` changes.
+    pub(super) fn watch(
+        &mut self,
+        id: ClientId,
+        keys: &[&[u8]],
+        reading: Reading,
+    ) -> Result<Reply, PastDeadline> {
+        if let Some(refusal) = self.refuse_watch(id, keys) {
+            return Ok(refusal);
         }
         // A watched key may have expired by the clock, but not by the time stamps in the log. Its
         // later deletion would abort the transaction. So the `WATCH` waits for a new time stamp.
-        let reading = self.reading(now);
         let view = self.store.view(reading);
-        if keys.iter().any(|key| view.find(key).is_err()) {
-            self.want_mark();
-            return false;
-        }
-        let reply = self.watch(id.client_id, keys, self.first_unapplied().0 - 1);
-        self.clients.complete(id, &reply);
-        true
+        keys.iter().try_for_each(|key| view.find(key).map(drop))?;
+        let slot = self.first_unapplied().previous().0;
+        self.clients.update(id, |client| keys.iter().for_each(|key| client.watches.add(key, slot)));
+        Ok(Reply::OK)
     }
 
     /// Returns an error if the client would watch too many or too long keys.
-    pub(super) fn refuse_watch(&mut self, id: ClientId, keys: &[&[u8]]) -> Option<Reply> {
+    fn refuse_watch(&mut self, id: ClientId, keys: &[&[u8]]) -> Option<Reply> {
         let bytes_max = self.behaviour.command_bytes_max as usize;
         let watches = &self.clients.get(id)?.watches;
         let has_too_many =
@@ -254,19 +250,6 @@ impl Engine {
         };
         self.watch_failed(id);
         Some(Reply::error(refusal))
-    }
-
-    /// Processes a `WATCH` or `EXEC` at a node that does not lead, or returns it if it has to wait.
-    fn send_elsewhere(&mut self, now: Now, held: HeldRequest) -> Option<HeldRequest> {
-        if self.is_plain(held.id.client_id) {
-            return self.pass_on(now, held);
-        }
-        let Some(moved) = self.moved(now, held.request.hash_slot()) else { return Some(held) };
-        self.clients.redirect(held.id, &moved);
-        if let ClientRequest::Watch(_) = held.request {
-            self.watch_failed(held.id.client_id);
-        }
-        None
     }
 
     /// Call this if a `WATCH` gets an error. The next `EXEC` then aborts, because the node would
@@ -301,8 +284,8 @@ impl Engine {
         {
             return false;
         }
-        // Refuse the transaction even if the command that could add data is invalid and would change
-        // nothing. Followers with a full disk would not accept the log entry.
+        // Refuse the transaction even if the command that could add data is invalid and would
+        // change nothing. Followers with a full disk would not accept the log entry.
         if let Some(because) = self.why_full().filter(|_| exec.queue.may_grow) {
             self.clients.complete(id, &Transaction::discarded(because));
             return true;
@@ -319,14 +302,13 @@ impl Engine {
             self.clients.complete(id, &Transaction::discarded(&because));
             return true;
         }
-        self.proposals.add_transaction(parts, argument_count, arguments_bytes);
+        self.own.add_transaction(parts, argument_count, arguments_bytes);
         let estimate = match argument_count {
             ..=LONG_STEPS => self.estimate_exec(exec),
             _ => self.estimate_unseen(exec.queue.may_grow),
         };
-        let (hash_slot, kind) = (exec.hash_slot(), RequestKind::Exec(std::mem::take(exec)));
-        let request = ProposedRequest { id, hash_slot, once: None, kind };
-        self.proposals.add_request(request, estimate);
+        let kind = RequestKind::Exec(std::mem::take(exec));
+        self.own.add_request(BatchedRequest { id, kind }, estimate);
         true
     }
 
@@ -334,7 +316,7 @@ impl Engine {
         let mut all = Estimate::default();
         for argv in exec.data() {
             let Ok(call) = Call::of(&argv) else { continue };
-            let one = self.estimate(call, self.proposals.longest_bytes().max(all.longest_bytes));
+            let one = self.estimate(call, self.own.longest_bytes().max(all.longest_bytes));
             all.steps += one.steps;
             all.longest_bytes = all.longest_bytes.max(one.longest_bytes);
         }
@@ -346,7 +328,7 @@ impl Engine {
     /// similar.
     fn exec_reply_bytes(&self, exec: &Exec) -> usize {
         const MEASURED_MAX: usize = 4_096;
-        let longest_ahead = self.proposals.longest_bytes();
+        let longest_ahead = self.own.longest_bytes();
         let (mut bytes, mut arguments) = (0_usize, 0);
         for argv in exec.data() {
             arguments += 1 + argv.len();

@@ -1,5 +1,7 @@
 //! The newest status of the event loop. Other threads hold its lock only to copy one pointer.
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
@@ -11,11 +13,22 @@ pub struct LatestStatus {
     pub metrics: Arc<Metrics>,
     pub started: Instant,
     newest: Mutex<Option<(Instant, Arc<NodeStatus>)>>,
+    is_stopping: AtomicBool,
 }
 
 impl LatestStatus {
     pub fn new(metrics: Arc<Metrics>) -> LatestStatus {
-        LatestStatus { metrics, started: Instant::now(), newest: Mutex::new(None) }
+        let (newest, is_stopping) = (Mutex::new(None), AtomicBool::new(false));
+        LatestStatus { metrics, started: Instant::now(), newest, is_stopping }
+    }
+
+    /// Notes that the node has begun a planned stop. From now on, the page `/readyz` fails.
+    pub fn note_stop(&self) {
+        self.is_stopping.store(true, Relaxed);
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Relaxed)
     }
 
     /// Stores a new status. The event loop calls this every 100 ms, and when the leader changes.

@@ -1,13 +1,11 @@
 use bytes::Bytes;
 use faulty_disk::{FailedSync, FaultyDisk};
 use journal::Options;
-use paxos::{
-    Ballot, BatchId, Configuration, NodeId, Now, Output, Recovered, Settings, Slot, Value,
-};
+use paxos::{Ballot, Configuration, NodeId, Now, Output, Recovered, Settings, Slot};
 
 use super::*;
 use crate::command::Transaction;
-use crate::engine::batch::BatchBuilder;
+use crate::engine::tests::write;
 
 const OPTIONS: Options = Options {
     segment_bytes: 16 << 10,
@@ -167,9 +165,7 @@ fn takes_in(state: &SyncState, message: &Message) -> bool {
 #[test]
 fn full_disk_takes_only_messages_that_add_no_data() {
     let accept = |command: &[&[u8]]| {
-        let mut batch = BatchBuilder::default();
-        batch.push(command);
-        let value = Value::Batch { id: BatchId::default(), payload: batch.finish(1, 1) };
+        let value = write(1, command);
         Message::Accept { ballot: Ballot::ZERO, slot: Slot::FIRST, value, chosen_below: Slot::ZERO }
     };
     let state = SyncState::default();
@@ -196,10 +192,8 @@ fn full_disk_takes_only_messages_that_add_no_data() {
 /// data. But it must not use the disk space that is reserved for deletions.
 #[test]
 fn needed_node_with_a_full_disk_accepts_values_in_flight() {
-    let set: [&[u8]; 3] = [b"SET", b"k", b"v"];
-    let mut batch = BatchBuilder::default();
-    batch.push(&set);
-    let value = Value::Batch { id: BatchId::default(), payload: batch.finish(1, 1) };
+    let value = write(1, &["SET", "k", "v"]);
+    assert_eq!(value.len_bytes(), 135, "the sizes below depend on this one");
     let (ballot, slot) = (Ballot::ZERO, Slot::FIRST);
     let messages = [
         Message::Chosen { first: slot, values: vec![value.clone()] },
@@ -207,16 +201,16 @@ fn needed_node_with_a_full_disk_accepts_values_in_flight() {
     ];
     let state = SyncState::default();
     let taken = || messages.each_ref().map(|message| takes_in(&state, message));
-    state.set_leeway(Leeway { urgent_bytes: 650, patient_bytes: 240 });
+    state.set_leeway(Leeway { urgent_bytes: 1_000, patient_bytes: 370 });
     state.set_full(true);
     assert_eq!(taken(), [false, false]);
     state.set_participates_when_full(true);
     assert_eq!(taken(), [true, true]);
     let count = (0..100).take_while(|_| taken()[1]).count();
     assert!((5..10).contains(&count), "{count} more in one turn, each of which has room by itself");
-    state.hand_over(195, 1);
+    state.hand_over(300, 1);
     assert_eq!(taken(), [false, true], "what can wait leaves room for what cannot");
-    state.hand_over(390, 1);
+    state.hand_over(600, 1);
     assert_eq!(taken(), [false, false], "what waits for the disk will take up the room");
 }
 
@@ -224,8 +218,7 @@ fn needed_node_with_a_full_disk_accepts_values_in_flight() {
 /// messages must not fill the node's memory. The node still processes messages that need no record.
 #[test]
 fn nothing_piles_up_in_front_of_the_disk() {
-    let payload = BatchBuilder::default().finish(1, 1);
-    let value = Value::Batch { id: BatchId::default(), payload };
+    let value = write(1, &["DEL", "k"]);
     let accept = Message::Accept {
         ballot: Ballot::ZERO,
         slot: Slot::FIRST,

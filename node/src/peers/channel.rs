@@ -21,8 +21,8 @@ const READ_BYTES_MAX: usize = 256 << 10;
 /// How often a connection checks whether the injected fault has ended.
 const DEAF_CHECK_EVERY: Duration = Duration::from_millis(20);
 
-pub struct Channel {
-    pub(crate) socket: Rc<TcpStream>,
+pub(super) struct Channel {
+    pub(super) socket: Rc<TcpStream>,
     pub(super) tls: Option<Connection>,
     /// Buffer for the encrypted bytes of one read. A read cannot be longer than this buffer.
     ciphertext: Vec<u8>,
@@ -58,7 +58,7 @@ impl Channel {
 
     /// Appends received bytes to `into`. Returns `Ok(0)` at the end of the stream, and `WouldBlock`
     /// if nothing has arrived.
-    pub(crate) fn try_read(&mut self, into: &mut BytesMut) -> io::Result<usize> {
+    pub(super) fn try_read(&mut self, into: &mut BytesMut) -> io::Result<usize> {
         if self.is_deaf.get() {
             return Err(ErrorKind::ConnectionReset.into());
         }
@@ -108,7 +108,7 @@ impl Channel {
 
     /// Writes up to about `bytes_max` bytes of `out` to the socket. Returns true if all of `out` is
     /// written, or kept by the TLS library until the end of the handshake.
-    pub(crate) fn try_write(&mut self, out: &mut impl Buf, bytes_max: usize) -> io::Result<bool> {
+    pub(super) fn try_write(&mut self, out: &mut impl Buf, bytes_max: usize) -> io::Result<bool> {
         match self.write(out, bytes_max) {
             Ok(()) => Ok(!out.has_remaining()),
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(false),
@@ -139,7 +139,7 @@ impl Channel {
         }
     }
 
-    pub(crate) async fn read(&mut self, into: &mut BytesMut) -> io::Result<usize> {
+    pub(super) async fn read(&mut self, into: &mut BytesMut) -> io::Result<usize> {
         loop {
             while self.is_deaf.get() {
                 tokio::time::sleep(DEAF_CHECK_EVERY).await;

@@ -25,8 +25,6 @@ pub(super) enum LinkError {
          sends"
     )]
     UnexpectedData,
-    #[error("too many connections for its clients are open")]
-    TooManyRelays,
     #[error("the peer closed the connection during the handshake")]
     ClosedInHandshake,
     #[error("the peer closed the connection")]

@@ -1,7 +1,6 @@
 use paxos::NodeId;
 use tokio::sync::mpsc;
 
-use super::relay::Incoming;
 use crate::wire::{Frame, Lane};
 
 #[derive(Debug, PartialEq, Eq)]
@@ -19,8 +18,6 @@ pub struct LinkEvents {
     bulk: mpsc::Receiver<LinkEvent>,
     /// Number of events taken from `control` since the last one from `bulk`.
     control_in_a_row: u32,
-    /// Receives connections on which peers pass on requests. `None` after the server has taken it.
-    pub relays: Option<mpsc::UnboundedReceiver<Incoming>>,
 }
 
 /// Maximum number of events with short messages that wait for the event loop.
@@ -33,15 +30,13 @@ const CONTROL_IN_A_ROW_MAX: u32 = 32;
 pub(super) struct EventSender {
     /// One sender for each lane, in the order of [`Lane::ALL`].
     lanes: [mpsc::Sender<LinkEvent>; 2],
-    pub(super) relays: mpsc::UnboundedSender<Incoming>,
 }
 
 pub(super) fn channel() -> (EventSender, LinkEvents) {
     let (control_sender, control) = mpsc::channel(CONTROL_EVENTS_MAX);
     let (bulk_sender, bulk) = mpsc::channel(BULK_EVENTS_MAX);
-    let (relays, new_relays) = mpsc::unbounded_channel();
-    let events = LinkEvents { control, bulk, control_in_a_row: 0, relays: Some(new_relays) };
-    (EventSender { lanes: [control_sender, bulk_sender], relays }, events)
+    let events = LinkEvents { control, bulk, control_in_a_row: 0 };
+    (EventSender { lanes: [control_sender, bulk_sender] }, events)
 }
 
 impl EventSender {

@@ -13,7 +13,6 @@ use std::time::Duration;
 use bytes::BytesMut;
 use paxos::NodeId;
 use rustls::{AlertDescription, CertificateError};
-use socket2::TcpKeepalive;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -25,7 +24,6 @@ use super::inbound::Arrival;
 use super::lane::Connection;
 use super::members::Peer;
 use crate::clock;
-use crate::descriptors;
 use crate::sockets;
 use crate::tls::{self, PeerTls};
 use crate::wire::{
@@ -37,17 +35,9 @@ use crate::wire::{
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of bytes that one read with TLS takes after the handshake.
 const READ_BYTES: usize = 64 << 10;
-/// Like [`READ_BYTES`], during the handshake. Unknown senders must not use much memory.
+/// Like [`READ_BYTES`], during the handshake, because unknown senders must not use much memory.
+/// Also used on dialled connections, on which the peer sends only refusals.
 const HANDSHAKE_READ_BYTES: usize = 4 << 10;
-/// If the peer is silent for this long, the kernel sends a keepalive probe. This happens only on
-/// relay connections, because nodes send something on all other connections at least every second.
-const DIALLED_SILENT_MAX: Duration = Duration::from_secs(5);
-/// Like [`DIALLED_SILENT_MAX`], on the accepting side. It is longer, so that the dialling side
-/// notices a lost connection first, and sends no request on it.
-const ACCEPTED_SILENT_MAX: Duration = Duration::from_secs(60);
-/// Time limit for the answer to a keepalive probe. Because of `TCP_USER_TIMEOUT`, the kernel ends
-/// the connection after one unanswered probe.
-const PROBE_ANSWER_MAX: Duration = Duration::from_secs(2);
 /// Time limit for a refused peer to receive the reason.
 const GOODBYE_MAX: Duration = Duration::from_millis(500);
 /// Maximum number of bytes that the node ignores after a refusal.
@@ -55,20 +45,14 @@ const GOODBYE_BYTES_MAX: usize = 64 << 10;
 
 impl Shared {
     /// Connects to `peer`, sends this node's identity, and checks the answer.
-    pub(super) async fn dial(
-        &self,
-        peer: &Peer,
-        lane: Lane,
-        read_bytes: usize,
-    ) -> Result<Connection, LinkError> {
+    pub(super) async fn dial(&self, peer: &Peer, lane: Lane) -> Result<Connection, LinkError> {
         let dial = async {
             let socket = connect(&peer.address()).await?;
             // A socket can connect to itself if the kernel picks the same port for both ends.
             if socket.local_addr().ok() == socket.peer_addr().ok() {
                 return Err(LinkError::Unexpected("a connection to itself"));
             }
-            let mut channel =
-                self.channel(socket, PeerTls::dial, read_bytes, DIALLED_SILENT_MAX)?;
+            let mut channel = self.channel(socket, PeerTls::dial)?;
             let mut decoder = FrameDecoder::new(HANDSHAKE_FRAME_BYTES_MAX);
             write_frame(&mut channel, &Frame::Hello(self.hello(peer.id, lane))).await?;
             let welcome = match read_frame(&mut channel, &mut decoder).await? {
@@ -89,8 +73,7 @@ impl Shared {
         socket: TcpStream,
         from: SocketAddr,
     ) -> Result<Arrival, LinkError> {
-        let (start_tls, silent_max) = (PeerTls::accept, ACCEPTED_SILENT_MAX);
-        let mut channel = self.channel(socket, start_tls, HANDSHAKE_READ_BYTES, silent_max)?;
+        let mut channel = self.channel(socket, PeerTls::accept)?;
         let mut decoder = FrameDecoder::new(HANDSHAKE_FRAME_BYTES_MAX);
         let hello = match read_frame(&mut channel, &mut decoder).await? {
             Frame::Hello(hello) => hello,
@@ -98,10 +81,6 @@ impl Shared {
         };
         if channel.tls.as_ref().is_some_and(|tls| tls.alpn_protocol() != Some(tls::ALPN)) {
             return Err(LinkError::Unexpected("a TLS connection for another protocol"));
-        }
-        // Each node limits its own clients, but another node may have a higher limit of open files.
-        if hello.lane == Lane::Relay && descriptors::is_reserved(&*channel.socket) {
-            return Err(LinkError::TooManyRelays);
         }
         let (peer, _) = self.check(&mut channel, &hello, None, &from.to_string()).await?;
         write_frame(&mut channel, &Frame::Welcome(self.hello(hello.id, hello.lane))).await?;
@@ -114,20 +93,15 @@ impl Shared {
         &self,
         socket: TcpStream,
         start_tls: fn(&PeerTls) -> Result<rustls::Connection, rustls::Error>,
-        read_bytes: usize,
-        silent_max: Duration,
     ) -> Result<Channel, LinkError> {
         let options = socket2::SockRef::from(&socket);
         options.set_tcp_nodelay(true).map_err(io_error("set socket options"))?;
         // The connection fails if the peer does not acknowledge sent data for this long.
         let idle = Some(self.settings.limits.idle);
         options.set_tcp_user_timeout(idle).map_err(io_error("set socket options"))?;
-        // A follower that only waits for an answer has sent nothing that could stay unacknowledged.
-        let keepalive = TcpKeepalive::new().with_time(silent_max).with_interval(PROBE_ANSWER_MAX);
-        options.set_tcp_keepalive(&keepalive).map_err(io_error("set socket options"))?;
         let tls = self.tls.as_ref().map(start_tls).transpose();
         let tls = tls.map_err(|error| LinkError::Tls(error.to_string()))?;
-        Ok(Channel::new(socket, tls, read_bytes))
+        Ok(Channel::new(socket, tls, HANDSHAKE_READ_BYTES))
     }
 
     fn hello(&self, to: NodeId, lane: Lane) -> Hello {
@@ -155,8 +129,7 @@ impl Shared {
                 let text = format!("{} answered at the address of {expected}", hello.id);
                 return Err(Refusal::new(RefusalCode::Misdirected, text));
             }
-            let may_connect = |peer: &Rc<Peer>| hello.lane != Lane::Relay || !peer.is_removed();
-            let peer = self.peer(hello.id).filter(may_connect);
+            let peer = self.peer(hello.id);
             let now_us = clock::now().mono_us;
             let known = peer.as_ref().map(|peer| KnownPeer {
                 incarnation: peer.member.incarnation,

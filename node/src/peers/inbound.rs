@@ -11,7 +11,6 @@ use tokio::time::{MissedTickBehavior, timeout};
 use super::channel::Channel;
 use super::error::LinkError;
 use super::members::{Inbound, Peer};
-use super::relay::{Incoming, READ_BYTES};
 use super::{LinkEvent, Shared};
 use crate::sockets::{self, Place, Places};
 use crate::wire::{Frame, FrameDecoder, Hello, Lane, kind_index};
@@ -42,14 +41,6 @@ async fn serve(shared: Rc<Shared>, half_open: Place, socket: TcpStream, from: So
     let welcome = timeout(shared.settings.limits.handshake, shared.welcome(socket, from));
     let Some(welcomed) = half_open.keep(welcome).await else { return };
     match welcomed.unwrap_or(Err(LinkError::TimedOut)) {
-        Ok(mut arrival) if arrival.hello.lane == Lane::Relay => {
-            arrival.channel.read_at_once(READ_BYTES);
-            let Arrival { peer, channel, .. } = arrival;
-            let removed = peer.removed.subscribe();
-            let incoming = Incoming { from: peer.id, address: from, removed, stream: channel };
-            // This fails only if the node does not serve clients yet, or is stopping.
-            let _ = shared.events.relays.send(incoming);
-        }
         Ok(arrival) => arrival.receive(&shared).await,
         Err(error) => {
             shared.quiet_strangers.trace(format!("{} {}", from.ip(), error.kind()), |more| {

@@ -11,10 +11,10 @@ use super::Sent;
 use super::channel::Channel;
 use super::error::LinkError;
 use crate::clock::{self, LogTimeSample};
-use crate::wire::{ClientPorts, Frame, FrameDecoder, Hello, Led};
+use crate::wire::{Frame, FrameDecoder, Hello, Led};
 
 /// Approximate maximum size of one write. A larger write would delay heartbeats.
-pub(crate) const WRITE_BYTES_MAX: usize = 256 << 10;
+const WRITE_BYTES_MAX: usize = 256 << 10;
 /// If an empty send buffer uses more memory than this, in bytes, the memory is freed.
 const KEEP_BYTES_MAX: usize = 1 << 20;
 
@@ -48,7 +48,6 @@ pub struct Introduction {
     pub store_version_newest: Option<u32>,
     /// The log time (see `clock.rs`) as the peer has sent it, if the peer knew it.
     pub log_time: Option<LogTimeSample>,
-    pub client_ports: ClientPorts,
 }
 
 impl Connection {
@@ -67,7 +66,6 @@ impl Connection {
                 mono_us: now_us.saturating_sub_unsigned(ago_us),
                 log_ms,
             }),
-            client_ports: welcome.client_ports.unwrap_or_default(),
         };
         Connection { channel, decoder, version, process: welcome.process, introduction }
     }

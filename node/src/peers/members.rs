@@ -34,9 +34,9 @@ pub(super) struct Peer {
     pub(super) counters: Rc<PeerCounters>,
     pub(super) disk: Rc<DiskHistory>,
     /// Set to true when the cluster has removed the peer. Its connections stay open for a while, so
-    /// that it learns of its removal, but they can no longer be used for anything else. The key of a
-    /// removed member may have been stolen.
-    pub(super) removed: watch::Sender<bool>,
+    /// that it learns of its removal, but they can no longer be used for anything else. The key of
+    /// a removed member may have been stolen.
+    removed: Cell<bool>,
     /// Set to true when the peer must have no connections any more.
     pub(super) gone: watch::Sender<bool>,
     /// Notified when the peer has connected to this node, which then connects to the peer too.
@@ -79,7 +79,7 @@ impl Peer {
     }
 
     pub(super) fn is_removed(&self) -> bool {
-        *self.removed.borrow()
+        self.removed.get()
     }
 
     /// Returns true if this is still the same node with the same key. If its address has changed,
@@ -88,7 +88,7 @@ impl Peer {
     fn goes_on_as(&self, now: &Member) -> bool {
         let Member { incarnation, key, address, .. } = &self.member;
         let is_same = (*incarnation, *key) == (now.incarnation, now.key);
-        self.removed.send_replace(now.is_removed || !is_same);
+        self.removed.set(now.is_removed || !is_same);
         if is_same && *address != now.address {
             tracing::info!(
                 peer = %self.id,
@@ -178,7 +178,7 @@ impl Shared {
                     address = peer.address(),
                     "the peer is no longer a member of the cluster; closing its connections"
                 );
-                peer.removed.send_replace(true);
+                peer.removed.set(true);
                 peer.gone.send_replace(true);
             }
             stays
@@ -189,7 +189,7 @@ impl Shared {
                 continue;
             }
             let disk = self.known_disks.disk(id, member.incarnation);
-            let removed = watch::Sender::new(member.is_removed);
+            let removed = Cell::new(member.is_removed);
             let lanes = [limits.control_bytes_max, limits.bulk_bytes_max].map(OutLane::new);
             let peer = Rc::new(Peer {
                 id,

@@ -13,8 +13,6 @@ use super::members::Peer;
 use super::{Remembered, Shared};
 use crate::wire::{Frame, Lane};
 
-/// Maximum number of bytes that one read takes. On these connections, the peer sends only refusals.
-const READ_BYTES: usize = 4 << 10;
 /// If a connection has lasted this long, the node waits only the shortest delay before it connects
 /// again.
 const STEADY: Duration = Duration::from_secs(1);
@@ -32,7 +30,7 @@ async fn keep_connected(shared: &Shared, peer: &Peer, lane: Lane) {
     let limits = &shared.settings.limits;
     let mut pause = limits.retry_min;
     loop {
-        let dialled = shared.dial(peer, lane, READ_BYTES).await;
+        let dialled = shared.dial(peer, lane).await;
         let is_refused = dialled.as_ref().is_err_and(|error| error.refusal().is_some());
         match dialled {
             Ok(connection) => {

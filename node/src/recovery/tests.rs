@@ -4,7 +4,8 @@ use paxos::{Member, NodeId, Value};
 
 use super::*;
 use crate::data_dir::identity::FORMER_COUNT;
-use crate::engine::batch::BatchBuilder;
+use crate::engine::entry::Head;
+use crate::engine::tests::entry;
 use crate::peers::{DiskHistory, Remembered};
 use crate::snapshot::{Files, Job, SnapshotError};
 use crate::store::{SnapshotHead, SnapshotStep, Store};
@@ -108,8 +109,7 @@ fn origin(journal: &FaultyDisk, snapshots: &FaultyDisk) -> Origin {
         settings: Settings::new(NodeId(1), 7, 0),
         granted_us: 0,
         behaviour: Behaviour::default(),
-        first_start: false,
-        seed: 0,
+        process: ProcessId { start: 2, nonce: 0 },
     }
 }
 
@@ -151,7 +151,6 @@ fn hello(starts: u64, remembered: Remembered) -> Hello {
         last_slot: remembered.last_slot,
         store_version_newest: None,
         led: None,
-        client_ports: None,
     }
 }
 
@@ -283,9 +282,15 @@ fn a_log(raises: bool) -> Vec<Record> {
         if slot == RAISED && raises {
             return Value::Configuration { id, configuration: raised.clone() };
         }
-        let mut batch = BatchBuilder::default();
-        batch.push(&["INCR", "n"]);
-        Value::Batch { id, payload: batch.finish(1_000 + slot, 1) }
+        let is_raised = raises && slot > RAISED;
+        let ballot = Ballot { configuration: is_raised.into(), ..Ballot::ZERO };
+        // The numbers are consecutive. So after a restart, the order must come from the snapshot.
+        let number = slot - 1 - u64::from(is_raised);
+        entry(
+            Head { ballot, stamp_ms: 1_000 + slot, ..Head::default() },
+            (1, number),
+            [["INCR", "n"]],
+        )
     };
     (1..=LAST).map(|slot| Record::Chosen { slot: Slot(slot), value: value(slot) }).collect()
 }

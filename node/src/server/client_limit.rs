@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 
-use crate::command::Port;
 use crate::descriptors;
 use crate::sockets::{self, Places};
 use crate::trace::LogLimiter;
@@ -17,51 +16,16 @@ const READ_WITHIN: Duration = Duration::from_secs(1);
 /// A refused client that sends more than this is disconnected at once.
 const IGNORED_BYTES_MAX: usize = 64 << 10;
 
-/// Returns how many clients may connect to `port` if the cluster has this many members.
-fn clients_max(port: Port, members: usize) -> u64 {
-    let percent = |percent| descriptors::for_clients() * percent / 100;
-    match port {
-        Port::Cluster => percent(55),
-        Port::Sentinel => percent(5),
-        // Each of these clients also needs a connection from its node to the leader. So the leader
-        // must have room for the clients of all members. For a short time after a change of leader,
-        // there are connections to both leaders.
-        Port::Plain | Port::Relay => percent(40) / (members as u64 + 1),
-    }
-}
-
-/// A reached limit. The text says how many clients are allowed.
-pub(super) enum Limit {
-    /// There is room for a new client when any other one leaves.
-    AllPorts(String),
-    /// Only a client of the same port can make room, because ports need different numbers of files.
-    ThisPort(String),
-}
-
-impl Limit {
-    pub(super) fn text(&self) -> &str {
-        let (Limit::AllPorts(text) | Limit::ThisPort(text)) = self;
-        text
-    }
-}
-
-/// Returns the limit that keeps a new client from `port`, if there are too many clients. `open` is
-/// the number of clients at this port, `all` the number at all ports.
-pub(super) fn reached(
-    port: Port,
-    (open, all): (usize, usize),
-    connections_max: u64,
-    members: usize,
-) -> Option<Limit> {
-    let clients_max = clients_max(port, members);
-    if open as u64 >= clients_max {
+/// Returns the limit that keeps out a new client while `count` clients are connected, as a text for
+/// messages. Returns `None` if there is room.
+pub(super) fn reached(count: usize, connections_max: u64) -> Option<String> {
+    let clients_max = descriptors::for_clients();
+    if count as u64 >= clients_max {
         let limit = descriptors::limit();
-        return Some(Limit::ThisPort(format!(
-            "{clients_max} at this port, because the node may open only {limit} files"
-        )));
+        return Some(format!("{clients_max}, because the node may open only {limit} files"));
     }
-    (all as u64 >= connections_max)
-        .then(|| Limit::AllPorts(format!("{connections_max} (connections_max in node.toml)")))
+    (count as u64 >= connections_max)
+        .then(|| format!("{connections_max} (connections_max in node.toml)"))
 }
 
 pub(super) struct Refusals {

@@ -4,24 +4,28 @@
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{Instant, sleep_until};
 
 use super::client_limit;
 use super::connections::ClientSocket;
+use super::shutdown::close_if_all_is_read;
 use super::status::StatusView;
 use super::{Server, ServerHandle};
 use crate::clock;
-use crate::command::{self, CommandContext, ConnectionState, Port};
+use crate::command::{self, CommandContext, ConnectionState};
+use crate::descriptors;
 use crate::engine::arguments::Arguments;
 use crate::engine::clients::{Client, ClientId};
 use crate::resp::{Reply, RequestLimits, RequestParser};
 use crate::sockets::{self, forget_readiness};
 
 /// Time limit for the last replies of a closing connection.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+const PATIENCE: Duration = Duration::from_secs(10);
 const READ_BYTES: usize = 64 << 10;
 /// Like `READ_BYTES`, for a client that has not logged in. It is enough for `HELLO 3 AUTH …`, and
 /// other strangers need not wait for long.
@@ -33,12 +37,12 @@ thread_local! {
 }
 
 /// Accepts clients until the shutdown.
-pub async fn accept(handle: Rc<ServerHandle>, listener: TcpListener, port: Port) {
+pub async fn accept(handle: Rc<ServerHandle>, listener: TcpListener) {
     let mut stop_accepting = handle.server.borrow().connections.stop_accepting.subscribe();
     loop {
         tokio::select! {
-            (stream, peer) = sockets::accept(|| listener.accept(), "cannot accept a client") => {
-                welcome(&handle, stream, peer, port);
+            first = sockets::accept(|| listener.accept(), "cannot accept a client") => {
+                welcome_waiting(&handle, &listener, first).await;
             }
             _ = stop_accepting.wait_for(|stop| *stop) => break,
         }
@@ -47,13 +51,34 @@ pub async fn accept(handle: Rc<ServerHandle>, listener: TcpListener, port: Port)
     if let Ok(listener) = listener.into_std() {
         while let Ok((stream, peer)) = listener.accept() {
             let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream));
-            stream.into_iter().for_each(|stream| welcome(&handle, stream, peer, port));
+            stream.into_iter().for_each(|stream| welcome(&handle, stream, peer));
         }
     }
 }
 
+/// Starts to serve the client `first`, and further clients that have already connected. All new
+/// clients together get the turn of one connection in the scheduler. So a flood of connections
+/// cannot keep the event loop or other clients waiting.
+async fn welcome_waiting(
+    handle: &Rc<ServerHandle>,
+    listener: &TcpListener,
+    first: (TcpStream, SocketAddr),
+) {
+    let _pass = handle.scheduler.enter().await;
+    let mut next = Poll::Ready(Ok(first));
+    while let Poll::Ready(Ok((stream, peer))) = next {
+        // If few descriptors are left, connections that have lost their place must end first.
+        let is_last = descriptors::is_reserved(&stream);
+        welcome(handle, stream, peer);
+        if is_last || handle.scheduler.is_over() {
+            return;
+        }
+        next = listener.poll_accept(&mut Context::from_waker(Waker::noop()));
+    }
+}
+
 /// Starts to serve a client.
-fn welcome(handle: &Rc<ServerHandle>, stream: TcpStream, peer: SocketAddr, port: Port) {
+fn welcome(handle: &Rc<ServerHandle>, stream: TcpStream, peer: SocketAddr) {
     let _ = stream.set_nodelay(true);
     let socket = socket2::SockRef::from(&stream);
     let keepalive = socket2::TcpKeepalive::new().with_time(Duration::from_secs(60));
@@ -61,23 +86,18 @@ fn welcome(handle: &Rc<ServerHandle>, stream: TcpStream, peer: SocketAddr, port:
     let mut server = handle.server.borrow_mut();
     server.connections.received += 1;
     let connections_max = server.setup.config.behaviour.connections_max;
-    let members = server.engine.configuration().members.len();
-    let count = server.connections.count(port);
-    let limit = client_limit::reached(port, count, connections_max, members);
-    if !server.connections.make_place(port, limit.as_ref())
+    let limit = client_limit::reached(server.connections.sockets.len(), connections_max);
+    if !server.connections.make_place(limit.as_deref())
         && let Some(limit) = limit
     {
-        return server.connections.refusals.refuse(stream, peer, limit.text());
+        return server.connections.refusals.refuse(stream, peer, &limit);
     }
     let local = stream.local_addr().map(|address| address.to_string()).unwrap_or_default();
     let open = server.setup.users.is_empty();
     let now_ms = clock::now().wall_ms;
-    let state = |id| {
-        let state = ConnectionState::new(id, peer.to_string(), local, open, now_ms);
-        ConnectionState { port, ..state }
-    };
+    let state = |id| ConnectionState::new(id, peer.to_string(), local, open, now_ms);
     let id = server.engine.clients.open(state);
-    let connection = server.connections.open(id, port, stream, peer.ip(), !open);
+    let connection = server.connections.open(id, stream, peer.ip(), !open);
     drop(server);
     let handle = Rc::clone(handle);
     tokio::task::spawn_local(async move {
@@ -86,14 +106,14 @@ fn welcome(handle: &Rc<ServerHandle>, stream: TcpStream, peer: SocketAddr, port:
             // If a command was too long, the client sends the rest of it before it reads the error.
             // Before login, commands must be short, so the node ignores only few bytes.
             let ignored_bytes_max = 4 * handle.server.borrow().request_limits(id).command_bytes_max;
-            handle.server.borrow_mut().close_client(id);
+            handle.server.borrow_mut().engine.clients.close(id);
             if ended_here {
                 sockets::say_goodbye(&connection.stream, PATIENCE, ignored_bytes_max).await;
             }
         };
         tokio::select! {
             () = until_closed => {}
-            () = connection.displaced.notified() => handle.server.borrow_mut().close_client(id),
+            () = connection.displaced.notified() => handle.server.borrow_mut().engine.clients.close(id),
         }
         handle.server.borrow_mut().connections.close(id);
     });
@@ -111,6 +131,7 @@ async fn serve(handle: &Rc<ServerHandle>, id: ClientId, connection: &ClientSocke
     tokio::pin!(deadline);
     // Start of the time limit `PATIENCE`; `None` while the client has no time limit.
     let mut counted_from = None;
+    let idle_max = handle.server.borrow().connections.stranger_idle_max;
     loop {
         let (has_room, waits_since, is_stranger) = {
             let server = handle.server.borrow();
@@ -122,14 +143,14 @@ async fn serve(handle: &Rc<ServerHandle>, id: ClientId, connection: &ClientSocke
             (server.engine.clients.has_room(id), client.waits_since(), is_stranger)
         };
         if waits_since.is_some() && waits_since != counted_from {
-            deadline.as_mut().reset(tokio::time::Instant::now() + PATIENCE);
+            deadline.as_mut().reset(Instant::now() + PATIENCE);
         }
         counted_from = waits_since;
         connection.paused.set(!has_room);
         tokio::select! {
             () = std::future::ready(()), if has_room && has_requests => {
                 let _pass = handle.scheduler.enter_as(is_stranger).await;
-                has_requests = parse_requests(handle, id, &mut parser, &mut rest, &[]);
+                has_requests = parse_requests(handle, id, connection, &mut parser, &mut rest, &[]);
             }
             ready = connection.stream.readable(), if has_room && !has_requests => {
                 if ready.is_err() {
@@ -148,7 +169,9 @@ async fn serve(handle: &Rc<ServerHandle>, id: ClientId, connection: &ClientSocke
                     if count < scratch.len() {
                         forget_readiness(&connection.stream);
                     }
-                    has_requests = parse_requests(handle, id, &mut parser, &mut rest, &scratch[..count]);
+                    let bytes = &scratch[..count];
+                    has_requests =
+                        parse_requests(handle, id, connection, &mut parser, &mut rest, bytes);
                     Ok::<usize, std::io::Error>(count)
                 });
                 match read {
@@ -166,6 +189,7 @@ async fn serve(handle: &Rc<ServerHandle>, id: ClientId, connection: &ClientSocke
                 handle.server.borrow_mut().flush_replies(id);
             }
             () = connection.wake.notified() => {}
+            () = idle_for(connection, idle_max), if is_stranger => return false,
             () = &mut deadline, if counted_from.is_some() => {
                 let server = handle.server.borrow();
                 let client = server.engine.clients.get(id);
@@ -175,6 +199,11 @@ async fn serve(handle: &Rc<ServerHandle>, id: ClientId, connection: &ClientSocke
             }
         }
     }
+}
+
+/// Waits until the last complete request of this client is `time` old.
+async fn idle_for(connection: &ClientSocket, time: Duration) {
+    sleep_until(connection.last_request_at.get() + time).await;
 }
 
 /// Called when the client has closed its sending side. The client may still read, as `nc -N` does,
@@ -192,6 +221,7 @@ fn end_of_input(handle: &Rc<ServerHandle>, id: ClientId, rest: &mut BytesMut) {
 fn parse_requests(
     handle: &Rc<ServerHandle>,
     id: ClientId,
+    connection: &ClientSocket,
     parser: &mut RequestParser,
     rest: &mut BytesMut,
     bytes: &[u8],
@@ -206,6 +236,7 @@ fn parse_requests(
     server.engine.received = Arguments::Resp(received.clone());
     let buffer: &[u8] = if had_rest { &received } else { bytes };
     let (mut consumed, mut stops) = (0, false);
+    let commands_before = server.connections.commands;
     while !stops {
         let limits = server.request_limits(id);
         match parser.parse(&buffer[consumed..], &limits) {
@@ -242,16 +273,17 @@ fn parse_requests(
         rest.reserve(expected.saturating_sub(rest.len()) + READ_BYTES);
     }
     server.engine.clients.received(id, rest.len());
+    if server.connections.commands > commands_before {
+        connection.last_request_at.set(Instant::now());
+        if server.shutdown.closes_connections() {
+            close_if_all_is_read(&mut server.engine.clients, id, connection);
+        }
+    }
     handle.wake.notify_one();
     stops && !rest.is_empty()
 }
 
 impl Server {
-    fn close_client(&mut self, id: ClientId) {
-        self.engine.clients.close(id);
-        self.connections.relays.release(id);
-    }
-
     fn request_limits(&self, id: ClientId) -> RequestLimits {
         let client = self.engine.clients.get(id);
         let authenticated = client.is_some_and(|client| !client.connection.is_stranger());

@@ -1,24 +1,26 @@
-//! The connections of clients to this node, and the relay connections between nodes.
+//! The connections of clients to this node.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
-use super::client_limit::{Limit, Refusals};
-use super::relay::Relays;
-use crate::command::Port;
+use super::client_limit::Refusals;
 use crate::engine::clients::ClientId;
 use crate::sockets::{first_to_close, limit_stranger, limit_unsent};
 use crate::trace::LogLimiter;
 
 /// Maximum number of clients that have not logged in. If one more connects, it gets the place of an
-/// older one. So strangers need no time limit: an idle client of Redis Sentinel can stay connected
-/// for as long as there is a place for it.
-pub(super) const STRANGERS_MAX: usize = 1_000;
+/// older one.
+const STRANGERS_MAX: usize = 1_000;
+/// A client that has not logged in is disconnected after this time without a complete request. A
+/// client of Redis Sentinel, which never logs in, stays connected as long as it asks often enough.
+const STRANGER_IDLE_MAX: Duration = Duration::from_secs(60);
 /// Maximum number of unsent bytes of replies that the kernel buffers for one client. The kernel's
 /// default is up to 4 MiB, which control groups (version 2) count as memory of the node.
 const UNSENT_BYTES_MAX: u32 = 256 << 10;
@@ -32,22 +34,20 @@ pub(super) struct ClientSocket {
     pub(super) backlog: Cell<bool>,
     /// Whether the task has stopped reading, because the client has reached a limit.
     pub(super) paused: Cell<bool>,
-    /// A reference from `Connections::of_port`. It counts this connection until it is closed.
-    of_port: Rc<()>,
+    /// When the last complete request arrived. Before the first one, when the client connected.
+    pub(super) last_request_at: Cell<Instant>,
     /// Ends the task of the connection at once, because another client gets its place.
     pub(super) displaced: Notify,
 }
 
-#[derive(Default)]
 pub(super) struct Connections {
     pub(super) sockets: HashMap<ClientId, Rc<ClientSocket>>,
     /// The clients that have not logged in. Ids increase, so the oldest client comes first.
     strangers: BTreeMap<ClientId, Rc<ClientSocket>>,
+    /// Always [`STRANGER_IDLE_MAX`], except in tests.
+    pub(super) stranger_idle_max: Duration,
     quiet: LogLimiter,
-    pub(super) relays: Relays,
     pub(super) refusals: Refusals,
-    /// For each port, one reference, and one more for each of its connections.
-    of_port: [Rc<()>; 4],
     /// Set to true when the node must stop accepting clients.
     pub(super) stop_accepting: watch::Sender<bool>,
     /// Number of client connections since the start of the process.
@@ -55,11 +55,25 @@ pub(super) struct Connections {
     pub(super) commands: u64,
 }
 
+impl Default for Connections {
+    fn default() -> Connections {
+        Connections {
+            sockets: HashMap::new(),
+            strangers: BTreeMap::new(),
+            stranger_idle_max: STRANGER_IDLE_MAX,
+            quiet: LogLimiter::default(),
+            refusals: Refusals::default(),
+            stop_accepting: watch::Sender::new(false),
+            received: 0,
+            commands: 0,
+        }
+    }
+}
+
 impl Connections {
     pub(super) fn open(
         &mut self,
         id: ClientId,
-        port: Port,
         stream: TcpStream,
         address: IpAddr,
         is_stranger: bool,
@@ -70,17 +84,12 @@ impl Connections {
             wake: Notify::new(),
             backlog: Cell::new(false),
             paused: Cell::new(false),
-            of_port: Rc::clone(&self.of_port[port as usize]),
+            last_request_at: Cell::new(Instant::now()),
             displaced: Notify::new(),
         });
         self.sockets.insert(id, Rc::clone(&socket));
         self.set_stranger(id, is_stranger);
         socket
-    }
-
-    /// Returns the number of clients at this port, and at all ports.
-    pub(super) fn count(&self, port: Port) -> (usize, usize) {
-        (Rc::strong_count(&self.of_port[port as usize]) - 1, self.sockets.len())
     }
 
     pub(super) fn close(&mut self, id: ClientId) {
@@ -100,20 +109,15 @@ impl Connections {
         }
     }
 
-    /// Makes a place for one more client at `port`, if `limit` is reached or if there are too many
+    /// Makes a place for one more client, if `limit` is reached or if there are too many
     /// strangers. Closes the connection of a stranger, because users who have logged in never lose
-    /// their place. Returns false if no connection had to be closed, or if no stranger can make room.
-    pub(super) fn make_place(&mut self, port: Port, limit: Option<&Limit>) -> bool {
+    /// their place. Returns false if no connection had to be closed, or if there is no stranger.
+    pub(super) fn make_place(&mut self, limit: Option<&str>) -> bool {
         if limit.is_none() && self.strangers.len() < STRANGERS_MAX {
             return false;
         }
-        let of_port = &self.of_port[port as usize];
-        let makes_room = |socket: &ClientSocket| {
-            !matches!(limit, Some(Limit::ThisPort(_))) || Rc::ptr_eq(&socket.of_port, of_port)
-        };
-        let strangers = self.strangers.iter().filter(|(_, socket)| makes_room(socket));
         let (ids, from): (Vec<_>, Vec<_>) =
-            strangers.map(|(id, socket)| (*id, socket.address)).unzip();
+            self.strangers.iter().map(|(id, socket)| (*id, socket.address)).unzip();
         let Some(at) = first_to_close(&from) else { return false };
         let socket = Rc::clone(&self.strangers[&ids[at]]);
         self.close(ids[at]);
@@ -123,13 +127,9 @@ impl Connections {
                 client = %socket.address,
                 "closed a connection that has not logged in, because a new client needs its place: \
                  there are at most {STRANGERS_MAX} connections without login, and {} in all{more}",
-                limit.map_or("more", Limit::text)
+                limit.unwrap_or("more")
             );
         });
         true
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.sockets.is_empty() && self.relays.served.is_empty()
     }
 }

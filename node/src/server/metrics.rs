@@ -95,8 +95,7 @@ impl Server {
             (&table::READS, "quorum", &mut counts.reads_served),
             (&table::READS, "lease", &mut counts.reads_leased),
             (&table::READS, "follower", &mut counts.reads_followed),
-            (&table::READS, "stale", &mut counts.reads_stale),
-            (&table::PROPOSALS, "lost", &mut counts.batches_lost),
+            (&table::PROPOSALS, "resent", &mut counts.batches_resent),
             (&table::PROPOSALS, "unknown", &mut counts.batches_unknown),
             (&table::PROPOSALS, "refused", &mut counts.held_refused),
         ] {

@@ -1,7 +1,10 @@
 //! Writes replies to the clients' sockets, and disconnects clients that do not read their replies.
 
+use std::net::Shutdown;
+
 use monitoring::metrics as table;
 use paxos::Now;
+use socket2::SockRef;
 
 use super::Server;
 use crate::engine::clients::{ClientId, Evicted, OUT_BYTES_MAX};
@@ -12,12 +15,15 @@ const WRITES_A_TURN: usize = 256;
 impl Server {
     /// Writes replies to a client with one system call. The task of the connection writes the rest.
     pub fn flush_replies(&mut self, id: ClientId) {
-        let Some(connection) = self.connections.sockets.get(&id) else {
-            return self.connections.relays.wake_served(id);
-        };
+        let Some(connection) = self.connections.sockets.get(&id) else { return };
         let Some(client) = self.engine.clients.get_mut(id) else { return };
         let mut has_written = false;
         if client.has_unsent() && !connection.backlog.get() {
+            if client.is_closing() {
+                // Let the kernel send the last reply together with the end of the stream. The
+                // client then knows that it must send its next request on another connection.
+                let _ = SockRef::from(&connection.stream).set_tcp_cork(true);
+            }
             match connection.stream.try_write(client.next_write()) {
                 Ok(count) => {
                     client.has_sent(count);
@@ -33,8 +39,10 @@ impl Server {
         }
         connection.backlog.set(client.has_unsent());
         let closing = client.is_closing();
+        if has_written && client.has_ended() {
+            let _ = SockRef::from(&connection.stream).shutdown(Shutdown::Write);
+        }
         if has_written {
-            self.connections.relays.has_read(id);
             self.engine.clients.progressed(id);
         } else {
             self.engine.clients.recount(id);
@@ -52,12 +60,9 @@ impl Server {
             self.flush_replies(client_id);
         }
         for client_id in dirty {
-            match self.connections.sockets.get(&client_id) {
-                Some(connection) => {
-                    connection.backlog.set(true);
-                    connection.wake.notify_one();
-                }
-                None => self.connections.relays.wake_served(client_id),
+            if let Some(connection) = self.connections.sockets.get(&client_id) {
+                connection.backlog.set(true);
+                connection.wake.notify_one();
             }
         }
     }
@@ -71,14 +76,9 @@ impl Server {
             let why = format!("all clients together use {of_bytes} of {bytes_max} allowed bytes");
             self.trace_evicted(evicted, &why);
         }
-        let relieved = self.engine.clients.take_relieved();
-        if relieved || self.engine.clients.allows_one_reply() {
-            self.connections.relays.wake_paused();
-        }
-        if relieved {
+        if self.engine.clients.take_relieved() {
             let paused = self.connections.sockets.values().filter(|socket| socket.paused.get());
             paused.for_each(|socket| socket.wake.notify_one());
-            self.connections.relays.served.values().for_each(|wake| wake.notify_one());
         }
     }
 

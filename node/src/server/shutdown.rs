@@ -1,21 +1,29 @@
-//! A planned stop of this node. A leader first transfers its leadership. The node redirects its
-//! clients for a short time, then answers all requests that have arrived, and closes the
-//! connections. It reads all requests first, because closing a socket with unread data resets the
-//! connection. The client could then lose replies and not know whether its request was executed.
+//! A planned stop of this node, in three steps:
+//! 1. The page `/readyz` fails, so that load balancers send no new clients.
+//! 2. A leader transfers its leadership. The node still serves its clients.
+//! 3. The node accepts no more clients. It answers all requests that have arrived, and closes each
+//!    connection immediately after its last reply.
+//!
+//! The node reads all requests before it closes a connection, because closing a socket with unread
+//! data resets the connection. The client could then lose replies, and would not know whether its
+//! request was executed.
 
 use paxos::{HandoverRefusal, NodeId, Note, Now, PeerView};
 
 use super::Server;
-use crate::engine::clients::Client;
+use super::connections::ClientSocket;
+use crate::engine::clients::{Client, ClientId, Clients};
 use crate::engine::{Engine, UnsupportedStoreVersion};
 
 /// A stopping leader waits at most this long for a new leader.
 const LEAVE_US_MAX: u64 = 2_000_000;
-/// A stopping node redirects its clients to the new leader for this time. A busy client sends its
-/// next request much sooner.
-const REDIRECTS_US: u64 = 500_000;
+/// A stopping node waits this long for the next request of a client that waits for no reply. A busy
+/// client sends it much sooner. Its connection then ends after a reply, not during a request.
+const NEXT_REQUEST_US: u64 = 100_000;
 /// Time limit for closing all client connections of a stopping node.
-const CLOSES_US_MAX: u64 = 500_000;
+const CLOSES_US_MAX: u64 = 1_000_000;
+/// After this part of [`CLOSES_US_MAX`], the node refuses the requests that still have to wait.
+const HOLDS_US_MAX: u64 = 900_000;
 
 #[derive(Debug, Default)]
 pub struct NodeShutdown {
@@ -29,7 +37,7 @@ pub struct NodeShutdown {
     /// Number of the configuration that removed this node from the cluster. `None` as long as other
     /// nodes still need this node.
     pub(super) removed_by: Option<u32>,
-    redirects_since_us: Option<u64>,
+    /// When the node began to close the connections of its clients.
     closes_since_us: Option<u64>,
 }
 
@@ -44,6 +52,9 @@ pub enum ExitReason {
     Outvoted(String),
     /// Divergence: there are too few members to decide which of two states is right.
     Divided(String),
+    /// The log holds batches from another process of this node, with the same or a higher number of
+    /// starts. So this machine was cloned, or its disk is an older copy.
+    RunsTwice,
     UnsupportedStoreVersion(UnsupportedStoreVersion),
 }
 
@@ -96,6 +107,10 @@ impl NodeShutdown {
         self.by_us.is_some() || self.removed_by.is_some()
     }
 
+    pub(super) fn closes_connections(&self) -> bool {
+        self.closes_since_us.is_some()
+    }
+
     /// Returns true if the cluster can continue without this stopping node. This node should then
     /// not be elected again, and its peers should not rely on its vote.
     pub fn declines_leadership(&self, engine: &Engine, now: Now) -> bool {
@@ -125,6 +140,7 @@ fn others_are_enough(engine: &Engine, now: Now) -> bool {
 impl Server {
     pub(super) fn begin_shutdown(&mut self, now: Now) {
         tracing::info!("stopping; if this node leads, it first transfers its leadership");
+        self.latest_status.note_stop();
         self.shutdown.begin(&self.engine, now);
     }
 
@@ -155,34 +171,37 @@ impl Server {
 
     /// Continues to disconnect the clients. Returns true when this is done or takes too long.
     fn is_drained(&mut self, now: Now) -> bool {
-        let since_us = *self.shutdown.redirects_since_us.get_or_insert(now.mono_us);
-        self.engine.leave_reads_to_the_leader();
-        let redirects = self.engine.replica.leading().is_none()
-            && now.mono_us.saturating_sub(since_us) < REDIRECTS_US;
-        if redirects && !self.connections.is_empty() {
-            return false;
-        }
-        let closes_since_us = *self.shutdown.closes_since_us.get_or_insert_with(|| {
+        let since_us = *self.shutdown.closes_since_us.get_or_insert_with(|| {
+            // A removed node stops without a call of `begin_shutdown`.
+            self.latest_status.note_stop();
             self.connections.stop_accepting.send_replace(true);
             now.mono_us
         });
-        self.close_connections(now);
-        let has_ports = self.connections.stop_accepting.receiver_count() > 0;
-        (self.connections.sockets.is_empty() && !has_ports)
-            || now.mono_us.saturating_sub(closes_since_us) >= CLOSES_US_MAX
-    }
-
-    fn close_connections(&mut self, now: Now) {
-        if self.engine.replica.leading().is_none() {
-            // Refuse the requests that wait for a new leader: they were certainly not executed.
+        let closing_us = now.mono_us.saturating_sub(since_us);
+        // No leader takes requests from a removed node.
+        let has_leader =
+            self.shutdown.removed_by.is_none() && self.engine.replica.happy_with(now).is_some();
+        if !has_leader || closing_us >= HOLDS_US_MAX {
+            // The clients then know that these requests were not executed.
             self.engine.refuse_held_for(now, 0);
         }
+        let clients = &mut self.engine.clients;
         for (id, socket) in &self.connections.sockets {
-            let has_begun = self.engine.clients.get(*id).is_some_and(Client::has_partial_request);
-            let has_unread = rustix::io::ioctl_fionread(&socket.stream).is_ok_and(|len| len > 0);
-            if !has_begun && !has_unread {
-                self.engine.clients.close_after_replies(*id);
+            if closing_us >= NEXT_REQUEST_US || clients.get(*id).is_some_and(Client::has_pending) {
+                close_if_all_is_read(clients, *id, socket);
             }
         }
+        let is_listening = self.connections.stop_accepting.receiver_count() > 0;
+        (self.connections.sockets.is_empty() && !is_listening) || closing_us >= CLOSES_US_MAX
+    }
+}
+
+/// Closes a connection after its last reply, unless the node still has to read bytes of a request.
+pub(super) fn close_if_all_is_read(clients: &mut Clients, id: ClientId, socket: &ClientSocket) {
+    let is_between_requests =
+        |client: &Client| !client.is_ending() && !client.has_partial_request();
+    let has_unread = || rustix::io::ioctl_fionread(&socket.stream).is_ok_and(|len| len > 0);
+    if clients.get(id).is_some_and(is_between_requests) && !has_unread() {
+        clients.close_after_replies(id);
     }
 }

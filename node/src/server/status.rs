@@ -14,7 +14,6 @@ use crate::data_dir;
 use crate::engine::clients::ClientId;
 use crate::engine::divergence::State;
 use crate::peers::OlderCopy;
-use crate::wire::ClientPorts;
 
 /// The part of the node's state that a client's command can read, for example `INFO`.
 pub(super) struct StatusView<'a> {
@@ -42,17 +41,11 @@ impl ServerView for StatusView<'_> {
         let members = configuration.members.iter().map(|(id, member)| {
             let (host, port) = split_address(&member.client_address);
             let own = *id == self.server.setup.identity.id;
-            let ports = match own {
-                true => ClientPorts::of(&self.server.setup.config.listen),
-                false => self.server.links.introduction(*id).client_ports,
-            };
             MemberView {
                 id: id.0,
                 host: host.to_owned(),
                 port,
                 peer_port: split_address(&member.peer_address).1,
-                plain_port: ports.plain,
-                sentinel_port: ports.sentinel,
                 reachable: own || peers.iter().any(|peer| peer.node == *id && peer.connected),
             }
         });
@@ -61,10 +54,6 @@ impl ServerView for StatusView<'_> {
 
     fn leader(&self) -> Option<u32> {
         self.server.engine.replica.leader().map(|id| id.0).or(self.server.tracker.last_leader)
-    }
-
-    fn is_leader(&self) -> bool {
-        self.server.engine.replica.leading().is_some()
     }
 
     fn has_leader(&self) -> bool {
@@ -95,7 +84,6 @@ impl ServerView for StatusView<'_> {
         let Server { engine, setup, connections, metrics, latest_status, .. } = self.server;
         let (store, behaviour) = (engine.store_figures(), &setup.config.behaviour);
         ServerFigures {
-            is_loading: self.server.snapshots.is_installing(),
             connection_count: engine.clients.iter().count(),
             connections_max: behaviour.connections_max as usize,
             command_bytes_max: behaviour.command_bytes_max as usize,
@@ -316,16 +304,15 @@ impl Server {
         refused.collect()
     }
 
-    /// Returns the settings that switch off a protection, or that allow reads of old data.
+    /// Returns the settings that switch off a protection.
     fn insecure(&self) -> Vec<String> {
-        let (security, behaviour) = (&self.setup.config.security, &self.setup.config.behaviour);
+        let security = &self.setup.config.security;
         // `clients = "open"` has an effect only if there are no users.
         let are_clients_open =
             security.clients == config::ClientSecurity::Open && self.setup.users.is_empty();
         let words = [
             (security.peers == config::PeerSecurity::Plain, "peers=plain"),
             (are_clients_open, "clients=open"),
-            (behaviour.follower_reads == config::FollowerReads::Stale, "follower_reads=stale"),
         ];
         words.into_iter().filter(|(is_off, _)| *is_off).map(|(_, word)| word.to_owned()).collect()
     }

@@ -14,14 +14,13 @@ use tokio::task::JoinHandle;
 use super::admin::AdminCommand;
 use super::connection;
 use super::*;
-use crate::command::{ConnectionState, Port};
+use crate::command::ConnectionState;
 use crate::data_dir::identity;
-use crate::engine::arguments::Part;
 use crate::engine::clients::ClientId;
-use crate::engine::{Relayed, RestoredState};
+use crate::engine::{ProcessId, RestoredState};
 use crate::peers::{self, LinkLimits, LinkSettings, Remembered};
 use crate::settings;
-use crate::wire::{ClientPorts, Versions};
+use crate::wire::Versions;
 
 mod strangers;
 
@@ -72,7 +71,8 @@ impl Alone {
         let (known, recovered) = (configuration.clone(), Recovered::default());
         let replica = Replica::recover(settings, known, recovered, now, &mut output);
         let loaded = RestoredState::nothing(configuration.clone());
-        let engine = Engine::new(replica, loaded, config.behaviour.clone(), 1, output, now);
+        let own = ProcessId { start: process.starts, nonce: process.nonce };
+        let engine = Engine::new(replica, loaded, config.behaviour.clone(), own, output, now);
 
         let journal = Journal::create(Arc::new(disk.clone()), OPTIONS, &[]).expect("create");
         let synced = Arc::new(Notify::new());
@@ -91,7 +91,6 @@ impl Alone {
             data_dir: config.data_dir.clone(),
             remembered: Remembered::of(&engine.replica),
             store_version_newest: 1,
-            client_ports: ClientPorts::default(),
             versions: Versions::OURS,
         };
         let port = peers::reserve_port(address, PeerSecurity::Plain).expect("port");
@@ -142,11 +141,11 @@ impl Alone {
     }
 
     /// Accepts clients on a new port, and returns its address.
-    async fn listen(&self, port: Port) -> std::net::SocketAddr {
+    async fn listen(&self) -> std::net::SocketAddr {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("it has one");
         let handle = Rc::clone(&self.handle);
-        tokio::task::spawn_local(connection::accept(handle, listener, port));
+        tokio::task::spawn_local(connection::accept(handle, listener));
         address
     }
 
@@ -258,7 +257,7 @@ fn a_long_search_keeps_neither_the_others_nor_the_clock_waiting() {
 fn stopping_node_answers_requests_that_have_arrived() {
     use std::io::{Read, Write};
     live(&FaultyDisk::new(1), async |alone, ended| {
-        let address = alone.listen(Port::Cluster).await;
+        let address = alone.listen().await;
         let connect = || std::net::TcpStream::connect(address).expect("it listens");
         let (mut known, mut unread) = (connect(), String::new());
         known.write_all(b"SET k 1\r\n").expect("it is open");
@@ -275,6 +274,37 @@ fn stopping_node_answers_requests_that_have_arrived() {
         unread.clear();
         at_the_door.read_to_string(&mut unread).expect("it is not reset");
         assert_eq!(unread, "+PONG\r\n");
+    });
+}
+
+/// A client sends its next request a moment after the stop has begun. The node must already report
+/// that it stops, and the client must see the end of the connection as soon as it has the reply.
+#[test]
+fn stopping_node_closes_a_connection_together_with_its_last_reply() {
+    use std::io::{Read, Write};
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let mut client = std::net::TcpStream::connect(alone.listen().await).expect("it listens");
+        until(&alone.handle, |server| server.connections.received == 1).await;
+        // Call the steps of the event loop here, so that no time passes before the request.
+        {
+            let (mut server, now) = (alone.handle.server.borrow_mut(), clock::now());
+            assert!(!server.latest_status.is_stopping());
+            server.begin_shutdown(now);
+            assert!(server.latest_status.is_stopping());
+            server.transfer_before_stop(now);
+            assert_eq!(server.finished_shutdown(now), None);
+        }
+        client.write_all(b"PING\r\n").expect("it is open");
+        client.set_nonblocking(true).expect("it is open");
+        let mut reply = [0; 64];
+        let count = loop {
+            match client.read(&mut reply) {
+                Ok(count) => break count,
+                Err(_) => tokio::task::yield_now().await,
+            }
+        };
+        assert_eq!(&reply[..count], b"+PONG\r\n");
+        assert_eq!(client.read(&mut reply).expect("the end has arrived"), 0);
     });
 }
 
@@ -356,35 +386,5 @@ fn admin_argument_with_a_repeated_prefix_is_refused() {
             let error = alone.administer(verb, args).expect_err("refused").to_string();
             assert!(error.contains(expected), "{error}");
         }
-    });
-}
-
-/// A leader's host has lost its power, so it does not answer. Connections to it that were begun
-/// before must not delay connections to the next leader, because only a few are opened at a time.
-#[test]
-fn relay_connections_to_a_dead_leader_do_not_delay_others() {
-    live(&FaultyDisk::new(1), async |alone, _ended| {
-        // The kernel accepts connections here, but no process answers.
-        let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-        let peer_address = silent.local_addr().expect("it has one").to_string();
-        let (dead, other) = (NodeId(2), NodeId(3));
-        let dial = {
-            let mut server = alone.handle.server.borrow_mut();
-            let mut configuration = server.engine.configuration().clone();
-            configuration.members.insert(dead, Member { peer_address, ..Member::default() });
-            server.links.update_members(&configuration).expect("a valid address");
-            for client in 1_000..1_100 {
-                let client_id = ClientId(client);
-                let frame = vec![Part::Bytes(Bytes::new())];
-                server.connections.relays.send(Relayed { client_id, leader: dead, frame });
-            }
-            server.links.open_relay(other)
-        };
-        relay::open_new(&alone.handle);
-        // This dial begins after the others. It fails as soon as it may start, because the node is
-        // not a member.
-        let dialled = tokio::task::spawn_local(dial);
-        let dialled = tokio::time::timeout(Duration::from_secs(4), dialled).await;
-        assert!(dialled.expect("it need not wait").expect("it does not panic").is_err());
     });
 }

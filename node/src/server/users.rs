@@ -7,7 +7,7 @@ use config::NodeConfig;
 use serde_json::{Value, json};
 
 use super::Server;
-use crate::command::{AuthenticatedUser, Port, User};
+use crate::command::{AuthenticatedUser, User};
 use crate::engine::clients::ClientId;
 use crate::settings;
 
@@ -31,10 +31,9 @@ impl Server {
             let is_same = |user: &User| user.name == identity.name && user.role == identity.role;
             !users.is_empty() && !users.iter().any(is_same)
         };
-        let gone = self.engine.clients.iter().filter(|(_, client)| {
-            client.connection.port != Port::Relay
-                && client.connection.identity.as_ref().is_some_and(is_gone)
-        });
+        let clients = self.engine.clients.iter();
+        let gone =
+            clients.filter(|(_, client)| client.connection.identity.as_ref().is_some_and(is_gone));
         let gone: Vec<ClientId> = gone.map(|(id, _)| id).collect();
         for id in &gone {
             if let Some(client) = self.engine.clients.get_mut(*id) {

@@ -23,7 +23,7 @@ use super::{STEP_BYTES, Snapshots};
 use crate::data_dir::BACKUP_PREFIX;
 use crate::engine::Engine;
 use crate::hex;
-use crate::store::SnapshotStep;
+use crate::store::{Order, SnapshotStep};
 
 const COPY_BYTES: usize = 256 << 10;
 
@@ -151,8 +151,10 @@ pub fn install(
             data_dir.display()
         );
     }
-    let (mut frames, below, former, head) = file::open(&source, name)?;
+    let (mut frames, below, former, mut head) = file::open(&source, name)?;
     let configuration = Configuration { store_version: former.store_version, ..initial.clone() };
+    // In the new cluster, ballots and the start counts of nodes begin again.
+    rules::rule!(RestoreClearsOrder, head.order = Order::default());
     let mut writer = Writer::create(disk, below, &head, &configuration, None)?;
     while let Some(chunk) = frames.next_chunk()? {
         writer.chunk(&chunk)?;

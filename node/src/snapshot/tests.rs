@@ -7,14 +7,14 @@ use bytes::Bytes;
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Entry, Journal, Options};
 use paxos::{
-    BatchId, Configuration, Envelope, Member, Message, NodeId, Now, Output, Record, Recovered,
-    Replica, Settings, Slot, Value,
+    Configuration, Envelope, Member, Message, NodeId, Now, Output, Record, Recovered, Replica,
+    Settings, Slot,
 };
 
 use super::{Done, FileId, Files, Job, Jobs, PartSender, Snapshots, load_newest};
-use crate::engine::RestoredState;
-use crate::engine::batch::BatchBuilder;
+use crate::engine::tests::write as log_entry;
 use crate::engine::{Effects, Engine};
+use crate::engine::{ProcessId, RestoredState};
 use crate::log_writer::{Append, Appender};
 use crate::metrics::Metrics;
 use crate::store::{SnapshotStep, Store};
@@ -288,7 +288,7 @@ pub(super) fn new_node_of(id: NodeId) -> Engine {
     let replica =
         Replica::recover(settings, configuration(), Recovered::default(), NOW, &mut output);
     let loaded = RestoredState::nothing(configuration());
-    Engine::new(replica, loaded, config::Behaviour::default(), 0, output, NOW)
+    Engine::new(replica, loaded, config::Behaviour::default(), ProcessId::default(), output, NOW)
 }
 
 pub(super) fn snapshots(disk: &FaultyDisk, every_bytes: u64) -> (Snapshots, Jobs) {
@@ -310,12 +310,7 @@ pub(super) fn snapshots_found(
 /// Lets the node learn from another node that these slots are chosen. Each slot sets its own key.
 pub(super) fn learn(engine: &mut Engine, slots: std::ops::Range<u64>, value_bytes: usize) {
     let value = |counter: u64| {
-        let mut batch = BatchBuilder::default();
-        let (key, value) = (format!("k{counter}"), vec![b'v'; value_bytes]);
-        let argv: [&[u8]; 3] = [b"SET", key.as_bytes(), &value];
-        batch.push(&argv);
-        let id = BatchId { incarnation: 9, counter };
-        Value::Batch { id, payload: batch.finish(1, 0) }
+        log_entry(counter, &["SET".to_owned(), format!("k{counter}"), "v".repeat(value_bytes)])
     };
     let first = Slot(slots.start);
     let message = Message::Chosen { first, values: slots.map(value).collect() };
@@ -433,15 +428,7 @@ fn trim_is_recorded_before_journal_entries_are_deleted() {
 fn an_install_meets_chosen_slots_that_are_not_applied_yet() {
     for below in 1..=6 {
         let mut engine = new_node();
-        let values = (1..=4)
-            .map(|counter| {
-                let mut batch = BatchBuilder::default();
-                let argv: [&[u8]; 2] = [b"INCR", b"n"];
-                batch.push(&argv);
-                let id = BatchId { incarnation: 9, counter };
-                Value::Batch { id, payload: batch.finish(1, 0) }
-            })
-            .collect();
+        let values = (1..=4).map(|slot| log_entry(slot, &["INCR", "n"])).collect();
         let message = Message::Chosen { first: Slot::FIRST, values };
         engine.received(NOW, Envelope { from: NodeId(1), to: NodeId(2), message });
         if engine.give_up_store(NOW, Slot(below), &configuration()).is_some() {

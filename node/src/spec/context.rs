@@ -28,34 +28,17 @@ impl AuthenticatedUser {
     }
 }
 
-/// The kind of port to which a client is connected. It decides how the node behaves.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Port {
-    /// The node acts as a member of a Redis Cluster: a follower redirects clients to the leader.
-    #[default]
-    Cluster,
-    /// The node acts as a standalone Redis: a follower passes requests on to the leader.
-    Plain,
-    /// The node acts as a Redis Sentinel: it returns the address of the master, and serves no data.
-    Sentinel,
-    /// Only other nodes connect to this port. They pass on the requests of their `Plain` clients.
-    Relay,
-}
-
 #[derive(Clone, Debug, Default)]
 pub struct ConnectionState {
     pub id: u64,
     pub address: String,
     pub local_address: String,
-    pub port: Port,
     pub protocol: Protocol,
     /// `None` until the client has logged in.
     pub identity: Option<AuthenticatedUser>,
     pub name: String,
     pub library_name: String,
     pub library_version: String,
-    /// Set by `READONLY`: followers may serve the reads of this client.
-    pub readonly: bool,
     pub no_evict: bool,
     pub opened_ms: u64,
     pub last_command_ms: u64,
@@ -78,7 +61,7 @@ impl ConnectionState {
         }
     }
 
-    /// Whether this client has not logged in. Such a client is called a *stranger*, at every port.
+    /// Whether this client has not logged in. Such a client is called a *stranger*.
     /// It gets only a small share of the node's memory, time and connections, because anybody who
     /// reaches the port can be a stranger. If the configuration has no users (`clients = "open"`),
     /// there are no strangers: everybody may read and write all data, so a limit for connections
@@ -92,13 +75,9 @@ impl ConnectionState {
 pub struct MemberView {
     pub id: u32,
     pub host: String,
-    /// Port for clients that support Redis Cluster.
+    /// Port for clients.
     pub port: u16,
     pub peer_port: u16,
-    /// Port for clients without cluster support. `None` if there is none, or if it is not known.
-    pub plain_port: Option<u16>,
-    /// Port for clients of Redis Sentinel. `None` if there is none, or if it is not known.
-    pub sentinel_port: Option<u16>,
     /// Whether this node currently receives messages from the member.
     pub reachable: bool,
 }
@@ -106,7 +85,6 @@ pub struct MemberView {
 /// The values that `INFO` and `CONFIG` show.
 #[derive(Debug, Default)]
 pub struct ServerFigures {
-    pub is_loading: bool,
     pub connection_count: usize,
     pub connections_max: usize,
     pub command_bytes_max: usize,
@@ -139,7 +117,6 @@ pub trait ServerView {
     }
     /// The leader, or the last known leader if there is none now.
     fn leader(&self) -> Option<u32>;
-    fn is_leader(&self) -> bool;
     /// Whether the cluster has a leader now, as far as this node knows.
     fn has_leader(&self) -> bool;
     /// Round of the highest ballot that this node knows. It increases with every election.

@@ -70,11 +70,11 @@ impl Store {
         self.sessions.open(slot, self.time_ms)
     }
 
-    /// Returns the reply to a `ONCE` command that will certainly not be executed now. This node can
-    /// send it without a log entry, because the reply would be the same under any leader. Returns
-    /// `None` if the command may still be executed.
+    /// Returns the reply to the retry of a `ONCE` command that was executed. A node can send it
+    /// without a log entry, even if its store lags behind. Returns `None` if the command may still
+    /// be executed.
     pub fn settled_once(&self, session: u64, number: u64, argv: &[&[u8]]) -> Option<Reply> {
-        let last = self.sessions.by_id.get(&session).map_or(u64::MAX, |session| session.last);
+        let last = self.sessions.by_id.get(&session)?.last;
         self.sessions.judge(session, number, digest(argv), self.time_ms).filter(|_| number <= last)
     }
 

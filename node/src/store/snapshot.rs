@@ -4,28 +4,30 @@
 use rules::required;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::Store;
 use super::record::{Kind, Saved, parse_saved};
 pub use super::snapshot_cursor::SnapshotStep;
+use super::{Order, Store};
 use crate::wire::{Field, Input, Out, WireError, check_version};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotHead {
     pub time_ms: u64,
     /// Wall time minus log time when the snapshot began.
     pub behind_ms: u64,
     pub records: u64,
     pub state_hash: u128,
+    pub order: Order,
 }
 
 impl SnapshotHead {
-    pub const VERSION: u8 = 4;
+    pub const VERSION: u8 = 5;
 }
 
 impl Field for SnapshotHead {
     fn put(&self, out: &mut impl Out) {
         (Self::VERSION, (self.time_ms, self.behind_ms)).put(out);
         (self.records, self.state_hash).put(out);
+        self.order.put(out);
     }
 
     fn take(input: &mut Input, what: &'static str) -> Result<SnapshotHead, WireError> {
@@ -33,7 +35,8 @@ impl Field for SnapshotHead {
         check_version("state", version, (Self::VERSION, Self::VERSION))?;
         let (time_ms, behind_ms) = Field::take(input, what)?;
         let (records, state_hash) = Field::take(input, what)?;
-        Ok(SnapshotHead { time_ms, behind_ms, records, state_hash })
+        let order = Field::take(input, what)?;
+        Ok(SnapshotHead { time_ms, behind_ms, records, state_hash, order })
     }
 }
 
@@ -101,7 +104,7 @@ impl Loader {
     /// Returns the complete store, or an error if it does not match the head.
     pub fn finish(self) -> Result<Store, LoadError> {
         let Loader { head, mut store, only_checks } = self;
-        (store.time_ms, store.behind_ms) = (head.time_ms, head.behind_ms);
+        (store.time_ms, store.behind_ms, store.order) = (head.time_ms, head.behind_ms, head.order);
         let (found, promised) = (store.len() as u64, head.records);
         if found != promised {
             return Err(LoadError::Records { found, promised });

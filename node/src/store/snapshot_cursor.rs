@@ -91,6 +91,7 @@ impl Store {
             behind_ms: self.behind_ms,
             records: self.len() as u64,
             state_hash: self.state_hash(),
+            order: rules::rule!(SnapshotContainsOrder, self.order.clone()),
         }
     }
 

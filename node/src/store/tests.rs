@@ -42,8 +42,8 @@ fn snapshot_in_steps(
     }
 }
 
-fn load(head: SnapshotHead, chunks: &[Vec<u8>]) -> Result<Store, LoadError> {
-    let mut loader = Loader::new(head, 1);
+fn load(head: &SnapshotHead, chunks: &[Vec<u8>]) -> Result<Store, LoadError> {
+    let mut loader = Loader::new(head.clone(), 1);
     for chunk in chunks {
         loader.add(chunk)?;
     }
@@ -156,8 +156,8 @@ fn expired_keys_with_equal_hashes_are_removed_in_the_same_order_on_all_nodes() {
     }
 }
 
-/// A program that lacks a command changes nothing if it finds the command in the log. A program that
-/// has the command must do the same, until the store version is raised.
+/// A program that lacks a command changes nothing if it finds the command in the log. A program
+/// that has the command must do the same, until the store version is raised.
 #[test]
 fn command_of_a_later_store_version_is_applied_like_an_unknown_command() {
     let [mut newer, mut older] = [Store::new(), Store::new()];

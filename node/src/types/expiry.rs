@@ -24,12 +24,10 @@ pub(super) const COMMANDS: &[Spec] = &[
     write("persist", 2, Since(1), WRITES, persist).keys_at(WRITTEN),
     read("ttl", 2, Since(1), READS, |argv, view| ttl(argv, view, TimeForm::SECONDS))
         .keys_at(READ)
-        .tips("nondeterministic_output")
-        .with_clock(),
+        .tips("nondeterministic_output"),
     read("pttl", 2, Since(1), READS, |argv, view| ttl(argv, view, TimeForm::MS))
         .keys_at(READ)
-        .tips("nondeterministic_output")
-        .with_clock(),
+        .tips("nondeterministic_output"),
     read("expiretime", 2, Since(1), READS, |argv, view| ttl(argv, view, TimeForm::UNIX_SECONDS))
         .keys_at(READ),
     read("pexpiretime", 2, Since(1), READS, |argv, view| ttl(argv, view, TimeForm::UNIX_MS))

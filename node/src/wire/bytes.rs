@@ -99,9 +99,6 @@ impl Input {
     pub(crate) fn u32(&mut self, what: &'static str) -> Result<u32, WireError> {
         Field::take(self, what)
     }
-    pub(crate) fn u64(&mut self, what: &'static str) -> Result<u64, WireError> {
-        Field::take(self, what)
-    }
 
     /// Reads the length of a list. Returns an error if the list is too long, or if the rest of the
     /// input is too short for all its elements.

@@ -137,16 +137,16 @@ impl Field for bool {
     }
 }
 
-/// Encodes bytes without their length. So they must be the last field of a message.
+/// A payload with its length. A long payload is not copied.
 impl Field for Bytes {
-    const LEN_MIN: usize = 0;
+    const LEN_MIN: usize = 4;
 
     fn put(&self, out: &mut impl Out) {
-        out.bytes(self);
+        out.payload(self);
     }
 
-    fn take(input: &mut Input, _what: &'static str) -> Result<Bytes, WireError> {
-        Ok(input.rest())
+    fn take(input: &mut Input, what: &'static str) -> Result<Bytes, WireError> {
+        input.blob(what)
     }
 }
 

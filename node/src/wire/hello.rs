@@ -12,29 +12,25 @@ use super::{Versions, WireError};
 pub enum Lane {
     /// Heartbeats, votes and all other short messages.
     Control,
-    /// Large values, entries for followers that lag, and snapshots.
+    /// Large values, batches that followers forward, entries for followers that lag, and snapshots.
     Bulk,
-    /// Requests that a follower forwards to the leader for one Redis client without cluster
-    /// support, and the replies (`server/relay.rs`).
-    Relay,
 }
 
-variants!(Lane { 0 => Control, 1 => Bulk, 2 => Relay, });
+variants!(Lane { 0 => Control, 1 => Bulk, });
 
 impl Lane {
-    /// The connections that are always open between two nodes.
+    /// The connections between two nodes.
     pub const ALL: [Lane; 2] = [Lane::Control, Lane::Bulk];
 
     pub fn index(self) -> usize {
         match self {
             Lane::Control => 0,
             Lane::Bulk => 1,
-            Lane::Relay => unreachable!("a relay connection has no index in `Lane::ALL`"),
         }
     }
 }
 
-config::words!(Lane { Control = "control", Bulk = "bulk", Relay = "relay" });
+config::words!(Lane { Control = "control", Bulk = "bulk" });
 
 /// The last moment at which the cluster had an active leader, as far as the sender knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,35 +43,6 @@ pub struct Led {
 }
 
 fields!(Led { log_ms: u64, ago_us: u64 });
-
-/// The ports of a node for Redis clients without cluster support.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ClientPorts {
-    /// The port at which the node behaves like a standalone Redis.
-    pub plain: Option<u16>,
-    /// The port at which the node behaves like a Redis Sentinel.
-    pub sentinel: Option<u16>,
-}
-
-impl ClientPorts {
-    pub fn of(listen: &config::Listen) -> ClientPorts {
-        let port = |address: Option<std::net::SocketAddr>| address.map(|address| address.port());
-        ClientPorts { plain: port(listen.plain), sentinel: port(listen.sentinel) }
-    }
-}
-
-/// Each port is encoded as a number, and `None` as 0.
-impl Field for ClientPorts {
-    fn put(&self, out: &mut impl Out) {
-        (self.plain.unwrap_or(0), self.sentinel.unwrap_or(0)).put(out);
-    }
-
-    fn take(input: &mut Input, what: &'static str) -> Result<ClientPorts, WireError> {
-        let (plain, sentinel) = Field::take(input, what)?;
-        let port = |port| (port > 0).then_some(port);
-        Ok(ClientPorts { plain: port(plain), sentinel: port(sentinel) })
-    }
-}
 
 /// Describes the sender of a handshake frame, and says which node it wants to reach.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,9 +74,6 @@ pub struct Hello {
     /// The last log time that the sender knows. A node that has just started sets its log clock
     /// from it. Old releases do not send this field.
     pub led: Option<Led>,
-    /// The sender's ports for Redis clients. The receiver shows them in replies to `SENTINEL`. Old
-    /// releases do not send this field.
-    pub client_ports: Option<ClientPorts>,
 }
 
 impl Hello {
@@ -131,7 +95,7 @@ fields!(Hello {
     former: [u64; 8],
     promised: Ballot,
     last_slot: Slot,
-} later { store_version_newest, led, client_ports });
+} later { store_version_newest, led });
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RefusalCode {

@@ -21,7 +21,9 @@ variants!(Message {
     14 => Grant { ballot, sequence, length_us },
     15 => Release { ballot, first_unchosen },
     16 => ReadIndex { read },
-    17 => ReadFrom { read, slot },
+    17 => ReadFrom { read, slot, clock_ms },
+    18 => Forward { ballot, batch },
+    19 => ChosenBelow { ballot, below },
 });
 
 fields!(PromisedEntry { slot: Slot, accepted: Accepted, value: Option<Value> });

@@ -7,7 +7,7 @@ use super::bytes::{Input, Out};
 use super::field::{Field, Numbered, fields, variants};
 use super::{GROUP, WireError, check_group, check_version};
 
-pub const RECORD_VERSION: u8 = 3;
+pub const RECORD_VERSION: u8 = 4;
 
 variants!(Record {
     1 => Promised(ballot),

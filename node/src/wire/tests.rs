@@ -153,8 +153,10 @@ fn messages() -> impl Strategy<Value = Message> {
         (ballots(), slots())
             .prop_map(|(ballot, first_unchosen)| Message::Release { ballot, first_unchosen }),
         any::<u64>().prop_map(|read| Message::ReadIndex { read }),
-        (any::<u64>(), prop::option::of(slots()))
-            .prop_map(|(read, slot)| Message::ReadFrom { read, slot }),
+        (any::<u64>(), prop::option::of(slots()), any::<u64>())
+            .prop_map(|(read, slot, clock_ms)| Message::ReadFrom { read, slot, clock_ms }),
+        (ballots(), payloads()).prop_map(|(ballot, batch)| Message::Forward { ballot, batch }),
+        (ballots(), slots()).prop_map(|(ballot, below)| Message::ChosenBelow { ballot, below }),
     ]
 }
 
@@ -189,7 +191,6 @@ fn hello() -> Hello {
         last_slot: Slot(12),
         store_version_newest: Some(2),
         led: Some(Led { log_ms: 77, ago_us: 78 }),
-        client_ports: Some(ClientPorts { plain: Some(6379), sentinel: None }),
     }
 }
 
@@ -224,7 +225,9 @@ fn long_payloads_are_not_copied() {
     let accept =
         Message::Accept { ballot, slot, value: value(payload.clone()), chosen_below: slot };
     let values = vec![short.clone(), value(payload.clone()), value(payload.clone()), short];
-    for (message, copies) in [(accept, 1), (Message::Chosen { first: slot, values }, 2)] {
+    let forward = Message::Forward { ballot, batch: payload.clone() };
+    let chosen = Message::Chosen { first: slot, values };
+    for (message, copies) in [(accept, 1), (forward, 1), (chosen, 2)] {
         let mut whole = BytesMut::new();
         put_message(&mut whole, WIRE_VERSION, &message, frame_len(&message).expect("it fits"));
         let pieces = message_pieces(WIRE_VERSION, &message);
@@ -388,7 +391,7 @@ fn newer_versions_are_named() {
     let error = decode_in_pieces(&bytes, 99).expect_err("newer");
     assert_eq!(
         error.to_string(),
-        "frame version 3 is newer than 2, the newest that this release reads"
+        "frame version 4 is newer than 3, the newest that this release reads"
     );
     let next = RECORD_VERSION + 1;
     let error = decode_record(Bytes::copy_from_slice(&[next, 0, 0, 0, 0, 1])).expect_err("newer");
@@ -419,10 +422,10 @@ fn a_longer_hello_is_read() {
 #[test]
 fn versions_are_agreed_on() {
     let agree = |oldest, newest| Versions::OURS.agree(Versions { oldest, newest });
-    assert_eq!(agree(2, 2), Some(2));
-    assert_eq!(agree(2, 3), Some(2));
-    assert_eq!(agree(3, 4), None);
-    assert_eq!(agree(1, 1), None);
+    assert_eq!(agree(3, 3), Some(3));
+    assert_eq!(agree(3, 4), Some(3));
+    assert_eq!(agree(4, 5), None);
+    assert_eq!(agree(2, 2), None);
 }
 
 /// The decoder does not copy a long payload, but returns a slice of the receive buffer. A slice

@@ -1,13 +1,13 @@
 //! A few nodes without sockets and disks, in virtual time. Messages arrive without delay, and
-//! records need no sync. A test can isolate or restart a node, give it a snapshot, or tell it that
-//! its disk is full.
+//! records need no sync. A test can lose messages, isolate or restart a node, give it a snapshot,
+//! or tell it that its disk is full.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use config::Behaviour;
 use node::command::{ConnectionState, Spec};
 use node::engine::clients::ClientId;
-use node::engine::{Effects, Engine, RestoredState};
+use node::engine::{Effects, Engine, ProcessId, RestoredState};
 use node::log_writer::DiskFullPolicy;
 use node::log_writer::{Settled, SyncState};
 use node::resp::Reply;
@@ -16,7 +16,7 @@ use journal::Leeway;
 use node::settings;
 use node::store::{Loader, STORE_VERSION_NEWEST, SnapshotStep};
 use paxos::{
-    Configuration, Envelope, Member, Message, NodeId, Now, Output, Record, Recovered, Replica, Slot,
+    Configuration, Envelope, Member, Message, NodeId, Now, Output, Record, Recovered, Replica,
 };
 
 const STEP_US: u64 = 5_000;
@@ -40,8 +40,12 @@ pub(crate) struct Cluster {
     /// The value of `written_bytes` when the disk of the node became full.
     full_at_bytes: Vec<u64>,
     cut_off: BTreeSet<usize>,
-    /// If set, all `Accept` messages for this slot are lost, so its value is never chosen.
-    lossy: Option<Slot>,
+    /// Decides which messages between connected nodes are lost.
+    is_lost: Box<dyn Fn(&Envelope) -> bool>,
+    /// The messages that `is_lost` has taken. A test can deliver them later.
+    pub(crate) lost: Vec<Envelope>,
+    /// Whether a node has written records or has had more work since this field was cleared.
+    is_busy: bool,
     behaviours: Vec<Behaviour>,
     /// Error of the wall clock of each node, in milliseconds.
     wall_off_ms: Vec<i64>,
@@ -49,11 +53,11 @@ pub(crate) struct Cluster {
     starts: u64,
 }
 
-fn id_of(place: usize) -> NodeId {
+pub(crate) fn id_of(place: usize) -> NodeId {
     NodeId(place as u32 + 1)
 }
 
-fn configuration(count: usize) -> Configuration {
+pub(crate) fn configuration(count: usize) -> Configuration {
     let members = (0..count).map(|place| {
         let client_address = format!("host{}:7379", place + 1);
         (id_of(place), Member { client_address, ..Member::default() })
@@ -77,6 +81,15 @@ impl Cluster {
         (cluster, leader, client)
     }
 
+    /// Returns three nodes that all know their leader, and the indexes of the leader and a
+    /// follower.
+    pub(crate) fn with_follower() -> (Cluster, usize, usize) {
+        let mut cluster = Cluster::new(3);
+        let leader = cluster.leader();
+        cluster.wait(200);
+        (cluster, leader, (leader + 1) % 3)
+    }
+
     /// Creates a cluster. `wall_off_ms` has the error of each node's wall clock, in milliseconds.
     pub(crate) fn with_clocks(wall_off_ms: &[i64]) -> Cluster {
         Cluster::start(wall_off_ms, vec![Behaviour::default(); wall_off_ms.len()])
@@ -91,31 +104,34 @@ impl Cluster {
             written_bytes: vec![0; wall_off_ms.len()],
             full_at_bytes: vec![0; wall_off_ms.len()],
             cut_off: BTreeSet::new(),
-            lossy: None,
+            is_lost: Box::new(|_| false),
+            lost: Vec::new(),
+            is_busy: false,
             behaviours,
             wall_off_ms: wall_off_ms.to_vec(),
             mono_us: 1_000_000,
             starts: 0,
         };
         for place in 0..wall_off_ms.len() {
-            let node = cluster.make(place);
+            let node =
+                cluster.make(place, RestoredState::nothing(configuration(wall_off_ms.len())));
             cluster.nodes.push(node);
         }
         cluster.connect_all();
         cluster
     }
 
-    fn make(&mut self, place: usize) -> Engine {
+    fn make(&mut self, place: usize, loaded: RestoredState) -> Engine {
         self.starts += 1;
         let behaviour = self.behaviours[place].clone();
         let settings = settings::settings(&behaviour, id_of(place), self.starts);
         let records = self.records[place].clone();
-        let recovered = Recovered { records, ..Recovered::default() };
+        let recovered = Recovered { snapshot_below: loaded.below, records, ..Recovered::default() };
         let (now, mut output) = (self.now(place), Output::default());
-        let count = self.wall_off_ms.len();
-        let replica = Replica::recover(settings, configuration(count), recovered, now, &mut output);
-        let loaded = RestoredState::nothing(configuration(count));
-        Engine::new(replica, loaded, behaviour, self.starts, output, now)
+        let configuration = loaded.configuration.clone();
+        let replica = Replica::recover(settings, configuration, recovered, now, &mut output);
+        let process = ProcessId { start: self.starts, nonce: self.starts };
+        Engine::new(replica, loaded, behaviour, process, output, now)
     }
 
     fn connect_all(&mut self) {
@@ -161,8 +177,20 @@ impl Cluster {
         self.cut_off.insert(place);
     }
 
-    pub(crate) fn lose_accepts(&mut self, slot: Option<Slot>) {
-        self.lossy = slot;
+    /// From now on, the messages for which `is_lost` returns true are lost.
+    pub(crate) fn lose(&mut self, is_lost: impl Fn(&Envelope) -> bool + 'static) {
+        self.is_lost = Box::new(is_lost);
+    }
+
+    /// From now on, the batches that followers send to the leader are lost.
+    pub(crate) fn lose_forwards(&mut self) {
+        self.lose(|envelope| matches!(envelope.message, Message::Forward { .. }));
+    }
+
+    pub(crate) fn deliver(&mut self, envelope: Envelope) {
+        let to = envelope.to.0 as usize - 1;
+        let now = self.now(to);
+        self.nodes[to].received(now, envelope);
     }
 
     /// Makes the disk of a node full, or gives it space again.
@@ -204,7 +232,12 @@ impl Cluster {
 
     /// Restarts the process of a node on the same disk. Its client connections are closed.
     pub(crate) fn restart(&mut self, place: usize) {
-        self.nodes[place] = self.make(place);
+        self.restart_from(place, RestoredState::nothing(configuration(self.nodes.len())));
+    }
+
+    /// Like `restart`, for a node with a snapshot on its disk.
+    pub(crate) fn restart_from(&mut self, place: usize, loaded: RestoredState) {
+        self.nodes[place] = self.make(place, loaded);
         self.connect_all();
     }
 
@@ -249,17 +282,19 @@ impl Cluster {
         for _ in 0..20 {
             let sent: Vec<Envelope> =
                 (0..self.nodes.len()).flat_map(|place| self.turn(place)).collect();
+            if !std::mem::take(&mut self.is_busy) && sent.is_empty() {
+                return;
+            }
             for envelope in sent {
                 let (from, to) = (envelope.from.0 as usize - 1, envelope.to.0 as usize - 1);
-                let is_lost = matches!(
-                    envelope.message,
-                    Message::Accept { slot, .. } if Some(slot) == self.lossy
-                );
+                if (self.is_lost)(&envelope) {
+                    self.lost.push(envelope);
+                    continue;
+                }
                 let (disk, replica) = (&self.disks[to].0, &self.nodes[to].replica);
                 let is_taken_in = disk.takes_in(&envelope.message, replica);
-                if self.are_connected(from, to) && !is_lost && is_taken_in {
-                    let now = self.now(to);
-                    self.nodes[to].received(now, envelope);
+                if self.are_connected(from, to) && is_taken_in {
+                    self.deliver(envelope);
                 }
             }
         }
@@ -268,7 +303,6 @@ impl Cluster {
     /// Delivers messages one by one until none is left. After each message, its receiver runs an
     /// event loop iteration. `Accepted` messages arrive last, because in a real cluster the sender
     /// first syncs its disk. `before` is called before each delivery.
-    #[allow(dead_code, reason = "the tests of reads at followers use it")]
     pub(crate) fn one_by_one(&mut self, mut before: impl FnMut(&mut Cluster, &Envelope)) {
         let mut sent: VecDeque<Envelope> =
             (0..self.nodes.len()).flat_map(|place| self.turn(place)).collect();
@@ -279,8 +313,7 @@ impl Cluster {
             let envelope = sent.remove(first.unwrap_or(0)).expect("it was found there");
             before(self, &envelope);
             let to = envelope.to.0 as usize - 1;
-            let now = self.now(to);
-            self.nodes[to].received(now, envelope);
+            self.deliver(envelope);
             sent.extend(self.turn(to));
         }
     }
@@ -294,6 +327,7 @@ impl Cluster {
         let written = effects.records.len();
         self.nodes[place].turn(now, &mut effects);
         self.write(place, &effects.records[written..]);
+        self.is_busy |= effects.more || !effects.records.is_empty();
         self.records[place].extend(effects.records);
         effects.sends
     }
@@ -372,6 +406,10 @@ impl Cluster {
         (leader, self.client(leader))
     }
 
+    pub(crate) fn is_closing(&self, place: usize, client: ClientId) -> bool {
+        self.nodes[place].clients.get(client).expect("it is open").is_closing()
+    }
+
     /// Opens a session for `ONCE` commands, and returns its number.
     pub(crate) fn open_session(&mut self, place: usize, client: ClientId) -> u64 {
         let opened = self.ask(place, client, "ONCE OPEN");
@@ -386,16 +424,8 @@ impl Cluster {
             let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
             let spec: Option<&'static Spec> = self.nodes[place].command(now, client, &argv);
             if let Some(spec) = spec {
-                let session = self.nodes[place].clients.get_mut(client).expect("it is open");
-                let reply = match spec.name {
-                    "ping" => "PONG",
-                    "readonly" | "readwrite" => {
-                        session.connection.readonly = spec.name == "readonly";
-                        "OK"
-                    }
-                    name => panic!("{name} is not a data command"),
-                };
-                self.nodes[place].answered(now, client, spec, Reply::status(reply));
+                assert_eq!(spec.name, "ping", "this is not a data command");
+                self.nodes[place].answered(now, client, spec, Reply::status("PONG"));
             }
         }
     }
@@ -454,6 +484,7 @@ impl Cluster {
         for place in 0..self.nodes.len() {
             let node = &self.nodes[place];
             assert_eq!((node.first_unapplied(), node.store.state_hash()), first);
+            assert_eq!(node.store.order, self.nodes[0].store.order);
             // This call creates and loads a snapshot. Loading fails if the records do not match the
             // state hash.
             self.snapshot(place);

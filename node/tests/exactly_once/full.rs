@@ -136,3 +136,40 @@ fn full_node_is_needed_after([writes, deletions]: [usize; 2]) {
 fn node_with_full_disk_keeps_its_remaining_space_until_needed() {
     full_node_is_needed_after([10, 40]);
 }
+
+/// The disks become full while a follower's batch is on its way. The leader refuses only the
+/// commands that add data, so that the deletion and all later batches are executed.
+#[test]
+pub(crate) fn full_leader_refuses_only_the_growing_commands_of_a_forwarded_batch() {
+    let (mut cluster, _, follower) = Cluster::with_follower();
+    let client = cluster.client(follower);
+    assert_eq!(cluster.ask(follower, client, "SET gone 1"), "+OK");
+    cluster.lose_forwards();
+    cluster.send(follower, client, "SET a 1; GET gone; DEL gone; MULTI; SET b 1; EXEC; EXISTS a b");
+    cluster.step();
+    assert_eq!(cluster.lost.len(), 1, "all commands are in one batch");
+    (0..3).for_each(|place| cluster.set_full(place, true));
+    cluster.wait(100);
+    cluster.lose(|_| false);
+    cluster.wait(2_500);
+    let replies = cluster.replies(follower, client);
+    assert!(replies.starts_with("-OOM the disks"), "{replies}");
+    assert!(replies.contains(" $1 :1 +OK +QUEUED -EXECABORT"), "{replies}");
+    assert!(replies.ends_with(" :0"), "{replies}");
+    assert_eq!(cluster.ask(follower, client, "DEL gone"), ":0");
+    cluster.assert_equal();
+}
+
+/// The other nodes continue without a follower whose disk is full. This follower could not answer a
+/// write, so it refuses the write, and says why.
+#[test]
+fn follower_that_is_stuck_on_a_full_disk_refuses_requests() {
+    let (mut cluster, _, follower) = Cluster::with_follower();
+    cluster.set_full(follower, true);
+    cluster.wait(100);
+    let client = cluster.client(follower);
+    let replies = cluster.ask(follower, client, "SET k v; GET k");
+    assert_eq!(replies.matches("-CLUSTERDOWN The disk of this node").count(), 2, "{replies}");
+    cluster.set_full(follower, false);
+    assert_eq!(cluster.ask(follower, client, "GET k; SET k v"), "$-1 +OK");
+}

@@ -18,6 +18,8 @@ fn half_accepted_write_is_seen_by_all_later_quorums_or_by_none() {
         cluster.cut_off(old);
         cluster.send(old, client, "SET k after");
         cluster.wait(50);
+        // Otherwise the old leader would send the write again to the next leader.
+        cluster.restart(old);
         let (one, other) = ((old + 1) % 3, (old + 2) % 3);
         let (away, value) = match is_seen {
             true => ([one, old, other], "$after"),
@@ -44,7 +46,8 @@ fn half_accepted_write_is_seen_by_all_later_quorums_or_by_none() {
 /// the node must catch up soon.
 #[test]
 fn log_of_an_isolated_leader_stays_within_the_window() {
-    const WINDOW: u64 = 32;
+    // The window is smaller than the limit of four batches in flight for each node.
+    const WINDOW: u64 = 3;
     const MINUTES: usize = 2;
     const STEPS_A_SECOND: usize = 200;
     let behaviour = Behaviour { window_slots: WINDOW, ..Behaviour::default() };
@@ -54,14 +57,13 @@ fn log_of_an_isolated_leader_stays_within_the_window() {
     cluster.wait(200);
     let written = cluster.records[old].len();
     cluster.cut_off(old);
-    // This request is so large that it gets a batch of its own.
-    let ask = format!("SET k {}", "v".repeat(80 << 10));
+    let ask = "SET k never";
     let mut clients = Vec::new();
     let (mut refused, mut given_up, mut longest) = (0, 0, 0);
     for step in 0..MINUTES * 60 * STEPS_A_SECOND {
         if step < 64 {
             clients.push((cluster.client(old), step));
-            cluster.send(old, clients[step].0, &ask);
+            cluster.send(old, clients[step].0, ask);
         }
         for (client, since) in &mut clients {
             let is_late = step - *since > 2 * STEPS_A_SECOND;
@@ -78,7 +80,7 @@ fn log_of_an_isolated_leader_stays_within_the_window() {
                 refused += 1;
             }
             *since = step;
-            cluster.send(old, *client, &ask);
+            cluster.send(old, *client, ask);
         }
         cluster.step();
         let (replica, _) = cluster.nodes[old].replica_mut();
@@ -93,6 +95,9 @@ fn log_of_an_isolated_leader_stays_within_the_window() {
 
     let (new, client) = cluster.client_of_leader();
     assert_eq!(cluster.ask(new, client, "GET k; SET k after"), "$before +OK");
+    // The newest requests still wait for a leader, and would be executed now. The waiting time of
+    // the batches is over, so the old leader sends them without their writes.
+    clients.iter().for_each(|(client, _)| cluster.nodes[old].clients.close(*client));
     cluster.heal();
     cluster.wait(500);
     assert_eq!(cluster.nodes[old].first_unapplied(), cluster.nodes[new].first_unapplied());

@@ -16,7 +16,7 @@ use node::log_writer::{Append, Appender};
 use node::peers::KnownDisks;
 use node::recovery::{Origin, recover};
 use node::snapshot::{Done, Files, Job, load_newest};
-use node::store::{Applying, SnapshotStep, Store};
+use node::store::{Applying, BatchName, ProcessId, SnapshotStep, Store};
 use node::wire::{self, Hello, JournalRecord, PeerDisk, RECORD_VERSION};
 use paxos::{Ballot, Configuration, NodeId, Position, Record, Slot, Value};
 
@@ -40,7 +40,7 @@ fn records_keep_their_format() {
         assert_eq!(decoded, Ok(JournalRecord::Log(expected)), "{name}");
         bytes[0] = RECORD_VERSION + 1;
         let error = wire::decode_record(bytes.into()).expect_err("a newer version").to_string();
-        assert!(error.contains("record version 4 is newer than 3"), "{name}: {error}");
+        assert!(error.contains("record version 5 is newer than 4"), "{name}: {error}");
     }
 }
 
@@ -168,9 +168,13 @@ fn journal_segments_keep_their_format() {
 }
 
 /// Returns a store with every kind of content: a plain key, a key with a time to live, a session
-/// with a stored reply, and the slots in which keys were last changed (needed for `WATCH`).
+/// with a stored reply, the slots in which keys were last changed (needed for `WATCH`), and the
+/// next batch of a node.
 fn a_store() -> Store {
     let mut store = Store::new();
+    let process = ProcessId { start: 7, nonce: 0xfeed };
+    assert!(store.order.enter(ballot(7)));
+    assert!(store.order.take(BatchName { node: NodeId(2), process, number: 0 }));
     let commands: [&[&[u8]]; 4] = [
         &[b"SET", b"plain", b"value"],
         &[b"SET", b"short-lived", b"\x00\xff", b"PXAT", b"99999999999"],
@@ -220,6 +224,7 @@ fn snapshot_files_keep_their_format() {
     assert_eq!((loaded.below, &loaded.configuration), (below, &configuration));
     assert_eq!(loaded.store.version(), 6);
     assert_eq!(loaded.store.state_hash(), store.state_hash());
+    assert_eq!(loaded.store.order, store.order);
     // The snapshot contains the `ONCE` session, so a retry gets the first reply again.
     let mut loaded = loaded.store;
     let applying = Applying { slot: 5, time_ms: 1_000, seed: 0 };
@@ -233,8 +238,8 @@ fn snapshot_files_keep_their_format() {
 #[test]
 fn older_journal_and_snapshot_are_refused_and_not_changed() {
     for (journal, snapshots, words) in [
-        (golden::read_files("older-journal.hex"), vec![], "record version 1 is older than 3"),
-        (vec![], golden::read_files("older-snapshot.hex"), "state version 3 is older than 4"),
+        (golden::read_files("older-journal.hex"), vec![], "record version 3 is older than 4"),
+        (vec![], golden::read_files("older-snapshot.hex"), "state version 4 is older than 5"),
     ] {
         let disks = [disk_with(&journal), disk_with(&snapshots)];
         let origin = Origin {
@@ -246,8 +251,7 @@ fn older_journal_and_snapshot_are_refused_and_not_changed() {
             settings: paxos::Settings::new(NodeId(1), 7, 0),
             granted_us: 0,
             behaviour: config::Behaviour::default(),
-            first_start: false,
-            seed: 0,
+            process: ProcessId { start: 2, nonce: 7 },
         };
         let now = paxos::Now { mono_us: 1, wall_ms: 1 };
         let error = format!("{:#}", recover(origin, now, &mut |_| {}).err().expect("a refusal"));

@@ -111,7 +111,9 @@ pub(crate) fn one_of_each(configuration: Configuration) -> Vec<Message> {
         Message::Grant { ballot: ballot(7), sequence: 100, length_us: 100_000 },
         Message::Release { ballot: ballot(7), first_unchosen: Slot(10) },
         Message::ReadIndex { read: 33 },
-        Message::ReadFrom { read: 33, slot: Some(Slot(9)) },
+        Message::ReadFrom { read: 33, slot: Some(Slot(9)), clock_ms: 1_700_000_000_456 },
+        Message::Forward { ballot: ballot(7), batch: Bytes::from_static(b"INCR k") },
+        Message::ChosenBelow { ballot: ballot(7), below: Slot(13) },
     ]
 }
 

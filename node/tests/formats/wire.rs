@@ -1,19 +1,20 @@
-//! The formats that nodes exchange: frames, snapshot parts in frames, and batches of commands.
-//! Batches are also stored in journals.
+//! The formats that nodes exchange: frames, snapshot parts in frames, and log entries with
+//! batches of commands. Log entries are also stored in journals.
 
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use faulty_disk::FaultyDisk;
 use journal::Disk;
-use node::engine::batch::{Batch, BatchBuilder};
-use node::engine::{Engine, RestoredState};
+use node::engine::batch::BatchBuilder;
+use node::engine::entry::{Entry, Head};
+use node::engine::{Engine, ProcessId, RestoredState};
 use node::metrics::Metrics;
 use node::snapshot::{Done, FileId, Job, Snapshots};
-use node::store::Limits;
+use node::store::{BatchName, Limits};
 use node::wire::{
-    self, ClientPorts, FRAME_BYTES_MAX, Frame, FrameDecoder, HeardPulse, Hello, Lane, Led, Pulse,
-    Refusal, RefusalCode, Versions, WIRE_VERSION, WIRE_VERSION_OLDEST, WireError,
+    self, FRAME_BYTES_MAX, Frame, FrameDecoder, HeardPulse, Hello, Lane, Led, Pulse, Refusal,
+    RefusalCode, Versions, WIRE_VERSION, WIRE_VERSION_OLDEST, WireError,
 };
 use paxos::{Member, NodeId, Now, Output, Recovered, Replica, Settings, Slot};
 
@@ -25,8 +26,8 @@ const NOW: Now = Now { mono_us: 1_000_000, wall_ms: 1_000_000 };
 
 pub(crate) fn hello() -> Hello {
     Hello {
-        version_oldest: 2,
-        version_newest: 2,
+        version_oldest: 3,
+        version_newest: 3,
         cluster: *b"\x00\x11\x22\x33\x44\x55\x66\x77\x88\x99\xaa\xbb\xcc\xdd\xee\xff",
         id: NodeId(2),
         incarnation: 0x0123_4567_89ab_cdef,
@@ -39,7 +40,6 @@ pub(crate) fn hello() -> Hello {
         last_slot: Slot(12),
         store_version_newest: Some(3),
         led: Some(Led { log_ms: 0x0102_0304_0506, ago_us: 0x0708 }),
-        client_ports: Some(ClientPorts { plain: Some(6379), sentinel: Some(26379) }),
     }
 }
 
@@ -131,7 +131,8 @@ fn idle_node() -> Engine {
     let settings = Settings::new(NodeId(2), 7, 0);
     let loaded = RestoredState::nothing(configuration.clone());
     let replica = Replica::recover(settings, configuration, Recovered::default(), NOW, &mut output);
-    Engine::new(replica, loaded, config::Behaviour::default(), 0, output, NOW)
+    let process = ProcessId { start: 1, nonce: 7 };
+    Engine::new(replica, loaded, config::Behaviour::default(), process, output, NOW)
 }
 
 /// The messages of a snapshot transfer, in both directions. They have no version of their own, but
@@ -190,33 +191,38 @@ fn messages_of_a_snapshot_transfer_keep_their_format() {
 }
 
 #[test]
-fn batches_keep_their_format() {
-    let mut builder = BatchBuilder::default();
+fn log_entries_keep_their_format() {
     let limits = Limits { data_bytes_max: 1 << 30, value_bytes_max: 8 << 20 };
-    builder.limits = limits;
-    builder.push(&["SET", "key", "value"]);
-    builder.push(&["DEL", "a", ""]);
-    let payload = builder.finish(0x0102_0304_0506, 0x1122_3344);
+    let head =
+        Head { ballot: ballot(7), stamp_ms: 0x0102_0304_0506, behind_ms: 9, seed: 0x1122, limits };
+    let batch = |node, commands: &[[&str; 3]]| {
+        let mut builder = BatchBuilder::default();
+        commands.iter().for_each(|argv| builder.push(argv));
+        let process = ProcessId { start: 7, nonce: 0xfeed };
+        builder.finish(BatchName { node: NodeId(node), process, number: 12 })
+    };
+    let commands = [["SET", "key", "value"], ["DEL", "a", ""]];
+    let batches = [batch(2, &commands), batch(3, &commands[1..])];
+    let payload = Entry::encode(head, batches.clone());
     let version = payload[0];
-    let name = format!("batch-{version}.hex");
-    let place = "VERSION in node/src/engine/batch.rs";
-    golden::check(&name, place, &golden::lines([("batch", payload.to_vec())]));
-    let kept = golden::read_lines(&name).remove(0).1;
-    let mut batch = Batch::read(&kept).unwrap();
-    assert_eq!((batch.stamp_ms, batch.seed, batch.limits), (0x0102_0304_0506, 0x1122_3344, limits));
-    let mut argv = Vec::new();
-    for expected in [["SET", "key", "value"], ["DEL", "a", ""]] {
-        assert!(batch.next_command(&mut argv).unwrap());
-        assert_eq!(argv, expected.map(str::as_bytes));
+    let name = format!("entry-{version}.hex");
+    let place = "VERSION in node/src/engine/entry.rs";
+    golden::check(&name, place, &golden::lines([("entry", payload.to_vec())]));
+
+    let kept = Bytes::from(golden::read_lines(&name).remove(0).1);
+    let entry = Entry::read(&kept).unwrap();
+    assert_eq!(entry.head, head);
+    let read: Vec<_> = entry.batches().collect();
+    assert_eq!(read, batches);
+    let read: Vec<_> = read[0].commands().map(|argv| argv.to_vec()).collect();
+    assert_eq!(read, commands.map(|argv| argv.map(str::as_bytes)));
+    for other in [version - 1, version + 1] {
+        let payload = [&[other], &kept[1..]].concat().into();
+        let error = Entry::read(&payload).expect_err("another version").to_string();
+        let words =
+            format!("format version {other}, but this release reads only version {version}");
+        assert!(error.contains(&words), "{error}");
     }
-    assert!(!batch.next_command(&mut argv).unwrap());
-    let newer = [&[version + 1], &kept[1..]].concat();
-    let error = Batch::read(&newer).expect_err("a newer version").to_string();
-    assert_eq!(
-        error,
-        "the log entry has format version 3, but this release reads only version 2: upgrade this \
-         node"
-    );
 }
 
 /// Tests the format of a configuration that is not in a log entry, but in the header of a snapshot.

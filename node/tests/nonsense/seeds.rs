@@ -14,8 +14,8 @@ pub fn of(parser: &str) -> Vec<Vec<u8>> {
         "resp" => requests(),
         "wire" => frames(),
         "record" => records(),
-        "batch" => bytes_of("batch-2.hex"),
-        "journal" => vec![joined(&golden::read_files("journal-1-3.hex"))],
+        "batch" => bytes_of("entry-3.hex"),
+        "journal" => vec![joined(&golden::read_files("journal-1-4.hex"))],
         "snapshot" => snapshots(),
         "part" => vec![parts()],
         "node_toml" => vec![golden::read("node-1.toml").into_bytes()],
@@ -45,7 +45,7 @@ fn requests() -> Vec<Vec<u8>> {
 }
 
 fn frames() -> Vec<Vec<u8>> {
-    let mut frames = bytes_of("wire-2.hex");
+    let mut frames = bytes_of("wire-3.hex");
     frames.push(frames.concat());
     // A list of very small elements takes the most memory for each byte of input.
     for values in [100, 20_000] {
@@ -62,7 +62,7 @@ fn frames() -> Vec<Vec<u8>> {
 }
 
 fn records() -> Vec<Vec<u8>> {
-    let mut records = bytes_of("record-3.hex");
+    let mut records = bytes_of("record-4.hex");
     let decoded = records.iter().map(|bytes| wire::decode_record(Bytes::from(bytes.clone())));
     let decoded = decoded.filter_map(|record| record.expect("a sample").log());
     let decoded = decoded.collect::<Vec<_>>();
@@ -75,7 +75,7 @@ fn records() -> Vec<Vec<u8>> {
 }
 
 fn snapshots() -> Vec<Vec<u8>> {
-    let newest = golden::read_files("snapshot-1-4.hex").remove(0);
+    let newest = golden::read_files("snapshot-1-5.hex").remove(0);
     let older = ("snapshot-00000000000000000003".to_owned(), newest.1.clone());
     vec![joined(std::slice::from_ref(&newest)), joined(&[older, newest])]
 }

@@ -84,6 +84,31 @@ fn three_nodes_receive_all_frames_in_order_without_tls() {
     run(exchange(PeerSecurity::Plain));
 }
 
+/// The leader takes only the next batch of a node, so a short batch must not overtake a long one.
+#[test]
+fn short_forwarded_batch_does_not_overtake_a_long_one() {
+    run(async {
+        let ([one, two], listed) = format_cluster();
+        let mut sender = one.start(&listed, PeerSecurity::Plain);
+        let mut receiver = two.start(&listed, PeerSecurity::Plain);
+        sender.until(LinkEvent::Connected(NodeId(2))).await;
+        let forward = |len| Message::Forward { ballot: Ballot::ZERO, batch: vec![1; len].into() };
+        let lengths = [2 << 20, 10, 100 << 10, 20];
+        for len in lengths {
+            assert_eq!(sender.send(NodeId(2), &forward(len)), Sent::Queued);
+        }
+        let mut arrived = Vec::new();
+        while arrived.len() < lengths.len() {
+            let LinkEvent::Received { frames, .. } = receiver.next().await else { continue };
+            for frame in frames {
+                let Frame::Paxos(Message::Forward { batch, .. }) = frame else { continue };
+                arrived.push(batch.len());
+            }
+        }
+        assert_eq!(arrived, lengths);
+    });
+}
+
 /// The largest allowed value arrives over TLS. A larger one is refused.
 #[test]
 fn largest_value_arrives_and_a_larger_one_is_refused() {

@@ -442,8 +442,8 @@ fn error_names_the_port_in_use() {
     });
 }
 
-/// An attacker has stolen the key of a member, so the member was removed. From then on, the key must
-/// be useless, except to learn of the removal.
+/// An attacker has stolen the key of a member, so the member was removed. From then on, the key
+/// must be useless, except to learn of the removal.
 #[test]
 fn key_of_a_removed_member_only_shows_that_it_was_removed() {
     run(async {
@@ -452,21 +452,12 @@ fn key_of_a_removed_member_only_shows_that_it_was_removed() {
         let mut end_two = two.start(&listed, PeerSecurity::Tls);
         end_one.until(LinkEvent::Connected(NodeId(2))).await;
         end_two.until(LinkEvent::Connected(NodeId(1))).await;
-        let relay = end_two.links.open_relay(NodeId(1)).await;
-        assert!(relay.is_ok(), "a member may pass on requests of clients");
-        let mut relays = end_one.events.relays.take().expect("the receiver");
-        let incoming = relays.recv().await.expect("the relay connection");
-        assert!(!*incoming.removed.borrow());
-
         let introduced = || end_one.links.introduction(NodeId(2)).store_version_newest;
         assert!(introduced().is_some());
 
         listed.removed.insert(NodeId(2));
         end_one.links.update_members(&listed).expect("new members");
         assert_eq!(introduced(), None, "what it says about itself, such as the time, is ignored");
-        assert!(*incoming.removed.borrow(), "the relay connection must end at once");
-        let refusal = end_two.links.open_relay(NodeId(1)).await.err().expect("a refusal");
-        assert!(refusal.contains("is not a member"), "{refusal}");
         let long = accept(1, 100 << 10);
         end_two.links.send_states(NodeId(1), &[(Slot(1), 7)]);
         end_two.links.send_snapshot(NodeId(1), &Bytes::from_static(b"other data"));

@@ -91,7 +91,7 @@ impl Site {
         std::fs::write(self.file(id, "node.toml"), config.to_toml()).unwrap();
     }
 
-    /// Writes `key` through the leader. Returns false if there is no leader now.
+    /// Writes `key` at any node. Returns false if there is no leader now.
     pub(crate) fn set(&self, key: &str) -> bool {
         self.ask_all(&format!("SET {key} {key}\r\n"), "+OK")
     }
@@ -221,7 +221,7 @@ impl Process {
         self.child.try_wait().unwrap().is_none()
     }
 
-    fn signal(&self, name: &str) {
+    pub(crate) fn signal(&self, name: &str) {
         let pid = self.child.id().to_string();
         let sent = Command::new("kill").args([&format!("-{name}"), &pid]).status();
         assert!(sent.unwrap().success(), "kill -{name} {pid}");

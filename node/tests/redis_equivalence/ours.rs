@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use node::command::{self, CommandContext, ConnectionState, ServerFigures, ServerView, User};
 use node::engine::RestoredState;
 use node::engine::clients::ClientId;
-use node::engine::{Effects, Engine};
+use node::engine::{Effects, Engine, ProcessId};
 use node::resp::{RequestLimits, RequestParser};
 use node::store::{Loader, STORE_VERSION_NEWEST, SnapshotStep};
 use paxos::{Configuration, Member, NodeId, Now, Output, Recovered, Replica, Settings};
@@ -27,21 +27,10 @@ impl ServerView for Alone {
     }
     fn members(&self) -> Vec<command::MemberView> {
         let host = "127.0.0.1".to_owned();
-        vec![command::MemberView {
-            id: 1,
-            host,
-            port: 7379,
-            peer_port: 7380,
-            plain_port: None,
-            sentinel_port: None,
-            reachable: true,
-        }]
+        vec![command::MemberView { id: 1, host, port: 6379, peer_port: 7380, reachable: true }]
     }
     fn leader(&self) -> Option<u32> {
         Some(1)
-    }
-    fn is_leader(&self) -> bool {
-        true
     }
     fn has_leader(&self) -> bool {
         true
@@ -98,7 +87,8 @@ impl Ours {
         let loaded = RestoredState::nothing(configuration.clone());
         let replica = Replica::recover(settings, configuration, nothing, now, &mut output);
         let behaviour = config::Behaviour::default();
-        let mut node = Engine::new(replica, loaded, behaviour, 1, output, now);
+        let process = ProcessId { start: 1, nonce: 1 };
+        let mut node = Engine::new(replica, loaded, behaviour, process, output, now);
         let id =
             node.clients.open(|id| ConnectionState::new(id, String::new(), String::new(), true, 0));
         let mut ours = Ours { node, id, parser: RequestParser::new(), mono_us: 1, close: false };

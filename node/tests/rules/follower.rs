@@ -8,15 +8,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Journal, Options};
-use node::engine::batch::BatchBuilder;
-use node::engine::{Effects, Engine};
+use node::engine::entry::Head;
+use node::engine::{Effects, Engine, ProcessId};
 use node::log_writer::{Append, Appender};
 use node::metrics::Metrics;
 use node::recovery::{Origin, recover};
 use node::settings;
 use node::snapshot::{Files, Jobs, PartSender, Snapshots};
 use node::wire::PeerDisks;
-use paxos::{BatchId, Configuration, Envelope, Member, Message, NodeId, Now, Slot, Value};
+use paxos::{Configuration, Envelope, Member, Message, NodeId, Now, Slot};
+
+use crate::exactly_once::order::{entry, name};
 
 pub const NOW: Now = Now { mono_us: 1_000_000, wall_ms: 1_000_000 };
 pub const OPTIONS: Options = Options {
@@ -76,8 +78,7 @@ impl Follower {
             settings: settings::settings(&behaviour, NodeId(2), 7),
             granted_us: 0,
             behaviour,
-            first_start: false,
-            seed: 0,
+            process: ProcessId { start: 2, nonce: 0 },
         };
         let start = recover(origin, NOW, &mut |_| ()).unwrap_or_else(|error| panic!("{error:#}"));
         let metrics = Arc::new(Metrics::new("0", "0"));
@@ -99,14 +100,9 @@ impl Follower {
     /// Tells the node that these slots are chosen. Each slot increments a counter, and sets a
     /// separate key to a long value.
     pub fn learn(&mut self, slots: std::ops::Range<u64>) {
-        let value = |counter: u64| {
-            let mut batch = BatchBuilder::default();
-            let (key, long) = (format!("k{counter}"), vec![b'v'; 3_000]);
-            let set: [&[u8]; 3] = [b"SET", key.as_bytes(), &long];
-            batch.push(&set);
-            batch.push(&["INCR", "n"]);
-            let id = BatchId { incarnation: 9, counter };
-            Value::Batch { id, payload: batch.finish(1, 0) }
+        let value = |slot: u64| {
+            let lines = format!("SET k{slot} {}; INCR n", "v".repeat(3_000));
+            entry(Head { stamp_ms: 1, ..Head::default() }, name(3, 1, slot - 1), &lines)
         };
         for slot in slots {
             let message = Message::Chosen { first: Slot(slot), values: vec![value(slot)] };

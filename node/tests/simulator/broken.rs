@@ -58,22 +58,22 @@ impl Broken {
     /// of them no longer shows its defect, the test searches for another seed.
     pub const ALL: [(Broken, u64); 17] = [
         (Broken::JournalNotSynced, 5),
-        (Broken::SnapshotsNotSynced, 6),
-        (Broken::SpeaksBeforeSync, 9),
+        (Broken::SnapshotsNotSynced, 11),
+        (Broken::SpeaksBeforeSync, 1),
         (Broken::ForgetsLastSync, 5),
         (Broken::RepliesBeforeApply, 0),
-        (Broken::ReadsWithoutRound, 90),
-        (Broken::LostDiskStarts, 5),
+        (Broken::ReadsWithoutRound, 100),
+        (Broken::LostDiskStarts, 13),
         (Broken::ForeignDiskStarts, 4),
         (Broken::CopiesAdmitted, 17),
         (Broken::StaleTakenForNew, 0),
-        (Broken::SlowDiskTakesPart, 0),
-        (Broken::FullDiskTakesPart, 28),
+        (Broken::SlowDiskTakesPart, 9),
+        (Broken::FullDiskTakesPart, 5),
         (Broken::StopsWithoutHandover, 57),
-        (Broken::ContentForEver, 12),
-        (Broken::ResendsBlindly, 5),
+        (Broken::ContentForEver, 0),
+        (Broken::ResendsBlindly, 0),
         (Broken::OnceNumbersAnew, 2),
-        (Broken::WatchesNothing, 21),
+        (Broken::WatchesNothing, 1),
     ];
 
     /// Returns the seeds with which a test searches for this defect. The known seed comes first.

@@ -243,7 +243,6 @@ impl Checker {
             last_slot: remembered.last_slot,
             store_version_newest: None,
             led: None,
-            client_ports: None,
         };
         let memory = &self.nodes.entry(node).or_default().memory;
         match memory.check(&hello, "its address") {

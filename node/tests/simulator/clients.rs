@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Bytes, BytesMut};
-use config::FollowerReads;
 use paxos::{Ballot, NodeId};
 use proof::commands;
 use proof::history::{Action, Answer, Operation, Outcome};
@@ -42,12 +41,11 @@ pub struct Client {
     /// Whether this connection has sent `WATCH` and no `EXEC` after it.
     pub(super) watching: bool,
     pub(super) once: Once,
-    /// Whether this client reads at followers, and whether it accepts old data there. With `Moved`,
-    /// followers redirect its reads to the leader. With any other value, its connections send
-    /// `READONLY`.
-    pub reads_anywhere: FollowerReads,
-    /// For each counter: the last value that a read on this connection returned. Only reads that
-    /// may return old data are recorded here. The value must never go back.
+    /// When the client sent its last requests.
+    pub asked_us: u64,
+    /// Whether this client often changes its node, and sends more reads than writes.
+    pub roams: bool,
+    /// For each counter: the last value that a command on this connection returned.
     seen: BTreeMap<Bytes, u64>,
     /// Whether a write of the current pipeline was refused.
     was_refused: bool,
@@ -83,10 +81,6 @@ pub(super) enum What {
         key: String,
         invoked_us: u64,
     },
-    /// A read that may return old data.
-    LookBehind {
-        key: Bytes,
-    },
     OpenSession,
     /// A command sent through `ONCE`, with its index in the history. It is retried until it has a
     /// reply.
@@ -94,7 +88,7 @@ pub(super) enum What {
     Watch,
     /// The read of the watched key, with its index in the history.
     LookWatched(usize),
-    /// `READONLY`, `MULTI` or a command queued behind `MULTI`, with the expected reply.
+    /// `MULTI` or a command queued behind `MULTI`, with the expected reply.
     Queue(&'static str),
     /// An `EXEC`: its index in the history, whether it may be aborted, and the value of the watched
     /// key.
@@ -124,6 +118,8 @@ pub struct Clients {
     pub broken: Option<Broken>,
     pub(super) deadlines: BTreeMap<String, Deadline>,
     ttl_error_percent: u64,
+    /// The setting `hold_ms` of the nodes, in µs.
+    hold_us: u64,
     /// Time at which the clients last noticed a change of leader or a new fault.
     steady_since_us: u64,
     /// The leader's ballot and the number of faults at `steady_since_us`.
@@ -145,9 +141,8 @@ pub enum Next {
 }
 
 impl Clients {
-    /// Creates the clients. Every second client reads at any node, if the plan has follower reads.
+    /// Creates the clients. Every second client roams, if the plan allows it.
     pub fn new(plan: &Plan, broken: Option<Broken>) -> Clients {
-        let follower_reads = plan.follower_reads;
         let client = |number| Client {
             number,
             node: NodeId(1),
@@ -158,7 +153,8 @@ impl Clients {
             watched: None,
             watching: false,
             once: Once::default(),
-            reads_anywhere: if number % 2 == 1 { follower_reads } else { FollowerReads::Moved },
+            asked_us: 0,
+            roams: plan.roaming && number % 2 == 1,
             seen: BTreeMap::new(),
             was_refused: false,
         };
@@ -166,6 +162,7 @@ impl Clients {
         Clients {
             broken,
             all: (0..plan.clients).map(client).collect(),
+            hold_us: plan.behaviour.hold_ms * 1_000,
             ttl_error_percent: TTL_ERROR_PERCENT + drift_percent,
             ..Clients::default()
         }
@@ -201,6 +198,8 @@ impl Clients {
                 return Next::Wait;
             };
             self.check_order(index, &asked.what, &reply);
+            self.check_counter(index, &asked.what, &reply);
+            self.check_patience(index, time_us, &reply);
             if let Some(to) = self.answered(index, time_us, &asked, &reply) {
                 turn = Some(to.or(turn.flatten()));
             }
@@ -213,12 +212,11 @@ impl Clients {
     }
 
     /// PITFALLS 110: after a refused write, later commands of the same pipeline must not be
-    /// executed. There are two exceptions: the write was refused because of a full disk, or the
-    /// later command is a read that a follower may serve.
+    /// executed. The only exception is a write that was refused because of a full disk.
     fn check_order(&mut self, index: usize, what: &What, reply: &Reply) {
         let action = match what {
             What::Recorded(place) | What::LookWatched(place) => &self.history[*place].action,
-            What::Look { .. } | What::LookBehind { .. } => &Action::Get,
+            What::Look { .. } => &Action::Get,
             What::Store { .. } | What::Once(_) | What::OpenSession | What::Exec { .. } => {
                 &Action::Incr
             }
@@ -229,7 +227,6 @@ impl Clients {
         match reply.error_word() {
             Some("MOVED" | "TRYAGAIN" | "CLUSTERDOWN") => client.was_refused |= !is_read,
             Some(_) => {}
-            None if is_read && client.reads_anywhere != FollowerReads::Moved => {}
             None if client.was_refused => {
                 self.violation =
                     Some(format!("{what:?} was answered {reply:?} behind a refused write"));
@@ -237,6 +234,42 @@ impl Clients {
             None => {}
         }
         client.was_refused &= !client.asked.is_empty();
+    }
+
+    /// The commands of one connection are executed in order, even if they were sent together. So a
+    /// counter never goes back on one connection.
+    fn check_counter(&mut self, index: usize, what: &What, reply: &Reply) {
+        let What::Recorded(place) = what else { return };
+        let Operation { key, action, .. } = &self.history[*place];
+        let count = match reply {
+            _ if !key.starts_with(b"counter") => return,
+            Reply::Integer(count) => *count as u64,
+            Reply::Bulk(text) => String::from_utf8_lossy(text).parse().expect("it is a number"),
+            Reply::Nil => 0,
+            _ => return,
+        };
+        let before = self.all[index].seen.insert(key.clone(), count).unwrap_or(0);
+        if count < before + u64::from(*action == Action::Incr) {
+            self.violation = Some(format!(
+                "{action:?} on {key:?} returned {count}, but before it came {before}"
+            ));
+        }
+    }
+
+    /// A change of leader is no reason for an error: only the end of the waiting time is one.
+    fn check_patience(&mut self, index: usize, time_us: u64, reply: &Reply) {
+        let Reply::Error(text) = reply else { return };
+        let gives_up = matches!(reply.error_word(), Some("CLUSTERDOWN" | "TRYAGAIN"));
+        if gives_up && !text.contains("was removed") && !self.has_waited(index, time_us, 0) {
+            self.violation = Some(format!("a request was refused before its waiting time: {text}"));
+        }
+    }
+
+    /// Whether the last requests of a client have waited for `hold_ms`, and for at least
+    /// `least_us`, by the fastest clock that a node can have.
+    pub fn has_waited(&self, index: usize, time_us: u64, least_us: u64) -> bool {
+        let waited_us = time_us - self.all[index].asked_us;
+        waited_us * (101 + DRIFT_PERCENT) / 100 >= self.hold_us.max(least_us)
     }
 
     /// Handles one reply. Returns `None` if the client stays connected to its node. Otherwise it
@@ -281,8 +314,7 @@ impl Clients {
                 let deadline = Deadline { ttl_ms: *ttl_ms, set_us: (*invoked_us, time_us) };
                 self.deadlines.insert(key.clone(), deadline);
             }
-            What::Look { key, invoked_us } => self.looked(index, time_us, key, *invoked_us, reply),
-            What::LookBehind { key } => self.looked_behind(index, key, reply),
+            What::Look { key, invoked_us } => self.looked(time_us, key, *invoked_us, reply),
             What::OpenSession => match reply {
                 Reply::Integer(session) => {
                     client.once = Once { session: Some(*session), ..Once::default() };
@@ -351,7 +383,7 @@ impl Clients {
 
     /// Checks that a key lived as long as asked, in true time. A key may live longer if the
     /// leadership changed or a fault happened meanwhile.
-    fn looked(&mut self, index: usize, time_us: u64, key: &str, invoked_us: u64, reply: &Reply) {
+    fn looked(&mut self, time_us: u64, key: &str, invoked_us: u64, reply: &Reply) {
         let Deadline { ttl_ms, set_us: (set_from_us, set_until_us) } = self.deadlines[key];
         let error_us = ttl_ms * 10 * self.ttl_error_percent + ROUNDING_US;
         if *reply == Reply::Nil {
@@ -366,46 +398,11 @@ impl Clients {
         }
         self.coverage.count(Rare::NotYetExpired);
         let held_us = invoked_us.saturating_sub(set_until_us);
-        // A follower learns a little later than the leader that a key has expired. So only reads at
-        // the leader must find that the key has expired in time.
-        let at_leader = self.all[index].reads_anywhere == FollowerReads::Moved;
         let is_steady = self.steady_since_us <= set_from_us;
-        if at_leader && is_steady && held_us > ttl_ms * 1_000 + error_us {
+        if is_steady && held_us > ttl_ms * 1_000 + error_us {
             self.violation =
                 Some(format!("{key} was to live for {ttl_ms} ms and was there after {held_us} µs"));
         }
-    }
-
-    /// Checks a read that may return old data. The value must have been written, and a counter must
-    /// never go back on one connection.
-    fn looked_behind(&mut self, index: usize, key: &Bytes, reply: &Reply) {
-        let Some(Answer::Value(value)) = commands::answer(&Action::Get, reply) else {
-            self.violation = Some(format!("GET {key:?} was answered {reply:?}"));
-            return;
-        };
-        let asked = self.history.iter().flat_map(|operation| actions_on(operation, key));
-        let fail = |text: &str| Some(format!("{key:?} was read as {value:?}: {text}"));
-        if key.starts_with(b"register") {
-            let is_set =
-                |action: &Action| matches!(action, Action::Set(v) if Some(v) == value.as_ref());
-            let mut asked = asked;
-            if value.is_some() && !asked.any(is_set) {
-                self.violation = fail("no client has written this value");
-            }
-            return;
-        }
-        let count: u64 = match &value {
-            None => 0,
-            Some(text) => String::from_utf8_lossy(text).parse().expect("a counter is a number"),
-        };
-        let asked = asked.filter(|action| **action == Action::Incr).count() as u64;
-        let seen = self.all[index].seen.entry(key.clone()).or_default();
-        if count < *seen || count > asked {
-            self.violation = fail(&format!(
-                "the connection has already read {seen}, and clients sent {asked} increments"
-            ));
-        }
-        *seen = count;
     }
 
     /// Handles a closed connection, or a client that gave up waiting. The requests without a reply
@@ -471,19 +468,6 @@ impl Clients {
     pub fn first_asked(&self, index: usize) -> Option<&[Vec<u8>]> {
         self.all[index].asked.front().map(|asked| &asked.argv[..])
     }
-}
-
-/// Returns the actions of an operation that read or write this key.
-fn actions_on<'a>(
-    operation: &'a Operation,
-    key: &'a Bytes,
-) -> impl Iterator<Item = &'a Action> + 'a {
-    let (single, several) = match &operation.action {
-        Action::All(actions) => (None, &actions[..]),
-        action => (Some(action).filter(|_| operation.key == *key), &[][..]),
-    };
-    let several = several.iter().filter(move |(other, _)| other == key);
-    single.into_iter().chain(several.map(|(_, action)| action))
 }
 
 /// Returns the name of the key's group. The checker checks each group of keys separately. Keys with

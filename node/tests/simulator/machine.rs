@@ -14,7 +14,7 @@ use faulty_disk::{FaultyDisk, Kept, Unsynced};
 use journal::{Disk, Journal, Options};
 use node::data_dir::identity;
 use node::engine::clients::ClientId;
-use node::engine::{Effects, Engine};
+use node::engine::{Counts, Effects, Engine, ProcessId};
 use node::log_writer::DiskFullPolicy;
 use node::log_writer::{Appender, SyncState};
 use node::metrics::Metrics;
@@ -125,6 +125,8 @@ pub struct Process {
     clients: BTreeMap<Connection, Client>,
     /// Number of reads that arrived while the leader held no lease.
     reads_without_lease: u64,
+    /// See [`Turned::has_installed`].
+    has_installed: bool,
 }
 
 struct Client {
@@ -151,19 +153,16 @@ pub struct Turned {
     pub notes: Vec<paxos::Note>,
     /// Whether the next iteration must follow without a pause.
     pub more: bool,
-    pub batches_lost: u64,
-    pub batches_unknown: u64,
+    pub counts: Counts,
+    /// Whether a snapshot from a peer has replaced the store since the last iteration.
+    pub has_installed: bool,
     /// Whether the node was removed and no other node needs it.
     pub is_gone: bool,
     /// Whether the process was told to stop and may stop now.
     pub has_left: bool,
     /// Whether writers are throttled to let a peer catch up.
     pub slows: bool,
-    pub reads_leased: u64,
-    pub reads_by_round: u64,
     pub reads_without_lease: u64,
-    pub reads_followed: u64,
-    pub reads_stale: u64,
     pub replies: Vec<(Connection, Bytes)>,
     pub closed: Vec<Connection>,
 }
@@ -281,8 +280,7 @@ impl Machine {
             granted_us: self.longest_lease_us,
             settings,
             behaviour: self.behaviour.clone(),
-            first_start: self.started.starts == 1,
-            seed: nonce,
+            process: ProcessId { start: self.started.starts, nonce },
         };
         let listed = initial;
         let Start {
@@ -311,7 +309,6 @@ impl Machine {
             last_slot: remembered.last_slot,
             store_version_newest: None,
             led: None,
-            client_ports: None,
         };
         let links = Links::new(own, node.configuration(), listed, &peer_disks);
         let every_bytes = self.behaviour.snapshot_every_bytes;
@@ -349,6 +346,7 @@ impl Machine {
             sessions: BTreeMap::new(),
             clients: BTreeMap::new(),
             reads_without_lease: 0,
+            has_installed: false,
         });
         self.remember_lease();
         Ok((found, snapshot_below))

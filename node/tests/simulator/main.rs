@@ -62,7 +62,7 @@ const SEEDS_KEPT: [u64; 2] = [77_334, 45_669];
 /// With this seed, `log_time_mutant_is_detected` finds the broken rule immediately. Without it, the
 /// test would have to try many seeds.
 #[cfg(feature = "mutants")]
-const SEED_OF_LOG_TIME: u64 = 19;
+const SEED_OF_LOG_TIME: u64 = 0;
 /// Number of trace lines that a replay shows.
 const TRACE_LINES: usize = 300;
 
@@ -141,6 +141,30 @@ fn log_time_mutant_is_detected() {
     let (seed, text) = found.expect("it is found within so many seeds");
     eprintln!("mutant: {:36} seed {seed}: {text}", "LogTimeNeverCatchesUp (whole node)");
     assert!(text.contains("was to live for") && text.contains("was gone within"), "{text}");
+}
+
+/// Breaks the rules by which every node serves its own clients. The simulator must detect the harm.
+/// The seeds only save time.
+#[cfg(feature = "mutants")]
+#[test]
+fn every_mutant_of_forwarding_is_detected() {
+    use node::Rule::*;
+    for (rule, known) in [
+        (BatchIsExecutedOnce, 3),
+        (NoBatchIsSkipped, 3),
+        (ProcessBeginsWithFirstBatch, 34),
+        (SnapshotContainsOrder, 0),
+        (BatchesAreSentAgain, 0),
+    ] {
+        node::break_rules(&[rule]);
+        let found = std::iter::once(known)
+            .chain(0..SEEDS_MAX)
+            .find_map(|seed| Some((seed, run(Run { seed, ..Run::default() }).violation?)));
+        node::break_rules(&[]);
+        let (seed, text) = found.unwrap_or_else(|| panic!("{rule:?} is not found"));
+        let (name, text) = (format!("{rule:?} (whole node)"), text.chars().take(110));
+        eprintln!("mutant: {name:36} seed {seed}: {}", String::from_iter(text));
+    }
 }
 
 /// Proves that the checks can fail: they find every defect that is built in on purpose.

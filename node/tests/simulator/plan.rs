@@ -1,7 +1,7 @@
 //! The plan of one simulator run: the kind of cluster, its clients, and its faults. All values are
 //! random numbers that depend only on the seed of the run.
 
-use config::{Behaviour, Election, FollowerReads, Reads};
+use config::{Behaviour, Election, Reads};
 use journal::Options;
 
 use super::chance::Chance;
@@ -64,9 +64,8 @@ pub struct Plan {
     pub once_patience_us: u64,
     pub keys: u64,
     pub value_bytes: u64,
-    /// Whether clients read at followers, and whether they accept old data there. With `Moved`,
-    /// clients read only at the leader.
-    pub follower_reads: FollowerReads,
+    /// Whether some clients often change their node.
+    pub roaming: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -173,7 +172,7 @@ pub const TRAITS: [&str; 14] = [
     "transactions",
     "once",
     "pipeline",
-    "followers",
+    "roaming",
     "trial",
 ];
 
@@ -193,7 +192,7 @@ impl Plan {
                 "changes" => self.change_every_us = 0,
                 "once" => self.once = false,
                 "pipeline" => self.pipeline = 1,
-                "followers" => self.follower_reads = FollowerReads::Moved,
+                "roaming" => self.roaming = false,
                 _kind_of_fault => {}
             }
         }
@@ -241,9 +240,8 @@ impl Plan {
             once_patience_us: *chance.pick(&[20 * MS, 200 * MS, SECOND]),
             keys: chance.between(1, 4),
             value_bytes: *chance.pick(&[0, 0, 0, 100, 100, 1_000, 1_000, 1_000, 60_000]),
-            follower_reads: FollowerReads::Moved,
+            roaming: !chance.one_in(4),
         };
-        plan.follower_reads = plan.behaviour.follower_reads;
         if chance.one_in(4) {
             plan.bulk_bytes_per_s = *chance.pick(&[10_000, 40_000, 160_000]);
             plan.behaviour.snapshot_every_bytes = *chance.pick(&[4 << 10, 20 << 10]);
@@ -259,6 +257,8 @@ impl Plan {
             // voter. The log time is then wrong too, and the checks would report it as an error. So
             // a run with such changes has no wrong wall clock.
             plan.wild_wall_clock = false;
+            // A client of a spare node always waits until it is refused.
+            plan.behaviour.hold_ms = 1_000;
             // A new member does not know which data an older copy of a disk lacks, so it may accept
             // the copy. The checks would report this as an error. So a run with new members has no
             // older copies.
@@ -291,12 +291,9 @@ fn draw_behaviour(chance: &mut Chance, segment_bytes: u64) -> Behaviour {
         priority: chance.below(2) as u32,
         // A configuration change may later make the lease longer or shorter.
         lease_ms: *chance.pick(&[100, 100, 70]),
-        follower_reads: *chance.pick(&[
-            FollowerReads::Moved,
-            FollowerReads::Linearizable,
-            FollowerReads::Linearizable,
-            FollowerReads::Stale,
-        ]),
+        redirect: chance.one_in(10),
+        // With the long waiting time, the faults of a run end before any request may be refused.
+        hold_ms: *chance.pick(&[1_000, 1_000, 30_000]),
         ..Behaviour::default()
     }
 }

@@ -1,19 +1,18 @@
 //! Requests and replies between clients and nodes, and the next step of each client.
 
 use bytes::{Bytes, BytesMut};
-use config::FollowerReads;
 use node::resp::Protocol;
 use node::store::Reading;
 use paxos::NodeId;
 use proof::history::Action;
 
-use super::MS;
 use super::asking::encode;
 use super::broken::Broken;
 use super::clients::{Client, Next};
 use super::coverage::Rare;
 use super::machine::Connection;
 use super::simulation::{Event, Simulation};
+use super::{MS, SECOND};
 
 impl Simulation {
     pub(super) fn act(&mut self, client: usize) {
@@ -48,6 +47,7 @@ impl Simulation {
             None => self.new_connection(),
         };
         self.clients.all[client].connection = Some(connection);
+        self.clients.all[client].asked_us = self.time_us;
         let delay_us = self.chance.between(20, 400);
         self.after(delay_us, Event::Request { node, nonce, connection, bytes });
         let replies = self.clients.all[client].replies;
@@ -93,6 +93,17 @@ impl Simulation {
         }
     }
 
+    /// No write in doubt: a running node closes a connection only after the waiting time, or when
+    /// it has installed a snapshot.
+    pub(super) fn check_closing(&mut self, connection: Connection, has_installed: bool) {
+        let Some(client) = self.client_of(connection) else { return };
+        if has_installed {
+            self.coverage.count(Rare::ClosedForSnapshot);
+        } else if !self.clients.has_waited(client, self.time_us, 10 * SECOND) {
+            self.checker.fail(format!("client {client} is left in doubt before its waiting time"));
+        }
+    }
+
     /// A client that has waited too long closes its connection.
     pub(super) fn impatient(&mut self, client: usize, replies: u64) {
         if self.clients.all[client].replies != replies || !self.clients.waits(client) {
@@ -121,10 +132,10 @@ impl Simulation {
         }
     }
 
-    /// Schedules the next requests of a client. If the client reads at any node, it often connects
+    /// Schedules the next requests of a client. If the client roams, it often connects
     /// to another node first.
     fn think(&mut self, client: usize) {
-        if self.clients.all[client].reads_anywhere != FollowerReads::Moved
+        if self.clients.all[client].roams
             && !self.clients.insists(client)
             && !self.clients.all[client].watching
             && self.chance.one_in(3)
@@ -187,13 +198,16 @@ impl Simulation {
         self.after(100, Event::Request { node, nonce, connection, bytes });
     }
 
-    /// Simulates the defects `RepliesBeforeApply` and `ReadsWithoutRound` of a leader. Returns true
+    /// Simulates the defects `RepliesBeforeApply` and `ReadsWithoutRound` of a leader, and
+    /// `StaleTakenForNew` of a follower. Returns true
     /// if this function has sent the only reply, and the node must not get the request.
     fn lies_to(&mut self, node: NodeId, connection: Connection) -> bool {
         let Some(process) = self.process(node) else { return false };
         let Some(client) = self.client_of(connection) else { return false };
         let Some(argv) = self.clients.first_asked(client) else { return false };
-        if process.node.replica.leading().is_none() {
+        if process.node.replica.leading().is_none()
+            != (self.broken == Some(Broken::StaleTakenForNew))
+        {
             return false;
         }
         match self.broken {
@@ -204,7 +218,7 @@ impl Simulation {
                 self.after(100, Event::Reply { connection, bytes: Bytes::from_static(b"+OK\r\n") });
                 false
             }
-            Some(Broken::ReadsWithoutRound) if argv[0] == b"GET" => {
+            Some(Broken::ReadsWithoutRound | Broken::StaleTakenForNew) if argv[0] == b"GET" => {
                 let words: Vec<&[u8]> = argv.iter().map(|word| &word[..]).collect();
                 let store = &process.node.store;
                 let reading = Reading { clock_ms: store.time_ms(), seed: 0 };

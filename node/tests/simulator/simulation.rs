@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use config::FollowerReads;
 use node::snapshot::Done;
 use paxos::{Configuration, NodeId, Now};
 use proof::check::{Limits, Verdict, linearizable};
@@ -231,16 +230,15 @@ impl Simulation {
             plan.chunk_bytes = 1_000;
         }
         plan.leave_out(&run.less);
-        // The simulation of these two defects can handle only one open request of each client. So
+        // The simulation of these three defects can handle only one open request of each client. So
         // clients must wait for each reply, and must not send pipelines.
-        if matches!(run.broken, Some(Broken::RepliesBeforeApply | Broken::ReadsWithoutRound)) {
+        if matches!(
+            run.broken,
+            Some(Broken::RepliesBeforeApply | Broken::ReadsWithoutRound | Broken::StaleTakenForNew)
+        ) {
             plan.pipeline = 1;
             plan.transactions = false;
             plan.once = false;
-        }
-        if run.broken == Some(Broken::StaleTakenForNew) {
-            plan.behaviour.follower_reads = FollowerReads::Stale;
-            plan.follower_reads = FollowerReads::Linearizable;
         }
         let configuration = configuration(plan.nodes);
         let mut machines = BTreeMap::new();

@@ -50,6 +50,7 @@ impl Simulation {
             && (self.cut_next_install && process.is_installing()
                 || self.cut_next_storeless && !has_store);
         let below = process.node.first_unapplied();
+        let runs_twice = process.node.runs_twice();
         let hash = process.node.store.state_hash();
         machine.remember_lease();
         // A node on an older copy of its disks is not checked, because no peer accepts its
@@ -58,6 +59,9 @@ impl Simulation {
             self.checker.written(node, &turned.records, turned.position);
             if let Some(position) = turned.synced {
                 self.checker.synced(node, position);
+            }
+            if runs_twice {
+                self.checker.fail(format!("{node} believes that it runs twice"));
             }
             if has_store {
                 self.checker.applied(node, below, hash);
@@ -91,13 +95,13 @@ impl Simulation {
 
     fn carry_out(&mut self, node: NodeId, nonce: u64, turned: Turned) {
         self.coverage.add(Rare::WritersSlowed, u64::from(turned.slows));
-        self.coverage.add(Rare::BatchLost, turned.batches_lost);
-        self.coverage.add(Rare::BatchUnknown, turned.batches_unknown);
-        self.coverage.add(Rare::LeasedRead, turned.reads_leased);
-        self.coverage.add(Rare::RoundRead, turned.reads_by_round);
+        self.coverage.add(Rare::BatchResent, turned.counts.batches_resent);
+        self.coverage.add(Rare::BatchVoid, turned.counts.batches_void);
+        self.coverage.add(Rare::EntryVoid, turned.counts.entries_void);
+        self.coverage.add(Rare::LeasedRead, turned.counts.reads_leased);
+        self.coverage.add(Rare::RoundRead, turned.counts.reads_served);
         self.coverage.add(Rare::LeaseRefused, turned.reads_without_lease);
-        self.coverage.add(Rare::FollowerRead, turned.reads_followed);
-        self.coverage.add(Rare::StaleRead, turned.reads_stale);
+        self.coverage.add(Rare::FollowerRead, turned.counts.reads_followed);
         for note in &turned.notes {
             self.coverage.note(note);
             self.trace(|| format!("{node} {note:?}"));
@@ -128,6 +132,7 @@ impl Simulation {
             }
         }
         for connection in turned.closed {
+            self.check_closing(connection, turned.has_installed);
             self.reach_client(connection, Event::Closed { connection });
         }
         if turned.is_gone {

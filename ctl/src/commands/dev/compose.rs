@@ -85,8 +85,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 /// containers. Ignores the ports of `docker-proxy`: the running cluster of this project may use
 /// them.
 fn warn_of_ports(base_port: u16, servers: u32, context: &Context) {
-    let ports =
-        (0..servers as u16).flat_map(|nth| [0, 2, 3].map(|port| base_port + 10 * nth + port));
+    let ports = (0..servers as u16).flat_map(|nth| [0, 2].map(|port| base_port + 10 * nth + port));
     let addresses = ports.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
     let is_foreign = |address: &SocketAddr| {
         ports::holder(*address).is_none_or(|(program, _)| program != "docker-proxy")

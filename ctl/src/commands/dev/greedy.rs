@@ -36,7 +36,7 @@ pub struct Args {
     /// Folder for the data of the nodes.
     #[arg(long, value_name = "DIR", default_value = ".run/greedy")]
     dir: PathBuf,
-    /// First port of the first node. A node uses five ports, and the next node starts 10 ports
+    /// First port of the first node. A node uses three ports, and the next node starts 10 ports
     /// higher.
     #[arg(long, value_name = "PORT", default_value_t = 8679)]
     base_port: u16,
@@ -107,8 +107,7 @@ async fn measure(greedy: Greedy, args: &Args) -> Result<Outcome> {
     let mut cluster = LocalCluster::start(spec)?;
     let leader = cluster.wait_until_caught_up(START_WITHIN).await?;
     let leader_address = cluster.node(leader).listen.client.to_string();
-    let follower = cluster.node(leader % MEMBERS + 1).listen.plain;
-    let follower = follower.expect("each node has a port for plain clients").to_string();
+    let follower = cluster.node(leader % MEMBERS + 1).listen.client.to_string();
     let before = rounds(&cluster).await;
     let lasts = args.duration;
     let measure = move || proof::greedy::measure(greedy, &leader_address, &follower, lasts);

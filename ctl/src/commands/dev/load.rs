@@ -116,5 +116,5 @@ fn show(stats: &Stats, context: &Context) {
 }
 
 fn endpoint(text: &str) -> std::result::Result<String, &'static str> {
-    config::validate::endpoint(text).map_err(|_| "write host:port, such as 127.0.0.1:7379")
+    config::validate::endpoint(text).map_err(|_| "write host:port, such as 127.0.0.1:6379")
 }

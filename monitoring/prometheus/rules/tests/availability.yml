@@ -32,7 +32,7 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, node: n3, host: h-n3, job: paxos}
             exp_annotations:
               summary: 'demo: n3 is down'
-              description: 'n3 on h-n3 has not answered for 30 s. Clients notice at most a short pause while the other nodes form a quorum. `paxosctl logs -n n3` shows the reason, and `paxosctl restart -n n3` starts the node, also if it is frozen.'
+              description: 'n3 on h-n3 has not answered for 30 s. Clients of the other nodes notice at most a short pause while these form a quorum. `paxosctl logs -n n3` shows the reason, and `paxosctl restart -n n3` starts the node, also if it is frozen.'
               runbook_url: 'monitoring/RUNBOOK.md#paxosnodedown'
 
   - name: 'PaxosNodeDown stays silent through a restart of 15 seconds'

@@ -34,7 +34,7 @@ tests:
           - exp_labels: {severity: warning, cluster: demo}
             exp_annotations:
               summary: 'demo: 2 nodes lead at the same time'
-              description: 'The leaders of demo do not know of each other. Clients may be redirected back and forth, so requests are slow. No data is lost, because only one leader can have a quorum. Look for a link that works in one direction only.'
+              description: 'The leaders of demo do not know of each other. Clients of some nodes may wait or get errors. No data is lost, because only one leader can have a quorum. Look for a link that works in one direction only.'
               runbook_url: 'monitoring/RUNBOOK.md#paxostwoleaders'
 
   - name: 'PaxosTwoLeaders stays silent while an old leader of a lower round still runs'

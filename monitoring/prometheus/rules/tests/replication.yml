@@ -35,7 +35,7 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, node: n3}
             exp_annotations:
               summary: 'demo: n3 is 5k slots behind'
-              description: 'Clients notice nothing, but n3 cannot replace a failed node until it has caught up. If the lag does not shrink, check the disk of n3 and its link to the leader.'
+              description: 'Clients of n3 wait or get errors, and n3 cannot replace a failed node until it has caught up. If the lag does not shrink, check the disk of n3 and its link to the leader.'
               runbook_url: 'monitoring/RUNBOOK.md#paxosfollowerlagging'
 
   - name: 'PaxosFollowerLagging stays silent at a high rate of writes, when many slots are a short time'
@@ -124,7 +124,7 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, node: n3}
             exp_annotations:
               summary: 'demo: n3 is up but does not catch up'
-              description: 'n3 lacks 250 slots and has acknowledged none for minutes. Clients notice nothing, but n3 cannot replace a failed node. `paxosctl logs -n n3` shows the reason.'
+              description: 'n3 lacks 250 slots and has acknowledged none for minutes. Clients of n3 wait or get errors, and n3 cannot replace a failed node. `paxosctl logs -n n3` shows the reason.'
               runbook_url: 'monitoring/RUNBOOK.md#paxosfollowerstuck'
 
   - name: 'PaxosFollowerStuck stays silent while it catches up, and for a node that is down'
@@ -297,7 +297,7 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, node: n1, host: h-n1}
             exp_annotations:
               summary: 'demo: n1 lacks 3 slots in the middle of its log'
-              description: 'n1 cannot apply later slots until it has received the missing ones. Reads through n1 wait; other clients notice nothing. `paxosctl logs -n n1` shows the reason.'
+              description: 'n1 cannot apply later slots until it has received the missing ones. Clients of n1 wait; other clients notice nothing. `paxosctl logs -n n1` shows the reason.'
               runbook_url: 'monitoring/RUNBOOK.md#paxoslogholes'
 
   - name: 'PaxosLogHoles stays silent for holes that are filled soon'
@@ -400,7 +400,7 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, node: n2, peer: n1}
             exp_annotations:
               summary: 'demo: n2 and n1 refuse to connect to each other'
-              description: 'n2 or n1 runs twice, or an older copy of its disk was restored. Clients notice nothing while the other nodes form a quorum. Run `paxosctl status`: it says which node is a copy.'
+              description: 'n2 or n1 runs twice, or an older copy of its disk was restored. Clients of the other nodes notice nothing while these form a quorum. Run `paxosctl status`: it says which node is a copy.'
               runbook_url: 'monitoring/RUNBOOK.md#paxosmemberrefused'
 
   - name: 'PaxosMemberRefused stays silent during a short restart'

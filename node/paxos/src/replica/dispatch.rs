@@ -107,7 +107,16 @@ impl Replica {
                 self.on_release(ballot, first_unchosen);
             }
             Message::ReadIndex { read } => self.on_read_index(from, read),
-            Message::ReadFrom { read, slot } => self.on_read_from(from, read, slot),
+            Message::ReadFrom { read, slot, .. } => self.on_read_from(from, read, slot),
+            Message::Forward { ballot, batch } => {
+                if self.leading() == Some(ballot) {
+                    self.output.forwarded.push((from, batch));
+                }
+            }
+            Message::ChosenBelow { ballot, below } => {
+                self.on_chosen_below(ballot, below);
+                self.deliver_chosen();
+            }
         }
     }
 
@@ -296,8 +305,8 @@ impl Replica {
     }
 
     pub(super) fn on_chosen(&mut self, from: NodeId, first: Slot, mut values: Vec<Value>) {
-        // The key of a removed member may have been stolen, and the values may be forged. The answer
-        // only tells it how much of the log this node has.
+        // The key of a removed member may have been stolen, and the values may be forged. The
+        // answer only tells it how much of the log this node has.
         if rule!(RemovedMembersAreNotBelieved, self.configuration.removed.contains(&from)) {
             values.clear();
         }

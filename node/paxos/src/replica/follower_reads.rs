@@ -60,14 +60,15 @@ impl Replica {
     /// Answers a follower that asks for the read index: immediately with a valid lease, otherwise
     /// after a quorum round.
     pub(super) fn on_read_index(&mut self, from: NodeId, read: u64) {
+        let requester = Requester::Peer(from, read);
         let Some(leading) = self.proposer.leading() else {
-            return self.send(from, Message::ReadFrom { read, slot: None });
+            return self.answer_read(requester, None);
         };
         let (ballot, slot) = (leading.ballot, self.read_point(leading.own_slot));
         if self.holds_lease(self.now, ballot) {
-            return self.send(from, Message::ReadFrom { read, slot: Some(slot) });
+            return self.answer_read(requester, Some(slot));
         }
-        self.read_index.add(Requester::Peer(from, read), slot);
+        self.read_index.add(requester, slot);
     }
 
     /// Returns the slot that has to be applied before a read that arrives now is served. It is at
@@ -104,7 +105,9 @@ impl Replica {
         match (requester, slot) {
             (Requester::Own(id), Some(slot)) => self.output.reads.push((id, slot)),
             (Requester::Own(id), None) => self.output.reads_refused.push(id),
-            (Requester::Peer(to, read), slot) => self.send(to, Message::ReadFrom { read, slot }),
+            (Requester::Peer(to, read), slot) => {
+                self.send(to, Message::ReadFrom { read, slot, clock_ms: 0 });
+            }
         }
     }
 

@@ -3,8 +3,8 @@
 use rules::rule;
 
 use super::Replica;
-use crate::ballot::{Ballot, Slot};
-use crate::message::Value;
+use crate::ballot::{Ballot, NodeId, Slot};
+use crate::message::{Envelope, Message, Value};
 use crate::output::{Deposed, Note, Output, Record};
 use crate::proposer::Proposer;
 use crate::settings::{Limits, Now};
@@ -23,6 +23,18 @@ impl Replica {
         }
         if self.acceptor.learn(slot, &value) {
             self.record(Record::Chosen { slot, value });
+        }
+    }
+
+    /// If this node leads, tells `peer` now which slots are chosen. Otherwise the peer would learn
+    /// this only from the next Accept or heartbeat.
+    pub fn report_chosen(&self, peer: NodeId, output: &mut Output) {
+        let Some(leading) = self.proposer.leading() else { return };
+        let message = Message::ChosenBelow { ballot: leading.ballot, below: leading.chosen_below };
+        let known = self.election.peers.get(&peer).map_or(Slot::ZERO, |known| known.first_unchosen);
+        let is_peer = peer != self.settings.id && self.configuration.contains(peer);
+        if is_peer && known < leading.chosen_below {
+            output.now.push(Envelope { from: self.settings.id, to: peer, message });
         }
     }
 

@@ -138,7 +138,7 @@ impl Replica {
         self.report_leader();
         self.send_heartbeats();
         // A leader that was removed is no longer a member, but waits for a heartbeat of its
-        // successor. Then it redirects its clients to this node.
+        // successor. Then it may stop.
         if let Some(former) = preparing.release.map(|released| released.node)
             && former != self.settings.id
             && !self.configuration.contains(former)

@@ -119,6 +119,12 @@ impl Replica {
         }
     }
 
+    /// Returns the first unchosen slot of the followed leader, according to its last report.
+    pub fn leader_first_unchosen(&self) -> Slot {
+        let leader = self.election.followed().and_then(|(node, _)| self.election.peers.get(&node));
+        leader.map_or(Slot::ZERO, |leader| leader.first_unchosen)
+    }
+
     /// Returns the number of gaps: slots below a chosen slot that are not known to be chosen.
     pub fn hole_count(&self) -> u64 {
         self.acceptor.hole_count(self.learner.first_unchosen)

@@ -110,8 +110,9 @@ pub fn message(message: &Message) -> String {
             format!("Release {ballot} first_unchosen={first_unchosen}")
         }
         Message::ReadIndex { read } => format!("ReadIndex {read}"),
-        Message::ReadFrom { read, slot: Some(slot) } => format!("ReadFrom {read} slot {slot}"),
-        Message::ReadFrom { read, slot: None } => format!("ReadFrom {read} not here"),
+        Message::ReadFrom { read, slot: Some(slot), .. } => format!("ReadFrom {read} slot {slot}"),
+        Message::ReadFrom { read, slot: None, .. } => format!("ReadFrom {read} not here"),
+        Message::Forward { .. } | Message::ChosenBelow { .. } => message.kind().to_owned(),
     }
 }
 

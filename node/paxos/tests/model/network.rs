@@ -97,7 +97,9 @@ pub fn canonical(mut envelope: Envelope, newest: u64, leases: bool) -> Option<En
         | Message::Learned { .. }
         | Message::CatchUp { .. }
         | Message::ReadIndex { .. }
-        | Message::ReadFrom { .. } => return None,
+        | Message::ReadFrom { .. }
+        | Message::Forward { .. }
+        | Message::ChosenBelow { .. } => return None,
     }
     Some(envelope)
 }

@@ -51,6 +51,15 @@ fn each_store_version_keeps_its_number_of_commands() {
     assert!(with_subcommands().all(|spec| spec.is_data() == (spec.since.0 > 0)));
 }
 
+/// Every host that reaches the port can run these commands. Think twice before you add another.
+#[test]
+fn strangers_may_run_only_a_few_commands() {
+    let open = with_subcommands().filter(|spec| spec.serves_strangers).map(|spec| spec.name);
+    let open: Vec<_> = open.filter(|name| !name.starts_with("sentinel|")).collect();
+    let expected = ["auth", "client|setinfo", "client|setname", "hello", "ping", "quit", "reset"];
+    assert_eq!(open, expected);
+}
+
 /// Returns the path and the code of each source file, without its tests, comments and spaces.
 fn sources(folder: &Path) -> Vec<(String, String)> {
     let mut found = Vec::new();

@@ -72,10 +72,10 @@ impl<'a> Call<'a> {
 }
 
 /// A call of an [`OwnedCommand`] contains only this many of its arguments. A command with more
-/// arguments is a list of keys, and only the first keys are checked before it is proposed.
+/// arguments is a list of keys, and only the first keys are checked before it joins a batch.
 const FIRST_ARGUMENTS: usize = LONG_STEPS;
 
-/// A valid command that reads or writes keys, and that has to wait or comes from another node.
+/// A valid command that reads or writes keys, and that has to wait.
 #[derive(Clone, Debug)]
 pub struct OwnedCommand {
     pub arguments: Arguments,
@@ -104,6 +104,12 @@ impl OwnedCommand {
             })
         });
         OwnedCommand { arguments: Arguments::new(argv, received), totals }
+    }
+
+    pub fn spec(&self) -> &'static Spec {
+        // The name of a command has at most two words.
+        let name: Argv<'_> = self.arguments.iter().take(2).collect();
+        command::find(&name).expect("the command was validated before")
     }
 
     pub fn first_arguments(&self) -> Argv<'_> {

@@ -44,8 +44,6 @@ pub(in crate::engine) struct MemoryLimit {
 pub(super) struct ClientMemory {
     /// Number of received bytes that belong to an incomplete request.
     rest_bytes: usize,
-    /// Memory of the connection that passes this client's requests on to the leader.
-    relay_bytes: usize,
     /// The part of `MemoryLimit::bytes` that this connection takes.
     pub(super) counted_bytes: usize,
     /// When bytes were last received from the client or sent to it.
@@ -67,10 +65,7 @@ pub struct Evicted {
 impl Client {
     /// Memory of this connection, with the expected size of replies that are not made yet.
     pub(super) fn bytes(&self) -> usize {
-        size_of::<Client>()
-            + self.pending_bytes()
-            + self.memory.relay_bytes
-            + self.held_by_client_bytes()
+        size_of::<Client>() + self.pending_bytes() + self.held_by_client_bytes()
     }
 
     /// Memory that the client must free, by reading replies or completing a command or transaction.
@@ -123,23 +118,6 @@ impl Clients {
         let client = self.get(id.client_id);
         let takes = client.is_some_and(|client| client.takes_reply_to(id.sequence));
         takes && (!self.budget.is_reached || std::mem::take(&mut self.budget.allows_one_reply))
-    }
-
-    /// Whether this node may receive more of the leader's answers for a plain client. At the memory
-    /// limit, it receives answers to reads part by part (see `allows_one_reply`). It receives all
-    /// answers to writes: they are usually short, and free the memory of the request.
-    pub fn takes_answer(&mut self, id: ClientId) -> bool {
-        let Some(client) = self.get(id) else { return true };
-        let oldest = client.passed_on.requests.front();
-        let takes =
-            oldest.map_or(client.takes_replies(), |held| client.takes_reply_to(held.id.sequence));
-        let is_write = oldest.is_some_and(|held| held.request.may_write());
-        let has_memory = !self.budget.is_reached || is_write;
-        takes && (has_memory || std::mem::take(&mut self.budget.allows_one_reply))
-    }
-
-    pub fn allows_one_reply(&self) -> bool {
-        self.budget.allows_one_reply
     }
 
     /// Call this whenever the memory of the connection may have changed.
@@ -226,10 +204,6 @@ impl Clients {
             client.memory.progress_us = now_us;
             client.memory.rest_bytes = rest_bytes;
         });
-    }
-
-    pub fn set_relay_bytes(&mut self, id: ClientId, relay_bytes: usize) {
-        self.update(id, |client| client.memory.relay_bytes = relay_bytes);
     }
 }
 

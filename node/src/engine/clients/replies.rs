@@ -2,8 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Client, Sequence, code_of, relay_frames};
-use crate::command::Port;
+use super::{Client, Sequence, code_of};
 use crate::metrics::{Code, Op};
 use crate::resp::{Protocol, Reply};
 
@@ -18,33 +17,6 @@ const PIECE_BYTES: usize = 256 << 10;
 /// An empty buffer is kept for later replies, unless it takes more memory than this.
 const KEEP_BYTES_MAX: usize = 64 << 10;
 
-/// How replies are encoded on a connection.
-#[derive(Clone, Copy, Debug, Default)]
-pub enum Format {
-    Client(Protocol),
-    /// The connection comes from another node, which passes on the requests of one of its clients.
-    #[default]
-    Relay,
-}
-
-impl Format {
-    pub(super) fn put(self, out: &mut Vec<u8>, reply: &Reply) {
-        match self {
-            Format::Client(protocol) => reply.encode(protocol, out),
-            Format::Relay => relay_frames::put_reply(out, reply),
-        }
-    }
-
-    /// Puts a part of a long reply into a frame if the connection comes from another node. A Redis
-    /// client gets the part unchanged.
-    pub(super) fn part(self, part: Vec<u8>, is_last: bool) -> Vec<u8> {
-        match self {
-            Format::Client(_) => part,
-            Format::Relay => relay_frames::part_frame(&part, is_last),
-        }
-    }
-}
-
 #[derive(Debug)]
 pub struct Encoded {
     pub(super) code: Code,
@@ -52,9 +24,9 @@ pub struct Encoded {
 }
 
 impl Encoded {
-    pub fn of(reply: &Reply, format: Format) -> Encoded {
+    pub fn of(reply: &Reply, protocol: Protocol) -> Encoded {
         let mut bytes = Vec::with_capacity(reply.value_bytes() + 64);
-        format.put(&mut bytes, reply);
+        reply.encode(protocol, &mut bytes);
         Encoded { code: code_of(reply), bytes }
     }
 }
@@ -96,7 +68,7 @@ impl ReplyBuffer {
 /// The current stage of an unanswered request. Some later requests have to wait because of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// The request waits at this node, or at the leader to which this node has passed it on.
+    /// The request is not accepted yet.
     Waiting,
     /// The request is in a batch of the log. Its reply contains no value.
     InBatch,
@@ -112,8 +84,6 @@ pub(in crate::engine) struct Pending {
     pub(super) op: Op,
     pub(in crate::engine) arrived_us: u64,
     request_bytes: u32,
-    /// Whether the connection was in `READONLY` mode when the request arrived.
-    is_readonly: bool,
     /// The protocol of the connection when the request arrived. A later `HELLO` does not change it.
     protocol: Protocol,
     stage: Stage,
@@ -140,11 +110,8 @@ pub(super) struct ReplyQueue {
 
 impl Client {
     /// Returns how to encode the reply to this unanswered request.
-    pub fn format(&self, sequence: Sequence) -> Format {
-        match self.connection.port {
-            Port::Relay => Format::Relay,
-            _ => Format::Client(self.unanswered(sequence).protocol),
-        }
+    pub fn protocol(&self, sequence: Sequence) -> Protocol {
+        self.unanswered(sequence).protocol
     }
 
     pub(super) fn add_request(&mut self, op: Op, arrived_us: u64, bytes: usize) -> Sequence {
@@ -156,7 +123,6 @@ impl Client {
             op,
             arrived_us,
             request_bytes: u32::try_from(bytes).expect("a request is smaller than 4 GiB"),
-            is_readonly: self.connection.readonly,
             protocol: self.connection.protocol,
             stage: Stage::Waiting,
             expected_bytes: 0,
@@ -221,11 +187,6 @@ impl Client {
 
     pub(in crate::engine) fn unanswered(&self, sequence: Sequence) -> &Pending {
         &self.replies.pending[(sequence.0 - self.replies.front.0) as usize]
-    }
-
-    /// Whether the connection was in `READONLY` mode when this request arrived, and still is.
-    pub fn is_readonly(&self, sequence: Sequence) -> bool {
-        self.connection.readonly && self.unanswered(sequence).is_readonly
     }
 
     pub fn has_pending(&self) -> bool {

@@ -7,8 +7,8 @@ use faulty_disk::FaultyDisk;
 use journal::{Error, Journal, Options};
 use paxos::{Change, Configuration, Member, NodeId, Now};
 
-use crate::engine::batch::BatchBuilder;
-use crate::engine::{Effects, Engine};
+use crate::command::ConnectionState;
+use crate::engine::{Effects, Engine, ProcessId};
 use crate::log_writer::{Append, Appender};
 use crate::recovery::{Origin, recover};
 use crate::wire::PeerDisks;
@@ -41,8 +41,7 @@ impl Alone {
             settings: crate::settings::settings(&behaviour, NodeId(1), mono_us),
             granted_us: 0,
             behaviour,
-            first_start: false,
-            seed: 0,
+            process: ProcessId { start: mono_us, nonce: 0 },
         };
         let start = recover(origin, now, &mut |_| ()).unwrap_or_else(|error| panic!("{error:#}"));
         Alone { engine: start.engine, appender: Appender::new(start.journal), now }
@@ -78,11 +77,9 @@ impl Alone {
     }
 
     fn write(&mut self, bytes: usize) -> Result<(), Error> {
-        let mut batch = BatchBuilder::default();
-        let set: [&[u8]; 3] = [b"SET", b"key", &vec![b'v'; bytes]];
-        batch.push(&set);
-        let (replica, output) = self.engine.replica_mut();
-        replica.propose(self.now, batch.finish(1, 0), output).expect("it leads, with room");
+        let state = |id| ConnectionState::new(id, String::new(), String::new(), true, 0);
+        let client = self.engine.clients.open(state);
+        self.engine.command(self.now, client, &[b"SET", b"key", &vec![b'v'; bytes]]);
         self.turns()
     }
 

@@ -70,7 +70,7 @@ fn deposed_leader_gives_up_reads_that_wait_for_a_time_stamp() {
     let client = node.connect();
     node.ask(client, &[b"SET", b"short", b"v", b"PX", b"1"]);
     node.turn();
-    node.receive(2, Message::Accepted { ballot, slot: Slot(2), first_unchosen: Slot(2) });
+    node.receive(2, Message::Accepted { ballot, slot: Slot(3), first_unchosen: Slot(3) });
     assert_eq!(node.read(client), b"+OK\r\n");
     node.now.mono_us += 5_000;
     node.ask(client, &[b"GET", b"short"]);
@@ -80,7 +80,7 @@ fn deposed_leader_gives_up_reads_that_wait_for_a_time_stamp() {
 
     node.pass(300_000);
     let higher = Ballot { round: ballot.round + 1, node: NodeId(3), ..ballot };
-    let (from_slot, holds) = (Slot(3), Vec::new());
+    let (from_slot, holds) = (Slot(4), Vec::new());
     node.receive(3, Message::Prepare { ballot: higher, from_slot, holds, release: None });
     assert!(node.engine.replica.leading().is_none());
     assert_eq!(node.read(client), b"");

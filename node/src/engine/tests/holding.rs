@@ -1,6 +1,5 @@
 //! Tests how long a request waits before it is refused.
 
-use config::FollowerReads;
 use paxos::{Ballot, Message, NodeId, Slot};
 
 use super::TestNode;
@@ -15,19 +14,19 @@ const HOLD_US: u64 = 1_000_000;
 #[test]
 fn second_request_is_refused_after_its_own_waiting_time() {
     let mut node = TestNode::new(3);
-    node.engine.behaviour.follower_reads = FollowerReads::Stale;
     let client = node.connect();
-    node.engine.clients.get_mut(client).expect("it is there").connection.readonly = true;
-    // There is no leader, so both requests wait. This follower has never been up to date, so it
-    // must not serve stale reads.
+    // There is no leader, so both requests wait.
     node.ask(client, &[b"GET", b"k"]);
     node.pass(HOLD_US - 200_000);
     node.ask(client, &[b"SET", b"k", b"1"]);
     let asked_us = node.now.mono_us;
-    node.engine.reads.was_up_to_date = true;
-    node.pass(50_000);
+    // A leader answers the read, but then a full disk lets the write wait.
+    node.follow(10_000);
+    let read = node.last_round();
+    node.engine.set_can_accept(false, true);
+    node.give_index(read, Slot::FIRST);
     assert_eq!(node.read(client), b"$-1\r\n", "the first was taken");
-    node.pass(200_000);
+    node.pass(250_000);
     assert_eq!(node.read(client), b"", "after {} us", node.now.mono_us - asked_us);
     node.pass(asked_us + HOLD_US - node.now.mono_us);
     let reply = node.read_text(client);
@@ -107,7 +106,8 @@ fn writers_keep_the_pace_they_are_given() {
         }
     }
     assert_eq!(done + refused, 300);
-    assert!((80..130).contains(&done), "{done} in the second that they may wait");
+    // The four sent batches and the open batch hold 25 writes, which are not refused.
+    assert!((100..140).contains(&done), "{done} in the second that they may wait");
 
     node.engine.throttle_writers(None);
     for (number, client) in sessions.iter().enumerate() {

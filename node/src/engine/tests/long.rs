@@ -1,12 +1,12 @@
 //! Tests commands and replies that take long. Each iteration of the event loop does only a limited
 //! part of the work (PITFALLS 46).
 
-use paxos::{BatchId, Envelope, Message, NodeId, Slot, Value};
+use paxos::{Envelope, Message, NodeId, Slot};
 
-use super::TestNode;
+use super::{TestNode, entry};
 use crate::engine::LongTask;
-use crate::engine::batch::BatchBuilder;
 use crate::engine::clients::{ClientId, Stage};
+use crate::engine::entry::Head;
 use crate::resp::Protocol;
 use crate::store::key_with_equal_hash;
 
@@ -390,12 +390,8 @@ fn chosen_slots_are_applied_a_few_at_a_time() {
     const SLOTS: u64 = 100;
     let mut node = TestNode::new(3);
     let values = (0..SLOTS).map(|slot| {
-        let mut batch = BatchBuilder::default();
-        for number in 0..500 {
-            batch.push(&[b"SET".to_vec(), format!("{slot}:{number}").into_bytes(), b"v".to_vec()]);
-        }
-        let id = BatchId { incarnation: 9, counter: slot };
-        Value::Batch { id, payload: batch.finish(1, 1) }
+        let set = |number| ["SET".to_owned(), format!("{slot}:{number}"), "v".to_owned()];
+        entry(Head::default(), (1, slot), (0..500).map(set))
     });
     let message = Message::Chosen { first: Slot::FIRST, values: values.collect() };
     node.engine.received(node.now, Envelope { from: NodeId(2), to: NodeId(1), message });

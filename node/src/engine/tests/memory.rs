@@ -1,11 +1,11 @@
 //! Tests the memory limits for the data and for the clients (PITFALLS 42, 45).
 
-use paxos::{BatchId, Heartbeat, Message, Slot, Value};
+use paxos::{Heartbeat, Message, Slot, Value};
 
-use super::TestNode;
+use super::{TestNode, entry};
 use crate::command::ConnectionState;
-use crate::engine::batch::{Batch, BatchBuilder};
 use crate::engine::clients::ClientId;
+use crate::engine::entry::{Entry, Head};
 
 const MIB: usize = 1 << 20;
 
@@ -188,7 +188,7 @@ fn leader_refuses_data_that_a_follower_has_no_memory_for() {
     assert!(node.answers(client).is_empty(), "a write waits for its quorum");
     let limit = node.effects.sends.iter().rev().find_map(|envelope| match &envelope.message {
         Message::Accept { value: Value::Batch { payload, .. }, .. } => {
-            Some(Batch::read(payload).expect("a batch").limits.data_bytes_max)
+            Some(Entry::read(payload).expect("an entry").head.limits.data_bytes_max)
         }
         _ => None,
     });
@@ -217,11 +217,9 @@ fn batch_is_applied_with_the_limit_of_its_leader() {
     for (own, of_leader, key_count) in [(1, 0, 1), (0, 1, 0)] {
         let mut node = TestNode::new(3);
         node.engine.behaviour.store_bytes_max = own;
-        let mut batch = BatchBuilder::default();
-        batch.limits.data_bytes_max = of_leader;
-        batch.push(&[&b"SET"[..], b"k", b"v"]);
-        let id = BatchId { incarnation: 99, counter: 1 };
-        let values = vec![Value::Batch { id, payload: batch.finish(1, 0) }];
+        let mut head = Head::default();
+        head.limits.data_bytes_max = of_leader;
+        let values = vec![entry(head, (1, 0), [["SET", "k", "v"]])];
         node.receive(2, Message::Chosen { first: Slot::FIRST, values });
         assert_eq!((node.engine.first_unapplied(), node.engine.store.len()), (Slot(2), key_count));
     }
@@ -391,8 +389,8 @@ fn client_without_its_first_replies_gets_no_later_ones() {
     assert!(!node.engine.clients.get(client).expect("open").has_unsent());
 }
 
-/// `RENAME` keeps the memory of a value, so the next `SETRANGE` of the old name needs new memory. One
-/// transaction could otherwise add many times the allowed size.
+/// `RENAME` keeps the memory of a value, so the next `SETRANGE` of the old name needs new memory.
+/// One transaction could otherwise add many times the allowed size.
 #[test]
 fn renamed_values_count_as_additional_data() {
     let mut node = TestNode::with_store_room(64 * MIB);
@@ -410,8 +408,8 @@ fn renamed_values_count_as_additional_data() {
     assert!(last.starts_with("-EXECABORT Transaction discarded because of: OOM"), "{last}");
 }
 
-/// Many clients request a long value at the same time. When one gets its reply, the others must wait
-/// until there is memory for theirs.
+/// Many clients request a long value at the same time. When one gets its reply, the others must
+/// wait until there is memory for theirs.
 #[test]
 fn long_reads_wait_for_memory_one_by_one() {
     let (mut node, writer) = TestNode::single();

@@ -157,19 +157,6 @@ impl Exec {
         (parts, watches.len() + argument_count)
     }
 
-    pub fn of_log_command(argv: &[&[u8]]) -> Option<Exec> {
-        let transaction = Transaction::read(argv)?;
-        let mut watches = Watches::default();
-        for Watch { key, slot } in transaction.watches {
-            watches.add(key, slot);
-        }
-        let mut queue = Queue::default();
-        for command in transaction.commands {
-            queue.push(command, &Arguments::default(), usize::MAX);
-        }
-        Some(Exec { queue, watches: Some(watches) })
-    }
-
     /// Returns the reply to `EXEC`: the store's replies, and the replies to commands that were
     /// executed when they were queued. If the store returns an error, this is the reply to `EXEC`.
     pub fn reply(self, of_store: Reply) -> Reply {

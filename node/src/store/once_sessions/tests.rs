@@ -19,7 +19,7 @@ fn code(reply: &Reply) -> &str {
 /// Takes a snapshot of the store, and returns a store that is loaded from it.
 fn restored(store: &mut Store) -> Store {
     let head = store.begin_snapshot();
-    let (mut loader, mut verifier) = (Loader::new(head, 1), Loader::only_checking(head, 1));
+    let (mut loader, mut verifier) = (Loader::new(head.clone(), 1), Loader::only_checking(head, 1));
     while let Some(SnapshotStep::Chunk(chunk)) = store.snapshot_step(1_000) {
         loader.add(&chunk).expect("whole pieces");
         verifier.add(&chunk).expect("whole pieces");

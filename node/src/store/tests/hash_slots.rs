@@ -142,7 +142,7 @@ fn steps_stay_short_in_a_large_hash_slot() {
     });
     assert!(round > 20, "only {round} rounds: the snapshot was not disturbed");
     assert!(walk <= WALKED_MAX, "a step of the snapshot looked at {walk} records");
-    let loaded = load(head, &chunks).expect("it is the moment when it began");
+    let loaded = load(&head, &chunks).expect("it is the moment when it began");
     assert_eq!(loaded.len(), KEYS);
     assert_eq!(read(&loaded, 1, &["GET", &key(KEYS - 1)]), Ok(Reply::bulk("old")));
     check_state_hash(&mut store);

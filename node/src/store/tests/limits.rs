@@ -130,7 +130,7 @@ fn transaction_beyond_the_memory_limit_is_undone_completely() {
             assert_eq!(figures(store), before, "seed {seed}");
         });
         assert!(chunks.len() > 10, "only {} transactions", chunks.len());
-        assert_eq!(figures(&load(head, &chunks).expect("a valid snapshot")), before);
+        assert_eq!(figures(&load(&head, &chunks).expect("a valid snapshot")), before);
         let found = store.search_on(search.expect("no key has expired"), usize::MAX);
         let (reply, _) = found.expect("it is complete").expect("it is short").take_part();
         assert!(reply.starts_with(b"*300\r\n"), "seed {seed}");

@@ -9,10 +9,10 @@ fn decode(head: &[u8]) -> Result<SnapshotHead, WireError> {
     Field::take(&mut Input::new(Bytes::copy_from_slice(head)), "head")
 }
 
-fn check_encoding(head: SnapshotHead) {
+fn check_encoding(head: &SnapshotHead) {
     let mut bytes = Vec::new();
     head.put(&mut bytes);
-    assert_eq!(decode(&bytes), Ok(head));
+    assert_eq!(decode(&bytes).as_ref(), Ok(head));
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn a_snapshot_is_the_moment_it_began() {
         }
     });
     assert!(round > 60, "only {round} rounds: the snapshot was not disturbed");
-    let loaded = load(head, &chunks).unwrap();
+    let loaded = load(&head, &chunks).unwrap();
     assert_eq!(loaded.len(), 3_000);
     assert_eq!(loaded.time_ms(), 1);
     assert_eq!(read(&loaded, 1, &["GET", "k13"]), Ok(Reply::bulk("v13")));
@@ -48,14 +48,14 @@ fn a_damaged_snapshot_is_refused() {
     apply(&mut store, 1, &["SET", "a", "1"]);
     apply(&mut store, 1, &["SET", "b", "2", "EX", "10"]);
     let (head, chunks) = snapshot(&mut store, |_| {});
-    check_encoding(head);
+    check_encoding(&head);
     let bytes: Vec<u8> = chunks.concat();
-    assert!(load(head, std::slice::from_ref(&bytes)).is_ok());
+    assert!(load(&head, std::slice::from_ref(&bytes)).is_ok());
     for index in 0..bytes.len() {
         let mut damaged = bytes.clone();
         damaged[index] ^= 1;
-        assert!(load(head, &[damaged]).is_err(), "byte {index}");
-        assert!(load(head, &[bytes[..index].to_vec()]).is_err(), "cut at {index}");
+        assert!(load(&head, &[damaged]).is_err(), "byte {index}");
+        assert!(load(&head, &[bytes[..index].to_vec()]).is_err(), "cut at {index}");
     }
     assert!(decode(&[9; 41]).is_err());
     assert!(decode(&[SnapshotHead::VERSION; 40]).is_err());
@@ -73,10 +73,10 @@ fn state_hash_includes_the_store_version() {
     check_state_hash(&mut store);
 
     let (head, chunks) = snapshot(&mut store, |_| {});
-    check_encoding(head);
+    check_encoding(&head);
     for version in 0..4 {
         let (mut loader, mut verifier) =
-            (Loader::new(head, version), Loader::only_checking(head, version));
+            (Loader::new(head.clone(), version), Loader::only_checking(head.clone(), version));
         for chunk in &chunks {
             loader.add(chunk).unwrap();
             verifier.add(chunk).unwrap();
@@ -116,7 +116,7 @@ fn a_snapshot_has_each_record_once_around_the_walker() {
             }
             changed = true;
         });
-        let loaded = load(head, &chunks).unwrap_or_else(|error| panic!("{change}: {error}"));
+        let loaded = load(&head, &chunks).unwrap_or_else(|error| panic!("{change}: {error}"));
         for key in &keys {
             assert_eq!(read(&loaded, 1, &["GET", key]), Ok(Reply::bulk("old")), "{change} {key}");
         }
@@ -143,23 +143,23 @@ fn a_snapshot_is_cut_between_records() {
             apply(store, 2, &command);
         }
     });
-    let mut verifier = Loader::only_checking(head, 1);
+    let mut verifier = Loader::only_checking(head.clone(), 1);
     for chunk in &chunks {
         assert!(chunk.len() <= (3 << 20) + 100, "a chunk of {} bytes", chunk.len());
         verifier.add(chunk).expect("each chunk holds whole records");
     }
     verifier.finish().expect("all of them are what the head promised");
     assert!(chunks.len() >= 25, "{} chunks of about a mebibyte", chunks.len());
-    let loaded = load(head, &chunks).expect("it loads");
+    let loaded = load(&head, &chunks).expect("it loads");
     assert_eq!(loaded.len(), keys.len() + 1);
-    assert!(verify_tampered(head, &chunks), "a verifier that accepts anything proves nothing");
+    assert!(verify_tampered(&head, &chunks), "a verifier that accepts anything proves nothing");
 }
 
 /// Checks two damaged copies of the snapshot: one with a changed byte, and one without the first
 /// chunk. Returns whether both are refused.
-fn verify_tampered(head: SnapshotHead, chunks: &[Vec<u8>]) -> bool {
+fn verify_tampered(head: &SnapshotHead, chunks: &[Vec<u8>]) -> bool {
     let refused = |chunks: &[Vec<u8>]| {
-        let mut verifier = Loader::only_checking(head, 1);
+        let mut verifier = Loader::only_checking(head.clone(), 1);
         chunks.iter().any(|chunk| verifier.add(chunk).is_err()) || verifier.finish().is_err()
     };
     let chunks: Vec<Vec<u8>> = chunks.iter().filter(|chunk| !chunk.is_empty()).cloned().collect();

@@ -5,7 +5,7 @@ use node::command::ConnectionState;
 use node::engine::clients::ClientId;
 use node::log_writer::Append;
 use node::peers::Remembered;
-use node::resp::{Reply, RequestLimits, RequestParser};
+use node::resp::{RequestLimits, RequestParser};
 use node::snapshot::{Done, Job};
 use node::wire::{self, Frame, PeerDisks};
 use paxos::{Envelope, Message, NodeId, Now, Position};
@@ -62,13 +62,8 @@ impl Process {
             let ballot = node.replica.reads_under().filter(|_| is_read);
             self.reads_without_lease +=
                 u64::from(ballot.is_some_and(|ballot| !node.replica.holds_lease(now, ballot)));
-            let Some(spec) = node.command(now, client.session, &request.arguments) else {
-                continue;
-            };
-            assert_eq!(spec.name, "readonly", "not a data command");
-            let session = node.clients.get_mut(client.session).expect("it is open");
-            session.connection.readonly = true;
-            node.answered(now, client.session, spec, Reply::OK);
+            let unanswered = node.command(now, client.session, &request.arguments);
+            assert!(unanswered.is_none(), "our clients send only commands on data");
         }
         client.unread.extend_from_slice(&unread[consumed..]);
     }
@@ -100,7 +95,9 @@ impl Process {
         self.node.tick(now);
         let _ = self.leaving.transfer(&mut self.node, now);
         let journal_bytes = state.written_bytes.load(std::sync::atomic::Ordering::Relaxed);
+        let (had_store, below) = (self.node.replica.has_store(), self.node.first_unapplied());
         self.snapshots.tick(now, &mut self.node, &self.outbox, journal_bytes);
+        self.has_installed |= !had_store && self.node.first_unapplied() > below;
         let Remembered { promised, last_slot } = self.links.durable;
         for peer in self.links.due(now) {
             let mut frame = BytesMut::new();
@@ -143,7 +140,8 @@ impl Process {
             let len = wire::frame_len(&envelope.message).expect("what a node says fits a frame");
             let mut frame = BytesMut::new();
             wire::put_message(&mut frame, wire::WIRE_VERSION, &envelope.message, len);
-            let is_bulk = matches!(envelope.message, Message::Chosen { .. });
+            let is_bulk =
+                matches!(envelope.message, Message::Chosen { .. } | Message::Forward { .. });
             self.outbox.push(envelope.to, frame, is_bulk);
             turned.said.push(envelope.message);
         }
@@ -182,15 +180,10 @@ impl Process {
         }
         // A real node shows these counters on its status pages. The simulator counts them as events
         // instead.
-        let counts = std::mem::take(&mut self.node.counts);
-        turned.batches_lost = counts.batches_lost;
-        turned.batches_unknown = counts.batches_unknown;
+        turned.counts = std::mem::take(&mut self.node.counts);
+        turned.has_installed = std::mem::take(&mut self.has_installed);
         turned.slows = self.snapshots.slowed_for().next().is_some();
-        turned.reads_leased = counts.reads_leased;
-        turned.reads_by_round = counts.reads_served;
         turned.reads_without_lease = std::mem::take(&mut self.reads_without_lease);
-        turned.reads_followed = counts.reads_followed;
-        turned.reads_stale = counts.reads_stale;
         self.node.clients.finished.clear();
         turned.frames = std::mem::take(&mut self.outbox.frames.borrow_mut());
         self.effects = effects;

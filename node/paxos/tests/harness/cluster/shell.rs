@@ -16,6 +16,7 @@ impl Cluster {
             applicable,
             lost,
             unknown,
+            forwarded: _,
             reads,
             reads_refused,
             snapshot_for,

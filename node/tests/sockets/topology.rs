@@ -1,9 +1,9 @@
-//! The redirections that followers send to clients.
+//! What nodes tell clients about themselves and about the leader.
 
 use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 use std::process::Command;
 
-use super::{Cluster, ask, wait_for_leader};
+use super::{Cluster, ask, text, wait_for_leader};
 use crate::processes::{Site, until};
 
 /// Returns nine free addresses on `::1`, or `None` if the machine has no IPv6.
@@ -13,14 +13,50 @@ fn free_addresses() -> Option<Vec<SocketAddr>> {
     Some(listeners.iter().map(|listener| listener.local_addr().unwrap()).collect())
 }
 
-/// In a redirection, Redis writes IPv6 addresses without brackets, such as `MOVED 12182 ::1:7379`.
+/// Each node must look like a master to plain clients and Sentinel clients, and must name the
+/// leader to cluster clients and Sentinel clients.
+#[test]
+fn follower_serves_plain_cluster_and_sentinel_clients_at_one_port() {
+    let mut cluster = Cluster::start(Site::format());
+    let (leader, follower) = (cluster.leader_address(), cluster.client_address(cluster.follower()));
+    let has = |command: &str, parts: &[&str]| {
+        let reply = text(follower, command);
+        assert!(parts.iter().all(|part| reply.contains(part)), "{command}: {reply}");
+    };
+    has("INFO", &["redis_mode:standalone", "cluster_enabled:1", "role:master", "loading:0"]);
+    has("HELLO 3", &["mode\r\n$10\r\nstandalone", "role\r\n$6\r\nmaster"]);
+    has("ROLE", &["*3\r\n$6\r\nmaster"]);
+    let requests = "READONLY\r\nSET k v\r\nGET k\r\nREADWRITE";
+    assert_eq!(text(follower, requests), "+OK\r\n+OK\r\n$1\r\nv\r\n+OK\r\n");
+
+    let host = leader.ip().to_string();
+    let host = format!("${}\r\n{host}\r\n", host.len());
+    has("CLUSTER SLOTS", &[&format!(":16383\r\n*4\r\n{host}:{}\r\n", leader.port())]);
+    has("CLUSTER NODES", &[&format!("{leader}@{} master ", leader.port() + 1), "myself,slave"]);
+    let master = || text(follower, "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster");
+    let named = |address: SocketAddr| format!("*2\r\n{host}$4\r\n{}\r\n", address.port());
+    assert_eq!(master(), named(leader));
+    let others: Vec<u32> = (1..=3).filter(|id| *id != cluster.follower()).collect();
+    for id in &others {
+        let port = cluster.client_address(*id).port();
+        has("SENTINEL SENTINELS mymaster", &["*2\r\n*10\r\n", &format!("port\r\n$4\r\n{port}")]);
+    }
+
+    others.iter().for_each(|id| cluster.nodes[*id as usize - 1] = None);
+    until("this node as the master", || master() == named(follower));
+}
+
+/// With the setting `redirect`, a follower names the leader instead of serving a client. In a
+/// redirection, Redis writes IPv6 addresses without brackets, such as `MOVED 12182 ::1:6379`.
 /// Clients split the address at the last colon.
 #[test]
 fn ipv6_addresses_have_no_brackets_in_redirections() {
     let Some(addresses) = free_addresses() else {
         return eprintln!("skipped: this machine has no IPv6");
     };
-    let cluster = Cluster::start(Site::format_at(|index| addresses[index]));
+    let mut site = Site::format_at(|index| addresses[index]);
+    site.configs.iter_mut().for_each(|config| config.behaviour.redirect = true);
+    let cluster = Cluster::start(site);
     let port = cluster.leader_address().port();
     let follower = cluster.client_address(cluster.follower());
     assert_eq!(ask(follower, b"GET foo\r\n").unwrap(), format!("-MOVED 12182 ::1:{port}\r\n"));
@@ -73,6 +109,6 @@ fn node_with_new_ports_logs_a_warning_until_it_is_moved() {
         }
     });
     let other = cluster.client_address(moved % 3 + 1);
-    let expect = format!("-MOVED 12182 {client}\r\n");
-    until("a redirection to the new port", || ask(other, b"GET foo\r\n").unwrap() == expect);
+    let expect = format!("{client}@{} master ", listen.peer.port());
+    until("the new port as the master", || text(other, "CLUSTER NODES").contains(&expect));
 }

@@ -1,0 +1,162 @@
+//! Tests the reads of a follower. The test plays the leader n2, so it can delay, reorder and refuse
+//! the answers with the read index.
+
+use paxos::{Ballot, BatchId, Heartbeat, Message, NodeId, Slot, Value};
+
+use super::{TestNode, entry};
+use crate::engine::clients::ClientId;
+use crate::engine::entry::{Entry, Head};
+
+const BALLOT: Ballot = Ballot { configuration: 0, round: 1, node: NodeId(2) };
+
+fn head() -> Head {
+    Head { ballot: BALLOT, ..Head::default() }
+}
+
+impl TestNode {
+    /// Lets this much time pass, while the leader n2 sends heartbeats to this node. The first entry
+    /// of n2 is chosen in slot 1.
+    pub(super) fn follow(&mut self, us: u64) {
+        self.follow_at(us, Slot(2));
+    }
+
+    /// Like `follow`, with a leader that reports `first_unchosen`.
+    fn follow_at(&mut self, us: u64, first_unchosen: Slot) {
+        let mark = Value::Batch { id: BatchId::default(), payload: Entry::encode(head(), []) };
+        self.receive(2, Message::Chosen { first: Slot::FIRST, values: vec![mark] });
+        for _ in 0..us / 10_000 {
+            let heartbeat = Heartbeat {
+                sequence: self.now.mono_us,
+                leading: Some(BALLOT),
+                happy_with: Some(NodeId(2)),
+                can_accept: true,
+                quorum_connected: true,
+                connected: vec![NodeId(1), NodeId(3)],
+                first_unchosen,
+                chosen_below: Slot::FIRST,
+                ..Heartbeat::default()
+            };
+            self.receive(2, Message::Heartbeat(heartbeat));
+            self.pass(10_000);
+        }
+    }
+
+    /// Returns the number of this follower's newest question for a read index.
+    pub(super) fn last_round(&self) -> u64 {
+        let asked = self.effects.sends.iter().filter_map(|envelope| match envelope.message {
+            Message::ReadIndex { read } => Some(read),
+            _ => None,
+        });
+        asked.max().expect("the leader is asked")
+    }
+
+    pub(super) fn give_index(&mut self, read: u64, slot: Slot) {
+        self.receive(2, Message::ReadFrom { read, slot: Some(slot), clock_ms: 0 });
+    }
+
+    /// Sends `GET k`. Returns the number of the question for its read index.
+    fn get(&mut self, client: ClientId) -> u64 {
+        self.ask(client, &[b"GET", b"k"]);
+        self.turn();
+        self.last_round()
+    }
+
+    /// Lets this follower learn that `INCR k` is chosen in its first open slot.
+    fn learn_increment(&mut self) {
+        let first = self.engine.first_unapplied();
+        let values = vec![entry(head(), (first.0, 0), [["INCR", "k"]])];
+        self.receive(2, Message::Chosen { first, values });
+    }
+}
+
+fn follower(seed: u64) -> (TestNode, ClientId) {
+    let mut node = TestNode::seeded(3, seed);
+    node.follow(100_000);
+    let client = node.connect();
+    (node, client)
+}
+
+/// The leader does not answer with a read index, or the follower cannot apply all slots up to the
+/// read index in time.
+#[test]
+fn overdue_read_at_follower_is_refused() {
+    for answer in [None, Some(Slot(99))] {
+        let (mut node, client) = follower(0);
+        let read = node.get(client);
+        answer.into_iter().for_each(|slot| node.give_index(read, slot));
+        node.follow(900_000);
+        assert_eq!(node.read(client), b"", "{answer:?}");
+        node.follow(400_000);
+        let reply = node.read_text(client);
+        assert!(reply.starts_with("-CLUSTERDOWN"), "{answer:?}: {reply}");
+        node.give_index(node.last_round(), Slot::FIRST);
+        assert_eq!(node.read(client), b"", "a late answer has no effect");
+    }
+}
+
+/// A follower asks its leader n2 for a read index, and is then restarted. The answer of n2 arrives
+/// at the new process, which must not use it for one of its own reads.
+#[test]
+fn no_process_asks_under_the_numbers_of_the_one_before() {
+    let (mut former, client) = follower(1);
+    let before = former.get(client);
+    let (mut node, client) = follower(2);
+    let read = node.get(client);
+    node.give_index(before, Slot::FIRST);
+    assert_eq!(node.read(client), b"", "asked under {read}, {before} was answered");
+    node.give_index(read, Slot::FIRST);
+    assert_eq!(node.read(client), b"$-1\r\n");
+}
+
+/// The answer for the second read comes first, then the key changes, and then the answer for the
+/// first read comes. The first read must not see newer data than the second one.
+#[test]
+fn reads_of_a_connection_stay_in_order_if_answers_are_reordered() {
+    let (mut node, client) = follower(0);
+    let [first, second] = [node.get(client), node.get(client)];
+    node.give_index(second, Slot::FIRST);
+    node.learn_increment();
+    node.give_index(first, Slot(2));
+    assert_eq!(node.read_text(client), "$-1\r\n$-1\r\n");
+}
+
+/// The leader refuses the first of two reads. The second read must not be served before the first
+/// one, and a later write must wait for both.
+#[test]
+fn reads_of_a_connection_stay_in_order_if_an_answer_is_a_refusal() {
+    let (mut node, client) = follower(0);
+    let [first, second] = [node.get(client), node.get(client)];
+    node.ask(client, &[b"SET", b"k", b"own"]);
+    node.receive(2, Message::ReadFrom { read: first, slot: None, clock_ms: 0 });
+    node.give_index(second, Slot::FIRST);
+    node.learn_increment();
+    assert_eq!(node.engine.own.sent_count(), 0, "the write has overtaken the reads");
+    node.give_index(node.last_round(), Slot(2));
+    assert_eq!(node.read_text(client), "$1\r\n1\r\n$1\r\n1\r\n");
+    assert_eq!(node.engine.own.sent_count(), 1);
+}
+
+/// The answer to an earlier question is not valid for a read that has arrived after this question.
+#[test]
+fn read_does_not_use_the_index_of_an_earlier_round() {
+    let (mut node, client) = follower(0);
+    let [first, second] = [node.get(client), node.get(client)];
+    node.give_index(first, Slot::FIRST);
+    node.give_index(second, Slot(2));
+    assert_eq!(node.read_text(client), "$-1\r\n");
+    node.learn_increment();
+    assert_eq!(node.read_text(client), "$1\r\n1\r\n");
+}
+
+/// The leader would execute the writes of this follower, but the follower could not answer them.
+#[test]
+fn follower_that_is_far_behind_refuses_requests() {
+    let (mut node, client) = follower(0);
+    node.follow_at(20_000, Slot(5_000));
+    node.ask(client, &[b"SET", b"k", b"v"]);
+    node.ask(client, &[b"GET", b"k"]);
+    node.follow_at(1_100_000, Slot(5_000));
+    let replies = node.read_text(client);
+    assert_eq!(replies.matches("-CLUSTERDOWN This node is behind").count(), 2, "{replies}");
+    assert_eq!(node.engine.pending_count(), 0);
+}

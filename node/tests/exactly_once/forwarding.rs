@@ -1,0 +1,173 @@
+//! A node sends the writes of its clients to the leader until they are executed. Messages are lost,
+//! repeated and reordered, and the leader changes.
+
+use paxos::{Change, Message};
+
+use super::cluster::{Cluster, id_of};
+
+/// PITFALLS 36, 110: the leader fails while three batches of one connection are in flight. The next
+/// leader keeps the second and third batch, but not the first one. The client may be at each node.
+#[test]
+pub(crate) fn writes_stay_in_order_if_only_the_second_batch_is_chosen() {
+    for (distance, has_written) in [(0, true), (1, true), (2, true), (1, false)] {
+        let (mut cluster, old, _) = Cluster::with_follower();
+        let place = (old + distance) % 3;
+        let client = cluster.client(place);
+        if has_written {
+            assert_eq!(cluster.ask(place, client, "SET other v"), "+OK");
+        }
+        let lost = cluster.nodes[old].first_unapplied();
+        cluster
+            .lose(move |sent| matches!(sent.message, Message::Accept { slot, .. } if slot == lost));
+        for lines in ["APPEND k a", "GET k; APPEND k b", "GET k"] {
+            cluster.send(place, client, lines);
+            cluster.step();
+        }
+        cluster.cut_off(old);
+        cluster.lose(|_| false);
+        let new = cluster.leader();
+        cluster.send(place, client, "APPEND k c; GET k");
+        cluster.wait(100);
+        cluster.heal();
+        cluster.wait(500);
+        assert_eq!(cluster.replies(place, client), ":1 $a :2 $ab :3 $abc", "node {place}");
+        assert_eq!(cluster.nodes[new].counts.batches_void, 2, "the first copies are in the log");
+        cluster.assert_equal();
+    }
+}
+
+/// The write is chosen, but the leader fails before any other node knows this.
+#[test]
+fn write_that_the_failed_leader_has_executed_gets_its_answer() {
+    let (mut cluster, old, follower) = Cluster::with_follower();
+    let client = cluster.client(follower);
+    cluster.lose(move |sent| {
+        sent.from == id_of(old) && !matches!(sent.message, Message::Accept { .. })
+    });
+    cluster.send(follower, client, "INCR n");
+    cluster.step();
+    assert_eq!(cluster.nodes[old].store.peek(b"n"), b"1");
+    assert_eq!(cluster.replies(follower, client), "");
+    cluster.cut_off(old);
+    assert_eq!(cluster.ask(follower, client, "INCR n"), ":1 :2");
+}
+
+#[test]
+pub(crate) fn repeated_and_reordered_batches_get_into_the_log_once() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let client = cluster.client(follower);
+    cluster.lose_forwards();
+    for line in ["APPEND k a", "APPEND k b"] {
+        cluster.send(follower, client, line);
+        cluster.step();
+    }
+    for index in [1, 0, 0, 1, 0, 1] {
+        cluster.deliver(cluster.lost[index].clone());
+        cluster.step();
+    }
+    assert_eq!(cluster.ask(follower, client, "GET k"), ":1 :2 $ab");
+    assert_eq!(cluster.nodes[leader].counts.batches_void, 0);
+}
+
+#[test]
+pub(crate) fn lost_batch_is_sent_again_after_a_timeout_or_a_new_connection() {
+    for reconnects in [false, true] {
+        let (mut cluster, leader, follower) = Cluster::with_follower();
+        let client = cluster.client(follower);
+        cluster.lose_forwards();
+        cluster.send(follower, client, "INCR n");
+        cluster.step();
+        cluster.lose(|_| false);
+        cluster.wait(100);
+        assert_eq!(cluster.replies(follower, client), "");
+        if reconnects {
+            let now = cluster.now(follower);
+            cluster.nodes[follower].connected(now, id_of(leader));
+        }
+        cluster.wait(if reconnects { 5 } else { 150 });
+        assert_eq!(cluster.replies(follower, client), ":1");
+        assert_eq!(cluster.nodes[follower].counts.batches_resent, 1);
+    }
+}
+
+/// The leader gets no batch of a follower for ten seconds. The follower closes the connections that
+/// wait, and their writes are not executed later. The next write has a waiting time of its own.
+#[test]
+pub(crate) fn end_of_the_waiting_time_closes_clients_and_drops_writes() {
+    let (mut cluster, _, follower) = Cluster::with_follower();
+    let [waiting, later] = [(); 2].map(|()| cluster.client(follower));
+    cluster.lose_forwards();
+    // Four batches are sent, and the others stay in the open batch.
+    for _ in 0..6 {
+        cluster.send(follower, waiting, "INCR n");
+        cluster.step();
+    }
+    cluster.wait(9_900);
+    assert!(!cluster.is_closing(follower, waiting));
+    let is_closed = (0..40).any(|_| {
+        cluster.step();
+        cluster.is_closing(follower, waiting)
+    });
+    assert!(is_closed);
+    assert!(cluster.lost.len() < 50, "{} copies would fill a slow link", cluster.lost.len());
+    cluster.send(follower, later, "INCR n");
+    cluster.wait(100);
+    assert!(!cluster.is_closing(follower, later));
+    cluster.lose(|_| false);
+    assert_eq!(cluster.ask(follower, later, "GET n"), ":1 $1");
+    assert_eq!(cluster.replies(follower, waiting), "");
+    cluster.assert_equal();
+}
+
+/// A snapshot covers the first of two batches of a follower. The reply to this batch is lost, so
+/// its client must not get the reply to a later write either.
+#[test]
+fn snapshot_closes_only_the_connections_of_the_batches_that_it_covers() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let [covered, other] = [(); 2].map(|()| cluster.client(follower));
+    cluster.lose(move |sent| sent.to == id_of(follower));
+    cluster.send(follower, covered, "APPEND k a");
+    cluster.step();
+    cluster.lose(move |sent| [sent.from, sent.to].contains(&id_of(follower)));
+    cluster.send(follower, covered, "APPEND k b");
+    cluster.send(follower, other, "APPEND k c");
+    cluster.step();
+    cluster.hand_snapshot(leader, follower);
+    assert!(cluster.is_closing(follower, covered) && !cluster.is_closing(follower, other));
+    cluster.lose(|_| false);
+    assert_eq!(cluster.ask(follower, other, "GET k"), ":3 $abc");
+    assert_eq!(cluster.replies(follower, covered), "");
+    cluster.assert_equal();
+}
+
+#[test]
+fn removed_node_refuses_its_open_writes_and_all_later_requests() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let client = cluster.client(follower);
+    cluster.lose_forwards();
+    cluster.send(follower, client, "INCR n; GET n");
+    cluster.step();
+    let now = cluster.now(leader);
+    cluster.nodes[leader].change(now, &Change::Remove(id_of(follower))).expect("two voters stay");
+    cluster.wait(500);
+    let refused = |replies: String| replies.matches("-CLUSTERDOWN This node was removed").count();
+    assert_eq!(refused(cluster.replies(follower, client)), 2);
+    cluster.lose(|_| false);
+    cluster.deliver(cluster.lost[0].clone());
+    assert_eq!(refused(cluster.ask(follower, client, "INCR n; GET n")), 2);
+    let (leader, client) = cluster.client_of_leader();
+    assert_eq!(cluster.ask(leader, client, "GET n"), "$-1");
+}
+
+/// A configuration entry ends the ballot while a batch is on its way to the leader.
+#[test]
+fn writes_continue_through_a_configuration_change() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let (at_leader, at_follower) = (cluster.client(leader), cluster.client(follower));
+    let (now, third) = (cluster.now(leader), id_of(3 - leader - follower));
+    cluster.nodes[leader].change(now, &Change::Remove(third)).expect("two voters stay");
+    cluster.send(leader, at_leader, "INCR a");
+    assert_eq!(cluster.ask(follower, at_follower, "INCR b; GET b"), ":1 $1");
+    assert_eq!(cluster.ask(leader, at_leader, "GET a"), ":1 $1");
+    assert_eq!(cluster.nodes[follower].configuration_in_effect().number, 1);
+}

@@ -1,0 +1,160 @@
+//! Tests which entries and batches of the log are void, and that snapshots keep this order. Some
+//! tests write the log themselves, because real leaders create such a log only after several
+//! failures.
+
+use std::sync::Arc;
+
+use faulty_disk::FaultyDisk;
+use journal::{Disk, RealDisk};
+use node::engine::batch::BatchBuilder;
+use node::engine::entry::{Entry, Head};
+use node::snapshot::{backup, load_newest};
+use node::store::{BatchName, ProcessId};
+use paxos::{Ballot, BatchId, Configuration, Envelope, Message, NodeId, Slot, Value};
+
+use super::cluster::{Cluster, configuration};
+
+/// Returns the name of a batch. As in `Cluster`, the nonce of a process is its start count.
+pub(crate) fn name(node: u32, start: u64, number: u64) -> BatchName {
+    BatchName { node: NodeId(node), process: ProcessId { start, nonce: start }, number }
+}
+
+/// Returns a log entry with one batch. A semicolon and a space separate the commands in `lines`.
+pub(crate) fn entry(head: Head, name: BatchName, lines: &str) -> Value {
+    let mut batch = BatchBuilder::default();
+    lines.split("; ").for_each(|line| batch.push(&line.split(' ').collect::<Vec<_>>()));
+    Value::Batch { id: BatchId::default(), payload: Entry::encode(head, [batch.finish(name)]) }
+}
+
+fn head(round: u64, stamp_ms: u64) -> Head {
+    Head {
+        ballot: Ballot { configuration: 0, round, node: NodeId(2) },
+        stamp_ms,
+        ..Head::default()
+    }
+}
+
+/// Returns a cluster whose first node has applied this log.
+fn with_log(values: Vec<Value>) -> Cluster {
+    let mut cluster = Cluster::new(3);
+    let end = Slot(values.len() as u64 + 1);
+    cluster.cut_off(0);
+    let message = Message::Chosen { first: Slot::FIRST, values };
+    cluster.deliver(Envelope { from: NodeId(2), to: NodeId(1), message });
+    cluster.step();
+    assert_eq!(cluster.nodes[0].first_unapplied(), end);
+    cluster
+}
+
+/// Applies batches of node 3. Each has a start count, a number, and a letter that it appends to one
+/// value. Returns this value.
+fn appended(batches: &[(u64, u64, char)]) -> String {
+    let append = |&(start, number, letter): &(u64, u64, char)| {
+        entry(head(1, 1), name(3, start, number), &format!("APPEND k {letter}"))
+    };
+    let cluster = with_log(batches.iter().map(append).collect());
+    String::from_utf8_lossy(cluster.nodes[0].store.peek(b"k")).into_owned()
+}
+
+/// An entry of an old leader is chosen after the first entry of a new leader, or after a new
+/// configuration. Its time stamp would expire the lock.
+#[test]
+pub(crate) fn entry_of_an_older_ballot_is_void_with_its_time_stamp() {
+    let id = BatchId::default();
+    let mark = Value::Batch { id, payload: Entry::encode(head(2, 1_000), []) };
+    let next = Configuration { number: 1, slot: Slot(2), ..configuration(3) };
+    for fence in [mark, Value::Configuration { id, configuration: next }] {
+        let lock = entry(head(1, 1_000), name(3, 1, 0), "SET lock me PX 500");
+        let late = entry(head(1, 9_000), name(3, 1, 1), "SET late v");
+        let cluster = with_log(vec![lock, fence, late]);
+        let store = &cluster.nodes[0].store;
+        assert_eq!((store.peek(b"lock"), store.len(), store.time_ms()), (&b"me"[..], 1, 1_000));
+        assert_eq!(store.order.next_of(NodeId(3)), Some(name(3, 1, 1)), "it can be sent again");
+    }
+}
+
+#[test]
+pub(crate) fn copy_of_a_batch_in_the_log_is_void() {
+    assert_eq!(appended(&[(1, 0, 'a'), (1, 0, 'x'), (1, 1, 'b'), (1, 0, 'x'), (1, 1, 'x')]), "ab");
+}
+
+/// The batches of the earlier process are executed only until the first batch of the new one.
+#[test]
+pub(crate) fn batches_of_an_earlier_process_are_void_after_a_new_one() {
+    let before = [(1, 0, 'a'), (2, 1, 'x'), (1, 1, 'b'), (2, 0, 'c')];
+    let after = [(1, 2, 'x'), (1, 0, 'x'), (2, 1, 'd')];
+    assert_eq!(appended(&[&before[..], &after].concat()), "abcd");
+}
+
+/// The first batch of a process reaches the leader after a restart. It has the same number as the
+/// batch of the new process, but the new client must not get its reply.
+#[test]
+fn restarted_node_does_not_answer_with_a_batch_of_its_earlier_process() {
+    let (mut cluster, _, follower) = Cluster::with_follower();
+    cluster.lose_forwards();
+    for line in ["INCRBY n 10", "INCR n"] {
+        cluster.restart(follower);
+        cluster.wait(100);
+        let client = cluster.client(follower);
+        cluster.send(follower, client, line);
+        cluster.step();
+        if let [old, new] = &cluster.lost.clone()[..] {
+            cluster.lose(|_| false);
+            [old, new, old].into_iter().for_each(|sent| cluster.deliver(sent.clone()));
+            assert_eq!(cluster.ask(follower, client, "GET n"), ":11 $11");
+            return;
+        }
+    }
+    panic!("each process must send one batch: {:?}", cluster.lost);
+}
+
+/// The process of the first node has the start count 1 and the nonce 1.
+#[test]
+fn node_notices_a_batch_of_its_clone_or_of_a_newer_disk() {
+    for (start, nonce, runs_twice) in [(0, 7, false), (1, 1, false), (1, 7, true), (2, 7, true)] {
+        let name = BatchName { process: ProcessId { start, nonce }, ..name(1, 0, 0) };
+        let cluster = with_log(vec![entry(head(1, 1), name, "SET k v")]);
+        assert_eq!(cluster.nodes[0].runs_twice(), runs_twice, "{name:?}");
+    }
+}
+
+/// Without the order, the restarted node would take the next batch of the other follower for void.
+#[test]
+pub(crate) fn order_survives_a_restart_from_a_snapshot() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let (client, third) = (cluster.client(follower), 3 - leader - follower);
+    assert_eq!(cluster.ask(follower, client, "INCR n"), ":1");
+    cluster.wait(50);
+    let loaded = cluster.snapshot(third);
+    cluster.restart_from(third, loaded);
+    assert_eq!(cluster.ask(follower, client, "INCR n"), ":2");
+    let client = cluster.client(third);
+    assert_eq!(cluster.ask(third, client, "INCR n"), ":3");
+    cluster.assert_equal();
+}
+
+/// The backup has higher ballots and start counts than the new cluster.
+#[test]
+pub(crate) fn restored_cluster_can_write() {
+    let (mut old, _, follower) = Cluster::with_follower();
+    (0..6).for_each(|_| old.restart(follower));
+    (0..3).for_each(|place| old.make_lead(place));
+    let client = old.client(follower);
+    assert_eq!(old.ask(follower, client, "INCR n"), ":1");
+
+    let folder = tempfile::tempdir().expect("a folder");
+    let source: Arc<dyn Disk> = Arc::new(RealDisk::open(folder.path()).expect("a folder"));
+    let below = backup::write(&mut old.nodes[follower], &source).expect("a snapshot");
+    let written = folder.path().join(format!("snapshot-{:020}", below.0));
+    std::fs::rename(written, folder.path().join("backup-1")).expect("rename");
+    let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::new(1));
+    backup::install(folder.path(), &FaultyDisk::new(2), &disk, &configuration(3)).expect("install");
+
+    let mut new = Cluster::new(3);
+    for place in 0..3 {
+        new.restart_from(place, load_newest(&*disk).expect("readable").newest.expect("a snapshot"));
+    }
+    new.leader();
+    let client = new.client(follower);
+    assert_eq!(new.ask(follower, client, "INCR n"), ":2");
+}

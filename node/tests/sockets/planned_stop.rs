@@ -1,0 +1,60 @@
+//! Nodes that are told to stop while their clients write.
+
+use std::io::Write;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use super::{Cluster, connect, read_line, text};
+use crate::processes::{Site, until};
+
+const CLIENTS: u64 = 8;
+
+/// Increments a key until the node closes the connection. Counts the replies in `replies`, and
+/// returns the last value.
+fn increment(address: SocketAddr, key: u64, replies: &AtomicU64) -> u64 {
+    let (mut stream, mut value) = (connect(address), 0);
+    loop {
+        // Ignore an error, because the read below finds the end of the connection too.
+        let _ = stream.write_all(format!("INCR {key}\r\n").as_bytes());
+        let reply = read_line(&mut stream);
+        if reply.is_empty() {
+            return value;
+        }
+        value += 1;
+        assert_eq!(reply, format!(":{value}\r\n"));
+        replies.fetch_add(1, Relaxed);
+    }
+}
+
+/// No client may get an error, and the cluster must execute only writes whose clients got a reply.
+fn stop_under_load(mut cluster: Cluster, id: u32) {
+    let (address, other) = (cluster.client_address(id), cluster.client_address(id % 3 + 1));
+    let replies = &AtomicU64::new(0);
+    let values: Vec<u64> = std::thread::scope(|scope| {
+        let node = cluster.nodes[id as usize - 1].take().unwrap();
+        let clients: Vec<_> =
+            (0..CLIENTS).map(|key| scope.spawn(move || increment(address, key, replies))).collect();
+        until("busy clients", || replies.load(Relaxed) > 20 * CLIENTS);
+        node.signal("TERM");
+        let (code, said) = node.ended();
+        assert_eq!(code, Some(0), "{said}");
+        clients.into_iter().map(|client| client.join().unwrap()).collect()
+    });
+    for (key, value) in values.iter().enumerate() {
+        assert_eq!(text(other, &format!("INCRBY {key} 0")), format!(":{value}\r\n"));
+    }
+}
+
+#[test]
+fn stopping_leader_leaves_no_write_in_doubt() {
+    let cluster = Cluster::start(Site::format());
+    let leader = cluster.leader;
+    stop_under_load(cluster, leader);
+}
+
+#[test]
+fn stopping_follower_leaves_no_write_in_doubt() {
+    let cluster = Cluster::start(Site::format());
+    let follower = cluster.follower();
+    stop_under_load(cluster, follower);
+}
