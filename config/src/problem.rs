@@ -14,6 +14,9 @@ pub const NOWHERE: Span = 0..0;
 /// one very long line.
 const LINE_BYTES_MAX: usize = 300;
 
+/// Maximum number of errors, and of warnings, that are kept for one file.
+pub(crate) const KEPT_MAX: usize = 100;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     pub severity: Severity,
@@ -69,6 +72,8 @@ pub struct Problems {
 
 impl Problems {
     pub fn new(file: &str, text: &str, mut list: Vec<Problem>) -> Problems {
+        // A file from a hostile host may have very many syntax errors, and each takes time to show.
+        list.truncate(2 * KEPT_MAX);
         list.sort_by_key(|problem| problem.span.start);
         Problems { file: file.to_owned(), text: text.to_owned(), list }
     }

@@ -11,9 +11,14 @@
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
 
-use crate::problem::{Problem, Problems, Severity, Span};
+use crate::problem::{KEPT_MAX, Problem, Problems, Severity, Span};
 use crate::spanned::{Key, Spanned, Value};
 use crate::validate::{self, Parsed};
+
+/// Limits for a list and for a string. Without them, a file from a hostile host could take much
+/// memory and time, because each host of an inventory gets a copy of the values in `[defaults]`.
+const VALUES_MAX: usize = 1_000;
+const STRING_BYTES_MAX: usize = 4_096;
 
 #[derive(Default)]
 pub struct Findings(RefCell<Vec<Problem>>);
@@ -21,7 +26,6 @@ pub struct Findings(RefCell<Vec<Problem>>);
 impl Findings {
     /// Keeps a limited number of errors and of warnings, because a file may come from a hostile host.
     pub fn add(&self, problem: Problem) {
-        const KEPT_MAX: usize = 100;
         let mut kept = self.0.borrow_mut();
         if kept.iter().filter(|other| other.severity == problem.severity).count() < KEPT_MAX {
             kept.push(problem);
@@ -155,6 +159,11 @@ impl<'a> Section<'a> {
         if !matches!(list.value, Value::Array(_)) {
             return self.wrong_type(key, list, "a list of strings");
         }
+        if let Some(extra) = list.items().get(VALUES_MAX) {
+            let message = format!("{key} can have at most {VALUES_MAX} values");
+            self.findings.add(Problem::error(&extra.span, message));
+            return None;
+        }
         Some(list.items().iter().filter_map(|item| self.parse(key, item, &parse)).collect())
     }
 
@@ -204,6 +213,11 @@ impl<'a> Section<'a> {
         parse: impl Fn(&str) -> Parsed<T>,
     ) -> Option<T> {
         let Some(text) = item.as_str() else { return self.wrong_type(name, item, "a string") };
+        if text.len() > STRING_BYTES_MAX {
+            let message = format!("{name} can have at most {STRING_BYTES_MAX} bytes");
+            self.findings.add(Problem::error(&item.span, message));
+            return None;
+        }
         let refuse = |why: String| {
             let problem = Problem::error(&item.span, format!("{name} cannot be {text:?}"));
             self.findings.add(problem.hint(why));

@@ -12,9 +12,6 @@ use config::{ClientSecurity, PeerSecurity, Problem, Role, Span, VOTERS_MAX};
 use crate::model::{ConfigChoice, Host, is_same_address};
 use crate::read::Draft;
 
-/// Some checks compare all pairs of hosts, which would take very long with thousands of them.
-const HOSTS_MAX: usize = 100;
-
 /// A host, and the tables of the inventory that contain its settings. Messages about a setting use
 /// the tables to show its position in the file.
 struct PlacedHost<'a> {
@@ -51,11 +48,6 @@ impl<'a> PlacedHost<'a> {
 
 pub(crate) fn check(draft: &Draft<'_>, findings: &Findings) {
     let hosts = placed(draft);
-    if let Some(extra) = hosts.get(HOSTS_MAX) {
-        let message = format!("an inventory can have at most {HOSTS_MAX} hosts");
-        let problem = Problem::error(&extra.table.span, message);
-        return findings.add(problem.hint("write one inventory for each cluster"));
-    }
     names_and_ids(&hosts, findings);
     ports(&hosts, findings);
     folders(&hosts, findings);

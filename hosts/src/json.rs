@@ -39,6 +39,7 @@ impl JsonScan<'_> {
 
     fn table(&mut self) -> Value {
         let mut entries: Vec<(Key, Spanned)> = Vec::new();
+        let mut names = std::collections::BTreeSet::new();
         self.at += 1;
         while !self.closes(b'}') {
             let start = self.skip_space();
@@ -47,7 +48,7 @@ impl JsonScan<'_> {
             self.skip_space();
             self.at += 1; // the colon
             let node = self.value();
-            if entries.iter().any(|(key, _)| key.name == name) {
+            if !names.insert(name.clone()) {
                 let message = format!("duplicate key `{name}`");
                 self.errors.push(Problem::error(&span, message));
             }

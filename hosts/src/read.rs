@@ -31,6 +31,9 @@ pub(crate) struct Draft<'a> {
 const PORT: RangeInclusive<i128> = 1..=65_535;
 const CLIENT_PORT: u16 = 7_379;
 
+/// A forged inventory with more hosts would take much memory, and its checks would take long.
+const HOSTS_MAX: usize = 100;
+
 pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
     root.require(&["schema", "cluster", "host"]);
     root.schema("upgrade paxosctl");
@@ -66,6 +69,12 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
         let interval = table.parsed("scrape_interval", duration);
         set(&mut inventory.monitoring.scrape_interval, interval);
     });
+    if let Some(extra) = root.get("host").and_then(|hosts| hosts.items().get(HOSTS_MAX)) {
+        let message = format!("an inventory can have at most {HOSTS_MAX} hosts");
+        let problem = Problem::error(&extra.span, message);
+        root.findings.add(problem.hint("write one inventory for each cluster"));
+        return Draft { inventory, root: root.content, tables: Vec::new(), incomplete: true };
+    }
     let hosts = root.tables("host", |table| {
         read_host(table, &defaults, folder).map(|host| (host, table.content))
     });

@@ -408,3 +408,20 @@ fn hosts_are_selected_by_name_and_label() {
         "no host has zone=a among n2 in mine.toml / the labels are rack=r1, zone=a"
     );
 }
+
+/// Each host gets a copy of the defaults, and each message searches the text for its line. So a
+/// short forged text could take gigabytes or hours.
+#[test]
+fn forged_copy_takes_little_memory_and_time() {
+    let copy = |jumps: usize, hosts: usize| {
+        let (jumps, hosts) = ("'a',".repeat(jumps), "{name='a',id=1,address='a'},".repeat(hosts));
+        format!("schema = 1\ncluster.name = 'a'\ndefaults.ssh.jump = [{jumps}]\nhost = [{hosts}]")
+    };
+    let problems = |text: &str| hosts::parse(text, "copy", "/".as_ref()).unwrap_err();
+    assert_eq!(hosts::hosts_of_copy(&copy(1, 100)).len(), 100);
+    assert_eq!(hosts::hosts_of_copy(&copy(1, 101)).len(), 0);
+    assert!(problems(&copy(1_001, 1)).to_string().contains("at most 1000 values"));
+    let long = format!("defaults.deploy_dir = '{}'", "/a".repeat(3_000));
+    assert!(problems(&long).to_string().contains("at most 4096 bytes"));
+    assert_eq!(problems(&"=\n".repeat(5_000)).iter().count(), 200);
+}

@@ -58,12 +58,17 @@ pub fn harmless_text(text: &str) -> String {
     text.replace(char::is_control, " ").replace('`', "'")
 }
 
-/// Reads an answer of a host, and passes all its texts through [`harmless_text`].
+/// Reads an answer of a host, and passes all its texts through [`harmless_text`]. Cuts long texts and
+/// lists, because messages repeat some texts for each item of a list.
 pub(crate) fn read_harmless_json<'a, D: Deserializer<'a>>(from: D) -> Result<Value, D::Error> {
+    const LENGTH_MAX: usize = 1_000;
     fn clean(value: &mut Value) {
         match value {
-            Value::String(text) => *text = harmless_text(text),
-            Value::Array(items) => items.iter_mut().for_each(clean),
+            Value::String(text) => *text = harmless_text(text).chars().take(LENGTH_MAX).collect(),
+            Value::Array(items) => {
+                items.truncate(LENGTH_MAX);
+                items.iter_mut().for_each(clean);
+            }
             Value::Object(fields) => fields.values_mut().for_each(clean),
             _ => {}
         }

@@ -215,6 +215,15 @@ mod tests {
     }
 
     #[test]
+    fn prometheus_follows_no_redirect_and_limits_the_page_of_a_node() {
+        let files = render(Path::new("/srv/watch"), &SETTINGS, "demo", &[]);
+        let yml = text(&files, "prometheus/prometheus.yml");
+        for setting in ["follow_redirects: false", "body_size_limit: 5MB", "sample_limit: 10000"] {
+            assert!(yml.contains(&format!("\n    {setting}\n")), "{setting}");
+        }
+    }
+
+    #[test]
     fn settings_reach_the_files() {
         let files = render(Path::new("/srv/watch"), &SETTINGS, "demo", &[target("n1", "a")]);
         let yml = text(&files, "prometheus/prometheus.yml");

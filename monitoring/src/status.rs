@@ -587,6 +587,14 @@ mod tests {
         assert_eq!((&*status.version, &*status.refused[0].why), ("1 hint: x", "run 'id'"));
     }
 
+    /// Messages repeat some texts for each item of a list, so their lengths would multiply.
+    #[test]
+    fn texts_and_lists_of_a_node_have_a_limit() {
+        let page = serde_json::json!({ "name": "é".repeat(9_000), "chaos": vec![""; 9_000] });
+        let status: NodeStatus = serde_json::from_value(page).unwrap();
+        assert_eq!((status.name.chars().count(), status.chaos.len()), (1_000, 1_000));
+    }
+
     #[test]
     fn an_older_or_newer_page_is_still_read() {
         let page = r#"{"schema_version":1,"name":"n1","chosen_slot":7,"a_field_of_tomorrow":true}"#;

@@ -136,7 +136,9 @@ fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
             Some(text.parse::<Table>().map_err(|error| error.to_string())?.to_string())
         }
     };
-    hosts::parse(&inventory.to_string(), "inventory.toml", Path::new("/"))
+    // Check it as JSON, because TOML repeats the name of a table for each table in it.
+    let json = serde_json::to_string(&inventory).map_err(|error| error.to_string())?;
+    hosts::parse(&json, "inventory.toml", Path::new("/"))
         .map_err(|problems| problems.to_string())?;
     Ok(Saved { inventory, preset, left_out })
 }
