@@ -1,7 +1,7 @@
 //! One TCP connection to one node. Every wait has a timeout, and no command is sent twice.
 
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -12,6 +12,9 @@ use crate::resp::{self, Garbled, Reply};
 
 /// Maximum memory for the replies to one pipeline.
 const PIPELINE_BYTES_MAX: usize = 1 << 30;
+
+/// Minimum speed of a long reply. Without it, a hostile node could send one reply for ever.
+const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 
 /// Why a connection can no longer be used. Commands without a reply have an unknown outcome.
 #[derive(Debug, thiserror::Error)]
@@ -74,9 +77,17 @@ impl Connection {
 
     /// Returns the next reply. Replies arrive in the order of the commands.
     pub async fn receive(&mut self) -> Result<Reply, Lost> {
+        let mut first_part: Option<Instant> = None;
         loop {
             if let Some(reply) = resp::take(&mut self.input)? {
                 return Ok(reply);
+            }
+            if !self.input.is_empty() {
+                let waited = first_part.get_or_insert_with(Instant::now).elapsed();
+                let earned = Duration::from_secs(self.input.len() as u64 / BYTES_PER_SECOND_MIN);
+                if waited.saturating_sub(earned) > self.patience {
+                    return Err(Lost::Silent(self.patience));
+                }
             }
             if within(self.patience, self.stream.read_buf(&mut self.input)).await? == 0 {
                 return Err(Lost::Closed);
@@ -125,4 +136,24 @@ impl Connection {
 
 async fn within<T>(patience: Duration, io: impl Future<Output = io::Result<T>>) -> Result<T, Lost> {
     Ok(timeout(patience, io).await.map_err(|_| Lost::Silent(patience))??)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn reply_that_arrives_byte_by_byte_has_a_time_limit() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let mut connection = Connection::open(&address, Duration::from_millis(300)).await.unwrap();
+        tokio::spawn(async move {
+            let (mut node, _) = listener.accept().await.unwrap();
+            while node.write_all(b"+").await.is_ok() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        });
+        let reply = timeout(Duration::from_secs(10), connection.receive()).await;
+        assert!(matches!(reply, Ok(Err(Lost::Silent(_)))), "{reply:?}");
+    }
 }
