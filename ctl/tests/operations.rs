@@ -250,24 +250,38 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     site.ctl(inventory, &["check", "--trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
 
     // The old key is only in a file that the configuration of ssh names.
-    let global = site.path("global_known_hosts");
-    fs::rename(&known_hosts, &global).unwrap();
-    let path = site.path_with_ssh_option(&format!("GlobalKnownHostsFile={}", global.display()));
-    let mut trust = site.command(inventory, &["check", "--trust", "--yes"]);
-    Said::of(trust.env("PATH", path).output().unwrap()).expect(3);
-    assert!(!known_hosts.exists());
-    fs::rename(&global, &known_hosts).unwrap();
-
-    // The old key is only in the operator's own known_hosts file, with a hashed name.
-    let home = site.path("home");
+    let (home, named) = (site.path("home"), site.path("named file"));
     let own_file = home.join(".ssh/known_hosts");
     fs::create_dir_all(home.join(".ssh")).unwrap();
+    // Other accounts could replace the files of ssh in these two folders.
+    let open = site.path("open");
+    fs::create_dir(&open).unwrap();
+    fs::set_permissions(&open, std::os::unix::fs::PermissionsExt::from_mode(0o777)).unwrap();
+    let at_home = |inventory: &std::path::Path, args: &[&str]| {
+        let mut command = site.command(inventory, args);
+        command.env("HOME", &home).env("XDG_RUNTIME_DIR", &open).env("TMPDIR", "/nowhere");
+        Said::of(command.output().unwrap())
+    };
+    let trust = |args: &[&str]| at_home(inventory, args);
+    let old = fs::read(&known_hosts).unwrap();
+    fs::rename(&known_hosts, &named).unwrap();
+    fs::write(home.join(".ssh/config"), format!("UserKnownHostsFile {named:?}")).unwrap();
+    let accepting = inventory.with_file_name("accepting.toml");
+    let text = fs::read_to_string(inventory).unwrap();
+    let text = text.replace("[defaults.ssh]", "[defaults.ssh]\nhost_keys = \"accept-new\"");
+    fs::write(&accepting, text).unwrap();
+    at_home(&accepting, &["exec", "true"]).expect(3).says("another key");
+    trust(&["check", "--trust", "--yes"]).expect(3).says("CHANGED");
+    assert!(!known_hosts.exists());
+    trust(&["check", "--trust", "--yes", "--replace"]).expect(0);
+    assert_eq!(fs::read(&named).unwrap(), comment, "ssh would accept the old key");
+    assert!(fs::read_dir(&open).unwrap().next().is_none());
+    fs::write(&known_hosts, old).unwrap();
+
+    // The old key is only in the operator's own known_hosts file, with a hashed name.
     fs::rename(&known_hosts, &own_file).unwrap();
     let mut hash = Command::new("ssh-keygen");
     assert!(hash.args(["-q", "-H", "-f"]).arg(&own_file).output().unwrap().status.success());
-    let trust = |args: &[&str]| {
-        Said::of(site.command(inventory, args).env("HOME", &home).output().unwrap())
-    };
     trust(&["check", "--trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
     trust(&["check", "--trust", "--yes", "--replace"]).expect(0);
     assert_eq!(fs::read(&own_file).unwrap(), comment, "ssh would accept the old key");

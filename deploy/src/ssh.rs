@@ -6,8 +6,8 @@
 //! or `ControlMaster yes` is set there. The crate passes no options to these commands, but it calls
 //! the host `none`. So `Host * !none` helps.
 //!
-//! - *Strict host keys.* ssh compares the keys of hosts and jump hosts with two known_hosts files:
-//!   the file beside the inventory, and the user's own file.
+//! - *Strict host keys.* ssh compares the keys of hosts and jump hosts with the known_hosts file
+//!   beside the inventory, and with the user's own files ([`known_hosts_files`]).
 //! - *Time limits on the host.* A remote process may run longer than the local ssh process, so
 //!   every script runs under `timeout`.
 //! - *Marks around the output* (see `command.rs`). The last mark contains the exit status. If this
@@ -22,10 +22,10 @@ mod command;
 mod connect;
 mod transfer;
 
+pub(crate) use account::DEFAULT_USER;
 pub(crate) use command::Condition;
 pub use connect::{
-    Destination, Session, is_unknown_key, known_hosts_files, knows_other_key, scan_host_keys,
-    user_known_hosts,
+    Destination, Session, is_unknown_key, known_hosts_files, scan_host_keys, user_known_hosts,
 };
 pub use hosts::{HostKeys, Ssh};
 pub use transfer::OnProgress;

@@ -4,6 +4,7 @@ use hosts::{Host, Inventory, Supervisor};
 
 use super::template::fill;
 use crate::folders;
+use crate::ssh::DEFAULT_USER;
 use crate::supervisor::{STOP_BOUND, Setup};
 
 const UNIT: &str = include_str!("../../units/paxos-node.service");
@@ -14,7 +15,6 @@ const REMOVE_UNITS: &str = include_str!("../../units/remove_units.sh");
 /// After these exit codes, a restart does not help: the node is not formatted, was removed, has
 /// damaged data, or has a different state than its peers.
 const FINAL_EXITS: &str = "4 74";
-const DEFAULT_USER: &str = "paxos";
 
 /// The file name includes the cluster, because one machine may run nodes of several clusters.
 pub fn unit_name(inventory: &Inventory, host: &Host) -> String {

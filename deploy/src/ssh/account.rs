@@ -8,10 +8,11 @@
 //! On a host without a node, these folders are missing or belong to root. Then scripts run as root,
 //! and no other account can write the files that they use. But if a missing folder would be in a
 //! folder like `/tmp`, every account could create it while a script runs. So the script is refused.
+//! It is also refused if another account than `paxos` has created the folder there.
 //!
 //! Under every account, a script is also refused if a third account can write to one of the two
-//! folders, or to a folder above them. For example, the account of the node must not get the rights of a
-//! login that may use `sudo`.
+//! folders, to a folder above them, or to a file in them. For example, the account of the node must not
+//! get the rights of a login that may use `sudo`.
 
 use std::path::PathBuf;
 
@@ -19,6 +20,9 @@ use super::quote;
 
 /// The first word of the line that says why a script was refused.
 pub(super) const REFUSED: &str = "unsafe-folder:";
+
+/// The account of the node if the login account is root.
+pub(crate) const DEFAULT_USER: &str = "paxos";
 
 /// Returns one line of shell text that runs `line` in place of the present shell, under the account
 /// that owns `folders`. The first folder is the deploy folder. Without `folders`, `line` runs under the login account.
@@ -36,20 +40,22 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
         "set -- sh; if [ \"$(id -u)\" = 0 ]; then \
          parts=$(namei -om {folders} 2>/dev/null); \
          owner=$(echo \"$parts\" | awk '$2 == \"-\" {{ if (is_open) {{ print $2, $1; exit }} next }} \
-         $1 ~ /^[-dl]......../ && $2 != \"root\" {{ print $2; exit }} {{ is_open = $1 ~ /^d.......w/ }}'); \
+         $1 ~ /^[-dl]......../ && $2 != \"root\" {{ print (is_open && $2 != \"{DEFAULT_USER}\" ? \"+ \" : \"\") $2; exit }} \
+         {{ is_open = $1 ~ /^d.......w/ }}'); \
          if [ -z \"$parts\" ] || ! command -v setpriv >/dev/null; then \
          echo 'install util-linux: a login as root needs its programs namei and setpriv' >&2; exit 1; fi; \
-         case $owner in '- '*) echo \"{REFUSED} every account can create the missing folder ${{owner#- }}: create it as root\" >&2; exit 1;; esac; \
-         if [ -n \"$owner\" ]; then cd /; USER=$owner; LOGNAME=$owner; \
-         HOME=$(getent passwd \"$owner\" | cut -d: -f6); export HOME USER LOGNAME; \
-         set -- setpriv --reuid \"$owner\" --regid \"$(id -g \"$owner\")\" --init-groups sh; \
+         case $owner in '- '*) echo \"{REFUSED} every account can create the missing folder ${{owner#- }}: create it as root\" >&2; exit 1;; \
+         '+ '*) echo \"{REFUSED} ${{owner#+ }} has created the folder of the node in a shared folder: choose another folder\" >&2; exit 1;; esac; \
+         if [ -n \"$owner\" ]; then cd /; \
+         set -- env -i PATH=\"$PATH\" LC_ALL=C USER=\"$owner\" LOGNAME=\"$owner\" \
+         HOME=\"$(getent passwd \"$owner\" | cut -d: -f6)\" setpriv --reuid \"$owner\" --regid \"$(id -g \"$owner\")\" --init-groups sh; \
          fi; fi; exec \"$@\" -c {line}"
     )
 }
 
 /// Returns shell text that fails if another account than root and the present one can write to one of
-/// the quoted `folders`, or can replace it or a folder above it. The data folder may be sticky, like
-/// a new tmpfs, because it must be empty when it gets its permissions.
+/// the quoted `folders` or to a file in it, or can replace it or a folder above it. The data folder may
+/// be sticky, like a new tmpfs, because it must be empty when it gets its permissions.
 fn refuse_foreign(folders: &str) -> String {
     // `$p` is the last part of the path that exists. In a sticky folder like /tmp, other accounts
     // cannot replace the next part, but they could create it. So create it first.
@@ -62,14 +68,16 @@ fn refuse_foreign(folders: &str) -> String {
     // name. Any other group may have more members.
     let read_ids = "g=$(id); u=${g#uid=}; u=${u%% *}; g=${g#* gid=}; g=${g%% *}; \
          [ \"${u#*[(]}\" = \"${g#*[(]}\" ] || g=0; u=${u%%[(]*}; g=${g%%[(]*}";
+    let is_foreign = "'(' ! -user 0 ! -user \"$u\" -o ! -type l '(' ! -perm -1000 -o -path '*/.' ')' \
+         '(' -perm -002 -o -perm -020 ! -group 0 ! -group \"$g\" ')' ')'";
+    // The deepest file that scripts use is `releases/NAME/paxos-node`.
     format!(
         "foreign=$(exec 2>/dev/null; set -- /; mark=/.; \
-         for p in {folders}; do {find_last}; {list_parts}; done; {read_ids}; \
-         exec find \"$@\" -prune '(' ! -user 0 ! -user \"$u\" -o ! -type l '(' ! -perm -1000 -o -path '*/.' ')' \
-         '(' -perm -002 -o -perm -020 ! -group 0 ! -group \"$g\" ')' ')'); \
+         for p in {folders}; do {find_last}; {list_parts}; done; cd /; {read_ids}; \
+         find -H {folders} -mindepth 1 -maxdepth 3 {is_foreign}; exec find \"$@\" -prune {is_foreign}); \
          if [ -n \"$foreign\" ]; then \
          echo {REFUSED} another account than \"$(id -un)\" can write to \"$(echo \"$foreign\" | tail -n 1)\": \
-         log in as its owner or as root, and run chmod go-w on this folder >&2; exit 1; fi"
+         log in as its owner, or correct this as root with chown or chmod go-w >&2; exit 1; fi"
     )
 }
 
@@ -148,5 +156,60 @@ mod tests {
             set(above, folder).unwrap();
             assert!(!runs(login), "{login} {folder:?}");
         }
+    }
+
+    /// Returns the output of `line` for a login as root, or `None` if this test is not run by root.
+    fn as_root(folders: &[PathBuf], line: &str) -> Option<String> {
+        if !rustix::process::geteuid().is_root() {
+            eprintln!("skipped: this test needs root");
+            return None;
+        }
+        let mut shell = Command::new("sh");
+        let output = shell.args(["-c", &run_as_owner(folders, line)]).env("SECRET", "x").output();
+        String::from_utf8(output.unwrap().stdout).ok()
+    }
+
+    const NOBODY: Option<u32> = Some(65_534);
+
+    /// For example after `chown root /opt/paxos` without `-R`.
+    #[test]
+    fn file_of_another_account_inside_the_folders_is_refused() {
+        let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let folders = [0, 1].map(|at| folders[at].path().to_owned());
+        let files = [folders[0].join("releases/new/paxos-node"), folders[1].join("backup-x")];
+        std::fs::create_dir_all(files[0].parent().unwrap()).unwrap();
+        for file in files {
+            std::fs::write(&file, "").unwrap();
+            let Some(said) = as_root(&folders, "echo ran") else { return };
+            assert_eq!(said, "ran\n");
+            chown(&file, NOBODY, None).unwrap();
+            assert_eq!(as_root(&folders, "echo ran").unwrap(), "", "{file:?}");
+            std::fs::remove_file(file).unwrap();
+        }
+    }
+
+    /// The first account that creates `/tmp/paxos` must not become the account of the node.
+    #[test]
+    fn root_does_not_work_for_an_account_that_has_created_the_folder_first() {
+        let shared = tempfile::tempdir().unwrap();
+        let folders = [shared.path().join("paxos")];
+        create_dir(&folders[0]).unwrap();
+        let Some(_) = as_root(&folders, "true") else { return };
+        chown(&folders[0], NOBODY, None).unwrap();
+        for (mode, said) in [(0o755, "65534\n"), (0o1777, "")] {
+            set_permissions(&shared, Permissions::from_mode(mode)).unwrap();
+            assert_eq!(as_root(&folders, "id -u").unwrap(), said);
+        }
+    }
+
+    #[test]
+    fn account_of_the_node_does_not_get_the_environment_of_root() {
+        let above = tempfile::tempdir().unwrap();
+        let folders = [above.path().join("paxos")];
+        create_dir(&folders[0]).unwrap();
+        let Some(_) = as_root(&folders, "true") else { return };
+        set_permissions(&above, Permissions::from_mode(0o755)).unwrap();
+        chown(&folders[0], NOBODY, None).unwrap();
+        assert_eq!(as_root(&folders, "echo $USER $SECRET").unwrap(), "nobody\n");
     }
 }

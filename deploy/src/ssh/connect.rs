@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hosts::{HostKeys, Ssh, SshAddress};
+use tempfile::NamedTempFile;
 use tokio::io::AsyncReadExt;
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -21,6 +22,7 @@ use tokio::time::timeout;
 use super::command::{ANSWER_BYTES_MAX, Condition, LONG_OUTPUT_BYTES_MAX};
 use crate::digest;
 use crate::error::{Error, Kind, Result};
+use crate::foreign_files::{refuse_planted_input, writable_by_others};
 
 /// Maximum length of the path of the folder for ssh's sockets. The kernel allows 107 bytes for the
 /// path of a socket, and ssh temporarily appends 17 bytes. The name of a socket has 16 bytes.
@@ -32,6 +34,9 @@ const RESUME_WITHIN: Duration = Duration::from_millis(1_500);
 const LOG_BYTES_MAX: usize = 4 << 10;
 /// Time to wait for the log of an ssh process that has ended.
 const LOG_WITHIN: Duration = Duration::from_millis(1_500);
+
+/// Maximum number of hosts on the way to a host. The configuration of ssh may contain a loop.
+const HOPS_MAX: usize = 16;
 
 const UNKNOWN_KEY: &str = "this machine does not know the ssh key of the host yet";
 const CHANGED_KEY: &str = "IDENTIFICATION HAS CHANGED";
@@ -73,7 +78,8 @@ impl Session {
         {
             return Ok(session);
         }
-        let configuration = own_known_hosts(&destination.ssh) + &configuration(destination);
+        let files = known_hosts_files(destination).await?;
+        let configuration = known_hosts_line(&files) + &configuration(destination);
         fs::rename(log_in(destination, &configuration).await?, &socket).map_err(no_folder)?;
         Session::resume(destination, &socket).ok_or_else(|| {
             connect_error(destination)
@@ -158,32 +164,13 @@ impl Session {
 /// The crate `openssh` could log in too, but it lets ssh write its log to a file. A hostile host can
 /// make this log endless. Here the log goes to a pipe, so ssh stops when the pipe is full.
 async fn log_in(destination: &Destination, configuration: &str) -> Result<PathBuf> {
-    let cannot_write = |error| {
-        Error::new(Kind::Internal, "cannot write a configuration file for ssh").because(error)
-    };
-    let config = tempfile::NamedTempFile::new().map_err(cannot_write)?;
-    fs::write(&config, configuration).map_err(cannot_write)?;
     let socket = control_folder()?.join(digest::random(8).map_err(no_folder)?);
-    let Ssh { user, port, identity_file, jump, connect_timeout, .. } = &destination.ssh;
-    let mut ssh = Command::new("ssh");
+    let (mut ssh, _config) = ssh_command(destination, configuration)?;
     ssh.args(["-M", "-N", "-f", "-o", "ControlPersist=60", "-E", "/dev/stdout"]);
-    ssh.arg("-S").arg(in_config(&socket)).arg("-F").arg(config.path());
-    if let Some(user) = user {
-        ssh.args(["-l", user]);
-    }
-    if let Some(port) = port {
-        ssh.args(["-p", &port.to_string()]);
-    }
-    if identity_file.is_some() {
-        ssh.args(["-o", "IdentitiesOnly=yes"]);
-    }
-    if !jump.is_empty() {
-        ssh.args(["-J", &jump.join(",")]);
-    }
-    ssh.arg(&destination.address).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+    ssh.arg("-S").arg(in_config(&socket)).arg(&destination.address);
     let cannot_run = |cause| explain(destination, &reason(&openssh::Error::Ssh(cause)));
-    let mut ssh = ssh.kill_on_drop(true).spawn().map_err(cannot_run)?;
-    let bound = *connect_timeout + HANDSHAKE_GRACE;
+    let mut ssh = ssh.spawn().map_err(cannot_run)?;
+    let bound = destination.ssh.connect_timeout + HANDSHAKE_GRACE;
     let Ok(status) = timeout(bound, ssh.wait()).await else {
         return Err(connect_error(destination)
             .because(format!("the ssh login was not complete within {bound:?}"))
@@ -197,6 +184,33 @@ async fn log_in(destination: &Destination, configuration: &str) -> Result<PathBu
         (Vec::with_capacity(LOG_BYTES_MAX), ssh.stdout.expect("it was piped"));
     let _ = timeout(LOG_WITHIN, pipe.read_buf(&mut log)).await;
     Err(explain(destination, String::from_utf8_lossy(&log).trim_start_matches("ssh: ")))
+}
+
+/// Returns a call of `ssh` without the address, and its configuration file. Dropping the file
+/// removes it.
+fn ssh_command(destination: &Destination, configuration: &str) -> Result<(Command, NamedTempFile)> {
+    let cannot_write = |error| {
+        Error::new(Kind::Internal, "cannot write a configuration file for ssh").because(error)
+    };
+    let config = NamedTempFile::new_in(control_folder()?).map_err(cannot_write)?;
+    fs::write(&config, configuration).map_err(cannot_write)?;
+    let Ssh { user, port, identity_file, jump, .. } = &destination.ssh;
+    let mut ssh = Command::new("ssh");
+    ssh.arg("-F").arg(config.path());
+    if let Some(user) = user {
+        ssh.args(["-l", user]);
+    }
+    if let Some(port) = port {
+        ssh.args(["-p", &port.to_string()]);
+    }
+    if identity_file.is_some() {
+        ssh.args(["-o", "IdentitiesOnly=yes"]);
+    }
+    if !jump.is_empty() {
+        ssh.args(["-J", &jump.join(",")]);
+    }
+    ssh.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
+    Ok((ssh, config))
 }
 
 /// Ends a connection that no command will use. After an error, it ends by itself in a minute.
@@ -227,7 +241,7 @@ fn fingerprint(destination: &Destination) -> String {
         home().join(".ssh/config"),
         PathBuf::from("/etc/ssh/ssh_config"),
     ];
-    let files = settings.into_iter().chain(known_hosts_files(&ssh));
+    let files = settings.into_iter().chain([ssh.known_hosts.clone(), user_known_hosts()]);
     let digests: Vec<_> = files.map(|file| digest::of_file(&file).ok()).collect();
     let text = format!("{} {} {ssh:?} {digests:?}", destination.name, destination.address);
     digest::of_bytes(text.as_bytes())[..16].to_owned()
@@ -243,12 +257,47 @@ pub fn user_known_hosts() -> PathBuf {
     home().join(".ssh/known_hosts")
 }
 
-/// Returns the files in which ssh looks for the key of a host.
-pub fn known_hosts_files(ssh: &Ssh) -> Vec<PathBuf> {
-    let mut files = vec![ssh.known_hosts.clone(), user_known_hosts()];
+/// Returns the files in which ssh looks for the keys of a host and of its jump hosts: the file of the
+/// inventory, which gets new keys, and all files that plain `ssh` would read.
+pub async fn known_hosts_files(destination: &Destination) -> Result<Vec<PathBuf>> {
+    refuse_option_like(destination)?;
+    // For `~`, ssh ignores the variable HOME. So name the file of the user too.
+    let mut files = vec![destination.ssh.known_hosts.clone(), user_known_hosts()];
     files.dedup();
-    files.push("/etc/ssh/ssh_known_hosts".into());
-    files
+    let mut hops = vec![destination.clone()];
+    for at in 0..HOPS_MAX {
+        let Some(hop) = hops.get(at).cloned() else { break };
+        for (name, value) in settings_of(&hop).await?.lines().filter_map(|it| it.split_once(' ')) {
+            if name.ends_with("knownhostsfile") {
+                // ssh does not quote the paths, so a space separates two paths only before a `/`.
+                let value = format!(" {value}").replace(" ~/", &format!(" {}/", home().display()));
+                for file in value.split(" /").skip(1).map(|rest| Path::new("/").join(rest)) {
+                    if !files.contains(&file) && is_usable(&file) {
+                        files.push(file);
+                    }
+                }
+            } else if name == "proxyjump" {
+                for jump in value.split(',').filter_map(|jump| SshAddress::parse(jump).ok()) {
+                    let user = jump.user.map(str::to_owned);
+                    let ssh = Ssh { user, port: jump.port, jump: Vec::new(), ..hop.ssh.clone() };
+                    hops.push(Destination { address: jump.address.to_owned(), ssh, ..hop.clone() });
+                }
+            }
+        }
+    }
+    Ok(files)
+}
+
+fn is_usable(file: &Path) -> bool {
+    file.is_file() && fits_in_config(file) && refuse_planted_input(file).is_ok()
+}
+
+/// Returns the settings that plain `ssh` would use, one on each line. ssh does not connect for this.
+/// The text is empty if ssh fails, because the login then fails too, and shows the reason.
+async fn settings_of(destination: &Destination) -> Result<String> {
+    let (mut ssh, _config) = ssh_command(destination, &configuration(destination))?;
+    let output = ssh.args(["-G", "--", &destination.address]).output().await;
+    Ok(output.map(|output| String::from_utf8_lossy(&output.stdout).into()).unwrap_or_default())
 }
 
 /// Returns the host keys in known_hosts format, without trusting them. Unlike ssh-keyscan, this
@@ -263,42 +312,22 @@ pub async fn scan_host_keys(destination: &Destination) -> Result<Vec<String>> {
     probe.ssh.host_keys = HostKeys::AcceptNew;
     // ssh must not compare the key with other files, because it would refuse a changed key without
     // showing it.
-    let files = format!(
-        "UserKnownHostsFile \"{}\"\nGlobalKnownHostsFile /dev/null\n",
-        in_config(&probe.ssh.known_hosts)
-    );
+    let files = known_hosts_line(std::slice::from_ref(&probe.ssh.known_hosts))
+        + "GlobalKnownHostsFile /dev/null\n";
     let outcome = log_in(&probe, &(files + &configuration(&probe))).await;
     let seen = fs::read_to_string(&probe.ssh.known_hosts).unwrap_or_default();
     match outcome {
+        Err(error) if error.causes.iter().any(|said| said.contains(CHANGED_KEY)) => {
+            return Err(error.hint(
+                "ssh gets the old key from `KnownHostsCommand` in its configuration, where \
+                 `paxosctl` cannot replace it. If you know why the key has changed, remove it there",
+            ));
+        }
         Err(error) if seen.is_empty() => return Err(error),
         Err(_) => {}
         Ok(socket) => log_out(socket).await,
     }
     Ok(seen.lines().map(str::to_owned).collect())
-}
-
-/// Asks ssh whether it knows another key for the host, or for one of its jump hosts. The
-/// configuration of ssh may name more sources of keys than [`known_hosts_files`].
-pub async fn knows_other_key(destination: &Destination) -> bool {
-    let strict = Ssh { host_keys: HostKeys::Strict, ..destination.ssh.clone() };
-    let mut hops = vec![Destination { ssh: strict.clone(), ..destination.clone() }];
-    for (before, jump) in strict.jump.iter().enumerate() {
-        let Ok(SshAddress { user, address, port }) = SshAddress::parse(jump) else { continue };
-        let (user, jump) = (user.map(str::to_owned), strict.jump[..before].to_vec());
-        let ssh = Ssh { user, port, jump, ..strict.clone() };
-        hops.push(Destination { address: address.to_owned(), ssh, ..destination.clone() });
-    }
-    for hop in &hops {
-        // Our files come last, so that ssh prefers the files in the configuration of the user.
-        match log_in(hop, &(configuration(hop) + &own_known_hosts(&hop.ssh))).await {
-            Err(error) if error.causes.iter().any(|said| said.contains(CHANGED_KEY)) => {
-                return true;
-            }
-            Err(_) => {}
-            Ok(socket) => log_out(socket).await,
-        }
-    }
-    false
 }
 
 fn refuse_option_like(destination: &Destination) -> Result<()> {
@@ -313,17 +342,20 @@ fn refuse_option_like(destination: &Destination) -> Result<()> {
             return Err(refusal(format!("cannot connect to `{word}`"), cause));
         }
     }
-    // Refuse paths with quotes. In ssh's configuration, such a path could add a line that runs a
-    // command.
     let files = [Some(&destination.ssh.known_hosts), destination.ssh.identity_file.as_ref()];
     for path in files.into_iter().flatten() {
-        let text = path.to_string_lossy();
-        if text.contains(|c: char| c.is_control() || "\"\\".contains(c)) {
+        if !fits_in_config(path) {
             let cause = "a path must not contain quotes, backslashes or control characters";
-            return Err(refusal(format!("cannot use the file {text:?} for ssh"), cause));
+            return Err(refusal(format!("cannot use the file {path:?} for ssh"), cause));
         }
     }
     Ok(())
+}
+
+/// Returns false for a path with quotes. In ssh's configuration, such a path could add a line that
+/// runs a command.
+fn fits_in_config(path: &Path) -> bool {
+    !path.to_string_lossy().contains(|c: char| c.is_control() || "\"\\".contains(c))
 }
 
 /// Escapes a path for ssh's configuration, where `%` begins a token.
@@ -331,11 +363,13 @@ fn in_config(path: &Path) -> String {
     path.display().to_string().replace('%', "%%")
 }
 
-/// Returns the folder for ssh's sockets. It has a short path, and only this user can enter it. The
+/// Returns the folder for ssh's files. It has a short path, and only this user can enter it. The
 /// sockets of ended connections stay there until the system empties its folder for temporary files.
 fn control_folder() -> Result<PathBuf> {
     let uid = fs::metadata("/proc/self").map_err(no_folder)?.uid();
-    let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).filter(|dir| dir.is_dir());
+    // After `su`, this variable may still name the folder of another account.
+    let is_own = |dir: &PathBuf| dir.is_absolute() && matches!(writable_by_others(dir), Ok(None));
+    let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).filter(is_own);
     let folder = runtime.map(|dir| dir.join("pxc"));
     let folder = folder.filter(|folder| folder.as_os_str().len() <= CONTROL_FOLDER_BYTES_MAX);
     let folder = folder.unwrap_or_else(|| PathBuf::from(format!("/tmp/pxc-{uid}")));
@@ -360,10 +394,9 @@ fn no_folder(error: io::Error) -> Error {
 }
 
 /// Returns the line of ssh's configuration that names the known_hosts files.
-fn own_known_hosts(ssh: &Ssh) -> String {
-    // For `~`, ssh would ignore the variable HOME, and read another file than `check --trust`.
-    let [first, second] = [&ssh.known_hosts, &user_known_hosts()].map(|path| in_config(path));
-    format!("UserKnownHostsFile \"{first}\" \"{second}\"\n")
+fn known_hosts_line(files: &[PathBuf]) -> String {
+    let files: String = files.iter().map(|file| format!(" \"{}\"", in_config(file))).collect();
+    format!("UserKnownHostsFile{files}\n")
 }
 
 /// Returns the text of the file for ssh's flag `-F`. This flag replaces the configuration of the

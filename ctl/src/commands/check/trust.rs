@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use deploy::ssh::{
-    Destination, HostKeys, Session, Ssh, known_hosts_files, knows_other_key, scan_host_keys,
-};
+use deploy::ssh::{Destination, HostKeys, Session, Ssh, known_hosts_files, scan_host_keys};
 use serde_json::json;
 
 use crate::common::{self, Context};
@@ -97,12 +95,11 @@ pub async fn hosts(hosts: Vec<Destination>, replace: bool, context: &Context) ->
 
 async fn scan(host: Destination) -> Result<Vec<HostKey>> {
     let ssh = &host.ssh;
-    let files = known_hosts_files(ssh);
-    let compare = |line: String| {
-        let recorded = recorded(&files, address(&line));
-        HostKey::new(&host.name, &ssh.known_hosts, line, recorded)
-    };
-    let mut keys: Vec<HostKey> = scan_host_keys(&host).await?.into_iter().map(compare).collect();
+    let (files, mut keys) = (known_hosts_files(&host).await?, Vec::new());
+    for line in scan_host_keys(&host).await? {
+        let recorded = recorded(&files, address(&line))?;
+        keys.push(HostKey::new(&host.name, &ssh.known_hosts, line, recorded));
+    }
     // A host can have keys of several types, and the scan gets only one. If ssh accepts the host,
     // the host still has the recorded key.
     if keys.iter().any(|key| key.state == State::Changed) {
@@ -111,24 +108,22 @@ async fn scan(host: Destination) -> Result<Vec<HostKey>> {
             keys.iter_mut().for_each(HostKey::keep_recorded);
         }
     }
-    if keys.iter().any(|key| key.state == State::New) && knows_other_key(&host).await {
-        let new = keys.iter_mut().filter(|key| key.state == State::New);
-        new.for_each(|key| key.state = State::Changed);
-    }
     Ok(keys)
 }
 
 /// Returns the lines of all known_hosts files for a host. Only `ssh-keygen -F` can find hashed
 /// names.
-fn recorded(files: &[PathBuf], host: &str) -> Vec<Recorded> {
-    let find = |file: &PathBuf| {
+fn recorded(files: &[PathBuf], host: &str) -> Result<Vec<Recorded>> {
+    let mut recorded = Vec::new();
+    for file in files.iter().filter(|file| file.exists()) {
+        // Without an answer, a changed key would look like a new one.
         let found = Command::new("ssh-keygen").args(["-F", host, "-f"]).arg(file).output();
-        let text = found.map(|found| found.stdout).unwrap_or_default();
-        let text = String::from_utf8_lossy(&text).into_owned();
+        let found = found.map_err(common::file_error("run ssh-keygen for", file))?;
+        let text = String::from_utf8_lossy(&found.stdout);
         let lines = text.lines().filter(|line| !line.starts_with('#'));
-        lines.map(|line| Recorded { file: file.clone(), line: line.to_owned() }).collect::<Vec<_>>()
-    };
-    files.iter().flat_map(find).collect()
+        recorded.extend(lines.map(|line| Recorded { file: file.clone(), line: line.to_owned() }));
+    }
+    Ok(recorded)
 }
 
 /// Returns the mark at the beginning of a known_hosts line: `@revoked`, `@cert-authority` or
