@@ -32,8 +32,24 @@ pub struct Refusal {
 
 /// Sends a command to a node's admin socket. Returns `Ok(Err(refusal))` if the node refuses it.
 pub async fn request(member: &Member, words: &[&str]) -> Result<Result<Value, Refusal>> {
+    request_with(member, words, &[]).await
+}
+
+/// Like [`request`], with options of this program. `words` may contain names and addresses from
+/// another host, so none of them may be an option.
+async fn request_with(
+    member: &Member,
+    words: &[&str],
+    options: &[String],
+) -> Result<Result<Value, Refusal>> {
     let doing = format!("send `{}` to the node", words[..words.len().min(2)].join(" "));
-    let words: Vec<String> = words.iter().map(|word| quote(word)).collect();
+    if let Some(word) = words.iter().find(|word| word.starts_with('-') && **word != "-") {
+        let cause =
+            format!("a host has sent the name or address {word:?}, which would be an option");
+        return Err(member.session.error(Kind::Guard, &doing).because(cause));
+    }
+    let words = words.iter().copied().chain(options.iter().map(String::as_str));
+    let words: Vec<String> = words.map(quote).collect();
     let script = format!(
         r#"if ! node_find; then echo "error: no node runs on this host" >&2; exit 1; fi
 "/proc/$pid/exe" --config "$d/node.toml" admin {}"#,
@@ -63,14 +79,18 @@ pub async fn await_leader(fleet: &Fleet, doing: &str) -> Result<(Member, NodeSta
     }
 }
 
-/// Sends the command `words` to the leader until `is_done` accepts the leader's configuration.
+/// Sends the command `words` with `options` to the leader until `is_done` accepts the leader's
+/// configuration. If the leader accepts the command, it must show the change within `shown_within`.
 pub async fn change(
     fleet: &Fleet,
+    shown_within: Duration,
     doing: &str,
     is_done: impl Fn(&Configuration) -> bool,
     words: &[&str],
+    options: &[String],
 ) -> Result<NodeStatus> {
     let mut refusal: Option<(Instant, Refusal)> = None;
+    let mut first_accepted: Option<Instant> = None;
     loop {
         let (leader, status) = await_leader(fleet, doing).await?;
         if is_done(&status.configuration) && !status.configuration.change_under_way {
@@ -88,7 +108,15 @@ pub async fn change(
                 .because(format!("the leader refuses this change: {}", refusal.said))
                 .hint("`paxosctl status -o wide` shows the current state"));
         }
-        let Err(said) = request(&leader, words).await? else {
+        if first_accepted.is_some_and(|at| at.elapsed() > shown_within) {
+            return Err(leader
+                .session
+                .error(Kind::Unknown, doing)
+                .because("the leader has accepted this change, but does not show it")
+                .hint("`paxosctl status -o wide` shows the current state"));
+        }
+        let Err(said) = request_with(&leader, words, options).await? else {
+            first_accepted.get_or_insert_with(Instant::now);
             refusal = None;
             continue;
         };
@@ -143,7 +171,7 @@ pub async fn transfer_leadership(
         }
         let id = to.map(|to| to.to_string());
         let words: Vec<&str> = ["transfer"].into_iter().chain(id.as_deref()).collect();
-        match request(&leader, &words).await? {
+        let refusal = match request(&leader, &words).await? {
             Ok(answer) => {
                 let leads = answer["leader"].as_u64().and_then(|id| id.try_into().ok());
                 if to.is_none_or(|to| leads == Some(to)) {
@@ -151,14 +179,17 @@ pub async fn transfer_leadership(
                     let took_ms = answer["took_us"].as_u64().map(|us| us.div_ceil(1_000));
                     return Ok(Transfer { from, to: to.unwrap_or_default(), took_ms });
                 }
+                Refusal {
+                    said: "the wanted node has not become the leader".into(),
+                    is_final: false,
+                }
             }
-            Err(refusal) if refusal.is_final || began.elapsed() > REFUSED_FOR => {
-                let error = leader.session.error(Kind::Guard, doing).because(refusal.said);
-                return Err(error.hint(
-                    "the same node still leads; `paxosctl status -o wide` shows the members",
-                ));
-            }
-            Err(_) => {}
+            Err(refusal) => refusal,
+        };
+        if refusal.is_final || began.elapsed() > REFUSED_FOR {
+            let error = leader.session.error(Kind::Guard, doing).because(refusal.said);
+            return Err(error
+                .hint("the same node still leads; `paxosctl status -o wide` shows the members"));
         }
         tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;
     }

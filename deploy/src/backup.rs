@@ -26,6 +26,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Maximum time until a new leader serves requests.
 const READY_WITHIN: Duration = Duration::from_secs(10);
 const STALLED_AFTER: Duration = Duration::from_secs(60);
+
+/// Maximum time for a snapshot, even if the node reports progress.
+const WRITTEN_WITHIN: Duration = Duration::from_secs(3600);
 /// Maximum number of attempts to copy a snapshot. An attempt fails if the node has just replaced
 /// the snapshot with a newer one.
 const ATTEMPTS: usize = 3;
@@ -171,7 +174,7 @@ async fn snapshot(source: &Member, below: u64, progress: &Progress) -> Result<u6
     let name = &source.host.name;
     let mut before = None;
     let mut pause = PAUSE;
-    let mut moved = Instant::now();
+    let (began, mut moved) = (Instant::now(), Instant::now());
     loop {
         let (now, said) = match admin::request(source, &["snapshot", &below.to_string()]).await? {
             Ok(answer) => {
@@ -191,7 +194,7 @@ async fn snapshot(source: &Member, below: u64, progress: &Progress) -> Result<u6
             }
             Err(refusal) => (0, refusal.said),
         };
-        if before.replace(now) != Some(now) {
+        if before.replace(now) != Some(now) && began.elapsed() < WRITTEN_WITHIN {
             moved = Instant::now();
         }
         if moved.elapsed() > STALLED_AFTER {

@@ -160,12 +160,14 @@ async fn host_without_a_writable_folder_can_be_skipped() {
     assert!(fs::read_dir(path("n1")).unwrap().next().is_none(), "the check has left a file");
 }
 
-/// The program of a simulated node. It prints the file `status` beside `node.toml` as its status.
+/// The program of a simulated node. It prints the file `status` beside `node.toml` as its status. It
+/// accepts each request of an administrator, and does nothing.
 const NODE: &str = r#"
 #include <libgen.h>
 #include <string.h>
 #include <unistd.h>
 int main(int count, char **words) {
+    if (count > 3 && strcmp(words[3], "admin") == 0) return write(1, "{}", 2) != 2;
     if (strcmp(words[1], "get") != 0) return pause();
     if (chdir(dirname(words[4])) != 0) return 1;
     return execlp("cat", "cat", "status", (char *)0);
@@ -249,7 +251,34 @@ async fn trial_depends_only_on_the_restarted_node() {
     let rollback = Run::new(&inventory, &plan, &fleet, &progress);
     rollback.execute(procedures::RUN_INSTALLED).await.unwrap();
     assert_eq!(fs::read_link(path("n1/current")).unwrap(), Path::new("releases/old"));
+    hostile_answers_about_members_are_refused(&inventory, &fleet, &path("n1/status")).await;
     run("node_stop 5").await;
+}
+
+/// n1 leads. It accepts each change of an address, but never shows it.
+async fn hostile_answers_about_members_are_refused(
+    inventory: &hosts::Inventory,
+    fleet: &Fleet,
+    status: &Path,
+) {
+    fs::write(status, r#"{"id":1,"role":"leader"}"#).unwrap();
+    let progress = Progress::new(|_| ());
+    let mut plan = plan::start(inventory, &[], &BTreeMap::new()).unwrap();
+    // Another host has named these addresses.
+    for (address, says) in [("--config=/x:1", "would be an option"), ("a:1", "does not show it")] {
+        let at = |address: &str| {
+            let [peer, client, http] = [address; 3].map(str::to_owned);
+            plan::addresses::Addresses { peer, client, http }
+        };
+        let step = Step::ChangeAddresses { from: at("b:1"), now: at(address), to: at("c:1") };
+        plan.hosts = vec![HostPlan { id: 1, steps: vec![step], ..HostPlan::default() }];
+        let mut run = Run::new(inventory, &plan, fleet, &progress);
+        run.healthy_within = Duration::ZERO;
+        let change = run.execute(&[Phase::ChangeAddresses]);
+        let ended = tokio::time::timeout(Duration::from_secs(20), change).await;
+        let error = ended.expect("the change never ends").unwrap_err();
+        assert!(error.to_string().contains(says), "{error}");
+    }
 }
 
 /// A node is down. A first `up` is interrupted after the phase `Configure`, and a second `up`

@@ -85,8 +85,8 @@ pub(super) async fn announce_addresses(run: &Run<'_>, moved: &BTreeMap<u32, Stri
                 continue;
             }
             let known = admin::members(member).await?.members;
-            for peer in known.iter().filter(|peer| peer.id != own) {
-                let Some(address) = moved.get(&peer.id) else { continue };
+            for (id, address) in moved.iter().filter(|(id, _)| **id != own) {
+                let Some(peer) = known.iter().find(|peer| peer.id == *id) else { continue };
                 let text = match introduce(member, peer, address).await? {
                     Ok(()) => format!("now knows the new address of {}: {address}", peer.name),
                     Err(said) => format!("refuses the new address of {}: {said}", peer.name),

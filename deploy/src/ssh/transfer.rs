@@ -3,7 +3,7 @@
 
 use std::io;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use openssh::Stdio;
 use ring::digest::{Context, SHA256};
@@ -21,7 +21,7 @@ const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 /// Time limit until the host sends the first line of a download. Before that, the host reads and
 /// checks the whole file.
 const PREPARED_WITHIN: Duration = Duration::from_secs(3600);
-const STALLED_AFTER: Duration = Duration::from_secs(60);
+const STALLED_AFTER: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 60_000 });
 /// Time limit for the script of a download on the host. It can be long, because it only ends
 /// scripts that still run after the connection was lost.
 const DOWNLOADED_WITHIN: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -119,7 +119,10 @@ impl Session {
             }
             _ => {}
         }
-        let said = errors.await.ok().and_then(Result::ok).unwrap_or_default();
+        let said = match timeout(STALLED_AFTER, errors).await {
+            Ok(Ok(Ok(said))) => said,
+            _ => String::new(),
+        };
         let own = marks.split(&said).map(|(own, _)| own.trim());
         match (result, own) {
             (Some((_, status)), _) => Err(self
@@ -152,13 +155,21 @@ impl Session {
     ) -> Result<String> {
         let mut context = Context::new(&SHA256);
         let mut buffer = vec![0; CHUNK_BYTES];
-        let mut received = 0;
+        // `waited` leaves out the time for `out`, which may be a slow pipe.
+        let (mut received, mut waited) = (0, Duration::ZERO);
         let cannot_write = |error| {
             Error::usage(format!("cannot write the received data ({doing})")).because(error)
         };
         while received < length {
             let wanted = usize::try_from(length - received).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
+            if waited > STALLED_AFTER + Duration::from_secs(received / BYTES_PER_SECOND_MIN) {
+                let cause =
+                    format!("the host sends less than {BYTES_PER_SECOND_MIN} bytes a second");
+                return Err(self.error(Kind::Ssh, doing).because(cause));
+            }
+            let began = Instant::now();
             let read = timeout(STALLED_AFTER, from.read(&mut buffer[..wanted])).await;
+            waited += began.elapsed();
             let count = read
                 .map_err(|_| self.stalled(doing, STALLED_AFTER))?
                 .map_err(|error| self.lost(doing, &error))?;
@@ -276,6 +287,25 @@ mod tests {
         for sent in [0, 40, 100] {
             let error = download_part(sent, false).await;
             assert_eq!(error.kind, Kind::Ssh, "{sent}: {error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn host_cannot_make_a_download_endless() {
+        for is_dripping in [true, false] {
+            let marks = Marks::new();
+            let (mut host, stdout) = tokio::io::duplex(1 << 10);
+            let (_stays_open, stderr) = tokio::io::duplex(1);
+            let head = format!("{}\n{{\"bytes\":1000000}}\n", marks.begin());
+            tokio::spawn(async move {
+                host.write_all(head.as_bytes()).await.unwrap();
+                while is_dripping && host.write_all(b"x").await.is_ok() {
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+            });
+            let (session, mut out) = (Session::unconnected(), Vec::new());
+            let received = session.receive("copy", &marks, stdout, stderr, &mut out, &|_, _| {});
+            timeout(Duration::from_secs(10), received).await.expect("it never ends").unwrap_err();
         }
     }
 }
