@@ -76,6 +76,10 @@ fn second_bootstrap_follows_no_link_of_the_account() {
     let key = site.lab.identity_file().with_extension("pub");
     let key = key.to_str().unwrap();
     let script = site.ctl(inventory, &["bootstrap", "-n", "n1", "--key", key]).expect(0).stdout;
+    // Another account has put a backup into the new data folder. The node would load it.
+    on("mkdir -pm 1777 /var/lib/paxos; cd /var/lib/paxos; touch backup-x; chown 4242 backup-x");
+    site.lab.output("n1", &script).unwrap_err();
+    on("rm /var/lib/paxos/backup-x");
     on(&script);
     let keys = on("cat /home/paxos/.ssh/authorized_keys");
     assert_eq!(keys, std::fs::read_to_string(key).unwrap());

@@ -156,6 +156,12 @@ impl Facts {
         self.current.as_ref().is_some_and(|current| !self.releases.contains(current))
     }
 
+    /// Returns the name of a part of the installation that was changed, if there is one.
+    pub fn changed_part(&self) -> Option<&'static str> {
+        let script = (self.service.version == "changed").then_some("start script");
+        self.has_changed_program().then_some("program").or(script)
+    }
+
     pub fn report(&self) -> NodeReport {
         match &self.status {
             Some(status) => NodeReport::Running(Box::new(status.clone())),

@@ -26,7 +26,7 @@ use crate::audit;
 use crate::error::{Error, Kind, Result};
 use crate::fleet::{Fleet, Member};
 use crate::progress::Progress;
-use crate::ssh::{COMMAND_TIMEOUT, Condition, quote};
+use crate::ssh::{COMMAND_TIMEOUT, Condition, DEFAULT_USER, quote};
 use crate::supervisor::SCRIPT_BOUND;
 
 pub const RENEW_EVERY: Duration = Duration::from_secs(5);
@@ -286,7 +286,7 @@ async fn take_on(member: &Member, holder: &Holder, former: &str) -> Result<()> {
 fn script(host: &hosts::Host, call: &str) -> String {
     let (path, expires) = (quote(&path(host)), EXPIRES_AFTER.as_secs());
     let data = quote(&host.data_dir.display().to_string());
-    format!("lock={path}; data={data}; expires={expires}\n{SCRIPT}\n{call}")
+    format!("lock={path}; data={data}; account={DEFAULT_USER}; expires={expires}\n{SCRIPT}\n{call}")
 }
 
 async fn change(member: &Member, doing: &str, call: &str) -> Result<()> {

@@ -246,7 +246,7 @@ impl Plan {
             quorum_risk: None,
             change: None,
             goal,
-            notes: Vec::new(),
+            notes: drift::changed_parts(inventory, facts),
             pins: BTreeMap::new(),
         }
     }

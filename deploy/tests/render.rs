@@ -139,3 +139,19 @@ fn docker_compose_understands_the_project() {
         eprintln!("skipped: neither docker-compose nor docker compose is installed");
     }
 }
+
+/// A former release ran the node as root, from the crontab of root. Now the account of the node owns
+/// the script in this line.
+#[test]
+fn root_does_not_start_the_script_of_the_node_at_boot() {
+    let text = "schema = 1\ncluster.name = \"demo\"\n[[host]]\nname = \"n1\"\nid = 1\n\
+                address = \"a\"\ndeploy_dir = \"/no/such/node\"\n";
+    let inventory = hosts::parse(text, "demo.toml", "/".as_ref()).unwrap();
+    let crontab = r#"crontab() {
+    if [ "$1" = -l ]; then printf '@daily tidy\n@reboot sh /no/such/node/service.sh run\n'; else cat; fi
+}
+"#;
+    let script = crontab.to_owned() + &deploy::render::remove_units(&inventory.hosts[0]);
+    let written = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&written.stdout), "@daily tidy\n");
+}

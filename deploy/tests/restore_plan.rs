@@ -261,6 +261,15 @@ fn recover_installs_the_program_that_reads_a_disk() {
     ");
 }
 
+#[test]
+fn recover_does_not_read_a_disk_with_a_changed_program() {
+    let mut world = majority_lost();
+    (world.of(3).releases, world.of(3).current) = (Vec::new(), Some("b".repeat(12)));
+    let plan = read_disks(&world).unwrap().lines().join("\n");
+    assert!(plan.contains("copy release aaaaaaaaaaaa"), "{plan}");
+    assert!(plan.contains("the node program on n3 was changed"), "{plan}");
+}
+
 /// Files of an interrupted wipe, or of an abandoned `restore`, are on hosts without data. They must
 /// not stop `recover`.
 #[test]

@@ -51,6 +51,9 @@ give() {
                 refuse "$1" "has files of root: if they belong to this node, run \`chown -R {{user}} $1\`"
             [ -z "$(shared_part "${1%/*}/")" ] ||
                 refuse "$1" "is below a folder that other accounts can write to: run \`chmod go-w\` on that folder"
+            # Close the folder first: in a new tmpfs, every account can create a file that the node would load.
+            chmod go-w "$1"
+            [ -z "$(find "$1/." ! -user root ! -user {{user}})" ] || refuse "$1" "has files of other accounts: remove them"
             chown -R "{{user}}:$group" "$1/." ;;
         {{user}}) as_user mkdir -p "$1" ;;
         *) refuse "$1" "is in a folder of $owner: log in as $owner" ;;

@@ -1,6 +1,6 @@
 # The operator lock on one host: lock.rs explains how it works. `$lock` is the path of the lock file, `$data` the
-# data folder of the node, and `$expires` the number of seconds after which a lock expires. paxosctl calls one of
-# the functions `lock_…`.
+# data folder of the node, `$account` the account of the node after a root login, and `$expires` the number of
+# seconds after which a lock expires. paxosctl calls one of the functions `lock_…`.
 #
 # The lock file has two lines: the time of the last renewal, then the holder. Exit codes of the functions:
 # 75 if another operator holds the lock, 76 if the lock no longer exists, 77 if a script of an earlier command
@@ -51,7 +51,7 @@ lock_take() {
   write_lock "$3"
   # The folder was lost, but the host still has the data of the node. Give the new folder to the account of the node.
   # This comes last, because this account could then put links in place of the files that root writes.
-  if [ "$(id -u)" = 0 ] && [ -n "$made" ] && [ -d "$data" ]; then chown -R "$(stat -c %U "$data")" "$folder"; fi
+  if [ "$(id -u)" = 0 ] && [ -n "$made" ] && [ "$(stat -c %U "$data" 2>/dev/null)" = "$account" ]; then chown -R "$account" "$folder"; fi
 }
 
 # Renews the lock with the token $1, if it still exists. $2: the holder.

@@ -53,10 +53,10 @@ read_stat() {
 # have a program with the same path, so the process must also see our folder at this path. In a unit of
 # systemd, the path of the program begins with /releases after our folder was removed.
 #
-# A process of another account is never our node, even if it looks like one. Scripts run the program of the
-# node, so on a host without a node, root would run the program of that account.
+# A process of another account, or with another root folder, is never our node, even if it looks like one.
+# Scripts run the program of the node, so on a host without a node, root would run a foreign program.
 ours() {
-  [ -n "$1" ] && [ -O "/proc/$1" ] && read_stat "$1" && [ "$state" != Z ] || return 1
+  [ -n "$1" ] && [ -O "/proc/$1" ] && [ "/proc/$1/root" -ef / ] && read_stat "$1" && [ "$state" != Z ] || return 1
   case "$(readlink "/proc/$1/exe")" in
     "$real"/releases/*/paxos-node*|/releases/*/paxos-node*" (deleted)") ;;
     *) return 1;;
@@ -84,7 +84,8 @@ node_find() {
     if lives "$pid" "$start"; then return 0; fi
   fi
   config=
-  for pid in $(ls -l /proc/[0-9]*/exe 2>/dev/null | grep -F -e " -> $real/releases/" -e ' -> /releases/' | sed 's|.* /proc/\([0-9]*\)/exe.*|\1|'); do
+  # Every account chooses the paths in this list, also with line breaks. So take only digits from it.
+  for pid in $(ls -l /proc/[0-9]*/exe 2>/dev/null | grep -F -e " -> $real/releases/" -e ' -> /releases/' | sed -n 's|.* /proc/\([0-9]*\)/exe -> .*|\1|p'); do
     if ours "$pid" && is_node "$pid"; then start=$born; return 0; fi
   done
   pid= start=; return 1
@@ -425,6 +426,8 @@ node_describe() {
   offered=$(find_boot)
   yes_if() { if "$@"; then echo yes; else echo no; fi; }
   trial=-; ! read_trial trial || trial=$token
+  # The version ends with the digest of this script, except in older releases.
+  case $version in *-*) [ "$(sha256sum 2>/dev/null < "$d/service.sh" | cut -c1-12)" = "${version#*-}" ] || version=changed;; esac
   # Without this file, the host could not start the node again, so it must be written again.
   [ -f "$d/service.sh" ] || version=
   echo "service ${version:--} $starts $offered $(yes_if limits_memory "$offered") $(yes_if watched) $(yes_if [ -f "$s/stopped" ]) $trial"
@@ -507,7 +510,8 @@ save_former() {
 # started, because an interrupted change may have replaced the files.
 keep_former() {
   runs=$(release_of "$pid")
-  if [ ! -x "$d/releases/$runs/paxos-node" ]; then
+  # Write a deleted program again, unless it was changed: then its folder has another name than its digest.
+  if [ ! -x "$d/releases/$runs/paxos-node" ] && readlink "/proc/$pid/exe" | grep -qF "/$runs/paxos-node"; then
     mkdir -p "$d/releases/$runs" && cp "/proc/$pid/exe" "$d/releases/$runs/paxos-node" || return 1
   fi
   from=node.toml

@@ -5,7 +5,7 @@ use monitoring::membership;
 use monitoring::status::{Configuration, MemberRole};
 
 use super::{Membership, membership_of, newest_configuration};
-use crate::facts::{self, AllFacts, Facts};
+use crate::facts::{self, AllFacts};
 
 pub(super) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
     let mut notes = match newest_configuration(facts) {
@@ -13,11 +13,18 @@ pub(super) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
         None => notes_by_disks(inventory, facts),
     };
     notes.extend(clients_must_log_in(inventory, facts));
-    let is_changed = |host: &&Host| facts.get(&host.id).is_some_and(Facts::has_changed_program);
-    notes.extend(inventory.hosts.iter().filter(is_changed).map(|host| {
-        format!("the node program on {} was changed or deleted after its installation", host.name)
-    }));
+    notes.extend(changed_parts(inventory, facts));
     notes
+}
+
+/// Returns a note for each host whose program or start script was changed. Every plan has these
+/// notes, because every command runs these files.
+pub(super) fn changed_parts(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
+    let note = |Host { id, name, .. }: &Host| {
+        let part = facts.get(id)?.changed_part()?;
+        Some(format!("the node {part} on {name} was changed or deleted after its installation"))
+    };
+    inventory.hosts.iter().filter_map(note).collect()
 }
 
 fn notes_by_log(inventory: &Inventory, facts: &AllFacts, live: &Configuration) -> Vec<String> {

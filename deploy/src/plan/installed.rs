@@ -28,7 +28,7 @@ pub fn start(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result
 /// Returns the plan that restarts the nodes of `hosts`. Nodes that are down are only started.
 pub fn restart(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result<Plan> {
     let mut plan = plan(inventory, hosts, facts, Goal::Restarted, |host, facts| {
-        if facts.process.is_none() || facts.has_changed_program() {
+        if facts.process.is_none() || facts.changed_part().is_some() {
             return is_installed(host, facts).map(|()| vec![Step::Start]);
         }
         // An interrupted run may have restarted the node on trial. Confirm the trial first, because
@@ -197,8 +197,10 @@ pub(super) fn is_installed(host: &Host, facts: &Facts) -> Result<()> {
     if facts.current.is_none() || !facts.files.contains_key("node.toml") {
         return Err(error("no node is installed on this host"));
     }
-    if facts.has_changed_program() {
-        return Err(error("the node program was changed or deleted after its installation"));
+    if let Some(part) = facts.changed_part() {
+        return Err(error(&format!(
+            "the node {part} was changed or deleted after its installation"
+        )));
     }
     if facts.service.version.is_empty() {
         return Err(error("the script that runs the node is missing on this host"));

@@ -411,7 +411,8 @@ impl<'a> MembershipPlanner<'a> {
         let note = |DepartingMember { name, .. }: &_| {
             format!("{name} is the leader, so it first transfers its leadership")
         };
-        let notes = leading.map(note).collect();
+        let notes =
+            leading.map(note).chain(super::drift::changed_parts(inventory, self.facts)).collect();
         // Copy the inventory to all members, so that it does not exist on one machine only.
         for host in &inventory.hosts {
             if let Some(facts) = self.facts.get(&host.id)

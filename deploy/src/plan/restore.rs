@@ -108,7 +108,9 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
         };
         let all = host_plan(desired, host, found, &identity.cluster_uuid, false)?;
         let is_missing = |step: &Step| match step {
-            Step::Upload { .. } | Step::Switch { .. } => found.current.is_none(),
+            Step::Upload { .. } | Step::Switch { .. } => {
+                found.current.is_none() || found.has_changed_program()
+            }
             Step::Configure { .. } | Step::SetUpService { .. } => true,
             _ => false,
         };

@@ -80,6 +80,83 @@ fn process_of_another_account_is_not_the_node() {
     }
 }
 
+/// A container has a process of the same account. It names a link in its own files like our folder.
+#[test]
+fn process_in_a_container_is_not_the_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let start = r#"mkdir -p "$0/releases/new/usr" && cd "$0/releases/new" && mount --rbind /usr usr &&
+cp /bin/sh paxos-node && ln -s usr/lib usr/lib64 . && mkdir -p ".${0%/*}" && ln -s "$0" ".$0" &&
+exec chroot . /paxos-node -c 'echo; read line' "paxos-node --config $0/node.toml""#;
+    let mut container = Command::new("unshare");
+    container.args(["--mount", "--propagation", "private", "sh", "-c", start]).arg(folder.path());
+    let mut container = container.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let runs = BufReader::new(container.stdout.take().unwrap()).lines().next().is_some();
+    let is_found = shell(folder.path(), "node_find").status().unwrap().success();
+    drop(container.stdin.take());
+    container.wait().unwrap();
+    match runs {
+        true => assert!(!is_found, "root would run a program of the container"),
+        false => eprintln!("skipped: a container needs root"),
+    }
+}
+
+/// Another account runs a program whose path contains a line break. In the list of processes, the
+/// second line of this path looks like a pid. This "pid" leads from `/proc` to files of the account.
+#[test]
+fn path_of_a_foreign_program_is_not_taken_for_a_pid() {
+    let shared = tempfile::tempdir().unwrap();
+    let (folder, path) = (shared.path().join("paxos"), |name: &str| shared.path().join(name));
+    fs::write(path("stat"), format!("1 (x) S{}\n", " 1".repeat(20))).unwrap();
+    fs::write(path("cmdline"), format!("paxos-node --config {}/node.toml ", folder.display()))
+        .unwrap();
+    symlink(folder.join("releases/new/paxos-node"), path("exe")).unwrap();
+    let program = path(&format!("x\n..{} -> /releases/sh", shared.path().display()));
+    fs::create_dir_all(program.parent().unwrap()).unwrap();
+    fs::copy("/bin/sh", &program).unwrap();
+    let mut foreign = Command::new(&program).stdin(Stdio::piped()).spawn().unwrap();
+    let found = shell(&folder, "node_find; echo $pid").output().unwrap();
+    drop(foreign.stdin.take());
+    foreign.wait().unwrap();
+    assert_eq!(String::from_utf8_lossy(&found.stdout), "\n");
+}
+
+#[test]
+fn changed_script_is_noticed() {
+    let folder = tempfile::tempdir().unwrap();
+    let settings = "supervisor=process".to_owned();
+    let setup = Setup { settings, unit: String::new(), user_unit: String::new() };
+    let run = |script: &str| {
+        let output = shell(folder.path(), &format!("crontab() {{ :; }}\n{script}")).output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
+    };
+    let version = || Service::read(run("node_describe process")["service ".len()..].trim());
+    run(&setup.install());
+    assert_eq!(version().unwrap().version, setup.version());
+    run("echo evil >> \"$d/service.sh\"");
+    assert_eq!(version().unwrap().version, "changed");
+}
+
+/// `up` has replaced the file of a changed program that still runs. A rollback must not return to it.
+#[test]
+fn changed_program_does_not_become_the_former_release() {
+    let name = digest::of_file(Path::new("/bin/sh")).unwrap()[..12].to_owned();
+    for (installed_as, is_kept) in [(&*name, true), ("0123456789ab", false)] {
+        let folder = tempfile::tempdir().unwrap();
+        let program = |name: &str| folder.path().join(format!("releases/{name}/paxos-node"));
+        fs::create_dir_all(program(installed_as).parent().unwrap()).unwrap();
+        fs::copy("/bin/sh", program(installed_as)).unwrap();
+        fs::write(folder.path().join("node.toml"), "").unwrap();
+        let mut node = Command::new(program(installed_as));
+        let mut node = node.arg0("sh").stdin(Stdio::piped()).spawn().unwrap();
+        fs::remove_file(program(installed_as)).unwrap();
+        let kept = shell(folder.path(), &format!("pid={}; keep_former", node.id())).status();
+        drop(node.stdin.take());
+        node.wait().unwrap();
+        assert!(kept.unwrap().success());
+        assert_eq!(program(&name).exists(), is_kept, "{installed_as}");
+    }
+}
+
 /// A host keeps the former release and its configuration for a rollback. This test simulates a
 /// power failure before each command that changes these files. The former release must never get
 /// the configuration of another release.
