@@ -153,20 +153,37 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
             .because("an attacker who controls this host would control all other hosts")
             .hint("save it with `paxosctl init --from HOST HOST > mine.toml`, and read the file"));
     }
-    let loaded = hosts::load(path);
-    if context.global.source == Source::Default && loaded.is_ok() {
+    if context.global.source == Source::Default {
         check_default_inventory(context)?;
     }
-    let inventory = loaded.map_err(|problems| {
+    let inventory = hosts::load(path).map_err(|problems| {
         context.ui.say_lines(problems.to_string());
         let errors = counted(problems.errors().count(), "error");
         Error::usage(format!("the inventory {} has {errors}", path.display()))
     })?;
+    if path == Path::new("-") {
+        check_current_folder(&inventory)?;
+    }
     for host in &inventory.hosts {
         foreign_files::create_if_shared(&host.ssh.known_hosts);
     }
     inventory.local_files().try_for_each(foreign_files::refuse_planted_input)?;
     Ok(inventory)
+}
+
+/// Returns an error if an inventory from stdin uses files in the current folder, such as `known_hosts`,
+/// and another account can write there. The user has not named this folder.
+fn check_current_folder(inventory: &Inventory) -> Result<()> {
+    let here = std::env::current_dir().map_err(internal("find the current folder"))?;
+    let Some(file) = inventory.local_files().find(|file| file.starts_with(&here)) else {
+        return Ok(());
+    };
+    match foreign_files::writable_by_others(&here).map_err(file_error("check", &here))? {
+        None => Ok(()),
+        Some(part) => Err(Error::usage(format!("cannot use {}", file.display()))
+            .because(format!("another account can write to {}", part.display()))
+            .hint("run the command in a folder of your own")),
+    }
 }
 
 /// Shows the path of the inventory in the current folder. Returns an error if another account could

@@ -20,6 +20,8 @@ use std::time::{Duration, Instant};
 
 use clap::FromArgMatches;
 use clap::parser::ValueSource;
+use rustix::fs::Mode;
+use rustix::process::umask;
 
 use cli::Source;
 use commands::{Cli, CtrlC, DryRun, Job, Verb};
@@ -32,6 +34,9 @@ use ui::Interrupt;
 const LAST_STEP_WITHIN: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
+    // Other accounts must not write to new files, because many of them choose programs or host keys.
+    let others_write = Mode::WGRP | Mode::WOTH;
+    umask(umask(others_write) | others_write);
     let parsed = help::command()
         .try_get_matches()
         .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));

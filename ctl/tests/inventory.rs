@@ -228,6 +228,16 @@ fn files_of_other_accounts_around_the_current_folder_are_not_used() {
     std::fs::set_permissions(root.join("hosts"), std::fs::Permissions::from_mode(0o777)).unwrap();
     run(".", &add).expect(2).says("another account can write").says(&format!("-i {shown}"));
     run(".", &[&["-i", &*shown], &add[..]].concat()).expect(0);
+    // The file is checked before it is read, because it may be a link to /dev/zero.
+    let text = std::fs::read(&inventory).unwrap();
+    std::fs::write(&inventory, "planted").unwrap();
+    run(".", &add).expect(2).says("another account can write").never_says("planted");
+    std::fs::write(&inventory, text).unwrap();
+    // For an inventory from stdin, the file known_hosts is in the current folder.
+    let mut piped = Command::new(&paxosctl);
+    piped.args(["-i", "-", "bootstrap", "-n", "n1"]).current_dir(root.join("hosts/inventories"));
+    let piped = piped.stdin(std::fs::File::open(&inventory).unwrap()).output().unwrap();
+    Said::of(piped).expect(2).says("another account can write");
 
     // A folder in place of the default inventory must not count as a cluster of `paxosctl run`.
     let folder = root.join("work/hosts/inventories/default.toml");
@@ -241,6 +251,23 @@ fn files_of_other_accounts_around_the_current_folder_are_not_used() {
         let said = run(".", &[command, &["-i", &*shown, "up", "--dir", &dir]].concat()).expect(2);
         said.says("another account can write").says("--dir");
     }
+    run(".", &["dev", "lab", "down", "--name", "none", "--dir", &dir]).expect(2);
+
+    // After a reboot, every account can create a program at this path in /tmp.
+    let schedule = |folder| run(".", &["-i", &shown, "backup", "--schedule", "03:00", folder]);
+    schedule("work").expect(0).says("install `paxosctl` in another folder");
+    schedule("work;id").expect(2).says("special character");
+}
+
+#[test]
+fn other_accounts_cannot_write_to_new_files_with_any_umask() {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("mine.toml"), paxosctl(&["init", "127.0.0.1:1"]).stdout)
+        .unwrap();
+    let script = "umask 0; \"$0\" -i mine.toml monitor render && find .monitor -perm /022";
+    let mut shell = Command::new("sh");
+    shell.args(["-c", script, paxosctl_binary()]).current_dir(&folder);
+    assert_eq!(Said::of(shell.output().unwrap()).expect(0).stdout, "");
 }
 
 /// The current folder is shared like /tmp, and another account was there first.

@@ -116,14 +116,10 @@ impl Cluster {
         assert_eq!(self.releases(), old);
         self.ctl(&["rollback"]).expect(7).says("no former release");
         // The inventory still names the new release, so the next `up` would install it again. To
-        // prevent this, the output of `rollback` shows a command that copies the old release from a
-        // host, and a line for the inventory. Run this command and change the inventory.
+        // prevent this, the operator needs the old program, but must not get it from a host.
         self.ctl(&["up", "--dry-run"]).expect(0).says("3 nodes to restart");
-        let (_, after) = said.stderr.split_once("copy it from a host:\n").unwrap();
-        let mut lines = after.lines();
-        let copy = Command::new("sh").args(["-c", lines.next().unwrap()]).status().unwrap();
-        assert!(copy.success(), "{after}");
-        self.edit("binary = \"paxos-node\"", lines.nth(1).unwrap());
+        said.says("your own file of this release").never_says("ssh ");
+        self.releases.build("");
         self.ctl(&["up"]).expect(0).says("0 nodes to restart");
     }
 

@@ -17,7 +17,7 @@ pub fn writable_by_others(path: &Path) -> io::Result<Option<PathBuf>> {
     let program = std::env::current_exe()?;
     let target = fs::canonicalize(path)?;
     // Other accounts can create files in a sticky folder, so it may only be on the way.
-    if fs::metadata(&target)?.mode() & 0o002 != 0 {
+    if is_shared(&target) {
         return Ok(Some(target));
     }
     for part in parts_on_the_way(path) {
@@ -101,8 +101,11 @@ fn parts_on_the_way(path: &Path) -> Vec<PathBuf> {
     parts
 }
 
-fn is_shared(folder: &Path) -> bool {
-    fs::metadata(folder).is_ok_and(|folder| folder.mode() & 0o002 != 0)
+/// Returns true if all accounts can create files in this folder. Also returns true for a sticky folder
+/// of a group, because there the members do not trust each other.
+pub fn is_shared(folder: &Path) -> bool {
+    let of_group = STICKY | 0o020;
+    fs::metadata(folder).is_ok_and(|it| it.mode() & 0o002 != 0 || it.mode() & of_group == of_group)
 }
 
 fn is_missing_in_shared_folder(path: &Path) -> bool {
@@ -234,5 +237,14 @@ mod tests {
         let groups = "ann:x:1000:\nusers:x:100:\nteam:x:50:ann\nall:x:51:ann,bob\n";
         let is_private = |gid| is_private_in(accounts, groups, gid, 1000);
         assert_eq!([1000, 50, 51, 100, 7].map(is_private), [true, true, false, false, false]);
+    }
+
+    #[test]
+    fn sticky_folder_of_a_group_is_shared() {
+        let folder = tempfile::tempdir().unwrap();
+        let mode = std::os::unix::fs::PermissionsExt::from_mode(0o1770);
+        fs::set_permissions(&folder, mode).unwrap();
+        refuse_planted_input(&folder.path().join("known_hosts")).unwrap_err();
+        assert!(writable_by_others(folder.path()).unwrap().is_some());
     }
 }

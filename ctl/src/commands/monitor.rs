@@ -161,12 +161,10 @@ pub(super) async fn follow_members(inventory: &Inventory, fleet: &Fleet, context
     let Some(members) = now.configuration() else { return };
     let targets = targets(inventory, Some(members));
     let file = monitor::targets_file(&inventory.cluster.name, &targets);
-    let is_outdated = |folder: &&PathBuf| {
-        std::fs::read_to_string(folder.join(&file.path)).is_ok_and(|current| current != file.text)
-    };
-    for folder in folders.iter().filter(is_outdated) {
+    for folder in folders.iter().filter(|folder| folder.join(&path).exists()) {
         match replace_targets(folder, &file) {
-            Ok(()) => {
+            Ok(false) => {}
+            Ok(true) => {
                 let names: Vec<&str> = targets.iter().map(|target| target.node.as_str()).collect();
                 context.ui.say(format!("Prometheus now monitors {}", names.join(", ")));
             }
@@ -180,10 +178,13 @@ pub(super) async fn follow_members(inventory: &Inventory, fleet: &Fleet, context
 }
 
 /// Replaces a list of nodes, unless another account can write to its folder. Any account can start a
-/// program whose command line names a folder with links to our files.
-fn replace_targets(folder: &Path, file: &monitor::File) -> io::Result<()> {
-    match foreign_files::writable_by_others(&folder.join(&file.path))? {
-        None => monitor::write(folder, std::slice::from_ref(file)),
+/// program whose command line names a folder with links to our files. Returns false if the list was
+/// up to date.
+fn replace_targets(folder: &Path, file: &monitor::File) -> io::Result<bool> {
+    let path = folder.join(&file.path);
+    match foreign_files::writable_by_others(&path)? {
+        None if std::fs::read_to_string(&path)? == file.text => Ok(false),
+        None => monitor::write(folder, std::slice::from_ref(file)).map(|()| true),
         Some(part) => {
             let cause = format!("another account can write to {}", part.display());
             Err(io::Error::other(cause))
@@ -316,7 +317,8 @@ mod tests {
 
         fs::remove_file(list.with_extension("part")).unwrap();
         fs::set_permissions(&folder, fs::Permissions::from_mode(0o755)).unwrap();
-        replace_targets(folder.path(), &file).unwrap();
+        assert!(replace_targets(folder.path(), &file).unwrap());
+        assert!(!replace_targets(folder.path(), &file).unwrap());
         assert_eq!(fs::read_to_string(&list).unwrap(), file.text);
     }
 }

@@ -6,11 +6,9 @@ mod local;
 use std::time::Duration;
 
 use deploy::facts::AllFacts;
-use deploy::fleet::Fleet;
 use deploy::plan::{self, Plan, Step};
 use deploy::procedures;
 use deploy::run::Run;
-use deploy::ssh::{quote, quote_path};
 use hosts::{Host, Inventory};
 
 use crate::apply::{Change, LockWait, apply, restart_question};
@@ -65,7 +63,7 @@ pub async fn run(verb: &'static str, args: Options, context: &Context) -> Result
     let applied = apply(context, &inventory, &fleet, &args.lock, &command, &installed).await?;
     skipped.extend(common::of_selected(&installed.selected, applied.errors.clone()));
     if applied.report(context, verb, common::skipped_json(&skipped)) {
-        installed.say_what_is_next(&applied.plan, &fleet, context);
+        installed.say_what_is_next(&applied.plan, context);
     }
     common::except_on(skipped)
 }
@@ -101,7 +99,7 @@ impl Change for Installed<'_> {
 }
 
 impl Installed<'_> {
-    fn say_what_is_next(&self, plan: &Plan, fleet: &Fleet, context: &Context) {
+    fn say_what_is_next(&self, plan: &Plan, context: &Context) {
         // The undo command names the started nodes. `stop --all` would also stop the nodes
         // that were running before.
         let started = plan.hosts.iter().filter(|host| host.steps.contains(&Step::Start));
@@ -113,11 +111,11 @@ impl Installed<'_> {
         });
         let returned = plan.hosts.iter().find_map(|host| {
             host.steps.iter().find_map(|step| match step {
-                Step::GoBack { from, to } => Some((fleet.member(host.id)?, from, to)),
+                Step::GoBack { from, to } => Some((from, to)),
                 _ => None,
             })
         });
-        let Some((member, from, to)) = returned else { return };
+        let Some((from, to)) = returned else { return };
         if from == to {
             context.ui.hint(
                 "the next `paxosctl up` replaces the restored configuration with the one in the \
@@ -125,36 +123,11 @@ impl Installed<'_> {
             );
             return;
         }
-        // A path in the key `binary` is relative to the folder of the inventory, so copy the
-        // program there.
-        let inventory = &context.global.inventory;
-        let file = format!("paxos-node-{to}");
-        let is_remote = inventory.starts_with("ssh:");
-        let target = if is_remote { (&file).into() } else { inventory.with_file_name(&file) };
+        // Never suggest a copy from a host: this machine and all other hosts would run it.
         context.ui.hint(format!(
             "the next `paxosctl up` replaces the restored release {to} with the release of the \
-             inventory. To keep release {to}, copy it from a host:\n{} {}\nand write this line under [cluster] in the inventory:\n\
-             binary = \"{file}\"",
-            read_release(&member.host, to),
-            quote_path(&target),
+             inventory. To keep release {to}, use the `paxosctl` that has installed it, or set \
+             `binary` under [cluster] in the inventory to your own file of this release"
         ));
     }
-}
-
-/// Returns a shell command that copies the program of a release from a host. The command ends with
-/// `>`, and the caller appends the output file. It uses `cat`, because some hosts have no `scp`.
-fn read_release(host: &Host, release: &str) -> String {
-    let ssh = &host.ssh;
-    let known_hosts = ssh.known_hosts.is_file().then(|| ssh.known_hosts.display().to_string());
-    let options = [
-        ("-o", known_hosts.map(|file| format!("UserKnownHostsFile={file}"))),
-        ("-i", ssh.identity_file.as_ref().map(|file| file.display().to_string())),
-        ("-p", ssh.port.map(|port| port.to_string())),
-        ("-J", (!ssh.jump.is_empty()).then(|| ssh.jump.join(","))),
-        ("-l", ssh.user.clone()),
-    ];
-    let options = options.into_iter().filter_map(|(name, value)| Some((name, quote(&value?))));
-    let options: String = options.map(|(name, value)| format!("{name} {value} ")).collect();
-    let program = host.releases_dir().join(release).join("paxos-node").display().to_string();
-    format!("ssh {options}{} cat {} >", quote(&host.address), quote(&program))
 }

@@ -54,7 +54,9 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
             show_up(&lab, context)?;
         }
         Action::Down { place } => {
-            deploy::foreign_files::refuse_planted(&place.dir.join(&place.name))?;
+            if place.dir.exists() {
+                deploy::foreign_files::make_own_folder(&place.dir)?;
+            }
             let name = place.name.clone();
             let removed = blocking(move || Lab::down(&place.dir, &place.name)).await?;
             if context.print_json(json!({ "removed": removed })) {

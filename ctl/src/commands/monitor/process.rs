@@ -100,7 +100,8 @@ pub(super) fn find_program(programs: &[&str]) -> Option<PathBuf> {
     let mut files = programs
         .iter()
         .flat_map(|program| std::env::split_paths(&path).map(move |folder| folder.join(program)));
-    files.find(|file| file.is_file())
+    // An empty or relative entry of PATH would mean the current folder, which may be shared.
+    files.find(|file| file.is_absolute() && file.is_file())
 }
 
 pub(super) fn log_file(dir: &Path, name: &str) -> PathBuf {
