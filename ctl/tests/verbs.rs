@@ -120,7 +120,7 @@ impl Cluster {
         self.ctl(&["up", "--dry-run"]).expect(0).says("3 nodes to restart");
         said.says("your own file of this release").never_says("ssh ");
         self.releases.build("");
-        self.ctl(&["up"]).expect(0).says("0 nodes to restart");
+        self.ctl(&["up"]).expect(0).says("No changes");
     }
 
     fn a_stopped_node_starts_without_a_local_build(&self) {

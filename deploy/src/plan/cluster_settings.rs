@@ -77,7 +77,8 @@ pub fn change(
         quorum: Quorum::Keep,
         change: Some(change),
         hosts: vec![host],
-        notes: notes(settings, leader),
+        notes: [notes(settings, leader), super::drift::changed_parts(desired.inventory, facts)]
+            .concat(),
         ..Plan::new(desired.inventory, facts, Goal::Inventory)
     })
 }
