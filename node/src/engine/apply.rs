@@ -202,7 +202,7 @@ impl Engine {
         }
         if has_new_leader {
             self.restart_reads();
-            self.own.progress_us = now.mono_us;
+            self.own.restart_waiting_time(now);
         }
         let mut batches = SmallVec::new();
         for batch in entry.batches() {

@@ -119,7 +119,7 @@ impl Engine {
         }
         if paused_us >= LONG_PAUSE_US {
             // The answers to this node's batches may have arrived during the pause.
-            self.own.progress_us = now.mono_us;
+            self.own.restart_waiting_time(now);
         }
         let was_long = rule!(LongPauseStopsLogTime, paused_us >= LONG_PAUSE_US);
         if let Some(clock) = self.log_time.clock.filter(|_| was_long) {

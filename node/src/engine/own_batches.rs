@@ -84,7 +84,7 @@ pub(super) struct OwnBatches {
     doublings: u32,
     /// The beginning of the waiting time: when a batch was last executed, when a new leader began,
     /// or when no client waited.
-    pub(super) progress_us: u64,
+    progress_us: u64,
 }
 
 impl OwnBatches {
@@ -149,6 +149,10 @@ impl OwnBatches {
 
     fn sent_bytes(&self) -> u64 {
         self.sent.iter().map(|sent| sent.batch.len_bytes() as u64).sum()
+    }
+
+    pub(super) fn restart_waiting_time(&mut self, now: Now) {
+        self.progress_us = now.mono_us;
     }
 
     /// Call this function when a connection to `peer` has opened, because earlier messages may be
