@@ -17,8 +17,8 @@
 mod expires;
 pub mod glob;
 mod hash_slot;
+mod key_hash_slot;
 mod key_versions;
-mod keyslot;
 mod keyspace;
 mod limits;
 mod once_sessions;
@@ -32,7 +32,7 @@ mod sparse_array;
 mod write;
 
 pub(crate) use expires::ExpiresAt;
-pub use keyslot::{HASH_SLOTS, hash_slot};
+pub use key_hash_slot::{HASH_SLOTS, hash_slot};
 pub use keyspace::hash_in_table;
 #[cfg(test)]
 pub use keyspace::key_with_equal_hash;
@@ -178,7 +178,8 @@ impl Store {
     /// to compare it with many others.
     pub fn is_crowded(&self, key: &[u8]) -> bool {
         let hash = keyspace::KeyHash::of(key);
-        self.keyspace.slots.all[hash.slot()].is_crowded(hash) && self.keyspace.find(key).is_none()
+        self.keyspace.hash_slots.all[hash.hash_slot()].is_crowded(hash)
+            && self.keyspace.find(key).is_none()
     }
 
     pub fn len(&self) -> usize {

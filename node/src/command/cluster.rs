@@ -60,13 +60,13 @@ fn members(server: &dyn ServerView) -> Vec<MemberView> {
     members
 }
 
-fn all_slots() -> [Reply; 2] {
+fn all_hash_slots() -> [Reply; 2] {
     [0, HASH_SLOTS - 1].map(|hash_slot| Reply::Integer(hash_slot.into()))
 }
 
 fn slots(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let uuid = &context.server.cluster_uuid();
-    let mut range = Vec::from(all_slots());
+    let mut range = Vec::from(all_hash_slots());
     range.extend(members(context.server).into_iter().map(|member| {
         Reply::Array(vec![
             Reply::bulk(&member.host),
@@ -94,7 +94,7 @@ fn shards(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Re
         ])
     });
     let nodes = Reply::Array(nodes.collect());
-    let all = Reply::Array(all_slots().into());
+    let all = Reply::Array(all_hash_slots().into());
     Ok(Reply::Array(vec![Reply::map([("slots", all), ("nodes", nodes)])]))
 }
 
@@ -110,14 +110,14 @@ fn nodes(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Rep
         let MemberView { id, host, port, peer_port, reachable, .. } = member;
         let myself = *id == server.node_id();
         let (own, pong_ms) = if myself { ("myself,", 0) } else { ("", now_ms) };
-        let (role, master, slots) =
+        let (role, master, hash_slots) =
             if index == 0 { ("master", "-", " 0-16383") } else { ("slave", &*primary, "") };
         let (failure, link) =
             if *reachable || myself { ("", "connected") } else { (",fail?", "disconnected") };
         let (name, round) = (node_name(uuid, *id), server.round());
         text.push_str(&format!(
             "{name} {host}:{port}@{peer_port} {own}{role}{failure} {master} 0 {pong_ms} {round} \
-             {link}{slots}\n"
+             {link}{hash_slots}\n"
         ));
     }
     Ok(Reply::Verbatim(text))
@@ -132,10 +132,10 @@ fn info(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Repl
     let state = if server.has_leader() { "ok" } else { "fail" };
     let known = server.members().len();
     let round = server.round();
-    let slots = HASH_SLOTS;
+    let hash_slots = HASH_SLOTS;
     Ok(Reply::Verbatim(format!(
-        "cluster_state:{state}\r\ncluster_slots_assigned:{slots}\r\n\
-             cluster_slots_ok:{slots}\r\ncluster_slots_pfail:0\r\ncluster_slots_fail:0\r\n\
+        "cluster_state:{state}\r\ncluster_slots_assigned:{hash_slots}\r\n\
+             cluster_slots_ok:{hash_slots}\r\ncluster_slots_pfail:0\r\ncluster_slots_fail:0\r\n\
              cluster_known_nodes:{known}\r\ncluster_size:1\r\ncluster_current_epoch:{round}\r\n\
              cluster_my_epoch:{round}\r\ncluster_stats_messages_sent:0\r\n\
              cluster_stats_messages_received:0\r\ntotal_cluster_links_buffer_limit_exceeded:0\r\n"
@@ -148,20 +148,20 @@ fn keyslot(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, R
 }
 
 fn countkeysinslot(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
-    let hash_slot = valid_slot(integer(argv[2])?).ok_or(Reply::error("ERR Invalid slot"))?;
+    let hash_slot = valid_hash_slot(integer(argv[2])?).ok_or(Reply::error("ERR Invalid slot"))?;
     Ok(Reply::Integer(view.open()?.count(Some(hash_slot))? as i64))
 }
 
 fn getkeysinslot<'a>(argv: &[&'a [u8]]) -> Result<Search<'a>, Reply> {
-    let (slot, count) = (integer(argv[2])?, integer(argv[3])?);
-    match (valid_slot(slot), usize::try_from(count)) {
+    let (number, count) = (integer(argv[2])?, integer(argv[3])?);
+    match (valid_hash_slot(number), usize::try_from(count)) {
         (hash_slot @ Some(_), Ok(count_max)) => Ok(Search { pattern: b"*", hash_slot, count_max }),
         _ => Err(Reply::error("ERR Invalid slot or number of keys")),
     }
 }
 
-fn valid_slot(slot: i64) -> Option<u16> {
-    u16::try_from(slot).ok().filter(|slot| *slot < HASH_SLOTS)
+fn valid_hash_slot(number: i64) -> Option<u16> {
+    u16::try_from(number).ok().filter(|number| *number < HASH_SLOTS)
 }
 
 #[cfg(test)]

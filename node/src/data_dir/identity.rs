@@ -172,7 +172,7 @@ pub fn format(config: &NodeConfig) -> Result<Public, IdentityError> {
         key: NodeKey::generate()?,
     };
     let starts = encode_starts(&Process { starts: 0, nonce: 0, former: [0; FORMER_COUNT] });
-    write_new(&dir.join(STARTS), &[&starts[..], &[0; SLOT_LEN as usize][..]].concat())?;
+    write_new(&dir.join(STARTS), &[&starts[..], &[0; ENTRY_LEN as usize][..]].concat())?;
     let partial = dir.join(PARTIAL);
     write_new(&partial, identity.to_file().as_bytes()).inspect_err(|_| undo_format(dir))?;
     let path = dir.join(IDENTITY);
@@ -219,17 +219,17 @@ pub fn check_place(
 pub fn next_process(data_dir: &Path) -> Result<Process, IdentityError> {
     let path = data_dir.join(STARTS);
     let file = File::open(&path).map_err(io_error("open", &path))?;
-    let mut slots = [0; 2 * SLOT_LEN as usize];
-    file.read_exact_at(&mut slots, 0).map_err(io_error("read", &path))?;
-    let (first, second) = slots.split_at(SLOT_LEN as usize);
+    let mut entries = [0; 2 * ENTRY_LEN as usize];
+    file.read_exact_at(&mut entries, 0).map_err(io_error("read", &path))?;
+    let (first, second) = entries.split_at(ENTRY_LEN as usize);
     // This release cannot read an entry that a newer release has written. Return an error instead
     // of using the other entry, because its count is older and must not be used again.
     let newer = |found: u8| {
         let (found, newest) = (found.into(), STARTS_VERSION.into());
         IdentityError::Newer { path: path.clone(), what: "entry version", found, newest }
     };
-    let slots = [decode_starts(first).map_err(newer)?, decode_starts(second).map_err(newer)?];
-    let Some(last) = slots.into_iter().flatten().max_by_key(|process| process.starts) else {
+    let entries = [decode_starts(first).map_err(newer)?, decode_starts(second).map_err(newer)?];
+    let Some(last) = entries.into_iter().flatten().max_by_key(|process| process.starts) else {
         return Err(IdentityError::CorruptStarts { path });
     };
     let mut former = [0; FORMER_COUNT];
@@ -245,7 +245,7 @@ pub fn count_process(data_dir: &Path, process: &Process) -> Result<(), IdentityE
     let path = data_dir.join(STARTS);
     let file = OpenOptions::new().write(true).open(&path).map_err(io_error("open", &path))?;
     // Overwrite the entry with the older count. If this is interrupted, the other one is valid.
-    let offset = (process.starts % 2) * SLOT_LEN;
+    let offset = (process.starts % 2) * ENTRY_LEN;
     file.write_all_at(&encode_starts(process), offset).map_err(io_error("write", &path))?;
     file.sync_data().map_err(io_error("sync", &path))
 }
@@ -380,7 +380,7 @@ fn io_error(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Ident
 
 /// Size of an entry in the file `starts`. The two entries are in different disk sectors, so an
 /// interrupted write cannot damage both.
-const SLOT_LEN: u64 = 4096;
+const ENTRY_LEN: u64 = 4096;
 /// Length of the numbers in an entry of the file `starts`, including their checksum. In all
 /// releases, the format version follows at this position. So each release can recognize newer
 /// entries.
@@ -391,17 +391,17 @@ const STARTS_VERSION: u8 = 2;
 
 fn encode_starts(process: &Process) -> Vec<u8> {
     let numbers = [process.starts, process.nonce].into_iter().chain(process.former);
-    let mut slot: Vec<u8> = numbers.flat_map(u64::to_le_bytes).collect();
-    slot.extend(crc32fast::hash(&slot).to_le_bytes());
-    slot.extend([STARTS_VERSION, !STARTS_VERSION]);
-    slot.resize(SLOT_LEN as usize, 0);
-    slot
+    let mut entry: Vec<u8> = numbers.flat_map(u64::to_le_bytes).collect();
+    entry.extend(crc32fast::hash(&entry).to_le_bytes());
+    entry.extend([STARTS_VERSION, !STARTS_VERSION]);
+    entry.resize(ENTRY_LEN as usize, 0);
+    entry
 }
 
 /// Decodes an entry of the file `starts`. Returns `None` if it was never written, or if its last
 /// write was interrupted. Returns the format version as an error if a newer release has written it.
-fn decode_starts(slot: &[u8]) -> Result<Option<Process>, u8> {
-    let (numbers, rest) = slot.split_at(STARTS_LEN - 4);
+fn decode_starts(entry: &[u8]) -> Result<Option<Process>, u8> {
+    let (numbers, rest) = entry.split_at(STARTS_LEN - 4);
     match rest[4..6] {
         [version, turned] if version != !turned => return Ok(None),
         [version, _] if version > STARTS_VERSION => return Err(version),

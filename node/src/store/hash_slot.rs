@@ -38,22 +38,22 @@ pub(super) struct HashSlots {
 impl HashSlots {
     /// Returns the hash slots that have records, with their numbers. Begins at the number `first`.
     pub(super) fn occupied(&self, first: usize) -> impl Iterator<Item = (usize, &HashSlot)> {
-        self.occupied.range(first..).map(|slot| (*slot, &self.all[*slot]))
+        self.occupied.range(first..).map(|hash_slot| (*hash_slot, &self.all[*hash_slot]))
     }
 
     pub(super) fn insert(&mut self, hash: KeyHash, record: Record) {
-        let records = &mut self.all[hash.slot()];
+        let records = &mut self.all[hash.hash_slot()];
         records.insert(hash, record);
         if records.len == 1 {
-            self.occupied.insert(hash.slot());
+            self.occupied.insert(hash.hash_slot());
         }
     }
 
     pub(super) fn remove(&mut self, hash: KeyHash, is: impl Fn(&Record) -> bool) -> Option<Record> {
-        let records = &mut self.all[hash.slot()];
+        let records = &mut self.all[hash.hash_slot()];
         let record = records.remove(hash, is)?;
         if records.len == 0 {
-            self.occupied.remove(&hash.slot());
+            self.occupied.remove(&hash.hash_slot());
         }
         Some(record)
     }
@@ -62,8 +62,8 @@ impl HashSlots {
     /// which the next part begins. If the hash slot of `from` is empty, returns the first part of
     /// the next hash slot with records.
     fn part_from(&self, from: Place) -> Option<(Vec<(Place, &Record)>, Place)> {
-        let (slot, records) = self.occupied(from.slot()).next()?;
-        Some(records.part(from.max(Place::new(slot, 0))))
+        let (hash_slot, records) = self.occupied(from.hash_slot()).next()?;
+        Some(records.part(from.max(Place::new(hash_slot, 0))))
     }
 
     /// Calls `visit` for the records in `range` until `visit` returns true. Returns the position at
@@ -125,11 +125,12 @@ impl HashSlot {
     /// Finds the part that contains the position `from`. Returns its records from `from` on, and
     /// the position at which the next part begins. The hash slot must have records.
     fn part(&self, from: Place) -> (Vec<(Place, &Record)>, Place) {
-        let slot = from.slot();
+        let hash_slot = from.hash_slot();
         let index = self.index(from.position());
         let table = &self.parts[index].1;
         work::count(table.len());
-        let placed = |record| (KeyHash::in_slot(slot, Record::key(record)).place(), record);
+        let placed =
+            |record| (KeyHash::in_hash_slot(hash_slot, Record::key(record)).place(), record);
         let mut records: Vec<(Place, &Record)> =
             table.iter().map(placed).filter(|(place, _)| *place >= from).collect();
         // Compare the keys only if necessary, because reading them takes longer.
@@ -137,8 +138,8 @@ impl HashSlot {
             place.cmp(other_place).then_with(|| record.key().cmp(other.key()))
         });
         let next = match self.parts.get(index + 1) {
-            Some((position, _)) => Place::new(slot, *position),
-            None => Place::new(slot + 1, 0),
+            Some((position, _)) => Place::new(hash_slot, *position),
+            None => Place::new(hash_slot + 1, 0),
         };
         (records, next)
     }
@@ -184,10 +185,10 @@ impl HashSlot {
         // A full part is divided. If this is not possible, try again after another
         // `PART_RECORDS_MAX` records.
         if len > 0 && len.is_multiple_of(PART_RECORDS_MAX) {
-            self.split(index, hash.slot());
+            self.split(index, hash.hash_slot());
         }
         let index = self.index(hash.position());
-        self.parts[index].1.insert_unique(hash.0, record, rehash(hash.slot()));
+        self.parts[index].1.insert_unique(hash.0, record, rehash(hash.hash_slot()));
         self.len += 1;
     }
 
@@ -197,14 +198,14 @@ impl HashSlot {
         let (record, _) = table.find_entry(hash.0, is).ok()?.remove();
         self.len -= 1;
         if table.len() < JOIN_BELOW && self.parts.len() > 1 {
-            self.join(index.max(1), hash.slot());
+            self.join(index.max(1), hash.hash_slot());
         }
         Some(record)
     }
 
     /// Divides a part. The upper half of its records moves to a new part.
-    fn split(&mut self, index: usize, slot: usize) {
-        let position = |record: &Record| KeyHash::in_slot(slot, record.key()).position();
+    fn split(&mut self, index: usize, hash_slot: usize) {
+        let position = |record: &Record| KeyHash::in_hash_slot(hash_slot, record.key()).position();
         let table = &mut self.parts[index].1;
         work::count(table.len());
         let mut positions: Vec<u64> = table.iter().map(position).collect();
@@ -215,14 +216,14 @@ impl HashSlot {
         let Some(border) = border else { return };
         let mut upper = Table::with_capacity(PART_RECORDS_MAX);
         for record in table.extract_if(|record| position(record) >= border) {
-            let rehash = rehash(slot);
+            let rehash = rehash(hash_slot);
             upper.insert_unique(rehash(&record), record, rehash);
         }
         self.parts.insert(index + 1, (border, upper));
     }
 
     /// Joins the part `upper` with the part before it, if both are small enough or one is empty.
-    fn join(&mut self, upper: usize, slot: usize) {
+    fn join(&mut self, upper: usize, hash_slot: usize) {
         let [lower_len, upper_len] = [upper - 1, upper].map(|index| self.parts[index].1.len());
         if lower_len > 0 && upper_len > 0 && lower_len + upper_len > JOINED_MAX {
             return;
@@ -233,16 +234,16 @@ impl HashSlot {
             std::mem::swap(kept, &mut moved);
         }
         for record in moved {
-            let rehash = rehash(slot);
+            let rehash = rehash(hash_slot);
             kept.insert_unique(rehash(&record), record, rehash);
         }
     }
 }
 
-fn rehash(slot: usize) -> impl Fn(&Record) -> u64 {
+fn rehash(hash_slot: usize) -> impl Fn(&Record) -> u64 {
     move |record| {
         work::count(1);
-        KeyHash::in_slot(slot, record.key()).0
+        KeyHash::in_hash_slot(hash_slot, record.key()).0
     }
 }
 

@@ -27,35 +27,35 @@ pub(super) struct KeyHash(pub(super) u64);
 
 /// [`Keyspace::reclaim`] counts a record of this length as two, because freeing it takes longer.
 const LONG_RECORD_BYTES: usize = 16 << 10;
-const SLOT_SHIFT: u32 = 43;
-const SLOT_MASK: u64 = (HASH_SLOTS as u64 - 1) << SLOT_SHIFT;
+const HASH_SLOT_SHIFT: u32 = 43;
+const HASH_SLOT_MASK: u64 = (HASH_SLOTS as u64 - 1) << HASH_SLOT_SHIFT;
 
 impl KeyHash {
     pub(super) fn of(key: &[u8]) -> KeyHash {
-        KeyHash::in_slot(usize::from(hash_slot(key)), key)
+        KeyHash::in_hash_slot(usize::from(hash_slot(key)), key)
     }
 
-    pub(super) fn in_slot(slot: usize, key: &[u8]) -> KeyHash {
-        KeyHash(xxh3_64(key) & !SLOT_MASK | (slot as u64) << SLOT_SHIFT)
+    pub(super) fn in_hash_slot(hash_slot: usize, key: &[u8]) -> KeyHash {
+        KeyHash(xxh3_64(key) & !HASH_SLOT_MASK | (hash_slot as u64) << HASH_SLOT_SHIFT)
     }
 
-    pub(super) fn slot(self) -> usize {
-        ((self.0 & SLOT_MASK) >> SLOT_SHIFT) as usize
+    pub(super) fn hash_slot(self) -> usize {
+        ((self.0 & HASH_SLOT_MASK) >> HASH_SLOT_SHIFT) as usize
     }
 
     pub(super) fn position(self) -> u64 {
-        let own = self.0 & ((1 << SLOT_SHIFT) - 1);
-        own >> (SLOT_SHIFT - POSITION_BITS)
+        let own = self.0 & ((1 << HASH_SLOT_SHIFT) - 1);
+        own >> (HASH_SLOT_SHIFT - POSITION_BITS)
     }
 
     pub(super) fn place(self) -> Place {
-        Place::new(self.slot(), self.position())
+        Place::new(self.hash_slot(), self.position())
     }
 }
 
 /// Returns the part of the hash by which a key is found in the table of its hash slot.
 pub fn hash_in_table(key: &[u8]) -> u64 {
-    KeyHash::in_slot(0, key).0
+    KeyHash::in_hash_slot(0, key).0
 }
 
 /// Returns a key whose hash does not depend on `last`.
@@ -80,11 +80,11 @@ impl Place {
     pub(super) const FIRST: Place = Place(0);
     pub(super) const END: Place = Place((HASH_SLOTS as u64) << POSITION_BITS);
 
-    pub(super) fn new(slot: usize, position: u64) -> Place {
-        Place((slot as u64) << POSITION_BITS | position)
+    pub(super) fn new(hash_slot: usize, position: u64) -> Place {
+        Place((hash_slot as u64) << POSITION_BITS | position)
     }
 
-    pub(super) fn slot(self) -> usize {
+    pub(super) fn hash_slot(self) -> usize {
         (self.0 >> POSITION_BITS) as usize
     }
 
@@ -95,7 +95,7 @@ impl Place {
 
 #[derive(Default)]
 pub(super) struct Keyspace {
-    pub(super) slots: HashSlots,
+    pub(super) hash_slots: HashSlots,
     /// Sum of the state hashes of all records. It may wrap around.
     pub(super) sum: u128,
     pub(super) len: usize,
@@ -118,7 +118,7 @@ pub(super) struct Keyspace {
 /// The records that `FLUSHALL` has removed, with their fields of [`Keyspace`].
 #[derive(Default)]
 struct Cleared {
-    slots: HashSlots,
+    hash_slots: HashSlots,
     sum: u128,
     len: usize,
     record_bytes: usize,
@@ -193,7 +193,7 @@ impl Keyspace {
 
     pub(super) fn find(&self, key: &[u8]) -> Option<&Record> {
         let hash = KeyHash::of(key);
-        self.slots.all[hash.slot()].find(hash, key)
+        self.hash_slots.all[hash.hash_slot()].find(hash, key)
     }
 
     pub(super) fn put(&mut self, parts: Parts<'_>) {
@@ -207,11 +207,11 @@ impl Keyspace {
 
     fn put_record(&mut self, key: &[u8], new: Record) {
         let (hash, after) = (KeyHash::of(key), RecordTotals::of(&new));
-        if let Some(record) = self.slots.all[hash.slot()].find_mut(hash, key) {
+        if let Some(record) = self.hash_slots.all[hash.hash_slot()].find_mut(hash, key) {
             let old = std::mem::replace(record, new);
             self.replaced(hash, old, after);
         } else {
-            self.slots.insert(hash, new);
+            self.hash_slots.insert(hash, new);
             self.len += 1;
             self.changed(hash, RecordTotals::default(), after);
             self.record(hash, || Change::Inserted(hash, key.into()));
@@ -233,7 +233,7 @@ impl Keyspace {
     /// Changes the record of an existing key in place. `change` may write these bytes of the value.
     fn edit(&mut self, key: &[u8], written: Range<usize>, change: impl FnOnce(&mut Record)) {
         let hash = KeyHash::of(key);
-        let record = self.slots.all[hash.slot()].find_mut(hash, key);
+        let record = self.hash_slots.all[hash.hash_slot()].find_mut(hash, key);
         let record = record.expect("the caller has checked that the key exists");
         hand_over(&mut self.cursor, &mut self.searches, hash, record);
         let (before, length) = (RecordTotals::of(record), record.value().len());
@@ -252,7 +252,7 @@ impl Keyspace {
     }
 
     fn remove_if(&mut self, hash: KeyHash, is: impl Fn(&Record) -> bool) -> bool {
-        let Some(old) = self.slots.remove(hash, is) else { return false };
+        let Some(old) = self.hash_slots.remove(hash, is) else { return false };
         self.len -= 1;
         self.replaced(hash, old, RecordTotals::default());
         true
@@ -277,7 +277,7 @@ impl Keyspace {
                 |record: &&Record| record.expires() == expires && KeyHash::of(record.key()) == hash;
             // Several records can have the same deadline and the same hash. Remove the one with the
             // smallest key, because their order in the hash table differs between nodes.
-            let due = self.slots.all[hash.slot()].with_hash(hash).filter(is_due);
+            let due = self.hash_slots.all[hash.hash_slot()].with_hash(hash).filter(is_due);
             let smallest = due.map(Record::key).min().map(<[u8]>::as_ptr);
             // The removal of an expired key must abort transactions that watch this key. To break
             // this rule, a test sets the log slot to 0: the removal then does not count as a
@@ -301,7 +301,7 @@ impl Keyspace {
 
     fn replace_all(&mut self, new: Cleared) -> Cleared {
         Cleared {
-            slots: std::mem::replace(&mut self.slots, new.slots),
+            hash_slots: std::mem::replace(&mut self.hash_slots, new.hash_slots),
             sum: std::mem::replace(&mut self.sum, new.sum),
             len: std::mem::replace(&mut self.len, new.len),
             record_bytes: std::mem::replace(&mut self.record_bytes, new.record_bytes),
@@ -310,21 +310,21 @@ impl Keyspace {
     }
 
     /// Gives the records that `FLUSHALL` has removed to the running snapshot, or frees them later.
-    fn give_away(&mut self, Cleared { slots, deadlines, .. }: Cleared) {
-        self.touch_all(&slots);
+    fn give_away(&mut self, Cleared { hash_slots, deadlines, .. }: Cleared) {
+        self.touch_all(&hash_slots);
         self.searches.iter_mut().for_each(KeySearch::clear);
         match &mut self.cursor {
             // The running snapshot still needs some of the old records.
-            Some(cursor) if cursor.needs_frozen() => cursor.frozen = Some(slots),
-            _ => self.free_later(slots),
+            Some(cursor) if cursor.needs_frozen() => cursor.frozen = Some(hash_slots),
+            _ => self.free_later(hash_slots),
         }
         self.removed.push(Box::new(deadlines.into_iter().map(|_| 1)));
     }
 
     /// Marks these keys as changed, for `WATCH`. May mark missing keys too: this is faster.
-    fn touch_all(&mut self, slots: &HashSlots) {
+    fn touch_all(&mut self, hash_slots: &HashSlots) {
         const ONE_BY_ONE_MAX: usize = 4;
-        for (_, records) in slots.occupied(0) {
+        for (_, records) in hash_slots.occupied(0) {
             if records.len > ONE_BY_ONE_MAX {
                 self.key_versions.touch_all();
             } else {
@@ -334,8 +334,8 @@ impl Keyspace {
         }
     }
 
-    pub(super) fn free_later(&mut self, slots: HashSlots) {
-        let records = slots.all.into_made().flat_map(HashSlot::into_records);
+    pub(super) fn free_later(&mut self, hash_slots: HashSlots) {
+        let records = hash_slots.all.into_made().flat_map(HashSlot::into_records);
         self.removed.push(Box::new(records.map(|record| {
             work::count(1);
             1 + record.memory_bytes() / LONG_RECORD_BYTES

@@ -42,8 +42,8 @@ impl View<'_> {
     /// Returns the number of keys in one hash slot, or in all.
     pub(crate) fn count(&self, hash_slot: Option<u16>) -> Result<usize, PastDeadline> {
         self.store.nothing_past(self.now_ms)?;
-        let in_slot = |slot: u16| self.store.keyspace.slots.all[slot.into()].len;
-        Ok(hash_slot.map_or(self.store.len(), in_slot))
+        let in_hash_slot = |number: u16| self.store.keyspace.hash_slots.all[number.into()].len;
+        Ok(hash_slot.map_or(self.store.len(), in_hash_slot))
     }
 
     /// Returns the record of a key, or `None` if the key does not exist or has expired by log time.
@@ -92,17 +92,17 @@ impl View<'_> {
         filter: impl Fn(Parts<'_>) -> bool,
     ) -> Result<Reply, PastDeadline> {
         self.store.nothing_past(self.now_ms)?;
-        let slots = &self.store.keyspace.slots;
+        let hash_slots = &self.store.keyspace.hash_slots;
         let mut place = Place(cursor);
         let (mut found, mut bytes) = (Vec::new(), 0);
         while found.len() < count && bytes < SCAN_BYTES && place < Place::END {
-            place = slots.visit_part(place..Place::END, |record| {
+            place = hash_slots.visit_part(place..Place::END, |record| {
                 bytes += record.key().len();
                 found.push(record);
                 bytes >= SCAN_BYTES
             });
         }
-        let cursor = slots.occupied(place.slot()).next().map_or(0, |_| place.0);
+        let cursor = hash_slots.occupied(place.hash_slot()).next().map_or(0, |_| place.0);
         found.retain(|record| filter(record.parts()) && !self.store.has_expired(record.expires()));
         let mut steps = SCAN_STEPS;
         let mut wanted = Vec::new();
@@ -132,13 +132,16 @@ impl View<'_> {
             let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
             ((mixed ^ (mixed >> 31)) % limit as u64) as usize
         };
-        let slots = &self.store.keyspace.slots;
+        let hash_slots = &self.store.keyspace.hash_slots;
         let tries = [0; TRIES].map(|_| random_below(HASH_SLOTS.into()));
-        let tries = tries.into_iter().filter(|slot| slots.all[*slot].len != 0);
+        let tries = tries.into_iter().filter(|hash_slot| hash_slots.all[*hash_slot].len != 0);
         let start = random_below(HASH_SLOTS.into());
-        let next = slots.occupied(start).chain(slots.occupied(0)).map(|(slot, _)| slot);
-        for slot in tries.chain(next) {
-            let (first, end) = (Place::new(slot, 0), Place::new(slot + 1, 0));
+        let next = hash_slots
+            .occupied(start)
+            .chain(hash_slots.occupied(0))
+            .map(|(hash_slot, _)| hash_slot);
+        for hash_slot in tries.chain(next) {
+            let (first, end) = (Place::new(hash_slot, 0), Place::new(hash_slot + 1, 0));
             let middle = Place(first.0 + random_below((end.0 - first.0) as usize) as u64);
             let mut live = self.live_in(middle..end, FEW);
             live.extend(self.live_in(first..middle, FEW - live.len()));
@@ -151,7 +154,7 @@ impl View<'_> {
 
     fn live_in(&self, range: Range<Place>, count: usize) -> Vec<&Record> {
         let mut live = Vec::new();
-        self.store.keyspace.slots.visit(range, |record| {
+        self.store.keyspace.hash_slots.visit(range, |record| {
             if live.len() < count && !self.store.has_expired(record.expires()) {
                 live.push(record);
             }

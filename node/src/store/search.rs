@@ -31,7 +31,7 @@ impl<'a> Search<'a> {
 
     pub(super) fn places(&self) -> Range<Place> {
         match self.hash_slot.map(usize::from) {
-            Some(slot) => Place::new(slot, 0)..Place::new(slot + 1, 0),
+            Some(hash_slot) => Place::new(hash_slot, 0)..Place::new(hash_slot + 1, 0),
             None => Place::FIRST..Place::END,
         }
     }
@@ -154,7 +154,7 @@ impl KeySearch {
         Ok(cost)
     }
 
-    fn go_on(&mut self, slots: &HashSlots, keys_max: usize) -> Result<bool, Reply> {
+    fn go_on(&mut self, hash_slots: &HashSlots, keys_max: usize) -> Result<bool, Reply> {
         let mut seen = 0;
         while seen < keys_max
             && self.found.count < self.count_max
@@ -164,7 +164,7 @@ impl KeySearch {
         }
         if seen < keys_max && self.found.count < self.count_max {
             let mut result = Ok(());
-            self.rest.start = slots.visit(self.rest.clone(), |record| {
+            self.rest.start = hash_slots.visit(self.rest.clone(), |record| {
                 let work = if self.was_there(record) { self.consider(record.key()) } else { Ok(1) };
                 match work {
                     Ok(work) => seen += work,
@@ -204,7 +204,7 @@ impl Store {
     /// if the caller must call this function again. Commands may be applied between the calls.
     pub fn search_on(&mut self, id: SearchId, keys_max: usize) -> Option<Result<KeyList, Reply>> {
         let mut search = self.take_search(id)?;
-        match search.go_on(&self.keyspace.slots, keys_max) {
+        match search.go_on(&self.keyspace.hash_slots, keys_max) {
             Ok(true) => Some(Ok(search.found.close())),
             Ok(false) => {
                 self.keyspace.searches.push(search);

@@ -100,7 +100,7 @@ impl Store {
     /// running.
     pub fn snapshot_step(&mut self, bytes: usize) -> Option<SnapshotStep> {
         // A step also ends when it has looked at this number of hash slots or records.
-        const SLOTS_PER_STEP: usize = 256;
+        const HASH_SLOTS_PER_STEP: usize = 256;
         const RECORDS_PER_STEP: usize = 8192;
         let cursor = self.keyspace.cursor.as_mut()?;
         while !cursor.has_chunk(bytes)
@@ -110,10 +110,10 @@ impl Store {
         }
         if !cursor.has_chunk(bytes) {
             let frozen = cursor.frozen.take();
-            let slots = frozen.as_ref().unwrap_or(&self.keyspace.slots);
-            let end = Place::new(cursor.next.slot() + SLOTS_PER_STEP, 0).min(Place::END);
+            let hash_slots = frozen.as_ref().unwrap_or(&self.keyspace.hash_slots);
+            let end = Place::new(cursor.next.hash_slot() + HASH_SLOTS_PER_STEP, 0).min(Place::END);
             let mut looked_at = 0;
-            let next = slots.visit(cursor.next..end, |record| {
+            let next = hash_slots.visit(cursor.next..end, |record| {
                 if record.epoch() < cursor.epoch {
                     cursor.save(record.saved());
                 }

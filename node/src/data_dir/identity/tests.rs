@@ -198,13 +198,13 @@ fn starts_file_of_a_newer_release_is_refused_and_not_changed() {
     begin_process(&config.data_dir).expect("a first start");
     let path = config.data_dir.join(STARTS);
     let good = fs::read(&path).expect("read");
-    for slot in [0, usize::try_from(SLOT_LEN).expect("small")] {
+    for entry in [0, usize::try_from(ENTRY_LEN).expect("small")] {
         let mut bytes = good.clone();
         let newer = STARTS_VERSION + 1;
         // Keep only the format version, because a newer release may use another layout for the
         // rest.
-        bytes[slot..slot + STARTS_LEN].fill(7);
-        bytes[slot + STARTS_LEN..][..2].copy_from_slice(&[newer, !newer]);
+        bytes[entry..entry + STARTS_LEN].fill(7);
+        bytes[entry + STARTS_LEN..][..2].copy_from_slice(&[newer, !newer]);
         fs::write(&path, &bytes).expect("write");
         let error = begin_process(&config.data_dir).expect_err("refused").to_string();
         let name = path.display().to_string();
@@ -234,7 +234,7 @@ fn start_counts_only_after_the_recovery() {
 fn damaged_starts_file_needs_a_new_node_and_no_old_copy() {
     let (_dir, config) = fresh();
     format(&config).expect("format");
-    fs::write(config.data_dir.join(STARTS), [0; 2 * SLOT_LEN as usize]).expect("write");
+    fs::write(config.data_dir.join(STARTS), [0; 2 * ENTRY_LEN as usize]).expect("write");
     let error = next_process(&config.data_dir).expect_err("refused").to_string();
     assert!(error.contains("`paxosctl member replace`"), "{error}");
     assert!(!error.to_lowercase().contains("restore"), "{error}");
@@ -260,8 +260,8 @@ fn starts_are_counted() {
     // byte, the next start gets the number 3 again.
     for torn in 0..STARTS_LEN + 2 {
         let mut bytes = good.clone();
-        let slot = usize::try_from(SLOT_LEN).expect("small");
-        bytes[slot + torn..slot + STARTS_LEN + 2].fill(0xff);
+        let entry = usize::try_from(ENTRY_LEN).expect("small");
+        bytes[entry + torn..entry + STARTS_LEN + 2].fill(0xff);
         fs::write(&path, &bytes).expect("write");
         let third = begin().expect("third");
         assert_eq!(third.starts, 3, "torn at {torn}");

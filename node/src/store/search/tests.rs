@@ -186,7 +186,7 @@ fn search_of_a_disconnected_client_is_dropped() {
 /// `CLUSTER GETKEYSINSLOT` is executed in short steps, because a client may ask for any number of
 /// keys, and all keys may be in one hash slot.
 #[test]
-fn keys_of_one_slot_are_found_in_slices() {
+fn keys_of_one_hash_slot_are_found_in_slices() {
     let (mut store, _) = store_of(3_000);
     let keys: BTreeSet<String> = (0..3_000).map(|index| format!("{{a}}{index}")).collect();
     keys.iter().for_each(|key| apply(&mut store, &format!("SET {key} v")));

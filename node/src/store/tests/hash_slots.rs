@@ -194,21 +194,21 @@ fn order_of_keys_does_not_depend_on_removed_keys() {
         assert_eq!(apply(&mut grown, 1, &["DEL", &key]), Reply::Integer(1));
     }
     assert_eq!((grown.len(), read(&grown, 1, &["KEYS", "*"])), (0, Ok(Reply::Array(vec![]))));
-    assert_eq!(grown.keyspace.slots.occupied(0).count(), 0, "searches skip empty hash slots");
+    assert_eq!(grown.keyspace.hash_slots.occupied(0).count(), 0, "searches skip empty hash slots");
     check_state_hash(&mut grown);
 }
 
 /// Measures commands on many keys in one hash slot, and on keys in all hash slots. The test itself
 /// only checks that the commands work. To get meaningful figures, run `KEYS=1000000 cargo test
-/// --release -p node --lib -- --nocapture figures_of_one_slot`.
+/// --release -p node --lib -- --nocapture figures_of_one_hash_slot`.
 #[test]
-fn figures_of_one_slot() {
+fn figures_of_one_hash_slot() {
     use std::time::{Duration, Instant};
     let asked = std::env::var("KEYS").ok().and_then(|keys| keys.parse::<usize>().ok());
     let keys_count = asked.unwrap_or(20_000);
     let timed = |most: &mut Duration, began: Instant| *most = (*most).max(began.elapsed());
     for tag in ["{a}", ""] {
-        let name = if tag.is_empty() { "all slots" } else { "one slot" };
+        let name = if tag.is_empty() { "all hash slots" } else { "one hash slot" };
         let value = "v".repeat(100);
         let keys: Vec<String> =
             (0..keys_count).map(|index| format!("{tag}key:{index:08}")).collect();

@@ -94,9 +94,9 @@ fn state_hash_includes_the_store_version() {
 /// its current position: in the hash slot that it has just left, and in the next one.
 #[test]
 fn a_snapshot_has_each_record_once_around_the_walker() {
-    let key_of = |slot: u16| {
+    let key_of = |hash_slot: u16| {
         let mut keys = (0..).map(|index| format!("k{index}"));
-        keys.find(|key| crate::command::hash_slot(key.as_bytes()) == slot).expect("some key")
+        keys.find(|key| crate::command::hash_slot(key.as_bytes()) == hash_slot).expect("some key")
     };
     for change in ["SET", "APPEND", "DEL", "PERSIST", "FLUSHALL"] {
         let mut store = Store::new();
