@@ -99,7 +99,7 @@ pub struct Members {
     /// uses the value in its own `node.toml`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drift_percent: Option<u32>,
-    /// The version of the rules by which nodes execute commands. `None` means 1.
+    /// The store version, which says how nodes execute commands. `None` means 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store_version: Option<u32>,
     #[serde(rename = "member")]

@@ -324,7 +324,7 @@ fn replaced_while_one_slept(lab: &str) -> Option<Cluster> {
 /// the membership differ, every command must name the same solution.
 #[test]
 fn pitfall_25_harmful_change_is_refused_with_a_solution() {
-    let Some(cluster) = Cluster::new("rules", 4, 3) else { return };
+    let Some(cluster) = Cluster::new("shared", 4, 3) else { return };
     // The inventory does not contain n4, so the error shows the lines to add.
     let said = cluster.ctl(&["member", "add", "n4", "--yes"]).expect(2);
     said.says("error[USAGE] n4").says("[[host]]").says("id = 4");
@@ -344,8 +344,8 @@ fn pitfall_25_harmful_change_is_refused_with_a_solution() {
     // do.
     cluster.ctl(&["member", "settings", "--lease-ms", "80", "--yes"]).expect(0);
     cluster.ctl(&["member", "settings", "--lease-ms", "80", "--yes"]).expect(0).says("No changes");
-    let rules = "settings: leases of 80 ms, clock drift of 20 %, store version 1";
-    cluster.ctl(&["status", "-o", "wide"]).expect(0).says(rules);
+    let settings = "settings: leases of 80 ms, clock drift of 20 %, store version 1";
+    cluster.ctl(&["status", "-o", "wide"]).expect(0).says(settings);
 
     // While one voter is down, no other voter may be removed, but a learner may be added. Before
     // that, move the leadership to n2 and back, because the audit log must contain a move to n1.

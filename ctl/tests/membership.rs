@@ -283,14 +283,14 @@ async fn cluster_settings_change_under_load() {
     assert_eq!(founded.configuration.lease_ms, Some(100));
     assert_eq!((founded.configuration.store_version, founded.file_differs), (1, Vec::new()));
 
-    let shorter = change(&mut cluster, &load, &["rules", "--lease-ms", "60"]).await;
-    let both = ["rules", "--lease-ms", "80", "--drift-percent", "30"];
+    let shorter = change(&mut cluster, &load, &["settings", "--lease-ms", "60"]).await;
+    let both = ["settings", "--lease-ms", "80", "--drift-percent", "30"];
     let both = change(&mut cluster, &load, &both).await;
     let follower = cluster.wait_for_leader(SOON, |_| true).await.unwrap() % 3 + 1;
     cluster.node(follower).kill();
     cluster.node(follower).start().unwrap();
     for id in 1..=3 {
-        until("the rules", async || {
+        until("the cluster settings", async || {
             let configuration = status_of(&cluster, id).await.configuration;
             (configuration.lease_ms, configuration.drift_percent) == (Some(80), Some(30))
         })
@@ -299,17 +299,17 @@ async fn cluster_settings_change_under_load() {
         assert_eq!(differs[0], "lease_ms = 100, but the cluster uses 80", "n{id}");
         assert_eq!(differs[1], "drift_percent = 20, but the cluster uses 30", "n{id}");
     }
-    until("a lease by the new rules", async || {
+    until("a lease by the new settings", async || {
         let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
         status_of(&cluster, leader).await.lease_remaining_us > 0
     })
     .await;
 
-    cannot(&mut cluster, &["rules", "--lease-ms", "101"], "does not fit the timing").await;
-    cannot(&mut cluster, &["rules", "--lease-ms", "80"], "these settings are already in effect")
+    cannot(&mut cluster, &["settings", "--lease-ms", "101"], "does not fit the timing").await;
+    cannot(&mut cluster, &["settings", "--lease-ms", "80"], "these settings are already in effect")
         .await;
-    cannot(&mut cluster, &["rules", "--store-version", "0"], "cannot be lowered").await;
-    let beyond = ["rules", "--store-version", "2"];
+    cannot(&mut cluster, &["settings", "--store-version", "0"], "cannot be lowered").await;
+    let beyond = ["settings", "--store-version", "2"];
     cannot(&mut cluster, &beyond, "supports store versions up to 1, not 2").await;
     show(&format!("no write for: a shorter L {shorter:?}, L and ρ {both:?}"));
     verify(&mut cluster, load).await;

@@ -129,7 +129,7 @@ pub struct NodeStatus {
     pub loop_load: Option<LoopLoad>,
     /// The security settings that are switched off, one word for each.
     pub insecure: Vec<String>,
-    /// The newest store version (rules for executing commands) that this program supports.
+    /// The newest store version (how commands are executed) that this program supports.
     pub store_version_newest: u32,
     /// Cluster settings in this node's `node.toml` that the configuration in effect overrides.
     pub file_differs: Vec<String>,
@@ -190,7 +190,7 @@ pub struct Configuration {
     /// The largest assumed difference in speed between two clocks. `None` if each node uses the
     /// value in its own `node.toml`.
     pub drift_percent: Option<u32>,
-    /// The store version (rules for executing commands) that the nodes use to apply slots.
+    /// The store version (how commands are executed) that the nodes use to apply slots.
     pub store_version: u32,
 }
 

@@ -339,8 +339,8 @@ fn recover(
     let (engine, found) = (&start.engine, &start.found);
     // Store the lease length before the node grants leases, because it must respect them after a
     // restart.
-    let ruling_us = if takes_part { engine.replica.lease_terms().lease_us } else { 0 };
-    longest_lease_us(&config.data_dir, ruling_us)?;
+    let in_effect_us = if takes_part { engine.replica.lease_terms().lease_us } else { 0 };
+    longest_lease_us(&config.data_dir, in_effect_us)?;
     tracing::info!(
         snapshot_below = %start.snapshot_below,
         snapshot_version = start.snapshot_version,

@@ -11,7 +11,7 @@
 //! A read needs no log entry. It uses the leader's clock, which is ahead of log time. If
 //! the reply depends on a key that has expired only by this clock, it returns [`PastDeadline`].
 //!
-//! **The store version** selects the rules for applying log entries. The configuration in the log
+//! **The store version** says how log entries are applied. The configuration in the log
 //! sets it, so programs of different releases compute the same state.
 
 mod expires;
@@ -53,7 +53,8 @@ use xxhash_rust::xxh3::xxh3_128;
 /// The newest store version that this program supports (DESIGN §3, same log, same bytes). Increase
 /// it for a new command, if entries are applied in a new way, or if a constant that affects the
 /// result changes, such as `DUE_PER_COMMAND`. Apply must use [`Store::version`], and never this
-/// constant, because an entry keeps the rules of the version that was in use when it was chosen.
+/// constant, because an entry keeps the behaviour of the version that was in use when it was
+/// chosen.
 pub const STORE_VERSION_NEWEST: u32 = 1;
 /// The store version that is used if the configuration does not contain one.
 pub const STORE_VERSION_FIRST: u32 = 1;
@@ -104,7 +105,7 @@ pub struct Store {
     time_ms: u64,
     /// Wall time minus log time. It grows while there is no leader, and never decreases.
     behind_ms: u64,
-    /// The store version: the rules for applying log entries. 0 stands for the first version.
+    /// The store version says how log entries are applied. 0 stands for the first version.
     version: u32,
     /// The limits of the log entry that is being applied.
     limits: Limits,

@@ -15,7 +15,7 @@ const NEXT: &[(&str, &str)] = &[("PAXOS_STORE_VERSION", "2")];
 /// Repeats this until a node replies with `wanted`.
 #[track_caller]
 fn raise(site: &Site, wanted: &str) {
-    let words = ["admin", "member", "rules", "--store-version", "2"];
+    let words = ["admin", "member", "settings", "--store-version", "2"];
     let mut heard = String::new();
     until(wanted, || {
         (1..=3).any(|id| {

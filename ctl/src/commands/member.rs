@@ -86,7 +86,7 @@ enum Change {
         /// adjusts the clocks.
         #[arg(long, value_name = "N", group = "setting", value_parser = clap::value_parser!(u32).range(1..=50))]
         drift_percent: Option<u32>,
-        /// Version of the rules by which nodes execute commands. It can only be raised, and all
+        /// The store version says how nodes execute commands. It can only be raised, and all
         /// members must support it.
         #[arg(long, value_name = "N", group = "setting", value_parser = clap::value_parser!(u32).range(1..))]
         store_version: Option<u32>,

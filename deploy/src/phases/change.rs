@@ -63,7 +63,7 @@ pub(crate) async fn add_learner(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
 pub(crate) async fn change_settings(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     let phase = Phase::ChangeSettings;
     let Some(Step::ChangeSettings(settings)) = plan.step(phase) else { return Ok(()) };
-    let (words, options) = (["member", "rules"], settings.flags());
+    let (words, options) = (["member", "settings"], settings.flags());
     let is_done = |c: &Configuration| settings.are_in_effect(c);
     let leader =
         admin::change(run.fleet, run.healthy_within, phase.title(), is_done, &words, &options)

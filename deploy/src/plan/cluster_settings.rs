@@ -1,5 +1,5 @@
 //! Plans changes of the cluster settings: the lease length, the assumed clock drift and the store
-//! version (rules for executing commands). The leader decides whether a change is allowed.
+//! version (how commands are executed). The leader decides whether a change is allowed.
 
 use std::fmt;
 

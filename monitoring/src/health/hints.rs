@@ -112,7 +112,7 @@ impl View<'_> {
         ))
     }
 
-    /// The store version is the version of the rules for executing commands. Returns a hint for
+    /// The store version says how nodes execute commands. Returns a hint for
     /// each member that does not support the store version in effect, and for each member that
     /// supports only an older version than other members. A node that reports version 0 supports
     /// only version 1.

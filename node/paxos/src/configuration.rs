@@ -1,4 +1,4 @@
-//! The configuration: the members of the cluster and the settings that all of them share.
+//! The configuration: the members of the cluster and the cluster settings.
 //!
 //! Configuration k is chosen in slot s_k. It is in effect for the slots above s_k, up to and
 //! including s_(k+1) (DESIGN §3). The first configuration has number 0 and belongs to slot 0. The
@@ -10,7 +10,7 @@ use rules::rule;
 
 use crate::ballot::{NodeId, Slot};
 
-/// The members of the cluster, their identities, and the settings that all of them share.
+/// The members of the cluster, their identities, and the cluster settings.
 ///
 /// **Why it is safe to change the lease length L and the clock drift ρ:**
 /// - The leases of a ballot use the L and the ρ of the configuration of this ballot.
@@ -38,7 +38,7 @@ pub struct Configuration {
     /// Ids of removed members. They are never used again (PITFALLS 27).
     pub removed: BTreeSet<NodeId>,
     /// `None` if an old release has created the configuration. Every node then uses the values in
-    /// its own configuration file, until [`Change::Rules`] sets common values.
+    /// its own configuration file, until [`Change::Settings`] sets common values.
     pub lease_terms: Option<LeaseTerms>,
     /// Version of the state machine that applies the slots of this configuration.
     pub store_version: u32,
@@ -59,9 +59,9 @@ impl LeaseTerms {
     pub const DRIFT_PERCENT_MAX: u32 = 50;
 }
 
-/// New values for the shared settings. `None` keeps the current value.
+/// New values for the cluster settings. `None` keeps the current value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Rules {
+pub struct ClusterSettings {
     pub lease_us: Option<u64>,
     pub drift_percent: Option<u32>,
     pub store_version: Option<u32>,
@@ -132,7 +132,7 @@ pub enum Change {
     /// Changes the addresses of a member, because it listens on other ports or its host has moved.
     Move { node: NodeId, to: Addresses },
     /// Changes the shared settings and keeps the members.
-    Rules(Rules),
+    Settings(ClusterSettings),
 }
 
 /// Why a configuration change was refused. A refused change was not executed and never will be.
@@ -188,10 +188,10 @@ pub enum ChangeRefusal {
     #[error("{0} has these addresses already")]
     NothingToMove(NodeId),
     #[error(
-        "store version {ruling} is in effect and cannot be lowered to {asked}: the older version \
-         could not apply the newer log entries"
+        "store version {in_effect} is in effect and cannot be lowered to {asked}: the older \
+         version could not apply the newer log entries"
     )]
-    StoreVersionLowered { ruling: u32, asked: u32 },
+    StoreVersionLowered { in_effect: u32, asked: u32 },
     /// `newest` is the newest store version that the program of `node` supports; `None` if the node
     /// is not connected or does not report it.
     #[error("{node} {}", match .newest {
@@ -300,7 +300,7 @@ impl Configuration {
                 }
             }
             Change::Move { node, to } => next.move_member(*node, to)?,
-            Change::Rules(rules) => next.rule(*rules)?,
+            Change::Settings(settings) => next.change_settings(*settings)?,
         }
         // A learner may have the name and the addresses of the voter that it will replace. When the
         // learner becomes a voter, no other member may have them.
@@ -368,19 +368,19 @@ impl Configuration {
         Ok(())
     }
 
-    fn rule(&mut self, rules: Rules) -> Result<(), ChangeRefusal> {
+    fn change_settings(&mut self, settings: ClusterSettings) -> Result<(), ChangeRefusal> {
         if let Some(terms) = &mut self.lease_terms {
-            terms.lease_us = rules.lease_us.unwrap_or(terms.lease_us);
-            terms.drift_percent = rules.drift_percent.unwrap_or(terms.drift_percent);
+            terms.lease_us = settings.lease_us.unwrap_or(terms.lease_us);
+            terms.drift_percent = settings.drift_percent.unwrap_or(terms.drift_percent);
             if !(1..=LeaseTerms::DRIFT_PERCENT_MAX).contains(&terms.drift_percent) {
                 let drift_percent = terms.drift_percent;
                 return Err(ChangeRefusal::DriftOutOfBounds { drift_percent });
             }
         }
-        if let Some(asked) = rules.store_version {
-            let ruling = self.store_version;
-            if rule!(StoreVersionNeverGoesBack, asked < ruling) {
-                return Err(ChangeRefusal::StoreVersionLowered { ruling, asked });
+        if let Some(asked) = settings.store_version {
+            let in_effect = self.store_version;
+            if rule!(StoreVersionNeverGoesBack, asked < in_effect) {
+                return Err(ChangeRefusal::StoreVersionLowered { in_effect, asked });
             }
             self.store_version = asked;
         }

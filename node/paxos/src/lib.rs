@@ -96,7 +96,7 @@ mod settings;
 pub use acceptor::Trimmed;
 pub use ballot::{Ballot, NodeId, Slot};
 pub use configuration::{
-    Addresses, Change, ChangeRefusal, Configuration, LeaseTerms, Member, Role, Rules,
+    Addresses, Change, ChangeRefusal, ClusterSettings, Configuration, LeaseTerms, Member, Role,
 };
 pub use message::{Accepted, BatchId, Envelope, Heartbeat, Message, PromisedEntry, Value};
 pub use output::{Deposed, Note, Output, Position, ReadId, Record};

@@ -310,7 +310,7 @@ fn hashes(node: &Engine) -> Vec<(u64, u128)> {
 /// After a restart, each slot is applied with the store version that is in effect at that slot. The
 /// snapshot may be older or newer than the slot that raises the version.
 #[test]
-fn each_slot_is_applied_by_the_version_that_rules_it() {
+fn each_slot_is_applied_by_the_version_in_effect() {
     let log = a_log(true);
     let nowhere = FaultyDisk::new(2);
     let of_whole_log = start_newer(&journal_with(&log), &nowhere);

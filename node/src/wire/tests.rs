@@ -56,8 +56,8 @@ fn configurations() -> impl Strategy<Value = Configuration> {
         (any::<u64>(), any::<u32>())
             .prop_map(|(lease_us, drift_percent)| LeaseTerms { lease_us, drift_percent }),
     );
-    let rules = (terms, any::<u32>());
-    (any::<u32>(), members, rules).prop_map(|(number, members, (lease_terms, store_version))| {
+    let settings = (terms, any::<u32>());
+    (any::<u32>(), members, settings).prop_map(|(number, members, (lease_terms, store_version))| {
         let removed = [NodeId(number / 3), NodeId(77)].into();
         let slot = Slot(u64::from(number) * 5);
         Configuration { number, slot, members, removed, lease_terms, store_version }

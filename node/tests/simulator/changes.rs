@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use paxos::{Change, Configuration, NodeId, Rules};
+use paxos::{Change, ClusterSettings, Configuration, NodeId};
 
 use super::coverage::Rare;
 use super::machine::STORE_VERSION_NEWEST;
@@ -37,7 +37,7 @@ impl Simulation {
     pub(super) fn ask_leader_for(&mut self, leader: NodeId, change: &Change) {
         let Some(process) = self.process(leader) else { return };
         let mut known = process.node.configuration().clone();
-        if let Change::Rules(_) = change {
+        if let Change::Settings(_) = change {
             // A change of one lease setting writes all lease settings into the configuration.
             known.lease_terms = Some(process.node.replica.lease_terms());
         }
@@ -55,7 +55,7 @@ impl Simulation {
             (_, Change::Remove(node)) if *node == leader => Rare::LeaderRemoved,
             (_, Change::Remove(_)) => Rare::MemberRemoved,
             (_, Change::Replace { .. } | Change::Voters(_)) => Rare::MembersSwapped,
-            (_, Change::Rules(_)) => Rare::RulesAsked,
+            (_, Change::Settings(_)) => Rare::SettingsAsked,
             (_, Change::Move { .. }) => unreachable!("links have no addresses here"),
         });
         if let Some(next) = next.filter(|_| !refused) {
@@ -69,12 +69,12 @@ impl Simulation {
     fn worth(&self, known: &Configuration, change: &Change) -> Option<Rare> {
         match change {
             Change::Replace { old, .. } if self.has_lost_its_disk(*old) => Some(Rare::LostReplaced),
-            Change::Rules(Rules { store_version: Some(version), .. })
+            Change::Settings(ClusterSettings { store_version: Some(version), .. })
                 if *version > known.store_version =>
             {
                 Some(Rare::VersionRaised)
             }
-            Change::Rules(_) => Some(Rare::LeaseChanged),
+            Change::Settings(_) => Some(Rare::LeaseChanged),
             _ => None,
         }
     }
@@ -151,17 +151,17 @@ impl Simulation {
                     members.into_iter().filter(|_| self.chance.one_in(2)).collect();
                 Some(Change::Voters(set))
             }
-            _ => Some(Change::Rules(self.draw_rules())),
+            _ => Some(Change::Settings(self.draw_settings())),
         }
     }
 
     /// Draws new cluster settings. The leader must refuse some of them, because the lease is too
     /// short or too long for the timeouts of the nodes.
-    fn draw_rules(&mut self) -> Rules {
+    fn draw_settings(&mut self) -> ClusterSettings {
         let drifts: &[u32] = if self.plan.drift { &[20, 35, 50] } else { &[1, 20, 50] };
         let chance = &mut self.chance;
         let lease_ms = *chance.pick(&[None, Some(40), Some(55), Some(80), Some(100)]);
-        Rules {
+        ClusterSettings {
             lease_us: lease_ms.map(|lease_ms| lease_ms * MS),
             drift_percent: chance.one_in(2).then(|| *chance.pick(drifts)),
             store_version: chance.one_in(4).then_some(STORE_VERSION_NEWEST),

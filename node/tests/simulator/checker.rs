@@ -159,8 +159,9 @@ impl Checker {
     /// belong to the configuration in effect for the slot. Only the voters of this configuration
     /// count.
     fn is_quorum(&self, slot: Slot, ballot: Ballot) -> bool {
-        let rules = |configuration: &&Configuration| configuration.slot < slot;
-        let in_effect = self.configurations.iter().rev().find(rules).expect("number 0 rules first");
+        let is_earlier = |configuration: &&Configuration| configuration.slot < slot;
+        let in_effect =
+            self.configurations.iter().rev().find(is_earlier).expect("number 0 is the first");
         let voters = &self.votes[&(slot, ballot)].voters;
         let count = voters.iter().filter(|node| in_effect.is_voter(**node)).count();
         ballot.configuration == in_effect.number && count >= in_effect.quorum_size()

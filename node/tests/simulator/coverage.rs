@@ -78,7 +78,7 @@ rare! {
     MemberRemoved: "the removal of a member was requested",
     LeaderRemoved: "the removal of the leader was requested",
     ChangeRefused: "a configuration change was refused",
-    RulesAsked: "new cluster settings were requested",
+    SettingsAsked: "new cluster settings were requested",
     LostReplaced: "a voter that had lost its disk was replaced",
     LeaseChanged: "new lease settings were chosen",
     VersionRaised: "a newer store version was chosen",

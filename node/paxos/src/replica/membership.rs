@@ -71,14 +71,14 @@ impl Replica {
             let next = match change {
                 // The change may state only one of the lease terms, and an old release has stored
                 // none in the configuration. So start with the terms that are in use now.
-                Change::Rules(_) => {
+                Change::Settings(_) => {
                     let lease_terms = Some(replica.lease_terms());
                     Configuration { lease_terms, ..replica.configuration.clone() }
                         .changed(change)?
                 }
                 _ => replica.configuration.changed(change)?,
             };
-            replica.check_rules(change, &next)?;
+            replica.check_settings(change, &next)?;
             replica.check_answerable(&next)?;
             let id = replica.new_batch_id();
             if let Some(leading) = replica.proposer.leading_mut() {
@@ -91,11 +91,11 @@ impl Replica {
 
     /// Checks a change of the shared settings. A new lease length must fit the election timeouts of
     /// this node. (The configuration does not contain timeouts.)
-    fn check_rules(&self, change: &Change, next: &Configuration) -> Result<(), ChangeRefusal> {
-        let Change::Rules(rules) = change else { return Ok(()) };
+    fn check_settings(&self, change: &Change, next: &Configuration) -> Result<(), ChangeRefusal> {
+        let Change::Settings(settings) = change else { return Ok(()) };
         let store_version = next.store_version;
-        let ruling = &self.configuration;
-        if (next.lease_terms, store_version) == (ruling.lease_terms, ruling.store_version) {
+        let in_effect = &self.configuration;
+        if (next.lease_terms, store_version) == (in_effect.lease_terms, in_effect.store_version) {
             return Err(ChangeRefusal::NothingToChange);
         }
         for &node in next.members.keys() {
@@ -109,7 +109,7 @@ impl Replica {
             }
         }
         let Some(terms) = next.lease_terms else { return Ok(()) };
-        if rules.lease_us.or(rules.drift_percent.map(u64::from)).is_none() {
+        if settings.lease_us.or(settings.drift_percent.map(u64::from)).is_none() {
             return Ok(());
         }
         let timing = &self.settings.timing;

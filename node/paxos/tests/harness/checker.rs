@@ -309,18 +309,23 @@ impl Checker {
 
     /// Returns the configuration in effect for `slot`. The result is reliable only if all lower
     /// slots are chosen.
-    fn ruling(&self, slot: Slot) -> &Configuration {
-        let rules = |configuration: &&Configuration| configuration.slot < slot;
-        self.configurations.iter().rev().find(rules).expect("number 0 rules from the start")
+    fn configuration_at(&self, slot: Slot) -> &Configuration {
+        let is_earlier = |configuration: &&Configuration| configuration.slot < slot;
+        self.configurations
+            .iter()
+            .rev()
+            .find(is_earlier)
+            .expect("number 0 is in effect from the start")
     }
 
     /// Returns true if a quorum of voters has written the entry of `slot` under `ballot` to disk.
     /// Returns false if the ballot's configuration is not in effect for this slot.
     fn is_quorum(&self, slot: Slot, ballot: Ballot) -> bool {
-        let ruling = self.ruling(slot);
+        let in_effect = self.configuration_at(slot);
         let votes = self.votes.get(&(slot, ballot));
-        let count = votes.map_or(0, |votes| votes.iter().filter(|n| ruling.is_voter(**n)).count());
-        ballot.configuration == ruling.number && count >= ruling.quorum_size()
+        let count =
+            votes.map_or(0, |votes| votes.iter().filter(|n| in_effect.is_voter(**n)).count());
+        ballot.configuration == in_effect.number && count >= in_effect.quorum_size()
     }
 
     /// Finds newly chosen entries in slot order. The configuration in effect for a slot is known

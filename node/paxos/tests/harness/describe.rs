@@ -15,14 +15,14 @@ pub fn value(value: &Value) -> String {
         }
         Value::Configuration { configuration, .. } => {
             let voters: Vec<String> = configuration.voters().map(|id| id.to_string()).collect();
-            let rules = rules(configuration);
-            format!("configuration {} {{{}}}{rules}", configuration.number, voters.join(" "))
+            let settings = settings(configuration);
+            format!("configuration {} {{{}}}{settings}", configuration.number, voters.join(" "))
         }
     }
 }
 
 /// Describes the lease terms and the store version of a configuration, if it sets them.
-fn rules(configuration: &Configuration) -> String {
+fn settings(configuration: &Configuration) -> String {
     let terms = configuration.lease_terms.map_or(String::new(), |terms| {
         format!(" leases of {} ms, drift {} %", terms.lease_us / 1_000, terms.drift_percent)
     });
@@ -126,7 +126,7 @@ pub fn record(record: &Record) -> String {
         Record::ChosenRange { from, below } => format!("chosen from {from} below {below}"),
         Record::TrimmedBelow(slot) => format!("trimmed below {slot}"),
         Record::Configuration(configuration) => {
-            format!("configuration {} rules above {}", configuration.number, configuration.slot)
+            format!("configuration {} in effect above {}", configuration.number, configuration.slot)
         }
     }
 }
@@ -154,7 +154,7 @@ pub fn note(note: &Note) -> String {
         Note::Released { ballot, to } => format!("lets go of {ballot}, {to} is to lead"),
         Note::HandoverGivenUp { to } => format!("waits no longer for {to}"),
         Note::ConfigurationKnown { number, slot } => {
-            format!("knows configuration {number}, which rules above {slot}")
+            format!("knows configuration {number}, in effect above {slot}")
         }
         Note::ConfigurationAdopted { number, slot } => {
             format!("adopts configuration {number} in slot {slot} and proposes nothing above")

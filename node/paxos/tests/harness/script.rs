@@ -19,7 +19,7 @@
 //! propose 1 x bytes=9000   a client writes x, padded to this many bytes
 //! read 1                   a client reads at n1
 //! change 1 add 4 name=a for=2 | promote 4 | remove 4 | replace 1 4 | voters 3,4    at leader n1
-//! change 1 rules lease=60 drift=25 store=2
+//! change 1 settings lease=60 drift=25 store=2
 //! deliver accept from=1 to=2,3      deliver the matching messages, in order
 //! deliver accepted twice            deliver each matching message two times
 //! drop accepted to=1                lose the matching messages
@@ -60,8 +60,8 @@ mod world;
 use std::collections::{BTreeMap, BTreeSet};
 
 use paxos::{
-    Change, ElectionStrategy, Envelope, Member, Message, NodeId, Refusal, Rules, Settings, Timing,
-    Value,
+    Change, ClusterSettings, ElectionStrategy, Envelope, Member, Message, NodeId, Refusal,
+    Settings, Timing, Value,
 };
 
 use super::cluster::{Cluster, Look};
@@ -434,12 +434,12 @@ impl Stage {
             "voters" => Change::Voters(
                 words[1].split(',').map(|id| NodeId(number(id, "") as u32)).collect(),
             ),
-            "rules" => {
+            "settings" => {
                 let rule = |name: &str| {
                     let text = words.iter().find_map(|word| word.strip_prefix(name))?;
                     Some(number(text, ""))
                 };
-                Change::Rules(Rules {
+                Change::Settings(ClusterSettings {
                     lease_us: rule("lease=").map(|lease_ms| MS * lease_ms),
                     drift_percent: rule("drift=").map(|percent| percent as u32),
                     store_version: rule("store=").map(|version| version as u32),

@@ -119,7 +119,7 @@ pub fn run(run: Run) -> Outcome {
 struct Simulation {
     plan: Plan,
     chance: Chance,
-    rules_chance: Chance,
+    settings_chance: Chance,
     /// If true, a node ticks only when it has something to do, like the real event loop. If false,
     /// all nodes tick at short intervals.
     sleeps: bool,
@@ -189,7 +189,7 @@ impl Simulation {
         Simulation {
             plan,
             chance,
-            rules_chance: Chance::new(seed ^ 0x7a11),
+            settings_chance: Chance::new(seed ^ 0x7a11),
             sleeps: seed % 2 == 1,
             less: run.less,
             faults_drawn: 0,

@@ -317,10 +317,10 @@ impl World {
             *held = value;
         }
         for (slot, configuration) in tallied {
-            let ruling = self.ruling(slot, lab);
-            if configuration != ruling {
+            let needed = self.configuration_at(slot, lab);
+            if configuration != needed {
                 return Some(Err(format!(
-                    "slot {slot} needs a ballot of configuration {ruling}, not of {configuration}"
+                    "slot {slot} needs a ballot of configuration {needed}, not of {configuration}"
                 )));
             }
         }
@@ -331,7 +331,7 @@ impl World {
     }
 
     /// Returns the configuration that is in effect for this slot.
-    fn ruling(&self, slot: Slot, lab: &Lab) -> u32 {
+    fn configuration_at(&self, slot: Slot, lab: &Lab) -> u32 {
         let below = self.declared.iter().take(slot.0 as usize - 1).filter(|value| **value != OPEN);
         let is_stop = |value: &&u16| matches!(lab.value(**value), Value::Configuration { .. });
         below.filter(is_stop).count() as u32

@@ -1,7 +1,7 @@
 //! Executes the `member` verbs of the admin socket. Members are given by id or by name.
 
 use anyhow::{Context, Result, anyhow, bail};
-use paxos::{Addresses, Change, Member, NodeId, Now, Role, Rules};
+use paxos::{Addresses, Change, ClusterSettings, Member, NodeId, Now, Role};
 use serde_json::json;
 
 use super::{Exported, Server};
@@ -19,7 +19,7 @@ pub const USAGE: [&str; 11] = [
     "replace OLD NEW",
     "voters MEMBER…",
     "meet ID NAME INCARNATION PUBLIC_KEY PEER CLIENT HTTP",
-    "rules [--lease-ms N] [--drift-percent N] [--store-version N]",
+    "settings [--lease-ms N] [--drift-percent N] [--store-version N]",
     "move MEMBER PEER CLIENT HTTP",
 ];
 
@@ -86,7 +86,7 @@ impl Server {
                 self.links.check_members(&next)?;
                 Change::Move { node, to: Addresses { peer, client, http } }
             }
-            ["rules", ref rest @ ..] => Change::Rules(parse_rules(rest)?),
+            ["settings", ref rest @ ..] => Change::Settings(parse_settings(rest)?),
             _ => bail!("invalid arguments: after `member`, write one of: {}", USAGE.join("; ")),
         };
         match self.engine.change(now, &change) {
@@ -109,26 +109,26 @@ fn addresses(words: [&str; 3]) -> Result<[String; 3]> {
 
 /// Reads the new cluster settings. The leader checks later whether they are valid together with the
 /// settings that do not change.
-fn parse_rules(words: &[&str]) -> Result<Rules> {
-    let mut rules = Rules::default();
+fn parse_settings(words: &[&str]) -> Result<ClusterSettings> {
+    let mut settings = ClusterSettings::default();
     for pair in words.chunks(2) {
         match *pair {
             [name @ "--lease-ms", text] => {
-                rules.lease_us = Some(1_000 * number(name, text, 10..=10_000)?);
+                settings.lease_us = Some(1_000 * number(name, text, 10..=10_000)?);
             }
             [name @ "--drift-percent", text] => {
-                rules.drift_percent = Some(number(name, text, 0..=u32::MAX.into())? as u32);
+                settings.drift_percent = Some(number(name, text, 0..=u32::MAX.into())? as u32);
             }
             [name @ "--store-version", text] => {
-                rules.store_version = Some(number(name, text, 0..=u32::MAX.into())? as u32);
+                settings.store_version = Some(number(name, text, 0..=u32::MAX.into())? as u32);
             }
             _ => bail!("invalid arguments: expected `{}`", USAGE[9]),
         }
     }
-    if rules == Rules::default() {
+    if settings == ClusterSettings::default() {
         bail!("at least one setting is needed: {}", USAGE[9]);
     }
-    Ok(rules)
+    Ok(settings)
 }
 
 fn parse_node(words: &[&str]) -> Result<(NodeId, Member)> {

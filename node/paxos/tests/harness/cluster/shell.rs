@@ -117,11 +117,11 @@ impl Cluster {
             self.coverage.count(rare);
         }
         if matches!(note, Note::ConfigurationKnown { .. }) {
-            self.count_rules(id);
+            self.count_settings(id);
         }
     }
 
-    fn count_rules(&mut self, id: NodeId) {
+    fn count_settings(&mut self, id: NodeId) {
         let Some(replica) = self.replica(id) else { return };
         let configuration = replica.configuration();
         let of_files = Some(self.nodes[&id].settings.lease_terms);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use paxos::{Change, Member, NodeId, Rules};
+use paxos::{Change, ClusterSettings, Member, NodeId};
 
 use super::{Event, MS, Simulation};
 
@@ -22,8 +22,8 @@ impl Simulation {
         if self.paused_until.contains_key(&leader) {
             return;
         }
-        let of_rules = self.plan.rules && self.rules_chance.one_in(4);
-        let change = if of_rules { Some(self.draw_rules()) } else { self.draw_change() };
+        let of_settings = self.plan.changes_settings && self.settings_chance.one_in(4);
+        let change = if of_settings { Some(self.draw_settings()) } else { self.draw_change() };
         if let Some(change) = change {
             self.cluster.trace.line(|| format!("---- {leader} is asked for {change:?}"));
             self.cluster.change(leader, &change);
@@ -33,22 +33,24 @@ impl Simulation {
     /// Chooses a random change of the cluster settings. The random numbers come from a separate
     /// generator, so no other event of the run depends on them. The new drift limit is never below
     /// the real drift of the simulated clocks.
-    fn draw_rules(&mut self) -> Change {
-        let chance = &mut self.rules_chance;
+    fn draw_settings(&mut self) -> Change {
+        let chance = &mut self.settings_chance;
         let (lease_ms, drift_percent) = (*chance.pick(&[50, 60, 80, 100]), *chance.pick(&[20, 30]));
         let has_leases = self.plan.lease_us > 0;
-        let ruling = self.cluster.checker.configuration().store_version;
-        Change::Rules(Rules {
+        let in_effect = self.cluster.checker.configuration().store_version;
+        Change::Settings(ClusterSettings {
             lease_us: (has_leases && chance.one_in(2)).then_some(lease_ms * MS),
             drift_percent: (has_leases && chance.one_in(4)).then_some(drift_percent),
-            store_version: chance.one_in(2).then(|| (ruling + chance.below(4) as u32).max(2) - 1),
+            store_version: chance
+                .one_in(2)
+                .then(|| (in_effect + chance.below(4) as u32).max(2) - 1),
         })
     }
 
     /// Sometimes installs a newer program on a node that restarts. This program supports the next
     /// store version.
     pub(super) fn upgrade(&mut self, node: NodeId) {
-        if self.plan.rules && self.rules_chance.one_in(3) {
+        if self.plan.changes_settings && self.settings_chance.one_in(3) {
             self.cluster.node(node).settings.store_version_newest += 1;
         }
     }

@@ -36,7 +36,7 @@ pub struct Plan {
     /// Number of running nodes that are formatted, but not yet members.
     pub spares: u32,
     /// Whether operators change the cluster settings, and nodes restart with newer programs.
-    pub rules: bool,
+    pub changes_settings: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,8 +80,17 @@ const FAULTS: [Fault; 16] = [
 
 /// Properties of a run, such as lost messages or leases. When a failed run is shortened, each
 /// property is switched off if the run still fails without it.
-pub const TRAITS: [&str; 9] =
-    ["loss", "duplicates", "delays", "stalls", "leases", "changes", "rules", "reads", "snapshots"];
+pub const TRAITS: [&str; 9] = [
+    "loss",
+    "duplicates",
+    "delays",
+    "stalls",
+    "leases",
+    "changes",
+    "settings",
+    "reads",
+    "snapshots",
+];
 
 impl Plan {
     pub fn leave_out(&mut self, less: &Less) {
@@ -93,7 +102,7 @@ impl Plan {
                 "stalls" => self.stall_ppm = 0,
                 "leases" => self.lease_us = 0,
                 "changes" => self.change_every_us = 0,
-                "rules" => self.rules = false,
+                "settings" => self.changes_settings = false,
                 "reads" => self.read_every_us = 0,
                 "snapshots" => self.snapshot_every_us = 0,
                 _kind_of_fault => {}
@@ -103,7 +112,7 @@ impl Plan {
 
     pub fn draw(chance: &mut Chance, seed: u64) -> Plan {
         let (spares, change_every_us) = draw_changes(&mut Chance::new(seed ^ 0x5709));
-        let rules = change_every_us > 0 && Chance::new(seed ^ 0x2135).one_in(2);
+        let changes_settings = change_every_us > 0 && Chance::new(seed ^ 0x2135).one_in(2);
         let voters = *chance.pick(&[1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 7]);
         let faults: Vec<Fault> = FAULTS.iter().copied().filter(|_| chance.one_in(2)).collect();
         Plan {
@@ -132,7 +141,7 @@ impl Plan {
             mixed_leases: chance.one_in(8),
             change_every_us,
             spares,
-            rules,
+            changes_settings,
         }
     }
 }
