@@ -1,4 +1,4 @@
-//! The configuration files of a node, and the reader for all files that users write.
+//! The settings files of a node, and the reader for all files that users write.
 //!
 //! [`NodeConfig`] is `node.toml`: the identity of the node, its listen addresses, its users and its
 //! behaviour. [`Members`] is `members.toml`: the first membership of the cluster, with the public

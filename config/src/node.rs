@@ -78,7 +78,7 @@ impl Listen {
         Listen { client, peer, http }
     }
 
-    /// Returns all listen addresses, each with its key in the configuration file.
+    /// Returns all listen addresses, each with its key in `node.toml`.
     pub fn named(&self) -> Vec<(&'static str, SocketAddr)> {
         vec![("client", self.client), ("peer", self.peer), ("http", self.http)]
     }
@@ -212,7 +212,7 @@ settings!(Trace {
 pub(crate) mod tests {
     use super::*;
 
-    /// Returns an example configuration in which every section is filled.
+    /// Returns example settings in which every section is filled.
     pub(crate) fn example() -> NodeConfig {
         NodeConfig {
             schema: 1,
@@ -259,7 +259,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn written_configuration_can_be_read_again() {
+    fn written_settings_can_be_read_again() {
         let (node, members) = (example(), example_members());
         assert_eq!(NodeConfig::parse(&node.to_toml(), "node.toml").unwrap(), node);
         assert_eq!(Members::parse(&members.to_toml(), "members.toml").unwrap(), members);

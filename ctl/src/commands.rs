@@ -92,16 +92,16 @@ pub enum Run {
     Here(run::Args),
     /// Start nodes that are down.
     ///
-    /// The nodes start with the installed release and configuration. `start` never installs a new
+    /// The nodes start with the installed release and settings. `start` never installs a new
     /// release. Use `up` for this. It also starts a dead node of `paxosctl run` again.
     Start(start::Options),
     Stop(stop::Args),
     /// Restart nodes one after the other, the leader last.
     ///
-    /// Each node keeps its release and configuration, and the cluster keeps its quorum. Selected
+    /// Each node keeps its release and settings, and the cluster keeps its quorum. Selected
     /// nodes that are down are started. The command asks first; scripts need --yes.
     Restart(start::Options),
-    /// Return to the former release and configuration.
+    /// Return to the former release and settings.
     ///
     /// The command restarts the nodes one after the other, the leader last. If only some nodes have
     /// the new release, only these return to the former one. Selected nodes that are down are

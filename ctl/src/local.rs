@@ -1,5 +1,5 @@
 //! A cluster of real node processes on this machine, for `paxosctl` and for tests. The folders
-//! `n1`, `n2`, … hold the configuration, the data and the trace of each node.
+//! `n1`, `n2`, … hold the settings, the data and the trace of each node.
 
 mod child_process;
 mod node;

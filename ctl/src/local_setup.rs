@@ -31,7 +31,7 @@ pub fn behaviour(preset: &str) -> Result<config::Behaviour> {
         refuse_planted_input(Path::new(preset))?;
     }
     config::preset(preset)
-        .map_err(|problems| Error::usage("cannot read the configuration").because(problems))
+        .map_err(|problems| Error::usage("cannot read the settings").because(problems))
 }
 
 /// Parses a variable of `make`, such as SERVERS. The error contains the name of the variable, which

@@ -383,9 +383,9 @@ async fn node_of_another_cluster_is_refused() {
     cluster.wait_until_caught_up(SOON).await.unwrap();
 }
 
-/// `paxos-node` must refuse a wrong configuration file, and its message must name the file.
+/// `paxos-node` must refuse a wrong settings file, and its message must name the file.
 #[test]
-fn wrong_configuration_is_refused_with_its_file_name() {
+fn wrong_settings_are_refused_with_their_file_name() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("node.toml");
     for text in ["", "schema = 1\nnonsense = true\n", "not toml at all"] {

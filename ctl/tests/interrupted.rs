@@ -108,7 +108,7 @@ fn interrupted_rolling_restart_changes_nothing_else() {
     rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
     let said = Said::of(tool.wait_with_output().unwrap()).expect(9);
     assert!(
-        said.stderr.contains(&format!("{first} runs the new release and configuration")),
+        said.stderr.contains(&format!("{first} runs the new release and settings")),
         "{}",
         said.stderr
     );

@@ -242,7 +242,7 @@ pub(crate) fn admin(cluster: &LocalCluster, at: u32, words: &str) -> Result<Stri
     ask_node(&cluster.nodes[at as usize - 1], ["admin"].into_iter().chain(words.split(' ')))
 }
 
-/// Runs `paxos-node` with the configuration of this node and these arguments. Returns its output or
+/// Runs `paxos-node` with the settings of this node and these arguments. Returns its output or
 /// its error message.
 pub(crate) fn ask_node<'a>(
     node: &LocalNode,

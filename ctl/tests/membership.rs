@@ -323,7 +323,7 @@ fn start_load(cluster: &TestCluster) -> Load {
     Load::start(LoadSpec::new(Target::open(addresses.collect()), CLIENTS))
 }
 
-/// Creates the configuration and the data of another node, and starts this node. It is not a member
+/// Creates the settings and the data of another node, and starts this node. It is not a member
 /// of the cluster yet.
 fn start_another(cluster: &mut TestCluster) -> MemberConfig {
     let new = cluster.prepare_another().unwrap_or_else(|error| panic!("{error}"));

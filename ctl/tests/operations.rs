@@ -59,7 +59,7 @@ fn pitfall_90_interrupted_run_is_finished_by_the_next() {
     let Releases { site, inventory, .. } = &release;
     let first = [
         "copy releases",
-        "write configurations",
+        "write settings",
         "switch to the release",
         "install the service that starts each node",
         "format new nodes",
@@ -189,7 +189,7 @@ fn pitfall_95_two_runs_never_overlap() {
 fn ctrl_c_finishes_the_current_step_and_releases_the_lock() {
     let Some(site) = Site::new("ctrlc", 3) else { return };
     let inventory = &site.open_inventory();
-    let said = site.ctrl_c_at(inventory, &["up"], "write configurations").expect(9);
+    let said = site.ctrl_c_at(inventory, &["up"], "write settings").expect(9);
     let said = said.says("stopping after the current step").says("error[PARTLY]");
     said.says("run the same command again");
     site.ctl(inventory, &["debug", "lock", "show"]).expect(0).says("free");

@@ -38,7 +38,7 @@ struct SmallMachines {
 }
 
 /// A shell script that moves itself into the control group of its node and then starts
-/// `paxos-node`. It finds the group by the path of the configuration.
+/// `paxos-node`. It finds the group by the path of `node.toml`.
 const IN_ITS_GROUP: &str = r#"#!/bin/sh
 for word in "$@"; do
     case "$word" in */node.toml) group="${word%/node.toml}/group" ;; esac

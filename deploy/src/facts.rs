@@ -36,7 +36,7 @@ pub struct Facts {
     /// The lines of `node.toml`, without users and empty lines.
     #[serde(skip)]
     pub settings: String,
-    /// The release and configuration before the last change. `None` after a rollback.
+    /// The release and settings before the last change. `None` after a rollback.
     pub former: Option<Former>,
     /// The former data folder, if the inventory names a new one and the data was not moved yet.
     pub data_left_in: Option<String>,

@@ -67,7 +67,7 @@ pub enum Goal {
     Inventory,
     Stopped,
     Started,
-    /// Running nodes were restarted, perhaps with their former release and configuration.
+    /// Running nodes were restarted, perhaps with their former release and settings.
     Restarted,
 }
 
@@ -122,7 +122,7 @@ pub enum Step {
     SetUpService { boot: Boot },
     /// Give the running node the new users of the inventory, without a restart.
     LoadUsers,
-    /// Give the node the release and configuration that it had before its last change.
+    /// Give the node the release and settings that it had before its last change.
     GoBack { from: String, to: String },
     /// Create the identity and the key of the node on a blank disk. A disk is formatted only once.
     Format,
@@ -153,7 +153,7 @@ pub enum Step {
     ChangeAddresses { from: Addresses, now: Addresses, to: Addresses },
     /// Stop a running node and start it again, for these reasons.
     Restart { because: Vec<String> },
-    /// Keep the release and configuration that an interrupted run has started on trial. Without
+    /// Keep the release and settings that an interrupted run has started on trial. Without
     /// this step, the host returns to the former ones.
     Confirm { token: String },
     /// Copy the newest inventory to the host.
@@ -259,7 +259,7 @@ impl Plan {
     }
 
     /// Returns whether this plan has a step that `shown` does not have. Ignores the start of a
-    /// crashed node whose release and configuration stay the same, because its host starts it
+    /// crashed node whose release and settings stay the same, because its host starts it
     /// anyway.
     pub fn exceeds(&self, shown: &Plan) -> bool {
         let is_changed = |host: &HostPlan| {
@@ -302,7 +302,7 @@ impl Plan {
             plan.steps.push(Step::Confirm { token });
             self.notes.push(format!(
                 "{0} is not selected, but after an interrupted command it runs its release and \
-                 configuration on trial. This command keeps them: otherwise, {0} would soon \
+                 settings on trial. This command keeps them: otherwise, {0} would soon \
                  restart with the former ones",
                 plan.name
             ));

@@ -106,7 +106,7 @@ impl Phase {
     pub fn title(self) -> &'static str {
         match self {
             Phase::Upload => "copy releases",
-            Phase::Configure => "write configurations",
+            Phase::Configure => "write settings",
             Phase::Switch => "switch to the release",
             Phase::SetUpService => "install the service that starts each node",
             Phase::LoadUsers => "load the new users",

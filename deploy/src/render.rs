@@ -68,13 +68,13 @@ pub fn members_toml(
     Ok(Members { cluster_uuid: cluster_uuid.to_owned(), members, ..Members::default() }.to_toml())
 }
 
-/// Returns the text of the configuration file that the inventory names. `None` for a preset.
+/// Returns the text of the settings file that the inventory names. `None` for a preset.
 pub fn preset_file(inventory: &hosts::Inventory) -> Result<Option<String>> {
     match &inventory.cluster.config {
         hosts::ConfigChoice::Preset(_) => Ok(None),
         hosts::ConfigChoice::File(path) => {
             std::fs::read_to_string(path).map(Some).map_err(|cause| {
-                Error::usage(format!("cannot read the configuration `{}`", path.display()))
+                Error::usage(format!("cannot read the settings file `{}`", path.display()))
                     .because(cause)
             })
         }
@@ -90,6 +90,6 @@ fn behaviour(inventory: &hosts::Inventory) -> Result<Behaviour> {
         }
     };
     read.map_err(|problems| {
-        Error::usage(format!("cannot read the configuration `{name}`")).because(problems)
+        Error::usage(format!("cannot read the settings file `{name}`")).because(problems)
     })
 }

@@ -58,7 +58,7 @@ fn rollback_restarts_only_updated_nodes() {
     let mut world = changed(["aa", "aa", "ba"]);
     world.of(1).former = None;
     assert_eq!(going_back(&world), ["n3"]);
-    // All nodes run the same release, but n2 has a new configuration.
+    // All nodes run the same release, but n2 has new settings.
     let mut world = changed(["ac", "aa", "ac"]);
     let n2 = world.of(2);
     n2.settings = n2.settings.replace("100", "200");
@@ -73,7 +73,7 @@ fn second_rollback_finishes_the_interrupted_one() {
     world.of(1).service.trial = Some("rollback-abc".to_owned());
     insta::assert_snapshot!(steps(&world), @r"
     ~ n1  (voter, id 1)
-        ~ keep the release and configuration that the node runs on trial
+        ~ keep the release and settings that the node runs on trial
     ! the present release stays on n2,n3. To return to the former release there too, run `paxosctl rollback -n n2,n3`
     ");
     // If only n2 is selected, the plan also confirms the trial of n1. Otherwise, n1 could restart
@@ -82,15 +82,15 @@ fn second_rollback_finishes_the_interrupted_one() {
     let plan = plan::roll_back(&world.inventory, n2, &world.facts).unwrap();
     insta::assert_snapshot!(plan.lines()[..5].join("\n"), @r"
     ~ n1  (voter, id 1)
-        ~ keep the release and configuration that the node runs on trial
+        ~ keep the release and settings that the node runs on trial
     ~ n2  (voter, id 2)
-        ~ select the former release cccccccccccc and its configuration instead of aaaaaaaaaaaa
+        ~ select the former release cccccccccccc and its settings instead of aaaaaaaaaaaa
         ~ restart the node
     ");
     world.of(1).process = None;
     insta::assert_snapshot!(steps(&world), @r"
     ~ n1  (voter, id 1)
-        ~ select the former release aaaaaaaaaaaa and its configuration instead of bbbbbbbbbbbb
+        ~ select the former release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
         + start the node
     ! the present release stays on n2,n3. To return to the former release there too, run `paxosctl rollback -n n2,n3`
     ");
@@ -108,7 +108,7 @@ fn second_rollback_starts_stopped_nodes() {
     ~ n2  (voter, id 2)
         + start the node
     ~ n3  (voter, id 3)
-        ~ select the former release aaaaaaaaaaaa and its configuration instead of bbbbbbbbbbbb
+        ~ select the former release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
         + start the node
     ");
     world = changed(["aa", "aa", "aa"]);
@@ -128,7 +128,7 @@ fn rollback_names_the_nodes_that_it_does_not_change() {
     world.of(3).arch = "aarch64".to_owned();
     insta::assert_snapshot!(steps(&world), @r"
     ~ n2  (voter, id 2)
-        ~ select the former release aaaaaaaaaaaa and its configuration instead of bbbbbbbbbbbb
+        ~ select the former release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
         ~ restart the node
     ! the present release stays on n3. To return to the former release there too, run `paxosctl rollback -n n3`
     ");
@@ -155,23 +155,23 @@ fn rollback_shows_its_steps_or_is_refused() {
     world.of(3).process = None;
     insta::assert_snapshot!(text(&roll_back(&world).unwrap()), @r"
     ~ n1  (voter, id 1)
-        ~ select the former release aaaaaaaaaaaa and its configuration instead of bbbbbbbbbbbb
+        ~ select the former release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
         ~ restart the node
     ~ n2  (voter, id 2)
-        ~ select the former release aaaaaaaaaaaa and its configuration instead of bbbbbbbbbbbb
+        ~ select the former release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
         ~ restart the node
     ~ n3  (voter, id 3)
-        ~ select the former release aaaaaaaaaaaa and its configuration instead of bbbbbbbbbbbb
+        ~ select the former release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
         + start the node
     Plan: 3 hosts to update, 0 hosts to add, 2 nodes to restart, 0 leader transfers. The quorum is kept at every step (at least 2 of 3 voters run).
     ");
-    // The log contains the new port of n1. A rollback to its former configuration must be refused,
+    // The log contains the new port of n1. A rollback to its former settings must be refused,
     // because n1 would listen on the old port, and the other nodes could not reach it.
     let mut moved = changed(["ba", "ba", "ba"]);
     let n1 = moved.of(1);
     n1.settings = n1.settings.replace("6379", "7479");
     let error = roll_back(&moved).unwrap_err().to_string();
-    assert!(error.contains("n1: cannot return to the former configuration"), "{error}");
+    assert!(error.contains("n1: cannot return to the former settings"), "{error}");
     assert!(roll_back(&changed(["aa", "aa", "aa"])).is_err(), "there is nothing to return to");
 }
 
@@ -187,7 +187,7 @@ fn a_start_uses_what_is_installed() {
     ~ n2  (voter, id 2)
         + start the node
     ! n3 runs, but it does not answer: if it stays frozen, `paxosctl restart -n n3` ends it and starts it again
-    Plan: start 1 node with the installed release and configuration.
+    Plan: start 1 node with the installed release and settings.
     ");
     // The disk of n2 is not mounted yet, so its data folder is empty.
     let data = std::mem::take(&mut world.of(2).data);
@@ -217,7 +217,7 @@ fn new_users_need_no_restart() {
     let lines = world.plan().unwrap().lines().join("\n");
     let (n1, n2) = lines.split_once("n2").unwrap();
     assert!(n1.contains("load the new users") && !n1.contains("restart the node"), "{lines}");
-    assert!(n2.contains("restart the node: its configuration changed"), "{lines}");
+    assert!(n2.contains("restart the node: its settings changed"), "{lines}");
     // An interrupted run has loaded new users on n1, but has not confirmed this change. The plan
     // must confirm it, because otherwise the host would return to the former users.
     world.of(1).service.trial = Some("abc".to_owned());

@@ -431,7 +431,7 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     ~ n1  (voter, id 1)
         ~ rewrite node.toml
         ~ change the addresses in the log: clients 10.0.0.11:6379 -> 10.0.0.11:7479
-        ~ restart the node: its configuration changed
+        ~ restart the node: its settings changed
     ! n4 (id 4) is in the inventory, but not a member of the cluster: `paxosctl member add n4` adds it
     Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leader transfers. The quorum is kept at every step (at least 2 of 3 voters run).
     ");
@@ -468,7 +468,7 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     ~ n1  (voter, id 1)
         ~ rewrite node.toml
         ~ write the former ports into the log until the node restarts: clients 10.0.0.11:7479 -> 10.0.0.11:6379
-        ~ restart the node: its configuration changed
+        ~ restart the node: its settings changed
     ! n4 (id 4) is in the inventory, but not a member of the cluster: `paxosctl member add n4` adds it
     Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leader transfers. The quorum is kept at every step (at least 2 of 3 voters run).
     ");

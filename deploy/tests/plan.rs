@@ -106,7 +106,7 @@ fn pitfall_90_a_config_written_but_never_started_is_seen() {
     world.of(1).process.as_mut().unwrap().config = Some("c".repeat(64));
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
     ~ n1  (voter, id 1)
-        ~ restart the node: its configuration changed
+        ~ restart the node: its settings changed
     Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leader transfers. The quorum is kept at every step (at least 2 of 3 voters run).
     ");
 }

@@ -282,7 +282,7 @@ async fn hostile_answers_about_members_are_refused(
 }
 
 /// A node is down. A first `up` is interrupted after the phase `Configure`, and a second `up`
-/// installs the new release. The former release must keep its own configuration.
+/// installs the new release. The former release must keep its own settings.
 #[tokio::test]
 async fn interrupted_update_of_a_stopped_node_can_be_rolled_back() {
     let Some(sshd) = Sshd::start() else { return };

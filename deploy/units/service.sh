@@ -11,13 +11,13 @@
 # finishes every change, even if paxosctl was killed.
 #
 #   service/stopped     An operator has stopped the node. It stays stopped, also after a reboot.
-#   service/trial.next  The next start uses another release or configuration, on trial.
+#   service/trial.next  The next start uses another release or settings, on trial.
 #   service/trial       The running node is on trial. paxosctl confirms it by removing the file. If the
 #                       node ends before that, the watcher returns to the former release and node.toml.
 #   service/trial.over  The trial has failed: paxosctl has ended it, or did not confirm it in time.
 #   service/returned    Why the last trial failed, with the last output of the node.
 #   service/former      The link `former` as it was before the last change. `service/node.toml.former` is
-#                       the configuration of its release. If a trial fails, the watcher moves both back.
+#                       the settings of its release. If a trial fails, the watcher moves both back.
 #   service/again       paxosctl has asked for a restart: the watcher starts the node again as soon as it
 #                       has ended.
 #
@@ -154,7 +154,7 @@ copy() {
 # Makes `current` point to the release $1.
 switch() { ln -sfn "releases/$1" "$d/current.part" && mv -Tf "$d/current.part" "$d/current"; }
 
-# Moves the former release and its configuration from the folder $1 to the folder $2.
+# Moves the former release and its settings from the folder $1 to the folder $2.
 move_former() {
   rm -f "$2/former" "$2/node.toml.former"
   if [ -L "$1/former" ]; then mv -f "$1/former" "$2/"; mv -f "$1/node.toml.former" "$2/"; fi
@@ -166,7 +166,7 @@ read_trial() {
   [ -f "$s/$1" ] && read -r token release seconds configure < "$s/$1"
 }
 
-# Selects the release and configuration for the next start. Every step can be repeated, because the
+# Selects the release and settings for the next start. Every step can be repeated, because the
 # machine may lose its power at any time.
 prepare() {
   # paxosctl can no longer confirm the trial of a node that has ended.
@@ -444,7 +444,7 @@ launch() {
 }
 
 # Forgets the trial of a node that an operator has stopped. Otherwise the next start would replace the
-# release and configuration that paxosctl has selected since then.
+# release and settings that paxosctl has selected since then.
 forget_trial() { watched || rm -f "$s/trial" "$s/trial.next" "$s/trial.over"; }
 
 # Explains on stderr why the node does not run. $1: the reason, if the watcher does not wait for a disk.
@@ -492,11 +492,11 @@ node_stop() {
   rm -f "$d/paxos-node.pid"; echo "$how"
 }
 
-# Saves the release $1 and its configuration, the file $2, as `former` and `node.toml.former`.
+# Saves the release $1 and its settings, the file $2, as `former` and `node.toml.former`.
 #
-# The former release and the former configuration are valid only together. So `former` is moved away before
+# The former release and the former settings are valid only together. So `former` is moved away before
 # `node.toml.former` changes. After a power failure between these steps, the host has no former release.
-# Otherwise, it could have a release with the configuration of another one.
+# Otherwise, it could have a release with the settings of another one.
 save_former() {
   # During a trial, `former` is the last confirmed release. Another change must not replace it.
   if [ -f "$s/trial" ] || [ -f "$s/trial.over" ]; then return 0; fi
@@ -506,7 +506,7 @@ save_former() {
   ln -sfn "releases/$1" "$d/former.part" && mv -Tf "$d/former.part" "$d/former"
 }
 
-# Saves the release and configuration of the running node as the former ones. Uses those with which it was
+# Saves the release and settings of the running node as the former ones. Uses those with which it was
 # started, because an interrupted change may have replaced the files.
 keep_former() {
   runs=$(release_of "$pid")
@@ -523,18 +523,18 @@ keep_former() {
   save_former "$runs" "$from"
 }
 
-# For a node that is down: saves its present release and configuration as the former ones. $1: its next
-# release, or `-` if only the configuration changes.
+# For a node that is down: saves its present release and settings as the former ones. $1: its next
+# release, or `-` if only the settings change.
 keep_stopped() {
   if node_find || [ ! -f "$d/node.toml" ] || [ ! -L "$d/current" ]; then return 0; fi
   # Without data of a node, the present and former files may belong to a removed node.
   if [ ! -e "$data/identity" ]; then forget_former; return 0; fi
-  # A rollback does not change the users. So a change of the users must not replace the former configuration.
+  # A rollback does not change the users. So a change of the users must not replace the former settings.
   if [ "$1" = - ] && [ "$(without_users "$d/node.toml")" = "$(without_users "$d/node.toml.new")" ]; then return 0; fi
   save_former "$(basename "$(readlink "$d/current")")" node.toml
 }
 
-# Selects another release or configuration for a node that is down. $1: release, or `-` if it stays the same.
+# Selects another release or settings for a node that is down. $1: release, or `-` if it stays the same.
 # $2: `configure` if node.toml.new becomes node.toml, or `-`.
 node_select() {
   keep_stopped "$1" || return 1
@@ -551,7 +551,7 @@ await_start() {
   echo "started $pid"
 }
 
-# Restarts the node. Its release and configuration stay the same.
+# Restarts the node. Its release and settings stay the same.
 node_restart() {
   node_find || { node_start; return; }
   node_start >/dev/null || return 1
@@ -559,11 +559,11 @@ node_restart() {
   await_start "$old"
 }
 
-# users_of prints the lines about users in the configuration $1. without_users prints all other lines.
+# users_of prints the lines about users in the settings file $1. without_users prints all other lines.
 users_of() { awk '/^\[/ { user = ($0 == "[[user]]") } user' "$1"; }
 without_users() { awk '/^\[/ { user = ($0 == "[[user]]") } !user && NF && $0 != "user = []"' "$1"; }
 
-# Writes node.toml.new: the former configuration with the present users. A user who was removed since
+# Writes node.toml.new: the former settings with the present users. A user who was removed since
 # then stays removed.
 write_former_config() {
   [ -x "$d/former/paxos-node" ] && [ -f "$d/node.toml.former" ] || { echo "there is no former release on this host" >&2; return 1; }
@@ -574,14 +574,14 @@ write_former_config() {
   fi
 }
 
-# Restarts the node with its former release and configuration, on trial. $1: token, $2: seconds until the
+# Restarts the node with its former release and settings, on trial. $1: token, $2: seconds until the
 # confirmation.
 node_roll_back() {
   write_former_config && node_change "$1" "$(basename "$(readlink "$d/former")")" "$2" configure
 }
 
 # Ends the trial $1, which an interrupted `up` has left: the node returns to its former release and
-# configuration. If the host has ended the trial already, the node stays as it is, because `former` is now an
+# settings. If the host has ended the trial already, the node stays as it is, because `former` is now an
 # even older release.
 node_end_trial() {
   # As in node_roll_back, the node keeps its present users.
@@ -589,7 +589,7 @@ node_end_trial() {
   node_return "$1" "paxosctl rollback" >/dev/null && forget_former && node_start
 }
 
-# Selects the former release and configuration of a node that is down.
+# Selects the former release and settings of a node that is down.
 node_set_back() {
   node_stop 1 >/dev/null || return 1
   # If the node was stopped during the trial of a rollback, the former release is selected already.
@@ -598,7 +598,7 @@ node_set_back() {
   mv -f "$d/node.toml.new" "$d/node.toml" && switch "$(basename "$(readlink "$d/former")")" && forget_former
 }
 
-# Forgets the former release and configuration after a rollback. Otherwise, a second rollback would undo
+# Forgets the former release and settings after a rollback. Otherwise, a second rollback would undo
 # the first one.
 forget_former() { rm -f "$d/former" "$d/node.toml.former"; }
 
@@ -610,7 +610,7 @@ node_load_users() {
   mv -f "$d/node.toml.new" "$d/node.toml" && mv -f "$d/paxos-node.pid.part" "$d/paxos-node.pid"
 }
 
-# Restarts the node with another release or configuration, on trial.
+# Restarts the node with another release or settings, on trial.
 # $1: token, $2: release, $3: seconds until the confirmation, $4: `configure` or `-`.
 node_change() {
   node_find || { echo "the node does not run" >&2; return 1; }
@@ -624,7 +624,7 @@ node_change() {
   await_start "$old"
 }
 
-# Ends the trial $1: the node keeps its new release and configuration. Prints `confirmed`, or
+# Ends the trial $1: the node keeps its new release and settings. Prints `confirmed`, or
 # `returned`, the former release and the reason if the host has returned to it already.
 node_confirm() {
   if read_trial trial && [ "$token" = "$1" ] && mv "$s/trial" "$s/confirmed" 2>/dev/null; then
@@ -643,10 +643,10 @@ node_confirm() {
   echo "there is no such trial on this host" >&2; return 1
 }
 
-# True if the trial $1 has failed, and the host has returned to the former release and configuration.
+# True if the trial $1 has failed, and the host has returned to the former release and settings.
 has_returned() { [ -f "$s/returned" ] && grep -q "^$1 " "$s/returned"; }
 
-# Ends the trial $1: the host returns to the former release and configuration. $2: the reason.
+# Ends the trial $1: the host returns to the former release and settings. $2: the reason.
 node_return() {
   tries=0
   until has_returned "$1" && node_find || [ $tries = 100 ]; do

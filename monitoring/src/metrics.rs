@@ -82,7 +82,7 @@ macro_rules! table {
 }
 
 table! {
-    // Build, time and configuration of the node
+    // Build, time and settings of the node
     BUILD_INFO = gauge("paxos_build_info",
         "Always 1. The labels contain the version, build and architecture of the node.")
         .by(&["version", "build", "arch"]);

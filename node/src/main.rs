@@ -28,10 +28,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[derive(Parser)]
 #[command(name = "paxos-node", version = node::VERSION)]
 struct Cli {
-    /// The configuration file of the node (`node.toml`). Every command needs it.
+    /// The settings file of the node (`node.toml`). Every command needs it.
     #[arg(long, short, global = true)]
     config: Option<PathBuf>,
-    /// Check the configuration file, then exit.
+    /// Check the settings file, then exit.
     #[arg(long)]
     check: bool,
     #[command(subcommand)]
@@ -70,7 +70,7 @@ enum Verb {
 
 #[derive(Subcommand)]
 enum BackupVerb {
-    /// Check a backup file and print its contents as JSON. This needs no configuration.
+    /// Check a backup file and print its contents as JSON. This needs no settings file.
     Check { file: PathBuf },
     /// Print the snapshot that covers the slots below SLOT. The output is a line of JSON, the file,
     /// and its digest.
@@ -150,8 +150,8 @@ fn run(cli: Cli) -> Result<ExitCode> {
         say(&serde_json::to_string(&backup::check(file)?)?);
         return Ok(ExitCode::SUCCESS);
     }
-    let path = cli.config.context("no configuration file was given: add --config PATH")?;
-    let config = NodeConfig::load(&path).context("cannot load the configuration of this node")?;
+    let path = cli.config.context("no settings file was given: add --config PATH")?;
+    let config = NodeConfig::load(&path).context("cannot load the settings of this node")?;
     match cli.verb {
         None if cli.check => say(&format!("{} is valid", path.display())),
         None => live(&config.clone(), |set_filter| startup::run(config, &path, set_filter))?,
@@ -181,7 +181,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
 fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> {
     let mut out = std::io::stdout().lock();
     let json = match verb {
-        BackupVerb::Check { .. } => unreachable!("handled before the configuration is read"),
+        BackupVerb::Check { .. } => unreachable!("handled before the settings are read"),
         BackupVerb::Send { slot, dir } => {
             let dir = dir.unwrap_or_else(|| config.data_dir.join(node::data_dir::SNAPSHOT_DIR));
             return backup::send(&dir, Slot(slot), &mut out);

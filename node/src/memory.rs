@@ -16,7 +16,7 @@ use mimalloc as _;
 
 pub use self::guard::MemoryGuard;
 
-/// Maximum number of bytes for all clients, unless the configuration sets another limit.
+/// Maximum number of bytes for all clients, unless the settings contain another limit.
 const CLIENTS_BYTES_MAX: u64 = 1 << 30;
 /// Memory for the program itself, its threads, and the buffers that every node has.
 const PROGRAM_BYTES: u64 = 32 << 20;
@@ -24,7 +24,7 @@ const PROGRAM_BYTES: u64 = 32 << 20;
 /// since the second newest snapshot, and continues to grow while the next snapshot is written.
 const SNAPSHOTS_IN_LOG: u64 = 4;
 
-/// Sets the memory limits that the configuration does not contain, and lowers some limits if there
+/// Sets the memory limits that the settings do not contain, and lowers some limits if there
 /// is too little memory. Returns the log's share, or `u64::MAX` if the memory is unknown.
 pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64 {
     let command_bytes = behaviour.command_bytes_max;
@@ -36,7 +36,7 @@ pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64
         }
         tracing::warn!(
             "cannot find out how much memory this machine has: set store_bytes_max in the \
-             configuration to limit the data"
+             settings to limit the data"
         );
         return u64::MAX;
     };
@@ -55,7 +55,7 @@ pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64
             available,
             command_bytes_max = command_bytes,
             "this machine has too little memory for the longest command that clients may send: \
-             lower command_bytes_max in the configuration, or add memory"
+             lower command_bytes_max in the settings, or add memory"
         );
     }
     if behaviour.store_bytes_max == 0 {

@@ -10,9 +10,9 @@ use crate::command::User;
 use crate::hex;
 use crate::store::STORE_VERSION_NEWEST;
 
-/// Decodes the hex digits of a key, a digest or a number in a configuration file.
+/// Decodes the hex digits of a key, a digest or a number in a settings file.
 fn bytes(text: &str) -> Vec<u8> {
-    hex::decode(text).expect("the reader of the configuration files has checked the digits")
+    hex::decode(text).expect("the reader of the settings files has checked the digits")
 }
 
 pub(crate) fn configuration(members: &Members) -> Configuration {

@@ -1,4 +1,4 @@
-//! Starts a node from its configuration. The ports are reserved before the node reads its disk,
+//! Starts a node from its settings. The ports are reserved before the node reads its disk,
 //! which may take long. So if a port is in use, the start fails immediately. Connections are
 //! refused until the node can serve them, so that clients and load balancers use another node.
 

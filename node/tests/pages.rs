@@ -295,7 +295,7 @@ fn ping(client: SocketAddr) -> Option<String> {
     Some(String::from_utf8_lossy(&answer[..count]).into_owned())
 }
 
-/// Formats a node that is alone in its cluster. Returns its configuration.
+/// Formats a node that is alone in its cluster. Returns its settings.
 fn formatted(folder: &std::path::Path) -> NodeConfig {
     let address = own_address();
     let [client, peer, http] = [7379, 7380, 7381].map(|port| (address, port).into());

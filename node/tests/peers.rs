@@ -34,7 +34,7 @@ const UUID: &str = "00112233445566778899aabbccddeeff";
 const OTHER_UUID: &str = "ffeeddccbbaa99887766554433221100";
 /// Time limit for one step of a test. Successful tests need much less.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// A formatted disk, and the configuration of its node.
+/// A formatted disk, and the settings of its node.
 struct Disk {
     dir: tempfile::TempDir,
     config: NodeConfig,

@@ -1,4 +1,4 @@
-//! `paxosctl start`, `restart` and `rollback`: run the nodes with the release and configuration
+//! `paxosctl start`, `restart` and `rollback`: run the nodes with the release and settings
 //! that are installed on their hosts. So these commands need no node program on this machine.
 
 mod local;
@@ -118,8 +118,8 @@ impl Installed<'_> {
         let Some((from, to)) = returned else { return };
         if from == to {
             context.ui.hint(
-                "the next `paxosctl up` replaces the restored configuration with the one in the \
-                 inventory. To keep the restored configuration, write it into the inventory first",
+                "the next `paxosctl up` replaces the restored settings with those in the \
+                 inventory. To keep the restored settings, write them into the inventory first",
             );
             return;
         }

@@ -66,7 +66,7 @@ impl LocalNode {
         self.dir.join("start-requested")
     }
 
-    /// Runs `paxos-node` with the configuration of this node and these arguments.
+    /// Runs `paxos-node` with the settings of this node and these arguments.
     pub fn command(&self, words: &str) -> Result<String> {
         run_node_program(&self.binary, words, &self.config_path())
     }

@@ -131,7 +131,7 @@ impl Fleet {
         self.site.lab.output(host, script).unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// Creates the configuration and the identity of a new node on a host.
+    /// Creates the settings and the identity of a new node on a host.
     pub(crate) fn format(&mut self, id: u32, host: &str) -> MemberConfig {
         let address: Ipv4Addr = self.site.address(host).parse().expect("an address");
         let node = Node { id, host: host.to_owned(), address };

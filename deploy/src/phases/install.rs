@@ -1,4 +1,4 @@
-//! Installs releases and configurations on the hosts, and the service that runs the node. If a node
+//! Installs releases and settings on the hosts, and the service that runs the node. If a node
 //! runs, the restart phase does the work of `configure`, `switch` and `go_back`.
 
 use hosts::{Host, Inventory};
@@ -30,14 +30,14 @@ pub(crate) async fn upload(run: &Run<'_>, member: &Member, plan: &HostPlan) -> R
 
 /// Replaces `node.toml`. If the release changes too, this phase only writes `node.toml.new`.
 /// [`switch`] then selects the release and replaces `node.toml` in one script. Otherwise, an
-/// interrupted run could leave the old release with the new configuration, and a later rollback
+/// interrupted run could leave the old release with the new settings, and a later rollback
 /// would return to this combination.
 pub(crate) async fn configure(_: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     stage_config(member, plan).await?;
     if plan.step(Phase::Switch).is_some() {
         return Ok(());
     }
-    member.run("replace the configuration", "node_select - configure").await.map(drop)
+    member.run("replace the settings", "node_select - configure").await.map(drop)
 }
 
 /// Writes `node.toml.new`, which is renamed when the node has stopped or has loaded its users. So
@@ -90,7 +90,7 @@ pub async fn prepare_new_hosts(
     fleet.all(is_new, async |member| prepare(inventory, &member).await).await.map(drop)
 }
 
-/// Lets the running node load its new users. If the node refuses the new configuration, its
+/// Lets the running node load its new users. If the node refuses the new settings, its
 /// `node.toml` stays as it is.
 pub(crate) async fn load_users(_: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     stage_config(member, plan).await?;

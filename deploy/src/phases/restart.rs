@@ -2,13 +2,13 @@
 //! then the others, the leader last. Before each restart, this phase checks that the remaining
 //! voters are a quorum. After each restart, this phase waits until all nodes have caught up.
 //!
-//! A restart with another release or configuration is a trial (`node_change` in `service.sh`):
-//! without a confirmation, the host returns to the former release and configuration by itself. If
+//! A restart with another release or settings is a trial (`node_change` in `service.sh`):
+//! without a confirmation, the host returns to the former release and settings by itself. If
 //! the cluster does not become healthy in time, another node may be the cause. So the next step
 //! depends only on the restarted node:
 //!
 //! - The restarted node is not healthy: this phase returns the node to its former release and
-//!   configuration. A node that knows no leader counts as not healthy, because the restart may have
+//!   settings. A node that knows no leader counts as not healthy, because the restart may have
 //!   caused this. So does a node that had memory for more data before its restart, and has none now.
 //! - The restarted node is healthy: this phase confirms the trial.
 //! - The state of the restarted node is unknown, for example because the connection was lost: the
@@ -48,7 +48,7 @@ pub(crate) async fn run(run: &Run<'_>) -> Result<()> {
 
 async fn restart(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     let own = BTreeSet::from([plan.id]);
-    // A restart needs no trial if the release and the configuration stay the same, or if the node
+    // A restart needs no trial if the release and the settings stay the same, or if the node
     // returns to those that it had before its present trial.
     let without_trial = match (&plan.release, &plan.trial) {
         (None, _) if !plan.goes_back() => Some("node_restart".to_owned()),
@@ -93,7 +93,7 @@ async fn restart(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> 
         (None, Some(error)) => {
             let which = if plan.goes_back() { "former" } else { "new" };
             Err(error.because(format!(
-                "{} is healthy after its restart, and keeps the {which} release and configuration",
+                "{} is healthy after its restart, and keeps the {which} release and settings",
                 plan.name
             )))
         }
@@ -177,8 +177,8 @@ async fn start_again(run: &Run<'_>, member: &Member, script: &str) -> Result<()>
     Ok(())
 }
 
-/// Ends a node's trial of another release or configuration after the restart has failed with
-/// `error`. If the node itself is healthy, it keeps the release and configuration. Otherwise, it
+/// Ends a node's trial of another release or settings after the restart has failed with
+/// `error`. If the node itself is healthy, it keeps the release and settings. Otherwise, it
 /// returns to the former ones. Returns the output of the host's script (see [`returned`]) and the
 /// error of the restart.
 ///
@@ -197,12 +197,12 @@ async fn end_trial(
         let seconds = (run.healthy_within + TO_CONFIRM).as_secs();
         return Err(error.because(match plan.goes_back() {
             true => format!(
-                "{name} runs its former release and configuration on trial. To keep them, run \
+                "{name} runs its former release and settings on trial. To keep them, run \
                  `paxosctl rollback` again within {seconds} s. Otherwise, the host undoes the \
                  rollback"
             ),
             false => format!(
-                "{name} runs the new release and configuration on trial. To keep them, run \
+                "{name} runs the new release and settings on trial. To keep them, run \
                  `paxosctl up` again within {seconds} s. Otherwise, the host returns to the former ones"
             ),
         }));
@@ -214,7 +214,7 @@ async fn end_trial(
         };
     }
     let script = format!("node_return {token} 'the node was not healthy after its restart'");
-    let doing = "return to the former release and configuration";
+    let doing = "return to the former release and settings";
     match member.run_within(doing, &script, SCRIPT_BOUND).await {
         Ok(said) => Ok((said, error)),
         // The host may have no trial to end, for example because the restart failed before the
@@ -227,7 +227,7 @@ async fn end_trial(
     }
 }
 
-/// Confirms a new release or configuration that an interrupted run has left on trial. All nodes are
+/// Confirms a new release or settings that an interrupted run has left on trial. All nodes are
 /// healthy now.
 pub(crate) async fn confirm_trial(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     let Some(Step::Confirm { token }) = plan.step(Phase::Confirm) else { return Ok(()) };
@@ -237,25 +237,25 @@ pub(crate) async fn confirm_trial(run: &Run<'_>, member: &Member, plan: &HostPla
 
 async fn confirm(member: &Member, token: &str) -> Result<String> {
     let script = format!("node_confirm {}", quote(token));
-    member.run("keep the new release and configuration", &script).await
+    member.run("keep the new release and settings", &script).await
 }
 
 /// Reads the output of the shell functions `node_confirm` and `node_return`. If the node did not
-/// work with its new release or configuration, returns an error, because its host has returned to
+/// work with its new release or settings, returns an error, because its host has returned to
 /// the former ones.
 fn returned(run: &Run<'_>, member: &Member, said: &str) -> Option<Error> {
     let rest = said.trim().strip_prefix("returned ")?;
     let (former, why) = rest.split_once(' ').unwrap_or((rest, ""));
     let name = &member.host.name;
-    let text = format!("went back to release {former} and its former configuration");
+    let text = format!("went back to release {former} and its former settings");
     run.progress.step(name, text);
     Some(
-        Error::new(Kind::Remote, "the node does not work with its new release and configuration")
+        Error::new(Kind::Remote, "the node does not work with its new release and settings")
             .on(&**name)
             .because(why)
-            .because(format!("{name} runs release {former} and its former configuration again"))
+            .because(format!("{name} runs release {former} and its former settings again"))
             .hint(
-                "correct the new release or configuration, then run the command again. If the node \
+                "correct the new release or settings, then run the command again. If the node \
                  only needs more time to load its data, add `--settle 10m`",
             ),
     )

@@ -1,4 +1,4 @@
-//! Plans for `start`, `restart` and `rollback`. They use only the release and configuration that
+//! Plans for `start`, `restart` and `rollback`. They use only the release and settings that
 //! are installed on the hosts, and need no node program on the operator's machine.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +32,7 @@ pub fn restart(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Resu
             return is_installed(host, facts).map(|()| vec![Step::Start]);
         }
         // An interrupted run may have restarted the node on trial. Confirm the trial first, because
-        // otherwise the host returns to the former release and configuration.
+        // otherwise the host returns to the former release and settings.
         let trial = facts.service.trial.clone().map(|token| Step::Confirm { token });
         let restart = Step::Restart { because: Vec::new() };
         Ok(trial.into_iter().chain([restart]).collect())
@@ -41,7 +41,7 @@ pub fn restart(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Resu
     Ok(plan)
 }
 
-/// Returns the plan that gives the nodes of `hosts` the release and configuration that they had
+/// Returns the plan that gives the nodes of `hosts` the release and settings that they had
 /// before their last change. If only some nodes have the new release, for example after `up -n`,
 /// only these are rolled back, so that all nodes have the same release again.
 pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result<Plan> {
@@ -75,9 +75,9 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
             return Ok(if can_start { vec![Step::Start] } else { Vec::new() });
         };
         if split_settings(&former.settings).0 != split_settings(&facts.settings).0 {
-            return Err(Error::new(Kind::Guard, "cannot return to the former configuration")
+            return Err(Error::new(Kind::Guard, "cannot return to the former settings")
                 .on(&*host.name)
-                .because("the former configuration has other ports or folders for this node")
+                .because("the former settings have other ports or folders for this node")
                 .hint(
                     "write the former ports and folders into the inventory, then run `paxosctl up`",
                 ));
@@ -91,7 +91,7 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
     })?;
     if plan.is_empty() {
         return Err(Error::new(Kind::Guard, "cannot return to the former release")
-            .because("these hosts have no former release or configuration to return to")
+            .because("these hosts have no former release or settings to return to")
             .hint(
                 "a rollback is possible only after `paxosctl up` has changed a node, and only \
                  once. To install another release, set `binary` in the inventory to its program \
@@ -110,7 +110,7 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
     Ok(plan)
 }
 
-/// Returns an error if the nodes of `hosts` would have different releases or configurations after a
+/// Returns an error if the nodes of `hosts` would have different releases or settings after a
 /// rollback. `target` returns the former release of a node, or `None` if the node does not change.
 fn same_version<'a>(
     hosts: &[&Host],
@@ -128,7 +128,7 @@ fn same_version<'a>(
             return Err(Error::new(Kind::Guard, "cannot return all nodes to the same release")
                 .on(&*host.name)
                 .because(format!(
-                    "the nodes would have different releases or configurations: {} on {}, {} on {}",
+                    "the nodes would have different releases or settings: {} on {}, {} on {}",
                     first.0, other.name, after.0, host.name
                 ))
                 .hint(
@@ -173,7 +173,7 @@ fn runs(facts: &Facts) -> Option<&str> {
     running.or(facts.current.as_deref())
 }
 
-/// Returns the release and configuration to which a rollback would return. `None` if the node uses
+/// Returns the release and settings to which a rollback would return. `None` if the node uses
 /// them already, or if the release is no longer on the host.
 fn way_back(facts: &Facts) -> Option<&Former> {
     let former = facts.former.as_ref()?;

@@ -259,7 +259,7 @@ impl<'a> MembershipPlanner<'a> {
         }
         let mut plan = host_plan(self.desired, host, &found, &self.leader.cluster_uuid, true)?;
         if found.process.is_some() {
-            // Change nothing except the copy of the inventory. The release and configuration of a
+            // Change nothing except the copy of the inventory. The release and settings of a
             // running node are changed by `up`.
             plan.steps.retain(|step| *step == Step::CopyInventory);
         } else if !is_member && !plan.steps.contains(&Step::WriteCurrentMembers) {

@@ -380,7 +380,7 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
         return refused(
             "memory_max needs a systemd that can limit the memory of the node; this host has none",
             "remove memory_max from the inventory. To limit the data instead, set store_bytes_max in \
-             the configuration"
+             the settings"
                 .to_owned(),
         );
     }

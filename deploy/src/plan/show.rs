@@ -46,7 +46,7 @@ impl Plan {
         };
         if self.goal == Goal::Started {
             let started = count("node", &|host| host.steps.contains(&Step::Start));
-            return format!("Plan: start {started} with the installed release and configuration.");
+            return format!("Plan: start {started} with the installed release and settings.");
         }
         if self.goal == Goal::Stopped {
             let stopped = count("node", &|host| host.steps.contains(&Step::Stop));
@@ -132,14 +132,14 @@ impl fmt::Display for Step {
                 write!(f, "~ start the node at boot and after a crash, with {boot}")
             }
             Step::Confirm { .. } => {
-                f.write_str("~ keep the release and configuration that the node runs on trial")
+                f.write_str("~ keep the release and settings that the node runs on trial")
             }
             Step::LoadUsers => f.write_str("~ load the new users, without a restart"),
             Step::GoBack { from, to } if from == to => {
-                f.write_str("~ select the former configuration")
+                f.write_str("~ select the former settings")
             }
             Step::GoBack { from, to } => {
-                write!(f, "~ select the former release {to} and its configuration instead of {from}")
+                write!(f, "~ select the former release {to} and its settings instead of {from}")
             }
             Step::Format => f.write_str("+ create the node's identity and key (first time only)"),
             Step::WriteInitialMembers => f.write_str("+ write members.toml"),

@@ -138,17 +138,17 @@ pub(super) fn host_plan(
         match &process.config {
             _ if loads_users => {}
             Some(config) if *config != config_digest => {
-                because.push("its configuration changed".to_owned());
+                because.push("its settings changed".to_owned());
             }
             // The pidfile was lost, so it is unknown with which `node.toml` the node runs.
-            None if !is_written => because.push("its configuration may have changed".to_owned()),
+            None if !is_written => because.push("its settings may have changed".to_owned()),
             _ => {}
         }
         if !because.is_empty() {
             steps.push(Step::Restart { because });
         } else if let Some(token) = facts.service.trial.clone() {
             // An interrupted run has restarted the node on trial. Without a confirmation, the host
-            // would return to the former release and configuration.
+            // would return to the former release and settings.
             steps.push(Step::Confirm { token });
         }
     } else {

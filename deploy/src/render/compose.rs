@@ -22,7 +22,7 @@ pub const FOLDER: &str = "/paxos";
 pub struct Project<'a> {
     pub servers: u32,
     pub clients: u32,
-    /// The configuration of the nodes: the name of a preset, or the path of a file.
+    /// The settings of the nodes: the name of a preset, or the path of a file.
     pub config: &'a str,
     /// First three bytes of the private network's address.
     pub network: [u8; 3],

@@ -157,11 +157,11 @@ fn changed_program_does_not_become_the_former_release() {
     }
 }
 
-/// A host keeps the former release and its configuration for a rollback. This test simulates a
+/// A host keeps the former release and its settings for a rollback. This test simulates a
 /// power failure before each command that changes these files. The former release must never get
-/// the configuration of another release.
+/// the settings of another release.
 #[test]
-fn former_release_never_gets_the_configuration_of_another_one() {
+fn former_release_never_gets_the_settings_of_another_one() {
     let mut states = Vec::new();
     for commands in 0.. {
         let folder = tempfile::tempdir().unwrap();
@@ -380,7 +380,7 @@ fn rollback_of_a_trial_never_undoes_two_changes() {
         run(place, "node_start; node_change up-1 new 60 -");
         assert_eq!(releases(place), [new, r.clone()]);
         run(place, meanwhile);
-        // The user `app` was added after the former configuration was saved, and must stay.
+        // The user `app` was added after the former settings were saved, and must stay.
         run(place, "printf '[[user]]\nname = \"app\"\n' >> $d/node.toml");
         let said = run(place, "node_end_trial up-1");
         assert!(said[0].starts_with("running "), "{said:?}");

@@ -15,7 +15,7 @@ use crate::ballot::{NodeId, Slot};
 /// **Why it is safe to change the lease length L and the clock drift ρ:**
 /// - The leases of a ballot use the L and the ρ of the configuration of this ballot.
 /// - Each grant states its length, and the leader relies on it for this length minus ρ. So the
-///   nodes may even use different values of L, if `paxos-node format` got different configuration
+///   nodes may even use different values of L, if `paxos-node format` got different settings
 ///   files.
 /// - When a node learns that configuration k + 1 is chosen, no lease of configuration k is valid.
 ///   If the leader of configuration k proposed the change, this leader ended its own lease in the
@@ -38,7 +38,7 @@ pub struct Configuration {
     /// Ids of removed members. They are never used again (PITFALLS 27).
     pub removed: BTreeSet<NodeId>,
     /// `None` if an old release has created the configuration. Every node then uses the values in
-    /// its own configuration file, until [`Change::Settings`] sets common values.
+    /// its own settings file, until [`Change::Settings`] sets common values.
     pub lease_terms: Option<LeaseTerms>,
     /// Version of the state machine that applies the slots of this configuration.
     pub store_version: u32,
@@ -206,7 +206,7 @@ pub enum ChangeRefusal {
     })]
     CannotDo { node: NodeId, newest: Option<u32>, store_version: u32 },
     #[error(
-        "a lease of {} ms does not fit the timing in this node's configuration file, which allows \
+        "a lease of {} ms does not fit the timing in this node's settings file, which allows \
          {} to {} ms. The limits follow from heartbeat_ms, phase1_ms and silence_ms: change these \
          on all nodes first",
         .lease_us / 1_000,

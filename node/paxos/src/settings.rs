@@ -99,7 +99,7 @@ pub struct Settings {
     pub seed: u64,
     pub election: ElectionStrategy,
     pub timing: Timing,
-    /// The lease terms in this node's configuration file. They are used only while the cluster's
+    /// The lease terms in this node's settings file. They are used only while the cluster's
     /// configuration contains none. A length of 0 means no leases.
     pub lease_terms: LeaseTerms,
     /// If false, this node uses no leases. As leader, it confirms reads with a quorum round.

@@ -147,11 +147,11 @@ pub enum IdentityError {
          Nothing was changed: start that release, or a newer one"
     )]
     Newer { path: PathBuf, what: &'static str, found: u32, newest: u32 },
-    #[error("{path} belongs to {found}, but the configuration is for {wanted}: check data_dir")]
+    #[error("{path} belongs to {found}, but the settings are for {wanted}: check data_dir")]
     Foreign { path: PathBuf, found: String, wanted: String },
     #[error("{path} can be read by other users (mode {mode:04o}): run `chmod 600 {path}`")]
     Exposed { path: PathBuf, mode: u32 },
-    #[error("cluster_uuid = \"{found}\" in the configuration is not valid: write 32 hex digits")]
+    #[error("cluster_uuid = \"{found}\" in the settings is not valid: write 32 hex digits")]
     BadClusterUuid { found: String },
     #[error("cannot create a key")]
     Key(#[from] KeyError),
@@ -192,7 +192,7 @@ pub(crate) fn undo_format(dir: &Path) {
     let _ = fs::remove_file(dir.join(STARTS));
 }
 
-/// Reads the identity of this node, and checks that it matches the configuration.
+/// Reads the identity of this node, and checks that it matches the settings.
 pub fn load(config: &NodeConfig) -> Result<Identity, IdentityError> {
     let wanted = cluster_of(config)?;
     let path = config.data_dir.join(IDENTITY);

@@ -42,13 +42,13 @@ const DEADLINE: Duration = Duration::from_secs(10);
 pub const VERBS: [(&str, &str); 10] = [
     ("status", "state of this node and its view of the cluster"),
     ("log-level FILTER", "change the trace filter until the next start, e.g. info,node=debug"),
-    ("reload", "load the users from the configuration file again, without a restart"),
+    ("reload", "load the users from the settings file again, without a restart"),
     ("members", "newest configuration that this node knows"),
     ("member …", "show or change the members; the verbs are listed below"),
     ("version", "release and format versions"),
     ("transfer [ID]", "transfer leadership to node ID, or to the best voter"),
     ("snapshot SLOT", "write a snapshot of all slots below SLOT; repeat until it is complete"),
-    ("chaos …", "inject a temporary fault, if the configuration allows it; see below"),
+    ("chaos …", "inject a temporary fault, if the settings allow it; see below"),
     ("stop", "transfer leadership, finish pending requests, and stop"),
 ];
 

@@ -1,5 +1,5 @@
 //! Faults that are injected on purpose with `paxos-node admin chaos …`, because a test cannot cause
-//! them from outside the process. A node injects faults only if its configuration says `chaos =
+//! them from outside the process. A node injects faults only if its settings say `chaos =
 //! true`. A fault ends after the requested time, even if the operator has lost the connection to
 //! the host.
 

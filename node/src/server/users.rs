@@ -18,7 +18,7 @@ impl Server {
         let file = NodeConfig::load(path)?;
         let running = &self.setup.config;
         if (&file.cluster_uuid, file.id) != (&running.cluster_uuid, running.id) {
-            bail!("{} is the configuration of another node", path.display());
+            bail!("{} holds the settings of another node", path.display());
         }
         let config = NodeConfig { users: file.users, ..running.clone() };
         settings::refuse_unprotected_ports(&config)?;

@@ -6,7 +6,7 @@ use config::UserRole;
 
 use crate::resp::Protocol;
 
-/// A user from the configuration.
+/// A user from `node.toml`.
 #[derive(Clone, Debug)]
 pub struct User {
     pub name: String,
@@ -22,7 +22,7 @@ pub struct AuthenticatedUser {
 }
 
 impl AuthenticatedUser {
-    /// The user of every connection if the configuration has no users (`clients = "open"`).
+    /// The user of every connection if the settings have no users (`clients = "open"`).
     pub fn default_user() -> AuthenticatedUser {
         AuthenticatedUser { name: "default".to_owned(), role: UserRole::Rw }
     }
@@ -47,7 +47,7 @@ pub struct ConnectionState {
 }
 
 impl ConnectionState {
-    /// If `open` is true, the configuration has no users, and the client counts as logged in.
+    /// If `open` is true, the settings have no users, and the client counts as logged in.
     pub fn new(id: u64, address: String, local_address: String, open: bool, now_ms: u64) -> Self {
         ConnectionState {
             id,
@@ -63,7 +63,7 @@ impl ConnectionState {
 
     /// Whether this client has not logged in. Such a client is called a *stranger*.
     /// It gets only a small share of the node's memory, time and connections, because anybody who
-    /// reaches the port can be a stranger. If the configuration has no users (`clients = "open"`),
+    /// reaches the port can be a stranger. If the settings have no users (`clients = "open"`),
     /// there are no strangers: everybody may read and write all data, so a limit for connections
     /// without login would protect nothing.
     pub fn is_stranger(&self) -> bool {

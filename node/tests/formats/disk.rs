@@ -440,10 +440,10 @@ async fn known_disks_file_keeps_its_format() {
     assert_eq!(fs::read_to_string(&path).unwrap(), newer);
 }
 
-/// This test reads the golden configuration files. It does not compare them with the files that
+/// This test reads the golden settings files. It does not compare them with the files that
 /// `paxosctl` writes today, because these may have additional keys.
 #[test]
-fn configuration_files_keep_their_format() {
+fn settings_files_keep_their_format() {
     let text = golden::read("node-1.toml");
     let node = NodeConfig::parse(&text, "node-1.toml").unwrap_or_else(|found| panic!("{found}"));
     assert_eq!((node.schema, node.id, &node.name[..]), (1, 2, "n2"));

@@ -25,7 +25,7 @@ pub(crate) fn own_address() -> Ipv4Addr {
     Ipv4Addr::from(0x7f80_0000 + (process << 10) + count % (1 << 10))
 }
 
-/// Returns the configuration of a node without TLS, passwords and users.
+/// Returns the settings of a node without TLS, passwords and users.
 pub(crate) fn open_node(id: u32, data_dir: PathBuf, listen: Listen) -> NodeConfig {
     let uuid = "0123456789abcdef0123456789abcdef";
     let (peers, clients) = (PeerSecurity::Plain, ClientSecurity::Open);
@@ -52,7 +52,7 @@ pub(crate) fn format(configs: &[NodeConfig]) -> Members {
     Members { cluster_uuid, members, ..Members::default() }
 }
 
-/// The folders of a formatted cluster, and the configurations of its nodes.
+/// The folders of a formatted cluster, and the settings of its nodes.
 pub(crate) struct Site {
     _dir: tempfile::TempDir,
     pub(crate) configs: [NodeConfig; 3],
@@ -180,7 +180,7 @@ impl Site {
         start(command, self.file(id, "said"))
     }
 
-    /// Runs the program `paxos-node` with these arguments and the configuration of node `id`.
+    /// Runs the program `paxos-node` with these arguments and the settings of node `id`.
     pub(crate) fn ask(&self, id: u32, words: &[&str]) -> Output {
         self.program(id).args(words).output().unwrap()
     }

@@ -69,7 +69,7 @@ const BEFORE_US: u64 = 100 * MS;
 const LEADER_WITHIN_US: u64 = 5 * SECOND;
 /// Maximum time until the clients have used up the remaining disk space.
 const FULL_WITHIN_US: u64 = 3 * SECOND;
-/// The smallest size of a journal segment that the configuration of a node allows.
+/// The smallest size of a journal segment that the settings of a node allow.
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 /// Maximum time until a client gets a reply. Some clients wait at an isolated node until their
 /// timeout.
@@ -241,7 +241,7 @@ impl Simulation {
         let in_flight_bytes = u64::from(plan.clients) * plan.pipeline * (plan.value_bytes + 100);
         // The node reserves some space for the time when its disk is full. Skip the trial if this
         // space is too small for the writes in flight and the deletions. This happens only with
-        // very small segments, which a real configuration does not allow.
+        // very small segments, which real settings do not allow.
         if in_flight_bytes > plan.options.segment_bytes / 4
             || plan.options.segment_bytes < SEGMENT_BYTES_MIN
             || !voters.iter().all(|voter| self.becomes_full(*voter))

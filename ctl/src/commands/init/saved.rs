@@ -15,7 +15,7 @@ use toml::{Table, Value};
 use crate::common::{Context, file_error, ssh_address};
 use crate::error::{Error, Kind, Result};
 
-/// The configuration file of the nodes has this name on the hosts, and beside the new inventory.
+/// The settings file of the nodes has this name on the hosts, and beside the new inventory.
 const PRESET: &str = "preset.toml";
 const FILE_BYTES_MAX: usize = 256 << 10;
 
@@ -23,7 +23,7 @@ const FILE_BYTES_MAX: usize = 256 << 10;
 #[derive(Debug, PartialEq)]
 struct Saved {
     inventory: Table,
-    /// The configuration file of the nodes, if the inventory names one.
+    /// The settings file of the nodes, if the inventory names one.
     preset: Option<String>,
     /// The names of the removed settings.
     left_out: Vec<String>,
@@ -131,7 +131,7 @@ fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
         false => None,
         true => {
             cluster.remove("config");
-            let text = preset.ok_or("the host has lost the configuration file of the nodes")?;
+            let text = preset.ok_or("the host has lost the settings file of the nodes")?;
             config::Behaviour::parse(text, PRESET).map_err(|problems| problems.to_string())?;
             Some(text.parse::<Table>().map_err(|error| error.to_string())?.to_string())
         }
@@ -191,7 +191,7 @@ ssh = { port = 8022, jump = ["evil"], identity_file = "/dev/null" }
             let expected = Ssh { user: Some("root".to_owned()), port: Some(8022), ..own };
             assert_eq!(inventory.hosts[0].ssh, expected);
         }
-        assert!(clean(HOSTILE, None).unwrap_err().contains("has lost the configuration file"));
+        assert!(clean(HOSTILE, None).unwrap_err().contains("has lost the settings file"));
         let unknown = format!("{HOSTILE}[other]\nkey = 1");
         assert!(clean(&unknown, Some("hold_ms = 7")).unwrap_err().contains("other"));
     }
