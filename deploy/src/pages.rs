@@ -28,7 +28,7 @@ timeout 2 "/proc/$pid/exe" get /status --config "$d/node.toml" || exit 1
         0 => Ok(page.to_owned()),
         NO_NODE => Err(Failure::Stopped("no node runs on this host".to_owned())),
         // A node that still reads its journal has no status yet.
-        _ if page.contains("no status yet") => Err(Failure::Recovering(page.to_owned())),
+        _ if page.contains("no status yet") => Err(Failure::Loading(page.to_owned())),
         _ => Err(Failure::Frozen("the node runs, but it does not answer".to_owned())),
     }
 }

@@ -127,7 +127,7 @@ pub enum State {
     /// The node is not a member of the newest configuration.
     NonMember,
     /// The node still reads its journal after its start.
-    Recovering,
+    Loading,
     /// The node or its host is alive, but this machine cannot read the status.
     Unreadable,
     /// No answer in time. The node may still be running.

@@ -190,12 +190,12 @@ table! {
         "1 if the identity or the journal of the running node is no longer in its data folder.");
     READ_ONLY = gauge("paxos_read_only",
         "1 while the node leads and refuses writes that add data, because disks are full.");
-    RECOVERING = gauge("paxos_recovering",
+    LOADING = gauge("paxos_loading",
         "1 while the node reads its journal after a start. It does not take part in the cluster \
          during this time.");
-    RECOVERY_RECORDS = counter("paxos_recovery_records_total",
+    LOADING_RECORDS = counter("paxos_loading_records_total",
         "Records of the journal that this process has read at its start.");
-    RECOVERY_BYTES = counter("paxos_recovery_read_bytes_total",
+    LOADING_BYTES = counter("paxos_loading_read_bytes_total",
         "Bytes of the journal's records that this process has read at its start.");
     SNAPSHOTS = counter("paxos_snapshots_total",
         "Snapshots that were written to disk, sent to a peer, or received and installed.")

@@ -52,7 +52,7 @@ pub enum Failure {
     /// The host refuses the ssh login, and its HTTP port cannot be read from this machine.
     NoLogin(String),
     /// The node still reads its journal after the start.
-    Recovering(String),
+    Loading(String),
     /// The node runs, but this machine may not read its pages (`scrape_from` in the inventory).
     Forbidden(String),
     /// Another node or other software has answered, or the answer cannot be parsed.
@@ -64,7 +64,7 @@ impl Failure {
     pub(crate) fn and_by_ssh(self, ssh: Failure) -> Failure {
         let text = format!("{self}; ssh: {ssh}");
         match (self, ssh) {
-            (_, Failure::Recovering(said)) => Failure::Recovering(said),
+            (_, Failure::Loading(said)) => Failure::Loading(said),
             // The node has answered over HTTP, so it certainly runs.
             (Failure::Forbidden(_), _) => Failure::Forbidden(text),
             (Failure::Unexpected(_), _) => Failure::Unexpected(text),
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn error_page_of_a_node_adds_no_command_to_a_hint() {
-        assert_eq!(Failure::Recovering("run `id`\n".to_owned()).to_string(), "run 'id' ");
+        assert_eq!(Failure::Loading("run `id`\n".to_owned()).to_string(), "run 'id' ");
     }
 
     #[test]

@@ -67,7 +67,7 @@ async fn scrape(
         .and_then(|answer| status_page(address, answer));
     let outcome = match (by_http, fallback) {
         (Ok(page), _) => Reading::from_page(&target, &page, Via::Http),
-        (Err(failure @ Failure::Recovering(_)), _) | (Err(failure), None) => Err(failure),
+        (Err(failure @ Failure::Loading(_)), _) | (Err(failure), None) => Err(failure),
         (Err(failure), Some(fallback)) => {
             let by_ssh = timeout_at(start + deadlines.total, fallback(target.clone())).await;
             let no_answer = format!("no answer within {} ms", deadlines.total.as_millis());
@@ -104,7 +104,7 @@ fn status_page(address: &str, answer: Answer) -> Result<String, Failure> {
             let why = first_line.split(": ").next().unwrap_or_default();
             Err(Failure::Forbidden(format!("{address}/status: 403: {why}")))
         }
-        503 => Err(Failure::Recovering(format!("{address}: {first_line}"))),
+        503 => Err(Failure::Loading(format!("{address}: {first_line}"))),
         code => Err(Failure::Unexpected(format!("{address}/status: {code}: {first_line}"))),
     }
 }

@@ -379,10 +379,10 @@ golden! {
     a_member_that_the_inventory_lacks: 3, |s| { s.remove(0); };
     /// PITFALLS 87: the process still runs, but its event loop is stuck.
     a_leader_whose_core_does_not_turn: 3, |s| status(s, LEADER).age_ms = 5_000;
-    a_recovering_node: 3, |s| {
+    a_loading_node: 3, |s| {
         kill(s, 3);
         s[2].outcome =
-            Err(Failure::Recovering("10.0.0.3:7381: no status yet: recovering".into()));
+            Err(Failure::Loading("10.0.0.3:7381: no status yet: loading".into()));
     };
     insecure_settings_are_named: 3, |s| {
         status(s, 1).insecure = vec!["clients=open".into()];

@@ -86,7 +86,7 @@ async fn dead_and_silent_nodes_delay_no_other_answer() {
         target(3, closed()),
         target(4, node(9)),
         target(5, server(|_| response(403, "you may not read this page\n"))),
-        target(6, server(|_| response(503, "no status yet: recovering\n"))),
+        target(6, server(|_| response(503, "no status yet: loading\n"))),
         target(7, server(|_| "220 mail.example ESMTP\r\n".to_owned())),
         target(8, "no-such-host.invalid:7381".into()),
         target(9, node(9)),
@@ -111,7 +111,7 @@ async fn dead_and_silent_nodes_delay_no_other_answer() {
     assert!(outcome(4).unwrap_err().to_string().ends_with("(id 9), not as id 4"));
     let Err(Failure::Forbidden(forbidden)) = outcome(5) else { panic!("{:?}", outcome(5)) };
     assert!(forbidden.ends_with("/status: 403: you may not read this page"), "{forbidden}");
-    assert!(matches!(outcome(6), Err(Failure::Recovering(_))), "{:?}", outcome(6));
+    assert!(matches!(outcome(6), Err(Failure::Loading(_))), "{:?}", outcome(6));
     assert!(matches!(outcome(7), Err(Failure::Unexpected(_))), "{:?}", outcome(7));
     assert!(matches!(outcome(8), Err(Failure::Silent(_))), "{:?}", outcome(8));
 }

@@ -189,7 +189,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Creates the engine, and applies the chosen slots that recovery has put into `output`.
+    /// Creates the engine, and applies the chosen slots that loading has put into `output`.
     pub fn new(
         replica: Replica,
         loaded: RestoredState,

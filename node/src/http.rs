@@ -168,7 +168,7 @@ impl Pages {
 
     fn healthz(&self) -> Answer {
         match self.latest_status.newest() {
-            Err(recovering) => Answer::plain(200, format!("ok: {recovering}\n")),
+            Err(loading) => Answer::plain(200, format!("ok: {loading}\n")),
             Ok(status) if status.age_ms > SILENCE_MS_MAX => {
                 let text = format!("the event loop has not run for {} ms\n", status.age_ms);
                 Answer::plain(503, text)
@@ -189,7 +189,7 @@ impl Pages {
 
     fn status(&self) -> Answer {
         match self.cluster.own_status() {
-            Err(recovering) => Answer::plain(503, format!("no status yet: {recovering}\n")),
+            Err(loading) => Answer::plain(503, format!("no status yet: {loading}\n")),
             Ok(status) => {
                 let json = serde_json::to_string_pretty(&status);
                 let body = json.expect("a status can be written as JSON") + "\n";
@@ -329,7 +329,7 @@ mod tests {
             let answer = pages.answer("127.0.0.1".parse().unwrap(), &request);
             (answer.status, answer.body)
         };
-        assert_eq!(ask_as("Host: n1.example:7381", "/metrics").0, 200, "during the recovery");
+        assert_eq!(ask_as("Host: n1.example:7381", "/metrics").0, 200, "during loading");
         let member = Member {
             id: 2,
             name: "n2".into(),
@@ -427,18 +427,18 @@ mod tests {
     }
 
     #[test]
-    fn recovering_node_is_healthy_but_not_ready() {
+    fn loading_node_is_healthy_but_not_ready() {
         let pages = pages(&[]);
         assert_eq!(ask(&pages, STRANGER, "GET", "/healthz").0, 200);
-        pages.latest_status.metrics.recovery_records.inc_by(7);
+        pages.latest_status.metrics.loading_records.inc_by(7);
         let (code, text) = ask(&pages, STRANGER, "GET", "/readyz");
         assert_eq!(code, 503);
-        assert_eq!(text, "not ready: recovering for 0 s, 7 records (0 MiB) read\n");
+        assert_eq!(text, "not ready: loading for 0 s, 7 records (0 MiB) read\n");
         assert_eq!(ask(&pages, "127.0.0.1", "GET", "/status").0, 503);
         let (code, page) = ask(&pages, "127.0.0.1", "GET", "/metrics");
         assert_eq!(code, 200);
-        assert!(page.contains("\npaxos_recovering 1\n"), "{page}");
-        assert!(page.contains("\npaxos_recovery_records_total 7\n"), "{page}");
+        assert!(page.contains("\npaxos_loading 1\n"), "{page}");
+        assert!(page.contains("\npaxos_loading_records_total 7\n"), "{page}");
     }
 
     #[test]

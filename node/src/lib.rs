@@ -8,11 +8,11 @@ mod descriptors;
 pub mod engine;
 mod hex;
 pub mod http;
+pub mod loading;
 pub mod log_writer;
 pub mod memory;
 pub mod metrics;
 pub mod peers;
-pub mod recovery;
 pub mod resp;
 #[cfg(feature = "mutants")]
 mod rule;

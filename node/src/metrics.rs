@@ -35,8 +35,8 @@ pub struct Metrics {
     pub loop_seconds: Histogram,
     pub loop_longest: Gauge,
     pub loop_most_work: Gauge,
-    pub recovery_records: IntCounter,
-    pub recovery_bytes: IntCounter,
+    pub loading_records: IntCounter,
+    pub loading_bytes: IntCounter,
 }
 
 /// The label `op` of the request metrics.
@@ -112,8 +112,8 @@ impl Metrics {
             loop_seconds: e.histogram(&table::LOOP_DURATION),
             loop_longest: e.gauge(&table::LOOP_LONGEST),
             loop_most_work: e.gauge(&table::LOOP_MOST_WORK),
-            recovery_records: e.counter(&table::RECOVERY_RECORDS),
-            recovery_bytes: e.counter(&table::RECOVERY_BYTES),
+            loading_records: e.counter(&table::LOADING_RECORDS),
+            loading_bytes: e.counter(&table::LOADING_BYTES),
             exposition,
         }
     }
@@ -164,7 +164,7 @@ impl Metrics {
     pub fn page(&self, status: Option<&NodeStatus>) -> String {
         let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         self.exposition.gauge(&table::NODE_TIME).set(wall.as_secs_f64());
-        self.exposition.gauge(&table::RECOVERING).set(status.is_none().into());
+        self.exposition.gauge(&table::LOADING).set(status.is_none().into());
         if let Some(status) = status {
             let mut names = self.peer_names.lock().expect("no holder of this lock panics");
             names.extend(status.peers.iter().map(|peer| peer.name.clone()));

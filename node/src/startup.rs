@@ -24,11 +24,11 @@ use crate::data_dir::{ADMIN_SOCKET, JOURNAL_DIR, SNAPSHOT_DIR};
 use crate::descriptors;
 use crate::engine::ProcessId;
 use crate::http::{self, latest_status::LatestStatus};
+use crate::loading::{self, Origin, Start};
 use crate::log_writer::LogWriter;
 use crate::memory::{self, Memory, MemoryGuard};
 use crate::metrics::Metrics;
 use crate::peers::{self, LinkSettings, Links};
-use crate::recovery::{self, Origin, Start};
 use crate::server::membership::Membership;
 use crate::server::shutdown::ExitReason;
 use crate::server::{self, ServerHandle, Setup, TickTimer, admin, connection};
@@ -41,8 +41,8 @@ use crate::wire::Versions;
 /// Name of the file with this node's copy of the initial configuration.
 const MEMBERS_COPY: &str = "members.toml";
 
-/// Stack size of the recovery thread in bytes: the usual size for a main thread.
-const RECOVERY_STACK_BYTES: usize = 8 << 20;
+/// Stack size of the loading thread in bytes: the usual size for a main thread.
+const LOADING_STACK_BYTES: usize = 8 << 20;
 /// Maximum number of connections to the client port that the node has not accepted yet.
 const CLIENT_BACKLOG: u32 = 1_024;
 /// A removed node waits this long before it stops, so that its last replies can be sent.
@@ -140,32 +140,32 @@ pub async fn run(mut config: NodeConfig, config_path: &Path, set_filter: SetFilt
     let (admin_requests, mut admin) = mpsc::channel(16);
     admin::serve(&config.data_dir, admin_requests)?;
 
-    let (send, mut recovery) = oneshot::channel();
-    let recover = {
+    let (send, mut loaded) = oneshot::channel();
+    let work = {
         let (config, initial) = (config.clone(), members.clone());
         let (snapshots, metrics) = (Arc::clone(&snapshot_disk), Arc::clone(&metrics));
         // A test can break a rule of the program, but only for its own thread. Break the same rules
-        // for the recovery thread.
+        // for the loading thread.
         #[cfg(feature = "mutants")]
         let broken = paxos::broken_rules();
         move || {
             #[cfg(feature = "mutants")]
             paxos::break_rules(&broken);
-            let start = recover(&config, process, initial, journal_disk, snapshots, &metrics);
+            let start = load(&config, process, initial, journal_disk, snapshots, &metrics);
             // Sending fails only if the node is already stopping.
             let _ = send.send(start);
         }
     };
-    // Do not recover on a thread of the async runtime: such a thread may stay alive afterwards, and
+    // Do not load on a thread of the async runtime: such a thread may stay alive afterwards, and
     // the allocator would then keep the memory that the thread has freed.
-    let thread = std::thread::Builder::new().name("recovery".to_owned());
-    let thread = thread.stack_size(RECOVERY_STACK_BYTES).spawn(recover);
-    thread.context("cannot start a recovery thread")?;
+    let thread = std::thread::Builder::new().name("loading".to_owned());
+    let thread = thread.stack_size(LOADING_STACK_BYTES).spawn(work);
+    thread.context("cannot start a loading thread")?;
     let start = loop {
         tokio::select! {
-            start = &mut recovery => break start,
+            start = &mut loaded => break start,
             Some(request) = admin.recv() => {
-                let state = latest_status.recovering();
+                let state = latest_status.loading();
                 let error = admin::try_again(format!("this node is {state}: try again later"));
                 let _ = request.reply.send(Err(error));
             }
@@ -306,7 +306,7 @@ pub(crate) fn members(config: &NodeConfig, config_path: &Path) -> Result<Configu
     Ok(configuration)
 }
 
-fn recover(
+fn load(
     config: &NodeConfig,
     process: Process,
     initial: Configuration,
@@ -332,9 +332,9 @@ fn recover(
         behaviour: config.behaviour.clone(),
         process: ProcessId { start: process.starts, nonce: process.nonce },
     };
-    let start = recovery::recover(origin, now, &mut |bytes| {
-        metrics.recovery_records.inc();
-        metrics.recovery_bytes.inc_by(bytes as u64);
+    let start = loading::load(origin, now, &mut |bytes| {
+        metrics.loading_records.inc();
+        metrics.loading_bytes.inc_by(bytes as u64);
     })?;
     let (engine, found) = (&start.engine, &start.found);
     // Store the lease length before the node grants leases, because it must respect them after a
@@ -352,7 +352,7 @@ fn recover(
         promised = %engine.replica.promised(),
         keys = engine.store.len(),
         ms = started.elapsed().as_millis() as u64,
-        "recovered"
+        "loaded the data from disk"
     );
     Ok(start)
 }

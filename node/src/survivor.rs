@@ -17,13 +17,13 @@ use anyhow::{Context, Result, bail};
 use config::{Behaviour, NodeConfig};
 use journal::{Disk, RealDisk};
 use monitoring::backup::{Merged, Survey, SurveyedMember};
-use paxos::{Ballot, BatchId, NodeId, Record, Recovered, Role, Slot, Value};
+use paxos::{Ballot, BatchId, NodeId, OnDisk, Record, Role, Slot, Value};
 use serde_json::json;
 
 use crate::data_dir::{JOURNAL_DIR, SNAPSHOT_DIR, identity, retired};
 use crate::engine::entry::Entry as LogEntry;
 use crate::engine::{Engine, ProcessId, RestoredState};
-use crate::recovery::{NeededRecords, start_engine};
+use crate::loading::{NeededRecords, start_engine};
 use crate::settings::settings;
 use crate::snapshot::{self, SnapshotError, backup};
 use crate::{clock, startup, wire};
@@ -250,15 +250,15 @@ fn apply(
     entries: &[(Slot, Value)],
     below: Slot,
 ) -> Result<Engine> {
-    let recover = |loaded: RestoredState, records| {
-        let recovered = Recovered { snapshot_below: loaded.below, records, granted_us: 0 };
+    let start = |loaded: RestoredState, records| {
+        let on_disk = OnDisk { snapshot_below: loaded.below, records, granted_us: 0 };
         let settings = settings(behaviour, id, 1);
         start_engine(
             settings,
             behaviour.clone(),
             ProcessId::default(),
             loaded,
-            recovered,
+            on_disk,
             clock::now(),
         )
     };
@@ -269,7 +269,7 @@ fn apply(
             loaded.store.order.skip_lost_slots();
         }
         let records = run.iter().cloned().map(|(slot, value)| Record::Chosen { slot, value });
-        let engine = recover(RestoredState { below: from, ..loaded }, records.collect())?;
+        let engine = start(RestoredState { below: from, ..loaded }, records.collect())?;
         let applied = engine.first_unapplied();
         if applied != end {
             bail!(
@@ -280,7 +280,7 @@ fn apply(
         let configuration = engine.configuration_in_effect().clone();
         loaded = RestoredState { below: end, configuration, store: engine.store };
     }
-    recover(RestoredState { below, ..loaded }, Vec::new())
+    start(RestoredState { below, ..loaded }, Vec::new())
 }
 
 #[cfg(test)]

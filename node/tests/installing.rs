@@ -15,9 +15,7 @@ use node::engine::{Effects, Engine, ProcessId, RestoredState};
 use node::settings;
 use node::snapshot::{Done, Files, Job, load_newest};
 use node::store::{Applying, SnapshotStep, Store};
-use paxos::{
-    Configuration, Envelope, Member, Message, NodeId, Now, Output, Recovered, Replica, Slot,
-};
+use paxos::{Configuration, Envelope, Member, Message, NodeId, Now, OnDisk, Output, Replica, Slot};
 
 // ---- between two stores
 // ---------------------------------------------------------------------------
@@ -140,10 +138,10 @@ impl Machine {
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(folder).expect("a folder"));
         let found = load_newest(&*disk).expect("good files");
         let (loaded, behaviour) = (found.newest.expect("a file"), Behaviour::default());
-        let recovered = Recovered { snapshot_below: loaded.below, ..Recovered::default() };
+        let on_disk = OnDisk { snapshot_below: loaded.below, ..OnDisk::default() };
         let mut output = Output::default();
         let settings = settings::settings(&behaviour, id, 7);
-        let replica = Replica::recover(settings, members(), recovered, now(0), &mut output);
+        let replica = Replica::start(settings, members(), on_disk, now(0), &mut output);
         let node = Engine::new(replica, loaded, behaviour, ProcessId::default(), output, now(0));
         Machine { id, node, driver: SnapshotDriver::new(disk, 1 << 40, found.files) }
     }

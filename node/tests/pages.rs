@@ -127,7 +127,7 @@ fn html_pages_are_self_contained_and_protected() {
 #[test]
 fn cluster_page_shows_a_node_that_is_alone() {
     let (address, latest_status) = start(HEADER_TIMEOUT);
-    assert!(get(address, "/cluster").1.starts_with("recovering "));
+    assert!(get(address, "/cluster").1.starts_with("loading "));
     let member = |id: u32, http: &str| Member {
         id,
         name: format!("n{id}"),
@@ -243,37 +243,37 @@ fn port_in_use_is_an_error() {
     assert_eq!(again.err().unwrap().kind(), std::io::ErrorKind::AddrInUse);
 }
 
-/// A node with a long journal shows the progress of its recovery from the moment that it starts.
+/// A node with a long journal shows the progress of loading from the moment that it starts.
 #[test]
-fn pages_show_the_progress_of_a_long_recovery() {
+fn pages_show_the_progress_of_a_long_start() {
     let folder = tempfile::tempdir().unwrap();
     let config = formatted(folder.path());
     fill_journal(&config, 200_000);
-    // On a busy machine, the test may miss the recovery. Then it starts the node again, up to ten
+    // On a busy machine, the test may miss the loading. Then it starts the node again, up to ten
     // times.
-    let watched = (0..10).map(|_| watch_recovery(&config)).find(|(_, records)| records.len() > 1);
-    let (_node, records) = watched.expect("the recovery was seen more than once");
+    let watched = (0..10).map(|_| watch_loading(&config)).find(|(_, records)| records.len() > 1);
+    let (_node, records) = watched.expect("loading was seen more than once");
     assert!(records.is_sorted(), "{records:?}");
     let page = get(config.listen.http, "/metrics").1;
-    assert!(page.contains("\npaxos_recovering 0\n"), "{page}");
-    let total = page.lines().find_map(|line| line.strip_prefix("paxos_recovery_records_total "));
+    assert!(page.contains("\npaxos_loading 0\n"), "{page}");
+    let total = page.lines().find_map(|line| line.strip_prefix("paxos_loading_records_total "));
     assert!(total.unwrap().parse::<u64>().unwrap() >= 200_000, "{page}");
 }
 
 /// Starts the node, and asks for its progress until it is ready. Returns the process, and how many
 /// records the node had read at each request.
-fn watch_recovery(config: &NodeConfig) -> (Process, Vec<u64>) {
+fn watch_loading(config: &NodeConfig) -> (Process, Vec<u64>) {
     let at = |name| config.data_dir.with_file_name(name);
     let node = processes::start(processes::program(&at("node.toml")), at("said"));
     let http = config.listen.http;
     let ask = |path: &str| TcpStream::connect(http).is_ok().then(|| get(http, path));
     let mut records = Vec::new();
-    until("the recovery ends", || {
-        // Send the `PING` before reading the page. If it gets a reply, the recovery is
+    until("loading ends", || {
+        // Send the `PING` before reading the page. If it gets a reply, loading is
         // over, and the page must show that all records were read.
         let answer = ping(config.listen.client);
         let Some((head, text)) = ask("/readyz") else { return false };
-        let Some(progress) = text.strip_prefix("not ready: recovering for ") else { return true };
+        let Some(progress) = text.strip_prefix("not ready: loading for ") else { return true };
         assert!(head.starts_with("HTTP/1.1 503 "), "{head}");
         let read = progress.split(' ').nth(2).unwrap().parse::<u64>().unwrap();
         records.push(read);

@@ -62,7 +62,7 @@ const CLIENTS_MIN: usize = 8;
 const PATIENCE: Duration = Duration::from_millis(700);
 /// Maximum time for which a client retries a write that may be retried.
 const ONCE_PATIENCE: Duration = Duration::from_secs(5);
-const RECOVERY_MAX: Duration = Duration::from_secs(60);
+const LOADING_MAX: Duration = Duration::from_secs(60);
 /// After a fault, a node has recovered if it lags at most this many slots. It cannot have applied
 /// all slots while clients write.
 const LAG_MAX: u64 = 2_000;
@@ -212,7 +212,7 @@ impl Run<'_> {
 
     /// Injects one fault, ends it, and waits until all nodes have recovered.
     async fn strike(&mut self, step: &Step) -> Result<()> {
-        let leader = self.cluster.wait_for_leader(RECOVERY_MAX, |_| true).await?;
+        let leader = self.cluster.wait_for_leader(LOADING_MAX, |_| true).await?;
         let mut all: Vec<u32> = self.cluster.nodes.iter().map(|node| node.id).collect();
         all.retain(|id| *id != leader);
         let followers = all.len();
@@ -241,7 +241,7 @@ impl Run<'_> {
         self.strikes[number].to_s = to_s;
         self.strikes[number].what = format!("{} for {:.1} s.", hit.done, to_s - from_s);
         self.wait_for_write().await?;
-        let leads = self.cluster.wait_until_close(RECOVERY_MAX, LAG_MAX).await?;
+        let leads = self.cluster.wait_until_close(LOADING_MAX, LAG_MAX).await?;
 
         let (pause, after) = (self.stats.longest_gap(), self.stats.total());
         let mut noticed = match pause < PAUSE_MIN {
@@ -274,8 +274,8 @@ impl Run<'_> {
         let (count, began) = (self.stats.total().writes_ok, Instant::now());
         while self.stats.total().writes_ok == count {
             self.cluster.nobody_died()?;
-            if began.elapsed() >= RECOVERY_MAX {
-                let doing = format!("no write was confirmed within {RECOVERY_MAX:?}");
+            if began.elapsed() >= LOADING_MAX {
+                let doing = format!("no write was confirmed within {LOADING_MAX:?}");
                 return Err(Error::new(Kind::Unavailable, doing));
             }
             sleep(Duration::from_millis(10)).await;

@@ -217,7 +217,7 @@ fn node_hint(sample: &Sample, row: &Row, is_alive: bool) -> Option<String> {
             "{name} is alive, because other nodes reach it, but this machine cannot read its status \
              ({reason}): `paxosctl check -n {name}` shows what is wrong with ssh"
         ),
-        (State::Recovering, _) => format!("{name} is starting: {reason}"),
+        (State::Loading, _) => format!("{name} is starting: {reason}"),
         (State::Unexpected, _) => {
             format!("another process answers at the address of {name}: {reason}")
         }

@@ -98,7 +98,7 @@ impl Row {
             State::Candidate => "candidate",
             State::Learner => "learner",
             State::NonMember => "non-member",
-            State::Recovering => "recovering",
+            State::Loading => "loading",
             State::Unreadable => "unreadable",
             State::NoAnswer => "no answer",
             State::Unreachable => "unreachable",

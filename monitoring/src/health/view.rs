@@ -126,7 +126,7 @@ impl<'a> View<'a> {
                     self.healthy.contains(&id)
                         && !self.statuses.iter().any(|status| Some(status.id) == leader)
                 }
-                Some(Err(Failure::Stopped(_) | Failure::Recovering(_))) => false,
+                Some(Err(Failure::Stopped(_) | Failure::Loading(_))) => false,
                 Some(Err(Failure::Refused(_))) => self.link_to(id).is_some(),
                 Some(Err(
                     Failure::Unreachable(_) | Failure::Unexpected(_) | Failure::Frozen(_),
@@ -183,14 +183,14 @@ impl<'a> View<'a> {
         match &sample.outcome {
             Err(failure)
                 if !self.is_member(*id)
-                    && !matches!(failure, Failure::Unexpected(_) | Failure::Recovering(_)) =>
+                    && !matches!(failure, Failure::Unexpected(_) | Failure::Loading(_)) =>
             {
                 Row { state: State::NonMember, ..empty }
             }
             Err(failure) => {
                 let state = match failure {
                     Failure::Unexpected(_) => State::Unexpected,
-                    Failure::Recovering(_) => State::Recovering,
+                    Failure::Loading(_) => State::Loading,
                     Failure::Stopped(_) => State::Down,
                     Failure::Frozen(_) => State::NoAnswer,
                     Failure::Forbidden(_) | Failure::NoLogin(_) => State::Unreadable,

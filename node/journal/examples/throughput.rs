@@ -100,14 +100,14 @@ fn replay(directory: &Path) -> Result<String, Box<dyn std::error::Error>> {
     let disk = Arc::new(RealDisk::open(directory)?);
     let start = Instant::now();
     let mut bytes = 0;
-    let (_, recovery) = Journal::open(disk, Options::default(), &mut |entry| {
+    let (_, summary) = Journal::open(disk, Options::default(), &mut |entry| {
         if let Entry::Record { bytes: record, .. } = entry {
             bytes += record.len();
         }
         Ok(())
     })?;
     let took = start.elapsed().as_secs_f64();
-    let records = recovery.records;
+    let records = summary.records;
     let rate = bytes as f64 / 1e6 / took;
     Ok(format!("replay: {records} records, {took:.3} s, {rate:.0} MB/s"))
 }

@@ -10,8 +10,8 @@
 //!   file are not valid groups of the new segment. Neither are bytes that a client put into a
 //!   record to imitate a group.
 //! * All bytes of the segment before the offset `synced` were known to be on disk when this group
-//!   was written. Recovery uses this offset to tell corruption from an unfinished write
-//!   (`recovery.rs`).
+//!   was written. Replay uses this offset to tell corruption from an unfinished write
+//!   (`replay.rs`).
 //! * The header has its own checksum, so a corrupt length never causes an allocation.
 
 pub(crate) const GROUP_HEADER_BYTES: u64 = 48;
@@ -35,7 +35,7 @@ pub(crate) enum Kind {
     Seal = 3,
     /// Older segments were deleted. Contains the number of the oldest segment that is still needed.
     Trim = 4,
-    /// The last group of a full segment. It says that the next segment exists, so recovery reports
+    /// The last group of a full segment. It says that the next segment exists, so replay reports
     /// an error if that file is missing.
     Followed = 5,
 }
@@ -54,7 +54,7 @@ pub(crate) struct Place {
     pub(crate) offset: u64,
 }
 
-/// A checkpoint or a record. Recovery returns them in the order in which they were appended.
+/// A checkpoint or a record. Replay returns them in the order in which they were appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry<'a> {
     /// The caller's state at the beginning of a segment. It replaces all older records with the

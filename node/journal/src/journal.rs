@@ -10,7 +10,7 @@ use crate::disk::Disk;
 use crate::error::{Error, Result};
 use crate::frame::{GROUP_HEADER_BYTES, Kind, TRIM_BODY_BYTES, group_bytes, records_body_bytes};
 use crate::pool::{Options, Pool, Purpose};
-use crate::recovery::{self, Recovery, Visit};
+use crate::replay::{self, ReplaySummary, Visit};
 use crate::segment::{SEGMENT, Segment, SegmentHeader, file_name};
 
 /// Records that are written together. After a crash, replay returns all of them or none.
@@ -74,13 +74,13 @@ impl Journal {
     /// Creates a journal whose first segment starts with `checkpoint`. Fails if a journal with
     /// records exists. Replaces the result of an interrupted creation.
     pub fn create(disk: Arc<dyn Disk>, options: Options, checkpoint: &[u8]) -> Result<Journal> {
-        match recovery::survey(&*disk, &mut |_| Ok(())) {
+        match replay::survey(&*disk, &mut |_| Ok(())) {
             Err(Error::NotCreated { .. }) => {}
             Err(error) => return Err(error),
             Ok(found) => {
                 let number = found.newest().header.number;
                 let file = file_name(SEGMENT, number);
-                if found.recovery.records > 0 || number > 1 {
+                if found.summary.records > 0 || number > 1 {
                     return Err(Error::AlreadyCreated { directory: disk.path(""), file });
                 }
                 disk.remove(&file).map_err(disk.error("remove", &file))?;
@@ -97,8 +97,8 @@ impl Journal {
         disk: Arc<dyn Disk>,
         options: Options,
         visit: &mut Visit<'_>,
-    ) -> Result<(Journal, Recovery)> {
-        let found = recovery::survey(&*disk, visit)?;
+    ) -> Result<(Journal, ReplaySummary)> {
+        let found = replay::survey(&*disk, visit)?;
         let file = found.repair(&*disk)?;
         let mut pool = Pool::open(disk, options)?;
         for number in found.leftovers {
@@ -119,7 +119,7 @@ impl Journal {
             written_bytes: 0,
         };
         journal.seal()?;
-        Ok((journal, found.recovery))
+        Ok((journal, found.summary))
     }
 
     /// Appends the records to the buffer. They are durable after the next [`Journal::sync`].
@@ -143,7 +143,7 @@ impl Journal {
     }
 
     /// Syncs the journal, then writes a seal: a note that all records before it are durable.
-    /// Recovery needs it to detect damage in the last records. Call this function when the node is
+    /// Replay needs it to detect damage in the last records. Call this function when the node is
     /// idle. Returns whether it wrote a seal.
     pub fn seal(&mut self) -> Result<bool> {
         self.guarded(|journal| {
@@ -268,7 +268,7 @@ impl Journal {
         let mut old = std::mem::replace(&mut self.active, next);
         self.is_in_reserve = purpose == Purpose::MustWrite;
         old.add_note(Kind::Followed, &[]);
-        // The `Followed` note lets recovery notice if the file of the next segment is lost. The
+        // The `Followed` note lets replay notice if the file of the next segment is lost. The
         // journal also works without this note, so ignore the error if the disk is full.
         unless_full(old.flush(&*self.pool.disk))?;
         old.sync(&*self.pool.disk)?;
@@ -295,8 +295,8 @@ impl Journal {
             return Ok(0);
         }
         let first = self.closed.get(count).unwrap_or(&self.active.segment).header.number;
-        // Sync the note about this trim before deleting the first file. Without the note, recovery
-        // reports a missing segment as lost data. The note also tells recovery to ignore deleted
+        // Sync the note about this trim before deleting the first file. Without the note, replay
+        // reports a missing segment as lost data. The note also tells replay to ignore deleted
         // files that exist again after a crash.
         self.active.add_note(Kind::Trim, &first.to_le_bytes());
         self.sync_active()?;
@@ -311,7 +311,7 @@ impl Journal {
 }
 
 /// Treats the error of a full disk as a success. Use this function only for work that is repeated
-/// later, or for a note that recovery does not need.
+/// later, or for a note that replay does not need.
 fn unless_full<T: Default>(result: Result<T>) -> Result<T> {
     match result {
         Err(Error::Full { .. }) => Ok(T::default()),

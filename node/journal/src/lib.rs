@@ -20,7 +20,7 @@
 //!   and reports file and offset.
 //! * Groups that were not synced may be lost in a crash. If one of them is lost, replay leaves out
 //!   all later groups too. It never returns a part of a group, old bytes of a recycled file, or
-//!   groups that an earlier recovery has cut off.
+//!   groups that an earlier replay has cut off.
 //! * After a failed sync every call fails until a restart.
 //! * When the disk is full, `append` and `sync` return [`Error::Full`] and lose nothing. They work
 //!   again as soon as there is space. Small, necessary records can use a reserve until then.
@@ -30,7 +30,7 @@
 //! syncs on its own thread.
 //!
 //! Known limitation: nothing on disk says that the newest groups were synced. If the disk loses
-//! exactly these groups, recovery takes them for an unfinished write and reports no error.
+//! exactly these groups, replay takes them for an unfinished write and reports no error.
 //! [`Journal::seal`] reduces this risk, so an idle caller should always call it.
 
 #![forbid(unsafe_code)]
@@ -41,7 +41,7 @@ mod error;
 mod frame;
 mod journal;
 mod pool;
-mod recovery;
+mod replay;
 #[cfg(feature = "mutants")]
 mod rule;
 mod segment;
@@ -51,6 +51,6 @@ pub use error::Error;
 pub use frame::Entry;
 pub use journal::{Group, Journal, Leeway, Stats};
 pub use pool::Options;
-pub use recovery::{Recovery, Refusal, Visit, read, salvage};
+pub use replay::{Refusal, ReplaySummary, Visit, read, salvage};
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules};

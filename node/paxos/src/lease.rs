@@ -56,7 +56,7 @@ struct Granted {
 impl Granter {
     /// Creates the state after a restart. Just before the restart, this node may have granted a
     /// lease of `length_us` to the promised ballot.
-    pub(crate) fn recovered(promised: Ballot, length_us: u64, now_us: u64) -> Granter {
+    pub(crate) fn after_start(promised: Ballot, length_us: u64, now_us: u64) -> Granter {
         let may_have_granted = promised != Ballot::ZERO && length_us > 0;
         let granted = Granted { ballot: promised, until_us: now_us + length_us };
         let granted = rule!(GrantSurvivesRestart, may_have_granted.then_some(granted));
@@ -309,10 +309,10 @@ mod tests {
 
     #[test]
     fn after_a_start_the_promise_counts_as_granted() {
-        let granter = Granter::recovered(ballot(5, 1), L, 7);
+        let granter = Granter::after_start(ballot(5, 1), L, 7);
         assert!(granter.binds(ballot(6, 2), L + 6));
         assert!(!granter.binds(ballot(6, 2), L + 7));
-        assert!(!Granter::recovered(Ballot::ZERO, L, 7).binds(ballot(6, 2), 7));
+        assert!(!Granter::after_start(Ballot::ZERO, L, 7).binds(ballot(6, 2), 7));
     }
 
     #[test]

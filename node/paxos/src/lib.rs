@@ -56,7 +56,7 @@
 //! let mut now = Now::default();
 //! let mut output = Output::default();
 //! let settings = Settings::new(NodeId(1), 42, 0);
-//! let mut replica = Replica::recover(settings, configuration, Recovered::default(), now, &mut output);
+//! let mut replica = Replica::start(settings, configuration, OnDisk::default(), now, &mut output);
 //! let mut written = 0;
 //! while replica.leading().is_none() {
 //!     now.mono_us += 5_000;
@@ -100,7 +100,7 @@ pub use configuration::{
 };
 pub use message::{Accepted, BatchId, Envelope, Heartbeat, Message, PromisedEntry, Value};
 pub use output::{Deposed, Note, Output, Position, ReadId, Record};
-pub use replica::{HandoverRefusal, PeerView, Recovered, Refusal, Replica};
+pub use replica::{HandoverRefusal, OnDisk, PeerView, Refusal, Replica};
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules};
 pub use settings::{ElectionStrategy, Limits, Now, Settings, Timing};

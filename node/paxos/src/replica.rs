@@ -17,8 +17,8 @@ mod membership;
 mod outbox;
 mod proposing;
 mod queries;
-mod recovery;
 mod removal;
+mod start;
 mod timers;
 
 use bytes::Bytes;
@@ -42,7 +42,7 @@ use journal_state::JournalState;
 pub use leadership_transfer::HandoverRefusal;
 use leadership_transfer::Released;
 use membership::Membership;
-pub use recovery::Recovered;
+pub use start::OnDisk;
 
 /// Why a batch or a read was refused. A refused request was not executed and never will be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,8 +2,8 @@
 //! time, so that the member can learn of its removal.
 
 use paxos::{
-    Ballot, BatchId, Configuration, Envelope, Heartbeat, Member, Message, NodeId, Now, Output,
-    Recovered, Replica, Settings, Slot, Value,
+    Ballot, BatchId, Configuration, Envelope, Heartbeat, Member, Message, NodeId, Now, OnDisk,
+    Output, Replica, Settings, Slot, Value,
 };
 
 /// An attacker has the key of the removed node n2, and invents a chosen write, a leader, and a
@@ -32,10 +32,10 @@ fn nothing_that_a_removed_member_says_is_believed() {
         Message::Nack { ballot, promised: newer },
         Message::Release { ballot, first_unchosen: Slot::FIRST },
     ] {
-        let (settings, recovered) = (Settings::new(NodeId(1), 7, 7), Recovered::default());
+        let (settings, on_disk) = (Settings::new(NodeId(1), 7, 7), OnDisk::default());
         let (mut now, mut output) = (Now { mono_us: 0, wall_ms: 0 }, Output::default());
         let mut replica =
-            Replica::recover(settings, configuration.clone(), recovered, now, &mut output);
+            Replica::start(settings, configuration.clone(), on_disk, now, &mut output);
         let kind = message.kind();
         replica.step(now, Envelope { from: NodeId(2), to: NodeId(1), message }, &mut output);
         assert!(output.applicable.is_empty(), "{kind}: {:?}", output.applicable);

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use crate::harness::cluster::Cluster;
 use crate::harness::coverage::Rare;
 use paxos::{
-    Ballot, Configuration, ElectionStrategy, Envelope, Member, Message, NodeId, Note, Now, Output,
-    Record, Recovered, Replica, Settings, Slot, Value,
+    Ballot, Configuration, ElectionStrategy, Envelope, Member, Message, NodeId, Note, Now, OnDisk,
+    Output, Record, Replica, Settings, Slot, Value,
 };
 
 /// A node restarts from a snapshot. Its journal still holds accepted entries below the snapshot,
@@ -20,15 +20,12 @@ fn a_trim_after_a_restart_is_recorded() {
     let configuration = Configuration { members, store_version: 1, ..Configuration::default() };
     let ballot = Ballot { configuration: 0, round: 1, node: NodeId(2) };
     let accepted = |slot| Record::Accepted { slot: Slot(slot), ballot, value: Value::Noop };
-    let recovered = Recovered {
-        snapshot_below: Slot(4),
-        records: (1..=3).map(accepted).collect(),
-        granted_us: 0,
-    };
+    let on_disk =
+        OnDisk { snapshot_below: Slot(4), records: (1..=3).map(accepted).collect(), granted_us: 0 };
     let now = Now { mono_us: 0, wall_ms: 0 };
     let mut output = Output::default();
     let settings = Settings::new(id, 7, 7);
-    let mut replica = Replica::recover(settings, configuration, recovered, now, &mut output);
+    let mut replica = Replica::start(settings, configuration, on_disk, now, &mut output);
     assert_eq!(replica.first_kept(), Slot(4));
     assert!(!output.records.contains(&Record::TrimmedBelow(Slot(4))), "{:?}", output.records);
     replica.trim(Slot(4), &mut output);
@@ -48,7 +45,7 @@ fn follower() -> Replica {
     let mut settings = Settings::new(NodeId(1), 7, 7);
     (settings.limits.window_slots, settings.limits.chunk_bytes) = (PIECE_MAX as u64 / 2, 1_000);
     let now = Now { mono_us: 0, wall_ms: 0 };
-    Replica::recover(settings, members(), Recovered::default(), now, &mut Output::default())
+    Replica::start(settings, members(), OnDisk::default(), now, &mut Output::default())
 }
 
 fn members() -> Configuration {

@@ -239,7 +239,7 @@ pub fn next_process(data_dir: &Path) -> Result<Process, IdentityError> {
     Ok(Process { starts: last.starts + 1, nonce, former })
 }
 
-/// Stores the new number of starts on the disk. Call this function after the recovery, so that a
+/// Stores the new number of starts on the disk. Call this function after loading, so that a
 /// failed start is not counted, and before the first connection to a peer.
 pub fn count_process(data_dir: &Path, process: &Process) -> Result<(), IdentityError> {
     let path = data_dir.join(STARTS);

@@ -12,7 +12,7 @@ mod memory;
 mod searching;
 
 use paxos::{
-    Ballot, BatchId, Configuration, Envelope, Member, Message, NodeId, Now, Output, Recovered,
+    Ballot, BatchId, Configuration, Envelope, Member, Message, NodeId, Now, OnDisk, Output,
     Replica, Settings, Slot, Value,
 };
 
@@ -63,9 +63,9 @@ impl TestNode {
         let now = Now { mono_us: 1_000_000, wall_ms: 1_000_000 };
         let mut output = Output::default();
         let settings = Settings::new(NodeId(1), 7, 0);
-        let recovered = Recovered::default();
+        let on_disk = OnDisk::default();
         let loaded = RestoredState::nothing(configuration.clone());
-        let replica = Replica::recover(settings, configuration, recovered, now, &mut output);
+        let replica = Replica::start(settings, configuration, on_disk, now, &mut output);
         let behaviour = config::Behaviour::default();
         let process = ProcessId { start: 1, nonce: seed };
         let engine = Engine::new(replica, loaded, behaviour, process, output, now);

@@ -107,7 +107,7 @@ impl ClusterReader {
         let removed = || Target { node: own.name.clone(), id: own.id, ..Target::default() };
         let target = own.configuration.member(own.id).map_or_else(removed, target);
         let reading = |status| Reading { status, via: Via::Http };
-        let outcome = self.own_status().map(reading).map_err(Failure::Recovering);
+        let outcome = self.own_status().map(reading).map_err(Failure::Loading);
         samples.push(Sample { target, outcome });
         samples.sort_by_key(|sample| sample.target.id);
         samples

@@ -37,18 +37,18 @@ impl LatestStatus {
         *self.newest.lock().expect("no holder of this lock panics") = status;
     }
 
-    /// Returns the newest status, or [`Self::recovering`] if there is none yet.
+    /// Returns the newest status, or [`Self::loading`] if there is none yet.
     pub fn newest(&self) -> Result<NodeStatus, String> {
         let newest = self.newest.lock().expect("no holder of this lock panics").clone();
-        let (stored, status) = newest.ok_or_else(|| self.recovering())?;
+        let (stored, status) = newest.ok_or_else(|| self.loading())?;
         let age_ms = stored.elapsed().as_millis() as u64;
         Ok(NodeStatus { age_ms, ..NodeStatus::clone(&status) })
     }
 
-    pub fn recovering(&self) -> String {
+    pub fn loading(&self) -> String {
         let (records, bytes) =
-            (self.metrics.recovery_records.get(), self.metrics.recovery_bytes.get());
+            (self.metrics.loading_records.get(), self.metrics.loading_bytes.get());
         let seconds = self.started.elapsed().as_secs();
-        format!("recovering for {seconds} s, {records} records ({} MiB) read", bytes >> 20)
+        format!("loading for {seconds} s, {records} records ({} MiB) read", bytes >> 20)
     }
 }

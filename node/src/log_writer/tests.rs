@@ -1,7 +1,7 @@
 use bytes::Bytes;
 use faulty_disk::{FailedSync, FaultyDisk};
 use journal::Options;
-use paxos::{Ballot, Configuration, NodeId, Now, Output, Recovered, Settings, Slot};
+use paxos::{Ballot, Configuration, NodeId, Now, OnDisk, Output, Settings, Slot};
 
 use super::*;
 use crate::command::Transaction;
@@ -154,9 +154,9 @@ fn a_full_disk_keeps_nobody_from_stopping() {
 /// Returns true if a node with an empty log and this disk state processes the message.
 fn takes_in(state: &SyncState, message: &Message) -> bool {
     let (settings, now) = (Settings::new(NodeId(1), 1, 1), Now::default());
-    let (configuration, recovered) = (Configuration::default(), Recovered::default());
+    let (configuration, on_disk) = (Configuration::default(), OnDisk::default());
     let output = &mut Output::default();
-    let replica = Replica::recover(settings, configuration, recovered, now, output);
+    let replica = Replica::start(settings, configuration, on_disk, now, output);
     state.takes_in(message, &replica)
 }
 

@@ -21,7 +21,7 @@ pub struct Remembered {
 }
 
 impl Remembered {
-    /// Returns the highest promise and the last slot that a replica knows after its recovery. This
+    /// Returns the highest promise and the last slot that a replica knows after its start. This
     /// includes trimmed slots and its snapshot.
     pub fn of(replica: &Replica) -> Remembered {
         let durable = Remembered::durable(replica);

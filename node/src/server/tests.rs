@@ -7,7 +7,7 @@ use bytes::Bytes;
 use config::{Listen, PeerSecurity};
 use faulty_disk::{FailedSync, FaultyDisk};
 use journal::{Disk, Journal, Options};
-use paxos::{Configuration, Member, Output, Recovered, Replica};
+use paxos::{Configuration, Member, OnDisk, Output, Replica};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
@@ -68,8 +68,8 @@ impl Alone {
         let configuration = Configuration { members, store_version: 1, ..Default::default() };
         let (mut output, now) = (Output::default(), clock::now());
         let settings = settings::settings(&config.behaviour, identity.id, process.nonce);
-        let (known, recovered) = (configuration.clone(), Recovered::default());
-        let replica = Replica::recover(settings, known, recovered, now, &mut output);
+        let (known, on_disk) = (configuration.clone(), OnDisk::default());
+        let replica = Replica::start(settings, known, on_disk, now, &mut output);
         let loaded = RestoredState::nothing(configuration.clone());
         let own = ProcessId { start: process.starts, nonce: process.nonce };
         let engine = Engine::new(replica, loaded, config.behaviour.clone(), own, output, now);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Entry, Journal, Options};
 use paxos::{
-    Configuration, Envelope, Member, Message, NodeId, Now, Output, Record, Recovered, Replica,
+    Configuration, Envelope, Member, Message, NodeId, Now, OnDisk, Output, Record, Replica,
     Settings, Slot,
 };
 
@@ -285,8 +285,7 @@ pub(super) fn new_node() -> Engine {
 pub(super) fn new_node_of(id: NodeId) -> Engine {
     let mut output = Output::default();
     let settings = Settings::new(id, 7, 0);
-    let replica =
-        Replica::recover(settings, configuration(), Recovered::default(), NOW, &mut output);
+    let replica = Replica::start(settings, configuration(), OnDisk::default(), NOW, &mut output);
     let loaded = RestoredState::nothing(configuration());
     Engine::new(replica, loaded, config::Behaviour::default(), ProcessId::default(), output, NOW)
 }

@@ -16,7 +16,7 @@ use journal::Leeway;
 use node::settings;
 use node::store::{Loader, STORE_VERSION_NEWEST, SnapshotStep};
 use paxos::{
-    Configuration, Envelope, Member, Message, NodeId, Now, Output, Record, Recovered, Replica,
+    Configuration, Envelope, Member, Message, NodeId, Now, OnDisk, Output, Record, Replica,
 };
 
 const STEP_US: u64 = 5_000;
@@ -126,10 +126,10 @@ impl Cluster {
         let behaviour = self.behaviours[place].clone();
         let settings = settings::settings(&behaviour, id_of(place), self.starts);
         let records = self.records[place].clone();
-        let recovered = Recovered { snapshot_below: loaded.below, records, ..Recovered::default() };
+        let on_disk = OnDisk { snapshot_below: loaded.below, records, ..OnDisk::default() };
         let (now, mut output) = (self.now(place), Output::default());
         let configuration = loaded.configuration.clone();
-        let replica = Replica::recover(settings, configuration, recovered, now, &mut output);
+        let replica = Replica::start(settings, configuration, on_disk, now, &mut output);
         let process = ProcessId { start: self.starts, nonce: self.starts };
         Engine::new(replica, loaded, behaviour, process, output, now)
     }

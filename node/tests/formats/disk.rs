@@ -12,9 +12,9 @@ use faulty_disk::FaultyDisk;
 use journal::{Disk, Entry, Journal, Options};
 use node::data_dir::identity::{self, FORMER_COUNT, Process};
 use node::data_dir::retired;
+use node::loading::{Origin, load};
 use node::log_writer::{Append, Appender};
 use node::peers::KnownDisks;
-use node::recovery::{Origin, recover};
 use node::snapshot::{Done, Files, Job, load_newest};
 use node::store::{Applying, BatchName, ProcessId, SnapshotStep, Store};
 use node::wire::{self, Hello, JournalRecord, PeerDisk, RECORD_VERSION};
@@ -156,11 +156,11 @@ fn journal_segments_keep_their_format() {
         }
         Ok(())
     });
-    let (mut journal, recovery) = found.unwrap();
+    let (mut journal, summary) = found.unwrap();
     assert_eq!(checkpoints, [checkpoint(), checkpoint()]);
     let first = records[0].slot().expect("a slot's record").0;
     assert_eq!(records, (first..10).map(large).collect::<Vec<_>>());
-    assert!(first > 5 && recovery.cut.is_none(), "from slot {first}, {recovery:?}");
+    assert!(first > 5 && summary.cut.is_none(), "from slot {first}, {summary:?}");
     // New records can be appended to this journal.
     let bytes = encode(&large(10));
     journal.append(journal::Group { records: &[(10, &bytes)], checkpoint: &[] }).unwrap();
@@ -254,7 +254,7 @@ fn older_journal_and_snapshot_are_refused_and_not_changed() {
             process: ProcessId { start: 2, nonce: 7 },
         };
         let now = paxos::Now { mono_us: 1, wall_ms: 1 };
-        let error = format!("{:#}", recover(origin, now, &mut |_| {}).err().expect("a refusal"));
+        let error = format!("{:#}", load(origin, now, &mut |_| {}).err().expect("a refusal"));
         for words in [words, "othing was changed", "Start the release that wrote it"] {
             assert!(error.contains(words), "`{words}` is missing: {error}");
         }

@@ -16,7 +16,7 @@ use node::wire::{
     self, FRAME_BYTES_MAX, Frame, FrameDecoder, HeardPulse, Hello, Lane, Led, Pulse, Refusal,
     RefusalCode, Versions, WIRE_VERSION, WIRE_VERSION_OLDEST, WireError,
 };
-use paxos::{Member, NodeId, Now, Output, Recovered, Replica, Settings, Slot};
+use paxos::{Member, NodeId, Now, OnDisk, Output, Replica, Settings, Slot};
 
 use super::golden;
 use super::samples::{a_configuration, ballot, one_of_each, without_terms};
@@ -130,7 +130,7 @@ fn idle_node() -> Engine {
     let configuration = paxos::Configuration { members, ..Default::default() };
     let settings = Settings::new(NodeId(2), 7, 0);
     let loaded = RestoredState::nothing(configuration.clone());
-    let replica = Replica::recover(settings, configuration, Recovered::default(), NOW, &mut output);
+    let replica = Replica::start(settings, configuration, OnDisk::default(), NOW, &mut output);
     let process = ProcessId { start: 1, nonce: 7 };
     Engine::new(replica, loaded, config::Behaviour::default(), process, output, NOW)
 }

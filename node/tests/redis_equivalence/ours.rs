@@ -9,7 +9,7 @@ use node::engine::clients::ClientId;
 use node::engine::{Effects, Engine, ProcessId};
 use node::resp::{RequestLimits, RequestParser};
 use node::store::{Loader, STORE_VERSION_NEWEST, SnapshotStep};
-use paxos::{Configuration, Member, NodeId, Now, Output, Recovered, Replica, Settings};
+use paxos::{Configuration, Member, NodeId, Now, OnDisk, Output, Replica, Settings};
 
 /// Describes the server to the code that executes commands: a cluster of one node, to which every
 /// client has access.
@@ -82,10 +82,10 @@ impl Ours {
         };
         let now = Now { mono_us: 1, wall_ms: wall_ms() };
         let mut output = Output::default();
-        let nothing = Recovered::default();
+        let nothing = OnDisk::default();
         let settings = Settings::new(only, 1, 1);
         let loaded = RestoredState::nothing(configuration.clone());
-        let replica = Replica::recover(settings, configuration, nothing, now, &mut output);
+        let replica = Replica::start(settings, configuration, nothing, now, &mut output);
         let behaviour = config::Behaviour::default();
         let process = ProcessId { start: 1, nonce: 1 };
         let mut node = Engine::new(replica, loaded, behaviour, process, output, now);

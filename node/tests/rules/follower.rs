@@ -10,9 +10,9 @@ use faulty_disk::FaultyDisk;
 use journal::{Disk, Journal, Options};
 use node::engine::entry::Head;
 use node::engine::{Effects, Engine, ProcessId};
+use node::loading::{Origin, load};
 use node::log_writer::{Append, Appender};
 use node::metrics::Metrics;
-use node::recovery::{Origin, recover};
 use node::settings;
 use node::snapshot::{Files, Jobs, PartSender, Snapshots};
 use node::wire::PeerDisks;
@@ -66,7 +66,7 @@ impl Follower {
         Follower::start(journal, FaultyDisk::new(2))
     }
 
-    /// Starts the node with the recovery code of a real node.
+    /// Starts the node with the loading code of a real node.
     pub fn start(journal: FaultyDisk, snapshot_disk: FaultyDisk) -> Follower {
         let behaviour = config::Behaviour::default();
         let origin = Origin {
@@ -80,7 +80,7 @@ impl Follower {
             behaviour,
             process: ProcessId { start: 2, nonce: 0 },
         };
-        let start = recover(origin, NOW, &mut |_| ()).unwrap_or_else(|error| panic!("{error:#}"));
+        let start = load(origin, NOW, &mut |_| ()).unwrap_or_else(|error| panic!("{error:#}"));
         let metrics = Arc::new(Metrics::new("0", "0"));
         let shared: Arc<dyn Disk> = Arc::new(snapshot_disk.clone());
         let (snapshots, jobs) =

@@ -225,7 +225,7 @@ impl Checker {
 
     // ---- restarts -----------------------------------------------------------------------------
 
-    /// Checks that the peers accept a restarted node, which runs on its own disk. Recovery may have
+    /// Checks that the peers accept a restarted node, which runs on its own disk. Loading may have
     /// cut the end of the journal or used an older snapshot. The peers must not mistake this disk
     /// for an older copy.
     pub fn introduced(&mut self, node: NodeId, process: Process, remembered: Remembered) {
@@ -275,7 +275,7 @@ impl Checker {
             }
             Ok(())
         });
-        // Do not report an unreadable journal here. The recovery finds it too, and the node then
+        // Do not report an unreadable journal here. Loading finds it too, and the node then
         // refuses to start.
         if read.is_err() {
             return records;

@@ -1,6 +1,6 @@
 //! One simulated machine. It has two disks that may fail, and two clocks that are wrong. While it
 //! is up, it runs a process that consists of the parts of a real node, without sockets and threads.
-//! So event loop iterations, appends, syncs, snapshots and recovery run the real code.
+//! So event loop iterations, appends, syncs, snapshots and loading run the real code.
 
 mod process;
 
@@ -15,11 +15,11 @@ use journal::{Disk, Journal, Options};
 use node::data_dir::identity;
 use node::engine::clients::ClientId;
 use node::engine::{Counts, Effects, Engine, ProcessId};
+use node::loading::{self, Origin, Start};
 use node::log_writer::DiskFullPolicy;
 use node::log_writer::{Appender, SyncState};
 use node::metrics::Metrics;
 use node::peers::Remembered;
-use node::recovery::{self, Origin, Start};
 use node::resp::RequestParser;
 use node::server::shutdown::NodeShutdown;
 use node::settings;
@@ -244,7 +244,7 @@ impl Machine {
         self.process.as_ref().map(|process| process.nonce)
     }
 
-    /// Starts a process, which recovers the node from the disks. Returns the result of reading the
+    /// Starts a process, which loads the node from the disks. Returns the result of reading the
     /// journal, and the first slot after the snapshot.
     pub fn start(
         &mut self,
@@ -252,7 +252,7 @@ impl Machine {
         nonce: u64,
         initial: Configuration,
         broken: Option<Broken>,
-    ) -> anyhow::Result<(journal::Recovery, Slot)> {
+    ) -> anyhow::Result<(journal::ReplaySummary, Slot)> {
         let mut former = [0; identity::FORMER_COUNT];
         former[0] = self.started.nonce;
         former[1..].copy_from_slice(&self.started.former[..identity::FORMER_COUNT - 1]);
@@ -292,7 +292,7 @@ impl Machine {
             peer_disks,
             found,
             ..
-        } = recovery::recover(origin, now, &mut |_| ())?;
+        } = loading::load(origin, now, &mut |_| ())?;
         let remembered = Remembered::of(&node.replica);
         let own = Hello {
             version_oldest: wire::WIRE_VERSION_OLDEST,

@@ -1,5 +1,5 @@
 //! The simulator of whole nodes. In virtual time, it runs the real code of a node: replica,
-//! journal, recovery, store, snapshots, wire format and request validation. The simulated disks
+//! journal, loading, store, snapshots, wire format and request validation. The simulated disks
 //! lose unsynced data, write blocks only in part, corrupt data and become full.
 //!
 //! `cargo test -p node --test simulator` runs few seeds, so that it is quick. `SEEDS=100000` runs

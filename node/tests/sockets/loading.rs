@@ -9,9 +9,9 @@ use std::process::Command;
 use super::ask;
 use crate::processes::{Site, until};
 
-/// Puts a named pipe in place of a file that the recovery of a node must read. So the recovery
+/// Puts a named pipe in place of a file that a starting node must read. So the start
 /// waits until the test writes to the pipe.
-fn hold_recovery(site: &Site, id: u32) -> PathBuf {
+fn hold_loading(site: &Site, id: u32) -> PathBuf {
     let pipe = site.configs[id as usize - 1].data_dir.join("longest_lease_us");
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     pipe
@@ -20,7 +20,7 @@ fn hold_recovery(site: &Site, id: u32) -> PathBuf {
 #[test]
 fn port_in_use_stops_the_start_before_the_disk_is_read() {
     let site = Site::format();
-    hold_recovery(&site, 1);
+    hold_loading(&site, 1);
     let listen = site.configs[0].listen.clone();
     for (address, setting) in
         [(listen.client, "client"), (listen.peer, "peer"), (listen.http, "http")]
@@ -37,11 +37,11 @@ fn port_in_use_stops_the_start_before_the_disk_is_read() {
 #[test]
 fn node_that_reads_its_disk_refuses_clients_and_says_why_on_its_pages() {
     let site = Site::format();
-    let pipe = hold_recovery(&site, 1);
+    let pipe = hold_loading(&site, 1);
     let address = site.configs[0].listen.client;
     let nodes = [1, 2, 3].map(|id| site.start(id, &[]));
     let admin = || String::from_utf8(site.ask(1, &["admin", "status"]).stderr).unwrap();
-    until("the node reads its disk", || admin().contains("this node is recovering for "));
+    until("the node reads its disk", || admin().contains("this node is loading for "));
 
     assert_eq!(TcpStream::connect(address).unwrap_err().kind(), ErrorKind::ConnectionRefused);
     let page = |page: &str| {
@@ -49,9 +49,9 @@ fn node_that_reads_its_disk_refuses_clients_and_says_why_on_its_pages() {
         (output.status.success(), String::from_utf8(output.stdout).unwrap())
     };
     let (is_healthy, healthz) = page("/healthz");
-    assert!(is_healthy && healthz.starts_with("ok: recovering for "), "{healthz}");
+    assert!(is_healthy && healthz.starts_with("ok: loading for "), "{healthz}");
     let (is_ready, readyz) = page("/readyz");
-    assert!(!is_ready && readyz.starts_with("not ready: recovering for "), "{readyz}");
+    assert!(!is_ready && readyz.starts_with("not ready: loading for "), "{readyz}");
 
     fs::write(&pipe, "0\nversion 2\n").unwrap();
     until("the node serves clients", || ask(address, b"PING\r\n").as_deref() == Some("+PONG\r\n"));

@@ -84,9 +84,9 @@ pub(crate) fn damaged_synced_group_is_an_error_and_damaged_last_group_is_cut_off
             }
             assert_eq!(assert_refused(&disk, active, &why), group.copied().unwrap_or(0), "{why}");
         } else {
-            let (_, replayed, recovery) =
+            let (_, replayed, summary) =
                 open(&disk).unwrap_or_else(|error| panic!("{why}: {error}"));
-            let kept = first_id + 3 + u64::from(recovery.cut.is_none() && at + 8 > end);
+            let kept = first_id + 3 + u64::from(summary.cut.is_none() && at + 8 > end);
             assert!([first_id + 3, kept].contains(&replayed.next_id()), "{why}: {replayed:?}");
         }
     }

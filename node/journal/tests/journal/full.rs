@@ -26,7 +26,7 @@ fn fill(journal: &mut Journal, mut id: u64, until: u64) -> (u64, bool) {
 
 /// Checks that a journal continues after a full disk as soon as there is space, both in the same
 /// process and after a crash.
-fn check_recovery(disk: &FaultyDisk, journal: Journal, id: u64, why: &str) {
+fn check_replay(disk: &FaultyDisk, journal: Journal, id: u64, why: &str) {
     let mut journal = journal;
     let crashed = disk.fork();
     crashed.crash(id);
@@ -69,7 +69,7 @@ fn journal_continues_after_the_disk_was_full_for_a_new_file() {
         disk.claim_free(Some(1 << 30));
         let (id, full) = fill(&mut journal, 1, 40);
         met += u64::from(full);
-        check_recovery(&disk, journal, id, &format!("{room} bytes left"));
+        check_replay(&disk, journal, id, &format!("{room} bytes left"));
     }
     assert!(met > 300, "the disk was full only {met} times");
 }
@@ -86,7 +86,7 @@ pub(crate) fn journal_continues_after_the_disk_was_full_in_any_write() {
         disk.set_write_allowance(Some(allowance));
         let (id, full) = fill(&mut journal, 1, 40);
         met += u64::from(full);
-        check_recovery(&disk, journal, id, &format!("{allowance} bytes more"));
+        check_replay(&disk, journal, id, &format!("{allowance} bytes more"));
     }
     assert!(met > 1_000, "the disk was full only {met} times");
 }

@@ -182,7 +182,7 @@ impl Life {
         if random.random_range(0..8) == 0 {
             self.disk.fail_sync_after(random.random_range(0..3), FailedSync::DropsDirty);
         }
-        let (journal, replayed, recovery) = match open_with(&self.disk, self.options) {
+        let (journal, replayed, summary) = match open_with(&self.disk, self.options) {
             Ok(opened) => opened,
             // The disk failed during the opening. Only an I/O error is allowed.
             Err(error) => return assert!(matches!(error, Error::Io { .. }), "{error}"),
@@ -206,7 +206,7 @@ impl Life {
         );
 
         self.coverage.openings += 1;
-        self.coverage.cuts += u64::from(recovery.cut.is_some());
+        self.coverage.cuts += u64::from(summary.cut.is_some());
         self.coverage.lost_groups += self.next_id.saturating_sub(next_id);
         self.coverage.survived_unsynced += next_id - self.synced;
         // Replayed groups are durable now. Groups that were not replayed are gone.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use faulty_disk::FaultyDisk;
-use journal::{Disk, Entry, Error, Group, Journal, Options, Recovery};
+use journal::{Disk, Entry, Error, Group, Journal, Options, ReplaySummary};
 
 pub(crate) const SMALL: Options = Options {
     segment_bytes: 16 * 1024,
@@ -105,21 +105,21 @@ impl Replayed {
     }
 }
 
-pub(crate) fn open(disk: &FaultyDisk) -> Result<(Journal, Replayed, Recovery), Error> {
+pub(crate) fn open(disk: &FaultyDisk) -> Result<(Journal, Replayed, ReplaySummary), Error> {
     open_with(disk, SMALL)
 }
 
 pub(crate) fn open_with(
     disk: &FaultyDisk,
     options: Options,
-) -> Result<(Journal, Replayed, Recovery), Error> {
+) -> Result<(Journal, Replayed, ReplaySummary), Error> {
     let mut replayed = Replayed::default();
-    let (journal, recovery) = Journal::open(shared(disk), options, &mut |entry| {
+    let (journal, summary) = Journal::open(shared(disk), options, &mut |entry| {
         replayed.see(entry);
         Ok(())
     })?;
     replayed.check();
-    Ok((journal, replayed, recovery))
+    Ok((journal, replayed, summary))
 }
 
 /// Checks that the journal cannot be opened, and returns the error.

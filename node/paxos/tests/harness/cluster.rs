@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use paxos::{
     Ballot, BatchId, Change, ChangeRefusal, Configuration, Deposed, Envelope, HandoverRefusal,
-    Member, Message, NodeId, Note, Now, Output, ReadId, Record, Recovered, Refusal, Replica, Role,
+    Member, Message, NodeId, Note, Now, OnDisk, Output, ReadId, Record, Refusal, Replica, Role,
     Settings, Slot, Value,
 };
 
@@ -186,7 +186,7 @@ impl Cluster {
 
     // ---- processes --------------------------------------------------------------------------
 
-    /// Starts the process of a node, which recovers its state from the node's disk.
+    /// Starts the process of a node, which loads its state from the node's disk.
     pub fn start(&mut self, id: NodeId) {
         assert!(!self.is_up(id), "{id} is already running");
         if self.foul != Some(Foul::ReuseIncarnation) || self.incarnations < self.nodes.len() as u64
@@ -226,12 +226,12 @@ impl Cluster {
             _ => {}
         }
         let granted_us = node.longest_lease_us;
-        let recovered = Recovered { snapshot_below: store.applied_below, records, granted_us };
+        let on_disk = OnDisk { snapshot_below: store.applied_below, records, granted_us };
         let mut settings = node.settings.clone();
         settings.incarnation = incarnation;
         settings.seed = settings.seed.wrapping_add(incarnation);
         let mut output = Output::default();
-        let replica = Replica::recover(settings, configuration, recovered, now, &mut output);
+        let replica = Replica::start(settings, configuration, on_disk, now, &mut output);
         let Configuration { number, slot, .. } = *replica.configuration();
         let lacks_slots = replica.first_unchosen() <= slot;
         node.process = Some(Process {

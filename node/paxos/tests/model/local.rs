@@ -7,8 +7,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use paxos::{
-    Accepted, Ballot, Configuration, Envelope, Heartbeat, Member, Message, NodeId, Note, Output,
-    Position, ReadId, Record, Recovered, Replica, Role, Settings, Slot, Value,
+    Accepted, Ballot, Configuration, Envelope, Heartbeat, Member, Message, NodeId, Note, OnDisk,
+    Output, Position, ReadId, Record, Replica, Role, Settings, Slot, Value,
 };
 
 use super::bounds::Bounds;
@@ -103,7 +103,7 @@ struct Disk {
 }
 
 impl Disk {
-    /// Applies a record in the same way as `Replica::recover`.
+    /// Applies a record in the same way as `Replica::start`.
     fn take(&mut self, record: &Record) {
         match record {
             Record::Promised(ballot) => self.promised = self.promised.max(*ballot),
@@ -452,10 +452,10 @@ impl Lab {
         settings.timing.stalled_us = NEVER_US;
         let lease_us = settings.lease_terms.lease_us;
         let records = disk.as_ref().map(Disk::records).unwrap_or_default();
-        let recovered = Recovered { records, ..Recovered::default() };
+        let on_disk = OnDisk { records, ..OnDisk::default() };
         let now = paxos::Now { mono_us: now_us, wall_ms: 1 };
         let mut output = Output::default();
-        let mut replica = Replica::recover(settings, configuration, recovered, now, &mut output);
+        let mut replica = Replica::start(settings, configuration, on_disk, now, &mut output);
         // Simulate a heartbeat from each peer, because a node refuses a configuration change if it
         // has not heard from its peers.
         let mut sequence = 0;

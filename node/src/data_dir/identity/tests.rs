@@ -20,7 +20,7 @@ fn fresh() -> (tempfile::TempDir, NodeConfig) {
     (dir, config)
 }
 
-/// Increments the counter of starts on the disk, like a real node after its recovery.
+/// Increments the counter of starts on the disk, like a real node after loading its data.
 fn begin_process(data_dir: &Path) -> Result<Process, IdentityError> {
     let process = next_process(data_dir)?;
     count_process(data_dir, &process)?;
@@ -215,9 +215,9 @@ fn starts_file_of_a_newer_release_is_refused_and_not_changed() {
     }
 }
 
-/// The number of starts must not change if a start fails during the recovery.
+/// The number of starts must not change if a start fails during loading.
 #[test]
-fn start_counts_only_after_the_recovery() {
+fn start_counts_only_after_loading() {
     let (_dir, config) = fresh();
     format(&config).expect("format");
     let next = || next_process(&config.data_dir).expect("next");

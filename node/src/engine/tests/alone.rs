@@ -9,8 +9,8 @@ use paxos::{Change, Configuration, Member, NodeId, Now};
 
 use crate::command::ConnectionState;
 use crate::engine::{Effects, Engine, ProcessId};
+use crate::loading::{Origin, load};
 use crate::log_writer::{Append, Appender};
-use crate::recovery::{Origin, recover};
 use crate::wire::PeerDisks;
 
 const OPTIONS: Options = Options {
@@ -43,7 +43,7 @@ impl Alone {
             behaviour,
             process: ProcessId { start: mono_us, nonce: 0 },
         };
-        let start = recover(origin, now, &mut |_| ()).unwrap_or_else(|error| panic!("{error:#}"));
+        let start = load(origin, now, &mut |_| ()).unwrap_or_else(|error| panic!("{error:#}"));
         Alone { engine: start.engine, appender: Appender::new(start.journal), now }
     }
 

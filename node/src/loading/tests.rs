@@ -20,10 +20,10 @@ fn slots(kept: &NeededRecords) -> Vec<u64> {
     kept.records.iter().filter_map(|record| record.slot()).map(|slot| slot.0).collect()
 }
 
-/// Recovery discards trimmed entries while it reads the journal, so that it needs memory only for
+/// Loading discards trimmed entries while it reads the journal, so that it needs memory only for
 /// the entries that are still in the log.
 #[test]
-fn recovery_discards_trimmed_entries_while_it_reads() {
+fn loading_discards_trimmed_entries_while_it_reads() {
     let mut kept = NeededRecords::new(Slot(900));
     for slot in 1..=1_000 {
         kept.take(JournalRecord::Log(accepted(slot, slot)));
@@ -32,14 +32,14 @@ fn recovery_discards_trimmed_entries_while_it_reads() {
     kept.take(JournalRecord::Log(Record::TrimmedBelow(Slot(500))));
     assert_eq!(slots(&kept), (500..=1_000).collect::<Vec<u64>>());
     // The journal says that the log was trimmed below slot 950. But the snapshot covers only the
-    // slots below 900, so recovery must keep the entries of slots 900 to 949. The replica can still
+    // slots below 900, so loading must keep the entries of slots 900 to 949. The replica can still
     // apply them if they are chosen.
     kept.take(JournalRecord::Log(Record::TrimmedBelow(Slot(950))));
     assert_eq!(slots(&kept), (900..=1_000).collect::<Vec<u64>>());
 }
 
 /// PITFALLS 17: an accepted entry also proves that the node promised the entry's ballot. When
-/// recovery discards the entry, it must keep the promise.
+/// loading discards the entry, it must keep the promise.
 #[test]
 fn discarded_entry_keeps_its_promise() {
     let mut kept = NeededRecords::new(Slot(10));
@@ -129,8 +129,7 @@ fn journal_with(records: &[Record]) -> FaultyDisk {
 
 fn start(journal: &FaultyDisk, snapshots: &FaultyDisk) -> Start {
     journal.kill();
-    recover(origin(journal, snapshots), now(), &mut |_| ())
-        .unwrap_or_else(|error| panic!("{error:#}"))
+    load(origin(journal, snapshots), now(), &mut |_| ()).unwrap_or_else(|error| panic!("{error:#}"))
 }
 
 fn hello(starts: u64, remembered: Remembered) -> Hello {
@@ -199,7 +198,7 @@ fn refused(journal: &FaultyDisk, snapshots: &FaultyDisk) -> (String, anyhow::Err
     journal.kill();
     let before = [journal.fork(), snapshots.fork()];
     let error =
-        recover(origin(journal, snapshots), now(), &mut |_| ()).err().expect("it must not start");
+        load(origin(journal, snapshots), now(), &mut |_| ()).err().expect("it must not start");
     for (disk, before) in [journal, snapshots].into_iter().zip(before) {
         let names = disk.list().expect("list");
         assert_eq!(names.len(), before.list().expect("list").len());
@@ -210,7 +209,7 @@ fn refused(journal: &FaultyDisk, snapshots: &FaultyDisk) -> (String, anyhow::Err
     (format!("{error:#}"), error)
 }
 
-/// Recovery refuses data of a newer release and does not change it. The error names the version and
+/// Loading refuses data of a newer release and does not change it. The error names the version and
 /// the next step. The newer data can be a record, the whole journal or a snapshot. If the newest
 /// snapshot comes from a newer release, the node does not fall back to an older snapshot.
 #[test]
@@ -300,7 +299,7 @@ fn start_newer(journal: &FaultyDisk, snapshots: &FaultyDisk) -> Engine {
     journal.kill();
     let mut origin = origin(journal, snapshots);
     origin.settings.store_version_newest = 2;
-    recover(origin, now(), &mut |_| ()).unwrap_or_else(|error| panic!("{error:#}")).engine
+    load(origin, now(), &mut |_| ()).unwrap_or_else(|error| panic!("{error:#}")).engine
 }
 
 fn hashes(node: &Engine) -> Vec<(u64, u128)> {

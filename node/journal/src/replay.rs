@@ -1,11 +1,11 @@
-//! Reads a journal after a restart. Recovery decides which records are replayed, which are
+//! Reads a journal after a restart. Replay decides which records are returned, which are
 //! discarded as an unfinished write, and which damage is an error.
 //!
 //! After a crash, any part of the bytes written since the last sync may be missing on disk. So a
 //! damaged group (records that were written together) is either part of an unfinished write, which
-//! recovery may discard, or corruption of synced data, which it must report.
+//! replay may discard, or corruption of synced data, which it must report.
 //!
-//! Recovery distinguishes these two cases by the following facts:
+//! Replay distinguishes these two cases by the following facts:
 //! * Every segment except the newest is synced to its end. The header of the next segment stores
 //!   this end.
 //! * The newest segment's header and checkpoint were synced before the file got its name.
@@ -15,11 +15,11 @@
 //!   segment says that a next segment exists.
 //!
 //! If a damaged group is part of an unfinished write, the journal ends before this group. Valid
-//! group headers after this end must never be replayed later, so recovery overwrites them with
+//! group headers after this end must never be replayed later, so replay overwrites them with
 //! zeroes.
 //!
 //! If a sync failed before the restart, the last groups may be only in the kernel's cache. So
-//! recovery writes and syncs them again before the caller may rely on them.
+//! replay writes and syncs them again before the caller may rely on them.
 //!
 //! Nothing on disk changes until the caller has accepted every record.
 
@@ -40,12 +40,12 @@ pub type Refusal = Box<dyn std::error::Error + Send + Sync>;
 pub type Visit<'a> = dyn FnMut(Entry<'_>) -> std::result::Result<(), Refusal> + 'a;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Recovery {
+pub struct ReplaySummary {
     pub groups: u64,
     pub records: u64,
     /// Size of all records and checkpoints.
     pub bytes: u64,
-    /// File and offset at which recovery cut off an unfinished write; `None` if there was none.
+    /// File and offset at which replay cut off an unfinished write; `None` if there was none.
     pub cut: Option<String>,
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct Survey {
     pub(crate) tail: Tail,
     /// Segments that were trimmed, but whose files still exist because of a crash.
     pub(crate) leftovers: Vec<u64>,
-    pub(crate) recovery: Recovery,
+    pub(crate) summary: ReplaySummary,
 }
 
 /// The end of the newest segment.
@@ -75,8 +75,8 @@ pub(crate) struct Tail {
 }
 
 /// Reads a journal without changing it. Tools use this function while no process owns the journal.
-pub fn read(disk: &dyn Disk, visit: &mut Visit<'_>) -> Result<Recovery> {
-    Ok(survey(disk, visit)?.recovery)
+pub fn read(disk: &dyn Disk, visit: &mut Visit<'_>) -> Result<ReplaySummary> {
+    Ok(survey(disk, visit)?.summary)
 }
 
 /// Reads every group that is whole, even if other groups are damaged or missing. A node must never
@@ -130,7 +130,7 @@ pub(crate) fn survey(disk: &dyn Disk, visit: &mut Visit<'_>) -> Result<Survey> {
     let mut survey = Survey {
         segments: Vec::new(),
         leftovers: numbers.into_iter().filter(|number| *number < tail.first).collect(),
-        recovery: Recovery { cut, ..Recovery::default() },
+        summary: ReplaySummary { cut, ..ReplaySummary::default() },
         tail,
     };
     for (number, end) in ends.into_iter().rev() {
@@ -174,13 +174,13 @@ impl Survey {
                     Entry::Checkpoint(bytes) => bytes,
                     Entry::Record { label, bytes } => {
                         segment.max_label = segment.max_label.max(label);
-                        self.recovery.records += 1;
+                        self.summary.records += 1;
                         bytes
                     }
                 };
-                self.recovery.bytes += bytes.len() as u64;
+                self.summary.bytes += bytes.len() as u64;
             }
-            self.recovery.groups += u64::from(group.kind == Kind::Records);
+            self.summary.groups += u64::from(group.kind == Kind::Records);
             offset += group.group_bytes();
         }
         self.segments.push(segment);
@@ -188,7 +188,7 @@ impl Survey {
     }
 
     /// Prepares the end of the newest segment for new records, and makes all replayed records
-    /// durable. After a crash during this function, the next recovery repeats the work.
+    /// durable. After a crash during this function, the next replay repeats the work.
     pub(crate) fn repair(&self, disk: &dyn Disk) -> Result<Box<dyn DiskFile>> {
         let newest = self.newest();
         let name = file_name(SEGMENT, newest.header.number);

@@ -1,4 +1,4 @@
-//! Restores a replica from the records of its journal.
+//! Starts a replica from the records of its journal.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ use crate::settings::{Now, Settings};
 
 /// The newest undamaged snapshot and the journal's records, as found on disk.
 #[derive(Clone, Debug)]
-pub struct Recovered {
+pub struct OnDisk {
     /// The snapshot covers every slot below this one. `Slot::FIRST` if there is none.
     pub snapshot_below: Slot,
     pub records: Vec<Record>,
@@ -31,9 +31,9 @@ pub struct Recovered {
     pub granted_us: u64,
 }
 
-impl Default for Recovered {
+impl Default for OnDisk {
     fn default() -> Self {
-        Recovered { snapshot_below: Slot::FIRST, records: Vec::new(), granted_us: 0 }
+        OnDisk { snapshot_below: Slot::FIRST, records: Vec::new(), granted_us: 0 }
     }
 }
 
@@ -105,15 +105,15 @@ impl Replayed {
 impl Replica {
     /// Restores a replica as a follower, with its promise and its accepted entries. `configuration`
     /// comes from the snapshot or from `paxos-node format`. A newer one in the records replaces it.
-    pub fn recover(
+    pub fn start(
         settings: Settings,
         configuration: Configuration,
-        recovered: Recovered,
+        on_disk: OnDisk,
         now: Now,
         output: &mut Output,
     ) -> Replica {
-        let snapshot_below = recovered.snapshot_below;
-        let mut replayed = Replayed::new(recovered.records);
+        let snapshot_below = on_disk.snapshot_below;
+        let mut replayed = Replayed::new(on_disk.records);
         let (promised, trimmed_below) = (replayed.promised, replayed.trimmed_below);
         let recorded = replayed.configuration.take();
         let recorded_number = recorded.as_ref().map_or(0, |recorded| recorded.number);
@@ -122,7 +122,7 @@ impl Replica {
         let configuration = newer.unwrap_or(configuration);
         let terms = configuration.lease_terms.unwrap_or(settings.lease_terms);
         let own_us = if settings.has_leases() { terms.lease_us } else { 0 };
-        let granted_us = recovered.granted_us.max(own_us);
+        let granted_us = on_disk.granted_us.max(own_us);
         let mut replica = Replica {
             election: Election::new(&settings, now.mono_us),
             settings,
@@ -136,7 +136,7 @@ impl Replica {
             learner: Learner::new(snapshot_below),
             ids: Ids { highest_seen: promised, batch_count: 0 },
             leases: Leases {
-                granter: Granter::recovered(promised, granted_us, now.mono_us),
+                granter: Granter::after_start(promised, granted_us, now.mono_us),
                 holder: Holder::default(),
             },
             released: None,

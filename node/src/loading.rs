@@ -1,4 +1,4 @@
-//! Recovers a node from its disk: from the newest readable snapshot and the journal. Deletes no
+//! Loads a node from its disk: from the newest readable snapshot and the journal. Deletes no
 //! data, and reads everything before it writes anything.
 
 use std::collections::BTreeMap;
@@ -8,9 +8,7 @@ use anyhow::{Result, anyhow};
 use bytes::Bytes;
 use config::Behaviour;
 use journal::{Disk, Entry, Error as JournalError, Journal, Options, Refusal};
-use paxos::{
-    Ballot, Configuration, NodeId, Now, Output, Record, Recovered, Replica, Settings, Slot,
-};
+use paxos::{Ballot, Configuration, NodeId, Now, OnDisk, Output, Record, Replica, Settings, Slot};
 
 use crate::engine::{Engine, ProcessId, RestoredState, UnsupportedStoreVersion};
 use crate::snapshot;
@@ -24,7 +22,7 @@ pub struct Origin {
     /// The configuration at the first slot. A snapshot or the log may contain a newer one.
     pub initial: Configuration,
     pub settings: Settings,
-    /// Longest lease that any process on this disk may have granted: see [`Recovered`].
+    /// Longest lease that any process on this disk may have granted: see [`OnDisk`].
     pub granted_us: u64,
     pub behaviour: Behaviour,
     pub process: ProcessId,
@@ -43,12 +41,12 @@ pub struct Start {
     pub uncovered_bytes: u64,
     /// For each peer: the durable promise and last slot, as recorded in this node's journal.
     pub peer_disks: Vec<PeerDisk>,
-    pub found: journal::Recovery,
+    pub found: journal::ReplaySummary,
 }
 
-/// Recovers a node from its disk. Calls `watch` with the size of each journal record in bytes. An
+/// Loads a node from its disk. Calls `watch` with the size of each journal record in bytes. An
 /// error about damaged data has a [`journal::Error`] or a [`snapshot::SnapshotError`] as its cause.
-pub fn recover(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<Start> {
+pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<Start> {
     let snapshot::Found { newest: loaded, files: snapshots } =
         snapshot::load_newest(&*origin.snapshots)?;
     let covered_below = loaded.as_ref().map_or(Slot::FIRST, |loaded| loaded.below);
@@ -72,10 +70,10 @@ pub fn recover(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result
     let loaded = loaded.unwrap_or_else(|| RestoredState::nothing(origin.initial));
     let (snapshot_below, snapshot_version) = (loaded.below, loaded.configuration.store_version);
     let Origin { settings, granted_us, behaviour, process, .. } = origin;
-    let recovered = Recovered { snapshot_below, records: kept.records, granted_us };
+    let on_disk = OnDisk { snapshot_below, records: kept.records, granted_us };
     Ok(Start {
         journal,
-        engine: start_engine(settings, behaviour, process, loaded, recovered, now)?,
+        engine: start_engine(settings, behaviour, process, loaded, on_disk, now)?,
         snapshots,
         snapshot_below,
         snapshot_version,
@@ -90,7 +88,7 @@ pub(crate) fn start_engine(
     behaviour: Behaviour,
     process: ProcessId,
     loaded: RestoredState,
-    recovered: Recovered,
+    on_disk: OnDisk,
     now: Now,
 ) -> Result<Engine> {
     let mut output = Output::default();
@@ -98,7 +96,7 @@ pub(crate) fn start_engine(
     let newest = settings.store_version_newest;
     refuse_unsupported(UnsupportedStoreVersion::of(&loaded.configuration, newest))?;
     let configuration = loaded.configuration.clone();
-    let replica = Replica::recover(settings, configuration, recovered, now, &mut output);
+    let replica = Replica::start(settings, configuration, on_disk, now, &mut output);
     let engine = Engine::new(replica, loaded, behaviour, process, output, now);
     refuse_unsupported(engine.unsupported_store_version())?;
     refuse_unsupported(UnsupportedStoreVersion::of(engine.configuration(), newest))?;
@@ -109,7 +107,7 @@ fn refuse_unsupported(beyond: Option<UnsupportedStoreVersion>) -> Result<()> {
     beyond.map_or(Ok(()), |beyond| Err(beyond.into()))
 }
 
-/// The journal records that recovery needs, in order. Drops trimmed entries that a snapshot covers.
+/// The journal records that loading needs, in order. Drops trimmed entries that a snapshot covers.
 #[derive(Default)]
 pub(crate) struct NeededRecords {
     covered_below: Slot,
