@@ -26,19 +26,18 @@ use crate::error::{Error, Kind, Result};
 /// line.
 ///
 /// The text must not contain `!`, `\` or line breaks, because each login shell treats them
-/// differently. A restricted login shell refuses the path `/bin/sh`, so the second part runs `sh`
-/// by its name.
+/// differently. A restricted login shell refuses the path `/bin/sh`, so it runs `sh` by its name.
 ///
-/// If the first part failed after it has begun, the second part would run the rest of stdin as
-/// commands of the login account. This rest may be a file with data of clients. So the outer shell
-/// always succeeds. It stays under the login account, so the account of the node cannot kill it.
+/// An empty command tests which of the two works, before anything reads stdin. The second shell
+/// must never start because the first one has failed: it would run the rest of stdin as commands of
+/// the login account. This rest may be a script for the node's account, or data of clients.
 macro_rules! read_commands {
     () => {
         "'(while read -r s; do eval \"$s\"; done; echo no-command-arrived); exit 0'"
     };
 }
 const LOGIN_COMMAND: &str =
-    concat!("/bin/sh -c ", read_commands!(), " || sh -c ", read_commands!());
+    concat!("/bin/sh -c : || sh -c ", read_commands!(), "; /bin/sh -c ", read_commands!());
 const NOT_ARRIVED: &str = "no-command-arrived";
 /// Number of lines that a login profile may read before our command.
 const LINES_FOR_PROFILE: usize = 8;
@@ -406,7 +405,9 @@ mod tests {
         let folders = [folder.path().to_owned()];
         let refused = Marks::new().first_lines("cat", Duration::from_secs(60), None, &folders);
         let killed = run_as_owner(&[], "kill -9 $$") + "\n";
-        for first_lines in [refused, killed] {
+        // The outer shell dies too, for example from SIGPIPE after the connection has ended.
+        let both_killed = "kill -9 $$; exit\n".to_owned();
+        for first_lines in [refused, killed, both_killed] {
             let input = folder.path().join("input");
             std::fs::write(&input, first_lines + "echo the data was run\n").unwrap();
             let mut login = std::process::Command::new("sh");
