@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use crate::error::{Error, Result};
 
 const STICKY: u32 = 0o1000;
+/// The extended attribute that holds the access control list of a file.
+const ACCESS_LIST: &str = "system.posix_acl_access";
 
 /// Returns the file or a folder above it, if another account can write there. `path` must be
 /// absolute. A folder above `paxosctl` itself does not count, for example a checkout of another
@@ -21,7 +23,7 @@ pub fn writable_by_others(path: &Path) -> io::Result<Option<PathBuf>> {
         return Ok(Some(target));
     }
     for part in parts_on_the_way(path) {
-        if !program.starts_with(&part) && !is_own(&fs::symlink_metadata(&part)?) {
+        if !program.starts_with(&part) && !is_own(&part)? {
             return Ok(Some(part));
         }
     }
@@ -136,12 +138,26 @@ fn is_own_account(uid: u32) -> bool {
     [0, user].contains(&uid) || (user == 0 && before_sudo() == Some(uid))
 }
 
-fn is_own(file: &Metadata) -> bool {
+fn is_own(path: &Path) -> io::Result<bool> {
+    let file = fs::symlink_metadata(path)?;
     // In a sticky folder such as /tmp, other accounts cannot replace our files.
     let is_protected = file.is_symlink() || (file.is_dir() && file.mode() & STICKY != 0);
+    // With an access control list, the permissions of the group stand for any accounts in the list.
+    let has_list = || rustix::fs::lgetxattr(path, ACCESS_LIST, &mut [0_u8; 0]).is_ok();
     let is_closed = file.mode() & 0o002 == 0
-        && (file.mode() & 0o020 == 0 || is_private_group(file.gid(), file.uid()));
-    has_own_owner(file) && (is_protected || is_closed)
+        && (file.mode() & 0o020 == 0 || (is_private_group(file.gid(), file.uid()) && !has_list()));
+    Ok(has_own_owner(&file) && (is_protected || is_closed))
+}
+
+/// For tests: lets the account 54321 write to a file of mode 0775, through an access control list.
+#[cfg(test)]
+pub(crate) fn open_by_access_list(path: &Path) -> io::Result<()> {
+    // The version, then entries of kind, permissions and id: owner, account, group, mask, others.
+    let entries =
+        [(1, 7, u32::MAX), (2, 7, 54_321), (4, 5, u32::MAX), (16, 7, u32::MAX), (32, 5, u32::MAX)];
+    let entries = entries.into_iter().flat_map(|(kind, rights, id)| [kind | rights << 16, id]);
+    let list: Vec<u8> = std::iter::once(2).chain(entries).flat_map(u32::to_le_bytes).collect();
+    Ok(rustix::fs::setxattr(path, ACCESS_LIST, &list, rustix::fs::XattrFlags::empty())?)
 }
 
 /// Returns true if only the account `uid` is in the group `gid`. Many systems create such a group
@@ -205,6 +221,17 @@ mod tests {
         set("a/b/file", 0o666);
         std::os::unix::fs::symlink(&file, root.join("link")).unwrap();
         assert_eq!(writable_by_others(&root.join("link")).unwrap(), Some(file));
+    }
+
+    #[test]
+    fn account_in_an_access_list_counts_as_another_account() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = fs::canonicalize(folder.path()).unwrap().join("file");
+        fs::write(&file, "").unwrap();
+        if let Err(error) = open_by_access_list(&file) {
+            return eprintln!("skipped: this mount has no access control lists: {error}");
+        }
+        assert_eq!(writable_by_others(&file).unwrap(), Some(file));
     }
 
     #[test]

@@ -11,8 +11,8 @@
 //! It is also refused if another account than `paxos` has created the folder there.
 //!
 //! Under every account, a script is also refused if a third account can write to one of the two
-//! folders, to a folder above them, or to a file in them. For example, the account of the node must not
-//! get the rights of a login that may use `sudo`.
+//! folders, to a folder above them, or to a file in them. For example, the account of the node must
+//! not get the rights of a login that may use `sudo`.
 
 use std::path::PathBuf;
 
@@ -25,7 +25,8 @@ pub(super) const REFUSED: &str = "unsafe-folder:";
 pub(crate) const DEFAULT_USER: &str = "paxos";
 
 /// Returns one line of shell text that runs `line` in place of the present shell, under the account
-/// that owns `folders`. The first folder is the deploy folder. Without `folders`, `line` runs under the login account.
+/// that owns `folders`. The first folder is the deploy folder. Without `folders`, `line` runs under
+/// the login account.
 pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
     if folders.is_empty() {
         return format!("exec sh -c {}", quote(line));
@@ -53,9 +54,9 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
     )
 }
 
-/// Returns shell text that fails if another account than root and the present one can write to one of
-/// the quoted `folders` or to a file in it, or can replace it or a folder above it. The data folder may
-/// be sticky, like a new tmpfs, because it must be empty when it gets its permissions.
+/// Returns shell text that fails if another account than root and the present one can write to one
+/// of the quoted `folders` or to a file in it, or can replace it or a folder above it. The data
+/// folder may be sticky, like a new tmpfs, because it must be empty when it gets its permissions.
 fn refuse_foreign(folders: &str) -> String {
     // `$p` is the last part of the path that exists. In a sticky folder like /tmp, other accounts
     // cannot replace the next part, but they could create it. So create it first.
@@ -68,8 +69,11 @@ fn refuse_foreign(folders: &str) -> String {
     // name. Any other group may have more members.
     let read_ids = "g=$(id); u=${g#uid=}; u=${u%% *}; g=${g#* gid=}; g=${g%% *}; \
          [ \"${u#*[(]}\" = \"${g#*[(]}\" ] || g=0; u=${u%%[(]*}; g=${g%%[(]*}";
+    // With an access control list, which `ls` shows as `+`, the permissions of the group stand for
+    // any accounts in the list.
     let is_foreign = "'(' ! -user 0 ! -user \"$u\" -o ! -type l '(' ! -perm -1000 -o -path '*/.' ')' \
-         '(' -perm -002 -o -perm -020 ! -group 0 ! -group \"$g\" ')' ')'";
+         '(' -perm -002 -o -perm -020 '(' ! -group 0 ! -group \"$g\" \
+         -o -exec sh -c 'ls -ld \"$1\" | grep -q \"^..........+\"' sh {} ';' ')' ')' ')' -print";
     // The deepest file that scripts use is `releases/NAME/paxos-node`.
     format!(
         "foreign=$(exec 2>/dev/null; set -- /; mark=/.; \
@@ -118,6 +122,10 @@ mod tests {
         assert!(runs());
         set_permissions(&above, Permissions::from_mode(0o777)).unwrap();
         assert!(!runs());
+        set_permissions(&above, Permissions::from_mode(0o755)).unwrap();
+        if crate::foreign_files::open_by_access_list(above.path()).is_ok() {
+            assert!(!runs());
+        }
     }
 
     #[test]
