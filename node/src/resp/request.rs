@@ -38,7 +38,12 @@ impl RequestLimits {
 
     /// The limits before authentication. They are large enough for `HELLO 3 AUTH user password`.
     pub fn unauthenticated() -> RequestLimits {
-        RequestLimits { command_bytes_max: 16 * 1024, arguments_max: 10, authenticated: false }
+        RequestLimits { command_bytes_max: 2 * 1024, arguments_max: 10, authenticated: false }
+    }
+
+    /// Maximum length of a header, and of an inline command.
+    fn line_bytes_max(&self) -> usize {
+        LINE_BYTES_MAX.min(self.command_bytes_max)
     }
 
     /// Returns the error for a request that exceeds a limit: `early` before authentication,
@@ -162,7 +167,7 @@ impl RequestParser {
     }
 
     fn multibulk_header(&mut self, buffer: &[u8], limits: &RequestLimits) -> Parsed<usize> {
-        let Some(number) = self.line(buffer, "too big mbulk count string")? else {
+        let Some(number) = self.line(buffer, limits, "too big mbulk count string")? else {
             return Ok(None);
         };
         let count = parse_i64(&buffer[number]).ok_or(invalid("invalid multibulk length"))?;
@@ -182,7 +187,7 @@ impl RequestParser {
     /// Parses one argument: `$length\r\n…\r\n`.
     fn bulk(&mut self, buffer: &[u8], limits: &RequestLimits) -> Parsed<Range<usize>> {
         let start = self.position;
-        let Some(number) = self.line(buffer, "too big bulk count string")? else {
+        let Some(number) = self.line(buffer, limits, "too big bulk count string")? else {
             return Ok(None);
         };
         // Check the type marker only after the whole line has arrived. Otherwise the error would
@@ -219,12 +224,21 @@ impl RequestParser {
     }
 
     /// Returns a line without its type marker, and moves `position` to the next line.
-    fn line(&mut self, buffer: &[u8], too_long: &'static str) -> Parsed<Range<usize>> {
+    fn line(
+        &mut self,
+        buffer: &[u8],
+        limits: &RequestLimits,
+        too_long: &'static str,
+    ) -> Parsed<Range<usize>> {
         let from = self.scanned.max(self.position);
         let Some(offset) = buffer[from..].iter().position(|byte| *byte == b'\r') else {
             self.scanned = buffer.len();
             let waiting = buffer.len() - self.position;
-            return if waiting > LINE_BYTES_MAX { Err(invalid(too_long)) } else { Ok(None) };
+            return if waiting > limits.line_bytes_max() {
+                Err(invalid(too_long))
+            } else {
+                Ok(None)
+            };
         };
         let end = from + offset;
         if buffer.len() < end + 2 {
@@ -242,7 +256,7 @@ impl RequestParser {
         buffer: &'a [u8],
         limits: &RequestLimits,
     ) -> Result<Option<ParsedRequest<'a>>, ProtocolError> {
-        let line_bytes_max = LINE_BYTES_MAX.min(limits.command_bytes_max);
+        let line_bytes_max = limits.line_bytes_max();
         let newline = buffer[self.scanned..].iter().position(|byte| *byte == b'\n');
         let end = newline.map_or(buffer.len(), |offset| self.scanned + offset);
         if end > line_bytes_max {

@@ -21,6 +21,10 @@ const NO_PROGRESS_AT_WORK_US: u64 = 2_000_000;
 const UNREAD_US_MAX: u64 = 60_000_000;
 /// The node closes no client that holds less memory than this, because that would free too little.
 const EVICTED_BYTES_MIN: usize = 16 << 10;
+/// This much memory of a client that has not logged in does not count, so that strangers cannot use
+/// up the memory of users. The limits for requests and replies keep a stranger far below it. Only a
+/// user who has logged out with `RESET` can hold more.
+const STRANGER_BYTES: usize = 32 << 10;
 
 #[derive(Debug, Default)]
 pub(in crate::engine) struct MemoryLimit {
@@ -137,7 +141,7 @@ impl Clients {
 
     /// At the memory limit, closes the inactive client that holds the most memory, if no request
     /// was finished for some time. After that, each tick closes one more, until half of the limit
-    /// is free. Clients that have not logged in are closed first.
+    /// is free.
     pub fn evict(&mut self, now_us: u64) -> Option<Evicted> {
         let is_at_work = self.budget.is_reached && self.by_id.values().any(Client::is_at_work);
         let patience_us = if is_at_work { NO_PROGRESS_AT_WORK_US } else { NO_PROGRESS_US };
@@ -149,11 +153,9 @@ impl Clients {
                 && now_us.saturating_sub(client.memory.progress_us) >= NO_PROGRESS_US
         };
         let idle = self.by_id.iter().filter(|(_, client)| is_idle(client));
-        let held = idle.map(|(id, client)| {
-            (client.connection.is_stranger(), client.held_by_client_bytes(), *id)
-        });
-        match held.filter(|(_, bytes, _)| *bytes >= EVICTED_BYTES_MIN).max() {
-            Some((_, _, id)) => self.cut_off(id),
+        let held = idle.map(|(id, client)| (client.held_by_client_bytes(), *id));
+        match held.filter(|(bytes, _)| *bytes >= EVICTED_BYTES_MIN).max() {
+            Some((_, id)) => self.cut_off(id),
             None => {
                 self.budget.allows_one_reply = true;
                 None
@@ -220,7 +222,8 @@ impl MemoryLimit {
     }
 
     pub(super) fn recount(&mut self, client: &mut Client) {
-        let bytes = client.bytes();
+        let uncounted = if client.connection.is_stranger() { STRANGER_BYTES } else { 0 };
+        let bytes = client.bytes().saturating_sub(uncounted);
         let counted = std::mem::replace(&mut client.memory.counted_bytes, bytes);
         self.count(counted, bytes);
     }

@@ -310,29 +310,22 @@ fn client_is_not_closed_while_the_node_does_not_read() {
     assert_eq!(gone.id, begun);
 }
 
-/// Clients that have not logged in reach the memory limit. The node must close them, and not a user
-/// who holds more memory, because this user is only sending a long command.
+/// Many clients that have not logged in hold all the memory that they can get. A user must not
+/// notice this. But a user cannot hide memory from the limit by logging out.
 #[test]
-fn strangers_are_closed_before_users() {
+fn strangers_do_not_use_up_the_memory_of_users() {
     let mut node = TestNode::new(1);
-    node.pass(500_000);
     node.engine.clients.limit_bytes(4 * MIB as u64);
     let user = node.connect();
-    node.engine.clients.received(user, MIB);
-    let mut strangers = Vec::new();
-    while node.engine.clients.has_room(user) {
-        let state = |id| ConnectionState::new(id, "c:1".into(), "b:1".into(), false, 0);
+    let state = |id| ConnectionState::new(id, "c:1".into(), "b:1".into(), false, 0);
+    for _ in 0..1_000 {
         let stranger = node.engine.clients.open(state);
         node.engine.clients.received(stranger, 16 << 10);
-        strangers.push(stranger);
-    }
-    assert_eq!(node.engine.clients.evict(node.now.mono_us), None, "they are given time");
-    node.pass(250_000);
-    while let Some(gone) = node.engine.clients.evict(node.now.mono_us) {
-        assert!(strangers.contains(&gone.id), "{gone:?}");
-        node.engine.clients.close(gone.id);
     }
     assert!(node.engine.clients.has_room(user));
+    let logged_out = node.engine.clients.open(state);
+    node.engine.clients.received(logged_out, 5 * MIB);
+    assert!(!node.engine.clients.has_room(user));
 }
 
 /// Many clients have sent only a part of a long command, and reach the memory limit together. The

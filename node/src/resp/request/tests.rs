@@ -75,12 +75,13 @@ fn a_passed_limit_is_named_with_its_setting() {
 
     let early = RequestLimits::unauthenticated();
     check("*11\r\n", &early, "unauthenticated multibulk length: at most 10 arguments before AUTH");
-    let argument = "unauthenticated bulk length: at most 16384 bytes before AUTH";
-    check("*1\r\n$16385\r\n", &early, argument);
-    let two = format!("*2\r\n$9000\r\n{}\r\n$9000\r\n", "v".repeat(9000));
-    check(&two, &early, "unauthenticated command: at most 16384 bytes before AUTH");
-    let line = "too big inline request: at most 16384 bytes before AUTH";
-    check(&"x".repeat(17_000), &early, line);
+    let argument = "unauthenticated bulk length: at most 2048 bytes before AUTH";
+    check("*1\r\n$2049\r\n", &early, argument);
+    let two = format!("*2\r\n$1500\r\n{}\r\n$1500\r\n", "v".repeat(1500));
+    check(&two, &early, "unauthenticated command: at most 2048 bytes before AUTH");
+    let line = "too big inline request: at most 2048 bytes before AUTH";
+    check(&"x".repeat(3_000), &early, line);
+    check(&format!("*{}", "1".repeat(3_000)), &early, "too big mbulk count string");
 }
 
 /// PITFALLS 66: an argument with exactly the maximum length is accepted. One more byte gives an

@@ -52,7 +52,7 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
 #[test]
 fn strangers_that_never_read_get_few_replies() {
     const STRANGERS: usize = 150;
-    const BYTES_MAX: usize = STRANGERS * (64 << 10);
+    const BYTES_MAX: usize = STRANGERS * (8 << 10);
     let requests = "COMMAND INFO\r\nHELLO\r\nHELLO\r\nHELLO\r\n".repeat(200);
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
@@ -62,7 +62,9 @@ fn strangers_that_never_read_get_few_replies() {
         }
         let are_paused = || {
             let server = alone.handle.server.borrow();
-            let bytes = server.engine.clients.bytes();
+            let clients = server.engine.clients.iter();
+            let bytes: usize = clients.map(|(_, client)| client.reply_bytes()).sum();
+            assert_eq!(server.engine.clients.bytes(), 0, "they take memory from users");
             assert!(bytes < BYTES_MAX, "{STRANGERS} strangers hold {bytes} bytes");
             let sockets = &server.connections.sockets;
             sockets.len() == STRANGERS && sockets.values().all(|socket| socket.paused.get())
