@@ -67,7 +67,8 @@ pub fn is_name_of_disk(name: &str) -> bool {
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Listen {
-    /// Address for all Redis clients: plain clients, and those for Redis Cluster and Redis Sentinel.
+    /// Address for all Redis clients: plain clients, and those for Redis Cluster and Redis
+    /// Sentinel.
     pub client: SocketAddr,
     pub peer: SocketAddr,
     pub http: SocketAddr,
@@ -135,7 +136,7 @@ settings!(MemberConfig {
     /// The node's Ed25519 public key in hex (32 bytes).
     public_key: String = String::new(), parsed(identity(64));
     peer: String = String::new(), parsed(validate::endpoint);
-    /// Address that clients are redirected to, as host:port.
+    /// Address at which clients reach this node, as host:port.
     client: String = String::new(), parsed(validate::endpoint);
     http: String = String::new(), parsed(validate::endpoint);
 });
@@ -183,8 +184,9 @@ settings!(User {
     name: String = String::new(), parsed(validate::word);
     role: UserRole = UserRole::Ro, word();
     /// SHA-256 digests of the user's passwords, in lower-case hex. There are two while the password
-    /// is being changed. Each password has 64 hex digits, like the output of `openssl rand -hex 32`.
-    /// Nodes accept no other passwords, because people choose passwords that can be guessed.
+    /// is being changed. Each password has 64 hex digits, like the output of
+    /// `openssl rand -hex 32`. Nodes accept no other passwords, because people choose passwords
+    /// that can be guessed.
     password_sha256: Vec<String> = Vec::new(), list(validate::text);
 });
 

@@ -2,7 +2,7 @@
 //!
 //! Durations are measured with CLOCK_BOOTTIME, which also runs during a suspend (PITFALLS 80).
 //!
-//! The leader gives every batch two timestamps, which never go back. All nodes use them and not
+//! The leader gives every entry two timestamps, which never go back. All nodes use them and not
 //! their own clocks, so all nodes expire the same keys at the same slot.
 //!
 //! **The log time** measures durations: `PX`, `EXPIRE`, the sessions of `ONCE`. It runs at the
@@ -12,7 +12,7 @@
 //! faster to catch up with the wall clocks. So a key never lives shorter than its duration.
 //!
 //! **The wall time** is for commands with an absolute time: `PXAT`, `EXPIREAT`. It is the log time
-//! plus `behind_ms`, a number in each batch. Only a new leader, or a leader that was paused,
+//! plus `behind_ms`, a number in each entry. Only a new leader, or a leader that was paused,
 //! increases `behind_ms`. A new leader computes it from the lower median of the wall clocks of its
 //! phase 1 quorum.
 //!
@@ -90,7 +90,7 @@ pub struct LogTime {
     pub behind_ms: u64,
 }
 
-/// The clock of the leader. It sets the two timestamps of each batch, and is used to check TTLs.
+/// The clock of the leader. It sets the two timestamps of each entry, and is used to check TTLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogClock {
     start: LogTimeSample,

@@ -202,7 +202,7 @@ impl Engine {
         store.set_version(configuration.store_version);
         let mut random = SmallRng::seed_from_u64(process.nonce);
         let reads = PendingReads::new(random.next_u64());
-        let own = OwnBatches::new(BatchName { node: replica.id(), process, number: 0 }, now);
+        let own = OwnBatches::new(BatchName { node: replica.id(), process, number: 0 });
         let mut clients = Clients::default();
         clients.limit_bytes(behaviour.clients_bytes_max);
         let mut engine = Engine {

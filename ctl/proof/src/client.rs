@@ -184,9 +184,9 @@ impl Client {
     }
 }
 
-/// Returns the address in `known` that a redirect names. A hostile node could name any other address,
-/// which would then get the password and the command. Redirects have no brackets around IPv6
-/// addresses.
+/// Returns the address in `known` that a redirect names. A hostile node could name any other
+/// address, which would then get the password and the command. Redirects have no brackets around
+/// IPv6 addresses.
 pub fn find_redirect<'a>(known: &'a [String], moved_to: &str) -> Option<&'a String> {
     known.iter().find(|address| address.replace(['[', ']'], "") == moved_to)
 }
@@ -194,7 +194,7 @@ pub fn find_redirect<'a>(known: &'a [String], moved_to: &str) -> Option<&'a Stri
 /// Returns true if the client should try another node after this error. A node without a quorum may
 /// repeat its error forever (PITFALLS 39), and a node with too many clients closes the connection.
 pub fn is_cut_off(word: &str) -> bool {
-    matches!(word, "CLUSTERDOWN" | "MASTERDOWN" | MAXCLIENTS)
+    matches!(word, "CLUSTERDOWN" | MAXCLIENTS)
 }
 
 /// Our own word for the error "too many clients". The node sends this error as a plain `ERR`,

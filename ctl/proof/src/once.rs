@@ -154,8 +154,7 @@ async fn repeat<T>(
 /// before it checks whether an earlier attempt was executed. Therefore the error says nothing about
 /// earlier attempts.
 fn may_pass(word: &str) -> bool {
-    const BY_STATE: [&str; 6] =
-        ["CLUSTERDOWN", "TRYAGAIN", "MOVED", "MASTERDOWN", "OOM", "CONNECT"];
+    const BY_STATE: [&str; 5] = ["CLUSTERDOWN", "TRYAGAIN", "MOVED", "OOM", "CONNECT"];
     const BY_ACCESS: [&str; 5] = ["MAXCLIENTS", "NOAUTH", "WRONGPASS", "NOPERM", "AUTH"];
     BY_STATE.contains(&word) || BY_ACCESS.contains(&word)
 }

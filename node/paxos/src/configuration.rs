@@ -79,7 +79,7 @@ pub struct Member {
     pub public_key: Vec<u8>,
     /// host:port where other nodes connect to this member.
     pub peer_address: String,
-    /// host:port to which clients are redirected.
+    /// host:port at which clients reach this node.
     pub client_address: String,
     /// host:port of this member's read-only HTTP pages.
     pub http_address: String,

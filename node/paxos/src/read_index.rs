@@ -101,7 +101,7 @@ impl ReadIndex {
         Some(confirmed.map(|read| (read.requester, read.slot)).collect())
     }
 
-    /// Ends all reads, because this node no longer leads. The caller has to redirect their clients.
+    /// Ends all reads, because this node no longer leads.
     pub(crate) fn take_all(&mut self) -> Vec<Requester> {
         self.under_way = None;
         std::mem::take(&mut self.waiting).into_iter().map(|read| read.requester).collect()

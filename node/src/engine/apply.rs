@@ -202,7 +202,6 @@ impl Engine {
         }
         if has_new_leader {
             self.restart_reads();
-            self.own.restart_waiting_time(now);
         }
         let mut batches = SmallVec::new();
         for batch in entry.batches() {

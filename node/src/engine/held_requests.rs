@@ -48,12 +48,19 @@ impl Engine {
     }
 
     /// Refuses requests that have waited for `hold_us`, and all later ones of their connections.
-    pub(crate) fn refuse_held_for(&mut self, now: Now, hold_us: u64) {
+    pub(super) fn refuse_held_for(&mut self, now: Now, hold_us: u64) {
         if self.clients.holding_count() == 0 {
             return;
         }
         self.retry_held(now, &mut IterationBudget::full());
         self.refuse_overdue(now, hold_us);
+    }
+
+    /// Refuses all requests that are certainly not executed, because this node is about to stop.
+    pub(crate) fn refuse_unsent(&mut self, now: Now) {
+        self.restart_reads();
+        self.refuse_open_batch(self.why_overdue(now));
+        self.refuse_overdue(now, 0);
     }
 
     /// Returns the error for a request that has waited too long.

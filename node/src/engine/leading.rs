@@ -27,7 +27,7 @@ pub(super) struct Leading {
     order: Order,
     /// The batches that are taken, but not in an entry yet. Each node sends only a few at a time.
     waiting: VecDeque<Batch>,
-    /// The next entry. It takes no more batches when it has some.
+    /// The next entry. It is filled once, then copied over several iterations.
     entry: EntryBuilder,
     /// Whether to propose an entry even without batches, for its time stamp.
     mark_wanted: bool,

@@ -117,10 +117,6 @@ impl Engine {
         if rule!(NewsBeforePauseIsIgnored, paused_us >= PAUSE_US) {
             self.log_time.doubts_until_us = now.mono_us + IGNORE_LEADER_US;
         }
-        if paused_us >= LONG_PAUSE_US {
-            // The answers to this node's batches may have arrived during the pause.
-            self.own.restart_waiting_time(now);
-        }
         let was_long = rule!(LongPauseStopsLogTime, paused_us >= LONG_PAUSE_US);
         if let Some(clock) = self.log_time.clock.filter(|_| was_long) {
             self.log_time.clock = Some(clock.after_sleep(awake_until_us, now.mono_us));

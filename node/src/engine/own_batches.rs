@@ -29,8 +29,8 @@ const SENT_MAX: usize = 4;
 /// `hold_ms` is shorter. An error would be harmless, but a closed connection leaves the client in
 /// doubt.
 const WAITING_US_MIN: u64 = 10_000_000;
-/// Each byte of the sent batches prolongs both timeouts by this time. A batch travels to the
-/// leader, and from there to several followers, perhaps over a link of only 8 Mbit/s.
+/// Each byte of the sent batches prolongs the timeout for sending again by this time. A batch
+/// travels to the leader, and from there to several followers, perhaps over a link of 8 Mbit/s.
 const TRAVEL_US_PER_BYTE: u64 = 4;
 /// The timeout for sending again doubles at most this often. Copies would fill a very slow link.
 const DOUBLINGS_MAX: u32 = 3;
@@ -58,6 +58,8 @@ struct OpenBatch {
     longest_bytes: usize,
     /// The session and the number of each `ONCE` command.
     once: Vec<(u64, u64)>,
+    /// When the first request joined the batch.
+    opened_us: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -82,14 +84,13 @@ pub(super) struct OwnBatches {
     sent_us: u64,
     /// How often the timeout for sending again was doubled, because no batch was executed.
     doublings: u32,
-    /// The beginning of the waiting time: when a batch was last executed, when a new leader began,
-    /// or when no client waited.
-    progress_us: u64,
+    /// When this node was last in contact with a leader that reached a quorum.
+    contact_us: u64,
 }
 
 impl OwnBatches {
-    pub(super) fn new(first: BatchName, now: Now) -> OwnBatches {
-        OwnBatches { next: first, progress_us: now.mono_us, ..OwnBatches::default() }
+    pub(super) fn new(first: BatchName) -> OwnBatches {
+        OwnBatches { next: first, ..OwnBatches::default() }
     }
 
     /// Adds a command to the open batch. If `received` holds its arguments and they are long, they
@@ -118,7 +119,8 @@ impl OwnBatches {
 
     /// Adds a request to the open batch. For a write, call [`OwnBatches::add_command`] first; for a
     /// transaction, [`OwnBatches::add_transaction`].
-    pub(super) fn add_request(&mut self, request: BatchedRequest, estimate: Estimate) {
+    pub(super) fn add_request(&mut self, now_us: u64, request: BatchedRequest, estimate: Estimate) {
+        self.open.opened_us.get_or_insert(now_us);
         self.open.commands.add_steps(estimate.steps);
         self.open.longest_bytes = self.open.longest_bytes.max(estimate.longest_bytes);
         self.open.requests.push(request);
@@ -149,10 +151,6 @@ impl OwnBatches {
 
     fn sent_bytes(&self) -> u64 {
         self.sent.iter().map(|sent| sent.batch.len_bytes() as u64).sum()
-    }
-
-    pub(super) fn restart_waiting_time(&mut self, now: Now) {
-        self.progress_us = now.mono_us;
     }
 
     /// Call this function when a connection to `peer` has opened, because earlier messages may be
@@ -207,7 +205,8 @@ impl Engine {
             budget.propose_steps = 0;
             return false;
         }
-        let OpenBatch { commands, requests, longest_bytes, once } = std::mem::take(&mut own.open);
+        let OpenBatch { commands, requests, longest_bytes, once, .. } =
+            std::mem::take(&mut own.open);
         let batch = commands.finish(own.next);
         own.next.number += 1;
         if own.sent.is_empty() {
@@ -241,15 +240,15 @@ impl Engine {
         let Some(sent) = own.take_oldest_if(|oldest| oldest == name) else {
             return Vec::new();
         };
-        (own.sent_us, own.progress_us, own.doublings) = (now.mono_us, now.mono_us, 0);
+        (own.sent_us, own.doublings) = (now.mono_us, 0);
         let took_us = now.mono_us.saturating_sub(sent.first_sent_us);
         self.counts.committed.push((took_us, sent.requests.len() as u32));
         sent.requests
     }
 
     /// Called at each tick. Sends the batches again if a message may be lost, and gives up when the
-    /// waiting time is over. A leader needs neither: it has its own batches, and it steps down if
-    /// they are not chosen.
+    /// waiting time is over. It runs only while this node has no contact with a working leader, or
+    /// is paused. So a slow leader leaves no client in doubt.
     pub(super) fn check_own_batches(&mut self, now: Now) {
         let (own, leads) = (&mut self.own, self.replica.leading().is_some());
         let travel_us = own.sent_bytes() * TRAVEL_US_PER_BYTE;
@@ -258,18 +257,19 @@ impl Engine {
             own.doublings = DOUBLINGS_MAX.min(own.doublings + 1);
             (own.sent_to, own.sent_us) = (None, now.mono_us);
         }
-        let waits =
-            own.has_open_requests() || own.sent.iter().any(|sent| !sent.requests.is_empty());
-        let waiting_us = WAITING_US_MIN.max(self.behaviour.hold_ms * 1_000) + travel_us;
-        if leads || !waits {
-            own.progress_us = now.mono_us;
-        } else if now.mono_us >= own.progress_us + waiting_us {
+        let oldest = own.sent.iter().find(|sent| !sent.requests.is_empty());
+        let since_us = oldest.map(|sent| sent.first_sent_us).or(own.open.opened_us);
+        let waiting_us = WAITING_US_MIN.max(self.behaviour.hold_ms * 1_000);
+        if since_us.is_some_and(|since_us| now.mono_us >= since_us.max(own.contact_us) + waiting_us)
+        {
             // Without their commands, the batches do no harm if they reach a leader minutes later.
             self.counts.batches_unknown += own.sent.len() as u64;
-            own.progress_us = now.mono_us;
-            let (sent, open) = (own.take_sent_requests(), std::mem::take(&mut own.open).requests);
+            let sent = own.take_sent_requests();
             self.close_without_answer(sent);
-            self.refuse_batched(open, self.why_overdue(now));
+            self.refuse_open_batch(self.why_overdue(now));
+        }
+        if self.serves(now) && self.replica.is_heard_by_leader(now) {
+            self.own.contact_us = now.mono_us;
         }
     }
 
@@ -289,10 +289,15 @@ impl Engine {
     /// Call this function when the store has applied the removal of this node. No later entry can
     /// execute its batches, because no leader of the new configuration takes them.
     pub(super) fn refuse_batches_after_removal(&mut self) {
-        let mut requests = self.own.take_sent_requests();
-        requests.extend(std::mem::take(&mut self.own.open).requests);
+        let sent = self.own.take_sent_requests();
         self.own.sent.clear();
-        self.refuse_batched(requests, super::held_requests::REMOVED);
+        self.refuse_batched(sent, super::held_requests::REMOVED);
+        self.refuse_open_batch(super::held_requests::REMOVED);
+    }
+
+    pub(super) fn refuse_open_batch(&mut self, why: &'static str) {
+        let open = std::mem::take(&mut self.own.open);
+        self.refuse_batched(open.requests, why);
     }
 
     /// Refuses requests that will certainly not be executed, and the requests that wait behind

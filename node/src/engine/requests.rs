@@ -133,7 +133,7 @@ impl Engine {
             let estimate = Estimate { steps: call.argument_count(), longest_bytes: 0 };
             (estimate, RequestKind::Read(call.into_owned(&self.received)))
         };
-        self.own.add_request(BatchedRequest { id, kind }, estimate);
+        self.own.add_request(self.clients.now_us, BatchedRequest { id, kind }, estimate);
         true
     }
 

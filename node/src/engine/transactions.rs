@@ -308,7 +308,7 @@ impl Engine {
             _ => self.estimate_unseen(exec.queue.may_grow),
         };
         let kind = RequestKind::Exec(std::mem::take(exec));
-        self.own.add_request(BatchedRequest { id, kind }, estimate);
+        self.own.add_request(self.clients.now_us, BatchedRequest { id, kind }, estimate);
         true
     }
 

@@ -2,7 +2,7 @@
 //! 1. The page `/readyz` fails, so that load balancers send no new clients.
 //! 2. A leader transfers its leadership. The node still serves its clients.
 //! 3. The node accepts no more clients. It answers all requests that have arrived, and closes each
-//!    connection immediately after its last reply.
+//!    connection immediately after its last reply. It exits after one second in any case.
 //!
 //! The node reads all requests before it closes a connection, because closing a socket with unread
 //! data resets the connection. The client could then lose replies, and would not know whether its
@@ -183,7 +183,7 @@ impl Server {
             self.shutdown.removed_by.is_none() && self.engine.replica.happy_with(now).is_some();
         if !has_leader || closing_us >= HOLDS_US_MAX {
             // The clients then know that these requests were not executed.
-            self.engine.refuse_held_for(now, 0);
+            self.engine.refuse_unsent(now);
         }
         let clients = &mut self.engine.clients;
         for (id, socket) in &self.connections.sockets {

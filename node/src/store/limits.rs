@@ -1,5 +1,5 @@
-//! The limits for the data. The leader writes them into each batch, and all nodes check them when
-//! they apply the batch. So all nodes refuse the same commands, even if their settings differ.
+//! The limits for the data. The leader writes them into each entry, and all nodes check them when
+//! they apply the entry. So all nodes refuse the same commands, even if their settings differ.
 //!
 //! A command does not compute in advance how much data it adds. It is executed, and its changes are
 //! undone if the data exceeds the limit.
@@ -30,7 +30,7 @@ impl MemoryIsFull {
 }
 
 impl Store {
-    /// Sets the limits for the next commands. They are not a part of the state, because each batch
+    /// Sets the limits for the next commands. They are not a part of the state, because each entry
     /// has its own.
     pub fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;

@@ -48,8 +48,8 @@ pub struct Order {
     ballot: Ballot,
     /// For each node that has ever written: the name of the batch after its last executed one.
     next: BTreeMap<NodeId, BatchName>,
-    /// The batches that were executed after lost slots: see [`Order::skip_lost_slots`].
-    after_gap: Option<BTreeSet<BatchName>>,
+    /// The nodes whose next number was found again: see [`Order::skip_lost_slots`].
+    found_after_gap: Option<BTreeSet<NodeId>>,
 }
 
 impl Order {
@@ -71,9 +71,11 @@ impl Order {
 
     /// Counts a batch as executed. Returns false, and changes nothing, if the batch is void.
     pub fn take(&mut self, name: BatchName) -> bool {
-        if let Some(executed) = &mut self.after_gap {
-            return self.next.get(&name.node).is_none_or(|next| name >= *next)
-                && executed.insert(name);
+        if let Some(found) = &mut self.found_after_gap
+            && self.next.get(&name.node).is_none_or(|next| name >= *next)
+            && found.insert(name.node)
+        {
+            self.next.insert(name.node, name);
         }
         let is_first = required!(ProcessBeginsWithFirstBatch, name.number == 0);
         let is_next = match self.next.get(&name.node) {
@@ -94,10 +96,9 @@ impl Order {
     }
 
     /// Only for `paxosctl recover`: some slots are lost for ever, so the next numbers are unknown.
-    /// From now on, the first copy of each batch is executed, because clients may have got its
-    /// replies.
+    /// Each node continues with its first batch after them, because clients may have got replies.
     pub fn skip_lost_slots(&mut self) {
-        self.after_gap.get_or_insert_default();
+        self.found_after_gap = Some(BTreeSet::new());
     }
 }
 
@@ -109,7 +110,7 @@ impl Field for Order {
     fn take(input: &mut Input, what: &'static str) -> Result<Order, WireError> {
         let (ballot, next): (Ballot, Vec<BatchName>) = Field::take(input, what)?;
         let next = next.into_iter().map(|name| (name.node, name)).collect();
-        Ok(Order { ballot, next, after_gap: None })
+        Ok(Order { ballot, next, found_after_gap: None })
     }
 }
 

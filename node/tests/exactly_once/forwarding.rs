@@ -95,21 +95,21 @@ pub(crate) fn lost_batch_is_sent_again_after_a_timeout_or_a_new_connection() {
 #[test]
 pub(crate) fn end_of_the_waiting_time_closes_clients_and_drops_writes() {
     let (mut cluster, _, follower) = Cluster::with_follower();
-    let [waiting, later] = [(); 2].map(|()| cluster.client(follower));
-    cluster.lose_forwards();
-    // Four batches are sent, and the others stay in the open batch.
-    for _ in 0..6 {
-        cluster.send(follower, waiting, "INCR n");
+    let [waiting, unsent, later] = [(); 3].map(|()| cluster.client(follower));
+    cluster.lose(move |sent| sent.from == id_of(follower));
+    // Four batches are sent, and the other writes stay in the open batch.
+    for client in [waiting, waiting, waiting, waiting, waiting, unsent] {
+        cluster.send(follower, client, "INCR n");
         cluster.step();
     }
     cluster.wait(9_900);
     assert!(!cluster.is_closing(follower, waiting));
-    let is_closed = (0..40).any(|_| {
+    let is_closed = (0..200).any(|_| {
         cluster.step();
         cluster.is_closing(follower, waiting)
     });
     assert!(is_closed);
-    assert!(cluster.lost.len() < 50, "{} copies would fill a slow link", cluster.lost.len());
+    assert!(cluster.replies(follower, unsent).starts_with("-CLUSTERDOWN"));
     cluster.send(follower, later, "INCR n");
     cluster.wait(100);
     assert!(!cluster.is_closing(follower, later));
@@ -117,6 +117,36 @@ pub(crate) fn end_of_the_waiting_time_closes_clients_and_drops_writes() {
     assert_eq!(cluster.ask(follower, later, "GET n"), ":1 $1");
     assert_eq!(cluster.replies(follower, waiting), "");
     cluster.assert_equal();
+}
+
+/// A throttled leader may let a batch wait for a long time. The cluster works, so the client must
+/// get its answer.
+#[test]
+fn slow_leader_leaves_no_client_in_doubt() {
+    let (mut cluster, _, follower) = Cluster::with_follower();
+    let client = cluster.client(follower);
+    cluster.lose_forwards();
+    cluster.send(follower, client, "INCR n");
+    cluster.wait(12_000);
+    assert!(cluster.lost.len() < 15, "{} copies would fill a slow link", cluster.lost.len());
+    cluster.lose(|_| false);
+    cluster.wait(2_000);
+    assert_eq!(cluster.replies(follower, client), ":1");
+}
+
+/// The client has given up long ago, so its write must not overwrite a newer one.
+#[test]
+fn node_does_not_send_a_write_again_after_a_long_pause() {
+    let (mut cluster, _, follower) = Cluster::with_follower();
+    let [gone, later] = [(); 2].map(|()| cluster.client(follower));
+    cluster.lose_forwards();
+    cluster.send(follower, gone, "SET k old");
+    cluster.step();
+    cluster.stand_still(3_600_000);
+    cluster.lose(|_| false);
+    cluster.wait(1_000);
+    assert!(cluster.is_closing(follower, gone));
+    assert_eq!(cluster.ask(follower, later, "SETNX k new"), ":1");
 }
 
 /// A snapshot covers the first of two batches of a follower. The reply to this batch is lost, so

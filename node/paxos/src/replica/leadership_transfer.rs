@@ -10,7 +10,7 @@
 //! leader starts a new ballot. The released ballot never has a lease again (PITFALLS 33, 106).
 //!
 //! A removed leader transfers its leadership to the first voter that has the configuration change
-//! on disk. It keeps running until this voter leads, so that it can redirect its clients.
+//! on disk. It keeps running until this voter leads.
 
 use rules::{required, rule};
 

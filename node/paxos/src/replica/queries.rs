@@ -119,6 +119,14 @@ impl Replica {
         }
     }
 
+    /// True if the leader works, and heartbeats show that this node's messages reach it.
+    pub fn is_heard_by_leader(&self, now: Now) -> bool {
+        self.happy_with(now).is_some_and(|leader| {
+            let mut connected = self.election.connected(now.mono_us);
+            leader == self.settings.id || connected.any(|(node, _)| node == leader)
+        })
+    }
+
     /// Returns the first unchosen slot of the followed leader, according to its last report.
     pub fn leader_first_unchosen(&self) -> Slot {
         let leader = self.election.followed().and_then(|(node, _)| self.election.peers.get(&node));
