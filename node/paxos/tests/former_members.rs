@@ -47,3 +47,32 @@ fn nothing_that_a_removed_member_says_is_believed() {
         }
     }
 }
+
+/// n2 is removed in slot 1. A client writes in slot 2, and slot 3 changes the configuration again.
+#[test]
+fn removed_member_reads_nothing_after_its_removal() {
+    let members = |ids: &[u32]| ids.iter().map(|id| (NodeId(*id), Member::default())).collect();
+    let first = Configuration { members: members(&[1, 2, 3]), ..Configuration::default() };
+    let change = |number, slot| Value::Configuration {
+        id: BatchId::default(),
+        configuration: Configuration {
+            number,
+            slot: Slot(slot),
+            members: members(&[1, 3]),
+            removed: [NodeId(2)].into(),
+            ..Configuration::default()
+        },
+    };
+    let secret = Value::Batch { id: BatchId::default(), payload: "secret".into() };
+    let (now, mut output) = (Now::default(), Output::default());
+    let settings = Settings::new(NodeId(1), 7, 7);
+    let mut replica = Replica::start(settings, first, OnDisk::default(), now, &mut output);
+    let log =
+        Message::Chosen { first: Slot::FIRST, values: vec![change(1, 1), secret, change(2, 3)] };
+    for (from, message) in [(3, log), (2, Message::CatchUp { first_unchosen: Slot::FIRST })] {
+        replica.step(now, Envelope { from: NodeId(from), to: NodeId(1), message }, &mut output);
+    }
+    let sent = output.now.iter().filter(|sent| sent.to == NodeId(2)).map(|sent| &sent.message);
+    let expected = Message::Chosen { first: Slot::FIRST, values: vec![change(1, 1)] };
+    assert_eq!(Vec::from_iter(sent), [&expected]);
+}

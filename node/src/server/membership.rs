@@ -45,9 +45,9 @@ pub struct Membership {
     pub(super) waiting: HashMap<BatchId, oneshot::Sender<AdminReply>>,
     /// The last configuration for which this node has updated its connections to other nodes.
     followed: Configuration,
-    /// Former members that may not know of their removal. The connections to them are still open.
-    departing: BTreeMap<NodeId, Member>,
-    departing_until_us: u64,
+    /// Former members that may not know of their removal. The connections to each of them stay
+    /// open until the given time.
+    departing: BTreeMap<NodeId, (Member, u64)>,
     /// The nodes in the members file that this node got for its first start, and nodes that an
     /// administrator has named. This node connects to them too, because it may not know the current
     /// members. If such a node is a member, its address here is used until the configuration
@@ -72,10 +72,9 @@ impl Membership {
 
     /// Remembers the configuration in effect. Returns true if the connections have to change.
     pub fn follow(&mut self, now: Now, configuration: &Configuration) -> bool {
-        let departed = !self.departing.is_empty() && now.mono_us >= self.departing_until_us;
-        if departed {
-            self.departing.clear();
-        }
+        let count = self.departing.len();
+        self.departing.retain(|_, (_, until_us)| now.mono_us < *until_us);
+        let departed = self.departing.len() < count;
         if configuration.number == self.followed.number {
             return departed;
         }
@@ -92,8 +91,8 @@ impl Membership {
         // since then.
         let mut former = std::mem::replace(&mut self.followed, configuration.clone()).members;
         former.retain(|id, _| !configuration.contains(*id));
-        self.departing.extend(former);
-        self.departing_until_us = now.mono_us + DEPARTING_US;
+        let until_us = now.mono_us + DEPARTING_US;
+        self.departing.extend(former.into_iter().map(|(id, member)| (id, (member, until_us))));
         true
     }
 
@@ -103,7 +102,8 @@ impl Membership {
         let mut reachable = configuration.clone();
         let introduced =
             self.introduced.iter().filter(|(id, _)| !configuration.removed.contains(id));
-        for (id, member) in self.departing.iter().chain(introduced) {
+        let departing = self.departing.iter().map(|(id, (member, _))| (id, member));
+        for (id, member) in departing.chain(introduced) {
             let has_same_key = |other: &Member| other.public_key == member.public_key;
             if let Some(known) = reachable.members.get_mut(id) {
                 if known.incarnation == member.incarnation && has_same_key(known) {

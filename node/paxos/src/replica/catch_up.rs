@@ -47,13 +47,13 @@ impl Replica {
     /// next message follows. If the entries are trimmed, asks the event loop to send a snapshot.
     pub(super) fn send_missing(&mut self, peer: NodeId) {
         let (now_us, resend_us) = (self.now.mono_us, self.settings.timing.resend_us);
+        let after_removal = self.removal_slot(peer).next();
         let Some(known) = self.election.peers.get_mut(&peer) else { return };
         let first = known.first_unchosen.max(Slot::FIRST);
         // A removed member gets only the entries from which it learns of its removal.
         let is_removed = self.configuration.removed.contains(&peer);
         let known_until = self.learner.first_unchosen;
-        let until =
-            if is_removed { known_until.min(self.configuration.slot.next()) } else { known_until };
+        let until = if is_removed { known_until.min(after_removal) } else { known_until };
         if first >= until {
             return;
         }

@@ -34,6 +34,9 @@ pub(super) struct Membership {
     /// The newest store version that each connected peer supports, if the peer has stated it.
     pub(super) store_versions: BTreeMap<NodeId, Option<u32>>,
     pub(super) removal: Removal,
+    /// For each removed member, the slot of the first configuration without it that this process
+    /// has seen. Only members that were removed before the newest configuration are listed.
+    pub(super) removed_in: BTreeMap<NodeId, Slot>,
 }
 
 impl Membership {
@@ -215,6 +218,9 @@ impl Replica {
         let (number, slot) = (configuration.number, configuration.slot);
         self.output.notes.push(Note::ConfigurationKnown { number, slot });
         let former = std::mem::replace(&mut self.configuration, configuration);
+        for removed in &former.removed {
+            self.membership.removed_in.entry(*removed).or_insert(former.slot);
+        }
         self.membership.removal.known_to = Tally::default();
         let (led, leader) = (self.leading(), self.leader());
         if led.is_some() {

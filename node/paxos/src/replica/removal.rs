@@ -77,6 +77,11 @@ impl Replica {
         true
     }
 
+    /// Returns the last slot that a removed member may read: that of its removal.
+    pub(super) fn removal_slot(&self, member: NodeId) -> Slot {
+        self.membership.removed_in.get(&member).copied().unwrap_or(self.configuration.slot)
+    }
+
     /// Handles a message from a removed member. It has no effect on votes and elections (PITFALLS
     /// 24). The answer contains the entries from which the removed node learns of its removal.
     pub(super) fn on_former_member(&mut self, from: NodeId, message: &Message) {
