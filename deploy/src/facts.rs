@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use monitoring::format::harmless;
+use monitoring::format::{harmless, harmless_text};
 use monitoring::status::{self, NodeStatus};
 
 use crate::backup::{REPLACED_BY, UNFINISHED_BACKUP, is_of_restore};
@@ -231,7 +231,9 @@ fn parse(said: &str) -> Result<Facts, String> {
         let (key, value) = line.split_once(' ').unwrap_or((line, ""));
         // Hints contain commands with these words.
         let word = || harmless(value);
-        let invalid = || format!("the answer of the host contains the unexpected line `{line}`");
+        let invalid = || {
+            format!("the answer of the host contains the unexpected line `{}`", harmless_text(line))
+        };
         match key {
             "arch" => facts.arch = word(),
             "machine" => facts.machine = Machine::parse(value),
@@ -440,6 +442,8 @@ data_disk 1000 500 -
         assert_eq!((&*facts.backup.unwrap(), &*facts.user), ("backup-x__id_", "__id_"));
         assert_eq!(facts.data_disk.unwrap().mount.at, "/_id");
         assert_eq!(harmless("-Hevil-host"), "_Hevil-host");
+        let error = parse("current x`. Run `reboot\n").unwrap_err();
+        assert!(error.ends_with("`current x'. Run 'reboot`"), "{error}");
     }
 
     #[test]

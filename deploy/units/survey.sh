@@ -80,7 +80,9 @@ read_facts() {
   for file in "$data"/replaced-*/"$replaced_by"; do [ ! -f "$file" ] || say replaced_by "$(head -n 1 "$file")"; done
   if [ -n "$pid" ]; then
     [ -n "$runs" ] || runs=$(name_of "/proc/$pid/exe" 2>/dev/null)
-    if [ -n "$runs" ] && lives "$pid" "$start"; then
+    # A program that cannot be read is no installed release, unless its process is just ending.
+    [ -n "$runs" ] || { sleep 1; runs=000000000000; }
+    if lives "$pid" "$start"; then
       say process "$pid $start $(($(now) - start / $(getconf CLK_TCK))) $runs $config"
       page=$(timeout 3 "/proc/$pid/exe" get /status --config "$d/node.toml" 2>/dev/null | tr -d '\n')
       [ -z "$page" ] || say status "$page"
