@@ -420,6 +420,9 @@ impl Checker {
                 "{node} stops because of configuration {number}, which is not chosen"
             ));
         };
+        if self.configurations.last().is_some_and(|newest| newest.contains(node)) {
+            return self.fail(format!("{node} stops as removed, but it is a member"));
+        }
         let knows = |voter: &NodeId| self.facts[voter].configuration() >= number;
         let known = configuration.voters().filter(knows).count();
         if configuration.contains(node) || known < configuration.quorum_size() {
