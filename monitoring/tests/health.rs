@@ -393,6 +393,16 @@ golden! {
 /// Before and after an upgrade of the store version, `status` must name a member that does not
 /// support the new version.
 #[test]
+fn isolated_member_gets_a_next_step() {
+    let mut samples = cluster(3);
+    let id = (1..=3).find(|id| status(&mut samples, *id).leader != Some(*id)).unwrap();
+    let isolated = status(&mut samples, id);
+    (isolated.leader, isolated.alone) = (None, Some("this node is isolated".to_owned()));
+    let hint = &judged(&samples).hints[0];
+    assert!(hint.starts_with(&format!("n{id} runs, but reaches no other node: check")), "{hint}");
+}
+
+#[test]
 fn member_without_support_for_a_store_version_is_named() {
     let mut samples = cluster(3);
     for id in 1..=3 {

@@ -33,7 +33,10 @@ impl View<'_> {
         let urgent = findings.partition_point(|finding| finding.severity < Severity::Advice);
         let (urgent, advice) = findings.split_at(urgent);
         hints.extend(urgent.iter().map(text));
-        let hint = |(sample, row)| node_hint(sample, row, self.is_alive_but_unread(sample));
+        let hint = |(sample, row)| {
+            self.isolation_hint(sample)
+                .or_else(|| node_hint(sample, row, self.is_alive_but_unread(sample)))
+        };
         hints.extend(samples.iter().zip(rows).filter_map(hint));
         let slowed = self.leader.and_then(|leader| writers_slowed(&leader.peers));
         hints.extend(slowed.map(|slowed| {
@@ -53,6 +56,22 @@ impl View<'_> {
             hints.push("`!` marks a node that does not count towards the quorum".to_owned());
         }
         hints
+    }
+
+    /// Describes a member that reaches no other node, although the others have a leader. If they
+    /// refuse this member, another hint says why.
+    fn isolation_hint(&self, sample: &Sample) -> Option<String> {
+        let status = &sample.outcome.as_ref().ok()?.status;
+        let leader = self.leader.filter(|leader| leader.id != status.id)?;
+        let (name, is_refused) =
+            (&status.name, !status.refused.is_empty() || !leader.refused.is_empty());
+        let is_cut_off = status.alone.is_some() && status.listens_elsewhere.is_empty();
+        (is_cut_off && !is_refused && self.is_member(status.id)).then(|| {
+            format!(
+                "{name} runs, but reaches no other node: check the network and the firewall of its \
+                 host. `paxosctl logs -n {name}` shows why its connections fail"
+            )
+        })
     }
 
     fn why_unavailable(&self) -> String {
