@@ -69,9 +69,10 @@ fn refuse_foreign(folders: &str) -> String {
     // name. Any other group may have more members.
     let read_ids = "g=$(id); u=${g#uid=}; u=${u%% *}; g=${g#* gid=}; g=${g%% *}; \
          [ \"${u#*[(]}\" = \"${g#*[(]}\" ] || g=0; u=${u%%[(]*}; g=${g%%[(]*}";
+    // `-perm -000` is false only for a file that the node has just removed, and that so has no owner.
     // With an access control list, which `ls` shows as `+`, the permissions of the group stand for
     // any accounts in the list.
-    let is_foreign = "'(' ! -user 0 ! -user \"$u\" -o ! -type l '(' ! -perm -1000 -o -path '*/.' ')' \
+    let is_foreign = "-perm -000 '(' ! -user 0 ! -user \"$u\" -o ! -type l '(' ! -perm -1000 -o -path '*/.' ')' \
          '(' -perm -002 -o -perm -020 '(' ! -group 0 ! -group \"$g\" \
          -o -exec sh -c 'ls -ld \"$1\" | grep -q \"^..........+\"' sh {} ';' ')' ')' ')' -print";
     // The deepest file that scripts use is `releases/NAME/paxos-node`.
@@ -126,6 +127,22 @@ mod tests {
         if crate::foreign_files::open_by_access_list(above.path()).is_ok() {
             assert!(!runs());
         }
+    }
+
+    #[test]
+    fn file_that_disappears_during_the_check_is_not_foreign() {
+        let folder = tempfile::tempdir().unwrap();
+        let line = run_as_owner(&[folder.path().to_owned()], "true");
+        let runs = || Command::new("sh").args(["-c", &line]).output().unwrap().status.success();
+        std::thread::scope(|scope| {
+            let checks = scope.spawn(|| (0..40).all(|_| runs()));
+            while !checks.is_finished() {
+                let files = Vec::from_iter((0..50).map(|n| folder.path().join(n.to_string())));
+                files.iter().for_each(|file| std::fs::write(file, "").unwrap());
+                files.iter().for_each(|file| std::fs::remove_file(file).unwrap());
+            }
+            assert!(checks.join().unwrap());
+        });
     }
 
     #[test]
