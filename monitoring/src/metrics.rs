@@ -162,6 +162,8 @@ table! {
     LOOP_DURATION = histogram("paxos_loop_iteration_duration_seconds", SYNC_BUCKETS,
         "Duration of one iteration of the event loop, including the work for clients before it. \
          Messages from peers wait during this time.");
+    TICK_LATEST = gauge("paxos_loop_latest_tick_seconds",
+        "Longest delay of a timer of the consensus thread since the start. A heartbeat was late by at most this time.");
     LOOP_LONGEST = gauge("paxos_loop_longest_iteration_seconds",
         "Duration of the longest iteration of the event loop since the node started.");
     LOOP_MOST_WORK = gauge("paxos_loop_most_processor_seconds",

@@ -1,8 +1,16 @@
 //! The node: a Multi-Paxos replica, a durable journal and an in-memory store that speaks the Redis
 //! protocol. `main.rs` is the binary. ARCHITECTURE.md shows the layers of the modules.
 
+pub mod batch;
 pub mod clock;
 pub mod command;
+pub mod consensus;
+pub mod data;
+pub mod data_thread;
+pub mod entry;
+pub mod exchange;
+pub mod mailboxes;
+pub mod tick_timer;
 pub mod data_dir;
 mod descriptors;
 pub mod engine;

@@ -10,7 +10,9 @@ use config::Behaviour;
 use journal::{Disk, Entry, Error as JournalError, Journal, Options, Refusal};
 use paxos::{Ballot, Configuration, NodeId, Now, OnDisk, Output, Record, Replica, Settings, Slot};
 
-use crate::engine::{Engine, ProcessId, RestoredState, UnsupportedStoreVersion};
+use crate::consensus::{RestoredState, UnsupportedStoreVersion};
+use crate::engine::Engine;
+use crate::store::ProcessId;
 use crate::snapshot;
 use crate::wire::{self, JournalRecord, PeerDisk};
 

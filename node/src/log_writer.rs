@@ -25,7 +25,7 @@ use tokio::sync::Notify;
 
 use self::sync_times::SyncTimes;
 use crate::clock;
-use crate::engine::entry;
+use crate::entry;
 
 pub use self::appender::{Append, Appender, Entry, Settled};
 pub use self::disk_full::DiskFullPolicy;

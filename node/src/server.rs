@@ -1,13 +1,8 @@
-//! The event loop and the I/O around [`Engine`], on one thread. The tasks of client connections
-//! pass requests to [`Server`]. One iteration handles all requests that have arrived, and writes
-//! all bytes for one socket together, to save system calls.
+//! The consensus thread: the event loop and the I/O around [`Consensus`]. It has the links to the
+//! peers, the journal, the snapshots and the admin socket. It never touches a client or the store.
 
 pub mod admin;
 mod append;
-mod client_limit;
-pub mod connection;
-mod connection_scheduler;
-mod connections;
 mod divergence;
 mod event_trace;
 pub mod fault_injection;
@@ -15,17 +10,12 @@ mod isolation;
 mod leadership_transfer;
 mod loop_load;
 pub mod membership;
-mod memory_limits;
 mod metrics;
-mod replies;
 pub mod shutdown;
 mod status;
 mod status_tracker;
-mod store_thread;
-mod tick_timer;
-mod users;
+mod watchdog;
 
-use std::cell::RefCell;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -37,21 +27,20 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use self::admin::{AdminReply, AdminRequest};
 use self::append::SyncedJournal;
-use self::connection_scheduler::ConnectionScheduler;
-use self::connections::Connections;
 use self::fault_injection::FaultInjection;
 use self::leadership_transfer::RequestedTransfer;
 use self::membership::Membership;
 pub use self::metrics::woke_up;
 use self::shutdown::{ExitReason, NodeShutdown};
 use self::status_tracker::StatusTracker;
-use self::store_thread::StoreThread;
-pub use self::tick_timer::TickTimer;
+use self::watchdog::Watchdog;
 use crate::clock;
-use crate::command::User;
 use crate::data_dir::identity::Identity;
 use crate::data_dir::recent_starts::Restarts;
-use crate::engine::{Effects, Engine};
+use crate::consensus::{Consensus, Effects};
+use crate::exchange::ToConsensus;
+use crate::mailboxes::{Mailboxes, Order};
+use crate::tick_timer::TickTimer;
 use crate::http::latest_status::LatestStatus;
 use crate::log_writer::{DiskFullPolicy, LogWriter};
 use crate::memory::MemoryGuard;
@@ -66,23 +55,22 @@ use crate::wire::Frame;
 pub struct Setup {
     pub config: NodeConfig,
     pub identity: Identity,
-    pub users: Vec<User>,
     pub set_filter: SetFilter,
+    pub latest_status: Arc<LatestStatus>,
+    pub mailboxes: Arc<Mailboxes>,
 }
 
-/// The state of a node. The event loop and the tasks of client connections share it, so release
-/// every borrow before an `await`.
 pub struct Server {
     pub setup: Setup,
-    engine: Engine,
+    consensus: Consensus,
+    /// The message of the data thread. It is empty between two iterations: only its memory is reused.
+    from_data: ToConsensus,
     links: Links,
     log_writer: LogWriter,
     disk_full_policy: DiskFullPolicy,
     snapshots: Snapshots,
     metrics: Arc<Metrics>,
-    latest_status: Arc<LatestStatus>,
     membership: Membership,
-    connections: Connections,
     tracker: StatusTracker,
     synced: SyncedJournal,
     requested_transfer: Option<(RequestedTransfer, oneshot::Sender<AdminReply>)>,
@@ -90,42 +78,33 @@ pub struct Server {
     pub memory_guard: MemoryGuard,
     pub restarts: Restarts,
     fault_injection: FaultInjection,
-    store_thread: StoreThread,
-}
-
-pub struct ServerHandle {
-    pub server: RefCell<Server>,
-    /// Wakes the event loop when `server` has new work, or when a write to the disk is done.
-    pub wake: Arc<Notify>,
-    pub scheduler: ConnectionScheduler,
+    watchdog: Watchdog,
 }
 
 const TURNS_MAX: usize = 4;
 const PUBLISH_US: u64 = 100_000;
 
-impl ServerHandle {
+impl Server {
+    /// Also publishes the first status, which the data thread needs.
     pub fn new(
         setup: Setup,
-        mut engine: Engine,
+        consensus: Consensus,
         links: Links,
         log_writer: LogWriter,
         snapshots: Snapshots,
         membership: Membership,
-        latest_status: Arc<LatestStatus>,
-    ) -> Rc<ServerHandle> {
-        engine.counts.stopwatch = Some(|| clock::now().mono_us);
+    ) -> Server {
         let mut tracker = StatusTracker::default();
-        tracker.first_slot = engine.replica.first_unchosen().0;
-        let wake = Arc::clone(&log_writer.wake);
-        let server = Server {
+        tracker.first_slot = consensus.replica.first_unchosen().0;
+        setup.mailboxes.to_consensus().report = consensus.report;
+        let mut server = Server {
+            metrics: Arc::clone(&setup.latest_status.metrics),
             setup,
+            from_data: ToConsensus::default(),
             links,
             disk_full_policy: DiskFullPolicy::default(),
             snapshots,
-            metrics: Arc::clone(&latest_status.metrics),
-            latest_status,
             membership,
-            connections: Connections::default(),
             tracker,
             synced: SyncedJournal::default(),
             requested_transfer: None,
@@ -133,26 +112,25 @@ impl ServerHandle {
             memory_guard: MemoryGuard::default(),
             restarts: Restarts::default(),
             fault_injection: FaultInjection::default(),
-            store_thread: StoreThread::new(Arc::clone(&wake)),
-            engine,
+            watchdog: Watchdog::default(),
+            consensus,
             log_writer,
         };
-        Rc::new(ServerHandle { server: RefCell::new(server), wake, scheduler: Default::default() })
+        server.publish(clock::now());
+        server
     }
-}
 
-impl Server {
     fn on_link(&mut self, event: LinkEvent) {
         match event {
             LinkEvent::Connected(peer) => {
                 let introduction = self.links.introduction(peer);
-                self.engine.replica.introduced(peer, introduction.store_version_newest);
-                self.engine.told_time(introduction.log_time);
-                self.engine.connected(clock::now(), peer);
+                self.consensus.replica.introduced(peer, introduction.store_version_newest);
+                self.consensus.told_time(introduction.log_time);
+                self.consensus.connected(clock::now(), peer);
             }
             LinkEvent::Disconnected(peer) => {
                 tracing::info!(peer = %peer, "lost the connection to the peer");
-                self.engine.disconnected(clock::now(), peer);
+                self.consensus.disconnected(clock::now(), peer);
                 self.snapshots.peer_lost(clock::now(), peer);
             }
             LinkEvent::Received { from, frames } => {
@@ -165,22 +143,22 @@ impl Server {
 
     fn on_frame(&mut self, from: NodeId, frame: Frame) {
         // The votes and chosen slots of a diverged peer may be wrong. Accept only its state hashes.
-        if self.engine.divergence.contradicts(from) && !matches!(frame, Frame::States(_)) {
+        if self.consensus.divergence.contradicts(from) && !matches!(frame, Frame::States(_)) {
             return;
         }
         // Read the clock for each message: the protocol needs the time of its arrival.
         let now = clock::now();
         match frame {
             Frame::Paxos(message) => {
-                if self.log_writer.state.takes_in(&message, &self.engine.replica)
-                    && self.snapshots.takes_in(&message, &self.engine.replica)
+                if self.log_writer.state.takes_in(&message, &self.consensus.replica)
+                    && self.snapshots.takes_in(&message, &self.consensus.replica)
                 {
                     let envelope = Envelope { from, to: self.setup.identity.id, message };
-                    self.engine.received(now, envelope);
+                    self.consensus.received(now, envelope);
                 }
             }
             Frame::Snapshot(message) => {
-                self.snapshots.received(now, from, message, &self.engine, &self.links);
+                self.snapshots.received(now, from, message, &self.consensus, &self.links);
             }
             Frame::States(states) => self.receive_states(from, states),
             _ => unreachable!("a connection handles all other frames itself"),
@@ -189,29 +167,50 @@ impl Server {
 
     /// Returns the time at which the next tick is due. The event loop may run the tick earlier.
     fn next_tick_us(&self, now: Now) -> u64 {
-        let waits = self.engine.clients.wait_for_tick()
-            || self.requested_transfer.is_some()
+        let waits = self.requested_transfer.is_some()
             || self.shutdown.is_under_way()
             || self.snapshots.is_under_way();
-        if waits { now.mono_us } else { self.engine.next_due_us(now) }
+        if waits { now.mono_us } else { self.consensus.next_due_us(now) }
     }
 
     fn on_tick(&mut self, now: Now) {
         self.tick_requested_transfer(now);
         self.transfer_before_stop(now);
         self.limit_data(now);
-        let (state, replica) = (&self.log_writer.state, &self.engine.replica);
+        let (state, replica) = (&self.log_writer.state, &self.consensus.replica);
         let can_accept = self.disk_full_policy.can_accept(state, replica, now)
-            && !self.shutdown.declines_leadership(&self.engine, now);
-        self.engine.set_can_accept(can_accept, self.log_writer.state.is_full());
-        self.engine.tick(now);
+            && !self.shutdown.declines_leadership(&self.consensus, now);
+        self.consensus.set_can_accept(can_accept, self.log_writer.state.is_full());
+        self.consensus.tick(now);
         let journal_bytes = self.log_writer.state.written_bytes.load(Relaxed);
-        if !self.engine.has_lent_store() {
-            self.snapshots.tick(now, &mut self.engine, &self.links, journal_bytes);
-        }
-        self.keep_within_budget(now);
+        self.snapshots.tick(now, &mut self.consensus, &self.links, journal_bytes);
         if now.mono_us >= self.tracker.next_publish_us {
+            self.watch_data_thread(now);
             self.publish(now);
+        }
+    }
+
+    /// Updates the memory limits for data, clients and log. While a snapshot from a peer replaces
+    /// the store, the limit for data does not change.
+    fn limit_data(&mut self, now: Now) {
+        if self.consensus.replica.has_store() && !self.consensus.report.has_dropped_store {
+            let data_bytes = self.consensus.report.store.memory_bytes as u64;
+            let log_is_large = self.snapshots.log_share.is_half_used_up();
+            self.consensus.limit_data(self.memory_guard.look(now.mono_us, data_bytes, log_is_large));
+        }
+        self.consensus.to_data.spare_bytes = Some(self.memory_guard.spare_bytes());
+        let unsynced_bytes = self.log_writer.state.unsynced_bytes();
+        self.snapshots.log_share.note_memory(self.memory_guard.is_short(), unsynced_bytes);
+    }
+
+    fn watch_data_thread(&mut self, now: Now) {
+        let thread_id = self.setup.mailboxes.data_thread_id.load(Relaxed);
+        let processor_ticks = || watchdog::processor_ticks(thread_id);
+        if self.watchdog.is_blocked(self.consensus.report.at_us, processor_ticks)
+            && !std::mem::replace(&mut self.shutdown.is_blocked, true)
+        {
+            tracing::error!("the data thread has been blocked for 10 s");
+            self.begin_shutdown(now);
         }
     }
 
@@ -228,9 +227,11 @@ impl Server {
         while let Some(event) = link_events.try_recv() {
             self.on_link(event);
         }
+        self.setup.mailboxes.to_consensus().move_to(&mut self.from_data);
+        let now = clock::now();
+        self.consensus.take_from_data(now, &mut self.from_data);
         // The tick may run earlier than necessary: it costs little, and the event loop can then
         // sleep longer.
-        let now = clock::now();
         let ticks = tick_timer.begin_tick(now);
         if ticks {
             self.heal(now.mono_us);
@@ -241,11 +242,8 @@ impl Server {
         if let Some(reason) = self.failure(now) {
             return ControlFlow::Break(reason);
         }
-        if let Ok(task) = self.store_thread.done.try_recv() {
-            self.engine.take_store_back(clock::now(), task);
-        }
         let more = self.turns(effects);
-        if let Some(beyond) = self.engine.unsupported_store_version() {
+        if let Some(beyond) = self.consensus.unsupported_store_version() {
             return ControlFlow::Break(ExitReason::UnsupportedStoreVersion(beyond));
         }
         if ticks && let Some(reason) = self.finished_shutdown(clock::now()) {
@@ -261,10 +259,10 @@ impl Server {
         if let Some(failure) = of_journal.or_else(|| self.snapshots.failure.clone()) {
             return Some(ExitReason::Disk(failure));
         }
-        if self.engine.runs_twice() {
+        if self.consensus.runs_twice() {
             return Some(ExitReason::RunsTwice);
         }
-        let divergence = &mut self.engine.divergence;
+        let divergence = &mut self.consensus.divergence;
         if let Some(contradiction) = divergence.outvoted() {
             return Some(ExitReason::Outvoted(contradiction.to_string()));
         }
@@ -284,12 +282,17 @@ impl Server {
         true
     }
 
-    /// Runs the engine once, then does the I/O that it asks for. Returns true if the next iteration
+    /// Runs the consensus half once, then does the I/O that it asks for. Returns true if the next iteration
     /// has to follow immediately. `effects` is empty before and after: only its memory is reused.
     fn turn(&mut self, effects: &mut Effects) -> bool {
         let now = clock::now();
         self.take_synced(now);
-        self.engine.turn_by(&mut clock::now, effects);
+        self.consensus.turn(now, effects);
+        // Leased reads rely on this order: first the data thread, then the peers (`exchange.rs`).
+        self.consensus.to_data.move_to(&mut self.setup.mailboxes.to_data());
+        if std::mem::take(&mut effects.wakes_data) {
+            self.setup.mailboxes.wake_data.notify_one();
+        }
         for envelope in effects.sends.drain(..) {
             self.links.send(envelope.to, &envelope.message);
         }
@@ -297,17 +300,14 @@ impl Server {
         self.append(now, effects);
         self.report_when_synced(effects.position);
         for peer in effects.snapshot_for.drain(..) {
-            self.snapshots.wanted(now, peer, &self.engine, &self.links);
+            self.snapshots.wanted(now, peer, &self.consensus, &self.links);
         }
-        if let Some(task) = effects.long_task.take() {
-            self.store_thread.start(task);
-        }
-        self.write_replies(effects.dirty.drain(..));
         let leadership = effects.notes.iter().any(|note| {
             matches!(note, Note::Elected { .. } | Note::Deposed { .. } | Note::Following { .. })
         });
+        let members = effects.notes.iter().any(|note| matches!(note, Note::ConfigurationKnown { .. }));
         for note in effects.notes.drain(..) {
-            self.shutdown.on_note(&self.engine, now, &note);
+            self.shutdown.on_note(&self.consensus, now, &note);
             self.on_transfer_note(now, &note);
             self.metrics.observe_note(&note);
             if let Note::Deposed { led: true, reason, .. } = &note {
@@ -316,81 +316,75 @@ impl Server {
             event_trace::trace(&note);
         }
         self.follow_configuration(now);
-        self.links.note_state(self.engine.measured_time(now), self.engine.divergence.newest_own());
+        self.links.note_state(self.consensus.measured_time(now), self.consensus.divergence.newest_own());
         self.shutdown.removed_by = effects.tombstone.take().or(self.shutdown.removed_by);
-        self.count_requests();
         if leadership {
             self.tracker.chosen_history = Default::default();
+        }
+        if leadership || members {
             self.publish(now);
         }
         std::mem::take(&mut effects.more)
     }
 
     fn publish(&mut self, now: Now) {
-        self.close_unread(now);
         self.say_what_differs(now);
         self.send_states();
         self.publish_metrics(now);
         let status = self.status(now);
         self.tracker.next_publish_us = now.mono_us + PUBLISH_US;
-        self.latest_status.store(status);
+        self.setup.latest_status.store(status);
     }
 }
 
+/// Runs the event loop until the node has to stop. Then ends the data thread.
 pub async fn run(
+    server: &mut Server,
     mut tick_timer: TickTimer,
-    handle: Rc<ServerHandle>,
     mut link_events: LinkEvents,
     mut admin: mpsc::Receiver<AdminRequest>,
     stop: Rc<Notify>,
 ) -> ExitReason {
-    let mut effects = Effects::default();
-    let mut more = false;
-    handle.server.borrow_mut().tracker.iteration_ended_us =
-        (clock::now().mono_us, clock::processor_us());
+    let (mut effects, mut more) = (Effects::default(), false);
+    let wake = Arc::clone(&server.setup.mailboxes.wake_consensus);
+    server.tracker.iteration_ended_us = (clock::now().mono_us, clock::processor_us());
     loop {
         let tick_due_us = tick_timer.due_us();
         tokio::select! {
             biased;
-            Some(event) = link_events.recv() => handle.server.borrow_mut().on_link(event),
-            () = handle.wake.notified() => {}
-            () = handle.scheduler.closed() => {}
+            Some(event) = link_events.recv() => server.on_link(event),
+            () = wake.notified() => {}
             () = tick_timer.expired() => {}
-            Some(request) = admin.recv() => handle.server.borrow_mut().administer(request),
-            () = stop.notified() => handle.server.borrow_mut().begin_shutdown(clock::now()),
+            Some(request) = admin.recv() => server.administer(request),
+            () = stop.notified() => server.begin_shutdown(clock::now()),
             // This must stay the last branch of `select!`, so that new events and due ticks come
             // first.
             () = std::future::ready(()), if more => {}
         }
-        {
-            let mut server = handle.server.borrow_mut();
-            match server.iterate(&mut link_events, &mut tick_timer, &mut effects) {
-                ControlFlow::Break(ended) => return ended,
-                ControlFlow::Continue(has_more) => more = has_more,
+        server.note_wake_up(tick_due_us);
+        match server.iterate(&mut link_events, &mut tick_timer, &mut effects) {
+            ControlFlow::Break(ended) => {
+                server.setup.mailboxes.order(Order::End);
+                return ended;
             }
-            tick_timer.set(server.next_tick_us(clock::now()));
+            ControlFlow::Continue(has_more) => more = has_more,
         }
-        handle.server.borrow_mut().note_iteration(tick_due_us);
-        if more || handle.scheduler.is_closed() {
-            // Let other tasks run first, so that the runtime asks the kernel for new events.
-            // Otherwise peers and other clients would wait for busy clients (PITFALLS 46).
+        tick_timer.set(server.next_tick_us(clock::now()));
+        server.note_iteration(tick_due_us);
+        if more {
+            // Let the tasks of the links run first, so that messages from peers do not wait.
             tokio::task::yield_now().await;
         }
-        handle.scheduler.reopen();
     }
 }
 
 /// Runs the last iteration before the node stops, syncs the journal, and writes the file
 /// `known_disks`.
-pub async fn finish(handle: &ServerHandle) {
-    let known_disks_kept = {
-        let mut server = handle.server.borrow_mut();
-        server.turn(&mut Effects::default());
-        server.log_writer.finish();
-        server.links.keep_known_disks()
-    };
-    known_disks_kept.await;
+pub async fn finish(server: &mut Server) {
+    server.turn(&mut Effects::default());
+    server.log_writer.finish();
+    server.links.keep_known_disks().await;
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

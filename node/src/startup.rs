@@ -22,7 +22,11 @@ use crate::data_dir::retired::{self, RetiredError};
 use crate::data_dir::small_file::write_durably;
 use crate::data_dir::{ADMIN_SOCKET, JOURNAL_DIR, SNAPSHOT_DIR};
 use crate::descriptors;
-use crate::engine::ProcessId;
+use crate::data_thread;
+use crate::engine::Engine;
+use crate::mailboxes::Mailboxes;
+use crate::store::ProcessId;
+use crate::tick_timer::TickTimer;
 use crate::http::{self, latest_status::LatestStatus};
 use crate::loading::{self, Origin, Start};
 use crate::log_writer::LogWriter;
@@ -31,7 +35,7 @@ use crate::metrics::Metrics;
 use crate::peers::{self, LinkSettings, Links};
 use crate::server::membership::Membership;
 use crate::server::shutdown::ExitReason;
-use crate::server::{self, ServerHandle, Setup, TickTimer, admin, connection};
+use crate::server::{self, Server, Setup, admin};
 use crate::settings::{configuration, refuse_unprotected_ports, settings, users};
 use crate::snapshot::{Snapshots, backup};
 use crate::sockets;
@@ -184,7 +188,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path, set_filter: SetFilt
     let every_bytes = config.behaviour.snapshot_every_bytes;
     let (snapshots, jobs) =
         Snapshots::new(Arc::clone(&snapshot_disk), every_bytes, snapshots, metrics);
-    jobs.start_thread(snapshot_disk, wake)?;
+    jobs.start_thread(snapshot_disk, Arc::clone(&wake))?;
     let snapshots = snapshots.behind(uncovered_bytes).within(log_bytes_max);
     let link_settings = LinkSettings {
         listen: config.listen.peer,
@@ -203,33 +207,43 @@ pub async fn run(mut config: NodeConfig, config_path: &Path, set_filter: SetFilt
 
     let (peer, http) = (config.listen.peer, config.listen.http);
     tracing::info!(name = config.name, id = config.id, %client, %peer, %http, "node started");
-    let setup = Setup { config, identity, users, set_filter };
-    let handle =
-        ServerHandle::new(setup, engine, links, log_writer, snapshots, membership, latest_status);
-    handle.server.borrow_mut().memory_guard = MemoryGuard::new(memory);
-    handle.server.borrow_mut().restarts = restarts;
-    let listener = client_port.listen(CLIENT_BACKLOG).with_context(cannot_listen)?;
-    tokio::task::spawn_local(connection::accept(Rc::clone(&handle), listener));
+    let (mailboxes, orders) = Mailboxes::new(wake);
+    let Engine { consensus, data } = engine;
+    let of_data = data_thread::Setup {
+        data,
+        behaviour: config.behaviour.clone(),
+        users,
+        latest_status: Arc::clone(&latest_status),
+        mailboxes: Arc::clone(&mailboxes),
+    };
+    let listener = client_port.listen(CLIENT_BACKLOG).and_then(|listener| listener.into_std());
+    let listener = listener.with_context(cannot_listen)?;
+    let setup = Setup { config, identity, set_filter, latest_status, mailboxes };
+    let mut server = Server::new(setup, consensus, links, log_writer, snapshots, membership);
+    (server.memory_guard, server.restarts) = (MemoryGuard::new(memory), restarts);
+    data_thread::start(of_data, orders, listener)?;
     let stop = Rc::new(Notify::new());
     stop_on_signals(Rc::clone(&stop))?;
     // Do not run the event loop as the main future of the runtime. Before each run of the main
     // future, the runtime asks the kernel for events, which would slow down every iteration.
     let tick_timer = TickTimer::new().context("cannot create the timer of the event loop")?;
-    let event_loop = server::run(tick_timer, Rc::clone(&handle), link_events, admin, stop);
-    let reason = tokio::task::spawn_local(event_loop).await.context("the event loop failed")?;
-    finish(&handle, reason).await
+    let event_loop = tokio::task::spawn_local(async move {
+        let reason = server::run(&mut server, tick_timer, link_events, admin, stop).await;
+        finish(&mut server, reason).await
+    });
+    event_loop.await.context("the event loop failed")?
 }
 
 /// Returns an error, unless the node was asked to stop or was removed from the cluster.
-async fn finish(handle: &ServerHandle, reason: ExitReason) -> Result<()> {
+async fn finish(server: &mut Server, reason: ExitReason) -> Result<()> {
     // Sync the last records, unless the disk has failed, or the node has diverged or runs twice.
     if matches!(
         reason,
-        ExitReason::Asked | ExitReason::Removed(_) | ExitReason::UnsupportedStoreVersion(_)
+        ExitReason::Asked | ExitReason::Blocked | ExitReason::Removed(_) | ExitReason::UnsupportedStoreVersion(_)
     ) {
-        server::finish(handle).await;
+        server::finish(server).await;
     }
-    let NodeConfig { name, data_dir, .. } = handle.server.borrow().setup.config.clone();
+    let NodeConfig { name, data_dir, .. } = server.setup.config.clone();
     let _ = std::fs::remove_file(data_dir.join(ADMIN_SOCKET));
     match reason {
         ExitReason::Asked => {
@@ -250,6 +264,10 @@ async fn finish(handle: &ServerHandle, reason: ExitReason) -> Result<()> {
         ExitReason::UnsupportedStoreVersion(beyond) => Err(beyond.into()),
         ExitReason::Disk(failure) => Err(anyhow!(failure)
             .context("the disk failed, so it is unknown which data it holds; this node stops")),
+        ExitReason::Blocked => bail!(
+            "the data thread is blocked, so this node answers no client and stops. Start it again. \
+             If this happens again, check the memory and the swap space of this machine"
+        ),
         ExitReason::RunsTwice => Err(RunsTwice { name, data_dir }.into()),
         ExitReason::Divided(contradiction) => {
             Err(anyhow!(RetiredError::Divided { name, data_dir, contradiction }))
@@ -344,13 +362,13 @@ fn load(
     tracing::info!(
         snapshot_below = %start.snapshot_below,
         snapshot_version = start.snapshot_version,
-        store_version = engine.store.version(),
+        store_version = engine.data.store.version(),
         groups = found.groups,
         records = found.records,
         bytes = found.bytes,
         first_unchosen = %engine.replica.first_unchosen(),
         promised = %engine.replica.promised(),
-        keys = engine.store.len(),
+        keys = engine.data.store.len(),
         ms = started.elapsed().as_millis() as u64,
         "loaded the data from disk"
     );

@@ -21,8 +21,10 @@ use paxos::{Ballot, BatchId, NodeId, OnDisk, Record, Role, Slot, Value};
 use serde_json::json;
 
 use crate::data_dir::{JOURNAL_DIR, SNAPSHOT_DIR, identity, retired};
-use crate::engine::entry::Entry as LogEntry;
-use crate::engine::{Engine, ProcessId, RestoredState};
+use crate::consensus::RestoredState;
+use crate::engine::Engine;
+use crate::entry::Entry as LogEntry;
+use crate::store::ProcessId;
 use crate::loading::{NeededRecords, start_engine};
 use crate::settings::settings;
 use crate::snapshot::{self, SnapshotError, backup};
@@ -288,7 +290,7 @@ mod tests {
     use paxos::Configuration;
 
     use super::*;
-    use crate::engine::entry::Head;
+    use crate::entry::Head;
     use crate::engine::tests::{entry, write};
 
     fn ballot(round: u64) -> Ballot {

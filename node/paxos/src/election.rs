@@ -64,6 +64,8 @@ pub(crate) struct Health {
     pub(crate) can_accept: bool,
     pub(crate) disk_full: bool,
     pub(crate) data_bytes_max: u64,
+    /// Whether the store is far behind the log.
+    pub(crate) store_lags: bool,
 }
 
 /// How long this node waits before its next candidacy, and how often phase 1 has failed.
@@ -126,7 +128,7 @@ impl Election {
     pub(crate) fn new(settings: &Settings, now_us: u64) -> Election {
         let mut election = Election {
             settings: settings.clone(),
-            health: Health { can_accept: true, disk_full: false, data_bytes_max: 0 },
+            health: Health { can_accept: true, disk_full: false, data_bytes_max: 0, store_lags: false },
             peers: BTreeMap::new(),
             followed: None,
             heartbeats: Heartbeats::default(),

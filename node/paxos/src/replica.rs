@@ -267,6 +267,12 @@ impl Replica {
         self.election.health.data_bytes_max = bytes;
     }
 
+    /// Sets whether this node's store is far behind its log. Heartbeats tell the other nodes: see
+    /// [`Replica::needs_lagging_stores`].
+    pub fn set_store_lags(&mut self, lags: bool) {
+        self.election.health.store_lags = lags;
+    }
+
     /// Call this function when a connection to `peer` has closed. If `peer` was the leader, this
     /// node immediately checks which peers are reachable. A closed connection never ends a lease.
     pub fn disconnected(&mut self, now: Now, peer: NodeId, output: &mut Output) {

@@ -37,6 +37,11 @@ impl LatestStatus {
         *self.newest.lock().expect("no holder of this lock panics") = status;
     }
 
+    pub fn published(&self) -> Option<Arc<NodeStatus>> {
+        let newest = self.newest.lock().expect("no holder of this lock panics");
+        newest.as_ref().map(|(_, status)| Arc::clone(status))
+    }
+
     /// Returns the newest status, or [`Self::loading`] if there is none yet.
     pub fn newest(&self) -> Result<NodeStatus, String> {
         let newest = self.newest.lock().expect("no holder of this lock panics").clone();

@@ -11,7 +11,7 @@ use journal::{Error, Group, Journal};
 use paxos::{Position, Record};
 use rules::rule;
 
-use crate::engine::Effects;
+use crate::consensus::Effects;
 use crate::wire::{self, PeerDisks};
 
 /// All records of one iteration of the event loop. They are written together.
@@ -71,9 +71,9 @@ impl Entry {
 impl Append {
     /// Takes the records out of `effects`, the result of one iteration, and adds new reports about
     /// the peers' disks. Returns `None` if there is nothing to write. If there are reports but no
-    /// records, the caller must first set `effects.checkpoint` to [`Engine::checkpoint`].
+    /// records, the caller must first set `effects.checkpoint` to [`Consensus::checkpoint`].
     ///
-    /// [`Engine::checkpoint`]: crate::engine::Engine::checkpoint
+    /// [`Consensus::checkpoint`]: crate::consensus::Consensus::checkpoint
     pub fn of(effects: &mut Effects, disks: &PeerDisks) -> Option<Append> {
         if effects.records.is_empty() && disks.news.is_empty() {
             return None;

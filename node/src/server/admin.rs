@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
+use config::NodeConfig;
 use paxos::{BatchId, NodeId, Now, Slot};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -30,7 +31,9 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use super::Server;
 use super::leadership_transfer::RequestedTransfer;
 use crate::data_dir::ADMIN_SOCKET;
-use crate::{clock, sockets};
+use crate::command::User;
+use crate::mailboxes::Order;
+use crate::{clock, settings, sockets};
 
 /// Maximum length of a unix socket's path in the kernel, without the final zero.
 const PATH_LEN_MAX: usize = 107;
@@ -217,6 +220,8 @@ pub(super) enum Answer {
     Now(Value),
     Change(BatchId),
     Transfer(RequestedTransfer),
+    /// When the data thread has replaced its users by these.
+    Users(Vec<User>),
 }
 
 impl Server {
@@ -230,10 +235,30 @@ impl Server {
                 self.requested_transfer = Some((transfer, reply));
                 return;
             }
+            Ok(Answer::Users(users)) => {
+                let count = users.len();
+                let done = move |closed| {
+                    tracing::info!(users = count, closed, "loaded the users");
+                    let _ = reply.send(Ok(json!({ "users": count, "closed_connections": closed })));
+                };
+                return self.setup.mailboxes.order(Order::ReplaceUsers(users, Box::new(done)));
+            }
             Err(error) => Err(error),
         };
         // Ignore an error, because it only means that the administrator has disconnected.
         let _ = reply.send(answer);
+    }
+
+    /// Loads only the users from the settings file at `path`.
+    fn load_users(&mut self, path: &Path) -> Result<Vec<User>> {
+        let (file, running) = (NodeConfig::load(path)?, &self.setup.config);
+        if (&file.cluster_uuid, file.id) != (&running.cluster_uuid, running.id) {
+            bail!("{} holds the settings of another node", path.display());
+        }
+        let config = NodeConfig { users: file.users, ..running.clone() };
+        settings::refuse_unprotected_ports(&config)?;
+        self.setup.config = config;
+        Ok(settings::users(&self.setup.config))
     }
 
     fn execute(&mut self, now: Now, verb: &str, args: &[&str]) -> Result<Answer> {
@@ -257,13 +282,13 @@ impl Server {
                 (self.setup.set_filter)(filter).map_err(anyhow::Error::msg)?;
                 json!({ "filter": filter })
             }
-            ("reload", [path]) => self.load_users(Path::new(path))?,
+            ("reload", [path]) => return self.load_users(Path::new(path)).map(Answer::Users),
             ("chaos", args) => self.inject(now, args)?,
             ("snapshot", [slot]) => {
                 let below = slot.parse().map(Slot).with_context(|| {
                     format!("`{slot}` is not a slot; a slot is a number, for example 1200")
                 })?;
-                let first_unapplied = self.engine.first_unapplied();
+                let first_unapplied = self.consensus.first_unapplied();
                 if first_unapplied < below {
                     return Err(try_again(format!(
                         "this node has applied only the slots below {first_unapplied}: try again \

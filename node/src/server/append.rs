@@ -4,13 +4,13 @@
 use paxos::{Now, Position};
 
 use super::Server;
-use crate::engine::Effects;
+use crate::consensus::Effects;
 use crate::log_writer::Append;
 use crate::peers::Remembered;
 
 #[derive(Default)]
 pub(super) struct SyncedJournal {
-    /// The journal position that was last reported to the engine as synced.
+    /// The journal position that was last reported to the consensus as synced.
     position: Position,
     /// The next report to the peers. It may be sent only when the journal is synced up to the
     /// position.
@@ -27,7 +27,7 @@ impl Server {
         }
         let disks = self.links.disks_for_journal(now.mono_us, with_records);
         if !with_records && !disks.news.is_empty() {
-            effects.checkpoint = self.engine.checkpoint.clone();
+            effects.checkpoint = self.consensus.checkpoint.clone();
         }
         if let Some(append) = Append::of(effects, &disks) {
             self.log_writer.append(append);
@@ -37,7 +37,7 @@ impl Server {
     pub(super) fn take_synced(&mut self, now: Now) {
         if self.has_new_synced() {
             self.synced.position = self.log_writer.state.synced();
-            self.engine.synced(now, self.synced.position);
+            self.consensus.synced(now, self.synced.position);
             self.report_synced();
         }
     }
@@ -50,7 +50,7 @@ impl Server {
     /// nothing while an earlier report waits for its sync: a later call reports the newer values.
     pub(super) fn report_when_synced(&mut self, position: Position) {
         if self.synced.next_report.0 <= self.synced.position {
-            self.synced.next_report = (position, Remembered::durable(&self.engine.replica));
+            self.synced.next_report = (position, Remembered::durable(&self.consensus.replica));
             self.report_synced();
         }
     }

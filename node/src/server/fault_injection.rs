@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::Server;
 use super::admin::number;
 use crate::clock;
+use crate::mailboxes::Order;
 
 /// Maximum additional delay of a sync. A longer delay would look like a failed disk.
 const SLOWER_MS_MAX: u64 = 10_000;
@@ -21,10 +22,10 @@ const SECONDS_MAX: u64 = 3_600;
 
 /// `partition`: the node receives nothing from the nodes IDS, such as `2,3`. To cut a link in both
 /// directions, inject the fault into both nodes. `disk`: each sync takes MS milliseconds longer.
-/// `clock`: the wall clock is MS milliseconds ahead, or behind if MS is negative. `heal`: all faults
-/// end now.
-pub const USAGE: [&str; 4] =
-    ["partition IDS SECONDS", "disk MS SECONDS", "clock MS SECONDS", "heal"];
+/// `clock`: the wall clock is MS milliseconds ahead, or behind if MS is negative. `data`: the data thread
+/// does nothing. `heal`: all faults end now, except `data`.
+pub const USAGE: [&str; 5] =
+    ["partition IDS SECONDS", "disk MS SECONDS", "clock MS SECONDS", "data SECONDS", "heal"];
 
 #[derive(Debug, Default)]
 pub(super) struct FaultInjection {
@@ -74,6 +75,10 @@ impl Server {
                 let off_ms = number("MS", digits, 1..=CLOCK_OFF_MS_MAX)? as i64;
                 self.fault_injection.clock_until_us = until_us(seconds)?;
                 clock::set_wall_off_ms(if ms.starts_with('-') { -off_ms } else { off_ms });
+            }
+            ["data", seconds] => {
+                let time = Duration::from_secs(number("SECONDS", seconds, 1..=SECONDS_MAX)?);
+                self.setup.mailboxes.order(Order::Sleep(time));
             }
             ["heal"] => self.heal(u64::MAX),
             _ => bail!("invalid arguments: after `chaos`, write one of: {}", USAGE.join(", ")),

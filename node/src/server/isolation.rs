@@ -11,7 +11,7 @@ const ALONE_US: u64 = 5_000_000;
 
 impl Server {
     pub(super) fn check_isolation(&mut self, now: Now) -> Option<String> {
-        let others = self.engine.replica.peer_views(now);
+        let others = self.consensus.replica.peer_views(now);
         let is_there = |peer: &PeerView| peer.connected || self.links.is_connected(peer.node);
         if others.is_empty() || others.iter().any(is_there) {
             (self.tracker.alone_since_us, self.tracker.isolation) = (None, None);
@@ -38,7 +38,7 @@ impl Server {
             format!("{}: {trouble}", self.member_name(*node))
         });
         let troubles = troubles.collect::<Vec<_>>().join("; ");
-        let (number, own) = (self.engine.configuration().number, &self.setup.config.name);
+        let (number, own) = (self.consensus.configuration().number, &self.setup.config.name);
         format!(
             "this node is isolated. No other member of configuration {number} is connected: \
              {troubles}. If the network works, the members have changed while this node was down: \

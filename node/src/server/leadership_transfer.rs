@@ -26,7 +26,7 @@ impl Server {
         if self.requested_transfer.is_some() {
             return Err(try_again("another leadership transfer is in progress: try again later"));
         }
-        let handed = self.engine.hand_over(now, wish);
+        let handed = self.consensus.hand_over(now, wish);
         match handed {
             Ok(to) => tracing::info!(%to, "transferring leadership"),
             Err(HandoverRefusal::ChangeUnderWay) => tracing::info!(
@@ -43,7 +43,7 @@ impl Server {
     pub(super) fn tick_requested_transfer(&mut self, now: Now) {
         let Some((transfer, _)) = &mut self.requested_transfer else { return };
         if transfer.is_waiting {
-            match self.engine.hand_over(now, transfer.wish) {
+            match self.consensus.hand_over(now, transfer.wish) {
                 // Keep waiting: the membership change is not finished, or it has deposed this node
                 // and the new leader is not known yet.
                 Err(
@@ -69,7 +69,7 @@ impl Server {
     }
 
     fn name_of(&self, id: NodeId) -> String {
-        let member = self.engine.configuration().members.get(&id);
+        let member = self.consensus.configuration().members.get(&id);
         member.map_or_else(|| id.to_string(), |member| format!("{} ({id})", member.name))
     }
 

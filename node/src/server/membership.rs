@@ -18,7 +18,7 @@ use super::Server;
 use super::admin::{AdminReply, try_again};
 use crate::command::split_address;
 use crate::data_dir::longest_lease::longest_lease_us;
-use crate::engine::ProposalOutcome;
+use crate::consensus::ProposalOutcome;
 use crate::{hex, settings};
 
 pub use command::USAGE;
@@ -129,11 +129,11 @@ impl Server {
     /// Connects to the members of a new configuration. Tells administrators the results of their
     /// membership changes. Runs after each iteration of the event loop.
     pub(crate) fn follow_configuration(&mut self, now: Now) {
-        if self.membership.follow(now, self.engine.configuration()) {
+        if self.membership.follow(now, self.consensus.configuration()) {
             self.remember_lease();
             self.update_links();
         }
-        for (id, verdict) in self.engine.take_outcomes() {
+        for (id, verdict) in self.consensus.take_outcomes() {
             let Some(reply) = self.membership.waiting.remove(&id) else { continue };
             let answer = match verdict {
                 ProposalOutcome::Chosen { number, slot } => {
@@ -152,7 +152,7 @@ impl Server {
 
     pub(crate) fn file_differs(&self) -> Vec<String> {
         let file = &self.setup.config.behaviour;
-        let Some(terms) = self.engine.configuration().lease_terms else { return Vec::new() };
+        let Some(terms) = self.consensus.configuration().lease_terms else { return Vec::new() };
         let settings = [
             ("lease_ms", file.lease_ms, terms.lease_us / 1_000),
             ("drift_percent", file.drift_percent.into(), terms.drift_percent.into()),
@@ -163,7 +163,7 @@ impl Server {
 
     /// Describes each listen address whose port differs from the one in the cluster configuration.
     pub(crate) fn listens_elsewhere(&self) -> Vec<String> {
-        let Some(member) = self.engine.configuration().members.get(&self.setup.identity.id) else {
+        let Some(member) = self.consensus.configuration().members.get(&self.setup.identity.id) else {
             return Vec::new();
         };
         let listen = &self.setup.config.listen;
@@ -181,9 +181,9 @@ impl Server {
     /// Logs once per configuration how `node.toml` differs from it. Before that, waits for a leader
     /// or [`CONFIGURATION_KNOWN_AFTER`], because the configuration may be an old one.
     pub(crate) fn say_what_differs(&mut self, now: Now) {
-        let number = self.engine.configuration().number;
-        let is_known = self.engine.replica.happy_with(now).is_some()
-            || self.latest_status.started.elapsed() >= CONFIGURATION_KNOWN_AFTER;
+        let number = self.consensus.configuration().number;
+        let is_known = self.consensus.replica.happy_with(now).is_some()
+            || self.setup.latest_status.started.elapsed() >= CONFIGURATION_KNOWN_AFTER;
         if !is_known || self.membership.said_of.replace(number) == Some(number) {
             return;
         }
@@ -207,10 +207,10 @@ impl Server {
     /// Records on disk the longest lease that this node may grant, because the node must respect
     /// this lease after a restart.
     fn remember_lease(&self) {
-        if !self.engine.replica.takes_part_in_leases() {
+        if !self.consensus.replica.takes_part_in_leases() {
             return;
         }
-        let lease_us = self.engine.replica.lease_terms().lease_us;
+        let lease_us = self.consensus.replica.lease_terms().lease_us;
         if let Err(error) = longest_lease_us(&self.setup.config.data_dir, lease_us) {
             tracing::error!(
                 "cannot save the lease length on disk ({error:#}). After a restart, this node \
@@ -220,7 +220,7 @@ impl Server {
     }
 
     fn update_links(&mut self) {
-        let configuration = self.engine.configuration();
+        let configuration = self.consensus.configuration();
         let reachable = self.membership.reachable(configuration);
         if let Err(error) = self.links.update_members(&reachable) {
             tracing::error!(
@@ -231,7 +231,7 @@ impl Server {
     }
 
     fn member_id(&self, text: &str) -> Result<NodeId> {
-        let members = &self.engine.configuration().members;
+        let members = &self.consensus.configuration().members;
         let named = members.iter().filter(|(_, member)| member.name == text);
         match named.map(|(id, _)| *id).collect::<Vec<_>>()[..] {
             [id] => Ok(id),
@@ -257,7 +257,7 @@ impl Server {
                 "these members belong to cluster {theirs}, but this node belongs to cluster {own}"
             );
         }
-        let (known, number) = (self.engine.configuration().number, exported.number);
+        let (known, number) = (self.consensus.configuration().number, exported.number);
         if exported.removed.contains(&self.setup.identity.id.0) {
             self.shutdown.removed_by = Some(number);
             return Ok(json!({ "removed_by": number, "news": true }));
@@ -280,7 +280,7 @@ impl Server {
     }
 
     fn exported(&self) -> Exported {
-        let configuration = self.engine.configuration();
+        let configuration = self.consensus.configuration();
         let members = configuration.members.iter().map(|(id, member)| MemberConfig {
             id: id.0,
             name: member.name.clone(),

@@ -1,4 +1,4 @@
-//! The metrics that the event loop updates.
+//! The metrics that the consensus thread updates.
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
@@ -25,8 +25,17 @@ pub fn woke_up() {
 }
 
 impl Server {
+    /// Measures how late the event loop begins the tick that is due at `tick_due_us`. A heartbeat is
+    /// late by this time.
+    pub(super) fn note_wake_up(&self, tick_due_us: u64) {
+        let late = seconds(clock::now().mono_us.saturating_sub(tick_due_us));
+        if late > self.metrics.tick_latest.get() {
+            self.metrics.tick_latest.set(late);
+        }
+    }
+
     /// Measures the time since the end of the last iteration, without idle time. A message from a
-    /// peer may have to wait this long, because client connections also work between two
+    /// peer may have to wait this long, because the tasks of the links also work between two
     /// iterations. `tick_due_us` is the time at which the timer was set to wake the event loop.
     pub(super) fn note_iteration(&mut self, tick_due_us: u64) {
         let ends_us = (clock::now().mono_us, clock::processor_us());
@@ -50,54 +59,26 @@ impl Server {
             tracing::warn!(
                 took_ms = took_us / 1_000,
                 worked_ms = worked_us / 1_000,
-                "the event loop was slow, so clients and peers had to wait{because}"
+                "the consensus thread was slow, so clients and peers had to wait{because}"
             );
         }
     }
 
-    pub(super) fn count_requests(&mut self) {
-        let metrics = &self.metrics;
-        let counts = &mut self.engine.counts;
-        for (us, commands) in counts.committed.drain(..) {
-            metrics.proposals_chosen.inc();
-            metrics.commit_seconds.observe(seconds(us));
-            metrics.batch_commands.observe(f64::from(commands));
-        }
-        for us in counts.applied_us.drain(..) {
-            metrics.apply_seconds.observe(seconds(us));
-        }
-        for finished in self.engine.clients.finished.drain(..) {
-            metrics.observe_request(finished.op, finished.code, finished.took_us);
-        }
-    }
-
     pub(super) fn publish_metrics(&mut self, now: Now) {
-        let (e, clients) = (&self.metrics.exposition, &self.engine.clients);
-        for (metric, value) in [
-            (&table::CLIENT_CONNECTIONS, self.connections.sockets.len()),
-            (&table::CLIENT_MEMORY, clients.bytes()),
-            (&table::CLIENT_MEMORY_LIMIT, clients.bytes_max()),
-            (&table::CLIENT_INFLIGHT, self.engine.pending_count()),
-        ] {
-            e.gauge(metric).set(value as f64);
-        }
+        let e = &self.metrics.exposition;
         let first_slot = self.tracker.first_slot;
         for (metric, total) in [
-            (&table::SLOTS_CHOSEN, self.engine.replica.first_unchosen().0 - first_slot),
-            (&table::SLOTS_APPLIED, self.engine.first_unapplied().0 - first_slot),
+            (&table::SLOTS_CHOSEN, self.consensus.replica.first_unchosen().0 - first_slot),
+            (&table::SLOTS_APPLIED, self.consensus.first_unapplied().0 - first_slot),
             (&table::JOURNAL_WRITTEN_BYTES, self.log_writer.state.written_bytes.load(Relaxed)),
-            (&table::STATE_HASH_MISMATCHES, self.engine.divergence.mismatches()),
+            (&table::STATE_HASH_MISMATCHES, self.consensus.divergence.mismatches()),
         ] {
             raise(&e.counter(metric), total);
         }
-        let counts = &mut self.engine.counts;
+        let counts = &mut self.consensus.counts;
         for (metric, label, count) in [
-            (&table::READS, "quorum", &mut counts.reads_served),
-            (&table::READS, "lease", &mut counts.reads_leased),
-            (&table::READS, "follower", &mut counts.reads_followed),
             (&table::PROPOSALS, "resent", &mut counts.batches_resent),
             (&table::PROPOSALS, "unknown", &mut counts.batches_unknown),
-            (&table::PROPOSALS, "refused", &mut counts.held_refused),
         ] {
             e.counter_with(metric, &[label]).inc_by(std::mem::take(count));
         }
@@ -106,8 +87,8 @@ impl Server {
 
     fn publish_peer_metrics(&self, now: Now) {
         let e = &self.metrics.exposition;
-        let members = &self.engine.configuration().members;
-        let views = self.engine.replica.peer_views(now);
+        let members = &self.consensus.configuration().members;
+        let views = self.consensus.replica.peer_views(now);
         for (id, counters) in self.links.counters() {
             let Some(name) = members.get(&id).map(|member| member.name.as_str()) else { continue };
             raise(&e.counter_with(&table::PEER_SEND_FAILURES, &[name]), counters.dropped.get());

@@ -1,7 +1,6 @@
-//! The node's state: [`ServerView`] for commands of clients, [`NodeStatus`] for HTTP status pages.
+//! The state of the node as a [`NodeStatus`], for the status pages and for commands such as `INFO`.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use monitoring::metrics as table;
 use monitoring::status::{self, NodeStatus, StateHash};
@@ -9,127 +8,20 @@ use paxos::{NodeId, Now, Role};
 use rustix::fs::StatVfs;
 
 use super::{Server, Setup, event_trace};
-use crate::command::{ConnectionState, MemberView, ServerFigures, ServerView, User, split_address};
 use crate::data_dir;
-use crate::engine::clients::ClientId;
-use crate::engine::divergence::State;
+use crate::exchange::State;
 use crate::peers::OlderCopy;
-
-/// The part of the node's state that a client's command can read, for example `INFO`.
-pub(super) struct StatusView<'a> {
-    pub server: &'a Server,
-    pub client_id: ClientId,
-    pub now: Now,
-}
-
-impl ServerView for StatusView<'_> {
-    fn cluster_uuid(&self) -> String {
-        self.server.setup.identity.cluster.to_string()
-    }
-
-    fn node_id(&self) -> u32 {
-        self.server.setup.identity.id.0
-    }
-
-    fn cluster_name(&self) -> &str {
-        &self.server.setup.config.cluster
-    }
-
-    fn members(&self) -> Vec<MemberView> {
-        let peers = self.server.engine.replica.peer_views(self.now);
-        let configuration = self.server.engine.configuration();
-        let members = configuration.members.iter().map(|(id, member)| {
-            let (host, port) = split_address(&member.client_address);
-            let own = *id == self.server.setup.identity.id;
-            MemberView {
-                id: id.0,
-                host: host.to_owned(),
-                port,
-                peer_port: split_address(&member.peer_address).1,
-                reachable: own || peers.iter().any(|peer| peer.node == *id && peer.connected),
-            }
-        });
-        members.collect()
-    }
-
-    fn leader(&self) -> Option<u32> {
-        self.server.engine.replica.leader().map(|id| id.0).or(self.server.tracker.last_leader)
-    }
-
-    fn has_leader(&self) -> bool {
-        self.server.engine.replica.happy_with(self.now).is_some()
-    }
-
-    fn round(&self) -> u64 {
-        self.server.engine.replica.promised().round
-    }
-
-    fn chosen_slots(&self) -> u64 {
-        self.server.engine.replica.first_unchosen().0 - 1
-    }
-
-    fn users(&self) -> &[User] {
-        &self.server.setup.users
-    }
-
-    fn connections(&self) -> Vec<ConnectionState> {
-        let clients = self.server.engine.clients.iter();
-        let mut connections: Vec<_> =
-            clients.map(|(_, client)| client.connection.clone()).collect();
-        connections.sort_by_key(|connection| connection.id);
-        connections
-    }
-
-    fn figures(&self) -> ServerFigures {
-        let Server { engine, setup, connections, metrics, latest_status, .. } = self.server;
-        let (store, behaviour) = (engine.store_figures(), &setup.config.behaviour);
-        ServerFigures {
-            connection_count: engine.clients.iter().count(),
-            connections_max: behaviour.connections_max as usize,
-            command_bytes_max: behaviour.command_bytes_max as usize,
-            key_count: store.keys,
-            expiring_count: store.expiring,
-            memory_bytes: store.memory_bytes,
-            memory_bytes_max: behaviour.store_bytes_max,
-            clients_bytes: engine.clients.bytes(),
-            clients_bytes_max: behaviour.clients_bytes_max,
-            clients_evicted: metrics.exposition.counter(&table::CLIENT_EVICTIONS).get(),
-            commands_processed: connections.commands,
-            connections_received: connections.received,
-            uptime: latest_status.started.elapsed(),
-        }
-    }
-
-    fn wall_clock(&self) -> Duration {
-        Duration::from_millis(self.now.wall_ms)
-    }
-
-    fn followers_with_last_write(&self) -> usize {
-        let Some(client) = self.server.engine.clients.get(self.client_id) else { return 0 };
-        // The client gets the reply to its last write only when a quorum has this write on disk. So
-        // at least `certain` other nodes have it.
-        let certain = self.server.engine.configuration().quorum_size() - 1;
-        // An unanswered request may be a later write, whose slot is not known yet.
-        if client.has_pending() {
-            return certain;
-        }
-        let slot = client.last_write_slot;
-        let peers = self.server.engine.replica.peer_views(self.now);
-        let told = peers.iter().filter(|peer| peer.first_unchosen.0 > slot).count();
-        told.max(certain)
-    }
-}
 
 impl Server {
     pub(super) fn status(&mut self, now: Now) -> NodeStatus {
         let alone = self.check_isolation(now);
-        let leader = self.engine.replica.happy_with(now).map(|id| id.0);
+        let leader = self.consensus.replica.happy_with(now).map(|id| id.0);
         let former = self.tracker.last_leader;
         self.tracker.observe_leader(now, leader, &self.metrics.exposition);
         if former != self.tracker.last_leader {
             self.trace_new_leader(former);
         }
-        let replica = &self.engine.replica;
+        let replica = &self.consensus.replica;
         let (first_unchosen, proposals_pending) =
             (replica.first_unchosen().0, replica.pending_count());
         let chosen_slot = first_unchosen - 1;
@@ -168,7 +60,7 @@ impl Server {
             configuration: self.configuration_status(),
             first_unchosen,
             chosen_slot,
-            applied_slot: self.engine.first_unapplied().0 - 1,
+            applied_slot: self.consensus.first_unapplied().0 - 1,
             highest_known_slot: highest_acked_slot.max(chosen_slot),
             first_kept_slot: replica.first_kept().0,
             snapshot_slot: self.snapshots.newest_below().0 - 1,
@@ -191,11 +83,11 @@ impl Server {
             disk_total_bytes: disk_bytes(|disk| disk.f_blocks),
             disk_free_inodes: disk.as_ref().map_or(0, |disk| disk.f_favail),
             disk_total_inodes: disk.as_ref().map_or(0, |disk| disk.f_files),
-            store_bytes: self.engine.store_figures().memory_bytes as u64,
-            store_limit_bytes: self.engine.data_bytes_max(),
+            store_bytes: self.consensus.report.store.memory_bytes as u64,
+            store_limit_bytes: self.consensus.own_bytes_max().unwrap_or(0),
             sync_p99_us: self.metrics.recent_syncs.p99_us(),
-            state_hashes: self.engine.divergence.own().map(state_hash).collect(),
-            uptime_ms: self.latest_status.started.elapsed().as_millis() as u64,
+            state_hashes: self.consensus.divergence.own().map(state_hash).collect(),
+            uptime_ms: self.setup.latest_status.started.elapsed().as_millis() as u64,
             starts: self.links.starts(),
             restarts_ago_ms: self.restarts.ago_ms(now.wall_ms),
             loop_load: self.tracker.load_meter.load(),
@@ -220,13 +112,13 @@ impl Server {
     }
 
     pub(super) fn member_name(&self, id: NodeId) -> String {
-        let member = self.engine.configuration().members.get(&id);
+        let member = self.consensus.configuration().members.get(&id);
         member.map_or_else(|| id.to_string(), |member| member.name.clone())
     }
 
     fn role(&self) -> status::Role {
-        let is_voter = self.engine.configuration().is_voter(self.setup.identity.id);
-        match (self.engine.replica.leading(), self.engine.replica.preparing()) {
+        let is_voter = self.consensus.configuration().is_voter(self.setup.identity.id);
+        match (self.consensus.replica.leading(), self.consensus.replica.preparing()) {
             _ if !is_voter => status::Role::Learner,
             (Some(_), _) => status::Role::Leader,
             (_, Some(_)) => status::Role::Candidate,
@@ -246,10 +138,10 @@ impl Server {
     /// Returns the status of each peer. The lag is 0 if this node does not lead, because only a
     /// leader knows how far its peers lag.
     fn peer_statuses(&self, now: Now, chosen_slot: u64) -> Vec<status::Peer> {
-        let leading = self.engine.replica.leading().is_some();
+        let leading = self.consensus.replica.leading().is_some();
         let lag = |value: u64| if leading { value } else { 0 };
         let chosen_history = &self.tracker.chosen_history;
-        let peers = self.engine.replica.peer_views(now).into_iter().map(|peer| {
+        let peers = self.consensus.replica.peer_views(now).into_iter().map(|peer| {
             let acked_slot = peer.first_unchosen.0.saturating_sub(1);
             status::Peer {
                 id: peer.node.0,
@@ -267,7 +159,7 @@ impl Server {
     }
 
     pub(super) fn configuration_status(&self) -> status::Configuration {
-        let configuration = self.engine.configuration();
+        let configuration = self.consensus.configuration();
         let members = configuration.members.iter().map(|(id, member)| status::Member {
             id: id.0,
             name: member.name.clone(),
@@ -283,7 +175,7 @@ impl Server {
             number: configuration.number,
             members: members.collect(),
             removed: configuration.removed.iter().map(|id| id.0).collect(),
-            change_under_way: self.engine.replica.change_is_under_way(),
+            change_under_way: self.consensus.replica.change_is_under_way(),
             lease_ms: configuration.lease_terms.map(|terms| terms.lease_us / 1_000),
             drift_percent: configuration.lease_terms.map(|terms| terms.drift_percent),
             store_version: configuration.store_version,
@@ -291,7 +183,7 @@ impl Server {
     }
 
     fn refused(&self) -> Vec<status::Refused> {
-        let members = &self.engine.configuration().members;
+        let members = &self.consensus.configuration().members;
         let refused = self.links.counters().into_iter().filter_map(|(id, counters)| {
             let name = members.get(&id)?.name.clone();
             let (why, older_copy) = counters.refused()?;
@@ -309,7 +201,7 @@ impl Server {
         let security = &self.setup.config.security;
         // `clients = "open"` has an effect only if there are no users.
         let are_clients_open =
-            security.clients == config::ClientSecurity::Open && self.setup.users.is_empty();
+            security.clients == config::ClientSecurity::Open && self.setup.config.users.is_empty();
         let words = [
             (security.peers == config::PeerSecurity::Plain, "peers=plain"),
             (are_clients_open, "clients=open"),

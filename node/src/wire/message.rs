@@ -44,6 +44,7 @@ fields!(Heartbeat {
     happy_with: Option<NodeId>,
     can_accept: bool,
     full: bool,
+    store_lags: bool,
     data_bytes_max: u64,
     quorum_connected: bool,
     first_unchosen: Slot,

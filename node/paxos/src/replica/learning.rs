@@ -50,8 +50,8 @@ impl Replica {
     /// Passes chosen entries to the event loop in slot order.
     ///
     /// A follower passes on only a limited number of entries in each step. After a long snapshot
-    /// transfer, the event loop would otherwise need seconds to apply them, and send no heartbeats
-    /// in this time. A leader or candidate needs all entries immediately.
+    /// transfer, the event loop would otherwise handle millions of entries at once, and send no
+    /// heartbeats in this time. A leader or candidate needs all entries immediately.
     pub(super) fn deliver_chosen(&mut self) {
         let limits = match self.proposer {
             Proposer::Following => Some(self.settings.limits),

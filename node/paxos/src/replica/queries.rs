@@ -66,6 +66,17 @@ impl Replica {
             || self.election.needs_full_disks(now.mono_us, &self.configuration)
     }
 
+    /// True if this node has no quorum without voters whose stores are far behind their logs. A
+    /// leader should then propose nothing, so that these stores can catch up.
+    pub fn needs_lagging_stores(&self, now: Now) -> bool {
+        let (mut lagging, mut others) = (0, 1);
+        for (node, peer) in self.election.connected(now.mono_us) {
+            let count = if peer.heartbeat.store_lags { &mut lagging } else { &mut others };
+            *count += usize::from(self.configuration.is_voter(node));
+        }
+        lagging > 0 && others < self.configuration.quorum_size()
+    }
+
     /// Returns the lowest limit for the data that a connected node has reported.
     pub fn data_bytes_max_of_others(&self, now: Now) -> Option<u64> {
         let connected = self.election.connected(now.mono_us);

@@ -205,6 +205,7 @@ impl Replica {
                 Some(_) => self.lacks_space(self.now),
                 None => self.election.health.disk_full,
             },
+            store_lags: self.election.health.store_lags,
             data_bytes_max: self.election.health.data_bytes_max,
             quorum_connected,
             connected: self.election.connected(self.now.mono_us).map(|(node, _)| node).collect(),

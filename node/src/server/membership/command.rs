@@ -43,7 +43,7 @@ impl Server {
             ["meet", ref rest @ ..] => {
                 let (peer, member) = parse_node(rest)?;
                 self.introduce([(peer, member)].into())?;
-                self.engine.ask(peer);
+                self.consensus.ask(peer);
                 return Ok(Answer::Now(json!({ "asks": peer.0 })));
             }
             // `IN_PLACE_OF` names the voter that the new learner will replace. Only then may the
@@ -61,7 +61,7 @@ impl Server {
                 };
                 let (node, member) = parse_node(rest)?;
                 let in_place_of = old.map(|old| self.member_id(old)).transpose()?;
-                let mut next = self.engine.configuration().clone();
+                let mut next = self.consensus.configuration().clone();
                 next.members.entry(node).or_insert_with(|| member.clone());
                 self.links.check_members(&next)?;
                 Change::Add { node, member, in_place_of, store_version }
@@ -79,7 +79,7 @@ impl Server {
             ["move", node, peer, client, http] => {
                 let [peer, client, http] = addresses([peer, client, http])?;
                 let node = self.member_id(node)?;
-                let mut next = self.engine.configuration().clone();
+                let mut next = self.consensus.configuration().clone();
                 if let Some(member) = next.members.get_mut(&node) {
                     member.peer_address.clone_from(&peer);
                 }
@@ -89,7 +89,7 @@ impl Server {
             ["settings", ref rest @ ..] => Change::Settings(parse_settings(rest)?),
             _ => bail!("invalid arguments: after `member`, write one of: {}", USAGE.join("; ")),
         };
-        match self.engine.change(now, &change) {
+        match self.consensus.change(now, &change) {
             Ok(id) => Ok(Answer::Change(id)),
             Err(refusal) if refusal.passes() => Err(try_again(refusal.to_string())),
             Err(refusal) => Err(anyhow!("{refusal}")),

@@ -1,0 +1,361 @@
+//! The consensus half of a node, without sockets, files and clocks. [`Consensus`] has the replica
+//! of the protocol. It brings the batches of the data half into the log, and gives it the chosen
+//! slots. `exchange.rs` has the messages between the two halves.
+//!
+//! The consensus thread first passes on new events ([`Consensus::received`], [`Consensus::synced`],
+//! [`Consensus::take_from_data`], [`Consensus::tick`]). Then it calls [`Consensus::turn`] once,
+//! posts [`Consensus::to_data`], and does the I/O in the returned [`Effects`].
+
+mod chosen;
+mod data_limit;
+pub mod divergence;
+mod leading;
+mod log_time;
+mod own_batches;
+mod read_rounds;
+mod snapshots;
+
+use config::Behaviour;
+use monitoring::status::LAG_SLOTS_MAX;
+use paxos::{
+    Ballot, BatchId, Change, ChangeRefusal, Configuration, Envelope, HandoverRefusal, NodeId, Note,
+    Now, Output, Position, Record, Replica, Slot,
+};
+use rand::{RngCore, SeedableRng, rngs::SmallRng};
+use rules::rule;
+
+use self::chosen::ChosenLog;
+pub use self::chosen::{ProposalOutcome, UnsupportedStoreVersion};
+use self::data_limit::DataLimit;
+use self::divergence::DivergenceCheck;
+use self::leading::{Leading, WriteThrottle};
+use self::log_time::LogTimeTracker;
+use self::own_batches::OwnBatches;
+use self::read_rounds::ReadRounds;
+pub use self::snapshots::RestoredState;
+use crate::exchange::{Event, Report, Service, Standing, ToConsensus, ToData};
+use crate::store::{BatchName, ProcessId};
+
+/// The work with files, sockets and threads that has to be done after one iteration.
+#[derive(Default)]
+pub struct Effects {
+    /// Records to append to the journal. After their sync, call [`Consensus::synced`] with
+    /// `position`.
+    pub records: Vec<Record>,
+    pub position: Position,
+    /// The replica's state before the first of these `records`, stored as records (a checkpoint).
+    /// If the journal begins a new segment for `records`, it writes this checkpoint first.
+    pub checkpoint: Vec<Record>,
+    /// Messages to the peers, which can be sent before `records` are synced.
+    pub sends: Vec<Envelope>,
+    pub snapshot_for: Vec<NodeId>,
+    pub notes: Vec<Note>,
+    /// Whether the data thread has to wake up. Slots for which no client of this node waits wake it
+    /// only once per tick, because waking a thread takes longer than applying a slot.
+    pub wakes_data: bool,
+    /// Whether the next iteration has work to do already, so that it need not wait for an event.
+    pub more: bool,
+    /// The number of the configuration that has removed this node, which then has to stop.
+    pub tombstone: Option<u32>,
+}
+
+/// Counters for the metrics.
+#[derive(Debug, Default)]
+pub struct Counts {
+    /// How often this node has sent one of its batches again.
+    pub batches_resent: u64,
+    /// Batches of this node whose clients lost their connection without an answer.
+    pub batches_unknown: u64,
+    /// Entries and batches in the log that had no effect (`order.rs`).
+    pub entries_void: u64,
+    pub batches_void: u64,
+}
+
+pub struct Consensus {
+    pub replica: Replica,
+    output: Output,
+    /// The journal position after the last record of the replica, which may not be synced yet.
+    position: Position,
+    /// The replica's checkpoint after the record at `position`. The consensus thread also writes
+    /// records of its own, about the disks of peers. If such a record begins a new journal segment,
+    /// this checkpoint is written first.
+    pub checkpoint: Vec<Record>,
+    pub to_data: ToData,
+    /// See [`Effects::wakes_data`].
+    wakes_data: bool,
+    /// The newest report of the data half.
+    pub report: Report,
+    log: ChosenLog,
+    own: OwnBatches,
+    rounds: ReadRounds,
+    leading: Leading,
+    throttle: Option<WriteThrottle>,
+    /// The state for a snapshot, and whether the data half has delivered its store.
+    copy: Option<(RestoredState, bool)>,
+    /// Whether the leader has chosen many more slots than this node knows.
+    is_far_behind: bool,
+    /// The new outcomes of this node's proposals.
+    outcomes: Vec<(BatchId, ProposalOutcome)>,
+    log_time: LogTimeTracker,
+    data_limit: DataLimit,
+    /// Compares the hashes of the newest states of all nodes, to detect a node with different data.
+    pub divergence: DivergenceCheck,
+    pub counts: Counts,
+    behaviour: Behaviour,
+    random: SmallRng,
+}
+
+impl Consensus {
+    /// `output` has the chosen slots after `loaded`. They become the first events for the data half.
+    pub fn new(
+        replica: Replica,
+        loaded: &RestoredState,
+        behaviour: Behaviour,
+        process: ProcessId,
+        output: Output,
+        now: Now,
+    ) -> Consensus {
+        let mut random = SmallRng::seed_from_u64(process.nonce);
+        let mut consensus = Consensus {
+            position: Position(0),
+            checkpoint: replica.checkpoint(),
+            own: OwnBatches::new(BatchName { node: replica.id(), process, number: 0 }),
+            replica,
+            output,
+            to_data: ToData::default(),
+            wakes_data: false,
+            report: Report::default(),
+            log: ChosenLog::after(loaded),
+            rounds: ReadRounds::new(random.next_u64()),
+            leading: Leading::default(),
+            throttle: None,
+            copy: None,
+            is_far_behind: false,
+            outcomes: Vec::new(),
+            log_time: LogTimeTracker::new(now),
+            data_limit: DataLimit::default(),
+            divergence: DivergenceCheck::default(),
+            counts: Counts::default(),
+            behaviour,
+            random,
+        };
+        consensus.pass_on_chosen(now);
+        consensus
+    }
+
+    // ---- new events ---------------------------------------------------------------------------
+
+    pub fn received(&mut self, now: Now, envelope: Envelope) {
+        self.rounds.note_clock(&envelope);
+        self.replica.step(now, envelope, &mut self.output);
+    }
+
+    pub fn synced(&mut self, now: Now, position: Position) {
+        self.replica.durable(now, position, &mut self.output);
+    }
+
+    pub fn take_from_data(&mut self, now: Now, message: &mut ToConsensus) {
+        self.report = message.report;
+        self.log.forget_applied(self.report.first_unapplied);
+        message.states.drain(..).for_each(|state| self.divergence.add(state));
+        for (give_ups, batch) in message.batches.drain(..) {
+            self.own.add(now, give_ups, batch);
+        }
+        self.rounds.wanted = message.round.take().or(self.rounds.wanted);
+        if std::mem::take(&mut message.wants_mark) {
+            self.want_mark();
+        }
+        if let Some(store) = message.store_copy.take() {
+            self.take_store_copy(store);
+        }
+    }
+
+    pub fn connected(&mut self, now: Now, peer: NodeId) {
+        self.divergence.resend_all();
+        // Propose a new time stamp, because the new peer needs the current time of the log. An idle
+        // leader proposes almost nothing, so the latest time stamp in the log may be old.
+        if self.serves_as_leader() {
+            self.want_mark();
+        }
+        self.own.connected(peer);
+        self.replica.connected(now, peer, &mut self.output);
+    }
+
+    pub fn disconnected(&mut self, now: Now, peer: NodeId) {
+        self.replica.disconnected(now, peer, &mut self.output);
+    }
+
+    /// Proposes a configuration change. [`Consensus::take_outcomes`] returns its outcome.
+    pub fn change(&mut self, now: Now, change: &Change) -> Result<BatchId, ChangeRefusal> {
+        self.replica.change(now, change, &mut self.output)
+    }
+
+    /// Returns the new outcomes of this node's proposals.
+    pub fn take_outcomes(&mut self) -> Vec<(BatchId, ProposalOutcome)> {
+        std::mem::take(&mut self.outcomes)
+    }
+
+    /// Asks `peer` for log entries that this node lacks. `peer` need not be the leader.
+    pub fn ask(&mut self, peer: NodeId) {
+        self.replica.ask(peer, &mut self.output);
+    }
+
+    /// Starts a planned transfer of the leadership: see `Replica::hand_over`.
+    pub fn hand_over(&mut self, now: Now, to: Option<NodeId>) -> Result<NodeId, HandoverRefusal> {
+        self.replica.hand_over(now, to, &mut self.output)
+    }
+
+    /// Does everything that depends on time, such as heartbeats and timeouts. Call this function at
+    /// the time that [`Consensus::next_due_us`] returns, but not more often than every 5 ms.
+    pub fn tick(&mut self, now: Now) {
+        self.detect_pause(now);
+        self.replica.set_store_lags(self.store_lags());
+        let stamp = rule!(
+            HeartbeatIsStampedBeforeSending,
+            now,
+            instead_of = Now { mono_us: now.mono_us + 30_000, ..now }
+        );
+        self.replica.tick(stamp, &mut self.output);
+        self.update_data_limit(now);
+        self.update_leader_seen(now);
+        let lag_max = Slot(self.replica.first_unchosen().0 + LAG_SLOTS_MAX);
+        self.is_far_behind = self.replica.leader_first_unchosen() > lag_max;
+        self.forget_rounds_up_to(self.report.last_closed_round);
+        self.check_own_batches(now);
+        self.mark_deadline(now);
+        self.log.has_ticked = true;
+    }
+
+    /// Returns when the next [`Consensus::tick`] is due, by the monotonic clock.
+    pub fn next_due_us(&self, now: Now) -> u64 {
+        let due_us = self.replica.next_due_us(now).min(self.next_mark_us(now));
+        if self.store_lags() { now.mono_us } else { due_us }
+    }
+
+    // ---- state for other modules --------------------------------------------------------------
+
+    pub fn configuration(&self) -> &Configuration {
+        self.replica.configuration()
+    }
+
+    /// Returns the ballot of the leader, if the leader works and this node knows its first entry.
+    /// After that entry, no entry of an earlier leader can take effect.
+    fn serving_leader(&self, now: Now) -> Option<Ballot> {
+        let ballot = self.log.order.ballot();
+        let serves = match self.replica.leading() {
+            Some(own) => own == ballot && self.serves_as_leader(),
+            None => {
+                let leader = self.replica.happy_with(now).filter(|id| *id != self.replica.id());
+                leader.is_some() && self.replica.leader_ballot() == Some(ballot)
+            }
+        };
+        (serves && self.replica.has_store()).then_some(ballot)
+    }
+
+    fn service(&self, now: Now) -> Service {
+        let me = self.replica.id();
+        match self.serving_leader(now) {
+            Some(leader) if leader.node == me => Service::Leads,
+            _ if self.configuration().removed.contains(&me) => Service::Removed,
+            _ if self.replica.happy_with(now).is_none_or(|id| id == me) => Service::NoLeader,
+            _ if self.data_limit.is_stuck_on_full_disk => Service::DiskIsFull,
+            Some(_) if !self.is_far_behind => Service::Follows,
+            _ => Service::Behind,
+        }
+    }
+
+    fn standing(&self, now: Now) -> Standing {
+        let redirects = self.behaviour.redirect && self.replica.leading().is_none();
+        // Clients must not be sent to a dead leader (PITFALLS 39).
+        let working = redirects.then(|| self.replica.happy_with(now)).flatten();
+        let member = working.and_then(|leader| self.configuration().members.get(&leader));
+        Standing {
+            service: self.service(now),
+            leader: self.replica.leader().or(self.to_data.standing.leader),
+            redirect_to: member.map(|member| member.client_address.clone()),
+            disks_are_full: self.is_full() || self.data_limit.leader_refuses,
+            own_bytes_max: self.own_bytes_max(),
+            others_bytes_max: self.data_limit.of_others,
+            batch_bytes_max: self.batch_bytes_max(),
+        }
+    }
+
+    /// Returns the replica and its output, for code that trims the log.
+    pub fn replica_mut(&mut self) -> (&mut Replica, &mut Output) {
+        (&mut self.replica, &mut self.output)
+    }
+
+    /// Adds an event that the data half has to handle at once.
+    fn tell_data(&mut self, event: Event) {
+        self.to_data.events.push(event);
+        self.wakes_data = true;
+    }
+
+    // ---- one iteration ------------------------------------------------------------------------
+
+    pub fn turn(&mut self, now: Now, effects: &mut Effects) {
+        self.detect_pause(now);
+        if !self.store_lags() {
+            self.replica.deliver_next_chunk(now, &mut self.output);
+        }
+        loop {
+            self.send_batches(now);
+            let proposed = self.propose(now);
+            let settled = self.settle(now, effects);
+            let opened = self.open_leadership(now);
+            let asked = self.begin_round(now);
+            if !(proposed || settled || opened || asked) {
+                break;
+            }
+        }
+        self.report_chosen(&mut effects.sends);
+        let standing = self.standing(now);
+        effects.wakes_data |= standing != self.to_data.standing || self.has_slots_to_wake_for();
+        effects.wakes_data |= std::mem::take(&mut self.wakes_data);
+        (self.to_data.standing, self.to_data.lease) = (standing, self.lease(now));
+        effects.more = self.replica.has_more_chosen() && !self.store_lags();
+        effects.position = self.position;
+    }
+
+    /// Processes the replica's output. Returns true if this may have created new work.
+    fn settle(&mut self, now: Now, effects: &mut Effects) -> bool {
+        let has_chosen = !self.output.applicable.is_empty();
+        self.pass_on_chosen(now);
+        let mut output = std::mem::take(&mut self.output);
+        let progress = has_chosen || !output.forwarded.is_empty() || !output.notes.is_empty();
+        for (from, batch) in output.forwarded {
+            self.take_forwarded(from, batch);
+        }
+        self.complete_read_indexes(now, &mut output.now);
+        self.append_records(output.records, effects);
+        effects.sends.extend(output.now);
+        effects.snapshot_for.extend(output.snapshot_for);
+        effects.tombstone = effects.tombstone.or(output.tombstone);
+        if let Some(clock_ms) = output.leader_clock_ms {
+            self.log_time.quorum_clock = Now { mono_us: now.mono_us, wall_ms: clock_ms };
+        }
+        self.end_rounds(now, output.reads, output.reads_refused);
+        self.outcomes.extend(output.lost.into_iter().map(|id| (id, ProposalOutcome::Lost)));
+        self.outcomes.extend(output.unknown.into_iter().map(|id| (id, ProposalOutcome::Unknown)));
+        effects.notes.extend(output.notes);
+        progress
+    }
+
+    /// Adds `records` to `effects`, with the checkpoint from before these records.
+    ///
+    /// A new journal segment first syncs the checkpoint, then `records`. The node may crash in
+    /// between. If the checkpoint contained a configuration from `records`, the restarted node
+    /// would know this configuration, but not that its slot is chosen. A cluster of one node could
+    /// then never elect a leader again.
+    fn append_records(&mut self, records: Vec<Record>, effects: &mut Effects) {
+        if records.is_empty() {
+            return;
+        }
+        self.position.0 += records.len() as u64;
+        let before = std::mem::replace(&mut self.checkpoint, self.replica.checkpoint());
+        if effects.records.is_empty() {
+            effects.checkpoint = before;
+        }
+        effects.records.extend(records);
+    }
+}

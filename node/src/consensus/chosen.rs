@@ -1,0 +1,226 @@
+//! Passes the chosen slots on to the data half, without the entries and batches that are void
+//! (`order.rs`). This needs only their heads, so it never waits for the store.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use paxos::{Ballot, BatchId, Configuration, Note, Now, Slot, Value};
+use rules::rule;
+use smallvec::SmallVec;
+
+use super::{Consensus, Leading, RestoredState};
+use crate::clock::LogTime;
+use crate::entry::Entry;
+use crate::exchange::{Event, ValidEntry};
+use crate::store::Order;
+
+/// Approximate memory that an unapplied slot takes in addition to its value.
+const SLOT_BYTES: u64 = 512;
+/// With this many bytes of unapplied slots, the data thread wakes up before the next tick.
+const WAKE_BYTES: u64 = 256 << 10;
+
+/// The outcome of a configuration change that this node has proposed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProposalOutcome {
+    /// The value was chosen in `slot`. In the slots after it, configuration `number` is in effect.
+    Chosen { number: u32, slot: Slot },
+    /// Another value was chosen in the slot.
+    Lost,
+    /// The outcome is unknown, because this node got a snapshot instead of the log entry.
+    Unknown,
+}
+
+/// A configuration with a store version that this program does not support. The node has to stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "configuration {number} needs store version {store_version}, but this release supports only up \
+     to {newest}: this node stops, because it cannot apply newer log entries. Install the release \
+     that the other members run (paxosctl up), and start this node again"
+)]
+pub struct UnsupportedStoreVersion {
+    pub number: u32,
+    pub store_version: u32,
+    pub newest: u32,
+}
+
+impl UnsupportedStoreVersion {
+    /// Returns `Some` if the configuration needs a newer store version than `newest`.
+    pub fn of(configuration: &Configuration, newest: u32) -> Option<UnsupportedStoreVersion> {
+        let Configuration { number, store_version, .. } = *configuration;
+        let unsupported = UnsupportedStoreVersion { number, store_version, newest };
+        (store_version > newest).then_some(unsupported)
+    }
+}
+
+/// The state of the log after the slots that were passed on.
+#[derive(Debug)]
+pub(super) struct ChosenLog {
+    /// The first slot that is not passed on.
+    pub(super) next: Slot,
+    /// The configuration in effect at `next`. The replica may already know a newer one.
+    pub(super) configuration: Configuration,
+    pub(super) order: Order,
+    /// The highest times of all entries that are not void.
+    pub(super) time: LogTime,
+    /// The size of each slot that is passed on, but not applied yet.
+    unapplied: VecDeque<(Slot, u64)>,
+    unapplied_bytes: u64,
+    /// Whether a tick has run since the data thread was last woken for unapplied slots.
+    pub(super) has_ticked: bool,
+    /// The configuration that needs a newer program, if there is one. The node then passes on no
+    /// more slots.
+    unsupported: Option<UnsupportedStoreVersion>,
+}
+
+impl ChosenLog {
+    pub(super) fn after(state: &RestoredState) -> ChosenLog {
+        ChosenLog {
+            next: state.below,
+            configuration: state.configuration.clone(),
+            order: state.store.order.clone(),
+            time: LogTime { ms: state.store.time_ms(), behind_ms: state.store.behind_ms() },
+            unapplied: VecDeque::new(),
+            unapplied_bytes: 0,
+            has_ticked: false,
+            unsupported: None,
+        }
+    }
+
+    pub(super) fn forget_applied(&mut self, first_unapplied: Slot) {
+        while let Some(&(slot, bytes)) = self.unapplied.front()
+            && slot < first_unapplied
+        {
+            self.unapplied.pop_front();
+            self.unapplied_bytes -= bytes;
+        }
+    }
+}
+
+impl Consensus {
+    /// The first slot that the store has not applied, as far as the data half has reported.
+    pub fn first_unapplied(&self) -> Slot {
+        self.report.first_unapplied
+    }
+
+    /// The first slot that is not passed on. A snapshot that begins now covers the slots below it.
+    pub fn first_unpassed(&self) -> Slot {
+        self.log.next
+    }
+
+    pub fn configuration_in_effect(&self) -> &Configuration {
+        &self.log.configuration
+    }
+
+    /// Returns `Some` if a configuration needs a newer program. The node then has to stop.
+    pub fn unsupported_store_version(&self) -> Option<UnsupportedStoreVersion> {
+        self.log.unsupported
+    }
+
+    /// Whether this program supports the store version of this configuration.
+    pub(super) fn can_apply_by(&mut self, configuration: &Configuration) -> bool {
+        let newest = self.replica.store_version_newest();
+        let unsupported = UnsupportedStoreVersion::of(configuration, newest);
+        self.log.unsupported = self.log.unsupported.or(unsupported);
+        unsupported.is_none()
+    }
+
+    /// Whether the store is a whole window behind the log. The leader proposes no batches while its
+    /// own store lags, or while the other stores form no quorum with it. Acceptors answer at the
+    /// speed of their disks, so unapplied slots could otherwise fill the memory.
+    pub(super) fn store_lags(&self) -> bool {
+        self.log.unapplied_bytes >= self.behaviour.window_bytes
+    }
+
+    /// Whether the data thread should now apply the slots for which none of its clients waits. At
+    /// the memory limit it always should, because it refuses writes until it has applied a `DEL`.
+    pub(super) fn has_slots_to_wake_for(&mut self) -> bool {
+        !self.log.unapplied.is_empty()
+            && (std::mem::take(&mut self.log.has_ticked)
+                || self.log.unapplied_bytes >= WAKE_BYTES
+                || self.memory_is_full())
+    }
+
+    /// Takes the chosen slots from the replica's output. If this node's leadership has ended, first
+    /// drops the batches that it has not proposed: their nodes send them to the next leader.
+    pub(super) fn pass_on_chosen(&mut self, now: Now) {
+        if self.output.notes.iter().any(|note| matches!(note, Note::Deposed { led: true, .. })) {
+            self.log_time.clock = None;
+            self.leading = Leading::default();
+        }
+        for (slot, value) in std::mem::take(&mut self.output.applicable) {
+            if self.log.unsupported.is_some() {
+                return;
+            }
+            assert_eq!(slot, self.log.next, "slots must be applied in order");
+            let bytes = SLOT_BYTES + value.len_bytes() as u64;
+            let entry = match value {
+                Value::Batch { payload, .. } => self.valid_entry(now, slot, &payload),
+                Value::Configuration { id, configuration } => {
+                    self.enter_configuration(slot, id, configuration);
+                    None
+                }
+                Value::Noop => None,
+            };
+            self.to_data.events.push(Event::Chosen { slot, entry });
+            self.log.next = slot.next();
+            self.log.unapplied.push_back((slot, bytes));
+            self.log.unapplied_bytes += bytes;
+        }
+    }
+
+    fn enter_configuration(&mut self, slot: Slot, id: BatchId, configuration: Configuration) {
+        let number = configuration.number;
+        self.outcomes.push((id, ProposalOutcome::Chosen { number, slot }));
+        if !self.can_apply_by(&configuration) {
+            return;
+        }
+        self.tell_data(Event::StoreVersion(configuration.store_version));
+        let lowest = Ballot { configuration: number, ..Ballot::ZERO };
+        rule!(ConfigurationEndsOlderBallots, self.log.order.enter(lowest));
+        if configuration.removed.contains(&self.replica.id()) {
+            self.refuse_batches_after_removal();
+        }
+        self.log.configuration = configuration;
+    }
+
+    /// Decides which batches of an entry are executed. Returns `None` if the whole entry is void.
+    fn valid_entry(&mut self, now: Now, slot: Slot, payload: &Bytes) -> Option<ValidEntry> {
+        let entry = Entry::read(payload)
+            .unwrap_or_else(|error| panic!("slot {slot} cannot be applied: {error}"));
+        let head = entry.head;
+        let has_new_leader = head.ballot > self.log.order.ballot();
+        if !self.log.order.enter(head.ballot) {
+            self.counts.entries_void += 1;
+            return None;
+        }
+        if has_new_leader {
+            self.restart_rounds();
+        }
+        let mut batches = SmallVec::new();
+        for batch in entry.batches() {
+            if self.log.order.take(batch.name) {
+                let is_awaited = self.own.take_executed(now, batch.name);
+                self.wakes_data |= is_awaited;
+                batches.push((batch, is_awaited));
+            } else {
+                self.counts.batches_void += 1;
+            }
+        }
+        // All nodes wait for the first entry of a leader. The reads of any node may wait for a time
+        // mark.
+        let concerns_all = has_new_leader || batches.is_empty();
+        self.wakes_data |= concerns_all;
+        if self.serves_as_leader() {
+            let to_report = &mut self.leading.to_report;
+            match concerns_all {
+                true => to_report.extend(self.replica.configuration().members.keys()),
+                false => to_report.extend(entry.batches().map(|batch| batch.name.node)),
+            }
+        }
+        let time = &mut self.log.time;
+        time.ms = head.stamp_ms.max(rule!(LogTimeNeverGoesBack, time.ms));
+        time.behind_ms = time.behind_ms.max(head.behind_ms);
+        self.measure_time(now);
+        Some(ValidEntry { head, batches })
+    }
+}

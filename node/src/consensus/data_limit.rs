@@ -1,0 +1,74 @@
+//! Finds out how much data clients may add, from the memory and disk space of all nodes. The leader
+//! writes the lowest memory limit into each entry, and the store checks it at apply
+//! (`store/limits.rs`).
+
+use paxos::Now;
+
+use super::Consensus;
+use crate::store::Limits;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct DataLimit {
+    /// Maximum size of the data, which `memory::MemoryGuard` computes from the free memory of this
+    /// machine. `None` while enough memory is free.
+    by_memory_left: Option<u64>,
+    /// The lowest limit for the data that another connected node has.
+    pub(super) of_others: Option<u64>,
+    /// Whether the disk of this node is full, or the nodes with free disk space form no quorum.
+    disks_are_full: bool,
+    /// Whether the leader of this follower reports that disks are full.
+    pub(super) leader_refuses: bool,
+    /// Whether this node takes no more entries, because its disk is full and the others have space.
+    pub(super) is_stuck_on_full_disk: bool,
+}
+
+impl Consensus {
+    /// Sets the maximum size of the data, computed from the free memory. `None`: enough memory is
+    /// free, so only the configured limit applies.
+    pub fn limit_data(&mut self, by_memory_left: Option<u64>) {
+        self.data_limit.by_memory_left = by_memory_left;
+    }
+
+    /// Maximum size of the data in this node's memory. It is never 0, because 0 means no limit in
+    /// settings, heartbeats and entries.
+    pub fn own_bytes_max(&self) -> Option<u64> {
+        let configured = Some(self.behaviour.store_bytes_max).filter(|bytes| *bytes > 0);
+        configured.into_iter().chain(self.data_limit.by_memory_left).min().map(|bytes| bytes.max(1))
+    }
+
+    fn lowest_bytes_max(&self) -> Option<u64> {
+        self.own_bytes_max().into_iter().chain(self.data_limit.of_others).min()
+    }
+
+    pub(super) fn memory_is_full(&self) -> bool {
+        self.lowest_bytes_max().is_some_and(|max| self.report.store.memory_bytes as u64 >= max)
+    }
+
+    /// Sets whether this node can accept log entries, and whether its disk is full.
+    pub fn set_can_accept(&mut self, can_accept: bool, full: bool) {
+        self.replica.set_can_accept(can_accept);
+        self.replica.set_full(full);
+        self.data_limit.disks_are_full = full;
+        self.data_limit.is_stuck_on_full_disk = full && !can_accept;
+    }
+
+    /// Whether writes that add data are refused because disks are full.
+    pub fn is_full(&self) -> bool {
+        self.data_limit.disks_are_full
+    }
+
+    /// Called at each tick. Checks which nodes are full.
+    pub(super) fn update_data_limit(&mut self, now: Now) {
+        self.replica.set_data_bytes_max(self.own_bytes_max().unwrap_or(0));
+        self.data_limit.of_others = self.replica.data_bytes_max_of_others(now);
+        self.data_limit.disks_are_full = self.replica.lacks_space(now);
+        self.data_limit.leader_refuses =
+            self.replica.leading().is_none() && self.replica.is_needed(now) == Some(true);
+    }
+
+    /// Returns the limits for the next entry.
+    pub(super) fn limits(&self) -> Limits {
+        let data_bytes_max = self.lowest_bytes_max().unwrap_or(0);
+        Limits { data_bytes_max, value_bytes_max: self.behaviour.command_bytes_max }
+    }
+}

@@ -1,0 +1,394 @@
+//! Detects divergence: nodes that hold different data although they have applied the same slots.
+//! Possible causes are a fault in the memory, the disk or the program of a node. Another cause is a
+//! disk that was restored from an older copy, if other values were then chosen for old slots.
+//!
+//! Each node regularly sends its peers a hash of its state. When two nodes connect, each first
+//! sends the hash for its newest slot. The node that has applied more slots compares this hash with
+//! its own one for the same slot. So the nodes detect a divergence before they accept votes from
+//! each other. They then ignore each other's protocol messages ([`DivergenceCheck::contradicts`]).
+//!
+//! Only a quorum of nodes with the same state may continue:
+//! - A node stops permanently if more than half of all members agree on another state. A file in
+//!   its data directory prevents another start, because its snapshots contain the wrong state too.
+//! - If no state has such a majority, the nodes with different states wait [`DISPUTE_US`] for the
+//!   other members, then stop. Without a quorum with the same state, the cluster could not serve
+//!   clients anyway. The nodes may be started again, until enough members are running to decide.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use paxos::{NodeId, Slot};
+use rules::rule;
+
+use super::Consensus;
+use crate::exchange::State;
+
+/// Each node sends its peers a hash of its state after every 64th slot.
+const HASH_EVERY_SLOTS: u64 = 64;
+/// Maximum number of periodic hashes that this node sends to a peer that has just connected.
+const RESENT_HASHES_MAX: u64 = 64;
+/// Number of the newest slots whose hashes a node remembers. They take 2 MiB of memory.
+const OWN_HASHES_MAX: usize = 1 << 16;
+const PEER_HASHES_MAX: usize = 2 * RESENT_HASHES_MAX as usize;
+/// How long two nodes with different states wait for members that decide which state is right. This
+/// is enough time for members that start at the same time to connect to each other.
+pub const DISPUTE_US: u64 = 1_000_000;
+
+/// The members, grouped by the hash of their state after the same slot.
+type Groups = BTreeMap<u128, Vec<NodeId>>;
+
+/// A slot for which nodes reported different states.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Divergence {
+    pub slot: Slot,
+    /// True if more than half of all members have the same state, and this node has another one.
+    pub outvoted: bool,
+    pub groups: Groups,
+    /// For each member, the newest slot whose hash this node knows.
+    pub newest: Vec<(NodeId, Slot)>,
+}
+
+#[derive(Debug, Default)]
+pub struct DivergenceCheck {
+    /// Hashes of this node's own state after each of the newest slots, without gaps.
+    own: VecDeque<State>,
+    peers: BTreeMap<NodeId, VecDeque<State>>,
+    /// The first slot whose periodic hash was not sent to the peers yet.
+    untold: Slot,
+    /// Slots whose hashes must be sent soon, in addition to the periodic ones. They then move to
+    /// `told`.
+    wanted: BTreeSet<Slot>,
+    told: BTreeSet<Slot>,
+    /// Divergent slots before this one are already counted in `mismatches`.
+    uncounted: Slot,
+    mismatches: u64,
+    /// The newest slot for which a majority has the same hash as this node. These members then also
+    /// agree on all earlier slots.
+    backed: Slot,
+    /// Peers whose state differed at the last comparison.
+    opponents: BTreeSet<NodeId>,
+    outvoted: Option<Divergence>,
+    /// A divergence in which no state has a majority, and the time when this node began to wait for
+    /// more members. The wait begins at the first call of [`DivergenceCheck::divided`].
+    disputed: Option<(Divergence, Option<u64>)>,
+}
+
+impl DivergenceCheck {
+    /// Adds the hash of this node's own state after an applied slot. A gap means that this node has
+    /// installed a snapshot. The older hashes are then removed.
+    pub fn add(&mut self, state: State) {
+        if self.newest_own().is_some_and(|(newest, _)| newest.next() != state.0) {
+            self.own.clear();
+        }
+        self.own.push_back(state);
+        if self.own.len() > OWN_HASHES_MAX {
+            self.own.pop_front();
+        }
+    }
+
+    fn own_at(&self, slot: Slot) -> Option<State> {
+        let (first, _) = self.own.front()?;
+        self.own.get(slot.0.checked_sub(first.0)? as usize).copied()
+    }
+
+    /// Returns the periodic hashes of this node's state, oldest first.
+    pub fn own(&self) -> impl Iterator<Item = State> + '_ {
+        let last = self.newest_own().map_or(0, |(slot, _)| slot.0 / HASH_EVERY_SLOTS);
+        let places = last.saturating_sub(RESENT_HASHES_MAX - 1).max(1)..=last;
+        places.filter_map(|place| self.own_at(Slot(place * HASH_EVERY_SLOTS)))
+    }
+
+    /// Number of slots for which another node reported a different hash.
+    pub fn mismatches(&self) -> u64 {
+        self.mismatches
+    }
+
+    /// Returns the divergence that forces this node to stop permanently.
+    pub fn outvoted(&self) -> Option<&Divergence> {
+        self.outvoted.as_ref()
+    }
+
+    /// Whether `peer` has another state than this node. If so, ignore the votes and the chosen
+    /// values of this peer.
+    pub fn contradicts(&self, peer: NodeId) -> bool {
+        self.opponents.contains(&peer)
+    }
+
+    pub fn newest_own(&self) -> Option<State> {
+        self.own.back().copied()
+    }
+
+    /// Returns the divergence that forces this node to stop until more members are running. `None`
+    /// if there is none, or if the node may still wait for other members.
+    pub fn divided(&mut self, now_us: u64) -> Option<&Divergence> {
+        let (divergence, since_us) = self.disputed.as_mut()?;
+        let is_over = now_us >= *since_us.get_or_insert(now_us) + DISPUTE_US;
+        rule!(DividedNodesStop, is_over).then_some(divergence)
+    }
+
+    /// Returns the hashes that must be sent to the peers now, and marks them as sent.
+    pub fn take_untold(&mut self) -> Vec<State> {
+        let wanted = std::mem::take(&mut self.wanted);
+        let mut untold: Vec<State> = wanted.iter().filter_map(|slot| self.own_at(*slot)).collect();
+        self.told.extend(wanted);
+        untold.extend(self.own().filter(|(slot, _)| *slot >= self.untold));
+        self.untold = self.own().last().map_or(self.untold, |(slot, _)| slot.next());
+        untold
+    }
+
+    pub fn has_wanted(&self) -> bool {
+        !self.wanted.is_empty()
+    }
+
+    /// Marks the newest and all periodic hashes as not sent, because a new peer has connected.
+    pub fn resend_all(&mut self) {
+        self.untold = Slot(0);
+        self.told.clear();
+        self.wanted.extend(self.newest_own().map(|(slot, _)| slot));
+    }
+
+    /// Stores the hashes of a peer. A new hash replaces the old one for the same slot, because the
+    /// peer may have restarted with another state.
+    pub fn hear(&mut self, from: NodeId, states: Vec<State>) {
+        let heard = self.peers.entry(from).or_default();
+        for state in states {
+            heard.retain(|(slot, _)| *slot != state.0);
+            heard.push_back(state);
+            if heard.len() > PEER_HASHES_MAX {
+                heard.pop_front();
+            }
+        }
+    }
+
+    /// Compares the hashes of all members. Returns a divergence if it is new, or if a majority now
+    /// has another state than this node.
+    pub fn judge(&mut self, me: NodeId, members: &[NodeId]) -> Option<Divergence> {
+        if self.outvoted.is_some() {
+            return None;
+        }
+        let mut found = None;
+        for (slot, groups) in self.groups(me, members) {
+            // This slot has no periodic hash, so the peers need this node's hash separately.
+            if slot.0 % HASH_EVERY_SLOTS != 0 && !self.told.contains(&slot) {
+                self.wanted.insert(slot);
+            }
+            for holders in groups.values() {
+                if holders.contains(&me) {
+                    self.opponents.retain(|peer| !holders.contains(peer));
+                } else {
+                    self.opponents.extend(holders);
+                }
+            }
+            let majority = groups.values().find(|holders| holders.len() > members.len() / 2);
+            let is_backed = majority.is_some_and(|holders| holders.contains(&me));
+            if is_backed {
+                self.backed = slot;
+                self.disputed = self.disputed.take().filter(|(disputed, _)| disputed.slot > slot);
+            }
+            if groups.len() == 1 {
+                continue;
+            }
+            let outvoted = rule!(OutvotedNodeStops, majority.is_some() && !is_backed);
+            let newest = self.newest(me, members);
+            let contradiction = Divergence { slot, outvoted, groups, newest };
+            if outvoted {
+                self.outvoted = Some(contradiction.clone());
+                return Some(contradiction);
+            }
+            if self.backed < slot {
+                self.disputed.get_or_insert_with(|| (contradiction.clone(), None));
+            }
+            if slot >= self.uncounted {
+                self.uncounted = slot.next();
+                self.mismatches += 1;
+                found = found.or(Some(contradiction));
+            }
+        }
+        found
+    }
+
+    /// Groups the members by their hash after each slot from `backed` on. Skips slots for which
+    /// this node has no hash.
+    fn groups(&self, me: NodeId, members: &[NodeId]) -> BTreeMap<Slot, Groups> {
+        let mut groups = BTreeMap::new();
+        for (peer, states) in self.peers.iter().filter(|(peer, _)| members.contains(peer)) {
+            for (slot, hash) in states.iter().filter(|(slot, _)| *slot >= self.backed) {
+                let Some((_, own)) = self.own_at(*slot) else { continue };
+                let known = groups.entry(*slot).or_insert_with(|| Groups::from([(own, vec![me])]));
+                known.entry(*hash).or_default().push(*peer);
+            }
+        }
+        groups
+    }
+
+    /// Returns the newest slot with a known hash for each member.
+    fn newest(&self, me: NodeId, members: &[NodeId]) -> Vec<(NodeId, Slot)> {
+        let heard = self.peers.iter().filter(|(peer, _)| members.contains(peer));
+        let heard = heard.map(|(peer, states)| (*peer, states.iter().map(|(slot, _)| *slot).max()));
+        let all = heard.chain([(me, self.newest_own().map(|(slot, _)| slot))]);
+        all.filter_map(|(node, slot)| Some((node, slot?))).collect()
+    }
+}
+
+impl Consensus {
+    pub fn receive_states(&mut self, from: NodeId, states: Vec<State>) -> Option<Divergence> {
+        self.divergence.hear(from, states);
+        self.judge_states()
+    }
+
+    /// Compares all hashes again, because this node may have applied more slots. Returns the hashes
+    /// that must be sent to the peers now, and a new divergence if there is one.
+    pub fn take_unsent_states(&mut self) -> (Vec<State>, Option<Divergence>) {
+        let contradiction = self.judge_states();
+        (self.divergence.take_untold(), contradiction)
+    }
+
+    fn judge_states(&mut self) -> Option<Divergence> {
+        let members: Vec<NodeId> = self.configuration().members.keys().copied().collect();
+        self.divergence.judge(self.replica.id(), &members)
+    }
+}
+
+impl std::fmt::Display for Divergence {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "after slot {} the nodes hold different data:", self.slot)?;
+        for (hash, holders) in &self.groups {
+            let holders: Vec<String> = holders.iter().map(NodeId::to_string).collect();
+            write!(f, " {hash:032x} ({})", holders.join(", "))?;
+        }
+        let newest = self.newest.iter().map(|(node, slot)| format!("{node} slot {slot}"));
+        write!(f, "; newest slot with a known state: {}", newest.collect::<Vec<_>>().join(", "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ME: NodeId = NodeId(1);
+
+    /// Compares the hashes of all members after slot 64. `hashes` begins with the hash of this
+    /// node, and has `None` for each member that has not sent its hash.
+    fn judged(hashes: &[Option<u128>]) -> (Option<Divergence>, DivergenceCheck) {
+        let mut divergence = DivergenceCheck::default();
+        let members: Vec<NodeId> = (1..=hashes.len() as u32).map(NodeId).collect();
+        for (member, hash) in members.iter().zip(hashes) {
+            match hash {
+                Some(hash) if *member == ME => divergence.add((Slot(64), *hash)),
+                Some(hash) => divergence.hear(*member, vec![(Slot(64), *hash)]),
+                None => {}
+            }
+        }
+        (divergence.judge(ME, &members), divergence)
+    }
+
+    #[test]
+    fn the_minority_of_at_least_three_is_outvoted_and_nobody_else() {
+        // Each case consists of the hashes of all members, whether a divergence is expected, and
+        // whether this node must be outvoted.
+        let cases: [(&[Option<u128>], bool, bool); 10] = [
+            (&[Some(1), Some(1), Some(1)], false, false),
+            (&[Some(1), Some(2), Some(2)], true, true),
+            (&[Some(1), Some(1), Some(2)], true, false),
+            (&[Some(1), Some(2), Some(3)], true, false),
+            (&[Some(1), Some(2)], true, false),
+            // Two of five members contradict this node. The other two have not reported. They may
+            // agree with this node, so it is not outvoted.
+            (&[Some(1), Some(2), Some(2), None, None], true, false),
+            (&[Some(1), Some(2), Some(2), None, Some(2)], true, true),
+            (&[Some(1), Some(1), Some(2), Some(2)], true, false),
+            (&[None, Some(2), Some(2)], false, false),
+            (&[Some(1), None, None], false, false),
+        ];
+        for (hashes, differs, outvoted) in cases {
+            let (found, divergence) = judged(hashes);
+            assert_eq!(found.is_some(), differs, "{hashes:?}");
+            assert_eq!(divergence.outvoted().is_some(), outvoted, "{hashes:?}");
+        }
+    }
+
+    #[test]
+    fn each_divergent_slot_is_counted_once() {
+        let mut divergence = DivergenceCheck::default();
+        let members = [ME, NodeId(2)];
+        divergence.add((Slot(64), 1));
+        divergence.hear(NodeId(2), vec![(Slot(128), 2)]);
+        assert_eq!(divergence.judge(ME, &members), None);
+        divergence.add((Slot(128), 1));
+        let found = divergence.judge(ME, &members).expect("they differ");
+        assert_eq!((found.slot, found.outvoted), (Slot(128), false));
+        assert!(found.to_string().contains("slot 128"), "{found}");
+        assert_eq!((divergence.judge(ME, &members), divergence.mismatches()), (None, 1));
+        // Node 9 is not a member of the cluster, so its different hash is ignored.
+        divergence.hear(NodeId(9), vec![(Slot(64), 7)]);
+        assert_eq!(divergence.judge(ME, &members), None);
+    }
+
+    #[test]
+    fn each_hash_is_sent_once() {
+        let mut divergence = DivergenceCheck::default();
+        for slot in 1..=6_400 {
+            divergence.add((Slot(slot), 1));
+        }
+        assert_eq!(divergence.take_untold().len(), 64);
+        assert_eq!(divergence.take_untold(), []);
+        for slot in 6_401..=6_470 {
+            divergence.add((Slot(slot), 1));
+        }
+        assert_eq!(divergence.take_untold(), [(Slot(6_464), 1)]);
+        divergence.resend_all();
+        let told = divergence.take_untold();
+        assert_eq!((told.len(), told[0].0), (65, Slot(6_470)), "the newest first");
+    }
+
+    /// Returns the check of node 1 in a cluster of three. Nodes 1 and 2 have different states after
+    /// slot 70, and node 3 has not reported its state.
+    fn disputed() -> DivergenceCheck {
+        let mut divergence = DivergenceCheck::default();
+        for slot in 1..=80 {
+            divergence.add((Slot(slot), 1));
+        }
+        divergence.hear(NodeId(2), vec![(Slot(70), 2)]);
+        let found = divergence.judge(ME, &THREE).expect("they differ");
+        assert_eq!((found.slot, found.outvoted), (Slot(70), false));
+        assert!(
+            found.to_string().contains("newest slot with a known state: n2 slot 70, n1 slot 80"),
+            "{found}"
+        );
+        divergence
+    }
+
+    const THREE: [NodeId; 3] = [ME, NodeId(2), NodeId(3)];
+
+    #[test]
+    fn node_stops_if_no_majority_decides() {
+        let mut divergence = disputed();
+        assert_eq!(divergence.take_untold()[0], (Slot(70), 1), "the others have to know");
+        assert_eq!(divergence.divided(5), None);
+        assert_eq!(divergence.divided(4 + DISPUTE_US), None);
+        assert!(divergence.divided(5 + DISPUTE_US).is_some_and(|found| found.slot == Slot(70)));
+    }
+
+    #[test]
+    fn the_third_member_decides_whoever_it_agrees_with() {
+        for (slot, state, outvoted) in [(70, 1, false), (75, 1, false), (70, 2, true)] {
+            let mut divergence = disputed();
+            assert_eq!(divergence.divided(0), None);
+            divergence.hear(NodeId(3), vec![(Slot(slot), state)]);
+            divergence.judge(ME, &THREE);
+            assert_eq!(divergence.outvoted().is_some(), outvoted, "{slot} {state}");
+            assert_eq!(divergence.divided(2 * DISPUTE_US).is_some(), outvoted, "{slot} {state}");
+        }
+    }
+
+    /// After this node has installed a snapshot from a peer, the hashes of its older states are
+    /// removed.
+    #[test]
+    fn states_before_an_installed_snapshot_are_forgotten() {
+        let mut divergence = DivergenceCheck::default();
+        for slot in (1..=80).chain(200..=210) {
+            divergence.add((Slot(slot), 1));
+        }
+        divergence.hear(NodeId(2), vec![(Slot(70), 2), (Slot(200), 1)]);
+        assert_eq!(divergence.judge(ME, &THREE), None);
+    }
+}

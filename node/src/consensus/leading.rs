@@ -1,0 +1,169 @@
+//! The work of the leader: it takes the batches of all nodes, and proposes them in log entries.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use paxos::{Envelope, Message, NodeId, Now};
+use rand::RngCore;
+use rules::rule;
+
+use super::Consensus;
+use crate::batch::{BATCH_BYTES_MAX, Batch};
+use crate::entry::{Entry, HEAD_LEN, Head};
+use crate::store::Order;
+use crate::wire::VALUE_BYTES_MAX;
+
+/// With this many slots in flight, a small entry waits for more batches, for a higher throughput.
+const SLOTS_BEFORE_WAITING: u64 = 4;
+/// An entry of this size does not wait for more batches.
+const LARGE_ENTRY_BYTES: usize = 64 << 10;
+/// Approximate size of a journal record without its payload.
+const RECORD_BYTES: usize = 128;
+
+/// The state of one leadership. It is empty while this node does not serve as leader.
+#[derive(Debug, Default)]
+pub(super) struct Leading {
+    /// The order that the log will have after all batches that this leader has taken.
+    order: Order,
+    /// The batches that are taken, but not in an entry yet. Each node sends only a few at a time.
+    waiting: VecDeque<Batch>,
+    /// Whether to propose an entry even without batches, for its time stamp.
+    mark_wanted: bool,
+    /// The followers that are told at the end of this iteration which slots are chosen.
+    pub(super) to_report: BTreeSet<NodeId>,
+}
+
+/// Limits how many bytes this leader proposes, while a peer catches up over a slow link (PITFALLS
+/// 68) or the log takes too much memory. The entries are also smaller then, because later requests
+/// would wait too long behind a large one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WriteThrottle {
+    /// Number of bytes that may be proposed now. The last entry may make it negative.
+    bytes: i64,
+    batch_bytes_max: usize,
+}
+
+impl Leading {
+    /// Takes a batch if it is the next one of its node. Any other batch would be void. It is a copy
+    /// of a batch that is taken already, or the node will send it again after the missing one.
+    pub(super) fn take(&mut self, batch: Batch) {
+        if rule!(LeaderTakesOnlyNextBatch, self.order.take(batch.name), instead_of = true) {
+            self.waiting.push_back(batch);
+        }
+    }
+}
+
+impl Consensus {
+    /// Begins to serve as leader if this node was elected and knows all entries of earlier leaders.
+    /// Returns true if it begins in this call.
+    pub(super) fn open_leadership(&mut self, now: Now) -> bool {
+        let opens = !self.serves_as_leader()
+            && self.replica.is_ready_to_serve()
+            && self.log.next == self.replica.first_unchosen();
+        if opens {
+            self.start_clock(now);
+            // The first entry is a time mark. It makes all later entries of earlier leaders void. A
+            // node that knows it sends its requests to this leader.
+            let order = self.log.order.clone();
+            self.leading = Leading { order, mark_wanted: true, ..Leading::default() };
+        }
+        opens
+    }
+
+    /// Handles a batch that the member `from` has sent to this leader.
+    pub(super) fn take_forwarded(&mut self, from: NodeId, mut bytes: Bytes) {
+        // An entry that does not fit into a message could never be chosen (PITFALLS 66).
+        let fits = HEAD_LEN + bytes.len() <= VALUE_BYTES_MAX;
+        let batch = Batch::take(&mut bytes).filter(|batch| fits && batch.name.node == from);
+        if let Some(batch) = batch.filter(|_| self.serves_as_leader()) {
+            self.leading.take(batch);
+        }
+    }
+
+    /// Requests a time mark: an entry that is proposed even without batches, for its time stamp.
+    pub fn want_mark(&mut self) {
+        self.leading.mark_wanted = true;
+    }
+
+    /// Throttles writes. `throttle` holds how many more bytes may be proposed, and the maximum size
+    /// of a batch. Call this regularly while writes must be throttled; `None` ends the throttling.
+    pub fn throttle_writers(&mut self, throttle: Option<(u64, usize)>) {
+        let left = self.throttle.map_or(0, |throttle| throttle.bytes);
+        self.throttle = throttle.map(|(more_bytes, batch_bytes_max)| {
+            let more_bytes = more_bytes as i64;
+            // Limit how many unused bytes add up. Otherwise a burst of writes could follow.
+            let bytes = (left + more_bytes).min(more_bytes.max(batch_bytes_max as i64));
+            WriteThrottle { bytes, batch_bytes_max }
+        });
+    }
+
+    /// A batch or an entry of this size takes nothing more.
+    pub(super) fn batch_bytes_max(&self) -> usize {
+        self.throttle.map_or(BATCH_BYTES_MAX, |throttle| throttle.batch_bytes_max)
+    }
+
+    /// Proposes the next entry, if this node serves as leader and the entry does not have to wait.
+    /// Returns true if it has proposed one.
+    pub(super) fn propose(&mut self, now: Now) -> bool {
+        let Some((stamp_ms, ballot)) = self.log_time_ms(now).zip(self.replica.leading()) else {
+            return false;
+        };
+        let Some(count) = self.next_batch_count(now) else { return false };
+        // The leader cannot leave out a whole batch, because all later batches of its node would be
+        // void. Then not even a `DEL` could free space.
+        let refuses = rule!(FullLeaderRefusesCommands, self.is_full());
+        let batches = self.leading.waiting.drain(..count);
+        let batches: Vec<Batch> =
+            batches.map(|batch| if refuses { batch.without_growth() } else { batch }).collect();
+        self.leading.mark_wanted = false;
+        let behind_ms = self.log_time.clock.map_or(0, |clock| clock.behind_ms);
+        let (seed, limits) = (self.random.next_u64(), self.limits());
+        let payload = Entry::encode(Head { ballot, stamp_ms, behind_ms, seed, limits }, &batches);
+        if let Some(throttle) = &mut self.throttle {
+            throttle.bytes -= (payload.len() + RECORD_BYTES) as i64;
+        }
+        let proposed = self.replica.propose(now, payload, &mut self.output);
+        proposed.expect("this node leads, and the replica has room for this entry");
+        true
+    }
+
+    /// Returns how many of the waiting batches form the next entry. `None` if no entry is due.
+    fn next_batch_count(&self, now: Now) -> Option<usize> {
+        let Leading { waiting, mark_wanted, .. } = &self.leading;
+        // A time mark is not held back, because waiting reads may need it.
+        let holds_back = waiting.is_empty()
+            || self.throttle.is_some_and(|throttle| throttle.bytes <= 0)
+            || rule!(LeaderWaitsForStores, self.store_lags() || self.replica.needs_lagging_stores(now));
+        let (mut count, mut bytes) = (0, 0);
+        for batch in waiting.iter().take_while(|_| !holds_back) {
+            if count > 0 && bytes + batch.bytes.len() > self.batch_bytes_max() {
+                break;
+            }
+            (count, bytes) = (count + 1, bytes + batch.bytes.len());
+        }
+        let waits_for_more = self.replica.pending_count() >= SLOTS_BEFORE_WAITING
+            && bytes < LARGE_ENTRY_BYTES
+            && (count == 0 || count == waiting.len());
+        let is_due = (count > 0 || *mark_wanted) && !waits_for_more;
+        (is_due && self.replica.has_room_for(HEAD_LEN + bytes)).then_some(count)
+    }
+
+    /// Completes the answers to followers that have asked for a read index. A follower needs the
+    /// leader's clock to decide which keys have expired, and must know that the index is chosen.
+    pub(super) fn complete_read_indexes(&mut self, now: Now, sends: &mut [Envelope]) {
+        for Envelope { to, message, .. } in sends {
+            if let Message::ReadFrom { slot: Some(_), clock_ms, .. } = message {
+                *clock_ms = rule!(ReadIndexCarriesClock, self.log_time_ms(now)).unwrap_or(0);
+                self.leading.to_report.insert(*to);
+            }
+        }
+    }
+
+    /// Tells the followers whose clients wait which slots are chosen.
+    pub(super) fn report_chosen(&mut self, sends: &mut Vec<Envelope>) {
+        for peer in std::mem::take(&mut self.leading.to_report) {
+            self.replica.report_chosen(peer, &mut self.output);
+        }
+        sends.append(&mut self.output.now);
+    }
+}

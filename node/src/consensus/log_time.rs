@@ -1,0 +1,196 @@
+//! Computes *log time*, the time that the leader writes into every entry. `clock.rs` explains why
+//! log time exists.
+
+use paxos::{Ballot, Now};
+use rules::rule;
+
+use super::Consensus;
+use crate::clock::{LogClock, LogTimeSample};
+
+/// If this process was paused for this long, there may be a new leader.
+const PAUSE_US: u64 = 100_000;
+/// For this long after a pause, the node does not trust what it knew about the leader.
+const IGNORE_LEADER_US: u64 = 1_000_000;
+/// If the leader's process is paused for this long, the log time does not include the pause. It
+/// includes shorter pauses, because the machine may only have been busy.
+const LONG_PAUSE_US: u64 = 1_000_000;
+/// A newly connected peer reports its log time. This node ignores the report if the peer is ahead
+/// by less than this, because such differences are normal.
+const AHEAD_MS_MIN: u64 = 1_000;
+/// While a key can expire, the leader writes at least one time stamp in this time. If all nodes
+/// fail, the log time continues at the last time stamp. So a key may live longer by up to this
+/// time, in addition to the time without a leader.
+const STAMP_INTERVAL_MS: u64 = 30_000;
+/// Minimum time between two *time marks*, which are entries that only write a new time stamp.
+const MARK_INTERVAL_US: u64 = 10_000;
+
+#[derive(Debug, Default)]
+pub(super) struct LogTimeTracker {
+    /// Provides the time stamps for this node's entries. `None` if it does not serve as leader.
+    pub(super) clock: Option<LogClock>,
+    /// The time of this node's last election. `wall_ms` is the median of the wall clocks of its
+    /// quorum.
+    pub(super) quorum_clock: Now,
+    /// The last known time of the log, from a chosen entry or a peer's report.
+    measured: Option<LogTimeSample>,
+    /// Ballot of the leader whose entry set `measured`. `None` for a peer's report.
+    measured_under: Option<Ballot>,
+    /// When this node last heard from a leader.
+    led_us: u64,
+    /// Ballot of the leader that this node heard from at `led_us`.
+    led_under: Ballot,
+    /// When this node last ran an iteration or a tick, to detect pauses.
+    awake_us: u64,
+    /// Until this time, the node does not trust what it knew about the leader before a pause.
+    doubts_until_us: u64,
+    /// Earliest time for the next entry that is proposed only for its time stamp.
+    next_mark_us: u64,
+}
+
+impl LogTimeTracker {
+    pub(super) fn new(now: Now) -> LogTimeTracker {
+        LogTimeTracker { quorum_clock: now, awake_us: now.mono_us, ..Default::default() }
+    }
+
+    /// Returns when this node last heard from a leader, and a lower bound of the log time at that
+    /// time.
+    fn last_led(&self) -> Option<LogTimeSample> {
+        let measured = self.measured?;
+        if self.led_us == 0 || self.led_us as i64 <= measured.mono_us {
+            return Some(measured);
+        }
+        // Add the time since the measurement only if the leader is the same. Between two leaders,
+        // the log time may have stopped.
+        let same_leader = self.measured_under == Some(self.led_under);
+        let log_ms = if same_leader { measured.ms(self.led_us) } else { measured.log_ms };
+        Some(LogTimeSample::new(self.led_us, log_ms))
+    }
+}
+
+impl Consensus {
+    /// Whether this node leads and knows everything that earlier leaders left in the log.
+    pub(super) fn serves_as_leader(&self) -> bool {
+        self.log_time.clock.is_some()
+    }
+
+    /// Returns the time stamp for a new entry, if this node serves as leader.
+    pub fn log_time_ms(&self, now: Now) -> Option<u64> {
+        let not_before_ms = rule!(LogTimeNeverGoesBack, self.log.time.ms);
+        self.log_time.clock.map(|clock| clock.ms(now.mono_us).max(not_before_ms))
+    }
+
+    /// Returns when the leader must write the next time stamp into the log, because a key expires
+    /// or because the last time stamp is old. `u64::MAX` if no key can expire, or if this node does
+    /// not serve as leader.
+    pub(super) fn next_mark_us(&self, now: Now) -> u64 {
+        let deadline = self.log_time_ms(now).zip(self.report.next_deadline_ms);
+        let old_ms = self.log.time.ms.saturating_add(STAMP_INTERVAL_MS);
+        deadline.map_or(u64::MAX, |(clock_ms, deadline_ms)| {
+            let left_us = deadline_ms.min(old_ms).saturating_sub(clock_ms).saturating_mul(1_000);
+            now.mono_us.saturating_add(left_us).max(self.log_time.next_mark_us)
+        })
+    }
+
+    /// If a key has expired by the leader's clock, but not in the log, requests a log entry with a
+    /// new time stamp.
+    pub(super) fn mark_deadline(&mut self, now: Now) {
+        if rule!(PassedDeadlineGetsTimeMark, self.next_mark_us(now) <= now.mono_us) {
+            self.log_time.next_mark_us = now.mono_us + MARK_INTERVAL_US;
+            self.want_mark();
+        }
+    }
+
+    pub(super) fn start_clock(&mut self, now: Now) {
+        let Now { mono_us, wall_ms } = self.log_time.quorum_clock;
+        let quorum_ms = LogTimeSample::new(mono_us, wall_ms).ms(now.mono_us);
+        let led = self.log_time.last_led();
+        self.log_time.clock = Some(LogClock::start(now.mono_us, self.log.time, quorum_ms, led));
+    }
+
+    /// Detects a pause of this process. Another node may have become leader during the pause. If
+    /// this node leads, its log time does not include a long pause, because clients had no chance
+    /// to extend the lifetime of their keys.
+    pub(super) fn detect_pause(&mut self, now: Now) {
+        let awake_until_us = std::mem::replace(&mut self.log_time.awake_us, now.mono_us);
+        let paused_us = now.mono_us.saturating_sub(awake_until_us);
+        if rule!(NewsBeforePauseIsIgnored, paused_us >= PAUSE_US) {
+            self.log_time.doubts_until_us = now.mono_us + IGNORE_LEADER_US;
+        }
+        let was_long = rule!(LongPauseStopsLogTime, paused_us >= LONG_PAUSE_US);
+        if let Some(clock) = self.log_time.clock.filter(|_| was_long) {
+            self.log_time.clock = Some(clock.after_sleep(awake_until_us, now.mono_us));
+            // Tell the other nodes the log time. Otherwise they would include the pause in it.
+            if self.report.next_deadline_ms.is_some() {
+                self.want_mark();
+            }
+        }
+    }
+
+    /// Whether this node knows a leader that has the entries of earlier leaders.
+    fn has_active_leader(&self, now: Now) -> bool {
+        let is_open = self.replica.leading().is_none() || self.serves_as_leader();
+        is_open && self.replica.happy_with(now).is_some()
+    }
+
+    /// Stores when this node last heard from its leader, unless the leader may have been replaced
+    /// during a pause of this process.
+    pub(super) fn update_leader_seen(&mut self, now: Now) {
+        let heard_us = now.mono_us.saturating_sub(self.replica.leader_silence_us(now));
+        if heard_us >= self.log_time.doubts_until_us && self.has_active_leader(now) {
+            self.log_time.led_us = heard_us;
+            self.log_time.led_under = self.replica.leader_ballot().unwrap_or_default();
+        }
+    }
+
+    /// Stores the time stamp of a chosen entry, if there is an active leader. Otherwise the time
+    /// stamp may be old, so this function ignores it.
+    pub(super) fn measure_time(&mut self, now: Now) {
+        if self.has_active_leader(now) {
+            let measured = LogTimeSample::new(now.mono_us, self.log.time.ms);
+            self.log_time.measured = Some(measured);
+            self.log_time.measured_under = self.replica.leader_ballot();
+        }
+    }
+
+    /// Returns the last known log time, for a report to a peer.
+    pub fn measured_time(&self, now: Now) -> Option<LogTimeSample> {
+        let leads = self.log_time_ms(now).map(|log_ms| LogTimeSample::new(now.mono_us, log_ms));
+        leads.or_else(|| self.log_time.last_led())
+    }
+
+    /// Uses the log time that a newly connected peer reports, if it is clearly ahead. This node may
+    /// have just started, and there may be no leader from which it could learn the log time.
+    pub fn told_time(&mut self, told: Option<LogTimeSample>) {
+        let known_ms = self.log_time.last_led().map_or(0, |led| led.log_ms);
+        if told.is_some_and(|told| told.log_ms > known_ms.saturating_add(AHEAD_MS_MIN)) {
+            (self.log_time.measured, self.log_time.measured_under) = (told, None);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use paxos::NodeId;
+
+    use super::*;
+    use crate::engine::tests::TestNode;
+
+    /// The new leader n1 continues the log time that it once learned from n2. It may add the time
+    /// since then only if n2 was the leader during all this time. Otherwise it would also add time
+    /// without a leader, and keys with a short lifetime, such as locks, would expire immediately
+    /// (PITFALLS 108).
+    #[test]
+    fn time_under_an_earlier_leader_does_not_count_for_a_later_one() {
+        let ballot = |round| Ballot { configuration: 0, round, node: NodeId(2) };
+        let now = Now { mono_us: 31_000_000, wall_ms: 1_000_000 };
+        for (measured_under, start_ms) in [(ballot(2), 130_000), (ballot(1), 110_000)] {
+            let mut engine = TestNode::new(3).engine.consensus;
+            engine.log.time.ms = 110_000;
+            engine.log_time.measured = Some(LogTimeSample { mono_us: 1_000_000, log_ms: 100_000 });
+            engine.log_time.measured_under = Some(measured_under);
+            (engine.log_time.led_us, engine.log_time.led_under) = (31_000_000, ballot(2));
+            engine.start_clock(now);
+            assert_eq!(engine.log_time_ms(now), Some(start_ms), "{measured_under:?}");
+        }
+    }
+}

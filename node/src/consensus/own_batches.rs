@@ -1,0 +1,199 @@
+//! The batches of this node. Each one gets the next number, and is sent to the leader. A leader
+//! sends its batches to itself.
+//!
+//! The node keeps a batch until it is in the log and not void. Until then, it sends the batch again
+//! to each new leader, after a new connection, and after a timeout. Only the first copy is executed,
+//! and only in order (`order.rs`). So every write gets its true answer.
+//!
+//! In three cases, the client's connection is closed without an answer: the waiting time is over,
+//! the node stops, or a snapshot from a peer covers the batch.
+
+use std::collections::VecDeque;
+
+use paxos::{Ballot, Envelope, Message, NodeId, Now};
+use rules::rule;
+
+use super::Consensus;
+use crate::batch::{Batch, BatchBuilder};
+use crate::exchange::Event;
+use crate::store::BatchName;
+
+/// A write that may have reached a leader waits at least this long for its answer, even if
+/// `hold_ms` is shorter. An error would be harmless, but a closed connection leaves the client in
+/// doubt.
+const WAITING_US_MIN: u64 = 10_000_000;
+/// Each byte of the sent batches prolongs the timeout for sending again by this time. A batch
+/// travels to the leader, and from there to several followers, perhaps over a link of 8 Mbit/s.
+const TRAVEL_US_PER_BYTE: u64 = 4;
+/// The timeout for sending again doubles at most this often. Copies would fill a very slow link.
+const DOUBLINGS_MAX: u32 = 3;
+
+#[derive(Debug)]
+struct SentBatch {
+    batch: Batch,
+    /// When the data half delivered the batch. `None` after the node has given it up.
+    awaited_since_us: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct OwnBatches {
+    /// The name that the next sent batch will get.
+    next: BatchName,
+    /// The batches that no leader has got, each with the time at which the data half delivered it.
+    unsent: VecDeque<(BatchBuilder, u64)>,
+    /// The sent batches that are not executed yet, oldest first.
+    sent: VecDeque<SentBatch>,
+    /// The leader that has got all batches in `sent`. `None` if they must be sent again.
+    sent_to: Option<Ballot>,
+    /// When the oldest batch in `sent` was last sent, or when the batch before it was executed.
+    sent_us: u64,
+    /// How often the timeout for sending again was doubled, because no batch was executed.
+    doublings: u32,
+    /// When this node was last in contact with a leader that reached a quorum.
+    contact_us: u64,
+    /// Number of [`Event::GaveUp`] so far.
+    give_ups: u64,
+}
+
+impl OwnBatches {
+    pub(super) fn new(first: BatchName) -> OwnBatches {
+        OwnBatches { next: first, ..OwnBatches::default() }
+    }
+
+    pub(super) fn add(&mut self, now: Now, give_ups: u64, batch: BatchBuilder) {
+        if rule!(RefusedBatchIsNotSent, give_ups == self.give_ups, instead_of = true) {
+            self.unsent.push_back((batch, now.mono_us));
+        }
+    }
+
+    /// Call this function when a connection to `peer` has opened, because earlier messages may be
+    /// lost.
+    pub(super) fn connected(&mut self, peer: NodeId) {
+        self.sent_to.take_if(|leader| leader.node == peer);
+    }
+
+    /// Call this function for each batch that is executed. Returns true if clients of this node
+    /// wait for it.
+    pub(super) fn take_executed(&mut self, now: Now, name: BatchName) -> bool {
+        let Some(sent) = self.take_oldest_if(|oldest| oldest == name) else { return false };
+        (self.sent_us, self.doublings) = (now.mono_us, 0);
+        sent.awaited_since_us.is_some()
+    }
+
+    fn take_oldest_if(&mut self, is_done: impl FnOnce(BatchName) -> bool) -> Option<SentBatch> {
+        is_done(self.sent.front()?.batch.name).then(|| self.sent.pop_front())?
+    }
+}
+
+impl Consensus {
+    /// Sends the batches that the leader lacks.
+    pub(super) fn send_batches(&mut self, now: Now) {
+        let Some(leader) = self.serving_leader(now) else { return };
+        if self.own.sent_to.replace(leader) != Some(leader) {
+            self.own.sent_us = now.mono_us;
+            for index in 0..rule!(BatchesAreSentAgain, self.own.sent.len()) {
+                self.counts.batches_resent += 1;
+                self.send_batch(leader, self.own.sent[index].batch.clone());
+            }
+        }
+        while let Some((builder, since_us)) = self.own.unsent.pop_front() {
+            let own = &mut self.own;
+            let batch = builder.finish(own.next);
+            own.next.number += 1;
+            if own.sent.is_empty() {
+                own.sent_us = now.mono_us;
+            }
+            own.sent.push_back(SentBatch { batch: batch.clone(), awaited_since_us: Some(since_us) });
+            self.send_batch(leader, batch);
+        }
+    }
+
+    fn send_batch(&mut self, leader: Ballot, batch: Batch) {
+        let from = self.replica.id();
+        if leader.node == from {
+            return self.leading.take(batch);
+        }
+        let message = Message::Forward { ballot: leader, batch: batch.bytes };
+        self.output.now.push(Envelope { from, to: leader.node, message });
+    }
+
+    /// Called at each tick. Sends the batches again if a message may be lost, and gives up when the
+    /// waiting time is over. The waiting time runs only while this node has no contact with a
+    /// working leader, or is paused. So a slow leader leaves no client in doubt.
+    pub(super) fn check_own_batches(&mut self, now: Now) {
+        let (own, leads) = (&mut self.own, self.replica.leading().is_some());
+        let sent_bytes: u64 = own.sent.iter().map(|sent| sent.batch.bytes.len() as u64).sum();
+        let travel_us = sent_bytes * TRAVEL_US_PER_BYTE;
+        let timeout_us = (self.behaviour.resend_ms * 1_000 + travel_us) << own.doublings;
+        if !leads && !own.sent.is_empty() && now.mono_us >= own.sent_us + timeout_us {
+            own.doublings = DOUBLINGS_MAX.min(own.doublings + 1);
+            (own.sent_to, own.sent_us) = (None, now.mono_us);
+        }
+        let oldest_sent_us = own.sent.iter().find_map(|sent| sent.awaited_since_us);
+        let since_us = oldest_sent_us.or(own.unsent.front().map(|(_, since_us)| *since_us));
+        let waiting_us = WAITING_US_MIN.max(self.behaviour.hold_ms * 1_000);
+        if since_us.is_some_and(|since_us| now.mono_us >= since_us.max(own.contact_us) + waiting_us)
+        {
+            self.give_up_batches();
+        }
+        if self.service(now).serves() && self.replica.is_heard_by_leader(now) {
+            self.own.contact_us = now.mono_us;
+        }
+    }
+
+    /// Ends the waiting for all batches. The sent ones stay, because the log needs their numbers.
+    /// They lose their commands, so that they do no harm if they reach a leader minutes later.
+    fn give_up_batches(&mut self) {
+        let mut unknown = 0;
+        for sent in &mut self.own.sent {
+            unknown += usize::from(sent.awaited_since_us.take().is_some());
+            rule!(
+                GivenUpBatchIsEmptied,
+                sent.batch = BatchBuilder::default().finish(sent.batch.name)
+            );
+        }
+        self.own.unsent.clear();
+        self.own.give_ups += 1;
+        self.counts.batches_unknown += unknown as u64;
+        self.tell_data(Event::GaveUp { unknown });
+    }
+
+    /// Call this function shortly before the node stops. If batches still wait for a leader, their
+    /// clients learn that they were not executed.
+    pub fn give_up_unsent_batches(&mut self) {
+        if !self.own.unsent.is_empty() {
+            self.give_up_batches();
+        }
+    }
+
+    /// Call this function when the removal of this node is chosen. No later entry can execute its
+    /// batches, because no leader of the new configuration takes them.
+    pub(super) fn refuse_batches_after_removal(&mut self) {
+        self.own.sent.clear();
+        self.give_up_batches();
+    }
+
+    /// Call this function when a snapshot has replaced the store. The replies to the batches that
+    /// it covers are lost.
+    pub(super) fn drop_covered_batches(&mut self) {
+        let next = self.log.order.next_of(self.replica.id());
+        let is_covered = |name: BatchName| {
+            next.is_some_and(|next| next.process == name.process && name.number < next.number)
+        };
+        while let Some(sent) = self.own.take_oldest_if(is_covered) {
+            if sent.awaited_since_us.is_some() {
+                self.counts.batches_unknown += 1;
+                self.tell_data(Event::RepliesLost);
+            }
+        }
+    }
+
+    /// Returns true if the log has batches of another process of this node that is not older than
+    /// this one. Then the machine was cloned, or its disk is an older copy. The node has to stop,
+    /// because its own batches would be void.
+    pub fn runs_twice(&self) -> bool {
+        let own = self.own.next.process;
+        let next = self.log.order.next_of(self.replica.id());
+        next.is_some_and(|next| next.process != own && next.process.start >= own.start)
+    }
+}

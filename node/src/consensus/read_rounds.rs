@@ -1,0 +1,99 @@
+//! Confirms the reads of the data half. A leader with a lease hands this lease to the data half.
+//! Otherwise each group of reads needs a *round*: a leader asks a quorum whether it still leads, or
+//! a follower asks the leader for the *read index*. This is a slot at or above all writes that were
+//! answered before the round began.
+
+use paxos::{Envelope, Message, Now, ReadId, Slot};
+
+use super::Consensus;
+use crate::exchange::{Event, Lease};
+
+#[derive(Debug, Default)]
+pub(super) struct ReadRounds {
+    /// The newest round of the data half, if it has not begun.
+    pub(super) wanted: Option<u64>,
+    /// The id of a round is its number plus this random number. So a late answer to an earlier
+    /// process is not mistaken for an answer to this one.
+    first_id: u64,
+    last_begun: u64,
+    /// No read waits for this round or an earlier one.
+    last_closed: u64,
+    /// The highest log time that the current leader has sent with a read index.
+    leader_clock_ms: u64,
+}
+
+impl ReadRounds {
+    pub(super) fn new(random: u64) -> ReadRounds {
+        ReadRounds { first_id: random >> 1, ..ReadRounds::default() }
+    }
+
+    /// Takes the leader's clock from the answer to a round that is in progress.
+    pub(super) fn note_clock(&mut self, envelope: &Envelope) {
+        if let Message::ReadFrom { read, clock_ms, .. } = envelope.message
+            && (self.last_closed + 1..=self.last_begun).contains(&read.wrapping_sub(self.first_id))
+        {
+            self.leader_clock_ms = self.leader_clock_ms.max(clock_ms);
+        }
+    }
+}
+
+impl Consensus {
+    /// Returns the lease of this node, if it leads and may serve reads alone.
+    pub(super) fn lease(&self, now: Now) -> Option<Lease> {
+        let ballot = self.serving_leader(now).filter(|leader| leader.node == self.replica.id())?;
+        let until_us = now.mono_us + self.replica.lease_remaining_us(now);
+        let clock = self.log_time.clock.filter(|_| self.replica.holds_lease(now, ballot))?;
+        Some(Lease { until_us, clock })
+    }
+
+    /// Begins the round that the data half has asked for. Returns false if there is none.
+    pub(super) fn begin_round(&mut self, now: Now) -> bool {
+        let Some(round) = self.rounds.wanted.take() else { return false };
+        self.rounds.last_begun = round;
+        let id = ReadId(self.rounds.first_id + round);
+        let has_begun = match self.serving_leader(now) {
+            Some(leader) if leader.node == self.replica.id() => {
+                self.replica.read(now, id, &mut self.output).is_ok()
+            }
+            Some(_) => self.replica.read_at_follower(now, id, &mut self.output).is_ok(),
+            None => false,
+        };
+        if !has_begun {
+            self.tell_data(Event::RoundRefused(round));
+        }
+        true
+    }
+
+    /// Tells the data half the results of rounds. The slots up to each index come before this event.
+    pub(super) fn end_rounds(
+        &mut self,
+        now: Now,
+        confirmed: Vec<(ReadId, Slot)>,
+        refused: Vec<ReadId>,
+    ) {
+        let clock_ms = self.log_time_ms(now).unwrap_or(self.rounds.leader_clock_ms);
+        for (id, index) in confirmed {
+            let round = id.0 - self.rounds.first_id;
+            // The index is passed on, unless the log needs a newer program.
+            self.tell_data(match index < self.log.next {
+                true => Event::RoundConfirmed { round, clock_ms },
+                false => Event::RoundRefused(round),
+            });
+        }
+        for id in refused {
+            self.tell_data(Event::RoundRefused(id.0 - self.rounds.first_id));
+        }
+    }
+
+    pub(super) fn forget_rounds_up_to(&mut self, round: u64) {
+        self.rounds.last_closed = self.rounds.last_closed.max(round);
+        self.replica.forget_reads_at_follower(ReadId(self.rounds.first_id + round));
+    }
+
+    /// Call this function before the first entry of a new leader is passed on.
+    pub(super) fn restart_rounds(&mut self) {
+        self.forget_rounds_up_to(self.rounds.last_begun);
+        self.rounds.leader_clock_ms = 0;
+        self.tell_data(Event::NewLeader);
+    }
+}

@@ -1,0 +1,76 @@
+//! Gets a copy of the store for a snapshot, and replaces the store by a snapshot from a peer.
+//!
+//! The old store is dropped first, because there may not be enough memory for both. If the node
+//! crashes in between, it starts from the snapshot file. Without a store, this node still votes.
+//! But it applies nothing, does not lead, and lets the requests of its clients wait.
+
+use paxos::{Configuration, Now, Slot, Trimmed};
+
+use super::{ChosenLog, Consensus};
+use crate::exchange::Event;
+use crate::store::Store;
+
+/// The content of a snapshot.
+pub struct RestoredState {
+    /// The first slot after the snapshot.
+    pub below: Slot,
+    /// The configuration in effect at the slot `below`.
+    pub configuration: Configuration,
+    pub store: Store,
+}
+
+impl RestoredState {
+    pub fn nothing(configuration: Configuration) -> RestoredState {
+        RestoredState { below: Slot::FIRST, configuration, store: Store::new() }
+    }
+}
+
+impl Consensus {
+    /// Asks the data half for the state below [`Consensus::first_unpassed`].
+    /// [`Consensus::take_snapshot`] returns it later.
+    pub fn begin_snapshot(&mut self) {
+        let is_ready = self.replica.has_store() && self.copy.is_none();
+        assert!(is_ready, "a snapshot needs a store, and must wait for the snapshot before it");
+        let mut state = RestoredState::nothing(self.log.configuration.clone());
+        (state.below, state.store.order) = (self.log.next, self.log.order.clone());
+        self.copy = Some((state, false));
+        self.tell_data(Event::CopyStore);
+    }
+
+    pub(super) fn take_store_copy(&mut self, mut store: Store) {
+        let (state, is_complete) = self.copy.as_mut().expect("the copy was asked for");
+        store.order = state.store.order.clone();
+        (state.store, *is_complete) = (store, true);
+    }
+
+    pub fn take_snapshot(&mut self) -> Option<RestoredState> {
+        self.copy.take_if(|(_, is_complete)| *is_complete).map(|(state, _)| state)
+    }
+
+    /// Lets the data half drop the store, because a synced snapshot of the slots below `below` will
+    /// replace it. Returns false if the snapshot is not newer or needs a newer program.
+    pub fn give_up_store(&mut self, now: Now, below: Slot, configuration: &Configuration) -> bool {
+        self.pass_on_chosen(now);
+        if below <= self.log.next || !self.can_apply_by(configuration) {
+            return false;
+        }
+        self.replica.give_up_store(now, &mut self.output);
+        self.pass_on_chosen(now);
+        self.tell_data(Event::DropStore);
+        true
+    }
+
+    /// Installs the store of a snapshot, after [`Consensus::give_up_store`]. The caller should drop
+    /// the returned log entries on another thread, because this may take long.
+    pub fn install(&mut self, now: Now, loaded: RestoredState) -> Trimmed {
+        let has_store = self.replica.has_store();
+        assert!(!has_store, "a snapshot must not be installed over an existing store");
+        self.log = ChosenLog::after(&loaded);
+        let RestoredState { below, configuration, mut store } = loaded;
+        store.set_version(configuration.store_version);
+        self.tell_data(Event::Install { below, store: Box::new(store) });
+        self.restart_rounds();
+        self.drop_covered_batches();
+        self.replica.install(now, below, configuration, &mut self.output)
+    }
+}

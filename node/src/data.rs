@@ -1,0 +1,214 @@
+//! The data half of a node, without sockets, files and clocks. [`Data`] has the store and the
+//! requests of the clients. `exchange.rs` has its messages from and to the consensus half.
+//!
+//! The data thread first passes on new requests ([`Data::command`]). Then it calls [`Data::turn`]
+//! once, posts [`Data::to_consensus`], and does the I/O in the returned [`Effects`].
+//!
+//! - A write joins the open batch (`batching.rs`). When the batch comes back in a chosen slot, the
+//!   store executes it, and the client gets its reply (`apply.rs`).
+//! - A read is confirmed by the leader, and served from the store (`reads.rs`). If an earlier write
+//!   of its connection is not applied yet, it joins a batch instead, so that it sees the write.
+//! - While there is no leader, a new request waits, by default for at most one second. Then the
+//!   client gets an error, which means that the request was not executed (`held_requests.rs`).
+
+mod apply;
+mod batching;
+pub mod clients;
+mod confirmed_reads;
+mod held_requests;
+mod reads;
+mod requests;
+pub mod transactions;
+
+use config::Behaviour;
+use paxos::{Now, Slot};
+use rand::{SeedableRng, rngs::SmallRng};
+
+use self::batching::Batches;
+use self::clients::{ClientId, Clients};
+pub use self::confirmed_reads::{LongRead, ServedRead};
+use self::reads::{PendingReads, ReadPath, WaitingRead};
+use crate::exchange::{Event, Report, Standing, ToConsensus, ToData};
+use crate::store::Store;
+
+/// Time between two ticks while a request waits. A tick checks the time limits.
+const TICK_US: u64 = 5_000;
+/// Time between two ticks of an idle data half.
+const IDLE_TICK_US: u64 = 1_000_000;
+/// After a `FLUSHALL`, each tick frees the memory of this many removed keys.
+const RECLAIM_RECORDS: usize = 1_024;
+
+/// The work with sockets and threads that has to be done after one iteration.
+#[derive(Default)]
+pub struct Effects {
+    /// Connections with replies to write.
+    pub dirty: Vec<ClientId>,
+    /// Run this read on another thread, then pass the result to [`Data::finish_long_read`].
+    pub long_read: Option<LongRead>,
+    /// Whether the store was dropped, so that its memory can go back to the kernel.
+    pub has_dropped_store: bool,
+    /// Whether the next iteration has work to do already, so that it need not wait for an event.
+    pub more: bool,
+}
+
+/// Counters and durations for the metrics. A read is counted when it is answered.
+#[derive(Debug, Default)]
+pub struct Counts {
+    /// Reads that were confirmed by a quorum round or executed in a batch.
+    pub reads_served: u64,
+    pub reads_leased: u64,
+    /// Reads that this node served as a follower.
+    pub reads_followed: u64,
+    pub held_refused: u64,
+    /// For each batch of this node: microseconds until it was applied, and request count.
+    pub committed: Vec<(u64, u32)>,
+    /// For each applied entry, how long this took. Filled only if `stopwatch` is set.
+    pub applied_us: Vec<u64>,
+    /// A clock in microseconds.
+    pub stopwatch: Option<fn() -> u64>,
+}
+
+impl Counts {
+    /// Counts a read that was answered without a log entry.
+    fn add_read(&mut self, path: ReadPath) {
+        *match path {
+            ReadPath::Round => &mut self.reads_served,
+            ReadPath::Lease => &mut self.reads_leased,
+            ReadPath::Follower => &mut self.reads_followed,
+        } += 1;
+    }
+}
+
+pub struct Data {
+    pub store: Store,
+    pub clients: Clients,
+    pub to_consensus: ToConsensus,
+    pub standing: Standing,
+    first_unapplied: Slot,
+    has_dropped_store: bool,
+    batches: Batches,
+    reads: PendingReads,
+    last_tick_us: u64,
+    /// Whether `FLUSHALL` has removed keys whose memory is not freed yet.
+    reclaims: bool,
+    pub counts: Counts,
+    behaviour: Behaviour,
+    random: SmallRng,
+}
+
+impl Data {
+    /// `store` contains the slots below `below`.
+    pub fn new(below: Slot, store: Store, behaviour: Behaviour, seed: u64) -> Data {
+        let mut clients = Clients::default();
+        clients.limit_bytes(behaviour.clients_bytes_max);
+        let mut data = Data {
+            store: Store::new(),
+            clients,
+            to_consensus: ToConsensus::default(),
+            standing: Standing::default(),
+            first_unapplied: below,
+            has_dropped_store: false,
+            batches: Batches::default(),
+            reads: PendingReads::default(),
+            last_tick_us: 0,
+            reclaims: false,
+            counts: Counts::default(),
+            behaviour,
+            random: SmallRng::seed_from_u64(seed),
+        };
+        data.install(below, store);
+        data
+    }
+
+    pub fn first_unapplied(&self) -> Slot {
+        self.first_unapplied
+    }
+
+    /// Returns the number of batches and read rounds that are in progress.
+    pub fn pending_count(&self) -> usize {
+        self.batches.sent_count() + self.reads.count()
+    }
+
+    /// Returns when [`Data::turn`] has to be called if nothing happens until then.
+    pub fn next_due_us(&self, is_stopping: bool) -> u64 {
+        let waits = is_stopping
+            || self.reclaims
+            || self.clients.holding_count() > 0
+            || self.clients.wait_for_tick()
+            || self.reads.count() > 0;
+        self.last_tick_us + if waits { TICK_US } else { IDLE_TICK_US }
+    }
+
+    /// Runs one iteration. Both `now` and `news` must be taken after the last call of
+    /// [`Data::command`], because they decide whether the lease confirms the reads.
+    pub fn turn(&mut self, now: Now, news: &mut ToData, effects: &mut Effects) {
+        self.clients.now_us = now.mono_us;
+        self.standing.clone_from(&news.standing);
+        for event in news.events.drain(..) {
+            self.handle(now, event, effects);
+        }
+        self.retry_held(now);
+        let mut reply_bytes_left = confirmed_reads::ITERATION_BYTES;
+        loop {
+            let sent = self.send_batch(now);
+            let confirmed = self.confirm_reads(now, news.lease);
+            let served = self.serve_confirmed(&mut reply_bytes_left);
+            if !(sent || confirmed || served) {
+                break;
+            }
+            self.retry_held(now);
+        }
+        effects.long_read = effects.long_read.take().or_else(|| self.begin_long_read());
+        if now.mono_us >= self.last_tick_us + TICK_US {
+            self.tick(now, news.spare_bytes);
+        }
+        effects.more = self.reads.confirmed.has_ready();
+        self.clients.take_dirty(&mut effects.dirty);
+        self.to_consensus.report = Report {
+            at_us: now.mono_us,
+            first_unapplied: self.first_unapplied,
+            has_dropped_store: self.has_dropped_store,
+            store: self.store.figures(),
+            next_deadline_ms: self.store.next_deadline_ms(),
+            last_closed_round: self.reads.last_closed_round(),
+        };
+    }
+
+    fn handle(&mut self, now: Now, event: Event, effects: &mut Effects) {
+        match event {
+            Event::Chosen { slot, entry } => self.apply(now, slot, entry),
+            Event::StoreVersion(version) => self.store.set_version(version),
+            Event::NewLeader => self.restart_reads(),
+            Event::RoundConfirmed { round, clock_ms } => self.confirm_round(round, clock_ms),
+            Event::RoundRefused(round) => self.refuse_round(round),
+            Event::GaveUp { unknown } => self.give_up_batches(unknown),
+            Event::RepliesLost => self.close_oldest_batch(),
+            Event::CopyStore => self.to_consensus.store_copy = Some(self.store.clone()),
+            Event::DropStore => {
+                self.restart_reads();
+                self.store = Store::new();
+                (self.has_dropped_store, effects.has_dropped_store) = (true, true);
+            }
+            Event::Install { below, store } => self.install(below, *store),
+        }
+    }
+
+    fn install(&mut self, below: Slot, store: Store) {
+        (self.first_unapplied, self.store, self.has_dropped_store) = (below, store, false);
+        self.to_consensus.states.push((below.previous(), self.store.state_hash()));
+    }
+
+    fn tick(&mut self, now: Now, spare_bytes: Option<u64>) {
+        self.last_tick_us = now.mono_us;
+        self.reclaims = self.store.reclaim(RECLAIM_RECORDS);
+        self.reads.confirmed.retry_set_aside();
+        self.restart_overdue_reads(now);
+        self.refuse_overdue(now, self.behaviour.hold_ms * 1_000);
+        if let Some(spare_bytes) = spare_bytes {
+            // The limit always leaves enough memory for the longest command and its reply.
+            let Behaviour { clients_bytes_max, command_bytes_max, .. } = self.behaviour;
+            let most = spare_bytes.saturating_add(self.clients.bytes() as u64);
+            self.clients.limit_bytes(most.max(2 * command_bytes_max).min(clients_bytes_max));
+        }
+    }
+}

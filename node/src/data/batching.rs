@@ -1,0 +1,200 @@
+//! Collects the writes of clients in the open batch, and gives it to the consensus half. The
+//! requests of such a *sent* batch wait here until the batch comes back in a chosen slot.
+
+use std::collections::VecDeque;
+
+use paxos::Now;
+
+use super::Data;
+use super::clients::{OwnedCommand, RequestId};
+use super::transactions::Exec;
+use crate::batch::BatchBuilder;
+use crate::command::Estimate;
+use crate::resp::Reply;
+
+/// Maximum number of sent batches that are not executed yet. While a node has this many, its open
+/// batch grows, which raises the throughput. The number also limits the memory of the leader.
+const SENT_MAX: usize = 4;
+/// A batch takes no more requests when applying it needs this many [steps](Estimate::steps), which
+/// is about one millisecond. So the pipeline of one client does not delay the others for long.
+const STEPS_MAX: usize = 2 * 1024;
+/// A write with more bytes than this is *large*.
+pub(super) const LARGE_BYTES: usize = 64 << 10;
+/// The lowest value of [`Batches::large_bytes_max`].
+const LARGE_BYTES_MIN: usize = 256 << 10;
+
+#[derive(Debug)]
+pub(super) struct BatchedRequest {
+    pub(super) id: RequestId,
+    pub(super) kind: RequestKind,
+}
+
+#[derive(Debug)]
+pub(super) enum RequestKind {
+    Write,
+    /// A read. It is not written to the log: only this node executes it, after earlier writes.
+    Read(OwnedCommand),
+    /// A transaction. The batch contains it as one command.
+    Exec(Box<Exec>),
+}
+
+/// What this node remembers about one of its batches.
+#[derive(Debug, Default)]
+struct Contents {
+    requests: Vec<BatchedRequest>,
+    /// The sum of the steps of all requests, and the longest value that they can create.
+    estimate: Estimate,
+    /// The session and the number of each `ONCE` command.
+    once: Vec<(u64, u64)>,
+    /// Size of the large writes.
+    large_bytes: usize,
+    sent_bytes: usize,
+    sent_us: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Batches {
+    /// The commands of the open batch.
+    commands: BatchBuilder,
+    open: Contents,
+    /// The batches that are not executed yet, oldest first.
+    sent: VecDeque<Contents>,
+    /// With this many bytes of large writes in batches, further large writes wait. The log is
+    /// ordered, so each small write has to wait for them. The value grows while large writes are
+    /// executed quickly, so it is low only on a slow link.
+    large_bytes_max: usize,
+    /// How often the consensus half has given up the batches.
+    give_ups: u64,
+}
+
+impl Batches {
+    /// Adds a command to the open batch. `parts` are its encoded arguments.
+    pub(super) fn add_encoded(&mut self, parts: &[&[u8]], may_grow: bool) {
+        self.add(|commands| commands.push_encoded(parts, may_grow));
+    }
+
+    pub(super) fn add_command(&mut self, argv: &[&[u8]], may_grow: bool, once: Option<(u64, u64)>) {
+        self.open.once.extend(once);
+        self.add(|commands| commands.push(argv, may_grow));
+    }
+
+    fn add(&mut self, push: impl FnOnce(&mut BatchBuilder)) {
+        let bytes_before = self.commands.len_bytes();
+        push(&mut self.commands);
+        let bytes = self.commands.len_bytes() - bytes_before;
+        self.open.large_bytes += if bytes > LARGE_BYTES { bytes } else { 0 };
+    }
+
+    /// Adds a request to the open batch. For a write or a transaction, add its command first.
+    pub(super) fn add_request(&mut self, request: BatchedRequest, estimate: Estimate) {
+        let all = &mut self.open.estimate;
+        all.steps += 1 + estimate.steps;
+        all.longest_bytes = all.longest_bytes.max(estimate.longest_bytes);
+        self.open.requests.push(request);
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Contents> {
+        self.sent.iter().chain([&self.open])
+    }
+
+    /// Returns the length of the longest value that this node's unapplied writes can create.
+    pub(super) fn longest_bytes(&self) -> usize {
+        self.all().map(|batch| batch.estimate.longest_bytes).max().unwrap_or(0)
+    }
+
+    /// Whether a batch contains the `ONCE` command with this session and number.
+    pub(super) fn has_once(&self, once: (u64, u64)) -> bool {
+        self.all().any(|batch| batch.once.contains(&once))
+    }
+
+    /// Whether a write of this size has to wait until earlier large writes are executed.
+    pub(super) fn holds_back(&self, bytes: usize) -> bool {
+        bytes > LARGE_BYTES
+            && self.all().map(|batch| batch.large_bytes).sum::<usize>()
+                >= self.large_bytes_max.max(LARGE_BYTES_MIN)
+    }
+
+    pub(super) fn sent_count(&self) -> usize {
+        self.sent.len()
+    }
+}
+
+impl Data {
+    /// Whether the open batch takes no more requests.
+    pub(super) fn batch_is_full(&self) -> bool {
+        let Batches { commands, open, .. } = &self.batches;
+        !open.requests.is_empty()
+            && (commands.len_bytes() >= self.standing.batch_bytes_max
+                || open.estimate.steps >= STEPS_MAX)
+    }
+
+    /// Gives the open batch to the consensus half, unless too many batches are not executed yet.
+    /// Returns true if it has done so, so that there is room for more requests.
+    pub(super) fn send_batch(&mut self, now: Now) -> bool {
+        let Batches { commands, open, sent, give_ups, .. } = &mut self.batches;
+        if open.requests.is_empty() || sent.len() >= SENT_MAX {
+            return false;
+        }
+        let bytes = sent.iter().map(|sent| sent.sent_bytes).sum::<usize>() + commands.len_bytes();
+        if !sent.is_empty() && bytes as u64 > self.behaviour.window_bytes / 2 {
+            return false;
+        }
+        (open.sent_bytes, open.sent_us) = (commands.len_bytes(), now.mono_us);
+        sent.push_back(std::mem::take(open));
+        self.to_consensus.batches.push((*give_ups, std::mem::take(commands)));
+        true
+    }
+
+    /// Call this function when the store executes the oldest sent batch. Returns its requests.
+    pub(super) fn take_executed(&mut self, now: Now) -> Vec<BatchedRequest> {
+        let batches = &mut self.batches;
+        let sent = batches.sent.pop_front().expect("an executed batch of this node was sent");
+        let took_us = now.mono_us.saturating_sub(sent.sent_us);
+        if sent.large_bytes > 0 {
+            let more_bytes = batches.large_bytes_max + sent.large_bytes;
+            batches.large_bytes_max = match took_us < self.behaviour.resend_ms * 1_000 {
+                true => more_bytes.min(self.behaviour.window_bytes as usize),
+                false => 0,
+            };
+        }
+        self.counts.committed.push((took_us, sent.requests.len() as u32));
+        sent.requests
+    }
+
+    /// Closes the connections that wait for the oldest sent batch, because its outcome is unknown.
+    pub(super) fn close_oldest_batch(&mut self) {
+        let sent = self.batches.sent.pop_front().expect("a lost batch of this node was sent");
+        for request in sent.requests {
+            self.clients.close_with_unknown_outcome(request.id.client_id);
+        }
+    }
+
+    /// Ends all batches. The outcome of the oldest `unknown` ones is unknown. The others are
+    /// certainly not executed.
+    pub(super) fn give_up_batches(&mut self, unknown: usize) {
+        (0..unknown).for_each(|_| self.close_oldest_batch());
+        self.batches.give_ups += 1;
+        for sent in std::mem::take(&mut self.batches.sent) {
+            self.refuse_batched(sent.requests);
+        }
+        self.refuse_open_batch();
+    }
+
+    pub(super) fn refuse_open_batch(&mut self) {
+        self.batches.commands = BatchBuilder::default();
+        let open = std::mem::take(&mut self.batches.open);
+        self.refuse_batched(open.requests);
+    }
+
+    /// Refuses requests that will certainly not be executed, and the requests that wait behind
+    /// them.
+    fn refuse_batched(&mut self, requests: Vec<BatchedRequest>) {
+        let reply = Reply::error(self.why_overdue());
+        for BatchedRequest { id, .. } in requests {
+            self.clients.complete(id, &reply);
+            for held in self.clients.take_held(id.client_id) {
+                self.refuse_held(&held, &reply);
+            }
+        }
+    }
+}

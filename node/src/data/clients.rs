@@ -1,0 +1,345 @@
+//! The clients of this node. For each connection, this module keeps the requests that have to wait,
+//! and the replies in the order of the requests. The rules are:
+//! - Replies are sent in the order of the requests (PITFALLS 36).
+//! - If a request has to wait, all later requests of its connection wait too (PITFALLS 110).
+//! - If a request is refused because it has waited too long, the later requests that wait behind it
+//!   are refused too.
+//! - The node stops reading from a connection that has too many or too large requests, and from all
+//!   connections if they take too much memory together (`memory_limit.rs`).
+
+mod call;
+mod memory_limit;
+mod replies;
+
+use std::collections::{HashMap, VecDeque};
+
+use super::transactions::{Exec, Queue, Watches};
+use crate::command::ConnectionState;
+use crate::metrics::{Code, Op};
+use crate::resp::Reply;
+
+pub use call::{Call, OwnedCommand};
+pub use memory_limit::Evicted;
+use memory_limit::{ClientMemory, MemoryLimit};
+pub use replies::{Encoded, Stage};
+use replies::{Pending, ReplyQueue};
+
+/// Identifies one connection. An id is not used again while the process runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ClientId(pub u64);
+
+/// The number of a request within its connection, in the order of arrival.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Sequence(pub u64);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RequestId {
+    pub client_id: ClientId,
+    pub sequence: Sequence,
+}
+
+/// A request that has to wait, for example because the cluster has no leader.
+#[derive(Clone, Debug)]
+pub struct HeldRequest {
+    pub id: RequestId,
+    pub request: ClientRequest,
+}
+
+#[derive(Clone, Debug)]
+pub enum ClientRequest {
+    /// A command that reads, writes or watches keys.
+    Command(OwnedCommand),
+    /// `UNWATCH`, or another command that ends the watching of keys, with its reply.
+    Unwatch(Reply),
+    Exec(Box<Exec>),
+}
+
+/// Memory that a request takes until it is answered.
+pub fn request_bytes(argv: &[impl AsRef<[u8]>]) -> usize {
+    argv.iter().map(|argument| argument.as_ref().len() + ARGUMENT_BYTES).sum()
+}
+
+impl ClientRequest {
+    pub fn len_bytes(&self) -> usize {
+        match self {
+            ClientRequest::Command(command) => command.len_bytes() + ARGUMENT_BYTES,
+            ClientRequest::Unwatch(_) => ARGUMENT_BYTES,
+            ClientRequest::Exec(exec) => exec.queue.bytes + ARGUMENT_BYTES,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Finished {
+    pub op: Op,
+    pub code: Code,
+    pub took_us: u64,
+}
+
+#[derive(Debug, Default)]
+pub struct Client {
+    pub connection: ConnectionState,
+    replies: ReplyQueue,
+    /// The commands that the client has sent since `MULTI`. `None` outside a transaction.
+    pub queue: Option<Queue>,
+    pub watches: Watches,
+    /// Slot of the client's last write; 0 before its first write.
+    pub last_write_slot: u64,
+    held: VecDeque<HeldRequest>,
+    memory: ClientMemory,
+    /// Whether to close the connection when the replies that are ready have been sent.
+    closing: bool,
+    /// Whether to send no more replies, because earlier ones were dropped.
+    pub drops_replies: bool,
+    /// Whether to close the connection after all requests that have arrived are answered.
+    closes_when_idle: bool,
+    dirty: bool,
+}
+
+/// Memory that an argument takes in addition to its own bytes.
+pub(super) const ARGUMENT_BYTES: usize = 48;
+/// Maximum size of unread replies. Above it, the node closes the connection (PITFALLS 42).
+pub const OUT_BYTES_MAX: usize = 256 << 20;
+/// Maximum number of requests that one connection may have in batches at the same time. Only
+/// requests whose reply contains a value are limited.
+const VALUES_MAX: u32 = 256;
+/// A reply with more bytes than this is long. All replies to a batch are made at the same time, so
+/// several long replies would take much memory. So a request with a long reply enters a batch only
+/// if no other request of its connection is in a batch and returns a value.
+pub const LONG_REPLY_BYTES: usize = 64 << 10;
+/// With this many unread bytes, a client gets no more replies until it reads.
+pub const OUT_BYTES_PAUSE: usize = 8 << 20;
+/// Like `OUT_BYTES_PAUSE`, for a client that has not logged in. All its replies are short.
+const STRANGER_OUT_BYTES_PAUSE: usize = 4 << 10;
+/// If a client has this many unread bytes, its next reads in a batch get an error instead of a
+/// value. This is rare, because a read joins a batch only below `OUT_BYTES_PAUSE`, and then at most
+/// `VALUES_MAX` short values are expected. But an unapplied write can make a value longer than
+/// estimated.
+pub(super) const OUT_BYTES_REFUSE: usize = OUT_BYTES_PAUSE + VALUES_MAX as usize * LONG_REPLY_BYTES;
+
+impl Client {
+    pub fn has_held(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    /// Returns false if the client has to read earlier replies before it gets more (PITFALLS 42).
+    pub fn takes_replies(&self) -> bool {
+        self.reply_bytes() < self.out_bytes_pause()
+    }
+
+    /// Like `takes_replies`, for one request. Replies that wait for the reply to this request do
+    /// not count, because the client cannot read them yet.
+    pub fn takes_reply_to(&self, sequence: Sequence) -> bool {
+        let is_first = self.is_first(sequence);
+        let bytes = if is_first { self.ready_bytes() } else { self.reply_bytes() };
+        bytes < self.out_bytes_pause()
+    }
+
+    fn out_bytes_pause(&self) -> usize {
+        if self.connection.is_stranger() { STRANGER_OUT_BYTES_PAUSE } else { OUT_BYTES_PAUSE }
+    }
+
+    /// Returns `None` if this client has no time limit now. Otherwise returns the time of its last
+    /// progress. The caller starts the time limit again when this value changes.
+    pub fn waits_since(&self) -> Option<u64> {
+        self.is_ending().then_some(self.memory.progress_us)
+    }
+
+    /// Whether to close the connection when the replies that are ready have been sent.
+    pub fn is_closing(&self) -> bool {
+        self.closing || (self.closes_when_idle && !self.has_pending())
+    }
+
+    /// Whether the node accepts no more requests on this connection, and closes it after the last
+    /// reply.
+    pub fn is_ending(&self) -> bool {
+        self.closing || self.closes_when_idle
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.is_closing() && !self.has_unsent()
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Clients {
+    by_id: HashMap<ClientId, Client>,
+    next_id: u64,
+    /// Connections with new bytes to send.
+    dirty: Vec<ClientId>,
+    /// Connections with waiting requests, each once, in the order in which they are retried.
+    holding: VecDeque<ClientId>,
+    /// Requests that were answered since the caller last took this list.
+    pub finished: Vec<Finished>,
+    pub(super) budget: MemoryLimit,
+    /// When the data half was last called.
+    pub(super) now_us: u64,
+}
+
+impl Clients {
+    pub fn open(&mut self, make: impl FnOnce(u64) -> ConnectionState) -> ClientId {
+        self.next_id += 1;
+        let id = ClientId(self.next_id);
+        self.by_id.insert(id, Client { connection: make(id.0), ..Client::default() });
+        self.recount(id);
+        id
+    }
+
+    /// Removes a connection. Its requests in batches may still be executed, without a reply.
+    pub fn close(&mut self, id: ClientId) {
+        if let Some(client) = self.by_id.remove(&id) {
+            self.budget.count(client.memory.counted_bytes, 0);
+        }
+    }
+
+    pub fn get(&self, id: ClientId) -> Option<&Client> {
+        self.by_id.get(&id)
+    }
+
+    pub fn get_mut(&mut self, id: ClientId) -> Option<&mut Client> {
+        self.by_id.get_mut(&id)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (ClientId, &Client)> {
+        self.by_id.iter().map(|(id, client)| (*id, client))
+    }
+
+    /// Adds a new request to a connection. Returns `None` if the connection no longer exists.
+    pub fn add_request(&mut self, client_id: ClientId, op: Op, bytes: usize) -> Option<RequestId> {
+        let now_us = self.now_us;
+        let sequence = self.update(client_id, |client| client.add_request(op, now_us, bytes))?;
+        Some(RequestId { client_id, sequence })
+    }
+
+    pub fn complete(&mut self, id: RequestId, reply: &Reply) {
+        self.finish(id, code_of(reply), |client| {
+            let protocol = client.protocol(id.sequence);
+            client.complete(id.sequence, |out| reply.encode(protocol, out))
+        });
+    }
+
+    pub fn complete_encoded(&mut self, id: RequestId, reply: Encoded) {
+        self.finish(id, reply.code, |client| client.complete_encoded(id.sequence, reply.bytes));
+    }
+
+    fn finish(&mut self, id: RequestId, code: Code, complete: impl FnOnce(&mut Client)) {
+        let now_us = self.now_us;
+        let finished = self.change(id.client_id, |client| {
+            let &Pending { op, arrived_us, .. } = client.unanswered(id.sequence);
+            complete(client);
+            Finished { op, code, took_us: now_us.saturating_sub(arrived_us) }
+        });
+        self.finished.extend(finished);
+        self.budget.since_us = self.budget.since_us.map(|_| now_us);
+    }
+
+    /// Answers invalid bytes with an error, then closes the connection.
+    pub fn refuse_protocol(&mut self, id: ClientId, bytes: &[u8]) {
+        let Some(id) = self.add_request(id, Op::Invalid, 0) else { return };
+        let encoded = Encoded { code: Code::Error, bytes: bytes.to_vec() };
+        self.complete_encoded(id, encoded);
+        self.close_after_replies(id.client_id);
+    }
+
+    pub fn close_after_replies(&mut self, id: ClientId) {
+        self.change(id, |client| client.closes_when_idle = true);
+    }
+
+    /// Closes a connection because the outcome of its oldest unanswered request is unknown.
+    pub fn close_with_unknown_outcome(&mut self, id: ClientId) {
+        self.change(id, |client| client.closing = true);
+    }
+
+    /// Stores what happens to a request now (its `stage`), and the expected size of values in its
+    /// reply.
+    pub fn set_stage(&mut self, id: RequestId, stage: Stage, reply_bytes: usize) {
+        self.update(id.client_id, |client| client.set_stage(id.sequence, stage, reply_bytes));
+    }
+
+    /// Whether a batch may take another request of this connection whose reply contains
+    /// `reply_bytes` of values. If the reply is long, earlier requests that return values must be
+    /// answered first.
+    pub fn takes_value_in_batch(&mut self, id: RequestId, reply_bytes: usize) -> bool {
+        let values_max = if reply_bytes > LONG_REPLY_BYTES { 1 } else { VALUES_MAX };
+        let Some(client) = self.get(id.client_id) else { return false };
+        client.count_in(Stage::ValueInBatch) < values_max
+            && client.expected_bytes() < OUT_BYTES_REFUSE - OUT_BYTES_PAUSE
+            && self.takes_reply(id)
+    }
+
+    /// Changes a connection, and updates the total memory.
+    pub fn update<T>(&mut self, id: ClientId, change: impl FnOnce(&mut Client) -> T) -> Option<T> {
+        let client = self.by_id.get_mut(&id)?;
+        let result = change(client);
+        self.budget.recount(client);
+        Some(result)
+    }
+
+    /// Like [`Clients::update`], but also marks the connection, because it may have new bytes to
+    /// send.
+    fn change<T>(&mut self, id: ClientId, change: impl FnOnce(&mut Client) -> T) -> Option<T> {
+        let (result, was_dirty) =
+            self.update(id, |client| (change(client), std::mem::replace(&mut client.dirty, true)))?;
+        if !was_dirty {
+            self.dirty.push(id);
+        }
+        Some(result)
+    }
+
+    pub fn take_dirty(&mut self, dirty: &mut Vec<ClientId>) {
+        for id in &self.dirty {
+            if let Some(client) = self.by_id.get_mut(id) {
+                client.dirty = false;
+            }
+        }
+        dirty.append(&mut self.dirty);
+    }
+
+    /// Adds a request that has to wait. The waiting requests of a connection stay in the order of
+    /// arrival. So a read that has to begin again comes before newer requests.
+    pub fn hold(&mut self, held: HeldRequest) {
+        let client_id = held.id.client_id;
+        let Some(client) = self.by_id.get_mut(&client_id) else { return };
+        if client.held.is_empty() {
+            self.holding.push_back(client_id);
+        }
+        let is_older = |other: &HeldRequest| other.id.sequence < held.id.sequence;
+        client.held.insert(client.held.partition_point(is_older), held);
+    }
+
+    /// Puts requests back that [`Clients::take_next_held`] has removed.
+    pub fn put_back(&mut self, id: ClientId, mut requests: VecDeque<HeldRequest>) {
+        if let Some(client) = self.by_id.get_mut(&id).filter(|_| !requests.is_empty()) {
+            requests.append(&mut client.held);
+            client.held = requests;
+            self.holding.push_back(id);
+        }
+    }
+
+    pub fn take_held(&mut self, id: ClientId) -> VecDeque<HeldRequest> {
+        self.by_id.get_mut(&id).map(|client| std::mem::take(&mut client.held)).unwrap_or_default()
+    }
+
+    /// Removes and returns the waiting requests of the next connection, to retry them.
+    pub fn take_next_held(&mut self) -> Option<(ClientId, VecDeque<HeldRequest>)> {
+        let id = self.holding.pop_front()?;
+        Some((id, self.take_held(id)))
+    }
+
+    pub fn holding_count(&self) -> usize {
+        self.holding.len()
+    }
+}
+
+fn code_of(reply: &Reply) -> Code {
+    match reply.error_code() {
+        None => Code::Ok,
+        Some("MOVED") => Code::Moved,
+        Some("CLUSTERDOWN") => Code::ClusterDown,
+        Some("TRYAGAIN") => Code::TryAgain,
+        Some("OOM") => Code::Oom,
+        Some("NOAUTH" | "WRONGPASS" | "NOPERM") => Code::NoAuth,
+        Some("WRONGTYPE") => Code::WrongType,
+        Some(_) => Code::Error,
+    }
+}

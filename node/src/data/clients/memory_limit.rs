@@ -1,0 +1,241 @@
+//! A limit for the memory of all connections together, because thousands of connections within
+//! their own limits could still take more memory than the machine has.
+//!
+//! At the limit, the node stops reading from clients and makes no long replies, until clients have
+//! read enough replies. It closes no client immediately, because a client cannot complete its
+//! command while the node does not read. If no request is finished for a while, inactive clients
+//! hold the memory: they do not read their replies, or do not complete a command or a transaction.
+//! Then the node closes the connections that hold the most memory, until half of the limit is free.
+//! With less free memory, the limit would soon be reached again.
+
+use super::{Client, ClientId, Clients, RequestId};
+
+/// The node closes connections if the memory limit is reached and no request is finished for this
+/// long. Active clients finish requests more often.
+const NO_PROGRESS_US: u64 = 200_000;
+/// Like `NO_PROGRESS_US`, but applies while the node executes requests, which may take longer. If
+/// there is a quorum, at least one request is finished within this time.
+const NO_PROGRESS_AT_WORK_US: u64 = 2_000_000;
+/// The node closes a client that reads nothing for this time, while at least `OUT_BYTES_PAUSE`
+/// bytes of replies wait for it.
+const UNREAD_US_MAX: u64 = 60_000_000;
+/// The node closes no client that holds less memory than this, because that would free too little.
+const EVICTED_BYTES_MIN: usize = 16 << 10;
+/// This much memory of a client that has not logged in does not count, so that strangers cannot use
+/// up the memory of users. The limits for requests and replies keep a stranger far below it. Only a
+/// user who has logged out with `RESET` can hold more.
+const STRANGER_BYTES: usize = 32 << 10;
+
+#[derive(Debug, Default)]
+pub(in crate::data) struct MemoryLimit {
+    bytes_max: usize,
+    bytes: usize,
+    /// Whether the limit is reached. Becomes false when an eighth of the limit is free again.
+    pub(super) is_reached: bool,
+    /// Time at which the memory limit was reached, or at which a request was finished after that.
+    /// `None` while the limit is not reached.
+    pub(super) since_us: Option<u64>,
+    /// Whether the node is closing connections. It stops when half of the limit is free.
+    is_evicting: bool,
+    /// Whether the node may make one long reply although the memory limit is reached. Set if there
+    /// is no connection to close. Otherwise requests with long replies could wait forever.
+    pub(super) allows_one_reply: bool,
+    /// Whether the event loop must wake all connections, to read from their sockets again.
+    relieved: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ClientMemory {
+    /// Number of received bytes that belong to an incomplete request.
+    rest_bytes: usize,
+    /// The part of `MemoryLimit::bytes` that this connection takes.
+    pub(super) counted_bytes: usize,
+    /// When bytes were last received from the client or sent to it.
+    pub(super) progress_us: u64,
+}
+
+/// A connection that was closed because it held too much memory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Evicted {
+    pub id: ClientId,
+    pub address: String,
+    pub name: String,
+    pub bytes: usize,
+    /// Memory of all connections together before this one was closed.
+    pub of_bytes: usize,
+    pub because: &'static str,
+}
+
+impl Client {
+    /// Memory of this connection, with the expected size of replies that are not made yet.
+    pub(super) fn bytes(&self) -> usize {
+        size_of::<Client>() + self.pending_bytes() + self.held_by_client_bytes()
+    }
+
+    /// Memory that the client must free, by reading replies or completing a command or transaction.
+    fn held_by_client_bytes(&self) -> usize {
+        self.unread_bytes() + self.memory.rest_bytes + self.transaction_bytes()
+    }
+
+    fn transaction_bytes(&self) -> usize {
+        self.queue.as_ref().map_or(0, |queue| queue.bytes) + self.watches.bytes
+    }
+
+    pub fn has_partial_request(&self) -> bool {
+        self.memory.rest_bytes > 0
+    }
+
+    fn why_it_holds(&self) -> &'static str {
+        let (unread, rest) = (self.unread_bytes(), self.memory.rest_bytes);
+        match unread.max(rest).max(self.transaction_bytes()) {
+            most if most == unread => "the client does not read its replies",
+            most if most == rest => "the client has sent only a part of a command",
+            _ => "the client keeps a transaction open",
+        }
+    }
+}
+
+impl Clients {
+    /// Sets the memory limit for all connections together; 0 for no limit.
+    pub fn limit_bytes(&mut self, bytes_max: u64) {
+        let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
+        self.budget.bytes_max = if bytes_max == 0 { usize::MAX } else { bytes_max };
+        self.budget.count(0, 0);
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.budget.bytes
+    }
+
+    pub fn bytes_max(&self) -> usize {
+        self.budget.bytes_max
+    }
+
+    /// Whether the node may read more from this connection's socket.
+    pub fn has_room(&self, id: ClientId) -> bool {
+        !self.budget.is_reached && self.get(id).is_some_and(Client::has_room)
+    }
+
+    /// Whether the node may make a long reply to this request now. At the memory limit, this is
+    /// allowed only once: see `allows_one_reply`.
+    pub fn takes_reply(&mut self, id: RequestId) -> bool {
+        let client = self.get(id.client_id);
+        let takes = client.is_some_and(|client| client.takes_reply_to(id.sequence));
+        takes && (!self.budget.is_reached || std::mem::take(&mut self.budget.allows_one_reply))
+    }
+
+    /// Call this whenever the memory of the connection may have changed.
+    pub fn recount(&mut self, id: ClientId) {
+        self.update(id, |_| ());
+    }
+
+    pub fn take_relieved(&mut self) -> bool {
+        std::mem::take(&mut self.budget.relieved)
+    }
+
+    /// Whether clients may be waiting because of the memory limit. The event loop must then run a
+    /// tick soon, which closes connections or lets the node read again.
+    pub fn wait_for_tick(&self) -> bool {
+        self.budget.is_reached || self.budget.is_evicting || self.budget.relieved
+    }
+
+    /// At the memory limit, closes the inactive client that holds the most memory, if no request
+    /// was finished for some time. After that, each tick closes one more, until half of the limit
+    /// is free.
+    pub fn evict(&mut self, now_us: u64) -> Option<Evicted> {
+        let is_at_work = self.budget.is_reached && self.by_id.values().any(Client::is_at_work);
+        let patience_us = if is_at_work { NO_PROGRESS_AT_WORK_US } else { NO_PROGRESS_US };
+        if !self.budget.is_evicting(now_us, patience_us) {
+            return None;
+        }
+        let is_idle = |client: &Client| {
+            !client.has_ended()
+                && now_us.saturating_sub(client.memory.progress_us) >= NO_PROGRESS_US
+        };
+        let idle = self.by_id.iter().filter(|(_, client)| is_idle(client));
+        let held = idle.map(|(id, client)| (client.held_by_client_bytes(), *id));
+        match held.filter(|(bytes, _)| *bytes >= EVICTED_BYTES_MIN).max() {
+            Some((_, id)) => self.cut_off(id),
+            None => {
+                self.budget.allows_one_reply = true;
+                None
+            }
+        }
+    }
+
+    /// Closes a client that leaves many replies unread for a minute (PITFALLS 42).
+    pub fn close_unread(&mut self, now_us: u64) -> Option<Evicted> {
+        let is_unread = |client: &Client| {
+            !client.is_closing()
+                && !client.takes_replies()
+                && now_us.saturating_sub(client.memory.progress_us) >= UNREAD_US_MAX
+        };
+        let id = self.by_id.iter().find(|(_, client)| is_unread(client)).map(|(id, _)| *id)?;
+        self.cut_off(id)
+    }
+
+    /// Closes this client's connection, and frees the memory that it held.
+    fn cut_off(&mut self, id: ClientId) -> Option<Evicted> {
+        let of_bytes = self.budget.bytes;
+        self.change(id, |client| {
+            let evicted = Evicted {
+                id,
+                address: client.connection.address.clone(),
+                name: client.connection.name.clone(),
+                bytes: client.held_by_client_bytes(),
+                of_bytes,
+                because: client.why_it_holds(),
+            };
+            (client.queue, client.watches) = Default::default();
+            client.close_now();
+            evicted
+        })
+    }
+
+    /// Stores the time of the client's last progress. Called after bytes were sent to it.
+    pub fn progressed(&mut self, id: ClientId) {
+        let now_us = self.now_us;
+        self.update(id, |client| client.memory.progress_us = now_us);
+    }
+
+    /// Stores the time of the client's last progress. Called after bytes were received from it.
+    /// `rest_bytes` is the length of its incomplete request.
+    pub fn received(&mut self, id: ClientId, rest_bytes: usize) {
+        let now_us = self.now_us;
+        self.update(id, |client| {
+            client.memory.progress_us = now_us;
+            client.memory.rest_bytes = rest_bytes;
+        });
+    }
+}
+
+impl MemoryLimit {
+    fn is_evicting(&mut self, now_us: u64, patience_us: u64) -> bool {
+        if self.is_reached {
+            let since_us = *self.since_us.get_or_insert(now_us);
+            self.is_evicting |= now_us.saturating_sub(since_us) >= patience_us;
+        } else {
+            self.since_us = None;
+            self.is_evicting &= self.bytes >= self.bytes_max / 2;
+        }
+        self.is_evicting
+    }
+
+    pub(super) fn recount(&mut self, client: &mut Client) {
+        let uncounted = if client.connection.is_stranger() { STRANGER_BYTES } else { 0 };
+        let bytes = client.bytes().saturating_sub(uncounted);
+        let counted = std::mem::replace(&mut client.memory.counted_bytes, bytes);
+        self.count(counted, bytes);
+    }
+
+    pub(super) fn count(&mut self, before: usize, after: usize) {
+        self.bytes = self.bytes - before + after;
+        if self.bytes >= self.bytes_max {
+            self.is_reached = true;
+        } else if self.is_reached && self.bytes < self.bytes_max - self.bytes_max / 8 {
+            self.is_reached = false;
+            self.allows_one_reply = false;
+            self.relieved = true;
+        }
+    }
+}

@@ -1,0 +1,268 @@
+//! Keeps the replies of a connection in the order of its requests, until they are written.
+
+use std::collections::VecDeque;
+
+use super::{Client, Sequence, code_of};
+use crate::metrics::{Code, Op};
+use crate::resp::{Protocol, Reply};
+
+/// The node stops reading from a connection with this many unanswered requests.
+const PENDING_MAX: usize = 16 * 1024;
+/// The node stops reading from a connection when its unanswered requests take this many bytes.
+const REQUEST_BYTES_MAX: usize = 32 << 20;
+/// Maximum length of one write to a socket. A longer one would delay other clients.
+const WRITE_BYTES_MAX: usize = 256 << 10;
+/// When a buffer has reached this length, the next reply is written to a new buffer.
+const PIECE_BYTES: usize = 256 << 10;
+/// An empty buffer is kept for later replies, unless it takes more memory than this.
+const KEEP_BYTES_MAX: usize = 64 << 10;
+
+#[derive(Debug)]
+pub struct Encoded {
+    pub(super) code: Code,
+    pub(super) bytes: Vec<u8>,
+}
+
+impl Encoded {
+    pub fn of(reply: &Reply, protocol: Protocol) -> Encoded {
+        let mut bytes = Vec::with_capacity(reply.value_bytes() + 64);
+        reply.encode(protocol, &mut bytes);
+        Encoded { code: code_of(reply), bytes }
+    }
+}
+
+/// The bytes to write to a socket, in several buffers, so that long replies need not be copied.
+#[derive(Debug, Default)]
+pub(super) struct ReplyBuffer {
+    /// The buffer that is being sent. It is empty only if no buffer has bytes to send.
+    first: Vec<u8>,
+    /// Number of bytes of `first` that were already written to the socket.
+    sent_bytes: usize,
+    behind: VecDeque<Vec<u8>>,
+}
+
+impl ReplyBuffer {
+    fn len(&self) -> usize {
+        let behind: usize = self.behind.iter().map(Vec::len).sum();
+        self.first.len() - self.sent_bytes + behind
+    }
+
+    fn tail(&mut self) -> &mut Vec<u8> {
+        if self.behind.back().unwrap_or(&self.first).len() >= PIECE_BYTES {
+            self.behind.push_back(Vec::new());
+        }
+        self.behind.back_mut().unwrap_or(&mut self.first)
+    }
+
+    pub(super) fn push(&mut self, reply: Vec<u8>) {
+        if reply.len() < PIECE_BYTES {
+            self.tail().extend_from_slice(&reply);
+        } else if self.first.is_empty() {
+            self.first = reply;
+        } else {
+            self.behind.push_back(reply);
+        }
+    }
+}
+
+/// The current stage of an unanswered request. Some later requests have to wait because of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// The request is not accepted yet.
+    Waiting,
+    /// The request is in a batch of the log. Its reply contains no value.
+    InBatch,
+    /// The request is in a batch of the log. Its reply may contain values.
+    ValueInBatch,
+    /// The request is a read that is served outside the log.
+    Read,
+}
+
+/// A request that has no reply yet, or whose reply has to wait for the replies to earlier requests.
+#[derive(Debug)]
+pub(in crate::data) struct Pending {
+    pub(super) op: Op,
+    pub(in crate::data) arrived_us: u64,
+    request_bytes: u32,
+    /// The protocol of the connection when the request arrived. A later `HELLO` does not change it.
+    protocol: Protocol,
+    stage: Stage,
+    /// Expected size of the values in the reply.
+    expected_bytes: usize,
+    reply: Option<Vec<u8>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ReplyQueue {
+    pending: VecDeque<Pending>,
+    /// Sequence number of the first request in `pending`.
+    front: Sequence,
+    /// Number of requests without a reply, for each [`Stage`].
+    stages: [u32; 4],
+    /// Size of the requests that have no reply yet.
+    request_bytes: usize,
+    /// Expected size of the values in the replies that are not made yet.
+    expected_bytes: usize,
+    /// Size of the replies that have to wait for replies to earlier requests.
+    parked_bytes: usize,
+    pub(super) ready: ReplyBuffer,
+}
+
+impl Client {
+    /// Returns how to encode the reply to this unanswered request.
+    pub fn protocol(&self, sequence: Sequence) -> Protocol {
+        self.unanswered(sequence).protocol
+    }
+
+    pub(super) fn add_request(&mut self, op: Op, arrived_us: u64, bytes: usize) -> Sequence {
+        let queue = &mut self.replies;
+        let sequence = Sequence(queue.front.0 + queue.pending.len() as u64);
+        queue.request_bytes += bytes;
+        queue.stages[Stage::Waiting as usize] += 1;
+        queue.pending.push_back(Pending {
+            op,
+            arrived_us,
+            request_bytes: u32::try_from(bytes).expect("a request is smaller than 4 GiB"),
+            protocol: self.connection.protocol,
+            stage: Stage::Waiting,
+            expected_bytes: 0,
+            reply: None,
+        });
+        sequence
+    }
+
+    /// See [`Clients::set_stage`](super::Clients::set_stage).
+    pub(super) fn set_stage(&mut self, sequence: Sequence, stage: Stage, expected_bytes: usize) {
+        let queue = &mut self.replies;
+        let request = &mut queue.pending[(sequence.0 - queue.front.0) as usize];
+        queue.stages[request.stage as usize] -= 1;
+        queue.stages[stage as usize] += 1;
+        queue.expected_bytes = queue.expected_bytes - request.expected_bytes + expected_bytes;
+        (request.stage, request.expected_bytes) = (stage, expected_bytes);
+    }
+
+    pub fn count_in(&self, stage: Stage) -> u32 {
+        self.replies.stages[stage as usize]
+    }
+
+    pub fn count_in_batches(&self) -> u32 {
+        self.count_in(Stage::InBatch) + self.count_in(Stage::ValueInBatch)
+    }
+
+    /// Whether this node is executing a request of this connection.
+    pub fn is_at_work(&self) -> bool {
+        self.count_in_batches() + self.count_in(Stage::Read) > 0
+    }
+
+    /// Stores the reply to a request. Replies are sent in the order of the requests.
+    pub(super) fn complete(&mut self, sequence: Sequence, encode: impl FnOnce(&mut Vec<u8>)) {
+        let mut bytes = Vec::new();
+        encode(if self.is_first(sequence) { self.replies.ready.tail() } else { &mut bytes });
+        self.complete_encoded(sequence, bytes);
+    }
+
+    /// Like [`Client::complete`], for an encoded reply.
+    pub(super) fn complete_encoded(&mut self, sequence: Sequence, bytes: Vec<u8>) {
+        self.set_stage(sequence, Stage::Waiting, 0);
+        let ReplyQueue { pending, front, stages, request_bytes, parked_bytes, ready, .. } =
+            &mut self.replies;
+        let answered = &mut pending[(sequence.0 - front.0) as usize];
+        assert!(answered.reply.is_none(), "request {} answered twice", sequence.0);
+        stages[Stage::Waiting as usize] -= 1;
+        *request_bytes -= answered.request_bytes as usize;
+        *parked_bytes += bytes.len();
+        answered.reply = Some(bytes);
+        while let Some(Pending { reply: Some(bytes), .. }) = pending.front_mut() {
+            let bytes = std::mem::take(bytes);
+            *parked_bytes -= bytes.len();
+            ready.push(bytes);
+            pending.pop_front();
+            front.0 += 1;
+        }
+    }
+
+    pub fn is_first(&self, sequence: Sequence) -> bool {
+        self.replies.front == sequence
+    }
+
+    pub(in crate::data) fn unanswered(&self, sequence: Sequence) -> &Pending {
+        &self.replies.pending[(sequence.0 - self.replies.front.0) as usize]
+    }
+
+    pub fn has_pending(&self) -> bool {
+        !self.replies.pending.is_empty()
+    }
+
+    /// Whether this connection is below its own limits, so that the node may read from it.
+    pub fn has_room(&self) -> bool {
+        self.replies.pending.len() < PENDING_MAX
+            && self.replies.request_bytes < REQUEST_BYTES_MAX
+            && self.takes_replies()
+            && !self.is_ending()
+    }
+
+    pub fn reply_bytes(&self) -> usize {
+        self.ready_bytes() + self.replies.parked_bytes
+    }
+
+    /// Expected size of the replies that are not made yet.
+    pub(super) fn expected_bytes(&self) -> usize {
+        self.replies.expected_bytes
+    }
+
+    /// Size of the replies that the client can read now.
+    pub(super) fn ready_bytes(&self) -> usize {
+        self.replies.ready.len()
+    }
+
+    pub(super) fn unread_bytes(&self) -> usize {
+        let ReplyBuffer { first, behind, .. } = &self.replies.ready;
+        first.capacity() + behind.iter().map(Vec::capacity).sum::<usize>()
+    }
+
+    /// Memory of the unanswered requests, and of replies that are expected or have to wait.
+    pub(super) fn pending_bytes(&self) -> usize {
+        let ReplyQueue { pending, request_bytes, expected_bytes, parked_bytes, .. } = &self.replies;
+        pending.capacity() * size_of::<Pending>() + request_bytes + expected_bytes + parked_bytes
+    }
+
+    pub fn has_unsent(&self) -> bool {
+        !self.drops_replies && !self.replies.ready.first.is_empty()
+    }
+
+    pub fn next_write(&self) -> &[u8] {
+        let ReplyBuffer { first, sent_bytes, .. } = &self.replies.ready;
+        &first[*sent_bytes..first.len().min(sent_bytes + WRITE_BYTES_MAX)]
+    }
+
+    /// Removes the first `bytes` bytes of the replies, because they were sent.
+    pub fn has_sent(&mut self, bytes: usize) {
+        let ReplyBuffer { first, sent_bytes, behind } = &mut self.replies.ready;
+        *sent_bytes += bytes;
+        if *sent_bytes < first.len() {
+            return;
+        }
+        *sent_bytes = 0;
+        match behind.pop_front() {
+            Some(next) => *first = next,
+            None if first.capacity() > KEEP_BYTES_MAX => *first = Vec::new(),
+            None => first.clear(),
+        }
+    }
+
+    /// Removes and returns all unsent replies, for tests without a socket.
+    pub fn take_replies(&mut self) -> Vec<u8> {
+        let ReplyBuffer { first, sent_bytes, behind } = std::mem::take(&mut self.replies.ready);
+        let mut replies = first;
+        replies.drain(..sent_bytes);
+        behind.iter().for_each(|piece| replies.extend_from_slice(piece));
+        replies
+    }
+
+    /// Closes the connection, and sends no more replies. A later reply must not be sent either,
+    /// because the client would take it for the reply to an earlier request.
+    pub fn close_now(&mut self) {
+        self.replies.ready = ReplyBuffer::default();
+        (self.closing, self.drops_replies) = (true, true);
+    }
+}

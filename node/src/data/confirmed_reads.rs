@@ -1,0 +1,221 @@
+//! Serves reads from the store after they were confirmed (`reads.rs`). The connections take turns,
+//! and the reads of one connection are served in order. If a client does not read its replies, its
+//! further reads wait. Another thread serves a long read, such as `KEYS`, from a copy of the store.
+
+use std::collections::{HashMap, VecDeque};
+
+use rand::RngCore;
+
+use super::clients::{Client, ClientId, Encoded, OwnedCommand};
+use super::transactions::is_watch;
+use super::{Data, WaitingRead};
+use crate::resp::{Protocol, Reply};
+use crate::store::{PastDeadline, Reading, Store};
+
+/// One iteration makes about this many bytes of replies to reads. The rest waits for the next
+/// iteration, so that new requests of other clients are not delayed.
+pub(super) const ITERATION_BYTES: usize = 512 << 10;
+/// After this many bytes of replies, the reads of the next connection are served.
+const TURN_BYTES: usize = 64 << 10;
+/// Each argument of a read counts like this many bytes of its reply.
+const ARGUMENT_READ_BYTES: usize = 128;
+/// A read of more keys than this is long.
+const LONG_READ_KEYS: usize = 4 * 1024;
+
+/// Each connection in `reads` is in exactly one of the other fields.
+#[derive(Debug, Default)]
+pub(super) struct ConfirmedReads {
+    reads: HashMap<ClientId, VecDeque<WaitingRead>>,
+    ready: VecDeque<ClientId>,
+    /// Connections that wait until their client reads earlier replies. Each tick retries them.
+    set_aside: VecDeque<ClientId>,
+    /// Connections whose next read needs a newer time stamp in the log: see
+    /// [`WaitingRead::retry_after`].
+    past_deadline: VecDeque<ClientId>,
+    /// Connections whose next read is long.
+    long: VecDeque<ClientId>,
+    /// The connection whose next read is being served by the other thread. There is at most one,
+    /// because each copy of the store keeps replaced values in memory.
+    serving: Option<ClientId>,
+}
+
+/// A read that would delay other clients, with a copy of the store.
+pub struct LongRead {
+    store: Store,
+    command: OwnedCommand,
+    reading: Reading,
+    protocol: Protocol,
+}
+
+pub struct ServedRead(Result<Encoded, PastDeadline>);
+
+impl LongRead {
+    pub fn run(self) -> ServedRead {
+        let reply = self.store.read(self.reading, &self.command.argv());
+        ServedRead(reply.map(|reply| Encoded::of(&reply, self.protocol)))
+    }
+}
+
+impl ConfirmedReads {
+    pub(super) fn push(&mut self, read: WaitingRead) {
+        let reads = self.reads.entry(read.id.client_id).or_default();
+        if reads.is_empty() {
+            self.ready.push_back(read.id.client_id);
+        }
+        reads.push_back(read);
+    }
+
+    /// Makes the reads ready that waited for a new time stamp. If it is still too old for a read,
+    /// the read waits again.
+    pub(super) fn retry_past_deadline(&mut self) {
+        self.ready.append(&mut self.past_deadline);
+    }
+
+    pub(super) fn retry_set_aside(&mut self) {
+        self.ready.append(&mut self.set_aside);
+    }
+
+    /// Returns the first read of each connection that waits for a new time stamp.
+    pub(super) fn past_deadline(&self) -> impl Iterator<Item = &WaitingRead> {
+        self.past_deadline.iter().filter_map(|id| self.reads.get(id)?.front())
+    }
+
+    pub(super) fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.reads.is_empty()
+    }
+
+    /// Removes all reads, except the one that the other thread is serving. Its connection still
+    /// waits for it.
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = WaitingRead> + use<> {
+        let ConfirmedReads { mut reads, serving, .. } = std::mem::take(self);
+        if let Some(read) = serving.and_then(|id| reads.get_mut(&id)?.pop_front()) {
+            self.serving = serving;
+            self.reads.insert(read.id.client_id, VecDeque::from([read]));
+        }
+        reads.into_values().flatten()
+    }
+}
+
+impl Data {
+    /// Serves confirmed reads until `bytes_left` is 0. Returns false if no read was served.
+    pub(super) fn serve_confirmed(&mut self, bytes_left: &mut usize) -> bool {
+        let bytes_before = *bytes_left;
+        while *bytes_left > 0
+            && let Some(client_id) = self.reads.confirmed.ready.pop_front()
+        {
+            self.serve_connection(client_id, bytes_left);
+        }
+        *bytes_left < bytes_before
+    }
+
+    /// Serves the reads of one connection, until its turn ends or its next read has to wait.
+    fn serve_connection(&mut self, id: ClientId, bytes_left: &mut usize) {
+        let mut reads = self.reads.confirmed.reads.remove(&id).unwrap_or_default();
+        let mut turn_bytes = TURN_BYTES;
+        while let Some(mut read) = reads.pop_front() {
+            let Some(client) = self.clients.get(id) else { return };
+            let (before, takes_reply) =
+                (client.reply_bytes(), client.takes_reply_to(read.id.sequence));
+            let confirmed = &mut self.reads.confirmed;
+            let waits_in = if read.retry_after == Some(self.first_unapplied) {
+                self.to_consensus.wants_mark = true;
+                Some(&mut confirmed.past_deadline)
+            } else if turn_bytes == 0 || *bytes_left == 0 {
+                Some(&mut confirmed.ready)
+            } else if !takes_reply {
+                Some(&mut confirmed.set_aside)
+            } else if is_long(&read.command, &self.store) {
+                Some(&mut confirmed.long)
+            } else if !self.clients.takes_reply(read.id) {
+                Some(&mut confirmed.set_aside)
+            } else {
+                None
+            };
+            if let Some(connections) = waits_in {
+                connections.push_back(id);
+                reads.push_front(read);
+                confirmed.reads.insert(id, reads);
+                return;
+            }
+            let is_slow = read.command.spec.is_slow;
+            let argument_count = read.command.arguments().skip(1).count().max(1);
+            match self.serve_read(&read) {
+                Ok(reply) => self.clients.complete(read.id, &reply),
+                Err(PastDeadline { .. }) => {
+                    read.retry_after = Some(self.first_unapplied);
+                    reads.push_front(read);
+                }
+            }
+            let after = self.clients.get(id).map_or(before, Client::reply_bytes);
+            let spent = after.saturating_sub(before) + ARGUMENT_READ_BYTES * argument_count;
+            turn_bytes = turn_bytes.saturating_sub(spent);
+            *bytes_left = if is_slow { 0 } else { bytes_left.saturating_sub(spent) };
+        }
+    }
+
+    /// Returns the time and the random seed for a read. The time decides which keys have expired.
+    fn reading(&mut self, clock_ms: u64) -> Reading {
+        Reading { clock_ms: clock_ms.max(self.store.time_ms()), seed: self.random.next_u64() }
+    }
+
+    fn serve_read(&mut self, read: &WaitingRead) -> Result<Reply, PastDeadline> {
+        let (reading, argv) = (self.reading(read.clock_ms), read.command.argv());
+        if is_watch(read.command.spec) {
+            return self.watch(read.id.client_id, &argv[1..], reading);
+        }
+        self.store.read(reading, &argv).inspect(|_| self.counts.add_read(read.path))
+    }
+
+    /// Returns the next long read, if the other thread is free and there is memory for the reply.
+    pub(super) fn begin_long_read(&mut self) -> Option<LongRead> {
+        let confirmed = &mut self.reads.confirmed;
+        while confirmed.serving.is_none() {
+            let id = confirmed.long.pop_front()?;
+            let read = confirmed.reads[&id].front().expect("a listed connection has a read");
+            if !self.clients.takes_reply(read.id) {
+                confirmed.set_aside.push_back(id);
+                continue;
+            }
+            confirmed.serving = Some(id);
+            let protocol = self.clients.get(id)?.protocol(read.id.sequence);
+            let (command, clock_ms) = (read.command.clone(), read.clock_ms);
+            self.reads.long_began = self.first_unapplied;
+            let (store, reading) = (self.store.clone(), self.reading(clock_ms));
+            return Some(LongRead { store, command, reading, protocol });
+        }
+        None
+    }
+
+    /// Answers the read that [`Effects::long_read`](super::Effects::long_read) has returned.
+    pub fn finish_long_read(&mut self, served: ServedRead) {
+        let confirmed = &mut self.reads.confirmed;
+        let id = confirmed.serving.take().expect("a long read has begun");
+        let mut reads = confirmed.reads.remove(&id).unwrap_or_default();
+        let read = reads.pop_front().expect("a long read stays first in its connection");
+        match served.0 {
+            Ok(reply) => {
+                self.counts.add_read(read.path);
+                self.clients.complete_encoded(read.id, reply);
+            }
+            Err(PastDeadline { .. }) => {
+                reads.push_front(WaitingRead { retry_after: Some(self.reads.long_began), ..read });
+            }
+        }
+        if !reads.is_empty() {
+            confirmed.reads.insert(id, reads);
+            confirmed.ready.push_back(id);
+        }
+        if self.has_dropped_store {
+            self.restart_reads();
+        }
+    }
+}
+
+fn is_long(command: &OwnedCommand, store: &Store) -> bool {
+    command.arguments().nth(LONG_READ_KEYS).is_some()
+        || (command.spec.is_long)(&mut command.arguments().skip(1), store)
+}

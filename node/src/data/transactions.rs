@@ -1,0 +1,336 @@
+//! Handles `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`.
+//!
+//! The node queues the commands after `MULTI`, and writes them to the log as one command at `EXEC`.
+//! The store aborts the transaction if a watched key was changed after the slot of its `WATCH`. So
+//! a transaction survives a change of leader (DESIGN §6).
+
+mod queue;
+
+pub use self::queue::{Exec, Queue, Watches};
+
+use paxos::Now;
+
+use super::Data;
+use super::batching::{BatchedRequest, RequestKind};
+use super::clients::{Call, ClientId, ClientRequest, HeldRequest, RequestId, Stage, request_bytes};
+use crate::command::{
+    ConnectionEffect, Estimate, Handler, Spec, Transaction, TransactionStep as Step, table,
+};
+use crate::metrics::Op;
+use crate::resp::{Reply, longer_than};
+use crate::store::{PastDeadline, REPLY_BYTES_MAX, Reading};
+
+/// Maximum number of watched keys of one client. Other clients wait while the node looks them up.
+const WATCHED_KEYS_MAX: usize = 1_000;
+
+const QUEUED: Reply = Reply::Simple(std::borrow::Cow::Borrowed("QUEUED"));
+
+/// Whether a command that waits for the store is `WATCH`. It is confirmed like a read. Otherwise a
+/// follower would watch from an old slot, and `EXEC` would abort without need.
+pub(super) fn is_watch(spec: &Spec) -> bool {
+    matches!(spec.handler, Handler::Transaction(Step::Watch))
+}
+
+impl Data {
+    /// Sends an error for a refused command. After `MULTI`, the next `EXEC` then fails too.
+    pub(super) fn refuse(&mut self, id: ClientId, reply: &Reply) {
+        if let Some(queue) = self.queue_of(id) {
+            queue.refused = true;
+        }
+        self.answer(id, Op::Invalid, reply);
+    }
+
+    /// Sends an error for an invalid or forbidden command. If the command is `EXEC`, this also ends
+    /// the transaction.
+    pub(super) fn refuse_command(&mut self, now: Now, id: ClientId, argv: &[&[u8]], reply: &Reply) {
+        let spec = argv.first().and_then(|name| table::lookup(name));
+        let is_exec =
+            spec.is_some_and(|spec| matches!(spec.handler, Handler::Transaction(Step::Exec)));
+        match reply {
+            Reply::Error(text) if is_exec => {
+                self.discard(
+                    now,
+                    id,
+                    Transaction::discarded(text.strip_prefix("ERR ").unwrap_or(text)),
+                );
+            }
+            _ => self.refuse(id, reply),
+        }
+    }
+
+    /// Ends the transaction of this connection without executing it.
+    fn discard(&mut self, now: Now, id: ClientId, reply: Reply) {
+        self.clients.update(id, |client| client.queue = None);
+        self.submit(now, id, ClientRequest::Unwatch(reply));
+    }
+
+    pub(super) fn queue_of(&mut self, id: ClientId) -> Option<&mut Queue> {
+        self.clients.get_mut(id)?.queue.as_mut()
+    }
+
+    pub(super) fn transact(&mut self, now: Now, id: ClientId, step: Step, call: Call<'_>) {
+        let Some(client) = self.clients.get_mut(id) else { return };
+        let queue = &mut client.queue;
+        let error = match (step, queue.is_some()) {
+            (Step::Multi, true) => "ERR MULTI calls can not be nested",
+            (Step::Exec, false) => "ERR EXEC without MULTI",
+            (Step::Discard, false) => "ERR DISCARD without MULTI",
+            (Step::Watch, true) => "ERR WATCH inside MULTI is not allowed",
+            (Step::Multi, false) => {
+                *queue = Some(Queue::default());
+                return self.answer(id, Op::Local, &Reply::OK);
+            }
+            (Step::Exec, true) => {
+                let queue = queue.take().unwrap_or_default();
+                if queue.refused {
+                    let text = "EXECABORT Transaction discarded because of previous errors.";
+                    return self.discard(now, id, Reply::error(text));
+                }
+                let exec = Exec { queue, watches: None };
+                return self.submit(now, id, ClientRequest::Exec(Box::new(exec)));
+            }
+            (Step::Discard, true) => return self.discard(now, id, Reply::OK),
+            (Step::Watch, false) => {
+                // `watch` refuses more than `WATCHED_KEYS_MAX` keys, so keep only one more.
+                let argv = &call.argv[..call.argv.len().min(WATCHED_KEYS_MAX + 2)];
+                return self.request(now, id, Call { argv, ..call });
+            }
+            // After `MULTI`, `UNWATCH` has no effect, because `EXEC` checks the watched keys before
+            // it executes the queued commands.
+            (Step::Unwatch, true) => return self.queue_answered(id, Reply::OK),
+            (Step::Unwatch, false) => {
+                return self.submit(now, id, ClientRequest::Unwatch(Reply::OK));
+            }
+        };
+        self.answer(id, Op::Invalid, &Reply::error(error));
+    }
+
+    /// Queues or refuses a command after `MULTI`. Returns false for a command that must be executed
+    /// now. The caller must then execute it, and pass the reply to [`Data::answered`].
+    pub(super) fn queue_command(&mut self, id: ClientId, call: Call<'_>) -> bool {
+        let spec = call.spec;
+        let refusal = if spec.is_slow {
+            Some(Reply::error(format!(
+                "ERR {} is not allowed inside a transaction: it would delay other clients",
+                spec.name.to_uppercase()
+            )))
+        } else if spec.is_data() {
+            None
+        } else if spec.connection_effect == ConnectionEffect::Changes {
+            Some(Reply::error("ERR Command not allowed inside a transaction"))
+        } else {
+            return false;
+        };
+        match refusal {
+            Some(reply) => self.refuse(id, &reply),
+            None => self.queue(id, |queue, bytes_max| queue.push(call, bytes_max)),
+        }
+        true
+    }
+
+    /// Sends the reply to a command that [`Data::command`] has left to the caller. After `MULTI`,
+    /// the reply is queued, and `EXEC` returns it.
+    pub fn answered(&mut self, now: Now, id: ClientId, spec: &'static Spec, reply: Reply) {
+        self.clients.now_us = now.mono_us;
+        match spec.connection_effect {
+            ConnectionEffect::Resets => self.discard(now, id, reply),
+            ConnectionEffect::Closes => self.answer(id, Op::Local, &reply),
+            _ if self.queue_of(id).is_some() => self.queue_answered(id, reply),
+            _ => self.answer(id, Op::Local, &reply),
+        }
+    }
+
+    fn queue_answered(&mut self, id: ClientId, reply: Reply) {
+        self.queue(id, |queue, bytes_max| queue.push_answered(reply, bytes_max));
+    }
+
+    /// Calls `push` with the queue of this client and its maximum size in bytes. Sends `QUEUED`, or
+    /// an error if the queue would become too long.
+    fn queue(&mut self, id: ClientId, push: impl FnOnce(&mut Queue, usize) -> bool) {
+        let bytes_max = self.behaviour.command_bytes_max as usize;
+        let Some(queue) = self.queue_of(id) else { return };
+        if push(queue, bytes_max) {
+            self.answer(id, Op::Local, &QUEUED);
+        } else {
+            let reply = Reply::error(format!("ERR the transaction is {}", longer_than(bytes_max)));
+            self.refuse(id, &reply);
+        }
+    }
+
+    /// Processes a request, or lets it wait behind earlier requests of its connection.
+    pub(super) fn submit(&mut self, now: Now, client_id: ClientId, request: ClientRequest) {
+        let op = if matches!(request, ClientRequest::Exec(_)) { Op::Write } else { Op::Local };
+        let bytes = request.len_bytes();
+        let Some(id) = self.clients.add_request(client_id, op, bytes) else { return };
+        let held = HeldRequest { id, request };
+        let Some(client) = self.clients.get(client_id) else { return };
+        let left = if client.has_held() { Some(held) } else { self.take_held(now, held) };
+        if let Some(held) = left {
+            self.clients.hold(held);
+        }
+    }
+
+    /// Processes a request, or returns it if it has to wait.
+    pub(super) fn take_held(&mut self, now: Now, mut held: HeldRequest) -> Option<HeldRequest> {
+        let id = held.id;
+        // Drop the request if the node has given up an earlier one, because it must not overtake
+        // it.
+        let client = self.clients.get(id.client_id).filter(|client| !client.is_closing())?;
+        // `UNWATCH` and `EXEC` need the watched keys, so they wait for an earlier `WATCH`.
+        let is_reading = client.count_in(Stage::Read) > 0;
+        let is_taken = match &mut held.request {
+            ClientRequest::Command(command) => {
+                !self.has_to_wait(id, command.spec, command.len_bytes())
+                    && self.take(now, id, Call { spec: command.spec, argv: &command.argv() })
+            }
+            _ if is_reading => false,
+            ClientRequest::Unwatch(reply) => {
+                self.unwatch(id.client_id);
+                self.clients.complete(id, reply);
+                true
+            }
+            ClientRequest::Exec(exec) => {
+                self.answer_without_log(id, exec)
+                    || match self.redirects() {
+                        true => self.redirect(id, exec.hash_slot()),
+                        false => self.standing.service.serves() && self.take_exec(id, exec),
+                    }
+            }
+        };
+        (!is_taken).then_some(held)
+    }
+
+    pub(super) fn unwatch(&mut self, id: ClientId) {
+        self.clients.update(id, |client| client.watches = Watches::default());
+    }
+
+    /// Serves a confirmed `WATCH`: the client's next transaction aborts if one of `keys` changes.
+    pub(super) fn watch(
+        &mut self,
+        id: ClientId,
+        keys: &[&[u8]],
+        reading: Reading,
+    ) -> Result<Reply, PastDeadline> {
+        if let Some(refusal) = self.refuse_watch(id, keys) {
+            return Ok(refusal);
+        }
+        // A watched key may have expired by the clock, but not by the time stamps in the log. Its
+        // later deletion would abort the transaction. So the `WATCH` waits for a new time stamp.
+        let view = self.store.view(reading);
+        keys.iter().try_for_each(|key| view.find(key).map(drop))?;
+        let slot = self.first_unapplied.previous().0;
+        self.clients.update(id, |client| keys.iter().for_each(|key| client.watches.add(key, slot)));
+        Ok(Reply::OK)
+    }
+
+    /// Returns an error if the client would watch too many or too long keys.
+    fn refuse_watch(&mut self, id: ClientId, keys: &[&[u8]]) -> Option<Reply> {
+        let bytes_max = self.behaviour.command_bytes_max as usize;
+        let watches = &self.clients.get(id)?.watches;
+        let has_too_many =
+            keys.len() > WATCHED_KEYS_MAX || watches.count_with(keys) > WATCHED_KEYS_MAX;
+        let refusal = if has_too_many {
+            format!("ERR a client can watch at most {WATCHED_KEYS_MAX} keys")
+        } else if watches.bytes + request_bytes(keys) > bytes_max {
+            format!("ERR the watched keys are {}", longer_than(bytes_max))
+        } else {
+            return None;
+        };
+        self.watch_failed(id);
+        Some(Reply::error(refusal))
+    }
+
+    /// Call this if a `WATCH` gets an error. The next `EXEC` then aborts, because the node would
+    /// not notice changes of these keys.
+    pub(super) fn watch_failed(&mut self, id: ClientId) {
+        self.clients.update(id, |client| client.watches.failed = true);
+    }
+
+    /// Answers an `EXEC` without a log entry, or returns false if it needs one.
+    fn answer_without_log(&mut self, id: RequestId, exec: &mut Exec) -> bool {
+        let Some(client) = self.clients.get_mut(id.client_id) else { return true };
+        let own_watches = || std::mem::take(&mut client.watches);
+        let reply = if exec.watches.get_or_insert_with(own_watches).failed {
+            Reply::NullArray
+        } else if exec.needs_the_log() {
+            return false;
+        } else {
+            std::mem::take(exec).reply(Reply::Array(Vec::new()))
+        };
+        self.clients.complete(id, &reply);
+        true
+    }
+
+    /// Adds a transaction to the open batch, or refuses it. Returns false if it has to wait.
+    fn take_exec(&mut self, id: RequestId, exec: &mut Box<Exec>) -> bool {
+        // Check this first, because the estimate of the reply takes longer.
+        let client = self.clients.get(id.client_id);
+        let takes_reply = client.is_some_and(|client| client.takes_reply_to(id.sequence));
+        if !takes_reply
+            || self.waits_for_batch(id, exec.queue.bytes)
+            || !self.enter_batch(id, Some(self.exec_reply_bytes(exec)))
+        {
+            return false;
+        }
+        // Refuse the transaction even if the command that could add data is invalid and would
+        // change nothing. Followers with a full disk would not accept the log entry.
+        if let Some(because) = self.why_full().filter(|_| exec.queue.may_grow) {
+            self.clients.complete(id, &Transaction::discarded(because));
+            return true;
+        }
+        let head = exec.log_command_head();
+        let parts = [&head[..], &exec.queue.data];
+        // The queued commands and the watched keys each have a size limit, but together they form
+        // one log entry. So check the size of the entry too. An entry that does not fit into a
+        // message could never be chosen, and each new leader would propose it again (PITFALLS 66).
+        let bytes_max = self.behaviour.command_bytes_max as usize;
+        if parts[0].len() + parts[1].len() > bytes_max {
+            let longer = longer_than(bytes_max);
+            let because = format!("the transaction, together with its watched keys, is {longer}");
+            self.clients.complete(id, &Transaction::discarded(&because));
+            return true;
+        }
+        self.batches.add_encoded(&parts, exec.queue.may_grow);
+        let estimate = self.estimate_exec(exec);
+        exec.queue.data = Vec::new();
+        let kind = RequestKind::Exec(std::mem::take(exec));
+        self.batches.add_request(BatchedRequest { id, kind }, estimate);
+        true
+    }
+
+    fn estimate_exec(&self, exec: &Exec) -> Estimate {
+        let (mut all, longest_ahead) = (Estimate::default(), self.batches.longest_bytes());
+        for argv in exec.data() {
+            let Ok(call) = Call::of(&argv) else { continue };
+            let one = self.estimate(call, longest_ahead.max(all.longest_bytes));
+            all.steps += one.steps;
+            all.longest_bytes = all.longest_bytes.max(one.longest_bytes);
+        }
+        all
+    }
+
+    /// Estimates the size of the values in the reply to a transaction. Looks up the values only for
+    /// the first commands of a long one, because this takes time, and assumes that the others are
+    /// similar.
+    fn exec_reply_bytes(&self, exec: &Exec) -> usize {
+        const MEASURED_MAX: usize = 4_096;
+        let longest_ahead = self.batches.longest_bytes();
+        let (mut bytes, mut arguments) = (0_usize, 0);
+        for argv in exec.data() {
+            arguments += 1 + argv.len();
+            bytes += Call::of(&argv)
+                .ok()
+                .and_then(|call| self.reply_bytes_now(call, longest_ahead))
+                .unwrap_or(0);
+            if arguments > MEASURED_MAX {
+                break;
+            }
+        }
+        // A transaction returns at most `REPLY_BYTES_MAX` of values, so expect no more memory. With
+        // a higher estimate, the node could reach the memory limit and stop reading from all
+        // clients.
+        bytes
+            .saturating_mul(exec.queue.argument_count.div_ceil(arguments.max(1)))
+            .min(REPLY_BYTES_MAX)
+    }
+}

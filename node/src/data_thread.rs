@@ -1,0 +1,236 @@
+//! The data thread: the event loop and the I/O around [`Data`]. The tasks of client connections pass
+//! their requests to it. One iteration handles all requests that have arrived, and writes all bytes
+//! for one socket together, to save system calls.
+
+mod client_limit;
+pub mod connection;
+mod connection_scheduler;
+mod connections;
+mod replies;
+mod stopping;
+mod users;
+mod view;
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use anyhow::{Context, Result};
+use config::Behaviour;
+use monitoring::metrics as table;
+use paxos::Now;
+use tokio::sync::mpsc;
+
+use self::connection_scheduler::ConnectionScheduler;
+use self::connections::Connections;
+use crate::command::User;
+use crate::data::{Data, Effects, LongRead, ServedRead};
+use crate::exchange::ToData;
+use crate::http::latest_status::LatestStatus;
+use crate::mailboxes::{Mailboxes, Order};
+use crate::metrics::{Metrics, seconds};
+use crate::tick_timer::TickTimer;
+use crate::{clock, memory, thread_priority};
+
+/// Stack size in bytes: the usual size for a main thread.
+const STACK_BYTES: usize = 8 << 20;
+/// Minimum time between two updates of the metrics that no iteration needs to update.
+const PUBLISH_US: u64 = 100_000;
+
+/// Everything that the data thread begins with.
+pub struct Setup {
+    pub data: Data,
+    pub behaviour: Behaviour,
+    pub users: Vec<User>,
+    pub latest_status: Arc<LatestStatus>,
+    pub mailboxes: Arc<Mailboxes>,
+}
+
+/// The event loop and the tasks of connections share this state, so release every borrow before an
+/// `await`.
+pub struct DataThread {
+    data: Data,
+    news: ToData,
+    effects: Effects,
+    behaviour: Behaviour,
+    users: Vec<User>,
+    connections: Connections,
+    latest_status: Arc<LatestStatus>,
+    metrics: Arc<Metrics>,
+    /// When the metrics are updated next. `None` if nothing has happened since the last update.
+    publish_us: Option<u64>,
+    /// When the node began to close the connections, because it stops.
+    stopping_since_us: Option<u64>,
+}
+
+pub struct Handle {
+    thread: RefCell<DataThread>,
+    mailboxes: Arc<Mailboxes>,
+    scheduler: ConnectionScheduler,
+}
+
+/// Starts the data thread, which serves the clients of `listener` until [`Order::End`].
+pub fn start(
+    setup: Setup,
+    orders: mpsc::UnboundedReceiver<Order>,
+    listener: std::net::TcpListener,
+) -> Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let (listener, timer) = {
+        let _inside = runtime.enter();
+        (tokio::net::TcpListener::from_std(listener)?, TickTimer::new()?)
+    };
+    let work = move || {
+        tokio::task::LocalSet::new().block_on(&runtime, async {
+            let handle = Handle::new(setup);
+            tokio::task::spawn_local(connection::accept(Rc::clone(&handle), listener));
+            // Before each run of the main future, the runtime asks the kernel for events. That would
+            // slow down every iteration, so the event loop is a task of its own.
+            let ended = tokio::task::spawn_local(run(handle, orders, timer)).await;
+            ended.expect("a panic ends the process");
+        });
+    };
+    let thread = std::thread::Builder::new().name("data".to_owned()).stack_size(STACK_BYTES);
+    thread.spawn(work).map(drop).context("cannot start the data thread")
+}
+
+impl Handle {
+    pub fn new(setup: Setup) -> Rc<Handle> {
+        let Setup { mut data, behaviour, users, latest_status, mailboxes } = setup;
+        data.counts.stopwatch = Some(|| clock::now().mono_us);
+        mailboxes.data_thread_id.store(rustix::thread::gettid().as_raw_pid(), Relaxed);
+        let thread = DataThread {
+            data,
+            news: ToData::default(),
+            effects: Effects::default(),
+            behaviour,
+            users,
+            connections: Connections::default(),
+            metrics: Arc::clone(&latest_status.metrics),
+            latest_status,
+            publish_us: None,
+            stopping_since_us: None,
+        };
+        Rc::new(Handle { thread: RefCell::new(thread), mailboxes, scheduler: Default::default() })
+    }
+}
+
+pub async fn run(handle: Rc<Handle>, mut orders: mpsc::UnboundedReceiver<Order>, mut timer: TickTimer) {
+    let (mailboxes, mut more) = (&handle.mailboxes, false);
+    let (send_served, mut served) = mpsc::unbounded_channel();
+    loop {
+        tokio::select! {
+            biased;
+            Some(order) = orders.recv() => match order {
+                Order::ReplaceUsers(users, done) => done(handle.thread.borrow_mut().replace_users(users)),
+                Order::CloseConnections => handle.thread.borrow_mut().begin_stop(clock::now()),
+                Order::Sleep(time) => std::thread::sleep(time),
+                Order::End => return,
+            },
+            Some(read) = served.recv() => handle.thread.borrow_mut().data.finish_long_read(read),
+            () = mailboxes.wake_data.notified() => {}
+            () = handle.scheduler.closed() => {}
+            () = timer.expired() => {}
+            // This must stay the last branch of `select!`, so that new events come first.
+            () = std::future::ready(()), if more => {}
+        }
+        {
+            let mut thread = handle.thread.borrow_mut();
+            timer.set(thread.iterate(mailboxes));
+            more = thread.effects.more;
+            if let Some(read) = thread.effects.long_read.take() {
+                start_long_read(read, send_served.clone());
+            }
+        }
+        if more || handle.scheduler.is_closed() {
+            // Let other tasks run first, so that the runtime asks the kernel for new events.
+            // Otherwise other clients would wait for busy ones.
+            tokio::task::yield_now().await;
+        }
+        handle.scheduler.reopen();
+    }
+}
+
+/// Serves the read in a new thread. The memory that it frees is available to other threads only
+/// when this thread ends. Starting a thread costs little: 1 % of the time of the shortest long read.
+fn start_long_read(read: LongRead, served: mpsc::UnboundedSender<ServedRead>) {
+    let work = move || {
+        thread_priority::lower();
+        // Ignore an error: sending fails only if the node is stopping.
+        let _ = served.send(read.run());
+    };
+    let started = std::thread::Builder::new().name("long read".into()).spawn(work);
+    started.expect("the thread for a long read cannot be started");
+}
+
+impl DataThread {
+    /// Runs one iteration of the event loop. Returns when the next one is due at the latest.
+    fn iterate(&mut self, mailboxes: &Mailboxes) -> u64 {
+        mailboxes.to_data().move_to(&mut self.news);
+        let now = clock::now();
+        self.keep_within_budget(now);
+        if self.continue_stop(now) {
+            mailboxes.has_closed_connections.store(true, Relaxed);
+        }
+        self.data.turn(now, &mut self.news, &mut self.effects);
+        if std::mem::take(&mut self.effects.has_dropped_store) {
+            memory::take_back_freed();
+        }
+        let is_urgent = self.data.to_consensus.is_urgent();
+        self.data.to_consensus.move_to(&mut mailboxes.to_consensus());
+        if is_urgent {
+            mailboxes.wake_consensus.notify_one();
+        }
+        let mut dirty = std::mem::take(&mut self.effects.dirty);
+        dirty.drain(..).for_each(|id| self.flush_replies(id));
+        self.effects.dirty = dirty;
+        self.count_requests();
+        let publish_us = *self.publish_us.get_or_insert(now.mono_us + PUBLISH_US);
+        if now.mono_us >= publish_us {
+            self.publish(now);
+        }
+        self.data.next_due_us(self.stopping_since_us.is_some()).min(self.publish_us.unwrap_or(u64::MAX))
+    }
+
+    fn count_requests(&mut self) {
+        let (metrics, counts) = (&self.metrics, &mut self.data.counts);
+        for (us, commands) in counts.committed.drain(..) {
+            metrics.proposals_chosen.inc();
+            metrics.commit_seconds.observe(seconds(us));
+            metrics.batch_commands.observe(f64::from(commands));
+        }
+        for us in counts.applied_us.drain(..) {
+            metrics.apply_seconds.observe(seconds(us));
+        }
+        for finished in self.data.clients.finished.drain(..) {
+            metrics.observe_request(finished.op, finished.code, finished.took_us);
+        }
+    }
+
+    fn publish(&mut self, now: Now) {
+        self.publish_us = None;
+        self.close_unread(now);
+        let (e, clients) = (&self.metrics.exposition, &self.data.clients);
+        for (metric, value) in [
+            (&table::CLIENT_CONNECTIONS, self.connections.sockets.len()),
+            (&table::CLIENT_MEMORY, clients.bytes()),
+            (&table::CLIENT_MEMORY_LIMIT, clients.bytes_max()),
+            (&table::CLIENT_INFLIGHT, self.data.pending_count()),
+        ] {
+            e.gauge(metric).set(value as f64);
+        }
+        let counts = &mut self.data.counts;
+        for (metric, label, count) in [
+            (&table::READS, "quorum", &mut counts.reads_served),
+            (&table::READS, "lease", &mut counts.reads_leased),
+            (&table::READS, "follower", &mut counts.reads_followed),
+            (&table::PROPOSALS, "refused", &mut counts.held_refused),
+        ] {
+            e.counter_with(metric, &[label]).inc_by(std::mem::take(count));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

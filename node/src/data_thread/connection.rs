@@ -1,0 +1,313 @@
+//! One client connection. Its task reads requests and passes them to the data half. The event loop
+//! writes the replies, and the task writes the rest if the socket does not take all of them.
+
+use std::cell::RefCell;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{Instant, sleep_until};
+
+use super::connections::ClientSocket;
+use super::stopping::close_if_all_is_read;
+use super::view::NodeView;
+use super::{DataThread, Handle, client_limit};
+use crate::clock;
+use crate::command::{self, CommandContext, ConnectionState};
+use crate::data::clients::{Client, ClientId};
+use crate::descriptors;
+use crate::resp::{Reply, RequestLimits, RequestParser};
+use crate::sockets::{self, forget_readiness};
+
+/// Time limit for the last replies of a closing connection.
+const PATIENCE: Duration = Duration::from_secs(10);
+const READ_BYTES: usize = 64 << 10;
+/// Like `READ_BYTES`, for a client that has not logged in. It is enough for `HELLO 3 AUTH …`, and
+/// other strangers need not wait for long.
+const STRANGER_READ_BYTES: usize = 1 << 10;
+
+thread_local! {
+    /// All connections read into this buffer, so that idle clients need no buffer of their own.
+    static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES].into());
+}
+
+/// Accepts clients until the shutdown.
+pub async fn accept(handle: Rc<Handle>, listener: TcpListener) {
+    let mut stop_accepting = handle.thread.borrow().connections.stop_accepting.subscribe();
+    loop {
+        tokio::select! {
+            first = sockets::accept(|| listener.accept(), "cannot accept a client") => {
+                welcome_waiting(&handle, &listener, first).await;
+            }
+            _ = stop_accepting.wait_for(|stop| *stop) => break,
+        }
+    }
+    // Also serve connections that the kernel has accepted: closing the listener would reset them.
+    if let Ok(listener) = listener.into_std() {
+        while let Ok((stream, peer)) = listener.accept() {
+            let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream));
+            stream.into_iter().for_each(|stream| welcome(&handle, stream, peer));
+        }
+    }
+}
+
+/// Starts to serve the client `first`, and further clients that have already connected. All new
+/// clients together get the turn of one connection in the scheduler. So a flood of connections
+/// cannot keep other clients waiting.
+async fn welcome_waiting(
+    handle: &Rc<Handle>,
+    listener: &TcpListener,
+    first: (TcpStream, SocketAddr),
+) {
+    let _pass = handle.scheduler.enter().await;
+    let mut next = Poll::Ready(Ok(first));
+    while let Poll::Ready(Ok((stream, peer))) = next {
+        // If few descriptors are left, connections that have lost their place must end first.
+        let is_last = descriptors::is_reserved(&stream);
+        welcome(handle, stream, peer);
+        if is_last || handle.scheduler.is_over() {
+            return;
+        }
+        next = listener.poll_accept(&mut Context::from_waker(Waker::noop()));
+    }
+}
+
+/// Starts to serve a client.
+fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
+    let _ = stream.set_nodelay(true);
+    let socket = socket2::SockRef::from(&stream);
+    let keepalive = socket2::TcpKeepalive::new().with_time(Duration::from_secs(60));
+    let _ = socket.set_tcp_keepalive(&keepalive);
+    let mut thread = handle.thread.borrow_mut();
+    thread.connections.received += 1;
+    let connections_max = thread.behaviour.connections_max;
+    let limit = client_limit::reached(thread.connections.sockets.len(), connections_max);
+    if !thread.connections.make_place(limit.as_deref())
+        && let Some(limit) = limit
+    {
+        return thread.connections.refusals.refuse(stream, peer, &limit);
+    }
+    let local = stream.local_addr().map(|address| address.to_string()).unwrap_or_default();
+    let open = thread.users.is_empty();
+    let now_ms = clock::now().wall_ms;
+    let state = |id| ConnectionState::new(id, peer.to_string(), local, open, now_ms);
+    let id = thread.data.clients.open(state);
+    let connection = thread.connections.open(id, stream, peer.ip(), !open);
+    drop(thread);
+    let handle = Rc::clone(handle);
+    tokio::task::spawn_local(async move {
+        let until_closed = async {
+            let ended_here = serve(&handle, id, &connection).await;
+            // If a command was too long, the client sends the rest of it before it reads the error.
+            // Before login, commands must be short, so the node ignores only few bytes.
+            let ignored_bytes_max = 4 * handle.thread.borrow().request_limits(id).command_bytes_max;
+            handle.thread.borrow_mut().data.clients.close(id);
+            if ended_here {
+                sockets::say_goodbye(&connection.stream, PATIENCE, ignored_bytes_max).await;
+            }
+        };
+        tokio::select! {
+            () = until_closed => {}
+            () = connection.displaced.notified() => handle.thread.borrow_mut().data.clients.close(id),
+        }
+        handle.thread.borrow_mut().connections.close(id);
+    });
+}
+
+/// Serves one client. Returns true if all replies were sent and the caller has to close the
+/// connection, and false if the connection was lost or has timed out.
+async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> bool {
+    // The received bytes of an incomplete request.
+    let mut rest = BytesMut::new();
+    let mut parser = RequestParser::new();
+    // True if `parse_requests` has stopped early, so that `rest` may hold complete requests.
+    let mut has_requests = false;
+    let deadline = tokio::time::sleep(PATIENCE);
+    tokio::pin!(deadline);
+    // Start of the time limit `PATIENCE`; `None` while the client has no time limit.
+    let mut counted_from = None;
+    let idle_max = handle.thread.borrow().connections.stranger_idle_max;
+    loop {
+        let (has_room, waits_since, is_stranger) = {
+            let thread = handle.thread.borrow();
+            let Some(client) = thread.data.clients.get(id) else { return false };
+            if client.has_ended() {
+                return true;
+            }
+            let is_stranger = client.connection.is_stranger();
+            (thread.data.clients.has_room(id), client.waits_since(), is_stranger)
+        };
+        if waits_since.is_some() && waits_since != counted_from {
+            deadline.as_mut().reset(Instant::now() + PATIENCE);
+        }
+        counted_from = waits_since;
+        connection.paused.set(!has_room);
+        tokio::select! {
+            () = std::future::ready(()), if has_room && has_requests => {
+                let _pass = handle.scheduler.enter_as(is_stranger).await;
+                has_requests = parse_requests(handle, id, connection, &mut parser, &mut rest, &[]);
+            }
+            ready = connection.stream.readable(), if has_room && !has_requests => {
+                if ready.is_err() {
+                    return false;
+                }
+                let _pass = handle.scheduler.enter_as(is_stranger).await;
+                // Check the memory limit again: other connections may have reached it while this
+                // task waited.
+                if !handle.thread.borrow().data.clients.has_room(id) {
+                    continue;
+                }
+                let read_bytes = if is_stranger { STRANGER_READ_BYTES } else { READ_BYTES };
+                let read = SCRATCH.with_borrow_mut(|scratch| {
+                    let scratch = &mut scratch[..read_bytes];
+                    let count = connection.stream.try_read(scratch)?;
+                    if count < scratch.len() {
+                        forget_readiness(&connection.stream);
+                    }
+                    let bytes = &scratch[..count];
+                    has_requests =
+                        parse_requests(handle, id, connection, &mut parser, &mut rest, bytes);
+                    Ok::<usize, std::io::Error>(count)
+                });
+                match read {
+                    Ok(0) => end_of_input(handle, id, &mut rest),
+                    Err(error) if error.kind() != std::io::ErrorKind::WouldBlock => return false,
+                    _ => {}
+                }
+            }
+            ready = connection.stream.writable(), if connection.backlog.get() => {
+                if ready.is_err() {
+                    return false;
+                }
+                let _pass = handle.scheduler.enter_as(is_stranger).await;
+                connection.backlog.set(false);
+                handle.thread.borrow_mut().flush_replies(id);
+            }
+            () = connection.wake.notified() => {}
+            () = idle_for(connection, idle_max), if is_stranger => return false,
+            () = &mut deadline, if counted_from.is_some() => {
+                let thread = handle.thread.borrow();
+                let client = thread.data.clients.get(id);
+                if client.is_none_or(|client| client.waits_since() == counted_from) {
+                    return false;
+                }
+            }
+        }
+    }
+}
+
+/// Waits until the last complete request of this client is `time` old.
+async fn idle_for(connection: &ClientSocket, time: Duration) {
+    sleep_until(connection.last_request_at.get() + time).await;
+}
+
+/// Called when the client has closed its sending side. The client may still read, as `nc -N` does,
+/// so close the connection only when all replies are sent.
+fn end_of_input(handle: &Rc<Handle>, id: ClientId, rest: &mut BytesMut) {
+    *rest = BytesMut::new();
+    let mut thread = handle.thread.borrow_mut();
+    thread.data.clients.received(id, 0);
+    thread.data.clients.close_after_replies(id);
+    handle.mailboxes.wake_data.notify_one();
+}
+
+/// Passes on the received requests. Stops early if the event loop has to run, or if the
+/// client has reached a limit. Returns true if `rest` may still hold complete requests.
+fn parse_requests(
+    handle: &Rc<Handle>,
+    id: ClientId,
+    connection: &ClientSocket,
+    parser: &mut RequestParser,
+    rest: &mut BytesMut,
+    bytes: &[u8],
+) -> bool {
+    let mut thread = handle.thread.borrow_mut();
+    let had_rest = !rest.is_empty();
+    if had_rest {
+        rest.extend_from_slice(bytes);
+    }
+    let buffer: &[u8] = if had_rest { rest } else { bytes };
+    let (mut consumed, mut stops) = (0, false);
+    let commands_before = thread.connections.commands;
+    while !stops {
+        let limits = thread.request_limits(id);
+        match parser.parse(&buffer[consumed..], &limits) {
+            Ok(None) => break,
+            Ok(Some(request)) => {
+                consumed += request.consumed;
+                if !request.arguments.is_empty() {
+                    thread.command(id, &request.arguments);
+                }
+                stops = handle.scheduler.is_over() || !thread.data.clients.has_room(id);
+                // Requests after a `QUIT` are not executed.
+                if thread.data.clients.get(id).is_none_or(Client::is_ending) {
+                    consumed = buffer.len();
+                    break;
+                }
+            }
+            Err(error) => {
+                thread.data.clients.refuse_protocol(id, &error.reply());
+                consumed = buffer.len();
+                break;
+            }
+        }
+    }
+    if consumed > 0 || !had_rest {
+        *rest = buffer[consumed..].into();
+    }
+    // Reserve memory for the whole request, so that its bytes are not copied to larger buffers
+    // again and again. The kernel provides this memory only when bytes are written to it.
+    if rest.len() >= READ_BYTES && rest.capacity() - rest.len() < READ_BYTES {
+        let expected = parser.bytes_expected(&thread.request_limits(id));
+        rest.reserve(expected.saturating_sub(rest.len()) + READ_BYTES);
+    }
+    thread.data.clients.received(id, rest.len());
+    if thread.connections.commands > commands_before {
+        connection.last_request_at.set(Instant::now());
+        if thread.stopping_since_us.is_some() {
+            close_if_all_is_read(&mut thread.data.clients, id, connection);
+        }
+    }
+    handle.mailboxes.wake_data.notify_one();
+    stops && !rest.is_empty()
+}
+
+impl DataThread {
+    fn request_limits(&self, id: ClientId) -> RequestLimits {
+        let client = self.data.clients.get(id);
+        let authenticated = client.is_some_and(|client| !client.connection.is_stranger());
+        if authenticated {
+            RequestLimits::authenticated(self.behaviour.command_bytes_max as usize)
+        } else {
+            RequestLimits::unauthenticated()
+        }
+    }
+
+    /// Passes a request to the data half, or answers it here if it does not need the store.
+    fn command(&mut self, id: ClientId, argv: &[&[u8]]) {
+        self.connections.commands += 1;
+        let now = clock::now();
+        let Some(spec) = self.data.command(now, id, argv) else { return };
+        let Some(client) = self.data.clients.get(id) else { return };
+        let mut connection = client.connection.clone();
+        let view = NodeView::new(self, id, now);
+        let mut context =
+            CommandContext { connection: &mut connection, server: &view, close: false };
+        let reply: Reply = command::answer(spec, &mut context, argv);
+        let close = context.close;
+        if let Some(client) = self.data.clients.get_mut(id) {
+            let is_stranger = connection.is_stranger();
+            let was_stranger = std::mem::replace(&mut client.connection, connection).is_stranger();
+            if is_stranger != was_stranger {
+                self.connections.set_stranger(id, is_stranger);
+            }
+        }
+        self.data.answered(now, id, spec, reply);
+        if close {
+            self.data.clients.close_after_replies(id);
+        }
+    }
+}

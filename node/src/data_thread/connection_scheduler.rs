@@ -1,0 +1,198 @@
+//! Divides time between client connections and the event loop. The tasks of the connections work
+//! one after another, together for one millisecond (an interval). Then the event loop runs, so that
+//! it sends the open batch and answers the requests that wait.
+//!
+//! All clients that have not logged in share one place in the queue. So a user waits for at most
+//! one of them, even if thousands of them are busy. Together they get at most a quarter of the
+//! time.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+
+use crate::clock;
+
+/// Client connections may work for this many microseconds (an interval). Then the event loop runs.
+/// A single long command may take longer.
+const INTERVAL_US: u64 = 1_000;
+/// Strangers (clients that have not logged in) together get 1 / `STRANGER_SHARE` of the time.
+const STRANGER_SHARE: u64 = 4;
+
+pub struct ConnectionScheduler {
+    /// Holds a single permit, which a task must have while it works. After each [`INTERVAL_US`] of
+    /// work, no task gets the permit until the event loop has run.
+    permits: Semaphore,
+    /// Holds a single permit. A client that has not logged in must have it before it may wait for
+    /// `permits`.
+    strangers: Semaphore,
+    /// The time at which strangers have used no more than their share again.
+    strangers_due_us: Cell<u64>,
+    /// True while no task gets the permit, because the event loop must run first.
+    is_closed: Cell<bool>,
+    began_us: Cell<Option<u64>>,
+    wake: Notify,
+}
+
+/// The permission of a task to work. The task must not wait while it holds this permit.
+pub struct WorkPermit<'a> {
+    scheduler: &'a ConnectionScheduler,
+    /// For a stranger: its place in the queue, and when it began to work.
+    stranger: Option<(SemaphorePermit<'a>, u64)>,
+}
+
+impl Default for ConnectionScheduler {
+    fn default() -> ConnectionScheduler {
+        ConnectionScheduler {
+            permits: Semaphore::new(1),
+            strangers: Semaphore::new(1),
+            strangers_due_us: Cell::new(0),
+            is_closed: Cell::new(false),
+            began_us: Cell::new(None),
+            wake: Notify::new(),
+        }
+    }
+}
+
+impl ConnectionScheduler {
+    /// Waits in a queue until this task may work.
+    pub async fn enter(&self) -> WorkPermit<'_> {
+        self.enter_as(false).await
+    }
+
+    /// Like `enter`. `is_stranger` says whether the task serves a client that has not logged in.
+    pub async fn enter_as(&self, is_stranger: bool) -> WorkPermit<'_> {
+        let stranger = match is_stranger {
+            true => Some(self.strangers.acquire().await.expect("the semaphore is never closed")),
+            false => None,
+        };
+        let ahead_us = || self.strangers_due_us.get().saturating_sub(clock::now().mono_us);
+        if is_stranger && ahead_us() > INTERVAL_US {
+            tokio::time::sleep(Duration::from_micros(ahead_us())).await;
+        }
+        self.permits.acquire().await.expect("the semaphore is never closed").forget();
+        self.began_us.set(self.began_us.get().or_else(|| Some(clock::now().mono_us)));
+        let stranger = stranger.map(|place| (place, clock::now().mono_us));
+        WorkPermit { scheduler: self, stranger }
+    }
+
+    /// Returns true if connections have worked for `INTERVAL_US` since the event loop last ran. The
+    /// task should then stop after its current request.
+    pub fn is_over(&self) -> bool {
+        self.began_us.get().is_some_and(|began_us| clock::now().mono_us >= began_us + INTERVAL_US)
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.is_closed.get()
+    }
+
+    pub async fn closed(&self) {
+        self.wake.notified().await;
+    }
+
+    /// Lets the tasks of connections work again, after an iteration of the event loop.
+    pub fn reopen(&self) {
+        self.began_us.set(None);
+        if self.is_closed.replace(false) {
+            self.permits.add_permits(1);
+        }
+    }
+}
+
+impl Drop for WorkPermit<'_> {
+    fn drop(&mut self) {
+        if let Some((_, began_us)) = self.stranger {
+            // A longer time means that the process was paused, which is not the stranger's fault.
+            let worked_us = (clock::now().mono_us - began_us).min(2 * INTERVAL_US);
+            let due_us = &self.scheduler.strangers_due_us;
+            due_us.set(due_us.get().max(began_us) + STRANGER_SHARE * worked_us);
+        }
+        if self.scheduler.is_over() {
+            self.scheduler.is_closed.set(true);
+            self.scheduler.wake.notify_one();
+        } else {
+            self.scheduler.permits.add_permits(1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+
+    use super::*;
+
+    /// A user waits behind many strangers. Only one of them may work before the user.
+    #[test]
+    fn user_waits_for_at_most_one_stranger() {
+        const STRANGERS: usize = 150;
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
+        let local = tokio::task::LocalSet::new();
+        local.block_on(&runtime, async {
+            let scheduler = Rc::new(ConnectionScheduler::default());
+            let done = Rc::new(Cell::new(0));
+            let pass = scheduler.enter().await;
+            for _ in 0..STRANGERS {
+                let (scheduler, done) = (Rc::clone(&scheduler), Rc::clone(&done));
+                tokio::task::spawn_local(async move {
+                    let _pass = scheduler.enter_as(true).await;
+                    done.set(done.get() + 1);
+                });
+            }
+            tokio::task::yield_now().await;
+            let user = tokio::task::spawn_local({
+                let (scheduler, done) = (Rc::clone(&scheduler), Rc::clone(&done));
+                async move {
+                    let _pass = scheduler.enter().await;
+                    done.get()
+                }
+            });
+            tokio::task::yield_now().await;
+            drop(pass);
+            assert_eq!(user.await.expect("it does not panic"), 1);
+        });
+    }
+
+    /// A stranger always has work. It must pause, although no other client waits. A slow machine
+    /// only makes the test take longer.
+    #[tokio::test]
+    async fn strangers_get_only_a_share_of_the_time() {
+        let (scheduler, began_us) = (ConnectionScheduler::default(), clock::now().mono_us);
+        for _ in 0..11 {
+            let pass = scheduler.enter_as(true).await;
+            std::thread::sleep(Duration::from_micros(INTERVAL_US));
+            drop(pass);
+            scheduler.reopen();
+        }
+        assert!(clock::now().mono_us - began_us >= 10 * STRANGER_SHARE * INTERVAL_US);
+    }
+
+    /// Five connections have work for a whole interval each. The scheduler must let one of them
+    /// work in each interval, in order, and must let the event loop run after each interval.
+    #[test]
+    fn busy_connections_take_turns_with_the_event_loop_in_between() {
+        const TASKS: usize = 5;
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
+        let local = tokio::task::LocalSet::new();
+        local.block_on(&runtime, async {
+            let scheduler = Rc::new(ConnectionScheduler::default());
+            let done = Rc::new(Cell::new(0));
+            for place in 0..TASKS {
+                let (scheduler, done) = (Rc::clone(&scheduler), Rc::clone(&done));
+                tokio::task::spawn_local(async move {
+                    let _pass = scheduler.enter().await;
+                    assert_eq!(done.replace(place + 1), place, "in the order in which they came");
+                    std::thread::sleep(Duration::from_micros(INTERVAL_US));
+                });
+            }
+            for interval in 1..=TASKS {
+                scheduler.closed().await;
+                tokio::task::yield_now().await;
+                assert_eq!(done.get(), interval, "one task in each interval");
+                scheduler.reopen();
+            }
+        });
+    }
+}

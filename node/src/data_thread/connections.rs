@@ -1,0 +1,135 @@
+//! The connections of clients to this node.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::net::TcpStream;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+use super::client_limit::Refusals;
+use crate::data::clients::ClientId;
+use crate::sockets::{first_to_close, limit_stranger, limit_unsent};
+use crate::trace::LogLimiter;
+
+/// Maximum number of clients that have not logged in. If one more connects, it gets the place of an
+/// older one.
+const STRANGERS_MAX: usize = 1_000;
+/// A client that has not logged in is disconnected after this time without a complete request. A
+/// client of Redis Sentinel, which never logs in, stays connected as long as it asks often enough.
+const STRANGER_IDLE_MAX: Duration = Duration::from_secs(60);
+/// Maximum number of unsent bytes of replies that the kernel buffers for one client. The kernel's
+/// default is up to 4 MiB, which control groups (version 2) count as memory of the node.
+const UNSENT_BYTES_MAX: u32 = 256 << 10;
+
+pub(super) struct ClientSocket {
+    pub(super) stream: TcpStream,
+    address: IpAddr,
+    /// Wakes the task of the connection, so that it writes, reads again, or closes the connection.
+    pub(super) wake: Notify,
+    /// True if the task of the connection has to write replies that the socket did not take.
+    pub(super) backlog: Cell<bool>,
+    /// Whether the task has stopped reading, because the client has reached a limit.
+    pub(super) paused: Cell<bool>,
+    /// When the last complete request arrived. Before the first one, when the client connected.
+    pub(super) last_request_at: Cell<Instant>,
+    /// Ends the task of the connection at once, because another client gets its place.
+    pub(super) displaced: Notify,
+}
+
+pub(super) struct Connections {
+    pub(super) sockets: HashMap<ClientId, Rc<ClientSocket>>,
+    /// The clients that have not logged in. Ids increase, so the oldest client comes first.
+    strangers: BTreeMap<ClientId, Rc<ClientSocket>>,
+    /// Always [`STRANGER_IDLE_MAX`], except in tests.
+    pub(super) stranger_idle_max: Duration,
+    quiet: LogLimiter,
+    pub(super) refusals: Refusals,
+    /// Set to true when the node must stop accepting clients.
+    pub(super) stop_accepting: watch::Sender<bool>,
+    /// Number of client connections since the start of the process.
+    pub(super) received: u64,
+    pub(super) commands: u64,
+}
+
+impl Default for Connections {
+    fn default() -> Connections {
+        Connections {
+            sockets: HashMap::new(),
+            strangers: BTreeMap::new(),
+            stranger_idle_max: STRANGER_IDLE_MAX,
+            quiet: LogLimiter::default(),
+            refusals: Refusals::default(),
+            stop_accepting: watch::Sender::new(false),
+            received: 0,
+            commands: 0,
+        }
+    }
+}
+
+impl Connections {
+    pub(super) fn open(
+        &mut self,
+        id: ClientId,
+        stream: TcpStream,
+        address: IpAddr,
+        is_stranger: bool,
+    ) -> Rc<ClientSocket> {
+        let socket = Rc::new(ClientSocket {
+            stream,
+            address: address.to_canonical(),
+            wake: Notify::new(),
+            backlog: Cell::new(false),
+            paused: Cell::new(false),
+            last_request_at: Cell::new(Instant::now()),
+            displaced: Notify::new(),
+        });
+        self.sockets.insert(id, Rc::clone(&socket));
+        self.set_stranger(id, is_stranger);
+        socket
+    }
+
+    pub(super) fn close(&mut self, id: ClientId) {
+        self.sockets.remove(&id);
+        self.strangers.remove(&id);
+    }
+
+    /// Call this when a client has logged in, and when it has logged out with `RESET`.
+    pub(super) fn set_stranger(&mut self, id: ClientId, is_stranger: bool) {
+        let Some(socket) = self.sockets.get(&id) else { return };
+        if is_stranger {
+            self.strangers.insert(id, Rc::clone(socket));
+            limit_stranger(&socket.stream);
+        } else {
+            self.strangers.remove(&id);
+            limit_unsent(&socket.stream, UNSENT_BYTES_MAX, None);
+        }
+    }
+
+    /// Makes a place for one more client, if `limit` is reached or if there are too many
+    /// strangers. Closes the connection of a stranger, because users who have logged in never lose
+    /// their place. Returns false if no connection had to be closed, or if there is no stranger.
+    pub(super) fn make_place(&mut self, limit: Option<&str>) -> bool {
+        if limit.is_none() && self.strangers.len() < STRANGERS_MAX {
+            return false;
+        }
+        let (ids, from): (Vec<_>, Vec<_>) =
+            self.strangers.iter().map(|(id, socket)| (*id, socket.address)).unzip();
+        let Some(at) = first_to_close(&from) else { return false };
+        let socket = Rc::clone(&self.strangers[&ids[at]]);
+        self.close(ids[at]);
+        socket.displaced.notify_one();
+        self.quiet.trace(socket.address.to_string(), |more| {
+            tracing::warn!(
+                client = %socket.address,
+                "closed a connection that has not logged in, because a new client needs its place: \
+                 there are at most {STRANGERS_MAX} connections without login, and {} in all{more}",
+                limit.unwrap_or("more")
+            );
+        });
+        true
+    }
+}

@@ -1,0 +1,84 @@
+//! Writes replies to the clients' sockets, and disconnects clients that do not read their replies.
+
+use std::net::Shutdown;
+
+use monitoring::metrics as table;
+use paxos::Now;
+use socket2::SockRef;
+
+use super::DataThread;
+use crate::data::clients::{ClientId, Evicted, OUT_BYTES_MAX};
+
+impl DataThread {
+    /// Writes replies to a client with one system call. The task of the connection writes the rest.
+    pub fn flush_replies(&mut self, id: ClientId) {
+        let Some(connection) = self.connections.sockets.get(&id) else { return };
+        let Some(client) = self.data.clients.get_mut(id) else { return };
+        let mut has_written = false;
+        if client.has_unsent() && !connection.backlog.get() {
+            if client.is_closing() {
+                // Let the kernel send the last reply together with the end of the stream. The
+                // client then knows that it must send its next request on another connection.
+                let _ = SockRef::from(&connection.stream).set_tcp_cork(true);
+            }
+            match connection.stream.try_write(client.next_write()) {
+                Ok(count) => {
+                    client.has_sent(count);
+                    has_written = count > 0;
+                }
+                Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
+                Err(_) => client.close_now(),
+            }
+        }
+        // Disconnect a client that sends requests but does not read the replies (PITFALLS 42).
+        if client.reply_bytes() > OUT_BYTES_MAX {
+            client.close_now();
+        }
+        connection.backlog.set(client.has_unsent());
+        let closing = client.is_closing();
+        if has_written && client.has_ended() {
+            let _ = SockRef::from(&connection.stream).shutdown(Shutdown::Write);
+        }
+        if has_written {
+            self.data.clients.progressed(id);
+        } else {
+            self.data.clients.recount(id);
+        }
+        let has_room_again = connection.paused.get() && self.data.clients.has_room(id);
+        if connection.backlog.get() || closing || has_room_again {
+            connection.wake.notify_one();
+        }
+    }
+
+    /// If all clients together use too much memory, disconnects one of them. When memory is free
+    /// again, wakes the connections that had stopped reading. Call this in each iteration.
+    pub(super) fn keep_within_budget(&mut self, now: Now) {
+        if let Some(evicted) = self.data.clients.evict(now.mono_us) {
+            let bytes_max = self.data.clients.bytes_max();
+            let of_bytes = evicted.of_bytes;
+            let why = format!("all clients together use {of_bytes} of {bytes_max} allowed bytes");
+            self.trace_evicted(evicted, &why);
+        }
+        if self.data.clients.take_relieved() {
+            let paused = self.connections.sockets.values().filter(|socket| socket.paused.get());
+            paused.for_each(|socket| socket.wake.notify_one());
+        }
+    }
+
+    pub(super) fn close_unread(&mut self, now: Now) {
+        if let Some(evicted) = self.data.clients.close_unread(now.mono_us) {
+            self.trace_evicted(evicted, "the client has read no reply for a minute");
+        }
+    }
+
+    fn trace_evicted(&self, evicted: Evicted, why_now: &str) {
+        let Evicted { address, name, bytes, because, .. } = evicted;
+        tracing::warn!(
+            client = %address,
+            name,
+            bytes,
+            "closed the connection of a client to free memory: {because}, and {why_now}"
+        );
+        self.metrics.exposition.counter(&table::CLIENT_EVICTIONS).inc();
+    }
+}

@@ -1,0 +1,54 @@
+//! The last step of a planned stop. The node accepts no more clients. It answers all requests that
+//! have arrived, and closes each connection immediately after its last reply.
+//!
+//! The node reads all requests before it closes a connection, because closing a socket with unread
+//! data resets the connection. The client could then lose replies, and would not know whether its
+//! request was executed.
+
+use paxos::Now;
+
+use super::DataThread;
+use super::connections::ClientSocket;
+use crate::data::clients::{Client, ClientId, Clients};
+use crate::exchange::Service;
+use crate::mailboxes::REFUSES_AFTER_US;
+
+/// A stopping node waits this long for the next request of a client that waits for no reply. A busy
+/// client sends it much sooner. Its connection then ends after a reply, not during a request.
+const NEXT_REQUEST_US: u64 = 100_000;
+
+impl DataThread {
+    pub(super) fn begin_stop(&mut self, now: Now) {
+        self.stopping_since_us = Some(now.mono_us);
+        self.connections.stop_accepting.send_replace(true);
+    }
+
+    /// Continues to disconnect the clients, if the node stops. Returns true when this is done.
+    pub(super) fn continue_stop(&mut self, now: Now) -> bool {
+        let Some(since_us) = self.stopping_since_us else { return false };
+        let closing_us = now.mono_us.saturating_sub(since_us);
+        let has_no_leader = matches!(self.news.standing.service, Service::NoLeader | Service::Removed);
+        if has_no_leader || closing_us >= REFUSES_AFTER_US {
+            // The clients then know that these requests were not executed.
+            self.data.refuse_unsent(now);
+        }
+        let clients = &mut self.data.clients;
+        for (id, socket) in &self.connections.sockets {
+            if closing_us >= NEXT_REQUEST_US || clients.get(*id).is_some_and(Client::has_pending) {
+                close_if_all_is_read(clients, *id, socket);
+            }
+        }
+        let is_listening = self.connections.stop_accepting.receiver_count() > 0;
+        self.connections.sockets.is_empty() && !is_listening
+    }
+}
+
+/// Closes a connection after its last reply, unless the node still has to read bytes of a request.
+pub(super) fn close_if_all_is_read(clients: &mut Clients, id: ClientId, socket: &ClientSocket) {
+    let is_between_requests =
+        |client: &Client| !client.is_ending() && !client.has_partial_request();
+    let has_unread = || rustix::io::ioctl_fionread(&socket.stream).is_ok_and(|len| len > 0);
+    if clients.get(id).is_some_and(is_between_requests) && !has_unread() {
+        clients.close_after_replies(id);
+    }
+}

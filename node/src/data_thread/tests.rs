@@ -1,0 +1,67 @@
+//! Tests of the data thread with real sockets, in a cluster of one node.
+
+use std::io::{Read, Write};
+use std::time::Duration;
+
+use faulty_disk::FaultyDisk;
+
+use super::*;
+use crate::server::shutdown::ExitReason;
+use crate::server::tests::{Alone, ask, live};
+
+mod strangers;
+
+/// Waits until `holds` returns true. Checks this between iterations.
+async fn until(handle: &Handle, holds: impl Fn(&DataThread) -> bool) {
+    while !holds(&handle.thread.borrow()) {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+/// The node is told to stop while its sockets still hold unread requests. It must answer them, and
+/// then close the connections without a reset, because a reset would drop the replies.
+#[test]
+fn stopping_node_answers_requests_that_have_arrived() {
+    live(&FaultyDisk::new(1), async |alone, ended| {
+        let address = alone.listen().await;
+        let connect = || std::net::TcpStream::connect(address).expect("it listens");
+        let (mut known, mut unread) = (connect(), String::new());
+        known.write_all(b"SET k 1\r\n").expect("it is open");
+        until(&alone.handle, |thread| thread.connections.commands == 1).await;
+        // Connect, send the request and tell the node to stop, without an await in between. So the
+        // node cannot read the request before it is told to stop.
+        let mut at_the_door = connect();
+        at_the_door.write_all(b"PING\r\n").expect("it is open");
+        known.write_all(b"INCR k\r\nGET k\r\n").expect("it is open");
+        alone.stop.notify_one();
+        assert_eq!(ended.await.expect("it does not panic"), ExitReason::Asked);
+        known.read_to_string(&mut unread).expect("it is not reset");
+        assert_eq!(unread, "+OK\r\n:2\r\n$1\r\n2\r\n");
+        unread.clear();
+        at_the_door.read_to_string(&mut unread).expect("it is not reset");
+        assert_eq!(unread, "+PONG\r\n");
+        assert!(alone.handle.thread.borrow().latest_status.is_stopping());
+    });
+}
+
+/// A client sends its next request a moment after the stop has begun. It must see the end of the
+/// connection as soon as it has the reply.
+#[test]
+fn stopping_node_closes_a_connection_together_with_its_last_reply() {
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let mut client = std::net::TcpStream::connect(alone.listen().await).expect("it listens");
+        until(&alone.handle, |thread| thread.connections.received == 1).await;
+        alone.handle.thread.borrow_mut().begin_stop(clock::now());
+        client.write_all(b"PING\r\n").expect("it is open");
+        client.set_nonblocking(true).expect("it is open");
+        let mut reply = [0; 64];
+        let count = loop {
+            match client.read(&mut reply) {
+                Ok(count) => break count,
+                Err(_) => tokio::task::yield_now().await,
+            }
+        };
+        assert_eq!(&reply[..count], b"+PONG\r\n");
+        assert_eq!(client.read(&mut reply).expect("the end has arrived"), 0);
+    });
+}

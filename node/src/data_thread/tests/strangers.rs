@@ -1,0 +1,213 @@
+//! Clients that have not logged in (strangers) attack the node. They must get only little of its
+//! memory, time and connections.
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+
+use config::UserRole;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpSocket, TcpStream};
+
+use super::*;
+
+const PASSWORD: &str = "5f0c8a7e2b914d36a1c07f5be8d2943610fb6c7d58e94a23b7160c9df2a8e354";
+
+/// Adds a user to the node, and returns the address of a new port.
+async fn listen_with_user(alone: &Alone) -> SocketAddr {
+    let digest = ring::digest::digest(&ring::digest::SHA256, PASSWORD.as_bytes());
+    let password_sha256 = vec![digest.as_ref().try_into().expect("32 bytes")];
+    let user = User { name: "app".to_owned(), role: UserRole::Rw, password_sha256 };
+    alone.handle.thread.borrow_mut().users = vec![user];
+    alone.listen().await
+}
+
+/// Connects with small buffers, so that few bytes wait in the kernel.
+async fn connect(address: SocketAddr) -> TcpStream {
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket.set_send_buffer_size(16 << 10).expect("a small buffer");
+    socket.set_recv_buffer_size(16 << 10).expect("a small buffer");
+    socket.connect(address).await.expect("it listens")
+}
+
+async fn log_in(address: SocketAddr) -> TcpStream {
+    let mut stream = connect(address).await;
+    assert_eq!(ask(&mut stream, &format!("AUTH app {PASSWORD}\r\n")).await, "+OK\r\n");
+    stream
+}
+
+async fn is_closed(stream: &mut TcpStream) -> bool {
+    stream.read(&mut [0; 64]).await.is_ok_and(|count| count == 0)
+}
+
+/// 150 clients send commands without a pause, and never read the replies. The node must stop
+/// reading from each of them after a few replies, and must still serve a user.
+#[test]
+fn strangers_that_never_read_get_few_replies() {
+    const STRANGERS: usize = 150;
+    const BYTES_MAX: usize = STRANGERS * (8 << 10);
+    let requests = "COMMAND INFO\r\nHELLO\r\nHELLO\r\nHELLO\r\n".repeat(200);
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let address = listen_with_user(alone).await;
+        let mut strangers = Vec::new();
+        for _ in 0..STRANGERS {
+            strangers.push(connect(address).await);
+        }
+        let are_paused = || {
+            let thread = alone.handle.thread.borrow();
+            let clients = thread.data.clients.iter();
+            let bytes: usize = clients.map(|(_, client)| client.reply_bytes()).sum();
+            assert_eq!(thread.data.clients.bytes(), 0, "they take memory from users");
+            assert!(bytes < BYTES_MAX, "{STRANGERS} strangers hold {bytes} bytes");
+            let sockets = &thread.connections.sockets;
+            sockets.len() == STRANGERS && sockets.values().all(|socket| socket.paused.get())
+        };
+        while !are_paused() {
+            for stranger in &strangers {
+                match stranger.try_write(requests.as_bytes()) {
+                    Err(error) => assert_eq!(error.kind(), ErrorKind::WouldBlock),
+                    Ok(count) => assert!(count > 0),
+                }
+            }
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        assert_eq!(ask(&mut log_in(address).await, "PING\r\n").await, "+PONG\r\n");
+    });
+}
+
+/// A client continues to send after a protocol error. The node must soon close the connection.
+#[test]
+fn endless_bytes_after_a_protocol_error_are_not_read() {
+    /// Includes the bytes that wait in the buffers of both sockets.
+    const BYTES_MAX: usize = 2 << 20;
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let mut stream = connect(listen_with_user(alone).await).await;
+        let answer = ask(&mut stream, "*x\r\n").await;
+        assert!(answer.starts_with("-ERR Protocol error"), "{answer}");
+        let mut sent_bytes = 0;
+        while let Ok(count) = stream.write(&[b'x'; 8 << 10]).await {
+            sent_bytes += count;
+            assert!(sent_bytes < BYTES_MAX, "the node still reads after {sent_bytes} bytes");
+        }
+    });
+}
+
+/// A user sends a value that is too long, and reads only after the whole command is sent. The error
+/// must still arrive, because it names the limit.
+#[test]
+fn user_can_read_the_error_after_a_too_long_command() {
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let address = listen_with_user(alone).await;
+        let mut user = TcpStream::connect(address).await.expect("it listens");
+        assert_eq!(ask(&mut user, &format!("AUTH app {PASSWORD}\r\n")).await, "+OK\r\n");
+        let value = vec![b'v'; 10 << 20];
+        let header = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n", value.len());
+        user.write_all(header.as_bytes()).await.expect("it is open");
+        user.write_all(&value).await.expect("the node reads the rest");
+        let error = ask(&mut user, "\r\n").await;
+        assert!(error.contains("command_bytes_max"), "{error}");
+    });
+}
+
+/// All places are taken. A new client must get the place of the oldest stranger, but never the
+/// place of a user.
+#[test]
+fn strangers_never_take_the_places_of_users() {
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let address = listen_with_user(alone).await;
+        alone.handle.thread.borrow_mut().behaviour.connections_max = 3;
+        let mut users = vec![log_in(address).await];
+        let mut strangers = [connect(address).await, connect(address).await];
+        for stranger in &mut strangers {
+            users.push(log_in(address).await);
+            assert!(is_closed(stranger).await, "it made room for a user");
+        }
+        let refused = ask(&mut connect(address).await, "").await;
+        assert!(refused.starts_with("-ERR max number of clients reached: 3"), "{refused}");
+        for user in &mut users {
+            assert_eq!(ask(user, "PING\r\n").await, "+PONG\r\n");
+        }
+        // A user who logs out becomes a stranger.
+        assert_eq!(ask(&mut users[1], "RESET\r\n").await, "+RESET\r\n");
+        log_in(address).await;
+        assert!(is_closed(&mut users[1]).await);
+    });
+}
+
+/// One stranger is silent, and one sends an endless request byte by byte. Both must be
+/// disconnected. A stranger that sends complete requests stays connected, and so does a silent
+/// user.
+#[test]
+fn stranger_without_a_complete_request_is_disconnected() {
+    const IDLE_MAX: Duration = Duration::from_secs(2);
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let address = listen_with_user(alone).await;
+        alone.handle.thread.borrow_mut().connections.stranger_idle_max = IDLE_MAX;
+        let (mut user, mut asking) = (log_in(address).await, connect(address).await);
+        let began = tokio::time::Instant::now();
+        let mut silent = connect(address).await;
+        let (mut trickling, mut blank) = (connect(address).await, connect(address).await);
+        let count = || alone.handle.thread.borrow().connections.sockets.len();
+        until(&alone.handle, |thread| thread.connections.received == 5).await;
+        while count() > 2 {
+            assert!(count() == 5 || began.elapsed() >= IDLE_MAX, "closed too early");
+            assert!(began.elapsed() < 10 * IDLE_MAX, "{} connections are still open", count());
+            // These writes fail when the node has closed the connections.
+            let _ = trickling.write_all(b"x").await;
+            let _ = blank.write_all(b"\r\n").await;
+            assert_eq!(ask(&mut asking, "PING\r\n").await, "+PONG\r\n");
+            tokio::time::sleep(IDLE_MAX / 20).await;
+        }
+        assert!(is_closed(&mut silent).await);
+        for client in [&mut asking, &mut user] {
+            assert_eq!(ask(client, "PING\r\n").await, "+PONG\r\n");
+        }
+    });
+}
+
+/// Many new connections wait at once. The node must accept them only while the scheduler lets
+/// connections work, so that the event loop runs in between.
+#[test]
+fn new_connections_wait_while_the_event_loop_has_its_turn() {
+    const CONNECTIONS: u64 = 100;
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let address = listen_with_user(alone).await;
+        let pass = alone.handle.scheduler.enter().await;
+        let connect = |_| std::net::TcpStream::connect(address).expect("it listens");
+        let _flood: Vec<_> = (0..CONNECTIONS).map(connect).collect();
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        assert_eq!(alone.handle.thread.borrow().connections.received, 0);
+        drop(pass);
+        until(&alone.handle, |thread| thread.connections.received == CONNECTIONS).await;
+    });
+}
+
+/// Clients of Redis Sentinel send no password. They must get the address of the master, but no
+/// information about other clients.
+#[test]
+fn strangers_learn_nothing_about_other_clients() {
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let address = listen_with_user(alone).await;
+        let mut stranger = connect(address).await;
+        for (request, expected) in [
+            ("HELLO 3", "%7\r\n"),
+            ("CLIENT SETNAME s", "+OK"),
+            ("CLIENT SETINFO LIB-NAME s", "+OK"),
+            ("PING", "+PONG"),
+            ("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster", "*2\r\n"),
+            ("SENTINEL MASTERS", "*"),
+            ("SENTINEL SENTINELS mymaster", "*"),
+            ("GET k", "-NOAUTH"),
+            ("INFO", "-NOAUTH"),
+            ("ROLE", "-NOAUTH"),
+            ("CLUSTER NODES", "-NOAUTH"),
+            ("CLIENT LIST", "-NOAUTH"),
+            ("CLIENT LIST ID 1", "-NOAUTH"),
+            ("COMMAND INFO", "-NOAUTH"),
+        ] {
+            let answer = ask(&mut stranger, &format!("{request}\r\n")).await;
+            assert!(answer.starts_with(expected), "{request}: {answer}");
+        }
+        let mut user = log_in(address).await;
+        assert!(ask(&mut user, "CLIENT LIST\r\n").await.contains("user=app"));
+    });
+}

@@ -1,0 +1,29 @@
+//! Replaces the users while the node runs.
+
+use super::DataThread;
+use crate::command::{AuthenticatedUser, User};
+use crate::data::clients::ClientId;
+
+impl DataThread {
+    /// Closes the connections of users that no longer exist or have another role, and returns their
+    /// number. After a change of the password, connections stay open, as in Redis.
+    pub(super) fn replace_users(&mut self, users: Vec<User>) -> usize {
+        self.users = users;
+        // Without users, every client may run every command, so no connection is closed.
+        let is_gone = |identity: &AuthenticatedUser| {
+            let is_same = |user: &User| user.name == identity.name && user.role == identity.role;
+            !self.users.is_empty() && !self.users.iter().any(is_same)
+        };
+        let clients = self.data.clients.iter();
+        let gone =
+            clients.filter(|(_, client)| client.connection.identity.as_ref().is_some_and(is_gone));
+        let gone: Vec<ClientId> = gone.map(|(id, _)| id).collect();
+        for id in &gone {
+            if let Some(client) = self.data.clients.get_mut(*id) {
+                client.connection.identity = None;
+            }
+            self.data.clients.close_after_replies(*id);
+        }
+        gone.len()
+    }
+}

@@ -1,0 +1,123 @@
+//! What a client's command can read about the node and the cluster, for example for `INFO`. The
+//! facts about the cluster come from the status that the consensus thread has published last.
+
+use std::cell::OnceCell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use monitoring::metrics as table;
+use monitoring::status::{MemberRole, NodeStatus};
+use paxos::Now;
+
+use super::DataThread;
+use crate::command::{ConnectionState, MemberView, ServerFigures, ServerView, User, split_address};
+use crate::data::clients::ClientId;
+
+pub(super) struct NodeView<'a> {
+    thread: &'a DataThread,
+    client_id: ClientId,
+    now: Now,
+    status: OnceCell<Arc<NodeStatus>>,
+}
+
+impl NodeView<'_> {
+    pub(super) fn new(thread: &DataThread, client_id: ClientId, now: Now) -> NodeView<'_> {
+        NodeView { thread, client_id, now, status: OnceCell::new() }
+    }
+
+    fn status(&self) -> &NodeStatus {
+        let published = || self.thread.latest_status.published();
+        self.status.get_or_init(|| published().expect("the data thread starts after the first status"))
+    }
+}
+
+impl ServerView for NodeView<'_> {
+    fn cluster_uuid(&self) -> String {
+        self.status().cluster_uuid.clone()
+    }
+
+    fn node_id(&self) -> u32 {
+        self.status().id
+    }
+
+    fn cluster_name(&self) -> &str {
+        &self.status().cluster
+    }
+
+    fn members(&self) -> Vec<MemberView> {
+        let NodeStatus { id: own, configuration, peers, .. } = self.status();
+        let members = configuration.members.iter().map(|member| {
+            let (id, (host, port)) = (member.id, split_address(&member.client));
+            let reachable = id == *own || peers.iter().any(|peer| peer.id == id && peer.connected);
+            let peer_port = split_address(&member.peer).1;
+            MemberView { id, host: host.to_owned(), port, peer_port, reachable }
+        });
+        members.collect()
+    }
+
+    fn leader(&self) -> Option<u32> {
+        self.thread.data.standing.leader.map(|id| id.0)
+    }
+
+    fn has_leader(&self) -> bool {
+        self.status().leader.is_some()
+    }
+
+    fn round(&self) -> u64 {
+        self.status().ballot.round
+    }
+
+    fn chosen_slots(&self) -> u64 {
+        self.thread.data.first_unapplied().previous().0
+    }
+
+    fn users(&self) -> &[User] {
+        &self.thread.users
+    }
+
+    fn connections(&self) -> Vec<ConnectionState> {
+        let clients = self.thread.data.clients.iter();
+        let mut connections: Vec<_> =
+            clients.map(|(_, client)| client.connection.clone()).collect();
+        connections.sort_by_key(|connection| connection.id);
+        connections
+    }
+
+    fn figures(&self) -> ServerFigures {
+        let DataThread { data, behaviour, connections, metrics, latest_status, .. } = self.thread;
+        let store = data.store.figures();
+        ServerFigures {
+            connection_count: data.clients.iter().count(),
+            connections_max: behaviour.connections_max as usize,
+            command_bytes_max: behaviour.command_bytes_max as usize,
+            key_count: store.keys,
+            expiring_count: store.expiring,
+            memory_bytes: store.memory_bytes,
+            memory_bytes_max: behaviour.store_bytes_max,
+            clients_bytes: data.clients.bytes(),
+            clients_bytes_max: behaviour.clients_bytes_max,
+            clients_evicted: metrics.exposition.counter(&table::CLIENT_EVICTIONS).get(),
+            commands_processed: connections.commands,
+            connections_received: connections.received,
+            uptime: latest_status.started.elapsed(),
+        }
+    }
+
+    fn wall_clock(&self) -> Duration {
+        Duration::from_millis(self.now.wall_ms)
+    }
+
+    fn followers_with_last_write(&self) -> usize {
+        let Some(client) = self.thread.data.clients.get(self.client_id) else { return 0 };
+        let NodeStatus { configuration, peers, .. } = self.status();
+        // The client gets the reply to its last write only when a quorum has this write on disk. So
+        // at least `certain` other nodes have it.
+        let voters = configuration.members.iter().filter(|member| member.role == MemberRole::Voter);
+        let certain = voters.count() / 2;
+        // An unanswered request may be a later write, whose slot is not known yet.
+        if client.has_pending() {
+            return certain;
+        }
+        peers.iter().filter(|peer| peer.acked_slot >= client.last_write_slot).count().max(certain)
+    }
+}

@@ -1,0 +1,144 @@
+//! The payload of a slot: a [`Head`] that the leader writes, and the batches of one or more nodes
+//! (`batch.rs`). An entry without batches is a *time mark*. The crate `paxos` treats the payload as
+//! plain bytes.
+//!
+//! Layout of the head, with little-endian numbers: version u8; the ballot as configuration u32,
+//! round u64 and node u32; then stamp_ms, behind_ms, seed, data_bytes_max and value_bytes_max, each
+//! u64.
+
+use bytes::{Buf, BufMut, Bytes};
+use paxos::{Ballot, NodeId, Value};
+
+use crate::batch::Batch;
+use crate::store::Limits;
+
+const VERSION: u8 = 4;
+pub const HEAD_LEN: usize = 1 + 16 + 5 * 8;
+
+/// Everything that must be equal on all nodes when they apply the commands of an entry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Head {
+    /// The ballot of the leader that has created the entry. It stays the same if a later leader
+    /// proposes the entry again.
+    pub ballot: Ballot,
+    /// The log time (`clock.rs`).
+    pub stamp_ms: u64,
+    /// Wall time minus log time.
+    pub behind_ms: u64,
+    /// For commands that need random numbers.
+    pub seed: u64,
+    pub limits: Limits,
+}
+
+#[derive(Clone, Debug)]
+pub struct Entry {
+    pub head: Head,
+    batches: Bytes,
+}
+
+#[derive(Debug, thiserror::Error, PartialEq, Eq)]
+pub enum EntryError {
+    #[error("the log entry has format version {0}, but this release reads only version {VERSION}")]
+    Version(u8),
+    #[error("the log entry ends in the middle of its head")]
+    Truncated,
+}
+
+impl Entry {
+    pub fn read(payload: &Bytes) -> Result<Entry, EntryError> {
+        let mut head = payload.get(..HEAD_LEN).ok_or(EntryError::Truncated)?;
+        match head.get_u8() {
+            VERSION => {}
+            version => return Err(EntryError::Version(version)),
+        }
+        let head = Head {
+            ballot: Ballot {
+                configuration: head.get_u32_le(),
+                round: head.get_u64_le(),
+                node: NodeId(head.get_u32_le()),
+            },
+            stamp_ms: head.get_u64_le(),
+            behind_ms: head.get_u64_le(),
+            seed: head.get_u64_le(),
+            limits: Limits {
+                data_bytes_max: head.get_u64_le(),
+                value_bytes_max: head.get_u64_le(),
+            },
+        };
+        Ok(Entry { head, batches: payload.slice(HEAD_LEN..) })
+    }
+
+    /// Returns the payload of an entry with these batches.
+    pub fn encode(head: Head, batches: &[Batch]) -> Bytes {
+        // The log keeps the payload for a long time, so reserve no more than its size.
+        let batches_bytes: usize = batches.iter().map(|batch| batch.bytes.len()).sum();
+        let mut out = Vec::with_capacity(HEAD_LEN + batches_bytes);
+        out.put_u8(VERSION);
+        out.put_u32_le(head.ballot.configuration);
+        out.put_u64_le(head.ballot.round);
+        out.put_u32_le(head.ballot.node.0);
+        out.put_u64_le(head.stamp_ms);
+        out.put_u64_le(head.behind_ms);
+        out.put_u64_le(head.seed);
+        out.put_u64_le(head.limits.data_bytes_max);
+        out.put_u64_le(head.limits.value_bytes_max);
+        batches.iter().for_each(|batch| out.put_slice(&batch.bytes));
+        out.into()
+    }
+
+    pub fn batches(&self) -> impl Iterator<Item = Batch> + use<> {
+        let mut rest = self.batches.clone();
+        std::iter::from_fn(move || Batch::take(&mut rest))
+    }
+}
+
+/// Whether applying this value could add data. Also true for an invalid payload.
+pub fn may_grow(value: &Value) -> bool {
+    let Value::Batch { payload, .. } = value else { return false };
+    let Ok(entry) = Entry::read(payload) else { return true };
+    entry.batches().any(|batch| batch.may_grow())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::batch::BatchBuilder;
+    use crate::store::{BatchName, ProcessId};
+
+    proptest! {
+        #[test]
+        fn entry_reads_back_as_it_was_written(
+            batches in vec(vec(vec(vec(any::<u8>(), 0..20), 1..5), 0..8), 0..4),
+            numbers: [u64; 8], configuration: u32, node: u32,
+        ) {
+            let [round, stamp_ms, behind_ms, seed, data_bytes_max, value_bytes_max, start, nonce] =
+                numbers;
+            let (node, process) = (NodeId(node), ProcessId { start, nonce });
+            let limits = Limits { data_bytes_max, value_bytes_max };
+            let ballot = Ballot { configuration, round, node };
+            let head = Head { ballot, stamp_ms, behind_ms, seed, limits };
+            let built = batches.iter().zip(0..).map(|(commands, number)| {
+                let mut builder = BatchBuilder::default();
+                commands.iter().for_each(|argv| builder.push(argv, false));
+                builder.finish(BatchName { node, process, number })
+            });
+            let entry = Entry::read(&Entry::encode(head, &Vec::from_iter(built))).expect("our own bytes");
+            prop_assert_eq!(entry.head, head);
+            prop_assert_eq!(entry.batches().count(), batches.len());
+            for ((batch, expected), number) in entry.batches().zip(&batches).zip(0..) {
+                prop_assert_eq!(batch.name, BatchName { node, process, number });
+                let commands = Vec::from_iter(batch.commands().map(|argv| argv.to_vec()));
+                prop_assert_eq!(&commands, expected);
+            }
+        }
+
+        #[test]
+        fn arbitrary_bytes_never_panic(rest in vec(0..4_u8, 0..300)) {
+            let payload = [&[VERSION], &rest[..]].concat().into();
+            may_grow(&Value::Batch { id: Default::default(), payload });
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! What the consensus thread and the data thread share. A thread holds a lock only to move a
+//! message, so neither thread ever waits for the work of the other.
+
+use std::sync::atomic::{AtomicBool, AtomicI32};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use tokio::sync::{Notify, mpsc};
+
+use crate::command::User;
+use crate::exchange::{ToConsensus, ToData};
+
+/// This long after [`Order::CloseConnections`], the node refuses the requests that still have to wait.
+pub const REFUSES_AFTER_US: u64 = 900_000;
+
+pub struct Mailboxes {
+    to_data: Mutex<ToData>,
+    to_consensus: Mutex<ToConsensus>,
+    orders: mpsc::UnboundedSender<Order>,
+    pub wake_data: Notify,
+    /// The threads that write to the disk use this too.
+    pub wake_consensus: Arc<Notify>,
+    /// The kernel's id of the data thread.
+    pub data_thread_id: AtomicI32,
+    /// Set when the data thread has finished [`Order::CloseConnections`].
+    pub has_closed_connections: AtomicBool,
+}
+
+/// An order for the data thread that has nothing to do with the log.
+pub enum Order {
+    /// Replaces the users. The function gets the number of connections that were closed.
+    ReplaceUsers(Vec<User>, Box<dyn FnOnce(usize) + Send>),
+    /// Answers the requests that have arrived, and closes all connections.
+    CloseConnections,
+    /// Does nothing for this time. Only for tests, which use the admin request `chaos`.
+    Sleep(Duration),
+    End,
+}
+
+impl Mailboxes {
+    pub fn new(wake_consensus: Arc<Notify>) -> (Arc<Mailboxes>, mpsc::UnboundedReceiver<Order>) {
+        let (orders, received) = mpsc::unbounded_channel();
+        let mailboxes = Mailboxes {
+            to_data: Mutex::default(),
+            to_consensus: Mutex::default(),
+            orders,
+            wake_data: Notify::new(),
+            wake_consensus,
+            data_thread_id: AtomicI32::new(0),
+            has_closed_connections: AtomicBool::new(false),
+        };
+        (Arc::new(mailboxes), received)
+    }
+
+    pub fn to_data(&self) -> MutexGuard<'_, ToData> {
+        self.to_data.lock().expect("no holder of this lock panics")
+    }
+
+    pub fn to_consensus(&self) -> MutexGuard<'_, ToConsensus> {
+        self.to_consensus.lock().expect("no holder of this lock panics")
+    }
+
+    pub fn order(&self, order: Order) {
+        // Sending fails only after `Order::End`.
+        let _ = self.orders.send(order);
+    }
+}
