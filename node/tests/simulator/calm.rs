@@ -29,7 +29,7 @@ impl Simulation {
         self.stand_trial();
         self.read_everything();
         self.expect("not all keys expired", |simulation| {
-            simulation.up().all(|(_, process)| process.node.store.figures().expiring == 0)
+            simulation.up().all(|(_, process)| process.node.data.store.figures().expiring == 0)
         });
         self.expect_peace();
     }
@@ -45,7 +45,7 @@ impl Simulation {
         self.bulk_free_us.clear();
         let now_us = self.time_us;
         let is_held_up = |event: &Event| {
-            matches!(event, Event::Sync { .. })
+            matches!(event, Event::Sync { .. } | Event::DataTurn { .. } | Event::Turn { .. })
                 || event.needs_awake().is_some_and(|node| self.paused_until_us.contains_key(&node))
         };
         let held_up: Vec<(u64, u64)> =
@@ -122,9 +122,9 @@ impl Simulation {
                 "{id} applied below {}, leading {:?}, {} waiting, full {}, {} expiring",
                 node.first_unapplied(),
                 replica.leading(),
-                node.pending_count(),
+                node.data.pending_count(),
                 process.state.is_full(),
-                node.store.figures().expiring,
+                node.data.store.figures().expiring,
             )
         });
         let waiting = (0..self.clients.all.len()).filter(|index| self.clients.waits(*index));

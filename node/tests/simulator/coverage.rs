@@ -54,6 +54,7 @@ rare! {
     Moved: "a client was redirected",
     NoLeader: "a client was told that there is no leader",
     TryAgain: "a client was told to try again",
+    DataThreadHeld: "the data thread of a node was held up",
     BatchResent: "a node sent one of its batches again",
     BatchVoid: "a batch in the log was void",
     EntryVoid: "an entry of an earlier leader was void",

@@ -13,8 +13,10 @@ use config::Behaviour;
 use faulty_disk::{FaultyDisk, Kept, Unsynced};
 use journal::{Disk, Journal, Options};
 use node::data_dir::identity;
-use node::engine::clients::ClientId;
-use node::engine::{Counts, Effects, Engine, ProcessId};
+use node::consensus::{self, Effects};
+use node::data::{self, ServedRead, clients::ClientId};
+use node::engine::Engine;
+use node::store::ProcessId;
 use node::loading::{self, Origin, Start};
 use node::log_writer::DiskFullPolicy;
 use node::log_writer::{Appender, SyncState};
@@ -116,6 +118,11 @@ pub struct Process {
     claim: (Position, Remembered),
     /// Whether input has arrived and the next event loop iteration is scheduled.
     pub gathers: bool,
+    /// Whether the data thread has work, and whether its next iteration is scheduled.
+    data_is_woken: bool,
+    pub data_is_scheduled: bool,
+    /// The result of a long read, which the data thread gets in its next iteration.
+    served: Option<ServedRead>,
     /// Whether appending and syncing is under way.
     pub writing: bool,
     /// Whether a job on a snapshot file is under way.
@@ -125,8 +132,6 @@ pub struct Process {
     clients: BTreeMap<Connection, Client>,
     /// Number of reads that arrived while the leader held no lease.
     reads_without_lease: u64,
-    /// See [`Turned::has_installed`].
-    has_installed: bool,
 }
 
 struct Client {
@@ -153,15 +158,23 @@ pub struct Turned {
     pub notes: Vec<paxos::Note>,
     /// Whether the next iteration must follow without a pause.
     pub more: bool,
-    pub counts: Counts,
-    /// Whether a snapshot from a peer has replaced the store since the last iteration.
-    pub has_installed: bool,
+    pub counts: consensus::Counts,
     /// Whether the node was removed and no other node needs it.
     pub is_gone: bool,
     /// Whether the process was told to stop and may stop now.
     pub has_left: bool,
     /// Whether writers are throttled to let a peer catch up.
     pub slows: bool,
+}
+
+/// The result of one iteration of the data thread.
+#[derive(Default)]
+pub struct DataTurned {
+    /// Whether the consensus thread has to wake up.
+    pub is_urgent: bool,
+    pub counts: data::Counts,
+    /// Whether a snapshot from a peer has replaced the store.
+    pub has_installed: bool,
     pub reads_without_lease: u64,
     pub replies: Vec<(Connection, Bytes)>,
     pub closed: Vec<Connection>,
@@ -340,13 +353,15 @@ impl Machine {
             synced: Position(0),
             claim: (Position(0), Remembered::default()),
             gathers: false,
+            data_is_woken: false,
+            data_is_scheduled: false,
+            served: None,
             writing: false,
             filing: false,
             last_write_us: time_us,
             sessions: BTreeMap::new(),
             clients: BTreeMap::new(),
             reads_without_lease: 0,
-            has_installed: false,
         });
         self.remember_lease();
         Ok((found, snapshot_below))

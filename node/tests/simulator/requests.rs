@@ -220,7 +220,7 @@ impl Simulation {
             }
             Some(Broken::ReadsWithoutRound | Broken::StaleTakenForNew) if argv[0] == b"GET" => {
                 let words: Vec<&[u8]> = argv.iter().map(|word| &word[..]).collect();
-                let store = &process.node.store;
+                let store = &process.node.data.store;
                 let reading = Reading { clock_ms: store.time_ms(), seed: 0 };
                 let Ok(reply) = store.read(reading, &words) else { return false };
                 let mut bytes = Vec::new();

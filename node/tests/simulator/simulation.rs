@@ -31,9 +31,14 @@ pub enum Event {
         to: NodeId,
         frame: Bytes,
     },
-    /// Runs an event loop iteration. It handles the collected input, or work that the last
-    /// iteration could not finish.
+    /// Runs an iteration of the consensus thread. It handles the collected input, or work that the
+    /// last iteration could not finish.
     Turn {
+        node: NodeId,
+        nonce: u64,
+    },
+    /// Runs an iteration of the data thread.
+    DataTurn {
         node: NodeId,
         nonce: u64,
     },
@@ -413,6 +418,7 @@ impl Simulation {
                 self.after(self.tick_pause_us(node), Event::Tick { node, nonce });
             }
             Event::Turn { node, .. } => self.turn(node),
+            Event::DataTurn { node, .. } => self.turn_data(node),
             Event::Append { node, nonce } => self.append(node, nonce),
             Event::Sync { node, nonce } => self.sync(node, nonce),
             Event::File { node, nonce } => self.file(node, nonce),
@@ -466,6 +472,7 @@ impl Event {
             Event::Deliver { to, .. } => Some(*to),
             Event::Tick { node, .. }
             | Event::Turn { node, .. }
+            | Event::DataTurn { node, .. }
             | Event::Append { node, .. }
             | Event::Sync { node, .. }
             | Event::File { node, .. }
@@ -485,6 +492,7 @@ impl Event {
         match self {
             Event::Tick { node, nonce }
             | Event::Turn { node, nonce }
+            | Event::DataTurn { node, nonce }
             | Event::Append { node, nonce }
             | Event::Sync { node, nonce }
             | Event::File { node, nonce }

@@ -49,9 +49,7 @@ impl Simulation {
         let is_cut_in_install = !self.calm
             && (self.cut_next_install && process.is_installing()
                 || self.cut_next_storeless && !has_store);
-        let below = process.node.first_unapplied();
         let runs_twice = process.node.runs_twice();
-        let hash = process.node.store.state_hash();
         machine.remember_lease();
         // A node on an older copy of its disks is not checked, because no peer accepts its
         // messages.
@@ -62,9 +60,6 @@ impl Simulation {
             }
             if runs_twice {
                 self.checker.fail(format!("{node} believes that it runs twice"));
-            }
-            if has_store {
-                self.checker.applied(node, below, hash);
             }
             self.checker.said(node, &turned.said, turned.claimed);
         }
@@ -85,7 +80,58 @@ impl Simulation {
             self.cut_next_storeless &= has_store;
             self.cut_in_install(node, nonce);
         }
+        self.wake_data(node);
         self.carry_out(node, nonce, turned);
+    }
+
+    /// Schedules an iteration of the data thread, if it has work. Sometimes this thread is late by
+    /// seconds, as behind a long command.
+    fn wake_data(&mut self, node: NodeId) {
+        let now = self.now(node);
+        let process = self.machines.get_mut(&node).and_then(|machine| machine.process.as_mut());
+        let Some(process) = process.filter(|process| process.data_has_work(now)) else { return };
+        let nonce = process.nonce;
+        if !std::mem::replace(&mut process.data_is_scheduled, true) {
+            let is_held = !self.calm && self.chance.ppm(self.plan.stall_ppm);
+            let delay_us = if is_held { self.chance.between(25 * MS, 2 * SECOND) } else { self.hop_us() };
+            self.coverage.add(Rare::DataThreadHeld, u64::from(is_held));
+            self.after(delay_us, Event::DataTurn { node, nonce });
+        }
+    }
+
+    /// Returns the time that one thread of a node needs to wake the other one.
+    fn hop_us(&mut self) -> u64 {
+        self.chance.between(5, 20 + if self.calm { 0 } else { self.plan.gather_us })
+    }
+
+    pub(super) fn turn_data(&mut self, node: NodeId) {
+        let now = self.now(node);
+        let machine = self.machines.get_mut(&node).expect("a member");
+        let Some(process) = &mut machine.process else { return };
+        process.data_is_scheduled = false;
+        let (turned, nonce) = (process.turn_data(now), process.nonce);
+        let data = &process.node.data;
+        if !data.to_consensus.report.has_dropped_store && !self.copies.contains(&node) {
+            self.checker.applied(node, data.first_unapplied(), data.store.state_hash());
+        }
+        if turned.is_urgent {
+            let delay_us = self.hop_us();
+            self.after(delay_us, Event::Turn { node, nonce });
+        }
+        self.coverage.add(Rare::LeasedRead, turned.counts.reads_leased);
+        self.coverage.add(Rare::RoundRead, turned.counts.reads_served);
+        self.coverage.add(Rare::LeaseRefused, turned.reads_without_lease);
+        self.coverage.add(Rare::FollowerRead, turned.counts.reads_followed);
+        for (connection, bytes) in turned.replies {
+            if !self.muted.remove(&connection) {
+                self.reach_client(connection, Event::Reply { connection, bytes });
+            }
+        }
+        for connection in turned.closed {
+            self.check_closing(connection, turned.has_installed);
+            self.reach_client(connection, Event::Closed { connection });
+        }
+        self.wake_data(node);
     }
 
     pub(super) fn wake(&mut self, node: NodeId) {
@@ -98,10 +144,6 @@ impl Simulation {
         self.coverage.add(Rare::BatchResent, turned.counts.batches_resent);
         self.coverage.add(Rare::BatchVoid, turned.counts.batches_void);
         self.coverage.add(Rare::EntryVoid, turned.counts.entries_void);
-        self.coverage.add(Rare::LeasedRead, turned.counts.reads_leased);
-        self.coverage.add(Rare::RoundRead, turned.counts.reads_served);
-        self.coverage.add(Rare::LeaseRefused, turned.reads_without_lease);
-        self.coverage.add(Rare::FollowerRead, turned.counts.reads_followed);
         for note in &turned.notes {
             self.coverage.note(note);
             self.trace(|| format!("{node} {note:?}"));
@@ -125,15 +167,6 @@ impl Simulation {
         }
         for sent in turned.frames {
             self.carry((node, nonce), sent);
-        }
-        for (connection, bytes) in turned.replies {
-            if !self.muted.remove(&connection) {
-                self.reach_client(connection, Event::Reply { connection, bytes });
-            }
-        }
-        for connection in turned.closed {
-            self.check_closing(connection, turned.has_installed);
-            self.reach_client(connection, Event::Closed { connection });
         }
         if turned.is_gone {
             self.bury(node);

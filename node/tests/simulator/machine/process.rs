@@ -2,7 +2,8 @@
 
 use bytes::{Bytes, BytesMut};
 use node::command::ConnectionState;
-use node::engine::clients::ClientId;
+use node::data::{self, clients::ClientId};
+use node::exchange::Event;
 use node::log_writer::Append;
 use node::peers::Remembered;
 use node::resp::{RequestLimits, RequestParser};
@@ -12,7 +13,7 @@ use paxos::{Envelope, Message, NodeId, Now, Position};
 
 use crate::broken::Broken;
 
-use super::{Client, Connection, Process, Turned};
+use super::{Client, Connection, DataTurned, Process, Turned};
 
 impl Process {
     // ---- input --------------------------------------------------------------------------------
@@ -40,13 +41,14 @@ impl Process {
 
     /// Handles bytes from a client. The first bytes open its connection.
     pub fn request(&mut self, now: Now, connection: Connection, bytes: &[u8]) {
+        self.data_is_woken = true;
         let node = &mut self.node;
         let client = self.clients.entry(connection).or_insert_with(|| {
             let state = |id| {
                 let address = format!("client:{}", connection.0);
                 ConnectionState::new(id, address, "node".to_owned(), true, now.wall_ms)
             };
-            let session = node.clients.open(state);
+            let session = node.data.clients.open(state);
             self.sessions.insert(session, connection);
             Client { session, parser: RequestParser::new(), unread: BytesMut::new() }
         });
@@ -62,7 +64,7 @@ impl Process {
             let ballot = node.replica.reads_under().filter(|_| is_read);
             self.reads_without_lease +=
                 u64::from(ballot.is_some_and(|ballot| !node.replica.holds_lease(now, ballot)));
-            let unanswered = node.command(now, client.session, &request.arguments);
+            let unanswered = node.data.command(now, client.session, &request.arguments);
             assert!(unanswered.is_none(), "our clients send only commands on data");
         }
         client.unread.extend_from_slice(&unread[consumed..]);
@@ -76,7 +78,7 @@ impl Process {
     pub fn hang_up(&mut self, connection: Connection) {
         if let Some(client) = self.clients.remove(&connection) {
             self.sessions.remove(&client.session);
-            self.node.clients.close(client.session);
+            self.node.data.clients.close(client.session);
         }
     }
 
@@ -87,6 +89,7 @@ impl Process {
     }
 
     pub fn tick(&mut self, now: Now) {
+        self.take_from_data(now);
         let state = &self.state;
         let can_accept = self.disk_full_policy.can_accept(state, &self.node.replica, now)
             || self.broken == Some(Broken::SlowDiskTakesPart) && !state.is_full()
@@ -95,9 +98,7 @@ impl Process {
         self.node.tick(now);
         let _ = self.leaving.transfer(&mut self.node, now);
         let journal_bytes = state.written_bytes.load(std::sync::atomic::Ordering::Relaxed);
-        let (had_store, below) = (self.node.replica.has_store(), self.node.first_unapplied());
         self.snapshots.tick(now, &mut self.node, &self.outbox, journal_bytes);
-        self.has_installed |= !had_store && self.node.first_unapplied() > below;
         let Remembered { promised, last_slot } = self.links.durable;
         for peer in self.links.due(now) {
             let mut frame = BytesMut::new();
@@ -109,7 +110,7 @@ impl Process {
     /// Returns the time of the next tick, by the same rule as the event loop of a real node.
     pub fn next_tick_us(&self, now: Now) -> u64 {
         let waits =
-            self.node.clients.wait_for_tick() || self.is_stopping || self.snapshots.is_under_way();
+            self.is_stopping || self.snapshots.is_under_way();
         if waits { now.mono_us } else { self.node.next_due_us(now) }
     }
 
@@ -124,8 +125,36 @@ impl Process {
 
     // ---- one event loop iteration -------------------------------------------------------------
 
-    /// Handles all input in the same order as the event loop of a real node.
+    fn take_from_data(&mut self, now: Now) {
+        self.node.consensus.take_from_data(now, &mut self.node.data.to_consensus);
+    }
+
+    /// Whether a real data thread would wake up now.
+    pub fn data_has_work(&self, now: Now) -> bool {
+        self.data_is_woken || now.mono_us >= self.node.data.next_due_us(false)
+    }
+
+    pub fn turn_data(&mut self, now: Now) -> DataTurned {
+        let (mut turned, mut effects) = (DataTurned::default(), data::Effects::default());
+        let (data, news) = (&mut self.node.data, &mut self.node.consensus.to_data);
+        if let Some(served) = self.served.take() {
+            data.finish_long_read(served);
+        }
+        turned.has_installed = news.events.iter().any(|event| matches!(event, Event::Install { .. }));
+        data.turn(now, news, &mut effects);
+        self.served = effects.long_read.map(data::LongRead::run);
+        self.data_is_woken = effects.more || self.served.is_some();
+        turned.is_urgent = data.to_consensus.is_urgent();
+        turned.counts = std::mem::take(&mut data.counts);
+        turned.reads_without_lease = std::mem::take(&mut self.reads_without_lease);
+        data.clients.finished.clear();
+        effects.dirty.into_iter().for_each(|session| self.write_out(session, &mut turned));
+        turned
+    }
+
+    /// Handles all input in the same order as the consensus thread of a real node.
     pub fn turn(&mut self, now: Now) -> Turned {
+        self.take_from_data(now);
         let mut turned = Turned::default();
         let synced = self.state.synced();
         if synced > self.synced {
@@ -134,7 +163,8 @@ impl Process {
             turned.synced = Some(synced);
         }
         let mut effects = std::mem::take(&mut self.effects);
-        self.node.turn(now, &mut effects);
+        self.node.consensus.turn(now, &mut effects);
+        self.data_is_woken |= std::mem::take(&mut effects.wakes_data);
         for mut envelope in effects.sends.drain(..) {
             self.distort(&mut envelope.message);
             let len = wire::frame_len(&envelope.message).expect("what a node says fits a frame");
@@ -175,16 +205,10 @@ impl Process {
         self.links.follow(now, self.node.configuration());
         turned.is_gone = effects.tombstone.take().is_some();
         self.node.take_outcomes();
-        for session in effects.dirty.drain(..) {
-            self.write_out(session, &mut turned);
-        }
         // A real node shows these counters on its status pages. The simulator counts them as events
         // instead.
         turned.counts = std::mem::take(&mut self.node.counts);
-        turned.has_installed = std::mem::take(&mut self.has_installed);
         turned.slows = self.snapshots.slowed_for().next().is_some();
-        turned.reads_without_lease = std::mem::take(&mut self.reads_without_lease);
-        self.node.clients.finished.clear();
         turned.frames = std::mem::take(&mut self.outbox.frames.borrow_mut());
         self.effects = effects;
         turned
@@ -199,9 +223,9 @@ impl Process {
         }
     }
 
-    fn write_out(&mut self, id: ClientId, turned: &mut Turned) {
+    fn write_out(&mut self, id: ClientId, turned: &mut DataTurned) {
         let Some(connection) = self.sessions.get(&id).copied() else { return };
-        let Some(session) = self.node.clients.get_mut(id) else { return };
+        let Some(session) = self.node.data.clients.get_mut(id) else { return };
         let closing = session.is_closing();
         if session.has_unsent() {
             turned.replies.push((connection, session.take_replies().into()));
@@ -277,6 +301,6 @@ impl Process {
 
     /// Returns true if no client waits for a reply from this process.
     pub fn is_quiet(&self) -> bool {
-        self.node.pending_count() == 0 && self.node.clients.holding_count() == 0
+        self.node.data.pending_count() == 0 && self.node.data.clients.holding_count() == 0
     }
 }
