@@ -151,13 +151,10 @@ const NOT_THE_SAME_EVERYWHERE: [(&str, &[&str]); 6] = [
 
 /// Uses of forbidden words that are allowed. Each entry has the file, the word, and the reason why
 /// this use does not affect the state.
-const ALLOWED: [(&str, &str, &str); 6] = [
+const ALLOWED: [(&str, &str, &str); 7] = [
     ("node/src/command/table.rs", "hashbrown", "only finds commands by name, in no order"),
-    (
-        "node/src/store/hash_slot.rs",
-        "hashbrown",
-        "no hasher: the hash is the key's own, and records are given out in the order of their places",
-    ),
+    ("node/src/store/table.rs", "thread", "only frees memory"),
+    ("node/src/store/table.rs", "spawn", "only frees memory"),
     ("node/src/spec/context.rs", "std::time", "how long a connection waits"),
     ("node/src/command/server.rs", "std::env", "INFO, which no log holds"),
     ("node/src/command/server.rs", "std::process", "INFO, which no log holds"),

@@ -88,7 +88,6 @@ pub fn validate(spec: &Spec, argv: &[&[u8]]) -> Result<(), Reply> {
     let outcome = match spec.handler {
         Handler::Write(run) => run(argv, Access::NONE),
         Handler::Read(run) => run(argv, Access::NONE),
-        Handler::Search(parse) => return parse(argv).map(drop),
         _ => return Ok(()),
     };
     match outcome {

@@ -23,7 +23,6 @@ mod confirmed_reads;
 mod data_limit;
 pub mod divergence;
 pub mod entry;
-mod equal_hashes;
 mod held_requests;
 mod leading;
 mod log_time;
@@ -31,7 +30,6 @@ mod long_task;
 mod own_batches;
 mod reads;
 mod requests;
-mod searches;
 mod snapshot_install;
 pub mod transactions;
 
@@ -308,9 +306,8 @@ impl Engine {
 
     /// Returns when the next [`Engine::tick`] is due, by the monotonic clock.
     pub fn next_due_us(&self, now: Now) -> u64 {
-        let has_work = self.data_limit.reclaims
-            || self.clients.holding_count() > 0
-            || !self.reads.confirmed.set_aside.is_empty();
+        let has_work =
+            self.clients.holding_count() > 0 || !self.reads.confirmed.set_aside.is_empty();
         let due_us = self.replica.next_due_us(now).min(self.next_mark_us(now));
         if has_work { now.mono_us } else { due_us }
     }
@@ -390,8 +387,7 @@ impl Engine {
             }
             self.retry_held(now, &mut budget);
         }
-        let searched = self.search_on(now);
-        effects.more = searched;
+        effects.more = false;
         self.lend_store(now, effects);
         self.report_chosen(&mut effects.sends);
         effects.more |= self.has_more(&budget);

@@ -5,5 +5,5 @@ pub mod number;
 mod reply;
 mod request;
 
-pub use reply::{Protocol, Reply, write_bulk, write_integer};
+pub use reply::{Protocol, Reply, write_bulk};
 pub use request::{Argv, ParsedRequest, ProtocolError, RequestLimits, RequestParser, longer_than};

@@ -21,6 +21,7 @@ mod worker;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -38,13 +39,11 @@ use crate::engine::Engine;
 use crate::memory;
 use crate::metrics::{Metrics, SnapshotKind};
 use crate::peers::Links;
-use crate::store::{SnapshotStep, Store};
+use crate::store::{Store, StoreFigures};
 
 pub use self::file::{FileId, Found, SnapshotError, load_newest};
-pub use self::worker::{Done, Files, Job, Jobs};
+pub use self::worker::{Done, Files, Job, Jobs, NewSnapshot};
 
-/// Number of bytes of records that one step copies from the store for a snapshot.
-const STEP_BYTES: usize = 512 << 10;
 /// If the disk is full, the node writes a snapshot only if the log has at least this many bytes.
 /// Otherwise the snapshot would hardly free space.
 const FREED_BYTES_MIN: u64 = 1 << 20;
@@ -115,17 +114,16 @@ struct CompleteFile {
 
 struct Writing {
     below: Slot,
-    started_us: u64,
-    /// Bytes of records that were given to the snapshot thread so far.
-    handed_bytes: usize,
-    /// Approximate size of all records of this snapshot.
-    all_bytes: usize,
+    /// The figures of the copy of the store that the snapshot thread writes.
+    copy: StoreFigures,
+    /// See [`NewSnapshot::written_bytes`].
+    written_bytes: Arc<AtomicUsize>,
 }
 
 impl Writing {
-    /// Returns the progress from 0 to 1.
+    /// Returns the progress from 0 to 1. At 1, the copy of the store is dropped.
     fn part_written(&self) -> f64 {
-        self.handed_bytes as f64 / self.all_bytes.max(1) as f64
+        (self.written_bytes.load(Ordering::Relaxed) as f64 / self.copy.memory_bytes as f64).min(1.0)
     }
 }
 
@@ -210,11 +208,10 @@ impl Snapshots {
         while let Some(done) = self.worker.next_done() {
             self.on_done(now, done, engine, links);
         }
-        // Write no snapshot while a peer sends one. The received file covers more slots, and the
+        // Begin no snapshot while a peer sends one. The received file covers more slots, and the
         // snapshot thread must be free to answer the sender in time.
         if !self.incoming.needs_thread(now.mono_us) {
             self.begin_if_due(now, engine);
-            self.walk(engine);
         }
         self.tick_incoming(now, engine.first_unapplied());
         let by_peers = self.tick_outgoing(now, engine, links);
@@ -276,7 +273,9 @@ impl Snapshots {
 
     fn pace_by_memory(&mut self, now: Now, engine: &Engine) -> Option<Pace> {
         let log_bytes = engine.replica.log_bytes(engine.replica.first_kept());
-        let bytes = log_bytes + engine.store.snapshot_waiting_bytes() as u64;
+        let copy = self.writing.as_ref().filter(|writing| writing.part_written() < 1.0);
+        let bytes = log_bytes
+            + copy.map_or(0, |writing| engine.store.figures().kept_by_copy_bytes(&writing.copy));
         let written = self.writing.as_ref().map(Writing::part_written);
         self.log_share.pace(now.mono_us, bytes, written)
     }
@@ -311,7 +310,6 @@ impl Snapshots {
                 tracing::error!(%below, %error, "cannot write a snapshot; trying again soon");
                 self.metrics.observe_snapshot(SnapshotKind::Write, Duration::ZERO, false);
                 if self.writing.take_if(|writing| writing.below == below).is_some() {
-                    engine.store.abort_snapshot();
                     self.schedule.retry_us = Some(now.mono_us + RETRY_US);
                 }
                 // The disk may be full, and the next attempt may need the space of an old file.
@@ -351,11 +349,8 @@ impl Snapshots {
     /// both.
     fn make_room(&mut self, old: Store, file: FileId) {
         tracing::info!(below = %file.below, "replacing the data with a snapshot from a peer");
-        if old.is_snapshotting() {
-            // Stop writing this node's own snapshot, because it is older than the received one.
-            self.writing = None;
-            self.worker.order(Job::Abandon);
-        }
+        // This job also ends this node's own snapshot, which is older than the received one.
+        self.writing = None;
         self.worker.order(Job::Bury { store: Box::new(old), file });
     }
 
@@ -458,35 +453,14 @@ impl Snapshots {
             self.retention.journal_bytes.saturating_add(self.schedule.every_bytes);
         self.schedule.retry_us = None;
         self.schedule.full_again_us = now.mono_us + RETRY_US;
-        let (below, head, configuration) = engine.begin_snapshot();
+        let (below, store, configuration) = engine.begin_snapshot();
         self.log_share.snapshot_begins();
-        let (started_us, all_bytes) = (now.mono_us, engine.store.memory_bytes());
-        self.writing = Some(Writing { below, started_us, handed_bytes: 0, all_bytes });
-        self.worker.order(Job::Begin { below, head: head.clone(), configuration });
-        tracing::info!(%below, records = head.records, "writing a snapshot");
-    }
-
-    /// Copies records of the store for the current snapshot, until the snapshot thread is busy.
-    fn walk(&mut self, engine: &mut Engine) {
-        let Some(writing) = &mut self.writing else { return };
-        while !self.worker.is_full() {
-            let has_more = engine.store.has_full_snapshot_chunks();
-            match engine.store.snapshot_step(STEP_BYTES) {
-                Some(SnapshotStep::Chunk(chunk)) if !chunk.is_empty() => {
-                    writing.handed_bytes += chunk.len();
-                    self.worker.order(Job::Chunk(chunk));
-                }
-                Some(SnapshotStep::Done) => {
-                    writing.handed_bytes = writing.all_bytes;
-                    let (below, started_us) = (writing.below, writing.started_us);
-                    self.worker.order(Job::End { below, started_us });
-                }
-                _ => {}
-            }
-            if !has_more {
-                return;
-            }
-        }
+        tracing::info!(%below, records = store.len(), "writing a snapshot");
+        let (copy, written_bytes) = (store.figures(), Arc::default());
+        self.writing = Some(Writing { below, copy, written_bytes: Arc::clone(&written_bytes) });
+        let started_us = now.mono_us;
+        let snapshot = NewSnapshot { below, store, configuration, started_us, written_bytes };
+        self.worker.order(Job::Write(Box::new(snapshot)));
     }
 }
 

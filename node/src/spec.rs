@@ -13,12 +13,11 @@ pub use context::{
 pub(crate) use errors::{OUT_OF_INT, shown, syntax_error, wrong_number_of_arguments};
 
 use crate::resp::Reply;
-use crate::store::{Search, Store, View};
+use crate::store::{Store, View};
 
 /// In all these functions, the first parameter holds the name of the command and its arguments.
 type Write = fn(&[&[u8]], Access<&mut Store>) -> Outcome;
 type Read = fn(&[&[u8]], Access<View<'_>>) -> Outcome;
-type ParseSearch = for<'a> fn(&[&'a [u8]]) -> Result<Search<'a>, Reply>;
 type Answer = fn(&mut CommandContext<'_>, &[&[u8]]) -> Result<Reply, Reply>;
 /// The last parameter is the length of the longest value that earlier, unapplied writes can create.
 type Estimator = fn(&[&[u8]], &Store, usize) -> Estimate;
@@ -32,8 +31,6 @@ pub enum Handler {
     /// The client's node executes the command on its store, without a log entry. This is
     /// linearizable.
     Read(Read),
-    /// A read that can look at all keys. The event loop divides it over several iterations.
-    Search(ParseSearch),
     /// Any node executes the command immediately. The command does not need the store.
     Answer(Answer),
     /// The node to which the client is connected executes the command, because only this node knows
@@ -141,7 +138,7 @@ pub struct Spec {
     /// Whether a read may take long. It is then the last read of its iteration of the event loop,
     /// and it is refused in a transaction.
     pub is_slow: bool,
-    /// Returns true if another thread must serve a read, because it would block the event loop.
+    /// Returns true if a read takes long. Another thread serves it, on a copy of the store.
     pub is_long: IsLong,
     /// Returns true if the reply to a write can contain the value that the key had before.
     pub returns_value: fn(&[&[u8]]) -> bool,
@@ -172,16 +169,11 @@ impl Spec {
     }
 
     pub fn is_read(&self) -> bool {
-        matches!(self.handler, Handler::Read(_) | Handler::Search(_))
+        matches!(self.handler, Handler::Read(_))
     }
 
     pub fn is_write(&self) -> bool {
         matches!(self.handler, Handler::Write(_))
-    }
-
-    /// Whether the command can create a key.
-    pub fn may_add_key(&self) -> bool {
-        self.may_grow || self.keys.iter().any(|keys| keys.access.starts_with("OW"))
     }
 
     pub fn keys<'a>(
@@ -216,16 +208,6 @@ pub(crate) const fn write(name: Text, arity: i32, since: Since, flags: Text, run
 
 pub(crate) const fn read(name: Text, arity: i32, since: Since, flags: Text, run: Read) -> Spec {
     Spec { since, ..Spec::new(name, arity, flags, Handler::Read(run)) }
-}
-
-pub(crate) const fn search(
-    name: Text,
-    arity: i32,
-    since: Since,
-    flags: Text,
-    parse: ParseSearch,
-) -> Spec {
-    Spec { since, ..Spec::new(name, arity, flags, Handler::Search(parse)) }.slow()
 }
 
 pub(crate) const fn answer(name: Text, arity: i32, flags: Text, run: Answer) -> Spec {

@@ -1,8 +1,12 @@
-//! The data of the cluster: string values by key. Only log entries change the data.
+//! The data of the cluster: strings and collections by key. Only log entries change the data.
 //!
 //! The commands in `types/` use the functions of `write.rs` and `read.rs`. The effect of a command
 //! depends only on the state and the log entry. So all nodes that have applied the same log have
 //! the same [`Store::state_hash`].
+//!
+//! **Copies.** A clone of the store is cheap, because it shares all records with the original
+//! (`tree.rs`). Snapshots and long reads work on such a copy, on another thread. While the copy
+//! lives, it keeps the old values of changed keys in memory ([`StoreFigures::kept_by_copy_bytes`]).
 //!
 //! **Time.** Log time is the highest time stamp in the log so far. A key expires when log time
 //! reaches its deadline. Its memory may be freed later: each log entry frees only a few keys, so
@@ -14,40 +18,41 @@
 //! **The store version** says how log entries are applied. The configuration in the log
 //! sets it, so programs of different releases compute the same state.
 
+mod collection;
+mod deadlines;
 mod expires;
 pub mod glob;
-mod hash_slot;
 mod key_hash_slot;
 mod key_versions;
 mod keyspace;
 mod limits;
 mod once_sessions;
 mod order;
+mod pointer;
 mod read;
 mod record;
-mod search;
 mod snapshot;
-mod snapshot_cursor;
-mod sparse_array;
+mod table;
+mod tree;
 mod write;
 
+pub use collection::{Collection, Element};
 pub(crate) use expires::ExpiresAt;
 pub use key_hash_slot::{HASH_SLOTS, hash_slot};
-pub use keyspace::hash_in_table;
-#[cfg(test)]
-pub use keyspace::key_with_equal_hash;
-pub(crate) use keyspace::natural;
 pub(crate) use limits::STRING_BYTES_MAX;
 pub use limits::{Limits, MemoryIsFull};
 pub use order::{BatchName, Order, ProcessId};
 pub use read::{REPLY_BYTES_MAX, View};
-pub(crate) use record::{Form, Parts};
-pub use search::{KeyList, Search, SearchId};
-pub use snapshot::{LoadError, Loader, SnapshotHead, SnapshotStep};
+pub use record::WrongType;
+pub(crate) use record::{Form, Parts, Record, Value, natural};
+pub use snapshot::{LoadError, Loader, SnapshotHead};
+
+use std::sync::Arc;
 
 use keyspace::Keyspace;
 use once_sessions::OnceSessions;
 use rules::rule;
+use table::{ENTRY_BYTES, Secret};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// The newest store version that this program supports (DESIGN §3, same log, same bytes). Increase
@@ -94,12 +99,28 @@ pub struct StoreFigures {
     pub keys: usize,
     pub expiring: usize,
     pub memory_bytes: usize,
+    /// The part of `memory_bytes` that the nodes of the trees take.
+    tree_bytes: u64,
+    change_count: u64,
+    left_to_copies_bytes: u64,
 }
 
-#[derive(Default)]
+impl StoreFigures {
+    /// Returns an upper estimate of the memory that only a copy of the store needs. `self` are the
+    /// current figures of the store, and `copy` are those of the copy.
+    pub fn kept_by_copy_bytes(&self, copy: &StoreFigures) -> u64 {
+        /// A change copies one leaf with records, and perhaps one with deadlines. Branches are few.
+        const LEAF_BYTES: u64 = 2 << 10;
+        let leaves = self.change_count.saturating_sub(copy.change_count) * LEAF_BYTES;
+        let values = self.left_to_copies_bytes.saturating_sub(copy.left_to_copies_bytes);
+        (leaves.min(copy.tree_bytes) + values).min(copy.memory_bytes as u64)
+    }
+}
+
+#[derive(Clone, Default)]
 pub struct Store {
     keyspace: Keyspace,
-    sessions: OnceSessions,
+    sessions: Arc<OnceSessions>,
     /// Decides which batches of the log are executed.
     pub order: Order,
     time_ms: u64,
@@ -117,8 +138,18 @@ impl Store {
     }
 
     pub fn figures(&self) -> StoreFigures {
-        let expiring = self.keyspace.deadlines.len();
-        StoreFigures { keys: self.len(), expiring, memory_bytes: self.memory_bytes() }
+        let Keyspace { change_count, left_to_copies_bytes, .. } = self.keyspace;
+        let (keys, expiring) = (self.len(), self.keyspace.deadlines.len());
+        let tree_bytes = ((self.keyspace.table.entry_count() + expiring) * ENTRY_BYTES) as u64;
+        let memory_bytes = self.memory_bytes();
+        StoreFigures {
+            keys,
+            expiring,
+            memory_bytes,
+            tree_bytes,
+            change_count,
+            left_to_copies_bytes,
+        }
     }
 
     /// Returns the store, so that another thread can use it. An empty store with the same time,
@@ -162,29 +193,29 @@ impl Store {
     /// Returns the earliest deadline of a key. At this time, the leader should propose a time mark
     /// (a log entry without commands), and repeat this until all expired keys are removed.
     pub fn next_deadline_ms(&self) -> Option<u64> {
-        self.keyspace.first_deadline_ms(self.behind_ms)
+        let (first, _) = self.keyspace.deadlines.first(self.behind_ms)?;
+        Some(first.log_ms(self.behind_ms))
     }
 
-    /// Returns a value for an estimate. It is empty if the key is not in memory. The key may have
-    /// expired.
+    /// Returns a string for an estimate. It is empty if the key has no string in memory. The key may
+    /// have expired.
     pub fn peek(&self, key: &[u8]) -> &[u8] {
-        self.keyspace.find(key).map_or(b"", |record| record.value())
+        self.keyspace
+            .find(key)
+            .and_then(|record| record.string().ok())
+            .map_or(b"", |parts| parts.value)
     }
 
+    /// Returns the length of a string, or the memory of a collection, for an estimate.
     pub fn value_len(&self, key: &[u8]) -> usize {
-        self.peek(key).len()
-    }
-
-    /// Whether `key` is new, and very many keys have the same hash. Each access to one of them has
-    /// to compare it with many others.
-    pub fn is_crowded(&self, key: &[u8]) -> bool {
-        let hash = keyspace::KeyHash::of(key);
-        self.keyspace.hash_slots.all[hash.hash_slot()].is_crowded(hash)
-            && self.keyspace.find(key).is_none()
+        self.keyspace.find(key).map_or(0, |record| match record.value() {
+            Value::String(parts) => parts.value.len(),
+            Value::Collection(collection) => collection.memory_bytes(),
+        })
     }
 
     pub fn len(&self) -> usize {
-        self.keyspace.len
+        self.keyspace.table.len()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -198,9 +229,9 @@ impl Store {
     /// Returns a hash of the whole state. This is fast, because it uses sums that every write
     /// updates.
     pub fn state_hash(&self) -> u128 {
-        let sum = self.keyspace.sum.wrapping_add(self.keyspace.key_versions.sum());
+        let sum = self.keyspace.table.sum().wrapping_add(self.keyspace.key_versions.sum());
         let sum = sum.wrapping_add(self.sessions.sum);
-        let numbers = [self.len() as u64, self.time_ms, self.behind_ms].map(u64::to_le_bytes);
+        let numbers = [self.keyspace.secret.0, self.time_ms, self.behind_ms].map(u64::to_le_bytes);
         let mut bytes = [0; 44];
         bytes[..16].copy_from_slice(&sum.to_le_bytes());
         bytes[16..40].copy_from_slice(numbers.as_flattened());
@@ -214,26 +245,23 @@ impl Store {
     }
 
     /// Prepares the store for the next command of a log entry.
-    pub(crate) fn begin_command(&mut self, applying: Applying, argument_count: usize) {
+    pub(crate) fn begin_command(&mut self, applying: Applying) {
         self.advance(applying, DUE_PER_COMMAND);
-        // Free at least as many records of an earlier `FLUSHALL` as this command can add.
-        self.keyspace.reclaim(argument_count);
-    }
-
-    /// Frees about `records_max` keys that `FLUSHALL` has removed. Returns whether more are left.
-    pub fn reclaim(&mut self, records_max: usize) -> bool {
-        self.keyspace.reclaim(records_max)
     }
 
     /// Returns the [steps](crate::engine::batch) for removing expired keys, when an entry with this
     /// time and number of commands is applied.
     pub fn due_steps(&self, time_ms: u64, behind_ms: u64, command_count: usize) -> usize {
         let due_max = DUE_PER_TIME_MARK + DUE_PER_COMMAND * command_count;
-        self.keyspace.due_steps(time_ms, behind_ms.max(self.behind_ms), due_max)
+        self.keyspace.deadlines.split_at(time_ms, behind_ms.max(self.behind_ms)).0.min(due_max)
     }
 
     /// Sets log time to the time of a new entry, and removes some expired keys.
     fn advance(&mut self, applying: Applying, due_max: usize) {
+        // The first entry of the log provides the secret, before any key exists.
+        if self.keyspace.secret == Secret::default() {
+            self.keyspace.secret = Secret(applying.seed.max(1));
+        }
         self.time_ms = applying.time_ms.max(rule!(LogTimeNeverGoesBack, self.time_ms));
         self.keyspace.key_versions.slot = applying.slot;
         self.sessions.expire(self.time_ms);

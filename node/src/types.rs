@@ -5,6 +5,7 @@ mod counter;
 mod expiry;
 mod keys;
 mod lcs;
+pub(crate) mod listing;
 mod long_double;
 #[cfg(any(test, feature = "mutants"))]
 mod next_release;

@@ -14,7 +14,7 @@ use journal::{Disk, RealDisk};
 use node::engine::{Effects, Engine, ProcessId, RestoredState};
 use node::settings;
 use node::snapshot::{Done, Files, Job, load_newest};
-use node::store::{Applying, SnapshotStep, Store};
+use node::store::{Applying, Store};
 use paxos::{Configuration, Envelope, Member, Message, NodeId, Now, OnDisk, Output, Replica, Slot};
 
 // ---- between two stores
@@ -175,15 +175,7 @@ fn write_snapshot(folder: &Path, below: Slot, value: &str) -> usize {
     }
     let bytes = store.memory_bytes();
     let mut files = Files::new(Arc::new(RealDisk::create(folder).expect("a folder")));
-    let head = store.begin_snapshot();
-    files.work(Job::Begin { below, head, configuration: members() });
-    while let Some(step) = store.snapshot_step(1 << 20) {
-        let done = files.work(match step {
-            SnapshotStep::Chunk(chunk) => Job::Chunk(chunk),
-            SnapshotStep::Done => Job::End { below, started_us: 0 },
-        });
-        assert!(matches!(done, None | Some(Done::Written { .. })));
-    }
+    assert!(matches!(files.work(Job::write(below, store, members())), Some(Done::Written { .. })));
     bytes
 }
 

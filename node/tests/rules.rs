@@ -14,9 +14,9 @@ use journal::{Disk, Journal};
 use node::log_writer::{Append, Appender};
 use node::peers::KnownDisks;
 use node::snapshot::{Done, FileId, Files, Job, load_newest};
-use node::store::{Applying, Loader, SnapshotStep, Store};
+use node::store::{Applying, Store};
 use node::wire::{Hello, Lane};
-use paxos::{Ballot, NodeId, Position, Slot};
+use paxos::{Ballot, Configuration, NodeId, Position, Slot};
 
 /// PITFALLS 7: the log is trimmed only below the second newest snapshot. If the newest snapshot is
 /// damaged, the older one and the log after it still contain everything.
@@ -107,28 +107,11 @@ pub(crate) fn state_is_complete_after_a_crash_at_any_step_of_a_snapshot() {
     }
 }
 
-/// Returns the jobs that write a store with one key as a snapshot. `change` can alter each chunk.
-fn jobs(below: u64, value: &[u8], change: impl Fn(&mut Vec<u8>)) -> Vec<Job> {
-    let below = Slot(below);
+/// Returns the job that writes a store with one key as a snapshot.
+fn jobs(below: u64, value: &[u8], configuration: Configuration) -> Vec<Job> {
     let mut store = Store::new();
-    let applying = Applying { slot: 1, time_ms: 1, seed: 0 };
-    store.apply(applying, &[b"SET", b"key", value]);
-    let head = store.begin_snapshot();
-    let mut loader = Loader::new(head.clone(), 1);
-    let mut jobs = vec![Job::Begin { below, head, configuration: members() }];
-    let mut whole = true;
-    while let Some(step) = store.snapshot_step(1 << 20) {
-        match step {
-            SnapshotStep::Chunk(mut chunk) => {
-                change(&mut chunk);
-                whole &= loader.add(&chunk).is_ok();
-                jobs.push(Job::Chunk(chunk));
-            }
-            SnapshotStep::Done => jobs.push(Job::End { below, started_us: 0 }),
-        }
-    }
-    assert!(whole, "its pieces can be read, whatever they say");
-    jobs
+    store.apply(Applying { slot: 1, time_ms: 1, seed: 0 }, &[b"SET", b"key", value]);
+    vec![Job::write(Slot(below), store, configuration)]
 }
 
 fn work(files: &mut Files, jobs: Vec<Job>) -> Vec<Done> {
@@ -136,21 +119,16 @@ fn work(files: &mut Files, jobs: Vec<Job>) -> Vec<Done> {
 }
 
 /// PITFALLS 6: a node loads each new snapshot file again, and gives it its final name only if the
-/// state is the same. Here one letter of a value differs, although all checksums of the file are
+/// state is the same. Here the store version differs, although all checksums of the file are
 /// right.
 #[test]
 pub(crate) fn snapshot_with_a_wrong_state_hash_gets_no_name() {
     let disk = FaultyDisk::new(1);
     let mut files = Files::new(Arc::new(disk.clone()));
-    let done = work(&mut files, jobs(10, b"a value", |_| ()));
+    let done = work(&mut files, jobs(10, b"a value", members()));
     assert!(matches!(done[..], [Done::Written { .. }]));
-    let other_letter = |chunk: &mut Vec<u8>| {
-        let at = chunk.windows(7).position(|bytes| bytes == b"a value");
-        if let Some(at) = at {
-            chunk[at] = b'b';
-        }
-    };
-    let done = work(&mut files, jobs(20, b"a value", other_letter));
+    let other_version = Configuration { store_version: 2, ..members() };
+    let done = work(&mut files, jobs(20, b"a value", other_version));
     let [Done::WriteFailed { error, .. }] = &done[..] else {
         panic!("the wrong snapshot was accepted")
     };
@@ -163,7 +141,7 @@ pub(crate) fn snapshot_with_a_wrong_state_hash_gets_no_name() {
 fn file_of(value: &[u8]) -> (FileId, Bytes) {
     let disk = FaultyDisk::new(1);
     let mut files = Files::new(Arc::new(disk.clone()));
-    work(&mut files, jobs(50, value, |_| ()));
+    work(&mut files, jobs(50, value, members()));
     let checked = files.work(Job::Check { below: Slot(50) });
     let Some(Done::Checked { result: Ok(file), .. }) = checked else { panic!("it is good") };
     (file, disk.contents("snapshot-00000000000000000050").into())
@@ -284,7 +262,7 @@ pub(crate) fn failed_sync_of_an_own_snapshot_is_reported() {
         let disk = FaultyDisk::new(1);
         disk.fail_sync_after(syncs, FailedSync::DropsDirty);
         let mut files = Files::new(Arc::new(disk.clone()));
-        let done = work(&mut files, jobs(10, b"a value", |_| ()));
+        let done = work(&mut files, jobs(10, b"a value", members()));
         match &done[..] {
             [Done::SyncFailed { .. }] => assert_eq!(disk.list().expect("list"), [""; 0]),
             [Done::Written { .. }] if syncs > 1 => break,

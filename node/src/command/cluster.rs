@@ -7,9 +7,10 @@ use crate::resp::Reply;
 use crate::resp::number::integer;
 use crate::spec::{
     Access, CommandContext, MemberView, Outcome, ServerView, Since, Spec, answer, container, help,
-    read, search,
+    read,
 };
-use crate::store::{HASH_SLOTS, Search, View, hash_slot};
+use crate::store::{HASH_SLOTS, View, hash_slot};
+use crate::types::listing::list;
 
 const MODE_FLAGS: &str = "loading stale fast @connection";
 
@@ -26,7 +27,10 @@ const VARIES: &str = "nondeterministic_output";
 
 const SUBCOMMANDS: &[Spec] = &[
     read("cluster|countkeysinslot", 3, Since(1), "stale", countkeysinslot),
-    search("cluster|getkeysinslot", 4, Since(1), "stale", getkeysinslot).tips(VARIES),
+    read("cluster|getkeysinslot", 4, Since(1), "stale", getkeysinslot)
+        .tips(VARIES)
+        .slow()
+        .long_if(|_, _| true),
     answer("cluster|info", 2, "stale", info).tips(VARIES),
     answer("cluster|keyslot", 3, "stale", keyslot),
     answer("cluster|myid", 2, "stale", myid),
@@ -152,12 +156,12 @@ fn countkeysinslot(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
     Ok(Reply::Integer(view.open()?.count(Some(hash_slot))? as i64))
 }
 
-fn getkeysinslot<'a>(argv: &[&'a [u8]]) -> Result<Search<'a>, Reply> {
+fn getkeysinslot(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
     let (number, count) = (integer(argv[2])?, integer(argv[3])?);
-    match (valid_hash_slot(number), usize::try_from(count)) {
-        (hash_slot @ Some(_), Ok(count_max)) => Ok(Search { pattern: b"*", hash_slot, count_max }),
-        _ => Err(Reply::error("ERR Invalid slot or number of keys")),
-    }
+    let (Some(hash_slot), Ok(count)) = (valid_hash_slot(number), usize::try_from(count)) else {
+        return Err(Reply::error("ERR Invalid slot or number of keys").into());
+    };
+    Ok(list(view.open()?.keys(Some(hash_slot))?.take(count), false)?)
 }
 
 fn valid_hash_slot(number: i64) -> Option<u16> {

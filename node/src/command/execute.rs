@@ -13,7 +13,7 @@ impl Store {
 
     /// Like `apply`, but skips work for the reply if `reply_wanted` is false.
     pub fn apply_for(&mut self, applying: Applying, argv: &[&[u8]], reply_wanted: bool) -> Reply {
-        self.begin_command(applying, argv.len());
+        self.begin_command(applying);
         match argv.first() {
             Some(&Transaction::NAME) => {
                 transaction::execute(self, applying.seed, argv, reply_wanted)
@@ -27,9 +27,6 @@ impl Store {
         let view = self.view(reading);
         let outcome = match find(self, argv).map(|spec| spec.handler) {
             Ok(Handler::Read(run)) => run(argv, Access::to(view)),
-            Ok(Handler::Search(parse)) => {
-                return parse(argv).map_or_else(Ok, |search| view.search(search));
-            }
             Ok(_) => Ok(Reply::error(format!("ERR '{}' is not a read command", shown(argv[0])))),
             Err(error) => Ok(error),
         };

@@ -222,16 +222,6 @@ impl Clients {
         self.finish(id, reply.code, |client| client.complete_encoded(id.sequence, reply.bytes));
     }
 
-    /// Sends a part of the reply to `id`, which must be the oldest unanswered request of its
-    /// connection.
-    pub fn reply_part(&mut self, id: RequestId, bytes: Vec<u8>, is_last: bool) {
-        if is_last {
-            self.complete_encoded(id, Encoded { code: Code::Ok, bytes });
-        } else {
-            self.change(id.client_id, |client| client.replies.ready.push(bytes));
-        }
-    }
-
     fn finish(&mut self, id: RequestId, code: Code, complete: impl FnOnce(&mut Client)) {
         let now_us = self.now_us;
         let finished = self.change(id.client_id, |client| {

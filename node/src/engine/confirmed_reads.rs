@@ -9,7 +9,6 @@ use paxos::Slot;
 use super::clients::{Client, ClientId, Clients};
 use super::transactions::is_watch;
 use super::{Engine, IterationBudget, WaitingRead};
-use crate::command::Handler;
 use crate::resp::Reply;
 use crate::store::{PastDeadline, Reading, Store};
 
@@ -21,8 +20,8 @@ const TURN_BYTES: usize = 64 << 10;
 /// Another thread serves a read of more keys than this.
 const LONG_READ_KEYS: usize = 4 * 1024;
 
-/// Each connection in `reads` is in exactly one of the lists `ready`, `set_aside`, `past_deadline`,
-/// `searching` and `long`.
+/// Each connection in `reads` is in exactly one of the lists `ready`, `set_aside`, `past_deadline`
+/// and `long`.
 #[derive(Debug, Default)]
 pub(super) struct ConfirmedReads {
     reads: HashMap<ClientId, VecDeque<WaitingRead>>,
@@ -32,8 +31,6 @@ pub(super) struct ConfirmedReads {
     /// Connections whose next read needs a newer time stamp in the log: see
     /// [`WaitingRead::retry_after`].
     past_deadline: VecDeque<ClientId>,
-    /// Connections whose next read is a search through all keys (`searches.rs`).
-    searching: VecDeque<ClientId>,
     /// Connections whose next read would block the event loop, so another thread must serve it.
     long: VecDeque<ClientId>,
     /// Reads that wait until the given slot is applied.
@@ -68,10 +65,6 @@ impl ConfirmedReads {
 
     pub(super) fn take_long(&mut self, clients: &mut Clients) -> Option<WaitingRead> {
         self.take_first(|reads| &mut reads.long, clients)
-    }
-
-    pub(super) fn take_search(&mut self, clients: &mut Clients) -> Option<WaitingRead> {
-        self.take_first(|reads| &mut reads.searching, clients)
     }
 
     /// Returns the next read of the first connection in a list. If this connection cannot take a
@@ -119,7 +112,7 @@ impl ConfirmedReads {
     #[cfg(test)]
     pub(super) fn listed(&self) -> impl Iterator<Item = &ClientId> {
         let waiting = self.set_aside.iter().chain(&self.past_deadline);
-        self.ready.iter().chain(waiting).chain(&self.searching).chain(&self.long)
+        self.ready.iter().chain(waiting).chain(&self.long)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -180,8 +173,6 @@ impl Engine {
                 Some(&mut confirmed.ready)
             } else if !takes_reply {
                 Some(&mut confirmed.set_aside)
-            } else if matches!(read.spec.handler, Handler::Search(_)) {
-                Some(&mut confirmed.searching)
             } else if read.is_long(&self.store) {
                 Some(&mut confirmed.long)
             } else if !self.clients.takes_reply(read.id) {

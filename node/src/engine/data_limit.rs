@@ -8,7 +8,6 @@ use paxos::Now;
 
 use super::Engine;
 use super::clients::Call;
-use super::equal_hashes::{EQUAL_HASHES, some_keys};
 use crate::resp::Reply;
 use crate::store::{Limits, MemoryIsFull};
 
@@ -16,12 +15,6 @@ pub(super) const DISK_IS_FULL: &str = "OOM the disks of the leader or of too man
      command was not executed. Delete keys, or free disk space on these nodes";
 const ANOTHER_MEMORY_IS_FULL: &str = "OOM another node has no memory for more data: the command was not \
      executed. Delete keys, or give that node more memory";
-/// Maximum number of keys of one command that [`Engine::check_hashes`] checks.
-const CHECKED_KEYS_MAX: usize = 1_024;
-/// Maximum length of these keys together.
-const CHECKED_BYTES_MAX: usize = 1 << 20;
-/// After a `FLUSHALL`, each tick frees the memory of this many removed keys.
-const RECLAIM_RECORDS: usize = 1_024;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct DataLimit {
@@ -34,8 +27,6 @@ pub(super) struct DataLimit {
     disks_are_full: bool,
     /// Whether the leader of this follower reports that disks are full.
     leader_refuses: bool,
-    /// Whether `FLUSHALL` has removed keys whose memory is not freed yet.
-    pub(super) reclaims: bool,
 }
 
 impl Engine {
@@ -68,14 +59,13 @@ impl Engine {
         self.data_limit.disks_are_full
     }
 
-    /// Called at each tick. Checks which nodes are full, and frees the memory of deleted keys.
+    /// Called at each tick. Checks which nodes are full.
     pub(super) fn update_data_limit(&mut self, now: Now) {
         self.replica.set_data_bytes_max(self.data_bytes_max());
         self.data_limit.of_others = self.replica.data_bytes_max_of_others(now);
         self.data_limit.disks_are_full = self.replica.lacks_space(now);
         self.data_limit.leader_refuses =
             self.replica.leading().is_none() && self.replica.is_needed(now) == Some(true);
-        self.data_limit.reclaims = self.store.reclaim(RECLAIM_RECORDS);
     }
 
     /// Returns the limits for the next entry.
@@ -99,27 +89,6 @@ impl Engine {
 
     /// Returns an error if a command must not be added to a batch.
     pub(super) fn admit(&self, call: Call<'_>) -> Result<(), Reply> {
-        self.check_hashes(call)?;
         self.why_full().filter(|_| call.may_grow()).map_or(Ok(()), |why| Err(Reply::error(why)))
-    }
-
-    /// Refuses a write that could add a key if very many other keys have the same hash. Clients can
-    /// construct such keys. If there were 100 000, each access to one of them would delay all
-    /// clients. Compares the keys only with those in the store. If there are many keys, checks only
-    /// some of them, which a client cannot predict. `equal_hashes.rs` compares the keys of a
-    /// command or transaction with each other.
-    pub(super) fn check_hashes(&self, call: Call<'_>) -> Result<(), Reply> {
-        let call = call.carried();
-        let may_add = call.spec.may_add_key();
-        let mut keys = some_keys(call, CHECKED_KEYS_MAX, self.clients.now_us);
-        let mut bytes_left = CHECKED_BYTES_MAX;
-        let is_crowded = |key: &[u8]| {
-            bytes_left = bytes_left.saturating_sub(key.len());
-            bytes_left > 0 && self.store.is_crowded(key)
-        };
-        if may_add && keys.any(is_crowded) {
-            return Err(Reply::error(EQUAL_HASHES));
-        }
-        Ok(())
     }
 }

@@ -16,7 +16,6 @@ use rand::RngCore;
 use super::Engine;
 use super::clients::{Call, OwnedCommand, RequestId, Stage};
 use super::confirmed_reads::ConfirmedReads;
-use super::searches::Searches;
 use crate::command::Spec;
 use crate::store::Reading;
 
@@ -60,7 +59,6 @@ pub(super) struct PendingReads {
     /// The highest log time that the current leader has sent with a read index.
     leader_clock_ms: u64,
     pub(super) confirmed: ConfirmedReads,
-    pub(super) searches: Searches,
 }
 
 impl PendingReads {
@@ -68,9 +66,9 @@ impl PendingReads {
         PendingReads { last_round: random >> 1, ..PendingReads::default() }
     }
 
-    /// Returns the number of rounds and searches in progress, plus 1 if confirmed reads wait.
+    /// Returns the number of rounds in progress, plus 1 if confirmed reads wait.
     pub(super) fn count(&self) -> usize {
-        self.in_rounds.len() + usize::from(!self.confirmed.is_empty()) + self.searches.len()
+        self.in_rounds.len() + usize::from(!self.confirmed.is_empty())
     }
 
     /// Takes the leader's clock from the answer to a round that is in progress.

@@ -8,7 +8,6 @@ use super::apply::LONG_STEPS;
 use super::clients::{
     Call, ClientId, ClientRequest, HeldRequest, LONG_REPLY_BYTES, RequestId, Stage,
 };
-use super::equal_hashes::KeyHashes;
 use super::own_batches::{BatchedRequest, RequestKind};
 use super::transactions::is_watch;
 use crate::command::{self, ConnectionEffect, Estimate, Handler, Spec};
@@ -41,10 +40,8 @@ impl Engine {
         if let Handler::Transaction(step) = spec.handler {
             self.transact(now, id, step, call);
         } else if self.queue_of(id).is_some() && !is_never_queued {
-            return (!self.queue_command(now, id, call)).then_some(spec);
+            return (!self.queue_command(id, call)).then_some(spec);
         } else if let Err(reply) = command::validate(spec, argv) {
-            self.answer(id, Op::Invalid, &reply);
-        } else if let Err(reply) = KeyHashes::check(call, now.mono_us) {
             self.answer(id, Op::Invalid, &reply);
         } else if spec.is_data() {
             self.request(now, id, call);

@@ -7,7 +7,7 @@
 use paxos::{Configuration, Now, Slot, Trimmed};
 
 use super::{Engine, UnappliedSlots};
-use crate::store::{SnapshotHead, Store};
+use crate::store::Store;
 
 pub struct RestoredState {
     /// The first slot after the snapshot.
@@ -24,12 +24,12 @@ impl RestoredState {
 }
 
 impl Engine {
-    /// Begins a snapshot. Returns the first slot after it, and the configuration in effect there.
-    pub fn begin_snapshot(&mut self) -> (Slot, SnapshotHead, Configuration) {
+    /// Returns the first slot that is not applied, a copy of the store, and the configuration in
+    /// effect there.
+    pub fn begin_snapshot(&self) -> (Slot, Store, Configuration) {
         let has_store = self.replica.has_store() && !self.has_lent_store();
         assert!(has_store, "a snapshot cannot begin while this node has no store");
-        let head = self.store.begin_snapshot();
-        (self.first_unapplied(), head, self.configuration_in_effect().clone())
+        (self.first_unapplied(), self.store.clone(), self.configuration_in_effect().clone())
     }
 
     fn apply_pending(&mut self, now: Now) {
@@ -58,8 +58,6 @@ impl Engine {
         // If this node was the leader, process the end of its leadership before the store is gone.
         self.apply_pending(now);
         self.restart_reads();
-        let searches = self.reads.searches.take_under_way();
-        self.hold_reads(searches);
         Some(std::mem::take(&mut self.store))
     }
 

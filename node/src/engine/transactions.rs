@@ -110,7 +110,7 @@ impl Engine {
 
     /// Queues or refuses a command after `MULTI`. Returns false for a command that must be executed
     /// now. The caller must then execute it, and pass the reply to [`Engine::answered`].
-    pub(super) fn queue_command(&mut self, now: Now, id: ClientId, call: Call<'_>) -> bool {
+    pub(super) fn queue_command(&mut self, id: ClientId, call: Call<'_>) -> bool {
         let Call { spec, argv, .. } = call;
         let refusal = if spec.is_slow {
             Some(Reply::error(format!(
@@ -124,11 +124,6 @@ impl Engine {
         } else {
             return false;
         };
-        let refusal = refusal.or_else(|| self.check_hashes(call).err());
-        let refusal = refusal.or_else(|| {
-            let queue = self.queue_of(id).filter(|queue| !queue.refused)?;
-            queue.hashes.add(call, now.mono_us).err()
-        });
         match refusal {
             Some(reply) => self.refuse(id, &reply),
             None => {

@@ -8,7 +8,7 @@ use crate::engine::entry::Head;
 use crate::engine::tests::entry;
 use crate::peers::{DiskHistory, Remembered};
 use crate::snapshot::{Files, Job, SnapshotError};
-use crate::store::{SnapshotHead, SnapshotStep, Store};
+use crate::store::Store;
 use crate::wire::{Hello, Lane, WIRE_VERSION, WIRE_VERSION_OLDEST};
 
 fn accepted(slot: u64, round: u64) -> Record {
@@ -70,33 +70,13 @@ fn members() -> Configuration {
 
 /// Writes the snapshot of an empty store.
 fn write_snapshot(disk: &FaultyDisk, below: u64) {
-    let mut store = Store::new();
-    let head = store.begin_snapshot();
-    write_out(disk, Slot(below), head, members(), &mut store);
+    Files::new(Arc::new(disk.clone())).work(Job::write(Slot(below), Store::new(), members()));
 }
 
 /// Writes a snapshot of the node's current state.
 fn snapshot_of(node: &mut Engine, disk: &FaultyDisk) {
-    let (below, head, configuration) = node.begin_snapshot();
-    write_out(disk, below, head, configuration, &mut node.store);
-}
-
-/// Writes a snapshot file as the snapshot thread does.
-fn write_out(
-    disk: &FaultyDisk,
-    below: Slot,
-    head: SnapshotHead,
-    configuration: Configuration,
-    store: &mut Store,
-) {
-    let mut files = Files::new(Arc::new(disk.clone()));
-    files.work(Job::Begin { below, head, configuration });
-    while let Some(step) = store.snapshot_step(1 << 20) {
-        files.work(match step {
-            SnapshotStep::Chunk(chunk) => Job::Chunk(chunk),
-            SnapshotStep::Done => Job::End { below, started_us: 0 },
-        });
-    }
+    let (below, store, configuration) = node.begin_snapshot();
+    Files::new(Arc::new(disk.clone())).work(Job::write(below, store, configuration));
 }
 
 fn origin(journal: &FaultyDisk, snapshots: &FaultyDisk) -> Origin {

@@ -23,6 +23,13 @@ pub enum Reply {
     Array(Vec<Reply>),
     Map(Vec<(Reply, Reply)>),
     Set(Vec<Reply>),
+    /// Very many strings, which are already encoded, because this needs less memory. With `is_map`,
+    /// they are keys and values in turn.
+    Strings {
+        encoded: Vec<u8>,
+        count: u32,
+        is_map: bool,
+    },
     /// A text for people to read.
     Verbatim(String),
 }
@@ -71,6 +78,7 @@ impl Reply {
         match self {
             Reply::Bulk(bytes) => bytes.len(),
             Reply::Array(replies) => replies.iter().map(Reply::value_bytes).sum(),
+            Reply::Strings { encoded, .. } => encoded.len(),
             _ => 0,
         }
     }
@@ -95,6 +103,12 @@ impl Reply {
                     key.encode(protocol, out);
                     value.encode(protocol, out);
                 }
+            }
+            Reply::Strings { encoded, count, is_map } => {
+                let (marker, count) =
+                    if resp3 && *is_map { (b'%', count / 2) } else { (b'*', *count) };
+                write_integer(out, marker, count.into());
+                out.extend_from_slice(encoded);
             }
             Reply::Verbatim(text) if resp3 => {
                 write_integer(out, b'=', text.len() as i64 + 4);
@@ -122,7 +136,7 @@ pub fn write_bulk(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Appends a line with a type marker (such as `:`) and a number.
-pub fn write_integer(out: &mut Vec<u8>, marker: u8, value: i64) {
+fn write_integer(out: &mut Vec<u8>, marker: u8, value: i64) {
     // The number has at most 19 digits and a sign. Write them from the end of the buffer to the
     // front.
     let mut digits = [0u8; 21];

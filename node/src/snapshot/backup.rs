@@ -18,12 +18,12 @@ use ring::digest::{Context as Digest, SHA256};
 use rustix::fs::{FlockOperation, flock};
 use serde::Serialize;
 
+use super::Snapshots;
 use super::file::{self, Writer, name_of};
-use super::{STEP_BYTES, Snapshots};
 use crate::data_dir::BACKUP_PREFIX;
 use crate::engine::Engine;
 use crate::hex;
-use crate::store::{Order, SnapshotStep};
+use crate::store::Order;
 
 const COPY_BYTES: usize = 256 << 10;
 
@@ -111,13 +111,9 @@ pub fn stream(
 /// Writes a snapshot of everything that `engine` has applied. Returns the first slot that the
 /// snapshot does not cover.
 pub fn write(engine: &mut Engine, disk: &Arc<dyn Disk>) -> io::Result<Slot> {
-    let (below, head, configuration) = engine.begin_snapshot();
-    let mut writer = Writer::create(disk, below, &head, &configuration, None)?;
-    while let Some(SnapshotStep::Chunk(chunk)) = engine.store.snapshot_step(STEP_BYTES) {
-        if !chunk.is_empty() {
-            writer.chunk(&chunk)?;
-        }
-    }
+    let (below, store, configuration) = engine.begin_snapshot();
+    let mut writer = Writer::create(disk, below, &store.snapshot_head(), &configuration, None)?;
+    store.snapshot_chunks(|chunk| writer.chunk(chunk))?;
     writer.finish()?;
     Ok(below)
 }
@@ -186,12 +182,10 @@ mod tests {
             store.apply(applying, &[b"SET", key.to_string().as_bytes(), b"value", b"PX", b"5000"]);
         }
         store.apply(applying, &[b"ONCE", b"OPEN"]);
-        let head = store.begin_snapshot();
+        let head = store.snapshot_head();
         let former = Configuration { number: 7, store_version: 1, ..Configuration::default() };
         let mut writer = Writer::create(&disk, Slot(40), &head, &former, None).expect("create");
-        while let Some(SnapshotStep::Chunk(chunk)) = store.snapshot_step(1 << 20) {
-            writer.chunk(&chunk).expect("write");
-        }
+        store.snapshot_chunks(|chunk| writer.chunk(chunk)).expect("write");
         writer.finish().expect("finish");
         let (path, name) = (folder.join("backup-1"), name_of(Slot(40)));
         let file = disk.open(&name).expect("open");

@@ -90,11 +90,11 @@ fn node_writes_no_snapshot_while_it_receives_one() {
     let mut orders_after = |us| {
         let now = Now { mono_us: NOW.mono_us + us, ..NOW };
         snapshots.tick(now, &mut engine, &Nowhere, 100);
-        jobs.received.try_iter().map(|job| matches!(job, Job::Begin { .. })).collect::<Vec<_>>()
+        jobs.received.try_iter().map(|job| matches!(job, Job::Write(_))).collect::<Vec<_>>()
     };
     assert_eq!(orders_after(0), [false], "the offer, and nothing else");
     assert_eq!(orders_after(900_000), [false; 0]);
-    assert_eq!(orders_after(1_100_000), [true, false], "nothing more has come");
+    assert_eq!(orders_after(1_100_000), [true], "nothing more has come");
 }
 
 /// A peer's snapshot is installed while the node writes its own snapshot. The old store is dropped,
@@ -118,14 +118,14 @@ fn node_writes_snapshots_after_an_install_interrupted_one() {
     learn_in_a_turn(&mut engine, 100..109, 100);
     while jobs.received.try_recv().is_ok() {}
     snapshots.tick(NOW, &mut engine, &Nowhere, 1_000_000);
-    let begins = |job| matches!(job, Job::Begin { below: Slot(109), .. });
+    let begins = |job| matches!(job, Job::Write(snapshot) if snapshot.below == Slot(109));
     assert!(
         std::iter::from_fn(|| jobs.received.try_recv().ok()).any(begins),
         "no snapshot ever again"
     );
 }
 
-/// The node has copied its whole store for its own snapshot. Then a snapshot arrives from a peer,
+/// The node writes its own snapshot. Then a snapshot arrives from a peer,
 /// but it covers no new slots. The node must still finish its own snapshot.
 #[test]
 fn useless_install_does_not_drop_the_own_snapshot() {
@@ -139,15 +139,11 @@ fn useless_install_does_not_drop_the_own_snapshot() {
         taken.extend(std::iter::from_fn(|| jobs.received.try_recv().ok()));
     };
     tick(&mut engine);
-    while engine.store.is_snapshotting() {
-        tick(&mut engine);
-    }
     let [verified, _] = installed(2);
     jobs.results.send(verified).expect("it listens");
     tick(&mut engine);
-    let ended = taken.iter().any(|job| matches!(job, Job::End { below: Slot(4), .. }));
-    let abandoned = taken.iter().any(|job| matches!(job, Job::Abandon));
-    assert!(ended && !abandoned, "ended: {ended}, abandoned: {abandoned}");
+    assert!(matches!(taken[..], [Job::Write(_), ..]) && snapshots.writing.is_some());
+    assert!(!taken.iter().any(|job| matches!(job, Job::Bury { .. })));
 }
 
 /// A snapshot is due when the journal has grown by a certain size. Bytes that were written before a
@@ -178,13 +174,10 @@ fn a_full_disk_makes_a_snapshot_due() {
     let (mut snapshots, jobs) = snapshots(&FaultyDisk::new(1), 1 << 30);
     let begins_at = |engine: &mut Engine, snapshots: &mut Snapshots, after_us| {
         let now = Now { mono_us: NOW.mono_us + after_us, ..NOW };
-        // The first tick begins the snapshot. The second tick gives the remaining data to the
-        // snapshot thread.
-        for _ in 0..2 {
-            snapshots.tick(now, engine, &Nowhere, 100);
-        }
+        snapshots.tick(now, engine, &Nowhere, 100);
         std::iter::from_fn(|| jobs.received.try_recv().ok()).find_map(|job| match job {
-            Job::Begin { below, .. } => {
+            Job::Write(snapshot) => {
+                let below = snapshot.below;
                 let written = Done::Written { below, bytes: 9, started_us: 0 };
                 jobs.results.send(written).expect("it listens");
                 Some(below)

@@ -422,14 +422,14 @@ fn a_file_that_is_damaged_on_the_way_is_refused_and_anothers_is_taken() {
 fn jobs_that_must_not_be_lost_wait_while_the_queue_is_full() {
     let (mut worker, jobs) = super::worker::Worker::new();
     while !worker.is_full() {
-        worker.order(Job::Chunk(Vec::new()));
+        worker.order(Job::Check { below: Slot(1) });
     }
-    worker.order(Job::Abandon);
+    worker.order(Job::Remove { below: None });
     worker.order(Job::Retire { below: Slot(7), newest_bytes: 0 });
     let mut taken = Vec::new();
     while let Ok(job) = jobs.received.try_recv() {
         taken.push(job);
         let _ = worker.next_done();
     }
-    assert!(matches!(taken[taken.len() - 2..], [Job::Abandon, Job::Retire { .. }]));
+    assert!(matches!(taken[taken.len() - 2..], [Job::Remove { .. }, Job::Retire { .. }]));
 }

@@ -17,7 +17,7 @@ use crate::engine::{Effects, Engine};
 use crate::engine::{ProcessId, RestoredState};
 use crate::log_writer::{Append, Appender};
 use crate::metrics::Metrics;
-use crate::store::{SnapshotStep, Store};
+use crate::store::Store;
 use crate::wire::{self, JournalRecord, PeerDisks};
 
 pub(super) const NOW: Now = Now { mono_us: 1_000_000, wall_ms: 1_000_000 };
@@ -29,15 +29,7 @@ pub(super) fn jobs(below: Slot, value_bytes: usize) -> Vec<Job> {
     for (number, value) in vec![b'v'; value_bytes].chunks(100_000).enumerate() {
         store.apply(applying, &[b"SET", format!("key{number}").as_bytes(), value]);
     }
-    let head = store.begin_snapshot();
-    let mut jobs = vec![Job::Begin { below, head, configuration: Configuration::default() }];
-    while let Some(step) = store.snapshot_step(1 << 20) {
-        match step {
-            SnapshotStep::Chunk(chunk) => jobs.push(Job::Chunk(chunk)),
-            SnapshotStep::Done => jobs.push(Job::End { below, started_us: 0 }),
-        }
-    }
-    jobs
+    vec![Job::write(below, store, Configuration::default())]
 }
 
 pub(super) fn names(disk: &dyn Disk) -> Vec<String> {
@@ -113,20 +105,38 @@ fn an_older_snapshot_of_another_peer_takes_the_place_of_half_a_newer_one() {
 fn a_snapshot_that_does_not_read_back_gets_no_name() {
     let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::new(1));
     let mut files = Files::new(Arc::clone(&disk));
-    let damaged = jobs(Slot(10), 1_000).into_iter().map(|job| match job {
-        Job::Chunk(mut chunk) => {
-            chunk.truncate(chunk.len() / 2);
-            Job::Chunk(chunk)
-        }
-        other => other,
-    });
-    let done: Vec<Done> = damaged.filter_map(|job| files.work(job)).collect();
+    // The state hash includes the store version, so this file is read as another state.
+    let other_version = Configuration { store_version: 2, ..Configuration::default() };
+    let done = Vec::from_iter(files.work(Job::write(Slot(10), Store::new(), other_version)));
     assert!(matches!(done[..], [Done::WriteFailed { .. }]), "{} reports", done.len());
     assert_eq!(names(&*disk), Vec::<String>::new());
 
     assert!(matches!(written(&mut files, jobs(Slot(20), 1_000)), Done::Written { .. }));
     let found = load_newest(&*disk).expect("it is good");
     assert_eq!(found.newest.expect("it is there").below, Slot(20));
+}
+
+/// Writing a snapshot takes long. Other jobs must not wait for its end. If a snapshot from a peer
+/// replaces the store, the copy of the old store must be freed first.
+#[test]
+fn later_jobs_are_done_while_a_snapshot_is_written() {
+    let file = FileId { below: Slot(50), bytes: 8 << 20, sum: 1 };
+    for is_replaced in [false, true] {
+        let disk = FaultyDisk::new(1);
+        let (sender, later) = std::sync::mpsc::channel();
+        sender.send(Job::Offered(file)).expect("it listens");
+        if is_replaced {
+            sender.send(Job::Bury { store: Box::default(), file }).expect("it listens");
+        }
+        let (job, mut done) = (jobs(Slot(10), 4 << 20).remove(0), Vec::new());
+        Files::new(Arc::new(disk.clone())).work_and_serve(job, &later, &mut |one| done.push(one));
+        match is_replaced {
+            true => assert!(matches!(done[..], [Done::Received { .. }, Done::Buried(_)])),
+            false => assert!(matches!(done[..], [Done::Received { .. }, Done::Written { .. }])),
+        }
+        let own_files = names(&disk).iter().filter(|name| name.starts_with("snapshot")).count();
+        assert_eq!(own_files, usize::from(!is_replaced));
+    }
 }
 
 /// Does all jobs and returns the result.

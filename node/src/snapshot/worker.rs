@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, SyncSender, TrySendError, channel, sync_channel};
 
 use bytes::Bytes;
@@ -16,19 +17,25 @@ use super::file::{self, FileId, Writer, name_of};
 use super::partial_file::{self, PartialFile};
 use crate::engine::RestoredState;
 use crate::memory;
-use crate::store::{SnapshotHead, Store};
+use crate::store::Store;
 use crate::thread_priority;
 
+/// A snapshot that has to be written.
+pub struct NewSnapshot {
+    /// The first slot that the snapshot does not cover.
+    pub below: Slot,
+    /// A copy of the store.
+    pub store: Store,
+    pub configuration: Configuration,
+    pub started_us: u64,
+    /// How many bytes are written so far. `usize::MAX` when the copy of the store is dropped.
+    pub written_bytes: Arc<AtomicUsize>,
+}
+
 pub enum Job {
-    /// Begin to write a snapshot that covers the slots below `below`.
-    Begin { below: Slot, head: SnapshotHead, configuration: Configuration },
-    /// Add these records to the current snapshot.
-    Chunk(Vec<u8>),
-    /// Complete the current snapshot.
-    End { below: Slot, started_us: u64 },
-    /// Stop writing the current snapshot, and remove its unfinished file.
-    Abandon,
-    /// Free the memory of the old store. The snapshot in `file` will replace it.
+    /// Write a snapshot file. The snapshot thread does later jobs between two chunks.
+    Write(Box<NewSnapshot>),
+    /// Stop writing a snapshot, and free the old store. The snapshot in `file` will replace it.
     Bury { store: Box<Store>, file: FileId },
     /// Free the memory of log entries that a snapshot covers.
     Free(Trimmed),
@@ -49,6 +56,14 @@ pub enum Job {
     Load(FileId),
     /// Remove partially received files that cover only slots below `below`.
     Forget { below: Slot },
+}
+
+impl Job {
+    /// Returns the job that writes a snapshot, for a caller that does not watch its progress.
+    pub fn write(below: Slot, store: Store, configuration: Configuration) -> Job {
+        let (started_us, written_bytes) = Default::default();
+        Job::Write(Box::new(NewSnapshot { below, store, configuration, started_us, written_bytes }))
+    }
 }
 
 pub enum Done {
@@ -133,17 +148,12 @@ impl Jobs {
         let mut files = Files { is_paced: true, ..Files::new(disk) };
         let run = move || {
             thread_priority::lower();
+            let mut report = |done| {
+                let _ = self.results.send(done);
+                wake.notify_one();
+            };
             while let Ok(job) = self.received.recv() {
-                let is_end = matches!(job, Job::End { .. });
-                if let Some(done) = files.work(job) {
-                    let _ = self.results.send(done);
-                    wake.notify_one();
-                }
-                // If this thread has loaded the store, only this thread can return freed memory of
-                // the store to the kernel.
-                if is_end {
-                    memory::take_back_freed();
-                }
+                files.work_and_serve(job, &self.received, &mut report);
             }
         };
         std::thread::Builder::new().name("snapshot".into()).spawn(run).map(drop)
@@ -153,7 +163,6 @@ impl Jobs {
 /// The work on snapshot files. At most one file is written and one received at the same time.
 pub struct Files {
     disk: Arc<dyn Disk>,
-    writer: Option<Writer>,
     incoming: Option<PartialFile>,
     /// Whether snapshots are written slowly, so that they do not delay the journal.
     pub(super) is_paced: bool,
@@ -161,33 +170,66 @@ pub struct Files {
 
 impl Files {
     pub fn new(disk: Arc<dyn Disk>) -> Files {
-        Files { disk, writer: None, incoming: None, is_paced: false }
+        Files { disk, incoming: None, is_paced: false }
     }
 
-    /// Does one job. Returns `None` if there is nothing to report yet.
+    /// Does one job. While it writes a snapshot, it also does the jobs that arrive in `later`.
+    pub(super) fn work_and_serve(
+        &mut self,
+        job: Job,
+        later: &Receiver<Job>,
+        report: &mut dyn FnMut(Done),
+    ) {
+        let Job::Write(snapshot) = job else { return self.work(job).into_iter().for_each(report) };
+        let mut burial = None;
+        let done = self.write(*snapshot, &mut |files| {
+            for job in later.try_iter() {
+                if matches!(job, Job::Bury { .. }) {
+                    burial = Some(job);
+                    return false;
+                }
+                files.work(job).into_iter().for_each(&mut *report);
+            }
+            true
+        });
+        burial.map_or(done, |job| self.work(job)).into_iter().for_each(report);
+        // If this thread has loaded the store, only this thread can return freed memory of the
+        // store to the kernel.
+        memory::take_back_freed();
+    }
+
+    /// Writes a snapshot file. Calls `continues` after each chunk. If this returns false, removes
+    /// the unfinished file and returns `None`.
+    fn write(
+        &mut self,
+        snapshot: NewSnapshot,
+        continues: &mut dyn FnMut(&mut Files) -> bool,
+    ) -> Option<Done> {
+        let NewSnapshot { below, store, configuration, started_us, written_bytes } = snapshot;
+        let (head, pace) = (store.snapshot_head(), self.is_paced.then_some(DiskPacing::START));
+        let mut is_wanted = true;
+        let writer = Writer::create(&self.disk, below, &head, &configuration, pace);
+        let written = writer.and_then(|mut writer| {
+            store.snapshot_chunks(|chunk| {
+                writer.chunk(chunk)?;
+                written_bytes.fetch_add(chunk.len(), Ordering::Relaxed);
+                is_wanted = continues(self);
+                if is_wanted { Ok(()) } else { Err(io::Error::other("it is not needed")) }
+            })?;
+            drop(store);
+            written_bytes.store(usize::MAX, Ordering::Relaxed);
+            writer.finish()
+        });
+        is_wanted.then(|| match written {
+            Ok(bytes) => Done::Written { below, bytes, started_us },
+            Err(error) => self.write_failed(below, error),
+        })
+    }
+
+    /// Does one job completely. Returns `None` if there is nothing to report.
     pub fn work(&mut self, job: Job) -> Option<Done> {
         match job {
-            Job::Begin { below, head, configuration } => {
-                let pace = self.is_paced.then_some(DiskPacing::START);
-                match Writer::create(&self.disk, below, &head, &configuration, pace) {
-                    Ok(writer) => self.writer = Some(writer),
-                    Err(error) => return Some(self.write_failed(below, error)),
-                }
-                None
-            }
-            Job::Chunk(chunk) => {
-                let error = self.writer.as_mut()?.chunk(&chunk).err()?;
-                let below = self.writer.take()?.below;
-                Some(self.write_failed(below, error))
-            }
-            Job::End { below, started_us } => Some(match self.writer.take()?.finish() {
-                Ok(bytes) => Done::Written { below, bytes, started_us },
-                Err(error) => self.write_failed(below, error),
-            }),
-            Job::Abandon => {
-                self.writer = None;
-                None
-            }
+            Job::Write(snapshot) => self.write(*snapshot, &mut |_| true),
             Job::Bury { store, file } => {
                 drop(store);
                 Some(Done::Buried(file))

@@ -10,7 +10,7 @@
 //! log. The second call gets the store.
 
 use crate::resp::Reply;
-use crate::store::{MemoryIsFull, PastDeadline};
+use crate::store::{MemoryIsFull, PastDeadline, WrongType};
 
 /// The access of a command to the store.
 pub struct Access<T>(Option<T>);
@@ -57,5 +57,11 @@ impl From<PastDeadline> for Stop {
 impl From<MemoryIsFull> for Stop {
     fn from(_: MemoryIsFull) -> Stop {
         Stop::MemoryIsFull
+    }
+}
+
+impl From<WrongType> for Stop {
+    fn from(_: WrongType) -> Stop {
+        Reply::error("WRONGTYPE Operation against a key holding the wrong kind of value").into()
     }
 }

@@ -13,8 +13,6 @@ const WALL: u64 = 1 << 63;
 
 impl ExpiresAt {
     pub(crate) const NEVER: ExpiresAt = ExpiresAt(0);
-    /// The lowest deadline in wall time. All deadlines in log time are lower.
-    pub(super) const FIRST_IN_WALL_TIME: ExpiresAt = ExpiresAt(WALL);
 
     pub(crate) fn at_log_ms(ms: u64) -> ExpiresAt {
         ExpiresAt(ms.clamp(1, WALL - 1))
@@ -26,6 +24,10 @@ impl ExpiresAt {
 
     pub(crate) fn is_never(self) -> bool {
         self == ExpiresAt::NEVER
+    }
+
+    pub(super) fn is_in_wall_time(self) -> bool {
+        self.0 & WALL != 0
     }
 
     /// Returns true if the deadline has passed at the log time `time_ms`. `behind_ms` is wall time

@@ -7,22 +7,22 @@
 use rules::rule;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::keyspace::KeyHash;
-use super::sparse_array::SparseArray;
+use super::table::{Place, Table};
 
 const BUCKETS: usize = 1 << 16;
 /// This bucket counts for all keys. It holds the slot of the last `FLUSHALL` that removed many keys.
 const ALL_KEYS: usize = BUCKETS;
+/// The buckets are allocated in pages of this size, so that a small store needs little memory.
 const PAGE: usize = 256;
 /// A bucket in a snapshot consists of its number and the log slot of the last change.
 const SAVED_BYTES: usize = 12;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct KeyVersions {
     /// The log slot that is being applied. 0 while a snapshot is loaded, which changes no key.
     pub(super) slot: u64,
     /// For each bucket, the log slot of the last change, or 0.
-    last: SparseArray<u64, { BUCKETS / PAGE + 1 }, PAGE>,
+    pages: Vec<Option<Box<[u64; PAGE]>>>,
     /// The sum of the hashes of all buckets, for the state hash. It may wrap around.
     sum: u128,
 }
@@ -32,23 +32,31 @@ impl KeyVersions {
         rule!(SnapshotContainsKeyVersions, self.sum)
     }
 
-    pub(super) fn last(&self, key: KeyHash) -> u64 {
-        self.last[bucket_of(key)].max(self.last[ALL_KEYS])
+    pub(super) fn last(&self, key: Place) -> u64 {
+        let last = |bucket: usize| Some(self.pages.get(bucket / PAGE)?.as_ref()?[bucket % PAGE]);
+        last(bucket_of(key)).max(last(ALL_KEYS)).unwrap_or(0)
     }
 
-    pub(super) fn touch(&mut self, key: KeyHash) {
+    pub(super) fn touch(&mut self, key: Place) {
         if self.slot != 0 {
             self.set(bucket_of(key), self.slot);
         }
     }
 
-    /// Marks all keys as changed.
-    pub(super) fn touch_all(&mut self) {
-        self.set(ALL_KEYS, self.slot);
+    /// Marks all keys in `table` as changed. If there are many, also marks the missing keys, because
+    /// this is faster.
+    pub(super) fn touch_all(&mut self, table: &Table) {
+        const ONE_BY_ONE_MAX: usize = 128;
+        match table.len() {
+            ..=ONE_BY_ONE_MAX => table.iter_from(0).for_each(|(place, _)| self.touch(*place)),
+            _ => self.set(ALL_KEYS, self.slot),
+        }
     }
 
     fn set(&mut self, bucket: usize, slot: u64) {
-        let last = &mut self.last[bucket];
+        self.pages.resize(ALL_KEYS / PAGE + 1, None);
+        let page = self.pages[bucket / PAGE].get_or_insert_with(|| Box::new([0; PAGE]));
+        let last = &mut page[bucket % PAGE];
         if *last != slot {
             let change = weight(bucket, slot).wrapping_sub(weight(bucket, *last));
             self.sum = self.sum.wrapping_add(change);
@@ -59,7 +67,9 @@ impl KeyVersions {
     pub(super) fn save(&self) -> Vec<u8> {
         let mut saved = Vec::new();
         let is_touched = |slot: u64| rule!(SnapshotContainsKeyVersions, slot != 0);
-        for (bucket, slot) in self.last.made().filter(|(_, slot)| is_touched(**slot)) {
+        let pages = self.pages.iter().enumerate();
+        let pages = pages.filter_map(|(at, page)| Some((at * PAGE..).zip(page.as_deref()?)));
+        for (bucket, slot) in pages.flatten().filter(|(_, slot)| is_touched(**slot)) {
             saved.extend_from_slice(&(bucket as u32).to_le_bytes());
             saved.extend_from_slice(&slot.to_le_bytes());
         }
@@ -79,7 +89,7 @@ impl KeyVersions {
     }
 }
 
-fn bucket_of(key: KeyHash) -> usize {
+fn bucket_of(key: Place) -> usize {
     key.0 as usize % BUCKETS
 }
 
@@ -103,10 +113,10 @@ mod tests {
         let mut key_versions = KeyVersions::default();
         for slot in 1..500u64 {
             key_versions.slot = slot;
-            key_versions.touch(KeyHash::of(format!("k{}", slot % 70).as_bytes()));
+            key_versions.touch(Place(slot % 70 * 100));
         }
-        assert_eq!(key_versions.last(KeyHash::of(b"k69")), 489);
-        key_versions.touch_all();
+        assert_eq!(key_versions.last(Place(6_900)), 489);
+        key_versions.set(ALL_KEYS, 500);
         let mut loaded = KeyVersions::default();
         loaded.load(&key_versions.save()).expect("its own bytes");
         assert_eq!(loaded.sum(), key_versions.sum());

@@ -4,6 +4,8 @@
 //! A command does not compute in advance how much data it adds. It is executed, and its changes are
 //! undone if the data exceeds the limit.
 
+use std::sync::Arc;
+
 use super::Store;
 use crate::resp::{Reply, longer_than};
 
@@ -56,18 +58,20 @@ impl Store {
         &mut self,
         change: impl FnOnce(&mut Store) -> Result<T, MemoryIsFull>,
     ) -> Result<T, MemoryIsFull> {
-        let is_outermost = !self.keyspace.undo.is_active();
-        if is_outermost {
-            self.keyspace.begin_changes();
-            self.sessions.begin_changes();
+        let checked = |store: &mut Store| {
+            change(store).and_then(|value| store.check_memory().map(|()| value))
+        };
+        if self.keyspace.undo.is_active() {
+            return checked(self);
         }
-        let result = change(self).and_then(|value| self.check_memory().map(|()| value));
-        if is_outermost && result.is_ok() {
+        let sessions = Arc::clone(&self.sessions);
+        self.keyspace.begin_changes();
+        let result = checked(self);
+        if result.is_ok() {
             self.keyspace.keep_changes();
-            self.sessions.keep_changes();
-        } else if is_outermost {
+        } else {
             self.keyspace.undo_changes();
-            self.sessions.undo_changes();
+            self.sessions = sessions;
         }
         result
     }

@@ -45,7 +45,7 @@ pub(super) struct OnceSession {
     replies: VecDeque<KeptReply>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct OnceSessions {
     by_id: BTreeMap<u64, Arc<OnceSession>>,
     /// For each session, the time of its last use and its id.
@@ -54,20 +54,12 @@ pub(super) struct OnceSessions {
     pub(super) last_id: u64,
     /// The part of the state hash that comes from the sessions.
     pub(super) sum: u128,
-    /// Set while the changes of a transaction may still be undone (`limits.rs`).
-    before: Option<Before>,
-}
-
-struct Before {
-    last_id: u64,
-    /// The former state of each changed session. `None` if it did not exist.
-    sessions: BTreeMap<u64, Option<Arc<OnceSession>>>,
 }
 
 impl Store {
     pub(crate) fn open_session(&mut self) -> Reply {
         let slot = self.keyspace.key_versions.slot;
-        self.sessions.open(slot, self.time_ms)
+        Arc::make_mut(&mut self.sessions).open(slot, self.time_ms)
     }
 
     /// Returns the reply to the retry of a `ONCE` command that was executed. A node can send it
@@ -88,52 +80,28 @@ impl Store {
         execute: impl FnOnce(&mut Store) -> Result<Reply, MemoryIsFull>,
     ) -> Result<Reply, MemoryIsFull> {
         let command = digest(argv);
-        if let Some(known) = self.sessions.use_session(session, number, command, self.time_ms) {
+        let sessions = Arc::make_mut(&mut self.sessions);
+        if let Some(known) = sessions.use_session(session, number, command, self.time_ms) {
             return Ok(known);
         }
         let reply = execute(self)?;
-        self.sessions.keep(session, number, command, &reply);
+        Arc::make_mut(&mut self.sessions).keep(session, number, command, &reply);
         Ok(reply)
     }
 }
 
 impl OnceSessions {
-    pub(super) fn begin_changes(&mut self) {
-        self.before = Some(Before { last_id: self.last_id, sessions: BTreeMap::new() });
-    }
-
-    pub(super) fn keep_changes(&mut self) {
-        self.before = None;
-    }
-
-    pub(super) fn undo_changes(&mut self) {
-        let Before { last_id, sessions } = self.before.take().expect("changes were recorded");
-        self.set_last_id(last_id);
-        for (id, session) in sessions {
-            self.remove(id);
-            session.into_iter().for_each(|session| self.insert(session));
-        }
-    }
-
-    /// Call this function before a session is created, changed or removed.
-    fn remember(&mut self, id: u64) {
-        if let Some(before) = &mut self.before {
-            before.sessions.entry(id).or_insert_with(|| self.by_id.get(&id).cloned());
-        }
-    }
-
-    pub(super) fn expire(&mut self, time_ms: u64) {
+    pub(super) fn expire(self: &mut Arc<Self>, time_ms: u64) {
         for _ in 0..EXPIRED_PER_ENTRY {
             let Some(&(used_ms, id)) = self.by_use.first() else { return };
             if used_ms + IDLE_MS_MAX > time_ms {
                 return;
             }
-            self.remove(id);
+            Arc::make_mut(self).remove(id);
         }
     }
 
     fn remove(&mut self, id: u64) -> Option<Arc<OnceSession>> {
-        self.remember(id);
         let session = self.by_id.remove(&id)?;
         self.by_use.remove(&(session.used_ms, id));
         self.sum = self.sum.wrapping_sub(session.weight());
@@ -141,7 +109,6 @@ impl OnceSessions {
     }
 
     fn insert(&mut self, session: Arc<OnceSession>) {
-        self.remember(session.id);
         self.sum = self.sum.wrapping_add(session.weight());
         self.by_use.insert((session.used_ms, session.id));
         self.by_id.insert(session.id, session);
@@ -238,10 +205,8 @@ impl OnceSessions {
         });
     }
 
-    /// Returns all sessions in their current state. Later commands do not change the returned
-    /// sessions.
-    pub(super) fn shared(&self) -> Vec<Arc<OnceSession>> {
-        self.by_id.values().cloned().collect()
+    pub(super) fn iter(&self) -> impl Iterator<Item = &OnceSession> {
+        self.by_id.values().map(Arc::as_ref)
     }
 
     pub(super) fn load_last_id(&mut self, saved: &[u8]) -> Option<()> {

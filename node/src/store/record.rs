@@ -1,26 +1,27 @@
-//! A record: its header, its key and its value, in one block of memory. Records take most of the
-//! memory of a node, so a hash table stores only a pointer to each record.
+//! A record: a key with its deadline and its value, which is a string or a [`Collection`]. Copies of
+//! a record share its memory.
 //!
-//! Fields of a record, each with its offset in bytes. All numbers are little-endian.
+//! A *short* record has a string, and is one block of bytes that never changes:
 //! ```text
-//! 0      4          8            12     13       16            24
-//! epoch  key length value length form   zeros    deadline      key … value …
+//! key length u16, form and `EXPIRES` u8, deadline u64 (only with `EXPIRES`), key, value
 //! ```
-//! The epoch says how many snapshots and searches this process had begun when the record was
-//! written. It is not a part of the state hash or of a snapshot.
+//! All other records are *long*. They are changed in place, and a change costs time only for the
+//! changed part.
 
-#![expect(unsafe_code, reason = "a record is a single pointer, without a length, to save memory")]
+use std::ops::Range;
+use std::sync::Arc;
 
-use std::mem::ManuallyDrop;
-use std::ptr::NonNull;
+use xxhash_rust::xxh3::{xxh3_128, xxh3_128_with_seed};
 
-use xxhash_rust::xxh3::xxh3_128;
-
+use super::collection::Collection;
 use super::expires::ExpiresAt;
+use super::pointer::{Pointer, Target};
 
-const HEADER: usize = 24;
-/// The bytes from this offset on are hashed and written to snapshots: all except the epoch.
-const SAVED: usize = 4;
+/// Maximum length of the key and the value of a short record together.
+pub(super) const SHORT_BYTES_MAX: usize = 4 << 10;
+const EXPIRES: u8 = 0x80;
+/// The state hash of a long string is a sum over blocks of this length.
+const BLOCK_BYTES: usize = 16 << 10;
 
 /// The encoding for `OBJECT ENCODING`. In Redis it can depend on the command that set the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,12 +36,10 @@ pub(crate) enum Form {
 }
 
 impl Form {
-    fn of(number: u8) -> Option<Form> {
-        let forms = [Form::Natural, Form::Text, Form::Raw];
-        forms.into_iter().find(|form| *form as u8 == number)
-    }
+    pub(super) const ALL: [Form; 3] = [Form::Natural, Form::Text, Form::Raw];
 }
 
+/// The content of a record with a string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Parts<'a> {
     pub(crate) key: &'a [u8],
@@ -49,14 +48,39 @@ pub(crate) struct Parts<'a> {
     pub(crate) expires: ExpiresAt,
 }
 
-/// Invariant: the pointer leads to the first byte of a boxed slice that only this record owns. The
-/// length of the slice is `HEADER` plus the lengths of key and value, which are in the header.
-pub(super) struct Record(NonNull<u8>);
+pub(crate) fn natural<'a>(key: &'a [u8], value: &'a [u8], expires: ExpiresAt) -> Parts<'a> {
+    Parts { key, value, form: Form::Natural, expires }
+}
 
-// SAFETY: only this record owns the bytes, as if it were a `Box<[u8]>`.
-unsafe impl Send for Record {}
-// SAFETY: a shared record can only be read, as if it were a `Box<[u8]>`.
-unsafe impl Sync for Record {}
+/// The value of a key has another type than a command needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WrongType;
+
+#[derive(Clone)]
+pub(crate) struct Record(Pointer<Long>);
+
+#[derive(Clone)]
+struct Long {
+    key: Box<[u8]>,
+    expires: ExpiresAt,
+    value: LongValue,
+}
+
+#[derive(Clone)]
+enum LongValue {
+    /// `sum` is the sum of the hashes of all blocks.
+    String {
+        bytes: Arc<Vec<u8>>,
+        form: Form,
+        sum: u128,
+    },
+    Collection(Collection),
+}
+
+pub(crate) enum Value<'a> {
+    String(Parts<'a>),
+    Collection(&'a Collection),
+}
 
 /// Returns the memory that an allocation of `length` bytes really takes. The allocator has four
 /// sizes from each power of two to the next.
@@ -65,225 +89,233 @@ fn allocated_bytes(length: usize) -> usize {
     length.next_multiple_of(step)
 }
 
+/// Returns the sum of the hashes of the blocks that contain the bytes in `range`.
+fn sum_of_blocks(bytes: &[u8], range: Range<usize>) -> u128 {
+    let blocks = bytes.chunks(BLOCK_BYTES).enumerate().take(range.end.div_ceil(BLOCK_BYTES));
+    let blocks = blocks.skip(range.start / BLOCK_BYTES);
+    blocks.fold(0, |sum, (at, block)| sum.wrapping_add(xxh3_128_with_seed(block, at as u64)))
+}
+
+fn short_parts(bytes: &[u8]) -> Parts<'_> {
+    let (&[low, high, flags], rest) = bytes.split_first_chunk().expect("a header");
+    let (expires, rest) = match rest.split_first_chunk() {
+        Some((deadline, rest)) if flags & EXPIRES != 0 => (u64::from_le_bytes(*deadline), rest),
+        _ => (0, rest),
+    };
+    let (key, value) = rest.split_at(u16::from_le_bytes([low, high]).into());
+    let form = Form::ALL[usize::from(flags & !EXPIRES)];
+    Parts { key, value, form, expires: ExpiresAt(expires) }
+}
+
 impl Record {
-    pub(super) fn new(epoch: u32, parts: Parts<'_>) -> Record {
-        let length =
-            |bytes: &[u8]| u32::try_from(bytes.len()).expect("a string has at most 512 MiB");
-        let mut bytes = Vec::with_capacity(HEADER + parts.key.len() + parts.value.len());
-        bytes.extend_from_slice(&epoch.to_le_bytes());
-        bytes.extend_from_slice(&length(parts.key).to_le_bytes());
-        bytes.extend_from_slice(&length(parts.value).to_le_bytes());
-        bytes.extend_from_slice(&[parts.form as u8, 0, 0, 0]);
-        bytes.extend_from_slice(&parts.expires.0.to_le_bytes());
-        bytes.extend_from_slice(parts.key);
-        bytes.extend_from_slice(parts.value);
-        let boxed = Box::into_raw(bytes.into_boxed_slice());
-        Record(NonNull::new(boxed.cast()).expect("a box is never null"))
+    pub(super) fn new(Parts { key, value, form, expires }: Parts<'_>) -> Record {
+        if key.len() + value.len() > SHORT_BYTES_MAX {
+            let (bytes, sum) = (Arc::new(value.to_vec()), sum_of_blocks(value, 0..value.len()));
+            return Record::long(key, expires, LongValue::String { bytes, form, sum });
+        }
+        let [low, high] = (key.len() as u16).to_le_bytes();
+        let deadline = expires.0.to_le_bytes();
+        let (flag, deadline) =
+            if expires.is_never() { (0, &[][..]) } else { (EXPIRES, &deadline[..]) };
+        Record(Pointer::to_bytes(&[&[low, high, form as u8 | flag], deadline, key, value]))
     }
 
-    fn bytes(&self) -> &[u8] {
-        // SAFETY: the bytes are initialised and owned by this record (see its invariant).
-        unsafe { std::slice::from_raw_parts(self.0.as_ptr(), self.length()) }
+    pub(super) fn of_collection(key: &[u8], expires: ExpiresAt, elements: Collection) -> Record {
+        Record::long(key, expires, LongValue::Collection(elements))
     }
 
-    fn bytes_mut(&mut self) -> &mut [u8] {
-        // SAFETY: as in `bytes`, and `&mut self` makes this the only reference. Callers never
-        // change the two lengths in the header.
-        unsafe { std::slice::from_raw_parts_mut(self.0.as_ptr(), self.length()) }
+    fn long(key: &[u8], expires: ExpiresAt, value: LongValue) -> Record {
+        Record(Pointer::to_value(Long { key: key.into(), expires, value }))
     }
 
-    fn length(&self) -> usize {
-        // SAFETY: there are at least `HEADER` initialised bytes (see the invariant of `Record`).
-        let header = unsafe { &*self.0.as_ptr().cast::<[u8; HEADER]>() };
-        HEADER + read_u32(header, 4) as usize + read_u32(header, 8) as usize
+    /// Returns a record with the same value. A long value is shared, and not copied.
+    pub(super) fn with(&self, key: &[u8], expires: ExpiresAt) -> Record {
+        match (self.0.target(), self.value()) {
+            (_, Value::String(parts)) if parts.value.len() <= SHORT_BYTES_MAX => {
+                Record::new(Parts { key, expires, ..parts })
+            }
+            (Target::Value(long), _) => Record::long(key, expires, long.value.clone()),
+            (Target::Bytes(_), _) => unreachable!("a short record has a short string"),
+        }
     }
 
-    fn key_length(&self) -> usize {
-        read_u32(self.bytes(), 4) as usize
+    pub(crate) fn key(&self) -> &[u8] {
+        match self.0.target() {
+            Target::Bytes(bytes) => short_parts(bytes).key,
+            Target::Value(long) => &long.key,
+        }
     }
 
-    pub(super) fn key(&self) -> &[u8] {
-        &self.bytes()[HEADER..HEADER + self.key_length()]
+    pub(crate) fn expires(&self) -> ExpiresAt {
+        match self.0.target() {
+            Target::Bytes(bytes) => short_parts(bytes).expires,
+            Target::Value(long) => long.expires,
+        }
     }
 
-    pub(super) fn value(&self) -> &[u8] {
-        &self.bytes()[HEADER + self.key_length()..]
+    pub(crate) fn value(&self) -> Value<'_> {
+        match self.0.target() {
+            Target::Bytes(bytes) => Value::String(short_parts(bytes)),
+            Target::Value(Long { key, expires, value }) => match value {
+                LongValue::String { bytes, form, .. } => {
+                    Value::String(Parts { key, value: bytes, form: *form, expires: *expires })
+                }
+                LongValue::Collection(collection) => Value::Collection(collection),
+            },
+        }
     }
 
-    pub(super) fn epoch(&self) -> u32 {
-        read_u32(self.bytes(), 0)
+    pub(crate) fn string(&self) -> Result<Parts<'_>, WrongType> {
+        match self.value() {
+            Value::String(parts) => Ok(parts),
+            Value::Collection(_) => Err(WrongType),
+        }
     }
 
-    pub(super) fn form(&self) -> Form {
-        Form::of(self.bytes()[12]).expect("`new` has written the form")
+    pub(crate) fn collection(&self, type_name: &[u8]) -> Result<&Collection, WrongType> {
+        match self.value() {
+            Value::Collection(collection) if collection.type_name() == type_name => Ok(collection),
+            _ => Err(WrongType),
+        }
     }
 
-    pub(super) fn expires(&self) -> ExpiresAt {
-        ExpiresAt(read_u64(self.bytes(), 16))
+    pub(super) fn collection_mut(&mut self) -> Option<&mut Collection> {
+        match &mut self.0.value_mut()?.value {
+            LongValue::Collection(collection) => Some(collection),
+            LongValue::String { .. } => None,
+        }
     }
 
-    pub(super) fn parts(&self) -> Parts<'_> {
-        let (key, value, form) = (self.key(), self.value(), self.form());
-        Parts { key, value, form, expires: self.expires() }
+    /// Sets the length of a string, and then writes `written` at `offset`. Added bytes are zeros.
+    pub(super) fn write_at(&mut self, length: usize, offset: usize, written: &[u8], form: Form) {
+        let old = self.string().expect("the caller has checked the type");
+        if old.key.len() + length.min(old.value.len()) <= SHORT_BYTES_MAX {
+            let mut value = old.value[..length.min(old.value.len())].to_vec();
+            value.resize(length, 0);
+            value[offset..][..written.len()].copy_from_slice(written);
+            *self = Record::new(Parts { value: &value, form, ..old });
+            return;
+        }
+        let Some(Long { value: LongValue::String { bytes, form: old_form, sum }, .. }) =
+            self.0.value_mut()
+        else {
+            unreachable!("a record of this length is long")
+        };
+        let bytes = Arc::make_mut(bytes);
+        let changed = match length == bytes.len() {
+            true => offset..offset + written.len(),
+            false => offset.min(bytes.len())..length.max(bytes.len()),
+        };
+        *sum = sum.wrapping_sub(sum_of_blocks(bytes, changed.clone()));
+        // Use all the memory that `memory_bytes` counts, so that a growing string is rarely moved.
+        bytes.shrink_to(allocated_bytes(length));
+        if length > bytes.capacity() {
+            bytes.reserve_exact(allocated_bytes(length) - bytes.len());
+        }
+        bytes.resize(length, 0);
+        bytes[offset..][..written.len()].copy_from_slice(written);
+        *sum = sum.wrapping_add(sum_of_blocks(bytes, changed));
+        *old_form = form;
     }
 
     pub(super) fn state_hash(&self) -> u128 {
-        xxh3_128(self.saved())
+        let Long { key, expires, value } = match self.0.target() {
+            Target::Bytes(bytes) => return xxh3_128(bytes),
+            Target::Value(long) => long,
+        };
+        let (kind, sum) = match value {
+            LongValue::String { form, sum, .. } => (*form as u8, *sum),
+            LongValue::Collection(collection) => (u8::MAX, collection.state_hash()),
+        };
+        xxh3_128(
+            [xxh3_128(key), expires.0.into(), kind.into(), sum]
+                .map(u128::to_le_bytes)
+                .as_flattened(),
+        )
     }
 
-    pub(super) fn saved(&self) -> &[u8] {
-        &self.bytes()[SAVED..]
-    }
-
+    /// The memory of this record. It depends only on the content, and not on the build.
     pub(super) fn memory_bytes(&self) -> usize {
-        allocated_bytes(self.length())
-    }
-
-    /// Writes `value` at `offset`. If `offset` is beyond the end of the old value, zeros fill the
-    /// gap. The memory is extended in place if possible, so that a long value is not copied.
-    pub(super) fn write_at(&mut self, epoch: u32, offset: usize, value: &[u8]) {
-        let start = HEADER + self.key_length() + offset;
-        let end = start + value.len();
-        if end > self.length() {
-            self.grow(end);
+        const POINTER_HEADER: usize = 8;
+        const LONG: usize = 208;
+        match self.0.target() {
+            Target::Bytes(bytes) => allocated_bytes(POINTER_HEADER + bytes.len()),
+            Target::Value(Long { key, value, .. }) => {
+                let value_bytes = match value {
+                    LongValue::String { bytes, .. } => allocated_bytes(bytes.len()),
+                    LongValue::Collection(collection) => collection.memory_bytes(),
+                };
+                LONG + allocated_bytes(key.len()) + value_bytes
+            }
         }
-        self.set_header(epoch, Form::Raw, self.expires());
-        self.bytes_mut()[start..end].copy_from_slice(value);
     }
 
-    /// Adds zeros to the value until the whole record is `length` bytes long.
-    fn grow(&mut self, length: usize) {
-        let value_length = length - HEADER - self.key_length();
-        let value_length = u32::try_from(value_length).expect("a string has at most 512 MiB");
-        let slice = std::ptr::slice_from_raw_parts_mut(self.0.as_ptr(), self.length());
-        // SAFETY: `Box::into_raw` has returned this pointer (see the invariant of `Record`).
-        // Nothing below can panic before `self` points to the new box.
-        let mut bytes = unsafe { Box::from_raw(slice) }.into_vec();
-        bytes.reserve_exact(length - bytes.len());
-        bytes.resize(length, 0);
-        bytes[8..12].copy_from_slice(&value_length.to_le_bytes());
-        let boxed = Box::into_raw(bytes.into_boxed_slice());
-        self.0 = NonNull::new(boxed.cast()).expect("a box is never null");
-    }
-
-    pub(super) fn set_header(&mut self, epoch: u32, form: Form, expires: ExpiresAt) {
-        let bytes = self.bytes_mut();
-        bytes[..4].copy_from_slice(&epoch.to_le_bytes());
-        bytes[12] = form as u8;
-        bytes[16..HEADER].copy_from_slice(&expires.0.to_le_bytes());
+    /// Whether dropping this record may leave its value in memory, because a copy needs it.
+    pub(super) fn may_be_shared(&self) -> bool {
+        self.0.is_shared()
+            || match self.0.target() {
+                Target::Bytes(_) => false,
+                Target::Value(Long { value: LongValue::String { bytes, .. }, .. }) => {
+                    Arc::strong_count(bytes) > 1
+                }
+                Target::Value(_) => true,
+            }
     }
 }
-
-impl Drop for Record {
-    fn drop(&mut self) {
-        let slice = std::ptr::slice_from_raw_parts_mut(self.0.as_ptr(), self.length());
-        // SAFETY: `Box::into_raw` has returned this pointer (see the invariant of `Record`).
-        drop(unsafe { Box::from_raw(slice) });
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Saved<'a> {
-    Record(Parts<'a>),
-    Other(Kind, &'a [u8]),
-}
-
-/// Data in a snapshot that is not a record. It is encoded like a record without a key, and has this
-/// number in place of the [`Form`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u8)]
-pub(super) enum Kind {
-    /// The table with the log slot of each key's last change, for `WATCH`.
-    KeyVersions = 16,
-    OnceSession = 17,
-    /// The highest id that a session of `ONCE` has ever had.
-    LastSession = 18,
-}
-
-pub(super) fn piece(kind: Kind, content: &[u8]) -> Vec<u8> {
-    let mut bytes = vec![0; HEADER - SAVED];
-    bytes[4..8].copy_from_slice(&(content.len() as u32).to_le_bytes());
-    bytes[8] = kind as u8;
-    bytes.extend_from_slice(content);
-    bytes
-}
-
-/// Decodes the record (or other data) at the beginning of `bytes`, which come from a snapshot.
-/// Returns it with the remaining bytes, or `None` if it is invalid.
-pub(super) fn parse_saved(bytes: &[u8]) -> Option<(Saved<'_>, &[u8])> {
-    let header = bytes.get(..HEADER - SAVED)?;
-    let key_length = read_u32(header, 0) as usize;
-    let value_length = read_u32(header, 4) as usize;
-    let body = &bytes[HEADER - SAVED..];
-    let key = body.get(..key_length)?;
-    let value = body.get(key_length..key_length.checked_add(value_length)?)?;
-    let expires = ExpiresAt(read_u64(header, 12));
-    let [kind, 0, 0, 0] = header[8..12] else { return None };
-    let saved = match Form::of(kind) {
-        Some(form) => Saved::Record(Parts { key, value, form, expires }),
-        None if header[..4] != [0; 4] || header[12..] != [0; 8] => return None,
-        None => {
-            let kinds = [Kind::KeyVersions, Kind::OnceSession, Kind::LastSession];
-            Saved::Other(kinds.into_iter().find(|known| *known as u8 == kind)?, value)
-        }
-    };
-    Some((saved, &body[key_length + value_length..]))
-}
-
-fn read_u32(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
-}
-
-fn read_u64(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
-}
-
-/// Check at compile time that the hash table needs only one pointer for each record.
-const _: () = assert!(size_of::<Option<ManuallyDrop<Record>>>() == size_of::<usize>());
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::SmallRng;
+    use rand::{Rng, SeedableRng};
+
     use super::*;
 
-    #[test]
-    fn parts_come_back() {
-        let parts =
-            Parts { key: b"key", value: b"value", form: Form::Text, expires: ExpiresAt(77) };
-        let mut record = Record::new(5, parts);
-        assert_eq!((record.epoch(), record.key(), record.value()), (5, &b"key"[..], &b"value"[..]));
-        assert_eq!((record.form(), record.expires()), (Form::Text, ExpiresAt(77)));
-        assert_eq!(parse_saved(record.saved()), Some((Saved::Record(parts), &b""[..])));
-
-        let hash = record.state_hash();
-        record.set_header(9, parts.form, parts.expires);
-        assert_eq!(record.state_hash(), hash, "the epoch is not part of the state");
+    fn check(record: &Record, parts: Parts<'_>) {
+        let new = Record::new(parts);
+        assert!(record.string() == Ok(parts) && new.string() == Ok(parts));
+        assert_eq!((record.key(), record.expires()), (parts.key, parts.expires));
+        assert_eq!(record.state_hash(), new.state_hash());
+        assert_eq!(record.memory_bytes(), new.memory_bytes());
     }
 
+    /// The lengths are near the limits of short records and of blocks.
     #[test]
-    fn a_value_is_written_in_place_and_behind_its_end() {
-        let parts =
-            Parts { key: b"key", value: b"value", form: Form::Text, expires: ExpiresAt(77) };
-        let mut record = Record::new(5, parts);
-        record.write_at(6, 1, b"ALU");
-        assert_eq!((record.value(), record.epoch()), (&b"vALUe"[..], 6));
-        record.write_at(6, 4, b"es");
-        record.write_at(6, 8, b"!");
-        record.write_at(6, 9, b"");
-        let same = Parts { value: b"vALUes\0\0!", form: Form::Raw, ..parts };
-        assert_eq!(parse_saved(record.saved()), Some((Saved::Record(same), &b""[..])));
-        assert_eq!(record.state_hash(), Record::new(9, same).state_hash());
-    }
-
-    #[test]
-    fn cut_bytes_are_refused() {
-        let parts =
-            Parts { key: b"k", value: b"v", form: Form::Natural, expires: ExpiresAt::NEVER };
-        let record = Record::new(0, parts);
-        for length in 0..record.saved().len() {
-            assert_eq!(parse_saved(&record.saved()[..length]), None, "{length} bytes");
+    fn changed_string_equals_a_new_one_and_its_copy_stays() {
+        let mut random = SmallRng::seed_from_u64(1);
+        let mut any_length = |max: usize| {
+            let near =
+                [1, SHORT_BYTES_MAX - 3, BLOCK_BYTES, 3 * BLOCK_BYTES][random.random_range(0..4)];
+            (near + random.random_range(0..3) - 1).min(max)
+        };
+        let (mut value, mut expires) = (Vec::new(), ExpiresAt::NEVER);
+        let mut record = Record::new(natural(b"key", &value, expires));
+        for step in 0..1_000_u64 {
+            let (copy, old_value) = (record.with(b"other", expires), value.clone());
+            let length = any_length(usize::MAX);
+            let offset = any_length(length);
+            let written = vec![step as u8; any_length(length - offset)];
+            record.write_at(length, offset, &written, Form::Natural);
+            value.resize(length, 0);
+            value[offset..][..written.len()].copy_from_slice(&written);
+            check(&record, natural(b"key", &value, expires));
+            check(&copy, natural(b"other", &old_value, expires));
+            expires = ExpiresAt(step % 3);
+            record = record.with(b"key", expires);
         }
-        let mut lying = record.saved().to_vec();
-        lying[..8].fill(0xff);
-        assert_eq!(parse_saved(&lying), None);
+    }
+
+    #[test]
+    fn state_hash_of_a_long_string_depends_on_every_part() {
+        let value: Vec<u8> = [[1; BLOCK_BYTES], [2; BLOCK_BYTES]].concat();
+        let swapped: Vec<u8> = value.iter().rev().copied().collect();
+        let parts = natural(b"key", &value, ExpiresAt::NEVER);
+        for other in [
+            Parts { key: b"other", ..parts },
+            Parts { value: &swapped, ..parts },
+            Parts { form: Form::Raw, ..parts },
+            Parts { expires: ExpiresAt(1), ..parts },
+        ] {
+            assert_ne!(Record::new(other).state_hash(), Record::new(parts).state_hash());
+        }
     }
 }

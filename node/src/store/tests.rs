@@ -1,12 +1,13 @@
 //! Tests the store as a whole. The replies to single commands are compared with those of Redis in
 //! `tests/redis_equivalence`.
 
-mod hash_slots;
 mod limits;
+mod listing;
 mod snapshots;
 
 use super::*;
 use crate::resp::Reply;
+use crate::types::listing::list;
 
 fn apply(store: &mut Store, time_ms: u64, words: &[&str]) -> Reply {
     let argv: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
@@ -22,24 +23,20 @@ fn read(store: &Store, clock_ms: u64, words: &[&str]) -> Result<Reply, PastDeadl
     store.read(Reading { clock_ms, seed: 1 }, &argv)
 }
 
-fn snapshot(store: &mut Store, meanwhile: impl FnMut(&mut Store)) -> (SnapshotHead, Vec<Vec<u8>>) {
-    snapshot_in_steps(store, 1000, meanwhile)
+fn snapshot(store: &Store) -> (SnapshotHead, Vec<Vec<u8>>) {
+    let mut chunks = Vec::new();
+    let Ok(()) = store.snapshot_chunks(|chunk| {
+        chunks.push(chunk.to_vec());
+        Ok::<_, std::convert::Infallible>(())
+    });
+    (store.snapshot_head(), chunks)
 }
 
-fn snapshot_in_steps(
-    store: &mut Store,
-    step_bytes: usize,
-    mut meanwhile: impl FnMut(&mut Store),
-) -> (SnapshotHead, Vec<Vec<u8>>) {
-    let mut chunks = Vec::new();
-    let head = store.begin_snapshot();
-    loop {
-        match store.snapshot_step(step_bytes).expect("a snapshot is being made") {
-            SnapshotStep::Chunk(chunk) => chunks.push(chunk),
-            SnapshotStep::Done => return (head, chunks),
-        }
-        meanwhile(store);
-    }
+/// Returns a store that is loaded from a snapshot of `store`.
+pub(super) fn reloaded(store: &Store) -> Store {
+    let mut loader = Loader::new(store.snapshot_head(), store.version());
+    store.snapshot_chunks(|chunk| loader.add(chunk)).expect("whole pieces");
+    loader.finish().expect("the loaded state matches the head of the snapshot")
 }
 
 fn load(head: &SnapshotHead, chunks: &[Vec<u8>]) -> Result<Store, LoadError> {
@@ -52,8 +49,8 @@ fn load(head: &SnapshotHead, chunks: &[Vec<u8>]) -> Result<Store, LoadError> {
 
 /// Checks that the state hash of the store matches its content. A snapshot contains the state hash,
 /// and the hash is computed again when the snapshot is loaded.
-pub(super) fn check_state_hash(store: &mut Store) {
-    let (head, chunks) = snapshot_in_steps(store, 1 << 20, |_| {});
+pub(super) fn check_state_hash(store: &Store) {
+    let (head, chunks) = snapshot(store);
     let mut loader = Loader::only_checking(head, store.version());
     chunks.iter().for_each(|chunk| loader.add(chunk).expect("whole records"));
     loader.finish().expect("the state hash matches the content");
@@ -76,7 +73,7 @@ fn equal_states_have_equal_hashes_whatever_the_way_there() {
     apply(&mut one, 5, &["SETNX", "c", "x"]);
     apply(&mut one, 5, &["DEL", "c"]);
     assert_eq!(one.state_hash(), other.state_hash());
-    check_state_hash(&mut one);
+    check_state_hash(&one);
 }
 
 #[test]
@@ -114,7 +111,7 @@ fn many_keys_that_expire_at_once_go_in_slices() {
     mark_time(&mut store, 1000);
     assert!(store.len() > 5_000, "one mark does not remove all");
     // These keys have expired. Commands do not see them, even if they are still in memory.
-    assert_eq!(read(&store, 1000, &["KEYS", "*"]), Ok(Reply::Array(vec![])));
+    assert_eq!(read(&store, 1000, &["KEYS", "*"]), Ok(list([], false).expect("it is short")));
     assert_eq!(read(&store, 1000, &["RANDOMKEY"]), Ok(Reply::Null));
     for index in 0..10_000 {
         assert_eq!(read(&store, 1000, &["EXISTS", &format!("k{index}")]), Ok(Reply::Integer(0)));
@@ -127,18 +124,41 @@ fn many_keys_that_expire_at_once_go_in_slices() {
         assert!(marks < 100);
     }
     assert_eq!(store.len(), 0);
-    check_state_hash(&mut store);
+    check_state_hash(&store);
 }
 
-/// A client can construct keys with equal hashes. If they also have the same deadline, their order
-/// in the hash table depends on the history of the node. But all nodes must remove the same keys
-/// first, because one log entry may remove only some of them.
+/// Returns two keys that have the same place if the secret is 1, as in most tests.
+fn keys_with_one_place() -> [Vec<u8>; 2] {
+    let keys = [b"{a}1841271".to_vec(), b"{a}300927".to_vec()];
+    assert_eq!(Secret(1).place_of_key(&keys[0]), Secret(1).place_of_key(&keys[1]));
+    keys
+}
+
+/// A client that knew the secret could construct keys with the same place. So the secret must come
+/// from the log. It must be the same after a snapshot, and later entries must not change it.
+#[test]
+fn places_of_keys_depend_on_the_seed_of_the_first_entry() {
+    let order = |seeds: [u64; 2], reloads: bool| {
+        let mut store = Store::new();
+        store.mark_time(Applying { slot: 1, time_ms: 1, seed: seeds[0] });
+        if reloads {
+            store = reloaded(&store);
+        }
+        for key in 0..50 {
+            let applying = Applying { slot: 2, time_ms: 1, seed: seeds[1] };
+            store.apply(applying, &[b"SET", format!("{{a}}{key}").as_bytes(), b"v"]);
+        }
+        read(&store, 1, &["KEYS", "*"])
+    };
+    assert_eq!(order([7, 8], false), order([7, 9], true));
+    assert_ne!(order([7, 8], false), order([6, 8], false));
+}
+
+/// Two keys can have the same place and the same deadline. All nodes must remove the same key first,
+/// because one log entry may remove only one of them.
 #[test]
 fn expired_keys_with_equal_hashes_are_removed_in_the_same_order_on_all_nodes() {
-    let keys: Vec<Vec<u8>> = (0..8).map(keyspace::key_with_equal_hash).collect();
-    let hash = |key: &Vec<u8>| keyspace::KeyHash::of(key);
-    assert!(keys.iter().all(|key| key.len() == 32 && hash(key) == hash(&keys[0])));
-
+    let keys = keys_with_one_place();
     let [mut one, mut other] = [Store::new(), Store::new()];
     let set = |store: &mut Store, key: &[u8]| {
         let applying = Applying { slot: 1, time_ms: 1, seed: 0 };

@@ -4,7 +4,7 @@ use super::long_double::LongDouble;
 use crate::resp::Reply;
 use crate::resp::number::integer;
 use crate::spec::{Access, Estimate, Keys, Outcome, Since, Spec, key, write};
-use crate::store::{ExpiresAt, Form, Parts, Store, natural};
+use crate::store::{ExpiresAt, Form, Parts, Store, WrongType, natural};
 
 const FLAGS: &str = "write denyoom fast @string";
 const KEY: &[Keys] = &[key(1, "RW access update")];
@@ -19,8 +19,8 @@ pub(super) const COMMANDS: &[Spec] = &[
 ];
 
 /// A key that does not exist counts as 0.
-fn counter<'a>(store: &'a mut Store, key: &'a [u8]) -> Parts<'a> {
-    store.live(key).unwrap_or(natural(key, b"0", ExpiresAt::NEVER))
+fn counter<'a>(store: &'a mut Store, key: &'a [u8]) -> Result<Parts<'a>, WrongType> {
+    Ok(store.string(key)?.unwrap_or(natural(key, b"0", ExpiresAt::NEVER)))
 }
 
 fn decrby(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
@@ -30,7 +30,7 @@ fn decrby(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
 
 fn add(store: Access<&mut Store>, key: &[u8], by: i64) -> Outcome {
     let store = store.open()?;
-    let Parts { value, expires, .. } = counter(store, key);
+    let Parts { value, expires, .. } = counter(store, key)?;
     let sum = integer(value)?.checked_add(by);
     let sum = sum.ok_or(Reply::error("ERR increment or decrement would overflow"))?;
     store.put(natural(key, sum.to_string().as_bytes(), expires));
@@ -44,7 +44,7 @@ fn incrbyfloat(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
         |text| LongDouble::parse(text).ok_or(Reply::error("ERR value is not a valid float"));
     let by = float(argv[2])?;
     let (store, key) = (store.open()?, argv[1]);
-    let Parts { value, expires, .. } = counter(store, key);
+    let Parts { value, expires, .. } = counter(store, key)?;
     let sum = float(value)?.plus(by);
     let text = sum.ok_or(Reply::error("ERR increment would produce NaN or Infinity"))?.to_text();
     store.put(Parts { form: Form::Text, ..natural(key, text.as_bytes(), expires) });

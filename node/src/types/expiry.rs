@@ -88,7 +88,7 @@ fn expire(argv: &[&[u8]], store: Access<&mut Store>, form: TimeForm) -> Outcome 
     let (expires, behind_ms) = (deadline.expires(store)?, store.behind_ms());
     let Some(old) = store.live(argv[1]) else { return Ok(Reply::Integer(0)) };
     let new_ms = expires.log_ms(behind_ms);
-    let old_ms = (!old.expires.is_never()).then(|| old.expires.log_ms(behind_ms));
+    let old_ms = (!old.expires().is_never()).then(|| old.expires().log_ms(behind_ms));
     let holds = (!condition.if_none || old_ms.is_none())
         && (!condition.if_some || old_ms.is_some())
         // For `GT`, a key without a deadline expires later than any other key.
@@ -137,7 +137,7 @@ fn condition(options: &[&[u8]]) -> Result<Condition, Reply> {
 
 fn persist(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
     let store = store.open()?;
-    let has_deadline = store.live(argv[1]).is_some_and(|old| !old.expires.is_never());
+    let has_deadline = store.live(argv[1]).is_some_and(|old| !old.expires().is_never());
     if has_deadline {
         store.set_expires(argv[1], ExpiresAt::NEVER);
     }
@@ -147,14 +147,14 @@ fn persist(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
 fn ttl(argv: &[&[u8]], view: Access<View<'_>>, form: TimeForm) -> Outcome {
     let view = view.open()?;
     let Some(record) = view.find(argv[1])? else { return Ok(Reply::Integer(-2)) };
-    if record.expires.is_never() {
+    if record.expires().is_never() {
         return Ok(Reply::Integer(-1));
     }
     let ms = match form.absolute {
-        true => record.expires.moment_ms(view.behind_ms()),
+        true => record.expires().moment_ms(view.behind_ms()),
         // The key has at least 1 ms left, because `find` returns no key that has expired by this
         // clock.
-        false => record.expires.log_ms(view.behind_ms()) - view.now_ms,
+        false => record.expires().log_ms(view.behind_ms()) - view.now_ms,
     };
     Ok(Reply::Integer(if form.seconds { (ms + 500) / 1000 } else { ms } as i64))
 }

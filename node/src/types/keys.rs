@@ -1,20 +1,19 @@
 //! The commands that work on keys with values of any type.
 
-use super::long_double::split_sign;
+use super::listing::{Scan, is_wanted, list};
 use crate::resp::Reply;
 use crate::resp::number::{integer, parse_i64};
 use crate::spec::{
-    Access, Estimate, OUT_OF_INT, Outcome, Since, Spec, container, help, key, keys, read, search,
+    Access, OUT_OF_INT, Outcome, Since, Spec, container, help, key, keys, read, shown,
     syntax_error, write,
 };
-use crate::store::{Form, Parts, Search, Store, View};
+use crate::store::{Form, Parts, Record, Store, Value, View};
 
 const SUM_OF_SHARDS: &str = "request_policy:multi_shard response_policy:agg_sum";
 
 pub(super) const COMMANDS: &[Spec] = &[
     write("copy", -3, Since(1), "write denyoom @keyspace", copy)
-        .keys_at(&[key(1, "RO access"), key(2, "OW update")])
-        .estimated_by(estimate_copy),
+        .keys_at(&[key(1, "RO access"), key(2, "OW update")]),
     read("dbsize", 1, Since(1), "readonly fast @keyspace", dbsize)
         .tips("request_policy:all_shards response_policy:agg_sum"),
     write("del", -2, Since(1), "write @keyspace", del)
@@ -27,22 +26,20 @@ pub(super) const COMMANDS: &[Spec] = &[
         .tips("request_policy:all_shards response_policy:all_succeeded"),
     write("flushdb", -1, Since(1), "write @keyspace @dangerous", flush)
         .tips("request_policy:all_shards response_policy:all_succeeded"),
-    search("keys", 2, Since(1), "readonly @keyspace @dangerous", |argv| {
-        Ok(Search::matching(argv[1]))
-    })
-    .tips("request_policy:all_shards nondeterministic_output_order"),
+    read("keys", 2, Since(1), "readonly @keyspace @dangerous", matching_keys)
+        .tips("request_policy:all_shards nondeterministic_output_order")
+        .slow()
+        .long_if(|_, _| true),
     container("object", OBJECT),
     read("randomkey", 1, Since(1), "readonly @keyspace", |_, view| {
-        Ok(view.open()?.random_key()?)
+        Ok(view.open()?.random_key()?.map_or(Reply::Null, Reply::bulk))
     })
     .tips("request_policy:all_shards nondeterministic_output")
     .long_if(|_, store| may_have_many_expired_keys(store)),
     write("rename", 3, Since(1), "write @keyspace", |argv, store| rename(argv, store, false))
-        .keys_at(&[key(1, "RW access delete"), key(2, "OW update")])
-        .estimated_by(estimate_copy),
+        .keys_at(&[key(1, "RW access delete"), key(2, "OW update")]),
     write("renamenx", 3, Since(1), "write fast @keyspace", |argv, store| rename(argv, store, true))
-        .keys_at(&[key(1, "RW access delete"), key(2, "OW insert")])
-        .estimated_by(estimate_copy),
+        .keys_at(&[key(1, "RW access delete"), key(2, "OW insert")]),
     read("scan", -2, Since(1), "readonly @keyspace", scan)
         .tips("nondeterministic_output request_policy:special")
         .slow(),
@@ -50,7 +47,8 @@ pub(super) const COMMANDS: &[Spec] = &[
         .keys_at(&[keys(1, -1, 1, "RO")])
         .tips(SUM_OF_SHARDS),
     read("type", 2, Since(1), "readonly fast @keyspace", |argv, view| {
-        Ok(Reply::status(view.open()?.find(argv[1])?.map_or("none", type_of)))
+        let name = view.open()?.find(argv[1])?.map_or(&b"none"[..], type_of);
+        Ok(Reply::Simple(shown(name).into()))
     })
     .keys_at(&[key(1, "RO")]),
     write("unlink", -2, Since(1), "write fast @keyspace", del)
@@ -65,15 +63,20 @@ const OBJECT: &[Spec] = &[
     help("object|help", "loading stale @keyspace"),
 ];
 
-fn type_of(_record: Parts<'_>) -> &'static str {
-    "string"
+fn type_of(record: &Record) -> &[u8] {
+    match record.value() {
+        Value::String(_) => b"string",
+        Value::Collection(collection) => collection.type_name(),
+    }
 }
 
 fn encoding(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
     // A text of up to this length has the encoding `embstr`, as in Redis.
     const EMBEDDED_BYTES_MAX: usize = 44;
-    let view = view.open()?;
-    let Some(Parts { form, value, .. }) = view.find(argv[2])? else { return Ok(Reply::Null) };
+    let Some(record) = view.open()?.find(argv[2])? else { return Ok(Reply::Null) };
+    let Ok(Parts { form, value, .. }) = record.string() else {
+        return Ok(Reply::bulk("hashtable"));
+    };
     Ok(Reply::bulk(match form {
         Form::Raw => "raw",
         Form::Natural if parse_i64(value).is_some() => "int",
@@ -106,7 +109,7 @@ fn del(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
     Ok(Reply::Integer(argv[1..].iter().map(|key| i64::from(store.delete(key))).sum()))
 }
 
-/// `ASYNC` and `SYNC` make no difference: the memory is always freed later, in small steps.
+/// `ASYNC` and `SYNC` make no difference: another thread frees the memory.
 fn flush(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
     match argv[1..] {
         [] => {}
@@ -160,47 +163,23 @@ fn copy(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
     Ok(Reply::Integer(copies.into()))
 }
 
-/// Copying a value into new memory takes four times as long as hashing it.
-fn estimate_copy(argv: &[&[u8]], store: &Store, ahead: usize) -> Estimate {
-    let longest_bytes = store.value_len(argv[1]).max(ahead);
-    let bytes = longest_bytes + store.value_len(argv[2]);
-    Estimate { steps: 4 * bytes / Estimate::STEP_BYTES, longest_bytes }
+fn matching_keys(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
+    /// Maximum number of comparisons of bytes for one key. Only a harmful pattern needs more.
+    const KEY_STEPS: u64 = 1 << 22;
+    let mut error = None;
+    let wanted = view.open()?.keys(None)?.map_while(|key| {
+        let wanted = is_wanted(argv[1], key, &mut { KEY_STEPS });
+        wanted.map(|is_wanted| is_wanted.then_some(key)).map_err(|reply| error = Some(reply)).ok()
+    });
+    let reply = list(wanted.flatten(), false)?;
+    Ok(error.unwrap_or(reply))
 }
-
-/// Maximum number of keys that one call of `SCAN` looks at. More would delay other clients.
-const SCAN_COUNT_MAX: usize = 10_000;
 
 fn scan(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
-    let cursor = cursor(argv[1]).ok_or(Reply::error("ERR invalid cursor"))?;
-    let (mut count, mut pattern, mut wanted_type) = (10, None, None);
-    let mut options = argv[2..].iter();
-    while let Some(option) = options.next() {
-        let value = *options.next().ok_or_else(syntax_error)?;
-        if option.eq_ignore_ascii_case(b"count") {
-            let asked = usize::try_from(integer(value)?).ok().filter(|asked| *asked > 0);
-            count = asked.ok_or_else(syntax_error)?.min(SCAN_COUNT_MAX);
-        } else if option.eq_ignore_ascii_case(b"match") {
-            pattern = (value != b"*").then_some(value);
-        } else if option.eq_ignore_ascii_case(b"type") {
-            wanted_type = Some(value);
-        } else {
-            return Err(syntax_error().into());
-        }
+    let (cursor, scan) = (Scan::cursor(argv[1])?, Scan::parse(&argv[2..], true)?);
+    let (cursor, mut records) = view.open()?.scan(cursor, scan.count)?;
+    if let Some(wanted) = scan.type_name {
+        records.retain(|record| wanted.eq_ignore_ascii_case(type_of(record)));
     }
-    let has_type = |record: Parts<'_>| {
-        wanted_type.is_none_or(|wanted| wanted.eq_ignore_ascii_case(type_of(record).as_bytes()))
-    };
-    Ok(view.open()?.scan(cursor, count, pattern, has_type)?)
-}
-
-/// Parses the cursor of `SCAN` like C's `strtoul`, which Redis uses: `-1` is 2^64 − 1.
-fn cursor(text: &[u8]) -> Option<u64> {
-    let (negative, digits) = split_sign(text);
-    // `strtoul` returns zero for an empty text.
-    if text.is_empty() {
-        return Some(0);
-    }
-    digits.first().filter(|digit| digit.is_ascii_digit())?;
-    let value: u64 = std::str::from_utf8(digits).ok()?.parse().ok()?;
-    Some(if negative { value.wrapping_neg() } else { value })
+    Ok(scan.reply(cursor, records.into_iter().map(|record| [record.key()]))?)
 }

@@ -1,6 +1,7 @@
 //! Finds the longest common subsequence of two values, for `LCS`. If there are several, it is the
 //! same one as in Redis, because the table of lengths is read in the same order.
 
+use super::string::string_or_empty;
 use crate::resp::Reply;
 use crate::resp::number::integer;
 use crate::spec::{Access, Outcome, Since, Spec, keys, read, syntax_error};
@@ -48,7 +49,11 @@ fn lcs(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
         return Err(Reply::error(text).into());
     }
     let view = view.open()?;
-    Ok(reply(view.value(argv[1])?, view.value(argv[2])?, &query))
+    let [one, other] = [view.find(argv[1])?, view.find(argv[2])?].map(string_or_empty);
+    let (Ok(one), Ok(other)) = (one, other) else {
+        return Err(Reply::error("ERR The specified keys must contain string values").into());
+    };
+    Ok(reply(one, other, &query))
 }
 
 fn reply(one: &[u8], other: &[u8], query: &Query) -> Reply {

@@ -1,6 +1,7 @@
 //! The commands on strings. `counter.rs` has those that treat a string as a number.
 
 use super::expiry::{Deadline, TimeForm};
+use super::listing::check_reply_bytes;
 use crate::resp::Reply;
 use crate::resp::number::{integer, parse_u64};
 use crate::spec::{
@@ -8,7 +9,7 @@ use crate::spec::{
     wrong_number_of_arguments,
 };
 use crate::store::{
-    ExpiresAt, Form, Parts, REPLY_BYTES_MAX, STRING_BYTES_MAX, Store, View, natural,
+    ExpiresAt, Form, Parts, Record, STRING_BYTES_MAX, Store, View, WrongType, natural,
 };
 
 pub(super) const COMMANDS: &[Spec] = &[
@@ -94,33 +95,34 @@ fn value_or_null(record: Option<Parts<'_>>) -> Reply {
     record.map_or(Reply::Null, |record| Reply::bulk(record.value))
 }
 
-fn get(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
-    Ok(value_or_null(view.open()?.find(argv[1])?))
+pub(super) fn string_or_empty(record: Option<&Record>) -> Result<&[u8], WrongType> {
+    record.map_or(Ok(b""), |record| Ok(record.string()?.value))
 }
 
+fn get(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
+    Ok(value_or_null(view.open()?.find(argv[1])?.map(Record::string).transpose()?))
+}
+
+/// A key of another type counts as missing.
 fn mget(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
     let view = view.open()?;
-    let mut bytes = 0;
+    let (mut values, mut bytes) = (Vec::new(), 0);
     for key in &argv[1..] {
-        bytes += view.value(key)?.len();
+        let string = view.find(key)?.and_then(|record| record.string().ok());
+        bytes += string.map_or(0, |string| string.value.len());
+        values.push(string);
     }
-    if bytes > REPLY_BYTES_MAX {
-        return Ok(Reply::error(format!(
-            "ERR the reply would have {bytes} bytes, but at most {REPLY_BYTES_MAX} are allowed: \
-             read fewer keys at once"
-        )));
-    }
-    let values = argv[1..].iter().map(|key| view.find(key).map(value_or_null));
-    Ok(Reply::Array(values.collect::<Result<_, _>>()?))
+    check_reply_bytes(bytes)?;
+    Ok(Reply::Array(values.into_iter().map(value_or_null).collect()))
 }
 
 fn strlen(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
-    Ok(Reply::Integer(view.open()?.value(argv[1])?.len() as i64))
+    Ok(Reply::Integer(string_or_empty(view.open()?.find(argv[1])?)?.len() as i64))
 }
 
 fn getrange(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
     let (start, end) = (integer(argv[2])?, integer(argv[3])?);
-    Ok(Reply::bulk(range(view.open()?.value(argv[1])?, start, end)))
+    Ok(Reply::bulk(range(string_or_empty(view.open()?.find(argv[1])?)?, start, end)))
 }
 
 /// Returns the bytes of `value` from `start` up to and including `end`. Negative positions count
@@ -149,15 +151,16 @@ enum Condition<'a> {
 }
 
 impl Condition<'_> {
-    /// `value` is the current value of the key, or `None` if the key does not exist.
-    fn holds(self, value: Option<&[u8]>) -> bool {
-        match self {
+    /// `record` is `None` if the key does not exist. Only a comparison needs a string.
+    fn holds(self, record: Option<&Record>) -> Result<bool, WrongType> {
+        let value = || record.map(|record| Ok(record.string()?.value)).transpose();
+        Ok(match self {
             Condition::Always => true,
-            Condition::IfAbsent => value.is_none(),
-            Condition::IfPresent => value.is_some(),
-            Condition::IfEqual(wanted) => value == Some(wanted),
-            Condition::IfDifferent(unwanted) => value != Some(unwanted),
-        }
+            Condition::IfAbsent => record.is_none(),
+            Condition::IfPresent => record.is_some(),
+            Condition::IfEqual(wanted) => value()? == Some(wanted),
+            Condition::IfDifferent(unwanted) => value()? != Some(unwanted),
+        })
     }
 }
 
@@ -295,9 +298,10 @@ fn set_if(
     let expires = expiry.expires(store)?;
     let plain = condition == Condition::Always && expires.is_some() && !get;
     let old = if plain { None } else { store.live(key) };
-    let holds = condition.holds(old.map(|old| old.value));
-    let expires = expires.unwrap_or_else(|| old.map_or(ExpiresAt::NEVER, |old| old.expires));
-    let old_value = get.then(|| value_or_null(old));
+    let holds = condition.holds(old)?;
+    let expires = expires.unwrap_or_else(|| old.map_or(ExpiresAt::NEVER, Record::expires));
+    let old_value =
+        if get { Some(value_or_null(old.map(Record::string).transpose()?)) } else { None };
     if holds {
         store.put(natural(key, value, expires));
     }
@@ -312,7 +316,7 @@ fn getex(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
         return Err(syntax_error().into());
     };
     let store = store.open()?;
-    let Some(old) = store.live(argv[1]) else { return Ok(Reply::Null) };
+    let Some(old) = store.string(argv[1])? else { return Ok(Reply::Null) };
     let reply = Reply::bulk(old.value);
     // As in Redis, the client gets an error about the time only if the key exists.
     if let Some(expires) = expiry?.expires(store)? {
@@ -358,7 +362,7 @@ fn extended_to(length: usize) -> Estimate {
 
 fn append(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
     let (store, key, value) = (store.open()?, argv[1], argv[2]);
-    let Some(length) = store.live(key).map(|old| old.value.len()) else {
+    let Some(length) = store.string(key)?.map(|old| old.value.len()) else {
         store.put(natural(key, value, ExpiresAt::NEVER));
         return Ok(Reply::Integer(value.len() as i64));
     };
@@ -371,7 +375,7 @@ fn setrange(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
     let offset = usize::try_from(integer(argv[2])?);
     let offset = offset.map_err(|_| Reply::error("ERR offset is out of range"))?;
     let (store, key, value) = (store.open()?, argv[1], argv[3]);
-    let old_length = store.live(key).map(|old| old.value.len());
+    let old_length = store.string(key)?.map(|old| old.value.len());
     let length = old_length.unwrap_or(0);
     if value.is_empty() {
         return Ok(Reply::Integer(length as i64));
@@ -388,7 +392,7 @@ fn setrange(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
 
 fn getdel(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
     let store = store.open()?;
-    let old = value_or_null(store.live(argv[1]));
+    let old = value_or_null(store.string(argv[1])?);
     store.delete(argv[1]);
     Ok(old)
 }
@@ -409,6 +413,6 @@ fn delex(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
 }
 
 fn delete_if(store: &mut Store, key: &[u8], condition: Condition<'_>) -> Outcome {
-    let holds = store.live(key).is_some_and(|old| condition.holds(Some(old.value)));
+    let holds = condition.holds(store.live(key))?;
     Ok(Reply::Integer((holds && store.delete(key)).into()))
 }

@@ -14,7 +14,7 @@ use node::resp::Reply;
 
 use journal::Leeway;
 use node::settings;
-use node::store::{Loader, STORE_VERSION_NEWEST, SnapshotStep};
+use node::store::{Loader, STORE_VERSION_NEWEST};
 use paxos::{
     Configuration, Envelope, Member, Message, NodeId, Now, OnDisk, Output, Record, Replica,
 };
@@ -258,12 +258,9 @@ impl Cluster {
     }
 
     pub(crate) fn snapshot(&mut self, from: usize) -> RestoredState {
-        let (below, head, configuration) = self.nodes[from].begin_snapshot();
-        let mut loader = Loader::new(head, configuration.store_version);
-        let store = &mut self.nodes[from].store;
-        while let Some(SnapshotStep::Chunk(chunk)) = store.snapshot_step(1 << 16) {
-            loader.add(&chunk).expect("whole pieces");
-        }
+        let (below, copy, configuration) = self.nodes[from].begin_snapshot();
+        let mut loader = Loader::new(copy.snapshot_head(), configuration.store_version);
+        copy.snapshot_chunks(|chunk| loader.add(chunk)).expect("whole pieces");
         let store = loader.finish().expect("what its head promises");
         RestoredState { below, configuration, store }
     }

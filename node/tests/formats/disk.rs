@@ -16,7 +16,7 @@ use node::loading::{Origin, load};
 use node::log_writer::{Append, Appender};
 use node::peers::KnownDisks;
 use node::snapshot::{Done, Files, Job, load_newest};
-use node::store::{Applying, BatchName, ProcessId, SnapshotStep, Store};
+use node::store::{Applying, BatchName, ProcessId, Store};
 use node::wire::{self, Hello, JournalRecord, PeerDisk, RECORD_VERSION};
 use paxos::{Ballot, Configuration, NodeId, Position, Record, Slot, Value};
 
@@ -190,20 +190,11 @@ fn a_store() -> Store {
 }
 
 /// Returns the content of a snapshot file, as the current code writes it.
-fn a_snapshot(store: &mut Store, below: Slot, configuration: Configuration) -> Vec<u8> {
+fn a_snapshot(store: &Store, below: Slot, configuration: Configuration) -> Vec<u8> {
     let disk = FaultyDisk::new(1);
     let mut files = Files::new(Arc::new(disk.clone()));
-    let head = store.begin_snapshot();
-    files.work(Job::Begin { below, head, configuration });
-    while let Some(step) = store.snapshot_step(1 << 20) {
-        let done = files.work(match step {
-            // Skip empty chunks. The format does not define how the data is divided into chunks.
-            SnapshotStep::Chunk(chunk) if chunk.is_empty() => continue,
-            SnapshotStep::Chunk(chunk) => Job::Chunk(chunk),
-            SnapshotStep::Done => Job::End { below, started_us: 0 },
-        });
-        assert!(matches!(done, None | Some(Done::Written { .. })));
-    }
+    let done = files.work(Job::write(below, store.clone(), configuration));
+    assert!(matches!(done, Some(Done::Written { .. })));
     disk.contents(SNAPSHOT)
 }
 
@@ -213,7 +204,7 @@ const SNAPSHOT: &str = "snapshot-00000000000000000005";
 fn snapshot_files_keep_their_format() {
     let (mut store, below, configuration) = (a_store(), Slot(5), a_configuration());
     store.set_version(configuration.store_version);
-    let today = a_snapshot(&mut store, below, configuration.clone());
+    let today = a_snapshot(&store, below, configuration.clone());
     // The file begins with a frame header of 9 bytes. Then come the version of the file (1 byte),
     // its slot (8 bytes) and the version of the state.
     let name = format!("snapshot-{}-{}.hex", today[9], today[9 + 1 + 8]);
@@ -239,7 +230,7 @@ fn snapshot_files_keep_their_format() {
 fn older_journal_and_snapshot_are_refused_and_not_changed() {
     for (journal, snapshots, words) in [
         (golden::read_files("older-journal.hex"), vec![], "record version 3 is older than 4"),
-        (vec![], golden::read_files("older-snapshot.hex"), "state version 4 is older than 5"),
+        (vec![], golden::read_files("older-snapshot.hex"), "state version 4 is older than 6"),
     ] {
         let disks = [disk_with(&journal), disk_with(&snapshots)];
         let origin = Origin {

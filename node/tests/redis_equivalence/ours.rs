@@ -8,7 +8,7 @@ use node::engine::RestoredState;
 use node::engine::clients::ClientId;
 use node::engine::{Effects, Engine, ProcessId};
 use node::resp::{RequestLimits, RequestParser};
-use node::store::{Loader, STORE_VERSION_NEWEST, SnapshotStep};
+use node::store::{Loader, STORE_VERSION_NEWEST};
 use paxos::{Configuration, Member, NodeId, Now, OnDisk, Output, Replica, Settings};
 
 /// Describes the server to the code that executes commands: a cluster of one node, to which every
@@ -127,11 +127,9 @@ impl Ours {
     /// Checks that the stored state hash matches the records in the store. Loading a snapshot
     /// computes the hash again.
     pub(crate) fn check_state_hash(&mut self) {
-        let store = &mut self.node.store;
-        let mut loader = Loader::only_checking(store.begin_snapshot(), store.version());
-        while let Some(SnapshotStep::Chunk(chunk)) = store.snapshot_step(1 << 20) {
-            loader.add(&chunk).expect("whole records");
-        }
+        let store = &self.node.store;
+        let mut loader = Loader::only_checking(store.snapshot_head(), store.version());
+        store.snapshot_chunks(|chunk| loader.add(chunk)).expect("whole records");
         loader.finish().expect("the state hash matches the records");
     }
 

@@ -97,7 +97,7 @@ fn only_the_file_of_a_command_names_it() {
     let prefix = source.as_os_str().len() + 1;
     sources.retain(|(path, _)| SEES_COMMANDS.iter().any(|part| path[prefix..].starts_with(part)));
     for Spec { name, .. } in with_subcommands() {
-        let makers = ["write", "read", "search", "answer", "container", "help", "Spec::new"];
+        let makers = ["write", "read", "answer", "container", "help", "Spec::new"];
         let entries = makers.map(|maker| format!("{maker}(\"{name}\","));
         let (homes, others): (Vec<_>, Vec<_>) =
             sources.iter().partition(|(_, code)| entries.iter().any(|entry| code.contains(entry)));

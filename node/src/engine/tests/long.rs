@@ -8,7 +8,6 @@ use crate::engine::LongTask;
 use crate::engine::clients::{ClientId, Stage};
 use crate::engine::entry::Head;
 use crate::resp::Protocol;
-use crate::store::key_with_equal_hash;
 
 const PAIRS: usize = 50_000;
 
@@ -406,38 +405,6 @@ fn chosen_slots_are_applied_a_few_at_a_time() {
     }
     assert_eq!(node.engine.store.len(), SLOTS as usize * 500);
     assert!(turns >= SLOTS / 5, "{turns} iterations");
-}
-
-/// A client constructs keys with equal hashes. The node must store only some of them, because each
-/// access to one of them compares it with the others.
-#[test]
-fn very_many_keys_with_equal_hashes_are_refused() {
-    let (mut node, client) = TestNode::single();
-    for last in 0..10_000 {
-        node.ask(client, &[b"SET", &key_with_equal_hash(last), b"v"]);
-        node.turn();
-    }
-    let replies = node.read_text(client);
-    let stored = replies.lines().take_while(|reply| *reply == "+OK").count();
-    assert!((400..500).contains(&stored), "{stored}");
-    let refused = |reply: &str| reply.starts_with("-ERR too many keys have the same hash");
-    assert!(replies.lines().skip(stored).all(refused));
-    assert_eq!(node.engine.store.len(), stored);
-
-    let keys = (10_000..20_000).flat_map(|last| [key_with_equal_hash(last), b"v".to_vec()]);
-    let mset: Vec<Vec<u8>> = std::iter::once(b"MSET".to_vec()).chain(keys).collect();
-    node.ask_words(client, &mset);
-    assert!(refused(node.read_text(client).trim_end()));
-
-    node.ask(client, &[b"MULTI"]);
-    node.ask(client, &[b"SET", &key_with_equal_hash(10_000), b"v"]);
-    node.ask(client, &[b"DISCARD"]);
-    assert!(refused(node.read_text(client).lines().nth(1).expect("a reply")));
-    node.ask(client, &[b"SET", &key_with_equal_hash(1), b"new value"]);
-    node.ask(client, &[b"SET", b"{a}another key", b"v"]);
-    node.ask(client, &[b"DEL", &key_with_equal_hash(0)]);
-    node.turn();
-    assert_eq!(node.read_text(client), "+OK\r\n+OK\r\n:1\r\n");
 }
 
 /// A request with hundreds of thousands of options takes long to parse, and the reply to `COMMAND

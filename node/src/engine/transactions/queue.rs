@@ -7,7 +7,6 @@ use bytes::Bytes;
 use crate::command::{self, Transaction, Watch};
 use crate::engine::arguments::{Arguments, LONG_BYTES, put_argument, take_argument};
 use crate::engine::clients::{ARGUMENT_BYTES, Call, request_bytes};
-use crate::engine::equal_hashes::KeyHashes;
 use crate::resp::number::parse_u64;
 use crate::resp::{Argv, Protocol, Reply};
 
@@ -35,7 +34,6 @@ pub struct Queue {
     /// Whether one of the commands could add data.
     pub may_grow: bool,
     pub refused: bool,
-    pub(in crate::engine) hashes: KeyHashes,
 }
 
 impl Queue {

@@ -1,37 +1,67 @@
 //! Keeps the changes of one command or transaction, so that they can be undone (`store/limits.rs`).
 //!
-//! Two effects of a change cannot be undone, so they wait until the changes are kept: the keys are
-//! marked as changed for `WATCH`, and the records that `FLUSHALL` has removed are given away.
+//! A copy of the whole store would be simpler. But each write would then copy its path in the tree,
+//! and `APPEND` would copy the whole string.
 
-use super::{Cleared, KeyHash, Keyspace};
-use crate::store::record::{Parts, Record};
+use super::Keyspace;
+use crate::store::collection::element;
+use crate::store::deadlines::Deadlines;
+use crate::store::expires::ExpiresAt;
+use crate::store::record::{Form, Record};
+use crate::store::table::{Place, Table};
 
 /// The list of changes keeps memory for this many changes between two commands.
 const CAPACITY_KEPT: usize = 64;
 
+#[derive(Clone)]
 pub(super) enum Change {
     /// This key was created.
-    Inserted(KeyHash, Box<[u8]>),
+    Inserted(Box<[u8]>),
     /// This record was replaced or removed.
-    Removed(KeyHash, Record),
-    /// A record was changed in place. `old` has its former header, but of its value only the bytes
-    /// that were overwritten at `offset`. `length` is the former length of the value.
-    Edited {
-        hash: KeyHash,
-        old: Record,
-        offset: usize,
-        length: usize,
+    Replaced(Record),
+    /// A key had the deadline `old`.
+    Expires {
+        key: Box<[u8]>,
+        old: ExpiresAt,
     },
-    Cleared(Box<Cleared>),
+    /// A string was changed in place. It had this length and form, and these bytes at `offset`.
+    Written {
+        key: Box<[u8]>,
+        length: usize,
+        offset: usize,
+        bytes: Box<[u8]>,
+        form: Form,
+    },
+    /// A collection has got elements with the names `added`. The elements `old` were replaced or
+    /// removed, in this order.
+    Elements {
+        key: Box<[u8]>,
+        added: Vec<Box<[u8]>>,
+        old: Vec<Record>,
+    },
+    Cleared(Box<(Table, Deadlines)>),
 }
 
-#[derive(Default)]
+impl Change {
+    /// The memory of the old values that this change keeps.
+    fn memory_bytes(&self) -> usize {
+        match self {
+            Change::Inserted(_) | Change::Expires { .. } => 0,
+            Change::Replaced(old) => old.memory_bytes(),
+            Change::Written { bytes, .. } => bytes.len(),
+            Change::Elements { old, .. } => old.iter().map(Record::memory_bytes).sum(),
+            Change::Cleared(old) => old.0.memory_bytes(),
+        }
+    }
+}
+
+#[derive(Clone, Default)]
 pub(in crate::store) struct Undo {
     /// The memory of the data before the first change. `None` if changes are not recorded.
     bytes_before: Option<usize>,
-    /// The memory of the removed records in `changes`.
-    removed_bytes: usize,
-    changes: Vec<Change>,
+    /// The memory of the old values in `changes`.
+    old_bytes: usize,
+    changes: Vec<(Place, Change)>,
 }
 
 impl Undo {
@@ -41,70 +71,51 @@ impl Undo {
 }
 
 impl Keyspace {
-    /// Must be called after each change. Calls `change` only if its result is needed.
-    pub(super) fn record(&mut self, hash: KeyHash, change: impl FnOnce() -> Change) {
+    /// Must be called after each change.
+    pub(super) fn changed(&mut self, place: Place, change: Change) {
         if !self.undo.is_active() {
-            return self.key_versions.touch(hash);
+            return self.complete(place, change);
         }
-        let change = change();
-        if let Change::Removed(_, record) = &change {
-            self.undo.removed_bytes += record.memory_bytes();
-        }
-        self.undo.changes.push(change);
-    }
-
-    pub(super) fn record_cleared(&mut self, cleared: Cleared) {
-        if !self.undo.is_active() {
-            return self.give_away(cleared);
-        }
-        self.undo.removed_bytes += cleared.record_bytes;
-        self.undo.changes.push(Change::Cleared(Box::new(cleared)));
+        self.undo.old_bytes += change.memory_bytes();
+        self.undo.changes.push((place, change));
     }
 
     pub(in crate::store) fn begin_changes(&mut self) {
         self.undo.bytes_before = Some(self.memory_bytes());
-        self.undo.removed_bytes = 0;
     }
 
-    /// Returns the memory of the data and of the removed records together, if it is more than
-    /// before the changes.
+    /// Returns the memory of the data and of the old values together, if it is more than before the
+    /// changes.
     pub(in crate::store) fn grown_to_bytes(&self) -> Option<usize> {
-        let bytes = self.memory_bytes() + self.undo.removed_bytes;
+        let bytes = self.memory_bytes() + self.undo.old_bytes;
         (bytes > self.undo.bytes_before?).then_some(bytes)
     }
 
     pub(in crate::store) fn keep_changes(&mut self) {
         let mut changes = std::mem::take(&mut self.undo).changes;
-        for change in changes.drain(..) {
-            match change {
-                Change::Inserted(hash, _)
-                | Change::Removed(hash, _)
-                | Change::Edited { hash, .. } => self.key_versions.touch(hash),
-                Change::Cleared(cleared) => self.give_away(*cleared),
-            }
-        }
+        changes.drain(..).for_each(|(place, change)| self.complete(place, change));
         changes.shrink_to(CAPACITY_KEPT);
         self.undo.changes = changes;
     }
 
-    /// A running snapshot or search got each old record when it was changed. So the restored record
-    /// gets the current epoch, like any other write, and is not visited again.
     pub(in crate::store) fn undo_changes(&mut self) {
-        for change in std::mem::take(&mut self.undo.changes).into_iter().rev() {
+        for (place, change) in std::mem::take(&mut self.undo).changes.into_iter().rev() {
             match change {
-                Change::Inserted(_, key) => drop(self.remove(&key)),
-                Change::Removed(_, record) => self.put(record.parts()),
-                Change::Edited { old, offset, length, .. } => {
-                    let record = self.find(old.key()).expect("all later changes are undone");
-                    let mut value = record.value()[..length].to_vec();
-                    value[offset..][..old.value().len()].copy_from_slice(old.value());
-                    self.put(Parts { value: &value, ..old.parts() });
+                Change::Inserted(key) => drop(self.remove_at(place, &key)),
+                Change::Replaced(old) => drop(self.put_at(place, old)),
+                Change::Expires { key, old } => _ = self.set_expires_at(place, &key, old),
+                Change::Written { key, length, offset, bytes, form } => {
+                    self.table.edit(place, &key, |new| new.write_at(length, offset, &bytes, form));
                 }
-                Change::Cleared(cleared) => drop(self.replace_all(*cleared)),
+                Change::Elements { key, added, old } => self.table.edit(place, &key, |new| {
+                    let collection = new.collection_mut().expect("all later changes are undone");
+                    for [name, value] in old.iter().rev().map(element) {
+                        collection.set(name, Some(value));
+                    }
+                    added.iter().for_each(|name| drop(collection.set(name, None)));
+                }),
+                Change::Cleared(old) => (self.table, self.deadlines) = *old,
             }
-            // This step was recorded too, so that it has not marked its key as changed.
-            self.undo.changes.clear();
         }
-        self.undo = Undo::default();
     }
 }

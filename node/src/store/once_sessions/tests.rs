@@ -1,7 +1,8 @@
 //! Tests what a session of `ONCE` guarantees (DESIGN §3, exactly once).
 
 use super::*;
-use crate::store::{Applying, Loader, Reading, SnapshotStep};
+use crate::store::tests::reloaded;
+use crate::store::{Applying, Reading};
 
 fn at(store: &mut Store, slot: u64, time_ms: u64, line: &str) -> Reply {
     let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
@@ -14,18 +15,6 @@ fn run(store: &mut Store, line: &str) -> Reply {
 
 fn code(reply: &Reply) -> &str {
     reply.error_code().unwrap_or("none")
-}
-
-/// Takes a snapshot of the store, and returns a store that is loaded from it.
-fn restored(store: &mut Store) -> Store {
-    let head = store.begin_snapshot();
-    let (mut loader, mut verifier) = (Loader::new(head.clone(), 1), Loader::only_checking(head, 1));
-    while let Some(SnapshotStep::Chunk(chunk)) = store.snapshot_step(1_000) {
-        loader.add(&chunk).expect("whole pieces");
-        verifier.add(&chunk).expect("whole pieces");
-    }
-    verifier.finish().expect("what its head promises");
-    loader.finish().expect("what its head promises")
 }
 
 #[test]
@@ -47,7 +36,7 @@ fn a_command_is_carried_out_once_and_its_first_reply_comes_again() {
         let line = format!("ONCE 7 {} {command}", number + 3);
         let first = run(&mut store, &line);
         assert_eq!(run(&mut store, &line), first, "{line}");
-        assert_eq!(run(&mut restored(&mut store), &line), first, "{line}, after a snapshot");
+        assert_eq!(run(&mut reloaded(&store), &line), first, "{line}, after a snapshot");
     }
 }
 
@@ -104,7 +93,7 @@ fn ids_are_slots_and_never_used_again() {
     // loaded.
     store.mark_time(Applying { slot: 6, time_ms: 1 + IDLE_MS_MAX, seed: 0 });
     assert_eq!(store.sessions.by_id.len(), 0);
-    assert_eq!(at(&mut restored(&mut store), 6, 1, "ONCE OPEN"), Reply::Integer(8));
+    assert_eq!(at(&mut reloaded(&store), 6, 1, "ONCE OPEN"), Reply::Integer(8));
 }
 
 #[test]
@@ -145,7 +134,7 @@ fn sessions_and_replies_are_bounded() {
     );
     let forgotten = at(&mut store, 5_004, later_ms, &format!("ONCE 9 5 SET k {long} GET"));
     assert_eq!(code(&forgotten), "ONCEDONE");
-    restored(&mut store);
+    reloaded(&store);
 }
 
 /// `FLUSHALL` removes all keys, but not the sessions of `ONCE`.

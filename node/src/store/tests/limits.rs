@@ -93,7 +93,7 @@ fn any_write(random: &mut SmallRng) -> Vec<Vec<u8>> {
         1 => format!("SET k{key} v EX {}", other + 1),
         2 => format!("DEL k{key} k{other}"),
         3 => format!("APPEND k{} {other}", key % 3),
-        4 => format!("SETRANGE k{} {} abc", key % 3, other % 9),
+        4 => format!("SETRANGE k{} {} abc", key % 3, other % 9 * (other % 4) * 1_000),
         5 => format!("EXPIRE k{key} {}", other % 3),
         6 => format!("PERSIST k{key}"),
         7 => format!("RENAME k{key} k{other}"),
@@ -105,8 +105,8 @@ fn any_write(random: &mut SmallRng) -> Vec<Vec<u8>> {
     })
 }
 
-/// Random transactions exceed the limit with their last command, while a snapshot and a search run.
-/// The store, the snapshot and the search must all be as if there had been no such transaction.
+/// Random transactions exceed the limit with their last command. The store and an earlier copy
+/// of it must be as if there had been no such transaction.
 #[test]
 fn transaction_beyond_the_memory_limit_is_undone_completely() {
     for seed in 0..20 {
@@ -118,22 +118,19 @@ fn transaction_beyond_the_memory_limit_is_undone_completely() {
         for key in 1..300 {
             run(&mut store, &format!("SET k{key} {key} {}", ["KEEPTTL", "EX 50"][key % 2]));
         }
-        leave_room(&mut store, 50_000);
+        leave_room(&mut store, 500_000);
         let figures = |store: &Store| (store.state_hash(), store.memory_bytes(), store.len());
         let before = figures(&store);
-        let search = store.begin_search(Reading { clock_ms: 1, seed: 0 }, Search::matching(b"*"));
-        let (head, chunks) = snapshot_in_steps(&mut store, 300, |store| {
+        let copy = (seed % 2 == 0).then(|| store.clone());
+        for _ in 0..30 {
             let mut commands: Vec<_> = (0..12).map(|_| any_write(&mut random)).collect();
-            commands.push(words("SETRANGE k1 99999 x"));
-            let reply = run_at(store, 2, &Transaction::write(&[], &commands));
+            commands.push(words("SETRANGE last 999999 x"));
+            let reply = run_at(&mut store, 2, &Transaction::write(&[], &commands));
             assert_eq!(reply.error_code(), Some("EXECABORT"), "seed {seed}");
-            assert_eq!(figures(store), before, "seed {seed}");
-        });
-        assert!(chunks.len() > 10, "only {} transactions", chunks.len());
-        assert_eq!(figures(&load(&head, &chunks).expect("a valid snapshot")), before);
-        let found = store.search_on(search.expect("no key has expired"), usize::MAX);
-        let (reply, _) = found.expect("it is complete").expect("it is short").take_part();
-        assert!(reply.starts_with(b"*300\r\n"), "seed {seed}");
-        check_state_hash(&mut store);
+            assert_eq!(figures(&store), before, "seed {seed}");
+        }
+        for store in copy.iter().chain([&store]) {
+            assert_eq!(figures(&reloaded(store)), before, "seed {seed}");
+        }
     }
 }

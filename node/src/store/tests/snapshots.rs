@@ -21,25 +21,29 @@ fn a_snapshot_is_the_moment_it_began() {
     for index in 0..3_000 {
         apply(&mut store, 1, &["SET", &format!("k{index}"), &format!("v{index}")]);
     }
-    let mut round = 0;
-    let (head, chunks) = snapshot(&mut store, |store| {
-        round += 1;
-        apply(store, 2, &["SET", &format!("k{}", round * 7 % 3_000), "changed"]);
-        apply(store, 2, &["DEL", &format!("k{}", round * 13 % 3_000)]);
-        apply(store, 2, &["EXPIRE", &format!("k{}", round * 17 % 3_000), "100"]);
+    let (copy, state_hash) = (store.clone(), store.state_hash());
+    let keys = read(&store, 1, &["KEYS", "*"]);
+    for round in 1..80 {
+        let store = &mut store;
+        apply(store, 2, &["SET", &format!("k{}", round * 7), "changed"]);
+        apply(store, 2, &["DEL", &format!("k{}", round * 13)]);
+        apply(store, 2, &["EXPIRE", &format!("k{}", round * 17), "100"]);
+        apply(store, 2, &["APPEND", &format!("k{}", round * 23), "more"]);
         apply(store, 2, &["SET", &format!("new{round}"), "v"]);
-        apply(store, 2, &["RENAME", &format!("k{}", round * 19 % 3_000), "renamed"]);
+        apply(store, 2, &["RENAME", &format!("k{}", round * 19), "renamed"]);
+        apply(store, 2, &["ONCE", "OPEN"]);
         if round == 40 {
             apply(store, 2, &["FLUSHALL"]);
         }
-    });
-    assert!(round > 60, "only {round} rounds: the snapshot was not disturbed");
+    }
+    let (head, chunks) = snapshot(&copy);
+    assert_eq!(head.state_hash, state_hash);
+    assert_eq!(read(&copy, 1, &["KEYS", "*"]), keys);
     let loaded = load(&head, &chunks).unwrap();
     assert_eq!(loaded.len(), 3_000);
     assert_eq!(loaded.time_ms(), 1);
     assert_eq!(read(&loaded, 1, &["GET", "k13"]), Ok(Reply::bulk("v13")));
-    check_state_hash(&mut store);
-    assert!(!store.is_snapshotting());
+    check_state_hash(&store);
 }
 
 #[test]
@@ -47,7 +51,7 @@ fn a_damaged_snapshot_is_refused() {
     let mut store = Store::new();
     apply(&mut store, 1, &["SET", "a", "1"]);
     apply(&mut store, 1, &["SET", "b", "2", "EX", "10"]);
-    let (head, chunks) = snapshot(&mut store, |_| {});
+    let (head, chunks) = snapshot(&store);
     check_encoding(&head);
     let bytes: Vec<u8> = chunks.concat();
     assert!(load(&head, std::slice::from_ref(&bytes)).is_ok());
@@ -70,9 +74,9 @@ fn state_hash_includes_the_store_version() {
     assert_eq!((store.version(), store.state_hash()), (1, first));
     store.set_version(2);
     assert_ne!(store.state_hash(), first);
-    check_state_hash(&mut store);
+    check_state_hash(&store);
 
-    let (head, chunks) = snapshot(&mut store, |_| {});
+    let (head, chunks) = snapshot(&store);
     check_encoding(&head);
     for version in 0..4 {
         let (mut loader, mut verifier) =
@@ -90,42 +94,29 @@ fn state_hash_includes_the_store_version() {
     }
 }
 
-/// A snapshot goes through the hash slots one after the other. This test changes records close to
-/// its current position: in the hash slot that it has just left, and in the next one.
+/// The node throttles writers by this estimate. It must count each old value once.
 #[test]
-fn a_snapshot_has_each_record_once_around_the_walker() {
-    let key_of = |hash_slot: u16| {
-        let mut keys = (0..).map(|index| format!("k{index}"));
-        keys.find(|key| crate::command::hash_slot(key.as_bytes()) == hash_slot).expect("some key")
+fn memory_that_a_copy_keeps_is_estimated() {
+    let (mut store, value) = (Store::new(), "v".repeat(100_000));
+    let set_all = |store: &mut Store, count| {
+        (0..count).for_each(|key| drop(apply(store, 1, &["SET", &format!("k{key}"), &value])));
     };
-    for change in ["SET", "APPEND", "DEL", "PERSIST", "FLUSHALL"] {
-        let mut store = Store::new();
-        let keys: Vec<String> = (250..262).chain(510..514).map(key_of).collect();
-        for key in &keys {
-            apply(&mut store, 1, &["SET", key, "old", "EX", "1000"]);
-        }
-        let mut changed = false;
-        // The first step copies only some of the records.
-        let (head, chunks) = snapshot_in_steps(&mut store, 350, |store| {
-            for key in keys.iter().filter(|_| !changed) {
-                match change {
-                    "FLUSHALL" => apply(store, 2, &[change]),
-                    "DEL" | "PERSIST" => apply(store, 2, &[change, key]),
-                    _ => apply(store, 2, &[change, key, "new"]),
-                };
-            }
-            changed = true;
-        });
-        let loaded = load(&head, &chunks).unwrap_or_else(|error| panic!("{change}: {error}"));
-        for key in &keys {
-            assert_eq!(read(&loaded, 1, &["GET", key]), Ok(Reply::bulk("old")), "{change} {key}");
-        }
+    set_all(&mut store, 100);
+    let copy = store.clone();
+    let kept_values = |store: &Store| store.figures().kept_by_copy_bytes(&copy.figures()) / 114_688;
+    assert_eq!(kept_values(&store), 0);
+    (0..5).for_each(|_| set_all(&mut store, 10));
+    assert_eq!(kept_values(&store), 10);
+    for line in ["APPEND k10 x", "APPEND k10 y", "EXPIRE k11 9", "EXPIRE k12 9", "DEL k12"] {
+        apply(&mut store, 1, &line.split(' ').collect::<Vec<_>>());
     }
+    assert_eq!(kept_values(&store), 12);
+    apply(&mut store, 1, &["FLUSHALL"]);
+    assert!((100..110).contains(&kept_values(&store)));
 }
 
-/// Records are changed during a snapshot, so the snapshot copies them early. The chunks must still
-/// end between two records (PITFALLS 6, 7). Otherwise the snapshot file would look complete, but
-/// could not be loaded.
+/// Chunks must end between two records (PITFALLS 6, 7). Otherwise the snapshot file would look
+/// complete, but could not be loaded.
 #[test]
 fn a_snapshot_is_cut_between_records() {
     let mut store = Store::new();
@@ -135,17 +126,10 @@ fn a_snapshot_is_cut_between_records() {
         apply(&mut store, 1, &["SET", key, &big]);
     }
     apply(&mut store, 1, &["SET", "huge", &"y".repeat(3 << 20)]);
-    let mut gone = false;
-    let (head, chunks) = snapshot(&mut store, |store| {
-        if !std::mem::replace(&mut gone, true) {
-            let mut command = vec!["DEL", "huge"];
-            command.extend(keys.iter().map(String::as_str));
-            apply(store, 2, &command);
-        }
-    });
+    let (head, chunks) = snapshot(&store);
     let mut verifier = Loader::only_checking(head.clone(), 1);
     for chunk in &chunks {
-        assert!(chunk.len() <= (3 << 20) + 100, "a chunk of {} bytes", chunk.len());
+        assert!(chunk.len() <= (3 << 20) + (512 << 10) + 100, "a chunk of {} bytes", chunk.len());
         verifier.add(chunk).expect("each chunk holds whole records");
     }
     verifier.finish().expect("all of them are what the head promised");

@@ -1,0 +1,103 @@
+//! The parts that all commands share which list keys or the elements of a collection.
+
+use super::long_double::split_sign;
+use crate::resp::number::integer;
+use crate::resp::{Reply, write_bulk};
+use crate::spec::syntax_error;
+use crate::store::{REPLY_BYTES_MAX, glob};
+
+/// Maximum number of keys or elements that one call of a scan looks at. More would delay other
+/// clients.
+const SCAN_COUNT_MAX: usize = 10_000;
+/// Maximum number of comparisons of bytes in one call of a scan.
+const SCAN_STEPS: u64 = 1 << 24;
+
+/// Returns a reply with all `strings`, or an error if it would be too long. With `is_map`, the
+/// strings are keys and values in turn.
+pub(crate) fn list<'a>(
+    strings: impl IntoIterator<Item = &'a [u8]>,
+    is_map: bool,
+) -> Result<Reply, Reply> {
+    let (mut encoded, mut count) = (Vec::new(), 0);
+    for string in strings {
+        check_reply_bytes(encoded.len() + string.len())?;
+        write_bulk(&mut encoded, string);
+        count += 1;
+    }
+    Ok(Reply::Strings { encoded, count, is_map })
+}
+
+pub(super) fn check_reply_bytes(bytes: usize) -> Result<(), Reply> {
+    if bytes > REPLY_BYTES_MAX {
+        return Err(Reply::error(format!(
+            "ERR the reply would have more than {REPLY_BYTES_MAX} bytes: read less at once, for \
+             example with a scan"
+        )));
+    }
+    Ok(())
+}
+
+/// Whether `pattern` matches `text`. Returns an error if this needs more comparisons than `steps`.
+pub(super) fn is_wanted(pattern: &[u8], text: &[u8], steps: &mut u64) -> Result<bool, Reply> {
+    if pattern == b"*" {
+        return Ok(true);
+    }
+    glob::matches_within(pattern, text, steps).ok_or(Reply::error(
+        "ERR the pattern takes too long on these keys: use fewer `*`, or a longer prefix",
+    ))
+}
+
+/// The options of `SCAN` and its relatives.
+pub(super) struct Scan<'a> {
+    pub(super) count: usize,
+    pub(super) type_name: Option<&'a [u8]>,
+    pattern: &'a [u8],
+}
+
+impl<'a> Scan<'a> {
+    /// Parses a cursor like C's `strtoul`, which Redis uses: `-1` is 2^64 − 1.
+    pub(super) fn cursor(text: &[u8]) -> Result<u64, Reply> {
+        let (negative, digits) = split_sign(text);
+        let value = match digits {
+            // `strtoul` returns zero for an empty text.
+            [] if text.is_empty() => Some(0),
+            [b'0'..=b'9', ..] => str::from_utf8(digits).ok().and_then(|text| text.parse().ok()),
+            _ => None,
+        };
+        let value: u64 = value.ok_or(Reply::error("ERR invalid cursor"))?;
+        Ok(if negative { value.wrapping_neg() } else { value })
+    }
+
+    pub(super) fn parse(options: &[&'a [u8]], allows_type: bool) -> Result<Scan<'a>, Reply> {
+        let mut scan = Scan { count: 10, type_name: None, pattern: b"*" };
+        for option in options.chunks(2) {
+            match *option {
+                [name, value] if name.eq_ignore_ascii_case(b"count") => {
+                    let asked = usize::try_from(integer(value)?).ok().filter(|asked| *asked > 0);
+                    scan.count = asked.ok_or_else(syntax_error)?.min(SCAN_COUNT_MAX);
+                }
+                [name, value] if name.eq_ignore_ascii_case(b"match") => scan.pattern = value,
+                [name, value] if name.eq_ignore_ascii_case(b"type") && allows_type => {
+                    scan.type_name = Some(value);
+                }
+                _ => return Err(syntax_error()),
+            }
+        }
+        Ok(scan)
+    }
+
+    /// Returns the reply with the next cursor, and those `items` whose first string matches.
+    pub(super) fn reply<'b, const N: usize>(
+        &self,
+        cursor: u64,
+        items: impl IntoIterator<Item = [&'b [u8]; N]>,
+    ) -> Result<Reply, Reply> {
+        let (mut steps, mut wanted) = (SCAN_STEPS, Vec::new());
+        for item in items {
+            if is_wanted(self.pattern, item[0], &mut steps)? {
+                wanted.extend(item.map(Reply::bulk));
+            }
+        }
+        Ok(Reply::Array(vec![Reply::bulk(cursor.to_string()), Reply::Array(wanted)]))
+    }
+}
