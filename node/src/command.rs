@@ -33,7 +33,7 @@ pub use crate::store::hash_slot;
 use crate::resp::Reply;
 use crate::spec::{Access, Stop, shown, wrong_number_of_arguments};
 
-/// Maximum number of arguments of a command that does not end with a list of keys.
+/// Maximum number of arguments of a command that does not end with a list.
 const ARGUMENTS_MAX: usize = 1_024;
 /// Maximum length of a key. Each command computes the hash slots of its keys, which takes long for
 /// a key of several MB.
@@ -48,12 +48,13 @@ pub fn check(argv: &[&[u8]]) -> Result<&'static Spec, Reply> {
     Ok(spec)
 }
 
-/// Refuses very long keys, and very many arguments unless they are keys. Otherwise the event loop
+/// Refuses very long keys, and very many arguments unless they are a list. Otherwise the event loop
 /// would parse a million options, or create replies that are a thousand times longer than the
 /// request, as for `COMMAND INFO client client …`.
 pub fn check_size(spec: &'static Spec, argv: &[&[u8]]) -> Result<(), Reply> {
     let (spec, argv) = carried(spec, argv);
-    if argv.len() > ARGUMENTS_MAX && !spec.keys.iter().any(|keys| keys.last < 0) {
+    if argv.len() > ARGUMENTS_MAX && !spec.takes_list && !spec.keys.iter().any(|keys| keys.last < 0)
+    {
         return Err(Reply::error(format!(
             "ERR too many arguments for '{}' command: at most {ARGUMENTS_MAX} are allowed",
             spec.name

@@ -135,6 +135,8 @@ pub struct Spec {
     pub may_grow: bool,
     /// Whether the command is `ONCE`, whose last arguments are another command.
     pub carries_command: bool,
+    /// Whether the last arguments are a list of any length, although they are no keys.
+    pub takes_list: bool,
     /// Whether a read may take long. It is then the last read of its iteration of the event loop,
     /// and it is refused in a transaction.
     pub is_slow: bool,
@@ -246,6 +248,7 @@ impl Spec {
             connection_effect: ConnectionEffect::None,
             may_grow: false,
             carries_command: false,
+            takes_list: false,
             is_slow: false,
             is_long: |_, _| false,
             returns_value: |_| false,
@@ -272,6 +275,10 @@ impl Spec {
 
     pub(crate) const fn with_effect(self, connection_effect: ConnectionEffect) -> Spec {
         Spec { connection_effect, ..self }
+    }
+
+    pub const fn with_list(self) -> Spec {
+        Spec { takes_list: true, ..self }
     }
 
     pub(crate) const fn slow(self) -> Spec {

@@ -59,8 +59,8 @@ use xxhash_rust::xxh3::xxh3_128;
 /// it for a new command, if entries are applied in a new way, or if a constant that affects the
 /// result changes, such as `DUE_PER_COMMAND`. Apply must use [`Store::version`], and never this
 /// constant, because an entry keeps the behaviour of the version that was in use when it was
-/// chosen.
-pub const STORE_VERSION_NEWEST: u32 = 1;
+/// chosen. Version 1 has only strings. Version 2 adds collections.
+pub const STORE_VERSION_NEWEST: u32 = 2;
 /// The store version that is used if the configuration does not contain one.
 pub const STORE_VERSION_FIRST: u32 = 1;
 
@@ -206,12 +206,13 @@ impl Store {
             .map_or(b"", |parts| parts.value)
     }
 
-    /// Returns the length of a string, or the memory of a collection, for an estimate.
     pub fn value_len(&self, key: &[u8]) -> usize {
-        self.keyspace.find(key).map_or(0, |record| match record.value() {
-            Value::String(parts) => parts.value.len(),
-            Value::Collection(collection) => collection.memory_bytes(),
-        })
+        self.peek(key).len()
+    }
+
+    /// Returns the memory of a key with its value, or 0. The key may have expired.
+    pub fn key_memory_bytes(&self, key: &[u8]) -> usize {
+        self.keyspace.find(key).map_or(0, Record::memory_bytes)
     }
 
     pub fn len(&self) -> usize {

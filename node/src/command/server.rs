@@ -66,7 +66,7 @@ fn parameters(context: &CommandContext<'_>) -> Vec<(&'static str, String)> {
         ("cluster-enabled", "yes"),
         ("cluster-require-full-coverage", "yes"),
         ("databases", "1"),
-        ("hash-max-listpack-entries", "128"),
+        ("hash-max-listpack-entries", "0"),
         ("lazyfree-lazy-user-del", "yes"),
         ("maxclients", &*figures.connections_max.to_string()),
         ("maxmemory", &*figures.memory_bytes_max.to_string()),

@@ -22,6 +22,8 @@ pub enum Reply {
     NullArray,
     Array(Vec<Reply>),
     Map(Vec<(Reply, Reply)>),
+    /// An array of pairs in RESP3, and a flat array in RESP2.
+    Pairs(Vec<(Reply, Reply)>),
     Set(Vec<Reply>),
     /// Very many strings, which are already encoded, because this needs less memory. With `is_map`,
     /// they are keys and values in turn.
@@ -78,6 +80,9 @@ impl Reply {
         match self {
             Reply::Bulk(bytes) => bytes.len(),
             Reply::Array(replies) => replies.iter().map(Reply::value_bytes).sum(),
+            Reply::Map(pairs) | Reply::Pairs(pairs) => {
+                pairs.iter().map(|(key, value)| key.value_bytes() + value.value_bytes()).sum()
+            }
             Reply::Strings { encoded, .. } => encoded.len(),
             _ => 0,
         }
@@ -95,11 +100,18 @@ impl Reply {
             Reply::NullArray => out.extend_from_slice(b"*-1\r\n"),
             Reply::Array(items) => write_items(out, b'*', items, protocol),
             Reply::Set(items) => write_items(out, if resp3 { b'~' } else { b'*' }, items, protocol),
-            Reply::Map(pairs) => {
-                let (marker, count) =
-                    if resp3 { (b'%', pairs.len()) } else { (b'*', 2 * pairs.len()) };
+            Reply::Map(pairs) | Reply::Pairs(pairs) => {
+                let is_map = matches!(self, Reply::Map(_));
+                let (marker, count) = if resp3 {
+                    (if is_map { b'%' } else { b'*' }, pairs.len())
+                } else {
+                    (b'*', 2 * pairs.len())
+                };
                 write_integer(out, marker, count as i64);
                 for (key, value) in pairs {
+                    if resp3 && !is_map {
+                        write_integer(out, b'*', 2);
+                    }
                     key.encode(protocol, out);
                     value.encode(protocol, out);
                 }
@@ -193,6 +205,8 @@ mod tests {
         check(Reply::Array(vec![Reply::Integer(0)]), "*1\r\n:0\r\n", "*1\r\n:0\r\n");
         let map = Reply::Map(vec![(Reply::bulk("a"), Reply::Integer(1))]);
         check(map, "*2\r\n$1\r\na\r\n:1\r\n", "%1\r\n$1\r\na\r\n:1\r\n");
+        let pairs = Reply::Pairs(vec![(Reply::Integer(1), Reply::Integer(2))]);
+        check(pairs, "*2\r\n:1\r\n:2\r\n", "*1\r\n*2\r\n:1\r\n:2\r\n");
         check(Reply::Set(vec![Reply::status("x")]), "*1\r\n+x\r\n", "~1\r\n+x\r\n");
         let text = Reply::Verbatim("hi".to_owned());
         check(text, "$2\r\nhi\r\n", "=6\r\ntxt:hi\r\n");

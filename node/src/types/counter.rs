@@ -31,24 +31,31 @@ fn decrby(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
 fn add(store: Access<&mut Store>, key: &[u8], by: i64) -> Outcome {
     let store = store.open()?;
     let Parts { value, expires, .. } = counter(store, key)?;
-    let sum = integer(value)?.checked_add(by);
-    let sum = sum.ok_or(Reply::error("ERR increment or decrement would overflow"))?;
+    let sum = integer_sum(integer(value)?, by)?;
     store.put(natural(key, sum.to_string().as_bytes(), expires));
     Ok(Reply::Integer(sum))
 }
 
-/// Checks the increment before the stored value, while Redis does the reverse. Clients see no
-/// difference, because both errors have the same text.
+pub(super) fn integer_sum(value: i64, by: i64) -> Result<i64, Reply> {
+    value.checked_add(by).ok_or(Reply::error("ERR increment or decrement would overflow"))
+}
+
+/// Checks the type of the key before the increment, as Redis does.
 fn incrbyfloat(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
-    let float =
-        |text| LongDouble::parse(text).ok_or(Reply::error("ERR value is not a valid float"));
-    let by = float(argv[2])?;
     let (store, key) = (store.open()?, argv[1]);
     let Parts { value, expires, .. } = counter(store, key)?;
-    let sum = float(value)?.plus(by);
-    let text = sum.ok_or(Reply::error("ERR increment would produce NaN or Infinity"))?.to_text();
+    let text = float_sum(float(value)?, float(argv[2])?)?;
     store.put(Parts { form: Form::Text, ..natural(key, text.as_bytes(), expires) });
     Ok(Reply::bulk(text))
+}
+
+pub(super) fn float(text: &[u8]) -> Result<LongDouble, Reply> {
+    LongDouble::parse(text).ok_or(Reply::error("ERR value is not a valid float"))
+}
+
+pub(super) fn float_sum(value: LongDouble, by: LongDouble) -> Result<String, Reply> {
+    let sum = value.plus(by).ok_or(Reply::error("ERR increment would produce NaN or Infinity"))?;
+    Ok(sum.to_text())
 }
 
 /// The work grows with the square of the number of digits: up to 400 steps for 4 900 digits. This

@@ -30,6 +30,12 @@ struct Query {
 }
 
 fn lcs(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
+    // Redis checks the types before the options.
+    let view = view.open()?;
+    let [one, other] = [view.find(argv[1])?, view.find(argv[2])?].map(string_or_empty);
+    let (Ok(one), Ok(other)) = (one, other) else {
+        return Err(Reply::error("ERR The specified keys must contain string values").into());
+    };
     let mut query = Query::default();
     let mut options = argv[3..].iter();
     while let Some(option) = options.next() {
@@ -48,11 +54,6 @@ fn lcs(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
         let text = "ERR If you want both the length and indexes, please just use IDX.";
         return Err(Reply::error(text).into());
     }
-    let view = view.open()?;
-    let [one, other] = [view.find(argv[1])?, view.find(argv[2])?].map(string_or_empty);
-    let (Ok(one), Ok(other)) = (one, other) else {
-        return Err(Reply::error("ERR The specified keys must contain string values").into());
-    };
     Ok(reply(one, other, &query))
 }
 

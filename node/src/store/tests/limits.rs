@@ -46,6 +46,30 @@ fn values_grow_to_a_limit() {
 }
 
 #[test]
+fn append_after_a_deletion_in_a_transaction_starts_with_an_empty_value() {
+    let mut store = Store::new();
+    store.set_limits(Limits { data_bytes_max: 64 << 20, value_bytes_max: 8 << 20 });
+    run(&mut store, &format!("SET k {}", "v".repeat(7 << 20)));
+    let reply = run(&mut store, &format!("MULTI 0 2 DEL k 3 APPEND k {}", "w".repeat(2 << 20)));
+    assert_eq!(reply, Reply::Array(vec![Reply::Integer(1), Reply::Integer(2 << 20)]));
+}
+
+/// These commands must neither copy nor hash the whole value. If they did, the loop would process
+/// more than 100 GB.
+#[test]
+fn small_changes_of_a_long_string_are_fast() {
+    let mut store = Store::new();
+    run(&mut store, "SETRANGE k 100000000 x");
+    let began = std::time::Instant::now();
+    for _ in 0..300 {
+        for line in ["APPEND k more", "SETRANGE k 7 x", "EXPIRE k 99", "RENAME k j", "RENAME j k"] {
+            assert!(!run(&mut store, line).is_error(), "{line}");
+        }
+        assert!(began.elapsed().as_secs() < 5);
+    }
+}
+
+#[test]
 fn write_beyond_the_memory_limit_changes_nothing() {
     let mut store = Store::new();
     run(&mut store, "SET k 1 EX 100");
