@@ -1,6 +1,7 @@
 //! Finds the longest common subsequence of two values, for `LCS`. If there are several, it is the
 //! same one as in Redis, because the table of lengths is read in the same order.
 
+use super::string::string_or_empty;
 use crate::resp::Reply;
 use crate::resp::number::integer;
 use crate::spec::{Access, Outcome, Since, Spec, keys, read, syntax_error};
@@ -29,6 +30,12 @@ struct Query {
 }
 
 fn lcs(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
+    // Redis checks the types before the options.
+    let view = view.open()?;
+    let [one, other] = [view.find(argv[1])?, view.find(argv[2])?].map(string_or_empty);
+    let (Ok(one), Ok(other)) = (one, other) else {
+        return Err(Reply::error("ERR The specified keys must contain string values").into());
+    };
     let mut query = Query::default();
     let mut options = argv[3..].iter();
     while let Some(option) = options.next() {
@@ -47,8 +54,7 @@ fn lcs(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
         let text = "ERR If you want both the length and indexes, please just use IDX.";
         return Err(Reply::error(text).into());
     }
-    let view = view.open()?;
-    Ok(reply(view.value(argv[1])?, view.value(argv[2])?, &query))
+    Ok(reply(one, other, &query))
 }
 
 fn reply(one: &[u8], other: &[u8], query: &Query) -> Reply {

@@ -46,7 +46,7 @@ fn the_shortest_call_is_validated() {
 #[test]
 fn each_store_version_keeps_its_number_of_commands() {
     let count = |version| with_subcommands().filter(|spec| spec.since.0 == version).count();
-    assert_eq!((1..=STORE_VERSION_NEWEST).map(count).collect::<Vec<_>>(), [51]);
+    assert_eq!((1..=STORE_VERSION_NEWEST).map(count).collect::<Vec<_>>(), [51, 0]);
     assert_eq!(count(STORE_VERSION_NEWEST + 1), 1, "only `types/next_release.rs`");
     assert!(with_subcommands().all(|spec| spec.is_data() == (spec.since.0 > 0)));
 }
@@ -97,7 +97,7 @@ fn only_the_file_of_a_command_names_it() {
     let prefix = source.as_os_str().len() + 1;
     sources.retain(|(path, _)| SEES_COMMANDS.iter().any(|part| path[prefix..].starts_with(part)));
     for Spec { name, .. } in with_subcommands() {
-        let makers = ["write", "read", "search", "answer", "container", "help", "Spec::new"];
+        let makers = ["write", "read", "answer", "container", "help", "Spec::new"];
         let entries = makers.map(|maker| format!("{maker}(\"{name}\","));
         let (homes, others): (Vec<_>, Vec<_>) =
             sources.iter().partition(|(_, code)| entries.iter().any(|entry| code.contains(entry)));
