@@ -35,8 +35,6 @@ use crate::store::Store;
 const TICK_US: u64 = 5_000;
 /// Time between two ticks of an idle data half.
 const IDLE_TICK_US: u64 = 1_000_000;
-/// After a `FLUSHALL`, each tick frees the memory of this many removed keys.
-const RECLAIM_RECORDS: usize = 1_024;
 
 /// The work with sockets and threads that has to be done after one iteration.
 #[derive(Default)]
@@ -89,8 +87,6 @@ pub struct Data {
     batches: Batches,
     reads: PendingReads,
     last_tick_us: u64,
-    /// Whether `FLUSHALL` has removed keys whose memory is not freed yet.
-    reclaims: bool,
     pub counts: Counts,
     behaviour: Behaviour,
     random: SmallRng,
@@ -111,7 +107,6 @@ impl Data {
             batches: Batches::default(),
             reads: PendingReads::default(),
             last_tick_us: 0,
-            reclaims: false,
             counts: Counts::default(),
             behaviour,
             random: SmallRng::seed_from_u64(seed),
@@ -132,7 +127,6 @@ impl Data {
     /// Returns when [`Data::turn`] has to be called if nothing happens until then.
     pub fn next_due_us(&self, is_stopping: bool) -> u64 {
         let waits = is_stopping
-            || self.reclaims
             || self.clients.holding_count() > 0
             || self.clients.wait_for_tick()
             || self.reads.count() > 0;
@@ -200,7 +194,6 @@ impl Data {
 
     fn tick(&mut self, now: Now, spare_bytes: Option<u64>) {
         self.last_tick_us = now.mono_us;
-        self.reclaims = self.store.reclaim(RECLAIM_RECORDS);
         self.reads.confirmed.retry_set_aside();
         self.restart_overdue_reads(now);
         self.refuse_overdue(now, self.behaviour.hold_ms * 1_000);

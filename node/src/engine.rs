@@ -54,6 +54,14 @@ impl Engine {
             self.data.finish_long_read(read.run());
         }
     }
+
+    /// Returns the state after all chosen slots.
+    pub fn snapshot(&mut self) -> RestoredState {
+        self.begin_snapshot();
+        let now = Now { mono_us: self.report.at_us, wall_ms: 0 };
+        self.turn_data(now, &mut data::Effects::default());
+        self.take_snapshot().expect("the data half has answered")
+    }
 }
 
 impl Deref for Engine {

@@ -14,7 +14,6 @@
 //! 2. The data thread takes [`ToData`] and reads the clock *after* a read has arrived.
 
 use paxos::{NodeId, Slot};
-use smallvec::SmallVec;
 
 use crate::batch::{Batch, BatchBuilder};
 use crate::clock::LogClock;
@@ -64,7 +63,7 @@ pub enum Event {
 pub struct ValidEntry {
     pub head: Head,
     /// Each batch, and whether it is the oldest one that the data half has not seen executed.
-    pub batches: SmallVec<[(Batch, bool); 2]>,
+    pub batches: Vec<(Batch, bool)>,
 }
 
 /// What the data half must know to accept or refuse a request.

@@ -35,11 +35,10 @@ use self::messages::{Rest, TransferMessage};
 use self::receiver::Incoming;
 use self::transfers::LaggingPeer;
 use self::worker::Worker;
-use crate::engine::Engine;
-use crate::memory;
+use crate::consensus::{Consensus, RestoredState};
 use crate::metrics::{Metrics, SnapshotKind};
 use crate::peers::Links;
-use crate::store::{Store, StoreFigures};
+use crate::store::StoreFigures;
 
 pub use self::file::{FileId, Found, SnapshotError, load_newest};
 pub use self::worker::{Done, Files, Job, Jobs, NewSnapshot};
@@ -83,6 +82,8 @@ pub struct Snapshots {
     unreadable: Vec<Slot>,
     schedule: Schedule,
     writing: Option<Writing>,
+    /// A received file that is loaded when the data thread has dropped the old store.
+    to_load: Option<FileId>,
     /// Whether the disk was full at the last tick.
     is_full: bool,
     lagging: BTreeMap<NodeId, LaggingPeer>,
@@ -152,6 +153,7 @@ impl Snapshots {
             unreadable,
             schedule,
             writing: None,
+            to_load: None,
             is_full: false,
             lagging: BTreeMap::new(),
             retention: LogRetention::new(every_bytes, u64::MAX),
@@ -192,32 +194,33 @@ impl Snapshots {
     }
 
     /// Does the next short step of all snapshot work. `journal_bytes` counts from the start of the
-    /// process. Must not be called while another thread uses the store.
+    /// process.
     pub fn tick(
         &mut self,
         now: Now,
-        engine: &mut Engine,
+        consensus: &mut Consensus,
         links: &dyn PartSender,
         journal_bytes: u64,
     ) {
         self.retention.journal_bytes = journal_bytes;
-        let was_full = std::mem::replace(&mut self.is_full, engine.is_full());
+        let was_full = std::mem::replace(&mut self.is_full, consensus.is_full());
         if self.is_full && !was_full {
             self.worker.order(Job::Remove { below: None });
         }
         while let Some(done) = self.worker.next_done() {
-            self.on_done(now, done, engine, links);
+            self.on_done(now, done, consensus, links);
         }
+        self.follow_data_thread(now, consensus);
         // Begin no snapshot while a peer sends one. The received file covers more slots, and the
         // snapshot thread must be free to answer the sender in time.
         if !self.incoming.needs_thread(now.mono_us) {
-            self.begin_if_due(now, engine);
+            self.begin_if_due(now, consensus);
         }
-        self.tick_incoming(now, engine.first_unapplied());
-        let by_peers = self.tick_outgoing(now, engine, links);
-        let by_memory = self.pace_by_memory(now, engine);
+        self.tick_incoming(now, consensus.first_unpassed());
+        let by_peers = self.tick_outgoing(now, consensus, links);
+        let by_memory = self.pace_by_memory(now, consensus);
         let pace = [by_peers, by_memory].into_iter().flatten().min();
-        engine.throttle_writers(pace);
+        consensus.throttle_writers(pace);
     }
 
     pub fn received(
@@ -225,10 +228,10 @@ impl Snapshots {
         now: Now,
         from: NodeId,
         message: Bytes,
-        engine: &Engine,
+        consensus: &Consensus,
         links: &dyn PartSender,
     ) {
-        let has_applied = |below| below <= engine.first_unapplied();
+        let has_applied = |below| below <= consensus.first_unpassed();
         let answer = |answer: TransferMessage| links.tell(from, &answer);
         let sent = self.outgoing_to(from).map_or(Slot::ZERO, |outgoing| outgoing.below);
         match TransferMessage::decode(message) {
@@ -262,7 +265,7 @@ impl Snapshots {
             Ok(TransferMessage::Failed { below }) if below == sent => {
                 self.on_failed(now, from, below);
             }
-            Ok(TransferMessage::Busy { have, .. }) => self.on_busy(now, from, have, engine),
+            Ok(TransferMessage::Busy { have, .. }) => self.on_busy(now, from, have, consensus),
             // Ignore an answer about a file that this node no longer sends.
             Ok(_) => {}
             Err(error) => {
@@ -271,11 +274,11 @@ impl Snapshots {
         }
     }
 
-    fn pace_by_memory(&mut self, now: Now, engine: &Engine) -> Option<Pace> {
-        let log_bytes = engine.replica.log_bytes(engine.replica.first_kept());
+    fn pace_by_memory(&mut self, now: Now, consensus: &Consensus) -> Option<Pace> {
+        let log_bytes = consensus.replica.log_bytes(consensus.replica.first_kept());
         let copy = self.writing.as_ref().filter(|writing| writing.part_written() < 1.0);
         let bytes = log_bytes
-            + copy.map_or(0, |writing| engine.store.figures().kept_by_copy_bytes(&writing.copy));
+            + copy.map_or(0, |writing| consensus.report.store.kept_by_copy_bytes(&writing.copy));
         let written = self.writing.as_ref().map(Writing::part_written);
         self.log_share.pace(now.mono_us, bytes, written)
     }
@@ -298,13 +301,13 @@ impl Snapshots {
         }
     }
 
-    fn on_done(&mut self, now: Now, done: Done, engine: &mut Engine, links: &dyn PartSender) {
+    fn on_done(&mut self, now: Now, done: Done, consensus: &mut Consensus, links: &dyn PartSender) {
         match done {
             Done::Written { below, bytes, started_us } => {
                 let took = Duration::from_micros(now.mono_us.saturating_sub(started_us));
                 tracing::info!(%below, bytes, ms = took.as_millis() as u64, "snapshot written");
                 self.metrics.observe_snapshot(SnapshotKind::Write, took, true);
-                self.keep(below, bytes, engine);
+                self.keep(below, bytes, consensus);
             }
             Done::WriteFailed { below, error } => {
                 tracing::error!(%below, %error, "cannot write a snapshot; trying again soon");
@@ -329,40 +332,47 @@ impl Snapshots {
                 self.failure = Some(error);
             }
             Done::Verified { file, configuration } => {
-                match engine.give_up_store(now, file.below, &configuration) {
-                    Some(old) => self.make_room(old, file),
-                    None => self.has_arrived(now, file, engine, links),
+                if consensus.give_up_store(now, file.below, &configuration) {
+                    tracing::info!(below = %file.below, "replacing the data with a snapshot from a peer");
+                    self.to_load = Some(file);
+                } else {
+                    self.has_arrived(now, file, consensus, links);
                 }
             }
-            Done::Buried(file) => {
-                memory::take_back_freed();
-                self.worker.order(Job::Load(file));
-            }
             Done::RestoredState { file, loaded } => {
-                self.worker.order(Job::Free(engine.install(now, *loaded)));
-                self.has_arrived(now, file, engine, links);
+                self.worker.order(Job::Free(consensus.install(now, *loaded)));
+                self.has_arrived(now, file, consensus, links);
             }
         }
     }
 
-    /// Frees the old store before a snapshot is loaded, because the memory may be too small for
-    /// both.
-    fn make_room(&mut self, old: Store, file: FileId) {
-        tracing::info!(below = %file.below, "replacing the data with a snapshot from a peer");
-        // This job also ends this node's own snapshot, which is older than the received one.
-        self.writing = None;
-        self.worker.order(Job::Bury { store: Box::new(old), file });
+    /// Gives the snapshot thread the jobs that have waited for the data thread.
+    fn follow_data_thread(&mut self, now: Now, consensus: &mut Consensus) {
+        if let Some(RestoredState { below, configuration, store }) = consensus.take_snapshot() {
+            let writing = self.writing.as_mut().expect("this node has asked for the copy");
+            tracing::info!(%below, records = store.len(), "writing a snapshot");
+            writing.copy = store.figures();
+            let (started_us, written_bytes) = (now.mono_us, Arc::clone(&writing.written_bytes));
+            let snapshot = NewSnapshot { below, store, configuration, started_us, written_bytes };
+            self.worker.order(Job::Write(Box::new(snapshot)));
+        }
+        // The memory may be too small for both stores.
+        if let Some(file) = self.to_load.take_if(|_| consensus.has_dropped_store()) {
+            // This job also ends this node's own snapshot, which is older than the received one.
+            self.writing = None;
+            self.worker.order(Job::Load(file));
+        }
     }
 
     /// Ends a transfer from a peer: the store now holds everything that this snapshot covers.
-    fn has_arrived(&mut self, now: Now, file: FileId, engine: &mut Engine, links: &dyn PartSender) {
+    fn has_arrived(&mut self, now: Now, file: FileId, consensus: &mut Consensus, links: &dyn PartSender) {
         let FileId { below, bytes, .. } = file;
         if let Some(from) = self.incoming.sender_of(file) {
             tracing::info!(peer = %from, %below, bytes, "snapshot installed");
             links.tell(from, &TransferMessage::Have { below, bytes });
             // This node still needs the log entries after the snapshot. Ask the sender, which has
             // kept them: a new leader may have trimmed some of them.
-            engine.ask(from);
+            consensus.ask(from);
         }
         let took = self.incoming.ended(now.mono_us);
         self.metrics.observe_snapshot(SnapshotKind::Install, took, true);
@@ -372,7 +382,7 @@ impl Snapshots {
 
     /// Registers a complete snapshot. Then trims the log entries that the second newest snapshot
     /// covers, except entries that a lagging peer still needs.
-    fn keep(&mut self, below: Slot, bytes: u64, engine: &mut Engine) {
+    fn keep(&mut self, below: Slot, bytes: u64, consensus: &mut Consensus) {
         self.writing.take_if(|writing| writing.below == below);
         self.kept.insert(below, CompleteFile { bytes, file: None });
         // If an unreadable file had the same name, the new file has replaced it.
@@ -386,7 +396,7 @@ impl Snapshots {
         let second = self.kept.keys().rev().nth(rule!(TrimStopsAtSecondSnapshot, 1));
         let Some(second) = second.copied() else { return };
         let first_kept = self.retention.first_needed().map_or(second, |needed| needed.min(second));
-        let (replica, output) = engine.replica_mut();
+        let (replica, output) = consensus.replica_mut();
         self.worker.order(Job::Free(replica.trim(first_kept, output)));
     }
 
@@ -409,19 +419,19 @@ impl Snapshots {
     /// space in memory than in the journal. One new snapshot may not free enough memory, because
     /// the log is trimmed only up to the second newest one. So this function also checks the size
     /// of the whole log.
-    fn log_wants_snapshot(&self, engine: &Engine) -> bool {
-        let log_bytes = |slot| engine.replica.log_bytes(slot);
-        let added = log_bytes(self.newest_below().max(engine.replica.first_kept()));
-        let unapplied = log_bytes(engine.first_unapplied());
+    fn log_wants_snapshot(&self, consensus: &Consensus) -> bool {
+        let log_bytes = |slot| consensus.replica.log_bytes(slot);
+        let added = log_bytes(self.newest_below().max(consensus.replica.first_kept()));
+        let unapplied = log_bytes(consensus.first_unpassed());
         self.log_share.wants_snapshot(added.saturating_sub(unapplied))
             || (self.log_share.is_nearly_used_up() && self.retention.first_needed().is_none())
     }
 
     /// Begins a snapshot if one is due. A full disk is a reason too: the journal then hardly grows,
     /// but only a new snapshot allows the node to trim it.
-    fn begin_if_due(&mut self, now: Now, engine: &mut Engine) {
-        let log_bytes = engine.replica.log_bytes(engine.replica.first_kept());
-        let is_full = engine.is_full()
+    fn begin_if_due(&mut self, now: Now, consensus: &mut Consensus) {
+        let log_bytes = consensus.replica.log_bytes(consensus.replica.first_kept());
+        let is_full = consensus.is_full()
             && log_bytes >= FREED_BYTES_MIN
             && now.mono_us >= self.schedule.full_again_us;
         let due = match self.schedule.retry_us {
@@ -429,23 +439,23 @@ impl Snapshots {
             None => {
                 is_full
                     || self.retention.journal_bytes >= self.schedule.due_bytes
-                    || self.log_wants_snapshot(engine)
+                    || self.log_wants_snapshot(consensus)
             }
         };
         // If the next log entry needs a newer program, this node is about to stop. It must not
         // begin a snapshot.
         if self.writing.is_some()
             || !due
-            || engine.unsupported_store_version().is_some()
-            || !engine.replica.has_store()
+            || consensus.unsupported_store_version().is_some()
+            || !consensus.replica.has_store()
         {
             return;
         }
-        if engine.first_unapplied() <= self.newest_below() {
+        if consensus.first_unpassed() <= self.newest_below() {
             // One more snapshot may allow the node to trim the journal, but this snapshot must
             // cover at least one new slot. So request a time mark (a log entry without commands).
-            if is_full && engine.replica.first_kept() < self.newest_below() {
-                engine.want_mark();
+            if is_full && consensus.replica.first_kept() < self.newest_below() {
+                consensus.want_mark();
             }
             return;
         }
@@ -453,14 +463,10 @@ impl Snapshots {
             self.retention.journal_bytes.saturating_add(self.schedule.every_bytes);
         self.schedule.retry_us = None;
         self.schedule.full_again_us = now.mono_us + RETRY_US;
-        let (below, store, configuration) = engine.begin_snapshot();
+        consensus.begin_snapshot();
         self.log_share.snapshot_begins();
-        tracing::info!(%below, records = store.len(), "writing a snapshot");
-        let (copy, written_bytes) = (store.figures(), Arc::default());
-        self.writing = Some(Writing { below, copy, written_bytes: Arc::clone(&written_bytes) });
-        let started_us = now.mono_us;
-        let snapshot = NewSnapshot { below, store, configuration, started_us, written_bytes };
-        self.worker.order(Job::Write(Box::new(snapshot)));
+        let (below, copy) = (consensus.first_unpassed(), consensus.report.store);
+        self.writing = Some(Writing { below, copy, written_bytes: Arc::default() });
     }
 }
 

@@ -152,15 +152,6 @@ impl Store {
         }
     }
 
-    /// Returns the store, so that another thread can use it. An empty store with the same time,
-    /// version and order stays here.
-    pub fn lend(&mut self) -> Store {
-        let Store { time_ms, behind_ms, version, .. } = *self;
-        let stand_in =
-            Store { time_ms, behind_ms, version, order: self.order.clone(), ..Store::new() };
-        std::mem::replace(self, stand_in)
-    }
-
     /// The store version for the next log entry.
     pub fn version(&self) -> u32 {
         self.version.max(STORE_VERSION_FIRST)
@@ -248,13 +239,6 @@ impl Store {
     /// Prepares the store for the next command of a log entry.
     pub(crate) fn begin_command(&mut self, applying: Applying) {
         self.advance(applying, DUE_PER_COMMAND);
-    }
-
-    /// Returns the [steps](crate::engine::batch) for removing expired keys, when an entry with this
-    /// time and number of commands is applied.
-    pub fn due_steps(&self, time_ms: u64, behind_ms: u64, command_count: usize) -> usize {
-        let due_max = DUE_PER_TIME_MARK + DUE_PER_COMMAND * command_count;
-        self.keyspace.deadlines.split_at(time_ms, behind_ms.max(self.behind_ms)).0.min(due_max)
     }
 
     /// Sets log time to the time of a new entry, and removes some expired keys.

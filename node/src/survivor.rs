@@ -22,7 +22,7 @@ use serde_json::json;
 
 use crate::data_dir::{JOURNAL_DIR, SNAPSHOT_DIR, identity, retired};
 use crate::consensus::RestoredState;
-use crate::engine::Engine;
+use crate::engine::{Engine};
 use crate::entry::Entry as LogEntry;
 use crate::store::ProcessId;
 use crate::loading::{NeededRecords, start_engine};
@@ -271,7 +271,7 @@ fn apply(
             loaded.store.order.skip_lost_slots();
         }
         let records = run.iter().cloned().map(|(slot, value)| Record::Chosen { slot, value });
-        let engine = start(RestoredState { below: from, ..loaded }, records.collect())?;
+        let mut engine = start(RestoredState { below: from, ..loaded }, records.collect())?;
         let applied = engine.first_unapplied();
         if applied != end {
             bail!(
@@ -279,8 +279,7 @@ fn apply(
                  {applied} were applied"
             );
         }
-        let configuration = engine.configuration_in_effect().clone();
-        loaded = RestoredState { below: end, configuration, store: engine.store };
+        loaded = engine.snapshot();
     }
     start(RestoredState { below, ..loaded }, Vec::new())
 }
@@ -503,7 +502,7 @@ mod tests {
         let node = (NodeId(1), &Behaviour::default());
         let engine = apply(node, loaded, &entries, Slot(merged.below)).unwrap();
         assert_eq!(engine.first_unapplied(), Slot((1 << 40) + 1));
-        assert_eq!(engine.store.value_len(b"k"), 15);
+        assert_eq!(engine.data.store.value_len(b"k"), 15);
     }
 
     #[test]

@@ -4,9 +4,6 @@
 pub(crate) mod listing;
 mod long_double;
 
-#[cfg(test)]
-pub(crate) use long_double::PARSED;
-
 use crate::spec::Spec;
 
 /// Declares the modules, and lists their table entries in `COMMANDS`.

@@ -10,7 +10,7 @@
 mod caught;
 
 #[cfg(feature = "mutants")]
-use crate::exactly_once::{self, forwarding, full, order, pace, time};
+use crate::exactly_once::{self, forwarding, full, held, order, pace, time};
 #[cfg(feature = "mutants")]
 use crate::{follower_reads, rules};
 #[cfg(feature = "mutants")]
@@ -57,6 +57,9 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     FullLeaderRefusesCommands:
         full::full_leader_refuses_only_the_growing_commands_of_a_forwarded_batch,
     GivenUpBatchIsEmptied: forwarding::end_of_the_waiting_time_closes_clients_and_drops_writes,
+    RefusedBatchIsNotSent: held::batch_that_crosses_the_end_of_the_waiting_time_is_not_executed,
+    LeaderWaitsForStores: held::leader_waits_for_lagging_stores,
+    LeaseIsCheckedAfterArrival: held::lease_in_the_mailbox_ends_by_the_clock,
     RestoreClearsOrder: order::restored_cluster_can_write,
     ReadIndexCarriesClock: follower_reads::follower_never_returns_a_key_that_is_due_at_the_leader,
     WritersAreThrottledForPeer: pace::throttled_writers_let_a_peer_catch_up_with_one_snapshot,

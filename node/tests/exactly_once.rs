@@ -4,6 +4,7 @@
 pub(crate) mod cluster;
 pub(crate) mod forwarding;
 pub(crate) mod full;
+pub(crate) mod held;
 mod minority;
 pub(crate) mod order;
 pub(crate) mod pace;
@@ -11,7 +12,7 @@ pub(crate) mod time;
 
 use cluster::Cluster;
 use config::Behaviour;
-use node::engine::divergence::DISPUTE_US;
+use node::consensus::divergence::DISPUTE_US;
 use node::resp::Reply;
 use node::store::{Applying, Store};
 
@@ -278,7 +279,7 @@ pub(crate) fn other_command_with_a_used_once_number_is_refused() {
 
 /// Changes the store of one node without a log entry, so that its state differs from the others.
 fn alter_store(cluster: &mut Cluster, place: usize) {
-    let store = &mut cluster.nodes[place].store;
+    let store = &mut cluster.nodes[place].data.store;
     let applying = Applying { slot: 1, time_ms: store.time_ms(), seed: 0 };
     store.apply(applying, &[b"SET", b"altered", b"x"]);
 }

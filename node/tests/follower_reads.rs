@@ -4,7 +4,7 @@
 use crate::exactly_once::cluster::Cluster;
 use bytes::Bytes;
 use config::Behaviour;
-use node::engine::clients::ClientId;
+use node::data::clients::ClientId;
 use node::metrics::Op;
 use node::resp::Reply;
 use paxos::Message;
@@ -23,7 +23,7 @@ fn follower_reads_what_the_leader_has_written() {
         let replies = cluster.ask(follower, reader, "GET k; EXISTS k; DBSIZE");
         assert_eq!(replies, format!("${value} :1 :1"));
     }
-    assert_eq!(cluster.nodes[follower].counts.reads_followed, 60);
+    assert_eq!(cluster.nodes[follower].data.counts.reads_followed, 60);
 }
 
 /// No time passes in this test, so no heartbeat tells the follower which slots are chosen.
@@ -50,7 +50,7 @@ fn watch_at_a_follower_notices_only_later_writes() {
     let (writer, watcher) = (cluster.client(leader), cluster.client(follower));
     cluster.send(leader, writer, "SET k 1");
     cluster.one_by_one(|_, _| ());
-    assert!(cluster.nodes[follower].store.is_empty());
+    assert!(cluster.nodes[follower].data.store.is_empty());
     let replies = cluster.ask(follower, watcher, "WATCH k; MULTI; INCR k; EXEC; WATCH k");
     assert_eq!(replies, "+OK +OK +QUEUED *1 :2 +OK");
     cluster.ask(leader, writer, "SET k 5");
@@ -240,7 +240,7 @@ impl Run {
             (0..self.clients.len()).for_each(|index| self.hear(index));
         }
         self.reads_followed +=
-            self.cluster.nodes.iter().map(|node| node.counts.reads_followed).sum::<u64>();
+            self.cluster.nodes.iter().map(|node| node.data.counts.reads_followed).sum::<u64>();
         for operation in &mut self.history.operations {
             if operation.action == Action::Get && operation.outcome == Outcome::Unknown {
                 operation.outcome = Outcome::Failed;
@@ -266,7 +266,7 @@ impl Run {
     }
 
     fn restart(&mut self, place: usize) {
-        self.reads_followed += self.cluster.nodes[place].counts.reads_followed;
+        self.reads_followed += self.cluster.nodes[place].data.counts.reads_followed;
         self.cluster.restart(place);
         // If a request has no reply yet, its outcome stays unknown.
         for client in self.clients.iter_mut().filter(|client| client.place == place) {
@@ -299,9 +299,9 @@ impl Run {
         });
         if self.is_stale && client.reads_only {
             let node = &mut self.cluster.nodes[client.place];
-            let value = node.store.peek(key.as_bytes()).to_vec();
+            let value = node.data.store.peek(key.as_bytes()).to_vec();
             let reply = if value.is_empty() { Reply::Null } else { Reply::bulk(value) };
-            return node.answer(client.session, Op::Read, &reply);
+            return node.data.answer(client.session, Op::Read, &reply);
         }
         self.cluster.send(client.place, client.session, &line);
     }

@@ -11,7 +11,9 @@ use crate::snapshot_driver::SnapshotDriver;
 use bytes::Bytes;
 use config::Behaviour;
 use journal::{Disk, RealDisk};
-use node::engine::{Effects, Engine, ProcessId, RestoredState};
+use node::consensus::{Effects, RestoredState};
+use node::engine::{Engine};
+use node::store::{ProcessId};
 use node::settings;
 use node::snapshot::{Done, Files, Job, load_newest};
 use node::store::{Applying, Store};
@@ -190,7 +192,7 @@ fn two_stores_are_never_in_memory_at_once() {
     write_snapshot(&folders[1], OWN_BELOW, "old");
     let mut ahead = Machine::start(NodeId(1), &folders[0]);
     let mut behind = Machine::start(NodeId(2), &folders[1]);
-    assert_eq!((behind.node.first_unapplied(), behind.node.store.len()), (OWN_BELOW, KEYS));
+    assert_eq!((behind.node.first_unapplied(), behind.node.data.store.len()), (OWN_BELOW, KEYS));
     let mut ticks = 0;
     let peak = crate::nonsense::memory::peak_of(|| {
         while behind.node.first_unapplied() < BELOW {
@@ -206,6 +208,6 @@ fn two_stores_are_never_in_memory_at_once() {
             ahead.step(now, behind.id, to_ahead);
         }
     });
-    assert_eq!(behind.node.store.state_hash(), ahead.node.store.state_hash());
+    assert_eq!(behind.node.data.store.state_hash(), ahead.node.data.store.state_hash());
     assert!(peak < store_bytes * 6 / 10, "{peak} bytes more, for data of {store_bytes} bytes");
 }

@@ -8,8 +8,8 @@ use crate::processes::{Process, Site, until};
 use bytes::BytesMut;
 use config::NodeConfig;
 use journal::{Group, Journal, Options, RealDisk};
-use node::engine::batch::BatchBuilder;
-use node::engine::entry::{Entry, Head};
+use node::batch::BatchBuilder;
+use node::entry::{Entry, Head};
 use node::store::{BatchName, ProcessId};
 use node::wire;
 use paxos::{Ballot, BatchId, NodeId, Record, Slot, Value};
@@ -91,11 +91,11 @@ fn write_log(config: &NodeConfig, node: NodeId, value: &[u8]) {
     let (mut journal, _) = Journal::open(disk, options, &mut |_| Ok(())).unwrap();
     let checkpoint = wire::encode_records(&[], &[]);
     let mut batch = BatchBuilder::default();
-    batch.push(&[b"SET", &b"key"[..], value]);
+    batch.push(&[b"SET", &b"key"[..], value], true);
     let id = BatchId { incarnation: 1, counter: 1 };
     let name = BatchName { node, process: ProcessId { start: 1, nonce: 1 }, number: 0 };
     let head = Head { ballot: Ballot::ZERO, stamp_ms: 1_700_000_000_000, ..Head::default() };
-    let last = Value::Batch { id, payload: Entry::encode(head, [batch.finish(name)]) };
+    let last = Value::Batch { id, payload: Entry::encode(head, &[batch.finish(name)]) };
     for slot in 1..=SLOTS {
         let value = if slot < SLOTS { Value::Noop } else { last.clone() };
         let mut bytes = BytesMut::new();

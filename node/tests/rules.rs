@@ -29,14 +29,14 @@ pub(crate) fn damaged_newest_snapshot_loses_no_slot() {
     let newest = follower.take_snapshot();
     follower.learn(31..36);
     assert!(follower.node.replica.first_kept() >= Slot(11), "nothing was trimmed");
-    let (slot, hash) = (follower.node.first_unapplied(), follower.node.store.state_hash());
+    let (slot, hash) = (follower.node.first_unapplied(), follower.node.data.store.state_hash());
     assert_eq!(slot, Slot(36));
 
     let length = follower.snapshot_disk.contents(&newest).len() as u64;
     follower.snapshot_disk.flip(&newest, length / 2, 1);
     let follower = follower.restart();
     assert_eq!(follower.node.first_unapplied(), slot, "slots were lost with the damaged snapshot");
-    assert_eq!(follower.node.store.state_hash(), hash);
+    assert_eq!(follower.node.data.store.state_hash(), hash);
 }
 
 /// PITFALLS 6: the log and the snapshots are on one disk. A node writes a snapshot, or installs one

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use journal::Disk;
-use node::engine::Engine;
+use node::engine::{Engine};
 use node::metrics::Metrics;
 use node::snapshot::{Files, Jobs, PartSender, Snapshots};
 use paxos::{NodeId, Now, Slot};

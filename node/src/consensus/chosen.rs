@@ -6,7 +6,6 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use paxos::{Ballot, BatchId, Configuration, Note, Now, Slot, Value};
 use rules::rule;
-use smallvec::SmallVec;
 
 use super::{Consensus, Leading, RestoredState};
 use crate::clock::LogTime;
@@ -196,7 +195,7 @@ impl Consensus {
         if has_new_leader {
             self.restart_rounds();
         }
-        let mut batches = SmallVec::new();
+        let mut batches = Vec::with_capacity(1);
         for batch in entry.batches() {
             if self.log.order.take(batch.name) {
                 let is_awaited = self.own.take_executed(now, batch.name);

@@ -60,6 +60,11 @@ impl Consensus {
         true
     }
 
+    /// Whether the data half has dropped its store, and no copy of it is on its way.
+    pub fn has_dropped_store(&self) -> bool {
+        self.report.has_dropped_store && self.copy.is_none()
+    }
+
     /// Installs the store of a snapshot, after [`Consensus::give_up_store`]. The caller should drop
     /// the returned log entries on another thread, because this may take long.
     pub fn install(&mut self, now: Now, loaded: RestoredState) -> Trimmed {

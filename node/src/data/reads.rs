@@ -22,7 +22,7 @@ pub(super) struct WaitingRead {
     pub(super) command: OwnedCommand,
     pub(super) path: ReadPath,
     /// When the node began to confirm the read.
-    accepted_us: u64,
+    pub(super) accepted_us: u64,
     /// The leader's log time when the read was confirmed.
     pub(super) clock_ms: u64,
     /// Set if the read has found a key that has expired by `clock_ms`, but not in the log. The read

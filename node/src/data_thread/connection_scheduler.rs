@@ -19,7 +19,7 @@ const INTERVAL_US: u64 = 1_000;
 /// Strangers (clients that have not logged in) together get 1 / `STRANGER_SHARE` of the time.
 const STRANGER_SHARE: u64 = 4;
 
-pub struct ConnectionScheduler {
+pub(super) struct ConnectionScheduler {
     /// Holds a single permit, which a task must have while it works. After each [`INTERVAL_US`] of
     /// work, no task gets the permit until the event loop has run.
     permits: Semaphore,
@@ -35,7 +35,7 @@ pub struct ConnectionScheduler {
 }
 
 /// The permission of a task to work. The task must not wait while it holds this permit.
-pub struct WorkPermit<'a> {
+pub(super) struct WorkPermit<'a> {
     scheduler: &'a ConnectionScheduler,
     /// For a stranger: its place in the queue, and when it began to work.
     stranger: Option<(SemaphorePermit<'a>, u64)>,
@@ -56,12 +56,12 @@ impl Default for ConnectionScheduler {
 
 impl ConnectionScheduler {
     /// Waits in a queue until this task may work.
-    pub async fn enter(&self) -> WorkPermit<'_> {
+    pub(super) async fn enter(&self) -> WorkPermit<'_> {
         self.enter_as(false).await
     }
 
     /// Like `enter`. `is_stranger` says whether the task serves a client that has not logged in.
-    pub async fn enter_as(&self, is_stranger: bool) -> WorkPermit<'_> {
+    pub(super) async fn enter_as(&self, is_stranger: bool) -> WorkPermit<'_> {
         let stranger = match is_stranger {
             true => Some(self.strangers.acquire().await.expect("the semaphore is never closed")),
             false => None,
@@ -78,20 +78,20 @@ impl ConnectionScheduler {
 
     /// Returns true if connections have worked for `INTERVAL_US` since the event loop last ran. The
     /// task should then stop after its current request.
-    pub fn is_over(&self) -> bool {
+    pub(super) fn is_over(&self) -> bool {
         self.began_us.get().is_some_and(|began_us| clock::now().mono_us >= began_us + INTERVAL_US)
     }
 
-    pub fn is_closed(&self) -> bool {
+    pub(super) fn is_closed(&self) -> bool {
         self.is_closed.get()
     }
 
-    pub async fn closed(&self) {
+    pub(super) async fn closed(&self) {
         self.wake.notified().await;
     }
 
     /// Lets the tasks of connections work again, after an iteration of the event loop.
-    pub fn reopen(&self) {
+    pub(super) fn reopen(&self) {
         self.began_us.set(None);
         if self.is_closed.replace(false) {
             self.permits.add_permits(1);

@@ -1,4 +1,4 @@
-//! Tests the engine without sockets and disks: requests that wait for a slot, for a leader, or for
+//! Tests both halves of a node without sockets and disks: requests that wait for a slot, for a leader, or for
 //! a client that reads slowly.
 
 mod alone;
@@ -9,16 +9,18 @@ mod following;
 mod holding;
 mod long;
 mod memory;
+mod threads;
 
 use paxos::{
     Ballot, BatchId, Configuration, Envelope, Member, Message, NodeId, Now, OnDisk, Output,
     Replica, Settings, Slot, Value,
 };
 
-use super::batch::BatchBuilder;
-use super::clients::ClientId;
-use super::entry::{Entry, Head};
-use super::{Effects, Engine, RestoredState};
+use super::Engine;
+use crate::batch::BatchBuilder;
+use crate::consensus::{Effects, RestoredState};
+use crate::data::clients::{Call, ClientId};
+use crate::entry::{Entry, Head};
 use crate::command::ConnectionState;
 use crate::store::{BatchName, ProcessId};
 
@@ -29,10 +31,13 @@ pub(crate) fn entry<A: AsRef<[u8]>>(
     commands: impl IntoIterator<Item = impl AsRef<[A]>>,
 ) -> Value {
     let mut batch = BatchBuilder::default();
-    commands.into_iter().for_each(|argv| batch.push(argv.as_ref()));
+    for argv in commands {
+        let argv: Vec<&[u8]> = argv.as_ref().iter().map(AsRef::as_ref).collect();
+        batch.push(&argv, Call::of(&argv).is_ok_and(Call::may_grow));
+    }
     let name = BatchName { node: NodeId(9), process: ProcessId { start, nonce: 0 }, number };
     let id = BatchId { incarnation: start, counter: number };
-    Value::Batch { id, payload: Entry::encode(head, [batch.finish(name)]) }
+    Value::Batch { id, payload: Entry::encode(head, &[batch.finish(name)]) }
 }
 
 /// Returns a log entry with one command. It is executed if `start` is higher than in earlier slots,
@@ -41,19 +46,20 @@ pub(crate) fn write(start: u64, argv: &[impl AsRef<[u8]>]) -> Value {
     entry(Head { stamp_ms: 1, ..Head::default() }, (start, 0), [argv])
 }
 
-pub(super) struct TestNode {
-    pub(super) engine: Engine,
+pub(crate) struct TestNode {
+    pub(crate) engine: Engine,
     effects: Effects,
     now: Now,
 }
 
 impl TestNode {
     /// Creates node 1 of a cluster with this many voters.
-    pub(super) fn new(voters: u32) -> TestNode {
+    pub(crate) fn new(voters: u32) -> TestNode {
         TestNode::seeded(voters, 0)
     }
 
     fn seeded(voters: u32, seed: u64) -> TestNode {
+        let behaviour = config::Behaviour::default();
         let members = (1..=voters).map(|id| {
             let client_address = format!("10.0.0.{id}:7379");
             (NodeId(id), Member { client_address, ..Member::default() })
@@ -65,7 +71,6 @@ impl TestNode {
         let on_disk = OnDisk::default();
         let loaded = RestoredState::nothing(configuration.clone());
         let replica = Replica::start(settings, configuration, on_disk, now, &mut output);
-        let behaviour = config::Behaviour::default();
         let process = ProcessId { start: 1, nonce: seed };
         let engine = Engine::new(replica, loaded, behaviour, process, output, now);
         TestNode { engine, effects: Effects::default(), now }
@@ -98,8 +103,12 @@ impl TestNode {
         self.turn();
     }
 
-    fn receive(&mut self, from: u32, message: Message) {
+    fn deliver(&mut self, from: u32, message: Message) {
         self.engine.received(self.now, Envelope { from: NodeId(from), to: NodeId(1), message });
+    }
+
+    fn receive(&mut self, from: u32, message: Message) {
+        self.deliver(from, message);
         self.turn();
     }
 
@@ -135,11 +144,11 @@ impl TestNode {
     }
 
     pub(super) fn connect(&mut self) -> ClientId {
-        self.engine.clients.open(|id| ConnectionState::new(id, "a:1".into(), "b:1".into(), true, 0))
+        self.engine.data.clients.open(|id| ConnectionState::new(id, "a:1".into(), "b:1".into(), true, 0))
     }
 
     pub(super) fn ask(&mut self, client: ClientId, words: &[&[u8]]) {
-        let left = self.engine.command(self.now, client, words);
+        let left = self.engine.data.command(self.now, client, words);
         assert!(left.is_none(), "a command for the store");
     }
 
@@ -149,11 +158,11 @@ impl TestNode {
 
     /// Removes and returns all replies that the node has for this client.
     pub(super) fn read(&mut self, client: ClientId) -> Vec<u8> {
-        self.engine.clients.get_mut(client).expect("it is there").take_replies()
+        self.engine.data.clients.get_mut(client).expect("it is there").take_replies()
     }
 
     fn waiting_bytes(&self, client: ClientId) -> usize {
-        self.engine.clients.get(client).expect("it is there").reply_bytes()
+        self.engine.data.clients.get(client).expect("it is there").reply_bytes()
     }
 
     /// Reads the replies to this client during `ticks` ticks. Returns all bytes, and the maximum
@@ -203,12 +212,12 @@ fn replies_wait_for_their_reader() {
         node.ask(client, &[b"GET", b"k"]);
     }
     (0..50).for_each(|_| node.pass(5_000));
-    let waiting = node.engine.clients.get(client).expect("it is there").reply_bytes();
+    let waiting = node.engine.data.clients.get(client).expect("it is there").reply_bytes();
     assert!(waiting <= 64 << 20, "{waiting} bytes wait for a client that does not read");
 }
 
 /// A read can take long although its reply is short. The iteration must end after one long read, so
-/// that the node can send heartbeats (PITFALLS 46).
+/// that other clients are served (PITFALLS 46).
 #[test]
 fn one_heavy_read_a_turn() {
     let (mut node, client) = TestNode::single();
@@ -231,16 +240,11 @@ fn a_read_in_flight_while_the_process_stood_still_is_not_served_by_the_lease() {
         node.lead_under_a_lease();
         let client = node.connect();
         node.ask(client, &[b"GET", b"k"]);
-        // The process is paused in the middle of an iteration, between the two moments at which the
-        // iteration reads the clock.
-        let (began, mut asked) = (node.now, 0);
-        let mut clock = || {
-            asked += 1;
-            let late_us = if asked > 1 { stopped_us } else { 0 };
-            Now { mono_us: began.mono_us + late_us, ..began }
-        };
+        node.now.mono_us += stopped_us;
         node.effects.sends.clear();
-        node.engine.turn_by(&mut clock, &mut node.effects);
+        // The data thread continues first. The lease in its mailbox is from before the pause.
+        node.engine.turn_data(node.now, &mut Default::default());
+        node.engine.consensus.turn(node.now, &mut node.effects);
         let asks = |envelope: &Envelope| matches!(envelope.message, Message::Confirm { .. });
         let asks_a_quorum = node.effects.sends.iter().any(asks);
         let replies = node.read(client);
@@ -274,7 +278,7 @@ fn keys_sees_only_the_earlier_writes_of_its_connection() {
     assert!(text.starts_with(&format!("+OK\r\n*{}\r\n", KEYS + 1)), "{}", &text[..40]);
     assert!(text.contains("key-own") && !text.contains("key-late"));
     assert!(text.ends_with("\r\n+OK\r\n"));
-    assert_eq!(node.engine.store.len(), KEYS + 2);
+    assert_eq!(node.engine.data.store.len(), KEYS + 2);
 }
 
 /// A key has expired by the clock, but not by the time stamps in the log. `KEYS` waits until the
@@ -361,10 +365,8 @@ fn retry_once_command(pairs: usize) {
     let first = once("1", "v");
     ask(&mut node, &first);
     node.engine.turn(node.now, &mut node.effects);
-    while node.engine.leading.has_batches() || node.engine.own.has_open_requests() {
-        node.engine.turn(node.now, &mut node.effects);
-    }
     node.engine.set_can_accept(true, true);
+    node.engine.turn(node.now, &mut node.effects);
     // The client retries a command that is still in flight. The retry gets the result of the
     // command, and not the error that the disk is full.
     ask(&mut node, &first);
@@ -388,7 +390,7 @@ fn retry_once_command(pairs: usize) {
 #[test]
 fn too_large_transaction_is_refused() {
     let (mut node, client) = TestNode::single();
-    let most = node.engine.behaviour.command_bytes_max as usize - 200;
+    let most = config::Behaviour::default().command_bytes_max as usize - 200;
     let watched: Vec<Vec<u8>> = (0..most / 60_000).map(|n| vec![n as u8; 60_000]).collect();
     let watched: Vec<&[u8]> = watched.iter().map(Vec::as_slice).collect();
     node.ask(client, &[&[&b"WATCH"[..]], &watched[..]].concat());
@@ -409,6 +411,7 @@ fn too_large_transaction_is_refused() {
 fn full_disk_refuses_only_transactions_that_add_data() {
     let (mut node, client) = TestNode::single();
     node.engine.set_can_accept(true, true);
+    node.turn();
     for (command, answer) in [
         (&[&b"DEL"[..], b"k"][..], "*1\r\n:0"),
         (&[b"SET", b"k", b"v"], "-EXECABORT"),
@@ -448,10 +451,10 @@ fn unsupported_store_version_stops_apply() {
         beyond.to_string().contains("version 2, but this release supports only up to 1"),
         "{beyond}"
     );
-    assert_eq!((node.engine.first_unapplied(), node.engine.store.len()), (Slot(2), 0));
+    assert_eq!((node.engine.first_unapplied(), node.engine.data.store.len()), (Slot(2), 0));
     assert_eq!(node.engine.configuration(), &configuration);
     // The node must also refuse a snapshot that needs the unsupported store version.
     let mut node = TestNode::new(3);
-    assert!(node.engine.give_up_store(node.now, Slot(9), &configuration).is_none());
+    assert!(!node.engine.give_up_store(node.now, Slot(9), &configuration));
     assert!(node.engine.unsupported_store_version().is_some() && node.engine.replica.has_store());
 }

@@ -4,7 +4,7 @@ use paxos::{Member, NodeId, Value};
 
 use super::*;
 use crate::data_dir::identity::FORMER_COUNT;
-use crate::engine::entry::Head;
+use crate::entry::Head;
 use crate::engine::tests::entry;
 use crate::peers::{DiskHistory, Remembered};
 use crate::snapshot::{Files, Job, SnapshotError};
@@ -75,7 +75,7 @@ fn write_snapshot(disk: &FaultyDisk, below: u64) {
 
 /// Writes a snapshot of the node's current state.
 fn snapshot_of(node: &mut Engine, disk: &FaultyDisk) {
-    let (below, store, configuration) = node.begin_snapshot();
+    let RestoredState { below, store, configuration } = node.snapshot();
     Files::new(Arc::new(disk.clone())).work(Job::write(below, store, configuration));
 }
 
@@ -293,7 +293,7 @@ fn each_slot_is_applied_by_the_version_in_effect() {
     let log = a_log(true);
     let nowhere = FaultyDisk::new(2);
     let of_whole_log = start_newer(&journal_with(&log), &nowhere);
-    assert_eq!((of_whole_log.store.version(), of_whole_log.first_unapplied()), (2, Slot(LAST + 1)));
+    assert_eq!((of_whole_log.data.store.version(), of_whole_log.first_unapplied()), (2, Slot(LAST + 1)));
     let expected = hashes(&of_whole_log);
     assert_eq!(expected.iter().map(|(slot, _)| *slot).collect::<Vec<_>>(), [64, 128]);
     // In both logs, version 1 is in effect until slot `RAISED`, so the states after slot 64 are
@@ -322,7 +322,7 @@ fn each_slot_is_applied_by_the_version_in_effect() {
             let newer: Vec<_> =
                 expected.iter().filter(|(slot, _)| *slot > since).copied().collect();
             assert_eq!(what, newer, "from a snapshot behind slot {since}");
-            assert_eq!(node.store.state_hash(), of_whole_log.store.state_hash());
+            assert_eq!(node.data.store.state_hash(), of_whole_log.data.store.state_hash());
         }
     }
 }
@@ -351,5 +351,5 @@ fn snapshot_has_the_configuration_in_effect_at_its_slot() {
     snapshot_of(&mut node, &again);
     let taken = snapshot::load_newest(&again).expect("it can be read").newest.expect("a file");
     assert_eq!((taken.below, taken.configuration.number), (Slot(11), 0));
-    assert_eq!((taken.store.version(), node.store.version()), (1, 1));
+    assert_eq!((taken.store.version(), node.data.store.version()), (1, 1));
 }

@@ -21,7 +21,8 @@ use serde::Serialize;
 use super::Snapshots;
 use super::file::{self, Writer, name_of};
 use crate::data_dir::BACKUP_PREFIX;
-use crate::engine::Engine;
+use crate::consensus::RestoredState;
+use crate::engine::{Engine};
 use crate::hex;
 use crate::store::Order;
 
@@ -111,7 +112,7 @@ pub fn stream(
 /// Writes a snapshot of everything that `engine` has applied. Returns the first slot that the
 /// snapshot does not cover.
 pub fn write(engine: &mut Engine, disk: &Arc<dyn Disk>) -> io::Result<Slot> {
-    let (below, store, configuration) = engine.begin_snapshot();
+    let RestoredState { below, configuration, store } = engine.snapshot();
     let mut writer = Writer::create(disk, below, &store.snapshot_head(), &configuration, None)?;
     store.snapshot_chunks(|chunk| writer.chunk(chunk))?;
     writer.finish()?;

@@ -17,7 +17,7 @@ use paxos::{Configuration, Slot};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::durable::{DiskPacing, Growing, sync_names};
-use crate::engine::RestoredState;
+use crate::consensus::RestoredState;
 use crate::store::{Loader, SnapshotHead};
 use crate::wire::{self, Field, Input, WireError, check_version};
 

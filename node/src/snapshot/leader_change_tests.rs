@@ -13,8 +13,9 @@ use super::stream_tests::Outbox;
 use super::tests::{new_node_of, snapshots_found};
 use super::{Done, Files, Jobs, Snapshots};
 use crate::command::ConnectionState;
-use crate::engine::clients::ClientId;
-use crate::engine::{Effects, Engine};
+use crate::data::clients::ClientId;
+use crate::consensus::{Effects};
+use crate::engine::{Engine};
 use crate::log_writer::Append;
 use crate::wire::PeerDisks;
 
@@ -65,7 +66,7 @@ impl World {
             let (snapshots, jobs) = snapshots_found(&disk, Vec::new(), EVERY_BYTES);
             let mut engine = new_node_of(id);
             let state = |id| ConnectionState::new(id, String::new(), String::new(), true, 0);
-            let client_id = engine.clients.open(state);
+            let client_id = engine.data.clients.open(state);
             let (files, outbox) = (Files::new(Arc::new(disk)), Outbox::default());
             let (journal_bytes, installed) = (0, 0);
             Machine { engine, snapshots, jobs, files, outbox, client_id, journal_bytes, installed }
@@ -180,12 +181,12 @@ impl World {
         let Some(leader) = self.leader() else { return };
         let (now, key) = (self.now(), format!("k{}", self.written % KEYS));
         let Machine { engine, client_id, .. } = self.at(leader);
-        let client = engine.clients.get_mut(*client_id).expect("it is open");
+        let client = engine.data.clients.get_mut(*client_id).expect("it is open");
         client.take_replies();
         if !client.has_pending() {
             let value = vec![b'v'; VALUE_BYTES];
             let argv: [&[u8]; 3] = [b"SET", key.as_bytes(), &value];
-            engine.command(now, *client_id, &argv);
+            engine.data.command(now, *client_id, &argv);
             self.written += 1;
         }
     }

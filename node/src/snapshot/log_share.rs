@@ -101,7 +101,7 @@ mod tests {
     use paxos::{Ballot, Message, NodeId, Slot, Value};
 
     use super::*;
-    use crate::engine::Effects;
+    use crate::consensus::Effects;
     use crate::snapshot::tests::{NOW, Nowhere, learn, new_node_of, snapshots_found};
 
     const MAX: u64 = 64 << 20;

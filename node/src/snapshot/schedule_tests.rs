@@ -10,7 +10,8 @@ use super::tests::{
     write_snapshot, written,
 };
 use super::{Done, FileId, Files, Job, Snapshots, load_newest};
-use crate::engine::{Effects, Engine};
+use crate::consensus::{Effects};
+use crate::engine::{Engine};
 
 /// Two snapshot files are damaged when the node starts. The node must keep them until it has
 /// written a new snapshot, and then remove them.

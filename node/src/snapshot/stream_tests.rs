@@ -14,7 +14,8 @@ use super::file::verify;
 use super::messages::{Rest, TransferMessage};
 use super::tests::{learn, new_node_of, snapshots_found, write_snapshot};
 use super::{Done, Files, Job, Jobs, PartSender, Snapshots};
-use crate::engine::{Effects, Engine};
+use crate::consensus::{Effects};
+use crate::engine::{Engine};
 
 const TICK_US: u64 = 50_000;
 const SECOND: u64 = 1_000_000;
@@ -414,7 +415,7 @@ fn a_file_that_is_damaged_on_the_way_is_refused_and_anothers_is_taken() {
             super::load_newest(&world.machines[&id].disk).expect("the snapshot can be read");
         found.newest.expect("it is there").store.state_hash()
     };
-    assert_eq!((hash(B), world.machines[&B].engine.store.state_hash()), (hash(C), hash(C)));
+    assert_eq!((hash(B), world.machines[&B].engine.data.store.state_hash()), (hash(C), hash(C)));
 }
 
 /// If the queue of the snapshot thread is full, jobs that must not be lost wait until it has space.

@@ -13,8 +13,10 @@ use paxos::{
 
 use super::{Done, FileId, Files, Job, Jobs, PartSender, Snapshots, load_newest};
 use crate::engine::tests::write as log_entry;
-use crate::engine::{Effects, Engine};
-use crate::engine::{ProcessId, RestoredState};
+use crate::consensus::{Effects};
+use crate::engine::{Engine};
+use crate::store::{ProcessId};
+use crate::consensus::{RestoredState};
 use crate::log_writer::{Append, Appender};
 use crate::metrics::Metrics;
 use crate::store::Store;

@@ -11,7 +11,7 @@ use super::log_retention::RetentionStep;
 use super::log_share::Pace;
 use super::sender::{BYTES_A_TICK, OutgoingTransfer, Stage, TransferFailure};
 use super::{Job, PartSender, Snapshots};
-use crate::engine::Engine;
+use crate::consensus::Consensus;
 use crate::metrics::SnapshotKind;
 
 /// If a peer refuses a snapshot, this node waits for this time before it offers one again.
@@ -100,13 +100,13 @@ impl Snapshots {
     }
 
     /// Starts to send a snapshot to `peer`, because the peer needs trimmed log entries.
-    pub fn wanted(&mut self, now: Now, peer: NodeId, engine: &Engine, links: &dyn PartSender) {
+    pub fn wanted(&mut self, now: Now, peer: NodeId, consensus: &Consensus, links: &dyn PartSender) {
         let lagging = self.lagging.entry(peer).or_default();
         if lagging.outgoing.is_some() || now.mono_us < lagging.paused_until_us {
             return;
         }
         if let Some(other) = &mut lagging.other_sender
-            && other.catches_up(first_unchosen_of(peer, now, engine), now.mono_us)
+            && other.catches_up(first_unchosen_of(peer, now, consensus), now.mono_us)
         {
             return;
         }
@@ -115,7 +115,7 @@ impl Snapshots {
         let last_file = lagging.last_file.filter(|below| self.kept.contains_key(below));
         let Some(below) = last_file.or(self.kept.keys().next_back().copied()) else {
             if self.writing.is_none() {
-                let first_kept = engine.replica.first_kept();
+                let first_kept = consensus.replica.first_kept();
                 tracing::error!(%first_kept, "a lagging peer needs a snapshot; writing one");
                 self.schedule.retry_us.get_or_insert(now.mono_us);
             }
@@ -221,13 +221,13 @@ impl Snapshots {
     pub(super) fn tick_outgoing(
         &mut self,
         now: Now,
-        engine: &Engine,
+        consensus: &Consensus,
         links: &dyn PartSender,
     ) -> Option<Pace> {
         if self.outgoing().next().is_none() && self.retention.pins.is_empty() {
             return None;
         }
-        let views = engine.replica.peer_views(now);
+        let views = consensus.replica.peer_views(now);
         for view in &views {
             if self.outgoing_to(view.node).is_some_and(|out| view.first_unchosen >= out.below) {
                 self.transfer_ended(now, view.node, true);
@@ -241,12 +241,12 @@ impl Snapshots {
             }
             self.send_parts(now, peer, links);
         }
-        self.tick_retention(now, engine, &views)
+        self.tick_retention(now, consensus, &views)
     }
 
-    fn tick_retention(&mut self, now: Now, engine: &Engine, views: &[PeerView]) -> Option<Pace> {
-        self.retention.mark(engine.first_unapplied());
-        let leading = engine.replica.leading().is_some();
+    fn tick_retention(&mut self, now: Now, consensus: &Consensus, views: &[PeerView]) -> Option<Pace> {
+        self.retention.mark(consensus.first_unpassed());
+        let leading = consensus.replica.leading().is_some();
         let mut slowed: Option<u64> = None;
         let peers: Vec<NodeId> = self.retention.pins.keys().copied().collect();
         for peer in peers {
@@ -325,7 +325,7 @@ impl Snapshots {
     }
 
     /// Handles the answer of a peer that has `have` bytes of a file from another node.
-    pub(super) fn on_busy(&mut self, now: Now, from: NodeId, have: u64, engine: &Engine) {
+    pub(super) fn on_busy(&mut self, now: Now, from: NodeId, have: u64, consensus: &Consensus) {
         let Some(lagging) = self.lagging.get_mut(&from) else { return };
         if lagging.outgoing.take().is_none() {
             return;
@@ -337,7 +337,7 @@ impl Snapshots {
             return;
         }
         tracing::info!(peer = %from, "the peer receives a snapshot from another node; waiting");
-        let reached = first_unchosen_of(from, now, engine);
+        let reached = first_unchosen_of(from, now, consensus);
         lagging.other_sender =
             Some(OtherSender { before: report, newest: report, reached, forward_us: None });
         self.retention.is_of_another(from, reached);
@@ -362,7 +362,7 @@ impl Snapshots {
     }
 }
 
-fn first_unchosen_of(peer: NodeId, now: Now, engine: &Engine) -> Slot {
-    let views = engine.replica.peer_views(now);
+fn first_unchosen_of(peer: NodeId, now: Now, consensus: &Consensus) -> Slot {
+    let views = consensus.replica.peer_views(now);
     views.iter().find(|view| view.node == peer).map_or(Slot::FIRST, |view| view.first_unchosen)
 }

@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use super::durable::{DiskPacing, is_failed_sync};
 use super::file::{self, FileId, Writer, name_of};
 use super::partial_file::{self, PartialFile};
-use crate::engine::RestoredState;
+use crate::consensus::RestoredState;
 use crate::memory;
 use crate::store::Store;
 use crate::thread_priority;
@@ -35,8 +35,6 @@ pub struct NewSnapshot {
 pub enum Job {
     /// Write a snapshot file. The snapshot thread does later jobs between two chunks.
     Write(Box<NewSnapshot>),
-    /// Stop writing a snapshot, and free the old store. The snapshot in `file` will replace it.
-    Bury { store: Box<Store>, file: FileId },
     /// Free the memory of log entries that a snapshot covers.
     Free(Trimmed),
     /// Check this snapshot file before it is sent to a peer.
@@ -80,8 +78,6 @@ pub enum Done {
     ReceiveFailed { file: FileId, error: String, bad: bool },
     /// The received file is good. `configuration` is in effect after the snapshot.
     Verified { file: FileId, configuration: Box<Configuration> },
-    /// The memory of the old store has been freed, so the snapshot in this file can be loaded.
-    Buried(FileId),
     /// The received snapshot was loaded into a new store.
     RestoredState { file: FileId, loaded: Box<RestoredState> },
     /// A checked file could not be loaded. The old store is already freed, so the node stops. After
@@ -174,6 +170,7 @@ impl Files {
     }
 
     /// Does one job. While it writes a snapshot, it also does the jobs that arrive in `later`.
+    /// [`Job::Load`] ends the writing.
     pub(super) fn work_and_serve(
         &mut self,
         job: Job,
@@ -181,18 +178,18 @@ impl Files {
         report: &mut dyn FnMut(Done),
     ) {
         let Job::Write(snapshot) = job else { return self.work(job).into_iter().for_each(report) };
-        let mut burial = None;
+        let mut load = None;
         let done = self.write(*snapshot, &mut |files| {
             for job in later.try_iter() {
-                if matches!(job, Job::Bury { .. }) {
-                    burial = Some(job);
+                if matches!(job, Job::Load(_)) {
+                    load = Some(job);
                     return false;
                 }
                 files.work(job).into_iter().for_each(&mut *report);
             }
             true
         });
-        burial.map_or(done, |job| self.work(job)).into_iter().for_each(report);
+        load.map_or(done, |job| self.work(job)).into_iter().for_each(report);
         // If this thread has loaded the store, only this thread can return freed memory of the
         // store to the kernel.
         memory::take_back_freed();
@@ -230,10 +227,6 @@ impl Files {
     pub fn work(&mut self, job: Job) -> Option<Done> {
         match job {
             Job::Write(snapshot) => self.write(*snapshot, &mut |_| true),
-            Job::Bury { store, file } => {
-                drop(store);
-                Some(Done::Buried(file))
-            }
             // The log entries are dropped at the end of this function, which frees their memory.
             Job::Free(_) => None,
             Job::Check { below } => {

@@ -6,8 +6,10 @@ use std::collections::{BTreeSet, VecDeque};
 
 use config::Behaviour;
 use node::command::{ConnectionState, Spec};
-use node::engine::clients::ClientId;
-use node::engine::{Effects, Engine, ProcessId, RestoredState};
+use node::data::clients::ClientId;
+use node::consensus::{Effects, RestoredState};
+use node::engine::{Engine};
+use node::store::{ProcessId};
 use node::log_writer::DiskFullPolicy;
 use node::log_writer::{Settled, SyncState};
 use node::resp::Reply;
@@ -40,6 +42,8 @@ pub(crate) struct Cluster {
     /// The value of `written_bytes` when the disk of the node became full.
     full_at_bytes: Vec<u64>,
     cut_off: BTreeSet<usize>,
+    /// The nodes whose data half does not run.
+    pub(crate) held: BTreeSet<usize>,
     /// Decides which messages between connected nodes are lost.
     is_lost: Box<dyn Fn(&Envelope) -> bool>,
     /// The messages that `is_lost` has taken. A test can deliver them later.
@@ -104,6 +108,7 @@ impl Cluster {
             written_bytes: vec![0; wall_off_ms.len()],
             full_at_bytes: vec![0; wall_off_ms.len()],
             cut_off: BTreeSet::new(),
+            held: BTreeSet::new(),
             is_lost: Box::new(|_| false),
             lost: Vec::new(),
             is_busy: false,
@@ -253,12 +258,12 @@ impl Cluster {
     /// Removes the store of a node from memory, to make space for the store of a snapshot.
     pub(crate) fn make_room(&mut self, place: usize, loaded: &RestoredState) {
         let now = self.now(place);
-        let former = self.nodes[place].give_up_store(now, loaded.below, &loaded.configuration);
-        assert!(former.is_some(), "it is not behind");
+        let is_behind = self.nodes[place].give_up_store(now, loaded.below, &loaded.configuration);
+        assert!(is_behind, "it is not behind");
     }
 
     pub(crate) fn snapshot(&mut self, from: usize) -> RestoredState {
-        let (below, copy, configuration) = self.nodes[from].begin_snapshot();
+        let RestoredState { below, store: copy, configuration } = self.nodes[from].snapshot();
         let mut loader = Loader::new(copy.snapshot_head(), configuration.store_version);
         copy.snapshot_chunks(|chunk| loader.add(chunk)).expect("whole pieces");
         let store = loader.finish().expect("what its head promises");
@@ -271,7 +276,8 @@ impl Cluster {
         for place in 0..self.nodes.len() {
             let now = self.now(place);
             let (node, (disk, room)) = (&mut self.nodes[place], &mut self.disks[place]);
-            node.set_can_accept(room.can_accept(disk, &node.replica, now), disk.is_full());
+            let can_accept = room.can_accept(disk, &node.replica, now);
+            node.set_can_accept(can_accept, disk.is_full());
             node.tick(now);
         }
         // Each round delivers the messages that the nodes have sent since the last round. Nodes
@@ -317,12 +323,17 @@ impl Cluster {
 
     fn turn(&mut self, place: usize) -> Vec<Envelope> {
         let (now, mut effects) = (self.now(place), Effects::default());
-        self.nodes[place].turn(now, &mut effects);
+        let is_held = self.held.contains(&place);
+        let turn = |node: &mut Engine, effects: &mut Effects| match is_held {
+            true => node.consensus.turn(now, effects),
+            false => node.turn(now, effects),
+        };
+        turn(&mut self.nodes[place], &mut effects);
         if self.write(place, &effects.records) {
             self.nodes[place].synced(now, effects.position);
         }
         let written = effects.records.len();
-        self.nodes[place].turn(now, &mut effects);
+        turn(&mut self.nodes[place], &mut effects);
         self.write(place, &effects.records[written..]);
         self.is_busy |= effects.more || !effects.records.is_empty();
         self.records[place].extend(effects.records);
@@ -395,7 +406,7 @@ impl Cluster {
 
     pub(crate) fn client(&mut self, place: usize) -> ClientId {
         let state = |id| ConnectionState::new(id, String::new(), String::new(), true, 0);
-        self.nodes[place].clients.open(state)
+        self.nodes[place].data.clients.open(state)
     }
 
     pub(crate) fn client_of_leader(&mut self) -> (usize, ClientId) {
@@ -404,7 +415,7 @@ impl Cluster {
     }
 
     pub(crate) fn is_closing(&self, place: usize, client: ClientId) -> bool {
-        self.nodes[place].clients.get(client).expect("it is open").is_closing()
+        self.nodes[place].data.clients.get(client).expect("it is open").is_closing()
     }
 
     /// Opens a session for `ONCE` commands, and returns its number.
@@ -419,17 +430,17 @@ impl Cluster {
         let now = self.now(place);
         for line in lines.split("; ") {
             let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-            let spec: Option<&'static Spec> = self.nodes[place].command(now, client, &argv);
+            let spec: Option<&'static Spec> = self.nodes[place].data.command(now, client, &argv);
             if let Some(spec) = spec {
                 assert_eq!(spec.name, "ping", "this is not a data command");
-                self.nodes[place].answered(now, client, spec, Reply::status("PONG"));
+                self.nodes[place].data.answered(now, client, spec, Reply::status("PONG"));
             }
         }
     }
 
     /// Returns all replies so far, without the lengths of bulk strings: `+OK :1 $value`.
     pub(crate) fn replies(&mut self, place: usize, client: ClientId) -> String {
-        let session = self.nodes[place].clients.get_mut(client).expect("it is open");
+        let session = self.nodes[place].data.clients.get_mut(client).expect("it is open");
         let bytes = session.take_replies();
         let text = String::from_utf8(bytes).expect("the tests use text");
         let mut words = Vec::new();
@@ -450,7 +461,7 @@ impl Cluster {
     pub(crate) fn ask(&mut self, place: usize, client: ClientId, lines: &str) -> String {
         self.send(place, client, lines);
         for _ in 0..STEPS_MAX {
-            let session = self.nodes[place].clients.get(client).expect("it is open");
+            let session = self.nodes[place].data.clients.get(client).expect("it is open");
             if !session.has_pending() {
                 return self.replies(place, client);
             }
@@ -477,14 +488,13 @@ impl Cluster {
     #[track_caller]
     pub(crate) fn assert_equal(&mut self) {
         self.wait(2_000);
-        let first = (self.nodes[0].first_unapplied(), self.nodes[0].store.state_hash());
+        let first = (self.nodes[0].first_unapplied(), self.nodes[0].data.store.state_hash());
         for place in 0..self.nodes.len() {
             let node = &self.nodes[place];
-            assert_eq!((node.first_unapplied(), node.store.state_hash()), first);
-            assert_eq!(node.store.order, self.nodes[0].store.order);
+            assert_eq!((node.first_unapplied(), node.data.store.state_hash()), first);
             // This call creates and loads a snapshot. Loading fails if the records do not match the
             // state hash.
-            self.snapshot(place);
+            assert_eq!(self.snapshot(place).store.order, self.snapshot(0).store.order);
         }
     }
 }

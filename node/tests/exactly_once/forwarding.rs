@@ -46,7 +46,7 @@ fn write_that_the_failed_leader_has_executed_gets_its_answer() {
     });
     cluster.send(follower, client, "INCR n");
     cluster.step();
-    assert_eq!(cluster.nodes[old].store.peek(b"n"), b"1");
+    assert_eq!(cluster.nodes[old].data.store.peek(b"n"), b"1");
     assert_eq!(cluster.replies(follower, client), "");
     cluster.cut_off(old);
     assert_eq!(cluster.ask(follower, client, "INCR n"), ":1 :2");

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use faulty_disk::FaultyDisk;
 use journal::{Disk, RealDisk};
-use node::engine::batch::BatchBuilder;
-use node::engine::entry::{Entry, Head};
+use node::batch::BatchBuilder;
+use node::entry::{Entry, Head};
 use node::snapshot::{backup, load_newest};
 use node::store::{BatchName, ProcessId};
 use paxos::{Ballot, BatchId, Configuration, Envelope, Message, NodeId, Slot, Value};
@@ -22,8 +22,8 @@ pub(crate) fn name(node: u32, start: u64, number: u64) -> BatchName {
 /// Returns a log entry with one batch. A semicolon and a space separate the commands in `lines`.
 pub(crate) fn entry(head: Head, name: BatchName, lines: &str) -> Value {
     let mut batch = BatchBuilder::default();
-    lines.split("; ").for_each(|line| batch.push(&line.split(' ').collect::<Vec<_>>()));
-    Value::Batch { id: BatchId::default(), payload: Entry::encode(head, [batch.finish(name)]) }
+    lines.split("; ").for_each(|line| batch.push(&line.split(' ').collect::<Vec<_>>(), true));
+    Value::Batch { id: BatchId::default(), payload: Entry::encode(head, &[batch.finish(name)]) }
 }
 
 fn head(round: u64, stamp_ms: u64) -> Head {
@@ -53,7 +53,7 @@ fn appended(batches: &[(u64, u64, char)]) -> String {
         entry(head(1, 1), name(3, start, number), &format!("APPEND k {letter}"))
     };
     let cluster = with_log(batches.iter().map(append).collect());
-    String::from_utf8_lossy(cluster.nodes[0].store.peek(b"k")).into_owned()
+    String::from_utf8_lossy(cluster.nodes[0].data.store.peek(b"k")).into_owned()
 }
 
 /// An entry of an old leader is chosen after the first entry of a new leader, or after a new
@@ -61,13 +61,13 @@ fn appended(batches: &[(u64, u64, char)]) -> String {
 #[test]
 pub(crate) fn entry_of_an_older_ballot_is_void_with_its_time_stamp() {
     let id = BatchId::default();
-    let mark = Value::Batch { id, payload: Entry::encode(head(2, 1_000), []) };
+    let mark = Value::Batch { id, payload: Entry::encode(head(2, 1_000), &[]) };
     let next = Configuration { number: 1, slot: Slot(2), ..configuration(3) };
     for fence in [mark, Value::Configuration { id, configuration: next }] {
         let lock = entry(head(1, 1_000), name(3, 1, 0), "SET lock me PX 500");
         let late = entry(head(1, 9_000), name(3, 1, 1), "SET late v");
         let cluster = with_log(vec![lock, fence, late]);
-        let store = &cluster.nodes[0].store;
+        let store = &cluster.nodes[0].data.store;
         assert_eq!((store.peek(b"lock"), store.len(), store.time_ms()), (&b"me"[..], 1, 1_000));
         assert_eq!(store.order.next_of(NodeId(3)), Some(name(3, 1, 1)), "it can be sent again");
     }

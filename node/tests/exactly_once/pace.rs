@@ -78,7 +78,7 @@ pub(crate) fn throttled_writers_let_a_peer_catch_up_with_one_snapshot() {
     let (mut carried, mut slowed) = (0, false);
     for _ in 0..STEPS_MAX {
         for writer in &writers {
-            let is_free = !cluster.nodes[leader].clients.get(*writer).expect("open").has_pending();
+            let is_free = !cluster.nodes[leader].data.clients.get(*writer).expect("open").has_pending();
             if is_free {
                 let replies = cluster.replies(leader, *writer);
                 written += VALUE_BYTES * replies.matches("+OK").count() as u64;

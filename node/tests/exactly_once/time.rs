@@ -44,12 +44,12 @@ pub(crate) fn log_time_continues_after_all_clocks_were_set_back() {
     for place in 0..3 {
         cluster.set_wall_clock(place, -HOUR_MS);
     }
-    let before_ms = cluster.nodes[old].store.time_ms();
+    let before_ms = cluster.nodes[old].data.store.time_ms();
     cluster.wait(200);
     cluster.cut_off(old);
     let (new, client) = cluster.client_of_leader();
     assert_eq!(cluster.ask(new, client, "SET k v; GET lock"), "+OK $me");
-    assert!(cluster.nodes[new].store.time_ms() >= before_ms, "the log's time went back");
+    assert!(cluster.nodes[new].data.store.time_ms() >= before_ms, "the log's time went back");
     cluster.wait(12_000);
     assert_eq!(cluster.ask(new, client, "GET lock"), "$-1", "the lock did not expire in time");
     cluster.heal();
@@ -110,7 +110,7 @@ pub(crate) fn locks_and_sessions_survive_a_first_leader_a_year_behind() {
     let once = format!("ONCE {session} 1 INCR n");
     let ask = format!("{once}; SET lock me PX 10000");
     assert!(cluster.ask(leader, client, &ask).starts_with(":1 +OK"));
-    let log_ms = cluster.nodes[leader].store.time_ms() as i64;
+    let log_ms = cluster.nodes[leader].data.store.time_ms() as i64;
     assert!(
         log_ms < 1_700_000_000_000 - YEAR_MS / 2,
         "the log time does not follow the clock that is behind"
@@ -271,7 +271,7 @@ pub(crate) fn an_idle_cluster_expires_its_keys() {
     cluster.ask(leader, client, "SET k v PX 300; SET stays v");
     cluster.wait(2_000);
     for node in &cluster.nodes {
-        assert_eq!(node.store.len(), 1);
+        assert_eq!(node.data.store.len(), 1);
     }
     cluster.assert_equal();
 }

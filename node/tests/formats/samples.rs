@@ -90,6 +90,7 @@ pub(crate) fn one_of_each(configuration: Configuration) -> Vec<Message> {
             happy_with: Some(NodeId(2)),
             can_accept: true,
             full: false,
+            store_lags: true,
             data_bytes_max: 1 << 30,
             quorum_connected: false,
             connected: vec![NodeId(1), NodeId(3)],

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use faulty_disk::FaultyDisk;
 use journal::Disk;
-use node::engine::batch::BatchBuilder;
-use node::engine::entry::{Entry, Head};
-use node::engine::{Engine, ProcessId, RestoredState};
+use node::batch::BatchBuilder;
+use node::entry::{Entry, Head};
+use node::engine::{Engine};
+use node::store::{ProcessId};
+use node::consensus::{RestoredState};
 use node::metrics::Metrics;
 use node::snapshot::{Done, FileId, Job, Snapshots};
 use node::store::{BatchName, Limits};
@@ -197,13 +199,13 @@ fn log_entries_keep_their_format() {
         Head { ballot: ballot(7), stamp_ms: 0x0102_0304_0506, behind_ms: 9, seed: 0x1122, limits };
     let batch = |node, commands: &[[&str; 3]]| {
         let mut builder = BatchBuilder::default();
-        commands.iter().for_each(|argv| builder.push(argv));
+        commands.iter().for_each(|argv| builder.push(argv, argv[0] == "SET"));
         let process = ProcessId { start: 7, nonce: 0xfeed };
         builder.finish(BatchName { node: NodeId(node), process, number: 12 })
     };
     let commands = [["SET", "key", "value"], ["DEL", "a", ""]];
     let batches = [batch(2, &commands), batch(3, &commands[1..])];
-    let payload = Entry::encode(head, batches.clone());
+    let payload = Entry::encode(head, &batches);
     let version = payload[0];
     let name = format!("entry-{version}.hex");
     let place = "VERSION in node/src/engine/entry.rs";

@@ -7,7 +7,7 @@ use crate::rules::follower::{Follower, OPTIONS};
 use bytes::Bytes;
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Journal};
-use node::engine::entry::Entry;
+use node::entry::Entry;
 use node::resp::{RequestLimits, RequestParser};
 use node::snapshot::load_newest;
 use node::wire::{self, FRAME_BYTES_MAX, FrameDecoder, HANDSHAKE_FRAME_BYTES_MAX};
@@ -159,7 +159,7 @@ fn record(bytes: &[u8]) -> bool {
 /// Parses the payload of a log entry, with all its batches and their commands.
 fn batch(bytes: &[u8]) -> bool {
     let Ok(entry) = Entry::read(&Bytes::copy_from_slice(bytes)) else { return false };
-    entry.batches().filter(|batch| batch.commands().count() == batch.command_count).count() > 0
+    entry.batches().map(|batch| batch.without_growth().commands().count()).count() > 0
 }
 
 /// Decodes `bytes` as the files of a journal or snapshot directory. Each file consists of the

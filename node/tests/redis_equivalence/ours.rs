@@ -4,9 +4,11 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use node::command::{self, CommandContext, ConnectionState, ServerFigures, ServerView, User};
-use node::engine::RestoredState;
-use node::engine::clients::ClientId;
-use node::engine::{Effects, Engine, ProcessId};
+use node::consensus::{RestoredState};
+use node::data::clients::ClientId;
+use node::consensus::{Effects};
+use node::engine::{Engine};
+use node::store::{ProcessId};
 use node::resp::{RequestLimits, RequestParser};
 use node::store::{Loader, STORE_VERSION_NEWEST};
 use paxos::{Configuration, Member, NodeId, Now, OnDisk, Output, Replica, Settings};
@@ -90,7 +92,7 @@ impl Ours {
         let process = ProcessId { start: 1, nonce: 1 };
         let mut node = Engine::new(replica, loaded, behaviour, process, output, now);
         let id =
-            node.clients.open(|id| ConnectionState::new(id, String::new(), String::new(), true, 0));
+            node.data.clients.open(|id| ConnectionState::new(id, String::new(), String::new(), true, 0));
         let mut ours = Ours { node, id, parser: RequestParser::new(), mono_us: 1, close: false };
         for _ in 0..1_000 {
             if ours.node.log_time_ms(ours.now()).is_some() {
@@ -109,11 +111,11 @@ impl Ours {
     /// the results are processed.
     fn turn(&mut self) {
         self.mono_us += 5_000;
-        let mut effects = Effects::default();
-        self.node.tick(self.now());
-        self.node.turn(self.now(), &mut effects);
-        self.node.synced(self.now(), effects.position);
-        self.node.turn(self.now(), &mut effects);
+        let (now, mut effects) = (self.now(), Effects::default());
+        self.node.tick(now);
+        self.node.turn(now, &mut effects);
+        self.node.synced(now, effects.position);
+        self.node.turn(now, &mut effects);
     }
 
     /// Returns the reply to one command. The command is sent as bytes and parsed again.
@@ -127,7 +129,7 @@ impl Ours {
     /// Checks that the stored state hash matches the records in the store. Loading a snapshot
     /// computes the hash again.
     pub(crate) fn check_state_hash(&mut self) {
-        let store = &self.node.store;
+        let store = &self.node.data.store;
         let mut loader = Loader::only_checking(store.snapshot_head(), store.version());
         store.snapshot_chunks(|chunk| loader.add(chunk)).expect("whole records");
         loader.finish().expect("the state hash matches the records");
@@ -151,7 +153,7 @@ impl Ours {
                     }
                 }
                 Err(error) => {
-                    self.node.clients.refuse_protocol(self.id, &error.reply());
+                    self.node.data.clients.refuse_protocol(self.id, &error.reply());
                     self.close = true;
                 }
             }
@@ -162,19 +164,19 @@ impl Ours {
 
     fn command(&mut self, argv: &[&[u8]]) {
         let now = self.now();
-        let Some(spec) = self.node.command(now, self.id, argv) else { return };
-        let session = self.node.clients.get_mut(self.id).expect("it is open");
+        let Some(spec) = self.node.data.command(now, self.id, argv) else { return };
+        let session = self.node.data.clients.get_mut(self.id).expect("it is open");
         let mut door =
             CommandContext { connection: &mut session.connection, server: &Alone, close: false };
         let reply = command::answer(spec, &mut door, argv);
         self.close = door.close;
-        self.node.answered(now, self.id, spec, reply);
+        self.node.data.answered(now, self.id, spec, reply);
     }
 
     /// Runs the node until every request has its reply. Returns the replies.
     fn replies(&mut self) -> Vec<u8> {
         for _ in 0..1_000 {
-            let session = self.node.clients.get_mut(self.id).expect("it is open");
+            let session = self.node.data.clients.get_mut(self.id).expect("it is open");
             if !session.has_pending() {
                 return session.take_replies();
             }

@@ -8,8 +8,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Journal, Options};
-use node::engine::entry::Head;
-use node::engine::{Effects, Engine, ProcessId};
+use node::entry::Head;
+use node::consensus::{Effects};
+use node::engine::{Engine};
+use node::store::{ProcessId};
 use node::loading::{Origin, load};
 use node::log_writer::{Append, Appender};
 use node::metrics::Metrics;
@@ -162,7 +164,7 @@ impl Follower {
 
     /// Returns the first slot that is not applied, and the hash of the state before it.
     pub fn state(&self) -> (Slot, u128) {
-        (self.node.first_unapplied(), self.node.store.state_hash())
+        (self.node.first_unapplied(), self.node.data.store.state_hash())
     }
 
     /// Cuts the power, and starts the node again.

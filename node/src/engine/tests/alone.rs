@@ -8,7 +8,9 @@ use journal::{Error, Journal, Options};
 use paxos::{Change, Configuration, Member, NodeId, Now};
 
 use crate::command::ConnectionState;
-use crate::engine::{Effects, Engine, ProcessId};
+use crate::consensus::{Effects};
+use crate::engine::{Engine};
+use crate::store::{ProcessId};
 use crate::loading::{Origin, load};
 use crate::log_writer::{Append, Appender};
 use crate::wire::PeerDisks;
@@ -78,8 +80,8 @@ impl Alone {
 
     fn write(&mut self, bytes: usize) -> Result<(), Error> {
         let state = |id| ConnectionState::new(id, String::new(), String::new(), true, 0);
-        let client = self.engine.clients.open(state);
-        self.engine.command(self.now, client, &[b"SET", b"key", &vec![b'v'; bytes]]);
+        let client = self.engine.data.clients.open(state);
+        self.engine.data.command(self.now, client, &[b"SET", b"key", &vec![b'v'; bytes]]);
         self.turns()
     }
 

@@ -1,7 +1,7 @@
 //! Tests that refused commands do not get into the log.
 
 use super::TestNode;
-use crate::engine::clients::ClientId;
+use crate::data::clients::ClientId;
 use crate::store::STORE_VERSION_NEWEST;
 
 impl TestNode {
@@ -50,7 +50,7 @@ fn command_of_a_later_store_version_is_refused_on_arrival() {
         let (replies, is_logged) = node.run(client, line);
         assert!(replies.contains(&refusal) && !is_logged, "{line}: {replies}");
     }
-    node.engine.store.set_version(STORE_VERSION_NEWEST + 1);
+    node.engine.data.store.set_version(STORE_VERSION_NEWEST + 1);
     for line in lines {
         let (replies, is_logged) = node.run(client, line);
         assert!(!replies.contains("-ERR") && is_logged, "{line}: {replies}");

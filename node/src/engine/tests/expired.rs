@@ -4,7 +4,7 @@
 use paxos::{Ballot, Message, NodeId, Slot};
 
 use super::TestNode;
-use crate::engine::clients::ClientId;
+use crate::data::clients::ClientId;
 
 /// Returns a leader whose key `short` has expired by its clock only, and a client.
 fn leader_with_expired_key() -> (TestNode, ClientId) {
@@ -76,7 +76,7 @@ fn deposed_leader_gives_up_reads_that_wait_for_a_time_stamp() {
     node.ask(client, &[b"GET", b"short"]);
     node.ask(client, &[b"GET", b"k"]);
     node.turn();
-    assert_eq!(node.engine.reads.confirmed.listed().collect::<Vec<_>>(), [&client]);
+    assert_eq!(node.read(client), b"");
 
     node.pass(300_000);
     let higher = Ballot { round: ballot.round + 1, node: NodeId(3), ..ballot };
@@ -98,8 +98,8 @@ fn random_key_among_many_expired_keys_is_left_to_another_thread() {
     node.read(client);
     node.now.mono_us += 200_000;
     node.ask(client, &[b"RANDOMKEY"]);
-    let task = node.turn_until_long_task();
-    node.engine.take_store_back(node.now, task.run());
+    let read = node.long_read();
+    node.engine.data.finish_long_read(read.run());
     node.turn();
     assert_eq!(node.read(client), b"$-1\r\n");
 }

@@ -1,15 +1,15 @@
 //! Tests the reads of a follower. The test plays the leader n2, so it can delay, reorder and refuse
 //! the answers with the read index.
 
-use paxos::{Ballot, BatchId, Heartbeat, Message, NodeId, Slot, Value};
+use paxos::{Ballot, BatchId, Envelope, Heartbeat, Message, NodeId, Slot, Value};
 
 use super::{TestNode, entry};
-use crate::engine::clients::ClientId;
-use crate::engine::entry::{Entry, Head};
+use crate::data::clients::ClientId;
+use crate::entry::{Entry, Head};
 
 const BALLOT: Ballot = Ballot { configuration: 0, round: 1, node: NodeId(2) };
 
-fn head() -> Head {
+pub(super) fn head() -> Head {
     Head { ballot: BALLOT, ..Head::default() }
 }
 
@@ -22,7 +22,7 @@ impl TestNode {
 
     /// Like `follow`, with a leader that reports `first_unchosen`.
     fn follow_at(&mut self, us: u64, first_unchosen: Slot) {
-        let mark = Value::Batch { id: BatchId::default(), payload: Entry::encode(head(), []) };
+        let mark = Value::Batch { id: BatchId::default(), payload: Entry::encode(head(), &[]) };
         self.receive(2, Message::Chosen { first: Slot::FIRST, values: vec![mark] });
         for _ in 0..us / 10_000 {
             let heartbeat = Heartbeat {
@@ -52,6 +52,11 @@ impl TestNode {
 
     pub(super) fn give_index(&mut self, read: u64, slot: Slot) {
         self.receive(2, Message::ReadFrom { read, slot: Some(slot), clock_ms: 0 });
+    }
+
+    pub(super) fn forwarded_count(&self) -> usize {
+        let is_forward = |envelope: &&Envelope| matches!(envelope.message, Message::Forward { .. });
+        self.effects.sends.iter().filter(is_forward).count()
     }
 
     /// Sends `GET k`. Returns the number of the question for its read index.
@@ -130,10 +135,10 @@ fn reads_of_a_connection_stay_in_order_if_an_answer_is_a_refusal() {
     node.receive(2, Message::ReadFrom { read: first, slot: None, clock_ms: 0 });
     node.give_index(second, Slot::FIRST);
     node.learn_increment();
-    assert_eq!(node.engine.own.sent_count(), 0, "the write has overtaken the reads");
+    assert_eq!(node.forwarded_count(), 0, "the write has overtaken the reads");
     node.give_index(node.last_round(), Slot(2));
     assert_eq!(node.read_text(client), "$1\r\n1\r\n$1\r\n1\r\n");
-    assert_eq!(node.engine.own.sent_count(), 1);
+    assert_eq!(node.forwarded_count(), 1);
 }
 
 /// The answer to an earlier question is not valid for a read that has arrived after this question.
@@ -158,5 +163,5 @@ fn follower_that_is_far_behind_refuses_requests() {
     node.follow_at(1_100_000, Slot(5_000));
     let replies = node.read_text(client);
     assert_eq!(replies.matches("-CLUSTERDOWN This node is behind").count(), 2, "{replies}");
-    assert_eq!(node.engine.pending_count(), 0);
+    assert_eq!(node.engine.data.pending_count(), 0);
 }

@@ -4,8 +4,8 @@ use paxos::{Heartbeat, Message, Slot, Value};
 
 use super::{TestNode, entry};
 use crate::command::ConnectionState;
-use crate::engine::clients::ClientId;
-use crate::engine::entry::{Entry, Head};
+use crate::data::clients::ClientId;
+use crate::entry::{Entry, Head};
 
 const MIB: usize = 1 << 20;
 
@@ -15,8 +15,9 @@ impl TestNode {
     fn with_store_room(bytes: usize) -> TestNode {
         let mut node = TestNode::new(1);
         node.pass(500_000);
-        let bytes_max = node.engine.store.memory_bytes() + bytes;
-        node.engine.behaviour.store_bytes_max = bytes_max as u64;
+        let bytes_max = node.engine.data.store.memory_bytes() + bytes;
+        node.engine.limit_data(Some(bytes_max as u64));
+        node.turn();
         node
     }
 
@@ -41,8 +42,8 @@ impl TestNode {
         for answer in refused.clone() {
             assert_eq!(answer, "-OOM command not allowed when used memory > 'maxmemory'.");
         }
-        let limit = self.engine.behaviour.store_bytes_max;
-        assert!(self.engine.store.memory_bytes() as u64 <= limit, "{limit}");
+        let limit = self.engine.own_bytes_max().expect("a limit");
+        assert!(self.engine.data.store.memory_bytes() as u64 <= limit, "{limit}");
         commands.len() - refused.count()
     }
 }
@@ -130,7 +131,7 @@ fn transaction_counts_only_replies_within_the_limit() {
     node.ask(client, &[b"MULTI"]);
     (0..100).for_each(|_| node.ask(client, &[b"GET", b"k"]));
     node.ask(client, &[b"EXEC"]);
-    let bytes = node.engine.clients.bytes();
+    let bytes = node.engine.data.clients.bytes();
     assert!((64 * MIB..65 * MIB).contains(&bytes), "{bytes} bytes");
 }
 
@@ -145,8 +146,8 @@ fn memory_limit_counts_all_digits_of_a_float() {
     let answers = node.answers(client);
     let done = answers.iter().filter(|answer| *answer == "$4901").count();
     assert_eq!(done, 48, "each value takes 5 KiB, and there is room for 256 KiB");
-    let limit = node.engine.behaviour.store_bytes_max;
-    assert!(node.engine.store.memory_bytes() as u64 <= limit, "{limit}");
+    let limit = node.engine.own_bytes_max().expect("a limit");
+    assert!(node.engine.data.store.memory_bytes() as u64 <= limit, "{limit}");
 }
 
 /// A follower has less memory than the leader. The leader writes the follower's limit into its
@@ -180,9 +181,9 @@ fn leader_refuses_data_that_a_follower_has_no_memory_for() {
     assert!(answers[2].contains("OOM another node has no memory"), "{answers:?}");
     node.ask(client, &[b"DEL", b"k"]);
     assert!(node.answers(client).is_empty(), "a deletion waits for its quorum");
-    assert_eq!(node.engine.pending_count(), 1);
+    assert_eq!(node.engine.data.pending_count(), 1);
 
-    node.engine.behaviour.store_bytes_max = 2 << 30;
+    node.engine.limit_data(Some(2 << 30));
     hear(&mut node, 1 << 30);
     node.ask(client, &[b"SET", b"k", b"v"]);
     assert!(node.answers(client).is_empty(), "a write waits for its quorum");
@@ -202,7 +203,7 @@ fn data_does_not_grow_while_little_memory_is_left() {
     let mut node = TestNode::with_store_room(32 * MIB);
     let client = node.connect();
     assert_eq!(node.done_of(client, &[words("SET k v")]), 1);
-    let data_bytes = node.engine.store.memory_bytes() as u64;
+    let data_bytes = node.engine.data.store.memory_bytes() as u64;
     node.engine.limit_data(Some(data_bytes));
     assert_eq!(node.done_of(client, &[words("SET new v")]), 0);
     assert_eq!(node.done_of(client, &[words("DEL k")]), 1);
@@ -214,14 +215,14 @@ fn data_does_not_grow_while_little_memory_is_left() {
 /// would differ from that of the other nodes.
 #[test]
 fn batch_is_applied_with_the_limit_of_its_leader() {
-    for (own, of_leader, key_count) in [(1, 0, 1), (0, 1, 0)] {
+    for (own, of_leader, key_count) in [(Some(1), 0, 1), (None, 1, 0)] {
         let mut node = TestNode::new(3);
-        node.engine.behaviour.store_bytes_max = own;
+        node.engine.limit_data(own);
         let mut head = Head::default();
         head.limits.data_bytes_max = of_leader;
         let values = vec![entry(head, (1, 0), [["SET", "k", "v"]])];
         node.receive(2, Message::Chosen { first: Slot::FIRST, values });
-        assert_eq!((node.engine.first_unapplied(), node.engine.store.len()), (Slot(2), key_count));
+        assert_eq!((node.engine.first_unapplied(), node.engine.data.store.len()), (Slot(2), key_count));
     }
 }
 
@@ -252,7 +253,7 @@ fn clients_that_do_not_read_take_no_more_together_than_they_may() {
     const BUDGET: usize = 32 * MIB;
     let mut node = TestNode::new(1);
     node.pass(500_000);
-    node.engine.clients.limit_bytes(BUDGET as u64);
+    node.engine.data.clients.limit_bytes(BUDGET as u64);
     let good = node.connect();
     node.ask(good, &[b"SET", b"k", &vec![b'v'; MIB]]);
     node.turn();
@@ -267,17 +268,17 @@ fn clients_that_do_not_read_take_no_more_together_than_they_may() {
     let (mut evicted, mut received, mut most) = (0, 0, 0);
     for _ in 0..1_500 {
         node.pass(5_000);
-        most = most.max(node.engine.clients.bytes());
-        if let Some(gone) = node.engine.clients.evict(node.now.mono_us) {
+        most = most.max(node.engine.data.clients.bytes());
+        if let Some(gone) = node.engine.data.clients.evict(node.now.mono_us) {
             assert_ne!(gone.id, good);
             assert_eq!(gone.because, "the client does not read its replies");
             // The test closes the client here. In a real node, the task of its connection does
             // this.
-            node.engine.clients.close(gone.id);
+            node.engine.data.clients.close(gone.id);
             evicted += 1;
         }
         received += node.read(good).len();
-        node.engine.clients.recount(good);
+        node.engine.data.clients.recount(good);
     }
     // The node checks the limit before it makes a reply. So the memory may exceed the limit by one
     // reply.
@@ -285,7 +286,7 @@ fn clients_that_do_not_read_take_no_more_together_than_they_may() {
     assert!(most >= BUDGET, "{most} bytes");
     assert!(evicted > 50, "{evicted} were closed");
     assert_eq!(received, MIB + "$1048576\r\n\r\n".len());
-    assert!(node.engine.clients.has_room(good), "there is room again");
+    assert!(node.engine.data.clients.has_room(good), "there is room again");
 }
 
 /// PITFALLS 45: a client has sent half a command. This node has stopped reading from the client,
@@ -295,18 +296,18 @@ fn clients_that_do_not_read_take_no_more_together_than_they_may() {
 fn client_is_not_closed_while_the_node_does_not_read() {
     let mut node = TestNode::new(3);
     node.lead_under_a_lease();
-    node.engine.clients.limit_bytes(4 * MIB as u64);
+    node.engine.data.clients.limit_bytes(4 * MIB as u64);
     let (writer, begun) = (node.connect(), node.connect());
     node.ask(writer, &[b"SET", b"k", &vec![b'v'; 3 * MIB]]);
-    node.engine.clients.received(begun, MIB);
-    assert!(!node.engine.clients.has_room(begun));
+    node.engine.data.clients.received(begun, MIB);
+    assert!(!node.engine.data.clients.has_room(begun));
     for _ in 0..100 {
         // The other client's write stays in progress, because no other node accepts it.
         node.pass(10_000);
-        assert_eq!(node.engine.clients.evict(node.now.mono_us), None);
+        assert_eq!(node.engine.data.clients.evict(node.now.mono_us), None);
     }
     node.pass(2_000_000);
-    let gone = node.engine.clients.evict(node.now.mono_us).expect("nothing is done any more");
+    let gone = node.engine.data.clients.evict(node.now.mono_us).expect("nothing is done any more");
     assert_eq!(gone.id, begun);
 }
 
@@ -315,17 +316,17 @@ fn client_is_not_closed_while_the_node_does_not_read() {
 #[test]
 fn strangers_do_not_use_up_the_memory_of_users() {
     let mut node = TestNode::new(1);
-    node.engine.clients.limit_bytes(4 * MIB as u64);
+    node.engine.data.clients.limit_bytes(4 * MIB as u64);
     let user = node.connect();
     let state = |id| ConnectionState::new(id, "c:1".into(), "b:1".into(), false, 0);
     for _ in 0..1_000 {
-        let stranger = node.engine.clients.open(state);
-        node.engine.clients.received(stranger, 16 << 10);
+        let stranger = node.engine.data.clients.open(state);
+        node.engine.data.clients.received(stranger, 16 << 10);
     }
-    assert!(node.engine.clients.has_room(user));
-    let logged_out = node.engine.clients.open(state);
-    node.engine.clients.received(logged_out, 5 * MIB);
-    assert!(!node.engine.clients.has_room(user));
+    assert!(node.engine.data.clients.has_room(user));
+    let logged_out = node.engine.data.clients.open(state);
+    node.engine.data.clients.received(logged_out, 5 * MIB);
+    assert!(!node.engine.data.clients.has_room(user));
 }
 
 /// Many clients have sent only a part of a long command, and reach the memory limit together. The
@@ -334,26 +335,26 @@ fn strangers_do_not_use_up_the_memory_of_users() {
 fn incomplete_commands_have_a_common_limit() {
     let mut node = TestNode::new(1);
     node.pass(500_000);
-    node.engine.clients.limit_bytes(32 << 20);
+    node.engine.data.clients.limit_bytes(32 << 20);
     let good = node.connect();
     let begun: Vec<ClientId> = (0..40).map(|_| node.connect()).collect();
     for (nth, client) in begun.iter().enumerate() {
-        node.engine.clients.received(*client, MIB + nth);
+        node.engine.data.clients.received(*client, MIB + nth);
     }
-    assert!(!node.engine.clients.has_room(good));
-    assert_eq!(node.engine.clients.evict(node.now.mono_us), None, "they are given time");
+    assert!(!node.engine.data.clients.has_room(good));
+    assert_eq!(node.engine.data.clients.evict(node.now.mono_us), None, "they are given time");
     node.pass(250_000);
     let mut evicted = Vec::new();
-    while let Some(gone) = node.engine.clients.evict(node.now.mono_us) {
+    while let Some(gone) = node.engine.data.clients.evict(node.now.mono_us) {
         assert_eq!(gone.because, "the client has sent only a part of a command");
-        node.engine.clients.close(gone.id);
+        node.engine.data.clients.close(gone.id);
         evicted.push(gone.id);
     }
     // The node closes the clients with the most memory first, and no more clients than necessary.
     assert_eq!(evicted.first(), begun.last());
     assert_eq!(evicted.len(), 40 - 15, "{evicted:?}");
-    assert!(node.engine.clients.take_relieved());
-    assert!(node.engine.clients.has_room(good));
+    assert!(node.engine.data.clients.take_relieved());
+    assert!(node.engine.data.clients.has_room(good));
 }
 
 /// The memory limit for clients is reduced. The new limit also applies to memory that the clients
@@ -361,14 +362,14 @@ fn incomplete_commands_have_a_common_limit() {
 #[test]
 fn lower_limit_applies_to_memory_in_use() {
     let mut node = TestNode::new(1);
-    node.engine.clients.limit_bytes(4 * MIB as u64);
+    node.engine.data.clients.limit_bytes(4 * MIB as u64);
     let client = node.connect();
-    node.engine.clients.received(client, 3 * MIB);
-    assert!(node.engine.clients.has_room(client));
-    node.engine.clients.limit_bytes(2 * MIB as u64);
-    assert!(!node.engine.clients.has_room(client));
-    node.engine.clients.limit_bytes(4 * MIB as u64);
-    assert!(node.engine.clients.has_room(client));
+    node.engine.data.clients.received(client, 3 * MIB);
+    assert!(node.engine.data.clients.has_room(client));
+    node.engine.data.clients.limit_bytes(2 * MIB as u64);
+    assert!(!node.engine.data.clients.has_room(client));
+    node.engine.data.clients.limit_bytes(4 * MIB as u64);
+    assert!(node.engine.data.clients.has_room(client));
 }
 
 /// The node drops the replies of a client, because they take too much memory. The client must not
@@ -377,9 +378,9 @@ fn lower_limit_applies_to_memory_in_use() {
 fn client_without_its_first_replies_gets_no_later_ones() {
     let (mut node, client) = TestNode::single();
     node.ask(client, &[b"SET", b"k", b"v"]);
-    node.engine.clients.get_mut(client).expect("open").close_now();
+    node.engine.data.clients.get_mut(client).expect("open").close_now();
     node.turn();
-    assert!(!node.engine.clients.get(client).expect("open").has_unsent());
+    assert!(!node.engine.data.clients.get(client).expect("open").has_unsent());
 }
 
 /// `RENAME` keeps the memory of a value, so the next `SETRANGE` of the old name needs new memory.
@@ -408,16 +409,16 @@ fn long_reads_wait_for_memory_one_by_one() {
     let (mut node, writer) = TestNode::single();
     node.ask(writer, &[b"SET", b"long", &vec![b'v'; 7 * MIB]]);
     node.turn();
-    node.engine.clients.limit_bytes(20 << 20);
+    node.engine.data.clients.limit_bytes(20 << 20);
     let clients: Vec<ClientId> = (0..20).map(|_| node.connect()).collect();
     clients.iter().for_each(|client| node.ask(*client, &[b"GET", b"long"]));
     node.turn();
-    assert!(node.engine.clients.bytes() < 32 * MIB, "{} bytes", node.engine.clients.bytes());
+    assert!(node.engine.data.clients.bytes() < 32 * MIB, "{} bytes", node.engine.data.clients.bytes());
     let mut served = 0;
     for _ in 0..100 {
         for client in &clients {
             served += usize::from(node.read(*client).len() > 7 * MIB);
-            node.engine.clients.recount(*client);
+            node.engine.data.clients.recount(*client);
         }
         node.pass(5_000);
     }

@@ -1,0 +1,46 @@
+//! Tests what the consensus half does while the data half does not run.
+
+use paxos::{Message, Slot};
+
+use super::TestNode;
+
+/// The data half stands still for two seconds, as behind a long command (PITFALLS 46). The leader
+/// goes on with its heartbeats, and the waiting write gets its answer afterwards.
+#[test]
+fn heartbeats_go_on_while_the_data_half_stands_still() {
+    let (mut node, client) = TestNode::single();
+    let ballot = node.engine.replica.leading().expect("it leads");
+    node.ask(client, &[b"INCR", b"n"]);
+    node.engine.turn_data(node.now, &mut Default::default());
+    for _ in 0..400 {
+        node.now.mono_us += 5_000;
+        node.engine.consensus.tick(node.now);
+        node.engine.consensus.turn(node.now, &mut node.effects);
+        node.engine.synced(node.now, node.effects.position);
+    }
+    assert_eq!(node.engine.replica.leading(), Some(ballot));
+    assert_eq!(node.engine.first_unpassed(), node.engine.first_unapplied().next());
+    node.turn();
+    assert_eq!(node.read_text(client), ":1\r\n");
+}
+
+/// Waking a thread takes longer than applying a slot. So slots for which no client of this node
+/// waits wake the data thread only once per tick.
+#[test]
+fn slots_of_other_nodes_wake_the_data_thread_once_per_tick() {
+    let mut node = TestNode::new(3);
+    node.follow(100_000);
+    let mut wakes = Vec::new();
+    for slot in 2..12 {
+        if slot % 5 == 2 {
+            node.now.mono_us += 5_000;
+            node.engine.consensus.tick(node.now);
+        }
+        let values = vec![super::entry(super::following::head(), (slot, 0), [["INCR", "k"]])];
+        node.deliver(2, Message::Chosen { first: Slot(slot), values });
+        node.effects.wakes_data = false;
+        node.engine.consensus.turn(node.now, &mut node.effects);
+        wakes.extend(node.effects.wakes_data.then_some(slot));
+    }
+    assert_eq!(wakes, [2, 7]);
+}

@@ -1,0 +1,96 @@
+//! Tests nodes whose data half stands still for a while, as behind a long command.
+
+use config::Behaviour;
+
+use super::cluster::{Cluster, id_of};
+
+/// Clients at all nodes write while the data half of one node is held for two seconds.
+#[test]
+fn held_data_half_causes_no_election_and_delays_only_its_own_clients() {
+    let (mut cluster, leader, _) = Cluster::with_follower();
+    let ballot = cluster.nodes[leader].replica.leading();
+    for held in 0..3 {
+        let other = (held + 1) % 3;
+        let (waiting, served) = (cluster.client(held), cluster.client(other));
+        cluster.held.insert(held);
+        cluster.send(held, waiting, &format!("GET n{held}"));
+        for count in 1..=20 {
+            assert_eq!(cluster.ask(other, served, &format!("INCR n{held}")), format!(":{count}"));
+            cluster.wait(100);
+        }
+        cluster.held.clear();
+        assert_eq!(cluster.ask(held, waiting, &format!("INCR n{held}")), "$20 :21");
+    }
+    assert_eq!(cluster.nodes[leader].replica.leading(), ballot);
+}
+
+/// The store of the leader, or those of both followers, stand still. Then the leader soon proposes
+/// nothing, because unapplied slots would fill the memory. One slow follower stops nobody.
+#[test]
+pub(crate) fn leader_waits_for_lagging_stores() {
+    const WRITES: usize = 100;
+    let write = format!("SET k {}", "v".repeat(50_000));
+    for (held, is_stopped) in [(&[0][..], true), (&[1, 2], true), (&[1], false)] {
+        let behaviour = Behaviour { window_bytes: 1 << 20, ..Behaviour::default() };
+        let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
+        cluster.make_lead(0);
+        let writer = (0..3).find(|place| !held.contains(place)).expect("one node runs");
+        let (client, ballot) = (cluster.client(writer), cluster.nodes[0].replica.leading());
+        cluster.held.extend(held);
+        let is_answered = |_: &usize| {
+            cluster.send(writer, client, &write);
+            cluster.wait(20);
+            cluster.replies(writer, client) == "+OK"
+        };
+        let answered = (0..WRITES).take_while(is_answered).count();
+        assert_eq!(answered < 30, is_stopped, "{held:?}: {answered} writes");
+        cluster.wait(2_000);
+        cluster.held.clear();
+        cluster.wait(200);
+        assert_eq!(cluster.replies(writer, client), if is_stopped { "+OK" } else { "" });
+        assert_eq!(cluster.nodes[0].replica.leading(), ballot);
+    }
+}
+
+/// The waiting time ends while a new batch is on its way from the data half. The data half tells its
+/// client "not executed", so the consensus half must drop the batch.
+#[test]
+pub(crate) fn batch_that_crosses_the_end_of_the_waiting_time_is_not_executed() {
+    let (mut cluster, _, follower) = Cluster::with_follower();
+    let [first, second] = [(); 2].map(|()| cluster.client(follower));
+    cluster.lose(move |sent| sent.from == id_of(follower));
+    cluster.send(follower, first, "INCR a");
+    cluster.wait(100);
+    cluster.send(follower, second, "INCR b");
+    let (now, node) = (cluster.now(follower), &mut cluster.nodes[follower]);
+    node.data.turn(now, &mut node.consensus.to_data, &mut Default::default());
+    cluster.held.insert(follower);
+    cluster.wait(11_000);
+    cluster.held.clear();
+    cluster.lose(|_| false);
+    cluster.wait(3_000);
+    assert!(cluster.is_closing(follower, first));
+    assert!(cluster.replies(follower, second).starts_with("-CLUSTERDOWN"));
+    assert_eq!(cluster.ask(follower, second, "GET b"), "$-1");
+}
+
+/// The whole leader is paused, and another node leads meanwhile. The data thread continues first, and
+/// still finds the old lease in its mailbox.
+#[test]
+pub(crate) fn lease_in_the_mailbox_ends_by_the_clock() {
+    let (mut cluster, leader, client) = Cluster::with_client(3);
+    assert_eq!(cluster.ask(leader, client, "SET k old"), "+OK");
+    cluster.wait(100);
+    let lease = cluster.nodes[leader].to_data.lease;
+    let standing = cluster.nodes[leader].to_data.standing.clone();
+    cluster.held.insert(leader);
+    cluster.lose_power(leader);
+    let (next, writer) = cluster.client_of_leader();
+    assert_eq!(cluster.ask(next, writer, "SET k new"), "+OK");
+    cluster.send(leader, client, "GET k");
+    let mut news = node::exchange::ToData { lease, standing, ..Default::default() };
+    let now = cluster.now(leader);
+    cluster.nodes[leader].data.turn(now, &mut news, &mut Default::default());
+    assert!(lease.is_some());
+    assert_eq!(cluster.replies(leader, client), "");
+}
