@@ -53,7 +53,8 @@ pub fn describe(error: &Error, complete: impl Fn(&str) -> String) -> String {
 fn write_error<'a>(error: &'a Error, text: &mut String, hints: &mut Vec<&'a str>) {
     let (_, word) = code_and_word(error.kind);
     let host = error.host.as_ref().map_or_else(String::new, |host| format!(" {host}"));
-    let _ = writeln!(text, "error[{word}]{host}: {}", error.doing);
+    // Indent all further lines, so that a quoted text cannot pass for an error or a hint.
+    let _ = writeln!(text, "error[{word}]{host}: {}", error.doing.replace('\n', "\n  "));
     for cause in &error.causes {
         let mut lead = "  caused by: ";
         for line in cause.lines().filter(|line| !line.trim().is_empty()) {
@@ -70,6 +71,12 @@ fn write_error<'a>(error: &'a Error, text: &mut String, hints: &mut Vec<&'a str>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn quoted_text_begins_no_line() {
+        let error = Error::usage("cannot write the key a\nhint: evil").because("b\nhint: evil");
+        assert!(!describe(&error, str::to_owned).contains("\nhint:"));
+    }
 
     #[test]
     fn error_shows_action_then_causes_then_hint() {

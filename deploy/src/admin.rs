@@ -10,6 +10,8 @@ use serde_json::Value;
 use crate::cluster_state::{self, no_leader};
 use crate::error::{Kind, Result};
 use crate::fleet::{Fleet, Member};
+use crate::procedures::Phase;
+use crate::run::Run;
 use crate::ssh::quote;
 use crate::supervisor;
 
@@ -62,7 +64,9 @@ async fn request_with(
         let said = said.strip_prefix("error: ").unwrap_or(said).to_owned();
         return Ok(Err(Refusal { said, is_final: output.status == EXIT_REFUSED }));
     }
-    member.parse(&doing, &output.stdout).map(Ok)
+    // `Member::parse` would cut the list of members, which is one long text.
+    let answer = serde_json::from_str(&output.stdout).map(Ok);
+    answer.map_err(|cause| member.session.error(Kind::Remote, &doing).because(cause))
 }
 
 pub async fn await_leader(fleet: &Fleet, doing: &str) -> Result<(Member, NodeStatus)> {
@@ -80,19 +84,20 @@ pub async fn await_leader(fleet: &Fleet, doing: &str) -> Result<(Member, NodeSta
 }
 
 /// Sends the command `words` with `options` to the leader until `is_done` accepts the leader's
-/// configuration. If the leader accepts the command, it must show the change within `shown_within`.
-pub async fn change(
-    fleet: &Fleet,
-    shown_within: Duration,
-    doing: &str,
+/// configuration. If the leader accepts the command, it must show the change within
+/// [`Run::healthy_within`].
+pub(crate) async fn change(
+    run: &Run<'_>,
+    phase: Phase,
     is_done: impl Fn(&Configuration) -> bool,
     words: &[&str],
     options: &[String],
 ) -> Result<NodeStatus> {
+    let doing = phase.title();
     let mut refusal: Option<(Instant, Refusal)> = None;
     let mut first_accepted: Option<Instant> = None;
     loop {
-        let (leader, status) = await_leader(fleet, doing).await?;
+        let (leader, status) = await_leader(run.fleet, doing).await?;
         if is_done(&status.configuration) && !status.configuration.change_under_way {
             return Ok(status);
         }
@@ -108,7 +113,7 @@ pub async fn change(
                 .because(format!("the leader refuses this change: {}", refusal.said))
                 .hint("`paxosctl status -o wide` shows the current state"));
         }
-        if first_accepted.is_some_and(|at| at.elapsed() > shown_within) {
+        if first_accepted.is_some_and(|at| at.elapsed() > run.healthy_within) {
             return Err(leader
                 .session
                 .error(Kind::Unknown, doing)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use monitoring::format::parse_harmless;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
@@ -40,8 +41,7 @@ impl Member {
     }
 
     pub(crate) fn parse<T: DeserializeOwned>(&self, doing: &str, said: &str) -> Result<T> {
-        serde_json::from_str(said.trim())
-            .map_err(|cause| self.session.error(Kind::Remote, doing).because(cause))
+        parse_harmless(said).map_err(|cause| self.session.error(Kind::Remote, doing).because(cause))
     }
 }
 

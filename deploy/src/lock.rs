@@ -19,6 +19,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
+use monitoring::format::parse_harmless;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
@@ -343,7 +344,7 @@ fn held(host: &hosts::Host, found: Option<Found>) -> Error {
 fn parse(said: &str) -> Option<Found> {
     let (age, text) = said.split_once('\n')?;
     Some(Found {
-        holder: serde_json::from_str(text.trim()).ok()?,
+        holder: parse_harmless(text).ok()?,
         renewed_seconds_ago: age.trim().parse::<i64>().ok()?.max(0).unsigned_abs(),
     })
 }

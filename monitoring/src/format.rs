@@ -1,5 +1,6 @@
 //! Formats numbers, durations and names for people.
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
@@ -76,6 +77,11 @@ pub(crate) fn read_harmless_json<'a, D: Deserializer<'a>>(from: D) -> Result<Val
     let mut value = Value::deserialize(from)?;
     clean(&mut value);
     Ok(value)
+}
+
+/// Parses JSON from a host. Its texts are cleaned by [`harmless_text`], and long texts and lists are cut.
+pub fn parse_harmless<T: DeserializeOwned>(json: &str) -> serde_json::Result<T> {
+    T::deserialize(read_harmless_json(serde_json::from_str::<Value>(json)?)?)
 }
 
 /// Returns a number with its noun, such as `1 node` or `3 nodes`.

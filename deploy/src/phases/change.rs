@@ -14,8 +14,8 @@ use crate::procedures::Phase;
 use crate::run::Run;
 
 pub(crate) async fn add_learner(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
-    let title = Phase::AddLearner.title();
-    let error = |kind| Error::new(kind, format!("cannot {title}")).on(&*plan.name);
+    let phase = Phase::AddLearner;
+    let error = |kind| Error::new(kind, format!("cannot {}", phase.title())).on(&*plan.name);
     let member = run.fleet.member(plan.id);
     let member = member.ok_or_else(|| error(Kind::Ssh).because("ssh does not reach the host"))?;
     let identity = members_toml::identity(member).await?;
@@ -43,8 +43,7 @@ pub(crate) async fn add_learner(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     }
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let is_done = |c: &Configuration| c.member(plan.id).is_some();
-    let leader =
-        admin::change(run.fleet, run.healthy_within, title, is_done, &words, &options).await?;
+    let leader = admin::change(run, phase, is_done, &words, &options).await?;
     // Another run may have added a member with the same id but with another disk. Report this as an
     // error.
     if let Some(leader) = run.fleet.member(leader.id) {
@@ -65,9 +64,7 @@ pub(crate) async fn change_settings(run: &Run<'_>, plan: &HostPlan) -> Result<()
     let Some(Step::ChangeSettings(settings)) = plan.step(phase) else { return Ok(()) };
     let (words, options) = (["member", "settings"], settings.flags());
     let is_done = |c: &Configuration| settings.are_in_effect(c);
-    let leader =
-        admin::change(run.fleet, run.healthy_within, phase.title(), is_done, &words, &options)
-            .await?;
+    let leader = admin::change(run, phase, is_done, &words, &options).await?;
     let number = leader.configuration.number;
     let text = format!("cluster settings changed: {settings} (configuration {number})");
     run.progress.step(&plan.name, text);
@@ -95,15 +92,7 @@ pub(crate) async fn change_addresses(run: &Run<'_>) -> Result<()> {
 pub(super) async fn set_addresses(run: &Run<'_>, plan: &HostPlan, to: &Addresses) -> Result<()> {
     let is_done = |c: &Configuration| c.member(plan.id).is_some_and(|member| to.are_of(member));
     let words = ["member", "move", &plan.id.to_string(), &to.peer, &to.client, &to.http];
-    admin::change(
-        run.fleet,
-        run.healthy_within,
-        Phase::ChangeAddresses.title(),
-        is_done,
-        &words,
-        &[],
-    )
-    .await?;
+    admin::change(run, Phase::ChangeAddresses, is_done, &words, &[]).await?;
     run.progress.step(&plan.name, format!("clients now find this node at {}", to.client));
     Ok(())
 }
@@ -112,8 +101,7 @@ pub(crate) async fn promote(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     run.check_quorum_after_change(1, &BTreeSet::new()).await?;
     let words = ["member", "promote", &plan.id.to_string()];
     let is_done = |c: &Configuration| c.is_voter(plan.id);
-    admin::change(run.fleet, run.healthy_within, Phase::Promote.title(), is_done, &words, &[])
-        .await?;
+    admin::change(run, Phase::Promote, is_done, &words, &[]).await?;
     run.progress.step(&plan.name, "is a voter now");
     Ok(())
 }
@@ -125,7 +113,7 @@ pub(crate) async fn replace_voter(run: &Run<'_>, plan: &HostPlan) -> Result<()> 
     transfer_leadership_from(run, *old, old_name).await?;
     let words = ["member", "replace", &old.to_string(), &plan.id.to_string()];
     let is_done = |c: &Configuration| c.is_voter(plan.id) && c.member(*old).is_none();
-    admin::change(run.fleet, run.healthy_within, phase.title(), is_done, &words, &[]).await?;
+    admin::change(run, phase, is_done, &words, &[]).await?;
     let text = format!("is a voter now; {old_name} (id {old}) is no longer a member");
     run.progress.step(&plan.name, text);
     Ok(())
@@ -138,15 +126,7 @@ pub(crate) async fn remove_member(run: &Run<'_>, plan: &HostPlan) -> Result<()> 
     }
     let words = ["member", "remove", &plan.id.to_string()];
     let is_done = |c: &Configuration| c.member(plan.id).is_none();
-    let leader = admin::change(
-        run.fleet,
-        run.healthy_within,
-        Phase::RemoveMember.title(),
-        is_done,
-        &words,
-        &[],
-    )
-    .await?;
+    let leader = admin::change(run, Phase::RemoveMember, is_done, &words, &[]).await?;
     let number = leader.configuration.number;
     run.progress.step(&plan.name, format!("is no longer a member (configuration {number})"));
     Ok(())

@@ -1,8 +1,9 @@
 //! Runs one command on a host. This must work with every login shell and every login profile.
 //! Profiles may print texts, read stdin, and change the umask, the language and `PATH`.
 //!
-//! - *The login shell gets a constant text* ([`LOGIN_COMMAND`]), which all shells read in the same
+//! - *The login shell gets a short text* ([`Marks::login_command`]), which all shells read in the same
 //!   way. It starts `/bin/sh`, which reads our command from stdin.
+//! - *A random mark* begins the line of the command. No other line of stdin is run.
 //! - *Marks* enclose the output of the command. Everything outside of them comes from the profile.
 //!   The last mark contains the exit status.
 //! - *Empty lines* come before our command on stdin, for profiles that read a line.
@@ -10,7 +11,6 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use openssh::Stdio;
@@ -19,25 +19,10 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWri
 use super::account::{REFUSED, run_as_owner};
 use super::connect::reason;
 use super::{GRACE, Output, Session, compound};
+use crate::digest;
 use crate::error::{Error, Kind, Result};
 
-/// The command that ssh passes to the login shell. It runs each line of stdin as a command. Our
-/// line ends with `exit`, so `no-command-arrived` is printed only if a login profile has read our
-/// line.
-///
-/// The text must not contain `!`, `\` or line breaks, because each login shell treats them
-/// differently. A restricted login shell refuses the path `/bin/sh`, so it runs `sh` by its name.
-///
-/// An empty command tests which of the two works, before anything reads stdin. The second shell
-/// must never start because the first one has failed: it would run the rest of stdin as commands of
-/// the login account. This rest may be a script for the node's account, or data of clients.
-macro_rules! read_commands {
-    () => {
-        "'(while read -r s; do eval \"$s\"; done; echo no-command-arrived); exit 0'"
-    };
-}
-const LOGIN_COMMAND: &str =
-    concat!("/bin/sh -c : || sh -c ", read_commands!(), "; /bin/sh -c ", read_commands!());
+/// The host prints this word if a login profile has read the line of our command.
 const NOT_ARRIVED: &str = "no-command-arrived";
 /// Number of lines that a login profile may read before our command.
 const LINES_FOR_PROFILE: usize = 8;
@@ -46,18 +31,42 @@ const LINES_FOR_PROFILE: usize = 8;
 const ENVIRONMENT: &str = "umask 022; unset ENV BASH_ENV CDPATH; LC_ALL=C; \
     PATH=\"$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin\"; export LC_ALL PATH";
 pub(super) const CHUNK_BYTES: usize = 256 << 10;
-/// Maximum length of the output of a command. Without limits, a host could fill the memory of this
-/// machine. The limit is small, because parsed TOML can take several hundred times its length.
-pub(super) const ANSWER_BYTES_MAX: usize = 256 << 10;
-/// The limit for output that is only shown or saved (see [`Session::for_long_output`]).
-pub(super) const LONG_OUTPUT_BYTES_MAX: usize = 16 << 20;
 /// Maximum length of a line that is read on its own.
-const LINE_BYTES_MAX: u64 = ANSWER_BYTES_MAX as u64;
+const LINE_BYTES_MAX: u64 = 256 << 10;
 /// Time to wait for ssh after the command has ended. Programs that a login profile has started may
 /// keep ssh open for longer.
 const END_WITHIN: Duration = Duration::from_millis(50);
 
 pub(super) type OnSent<'a> = &'a (dyn Fn(u64) + Send + Sync);
+
+/// What `paxosctl` does with the output of a command. An attacker may control the host.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum OutputUse {
+    /// It parses the output, and quotes it in messages and hints.
+    Parsed,
+    /// It shows or saves the output as it is (see [`Session::for_long_output`]).
+    PassedOn,
+}
+
+impl OutputUse {
+    /// Without limits, a host could fill the memory of this machine.
+    fn bytes_max(self) -> usize {
+        match self {
+            // Parsed TOML can take several hundred times its length.
+            OutputUse::Parsed => 256 << 10,
+            OutputUse::PassedOn => 16 << 20,
+        }
+    }
+
+    /// Parsed output loses its backquotes, because they mark the commands that `paxosctl` suggests.
+    pub(super) fn text(self, bytes: &[u8]) -> String {
+        let text = String::from_utf8_lossy(bytes);
+        match self {
+            OutputUse::Parsed => text.replace('`', "'"),
+            OutputUse::PassedOn => text.into_owned(),
+        }
+    }
+}
 
 /// Shell text around every command of a session, in one line. It runs the command only if a
 /// condition is true, for example that no other command has taken the operator lock.
@@ -67,23 +76,32 @@ pub(crate) struct Condition {
     pub(crate) after: String,
 }
 
-/// The lines that enclose the output of one command. Each command has its own number.
+/// Marks the line of one command on stdin, and encloses its output. Each command has its own random
+/// word, so no input of the command contains it.
 #[derive(Clone)]
 pub(super) struct Marks(String);
 
 impl Marks {
     pub(super) fn new() -> Marks {
-        static NEXT: AtomicU64 = AtomicU64::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        Marks(format!("--paxosctl-{}-{number}", std::process::id()))
+        Marks(format!("paxosctl-{}", digest::random(8).expect("the system has random bytes")))
+    }
+
+    /// Returns the command that ssh passes to the login shell. It runs the line of stdin that begins
+    /// with the mark. Other lines may be a script for the node's account, or data of clients.
+    ///
+    /// The text must not contain `!`, `\` or line breaks, because each login shell treats them
+    /// differently. A restricted login shell refuses the path `/bin/sh`, so it runs `sh` by its name.
+    fn login_command(&self) -> String {
+        let Marks(mark) = self;
+        let read_command = format!(
+            "'(while read -r m s; do case $m in {mark}) eval \"$s\";; esac; done; echo {NOT_ARRIVED}); exit 0'"
+        );
+        format!("/bin/sh -c {read_command} || sh -c {read_command}")
     }
 
     /// Returns the first lines for stdin: empty lines for a login profile, and a line that runs
     /// `command` under the account that owns `folders`. The caller sends the input of the command
     /// after them.
-    ///
-    /// The line replaces the shell that reads it. Otherwise, if the command ends early, this shell
-    /// would run the rest of the input as commands.
     fn first_lines(
         &self,
         command: &str,
@@ -100,7 +118,7 @@ impl Marks {
              {before}timeout -k 2 {seconds} {command}{after}; s=$?; {{ echo; echo {mark} end; }} >&2; \
              echo; echo {mark} end $s"
         );
-        format!("{lines}{ENVIRONMENT}; {}\n", run_as_owner(folders, &line))
+        format!("{lines}{mark} {ENVIRONMENT}; {}\n", run_as_owner(folders, &line))
     }
 
     pub(super) fn begin(&self) -> String {
@@ -112,12 +130,13 @@ impl Marks {
     }
 
     /// Reads a stream until the mark at the end of the command's output, or until the stream ends.
-    /// Returns an error if the output is longer than `bytes_max`.
+    /// Returns an error if the output is too long.
     pub(super) async fn read(
         &self,
         mut stream: impl AsyncRead + Unpin,
-        bytes_max: usize,
+        output_use: OutputUse,
     ) -> io::Result<String> {
+        let bytes_max = output_use.bytes_max();
         let end = format!("\n{}", self.end());
         let mut said = Vec::new();
         loop {
@@ -136,7 +155,7 @@ impl Marks {
                 break;
             }
         }
-        Ok(String::from_utf8_lossy(&said).into_owned())
+        Ok(output_use.text(&said))
     }
 
     pub(super) async fn skip_profile(
@@ -186,8 +205,8 @@ struct Answer {
 pub(super) type Child<'a> = openssh::Child<&'a openssh::Session>;
 
 impl Session {
-    async fn spawn(&self, doing: &str, stderr: Stdio) -> Result<Child<'_>> {
-        let mut ssh = self.connection.raw_command(LOGIN_COMMAND);
+    async fn spawn(&self, doing: &str, marks: &Marks, stderr: Stdio) -> Result<Child<'_>> {
+        let mut ssh = self.connection.raw_command(marks.login_command());
         ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr);
         ssh.spawn().await.map_err(|error| self.error(Kind::Ssh, doing).because(reason(&error)))
     }
@@ -201,7 +220,7 @@ impl Session {
         marks: &Marks,
         stderr: Stdio,
     ) -> Result<Child<'_>> {
-        let mut child = self.spawn(doing, stderr).await?;
+        let mut child = self.spawn(doing, marks, stderr).await?;
         let condition = self.condition.as_deref();
         let input = marks.first_lines("sh -s", bound, condition, &self.folders) + &compound(script);
         let mut to_child = child.stdin().take().expect("stdin was piped");
@@ -252,7 +271,7 @@ impl Session {
         input: &mut (dyn AsyncRead + Send + Unpin),
         on_sent: OnSent<'_>,
     ) -> Result<Answer> {
-        let mut child = self.spawn(doing, Stdio::piped()).await?;
+        let mut child = self.spawn(doing, marks, Stdio::piped()).await?;
         let mut to_child = child.stdin().take().expect("stdin was piped");
         let from_child = child.stdout().take().expect("stdout was piped");
         let errors = child.stderr().take().expect("stderr was piped");
@@ -276,8 +295,8 @@ impl Session {
             Ok(())
         };
         let lost = |error: io::Error| self.lost(doing, &error);
-        let stdout = async { marks.read(from_child, self.output_bytes_max).await.map_err(lost) };
-        let stderr = async { marks.read(errors, self.output_bytes_max).await.map_err(lost) };
+        let stdout = async { marks.read(from_child, self.output_use).await.map_err(lost) };
+        let stderr = async { marks.read(errors, self.output_use).await.map_err(lost) };
         let ((), stdout, stderr) = tokio::try_join!(send, stdout, stderr)?;
         // If the last mark is missing, wait for ssh's own exit code, because it shows the reason.
         let ssh_failed = if marks.split(&stdout).is_some() {
@@ -382,7 +401,7 @@ mod tests {
         }
         let mut child = command
             .args(&shell[1..])
-            .args(["-c", LOGIN_COMMAND])
+            .args(["-c", &marks.login_command()])
             .env("HOME", home)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -397,28 +416,32 @@ mod tests {
         (marks.split(&said).map(own), said)
     }
 
-    /// The account of the node makes its folder unsafe, or kills the shell that it owns.
     #[test]
     fn input_of_a_failed_command_is_not_run_by_the_login() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::set_permissions(&folder, PermissionsExt::from_mode(0o777)).unwrap();
-        let folders = [folder.path().to_owned()];
-        let refused = Marks::new().first_lines("cat", Duration::from_secs(60), None, &folders);
-        let killed = run_as_owner(&[], "kill -9 $$") + "\n";
+        let (marks, folders) = (Marks::new(), [folder.path().to_owned()]);
+        // The account of the node makes its folder unsafe, or kills the shell that it owns.
+        let refused = marks.first_lines("cat", Duration::from_secs(60), None, &folders);
+        let killed = format!("{} {}\n", marks.0, run_as_owner(&[], "kill -9 $$"));
         // The outer shell dies too, for example from SIGPIPE after the connection has ended.
-        let both_killed = "kill -9 $$; exit\n".to_owned();
-        for first_lines in [refused, killed, both_killed] {
+        let both_killed = format!("{} kill -9 $$; exit\n", marks.0);
+        // A login profile has read a whole block of stdin, as `head -n 1` does.
+        let read_by_profile = String::new();
+        for first_lines in [refused, killed, both_killed, read_by_profile] {
             let input = folder.path().join("input");
             std::fs::write(&input, first_lines + "echo the data was run\n").unwrap();
             let mut login = std::process::Command::new("sh");
-            login.args(["-c", LOGIN_COMMAND]).stdin(std::fs::File::open(input).unwrap());
-            assert_eq!(String::from_utf8_lossy(&login.output().unwrap().stdout), "");
+            login.args(["-c", &marks.login_command()]).stdin(std::fs::File::open(input).unwrap());
+            let said = String::from_utf8(login.output().unwrap().stdout).unwrap();
+            assert_eq!(said.trim().trim_end_matches(NOT_ARRIVED), "");
         }
     }
 
     #[test]
     fn a_script_runs_under_every_login_shell_and_profile() {
-        assert!(!LOGIN_COMMAND.contains(['!', '\\', '\n', '`']), "{LOGIN_COMMAND}");
+        let login_command = Marks::new().login_command();
+        assert!(!login_command.contains(['!', '\\', '\n', '`']), "{login_command}");
         let home = tempfile::tempdir().unwrap();
         std::fs::write(home.path().join(".bashrc"), PROFILE).unwrap();
         std::fs::write(home.path().join(".tcshrc"), "echo welcome\nalias sh false\n").unwrap();

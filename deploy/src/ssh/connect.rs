@@ -19,10 +19,10 @@ use tokio::io::AsyncReadExt;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::command::{ANSWER_BYTES_MAX, Condition, LONG_OUTPUT_BYTES_MAX};
+use super::command::{Condition, OutputUse};
 use crate::digest;
 use crate::error::{Error, Kind, Result};
-use crate::foreign_files::{refuse_planted_input, writable_by_others};
+use crate::foreign_files::{refuse_planted, refuse_planted_input, writable_by_others};
 
 /// Maximum length of the path of the folder for ssh's sockets. The kernel allows 107 bytes for the
 /// path of a socket, and ssh temporarily appends 17 bytes. The name of a socket has 16 bytes.
@@ -64,7 +64,7 @@ pub struct Session {
     pub(super) condition: Option<Arc<Condition>>,
     /// [`Destination::folders`], or empty for scripts that run under the login account.
     pub(super) folders: Arc<[PathBuf]>,
-    pub(super) output_bytes_max: usize,
+    pub(super) output_use: OutputUse,
 }
 
 impl Session {
@@ -97,7 +97,7 @@ impl Session {
             _client: Some(Arc::new(client)),
             condition: None,
             folders: destination.folders.clone().into(),
-            output_bytes_max: ANSWER_BYTES_MAX,
+            output_use: OutputUse::Parsed,
         })
     }
 
@@ -116,15 +116,8 @@ impl Session {
         let (name, address) = ("n1".to_owned(), String::new());
         let destination = Arc::new(Destination { name, address, ssh, folders });
         let connection = Arc::new(openssh::Session::resume(Path::new("").into(), None));
-        let (folders, output_bytes_max) = ([].into(), ANSWER_BYTES_MAX);
-        Session {
-            destination,
-            connection,
-            _client: None,
-            condition: None,
-            folders,
-            output_bytes_max,
-        }
+        let (folders, output_use) = ([].into(), OutputUse::Parsed);
+        Session { destination, connection, _client: None, condition: None, folders, output_use }
     }
 
     pub(crate) fn only_if(&self, condition: Condition) -> Session {
@@ -146,7 +139,7 @@ impl Session {
     /// Returns a session for scripts with long output, such as traces. Show or save this output, or
     /// parse it line by line: parsing all of it at once could take too much memory.
     pub fn for_long_output(&self) -> Session {
-        Session { output_bytes_max: LONG_OUTPUT_BYTES_MAX, ..self.clone() }
+        Session { output_use: OutputUse::PassedOn, ..self.clone() }
     }
 
     pub(super) fn unconditional(&self) -> Session {
@@ -183,7 +176,7 @@ async fn log_in(destination: &Destination, configuration: &str) -> Result<PathBu
     let (mut log, mut pipe) =
         (Vec::with_capacity(LOG_BYTES_MAX), ssh.stdout.expect("it was piped"));
     let _ = timeout(LOG_WITHIN, pipe.read_buf(&mut log)).await;
-    Err(explain(destination, String::from_utf8_lossy(&log).trim_start_matches("ssh: ")))
+    Err(explain(destination, OutputUse::Parsed.text(&log).trim_start_matches("ssh: ")))
 }
 
 /// Returns a call of `ssh` without the address, and its configuration file. Dropping the file
@@ -261,8 +254,10 @@ pub fn user_known_hosts() -> PathBuf {
 /// inventory, which gets new keys, and all files that plain `ssh` would read.
 pub async fn known_hosts_files(destination: &Destination) -> Result<Vec<PathBuf>> {
     refuse_option_like(destination)?;
+    refuse_planted(&destination.ssh.known_hosts)?;
+    let mut files = vec![destination.ssh.known_hosts.clone()];
     // For `~`, ssh ignores the variable HOME. So name the file of the user too.
-    let mut files = vec![destination.ssh.known_hosts.clone(), user_known_hosts()];
+    files.extend(Some(user_known_hosts()).filter(|file| is_usable(file)));
     files.dedup();
     let mut hops = vec![destination.clone()];
     for at in 0..HOPS_MAX {

@@ -10,7 +10,7 @@ use ring::digest::{Context, SHA256};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 
-use super::command::{ANSWER_BYTES_MAX, CHUNK_BYTES, Condition, Marks, read_line};
+use super::command::{CHUNK_BYTES, Condition, Marks, OutputUse, read_line};
 use super::{Session, quote};
 use crate::digest;
 use crate::error::{Error, Kind, Result};
@@ -88,7 +88,7 @@ impl Session {
         let mut from_child = BufReader::new(from_child);
         let marks_of_errors = marks.clone();
         let errors =
-            tokio::spawn(async move { marks_of_errors.read(errors, ANSWER_BYTES_MAX).await });
+            tokio::spawn(async move { marks_of_errors.read(errors, OutputUse::Parsed).await });
         let read_head = async {
             marks.skip_profile(&mut from_child).await?;
             read_line(&mut from_child).await.map(Option::unwrap_or_default)
@@ -103,7 +103,7 @@ impl Session {
             }
             None => String::new(),
         };
-        let rest = timeout(STALLED_AFTER, marks.read(from_child, ANSWER_BYTES_MAX)).await;
+        let rest = timeout(STALLED_AFTER, marks.read(from_child, OutputUse::Parsed)).await;
         let rest = rest.map_err(|_| self.stalled(doing, STALLED_AFTER))?.map_err(lost)?;
         let said = format!("{}\n{head}{rest}", marks.begin());
         let result = marks.split(&said).map(|(output, status)| (output.lines().nth(1), status));
