@@ -215,6 +215,11 @@ fn files_of_other_accounts_around_the_current_folder_are_not_used() {
     };
     run("work", &["run", "--servers", "1", "--duration", "1s"]).expect(2).says("make compile");
     assert!(!program.with_extension("was-run").exists());
+    // The program beside it is a link of this account, but every account can replace its target.
+    std::os::unix::fs::symlink(&program, root.join("bin/paxos-node")).unwrap();
+    std::fs::set_permissions(root.join("target"), std::fs::Permissions::from_mode(0o777)).unwrap();
+    run("work", &["run", "--servers", "1", "--duration", "1s"]).says("another account can write");
+    assert!(!program.with_extension("was-run").exists());
 
     let inventory = root.join("hosts/inventories/default.toml");
     std::fs::copy(
@@ -301,6 +306,7 @@ fn files_that_another_account_has_put_into_a_shared_folder_are_not_used() {
     run("run --binary missing").expect(2).says("every account could create it");
     for (name, line) in [
         ("backups", "backup backups"),
+        ("watch", "monitor render --dir watch/"),
         ("old", "restore old"),
         ("node", "run --binary node"),
         ("set.toml", "run --config ./set.toml"),
@@ -312,6 +318,12 @@ fn files_that_another_account_has_put_into_a_shared_folder_are_not_used() {
         plant(name).unwrap();
         refused(&format!("-i mine.toml {line}"));
     }
+    // In many containers, HOME is /tmp.
+    std::os::unix::fs::symlink(&victim, shared.join(".ssh")).unwrap();
+    plant(".ssh").unwrap();
+    let mut init = Command::new(paxosctl_binary());
+    init.args(["init", "--from", "127.0.0.1:1"]).env("HOME", &shared);
+    Said::of(init.output().unwrap()).expect(2).says("another account");
 }
 
 #[test]

@@ -11,6 +11,8 @@ use crate::error::{Error, Result};
 const STICKY: u32 = 0o1000;
 /// The extended attribute that holds the access control list of a file.
 const ACCESS_LIST: &str = "system.posix_acl_access";
+/// The extended attribute of a folder that holds the access control list for its new files.
+const DEFAULT_LIST: &str = "system.posix_acl_default";
 
 /// Returns the file or a folder above it, if another account can write there. `path` must be
 /// absolute. A folder above `paxosctl` itself does not count, for example a checkout of another
@@ -19,7 +21,7 @@ pub fn writable_by_others(path: &Path) -> io::Result<Option<PathBuf>> {
     let program = std::env::current_exe()?;
     let target = fs::canonicalize(path)?;
     // Other accounts can create files in a sticky folder, so it may only be on the way.
-    if is_shared(&target) {
+    if is_shared(&target) || opens_new_files(&target) {
         return Ok(Some(target));
     }
     for part in parts_on_the_way(path) {
@@ -91,7 +93,11 @@ fn parts_on_the_way(path: &Path) -> Vec<PathBuf> {
     const LINKS_MAX: usize = 40;
     let (mut parts, mut paths) = (Vec::new(), vec![path.to_owned()]);
     for at in 0..=LINKS_MAX {
-        let Some(path) = paths.get(at).cloned() else { break };
+        // Remove a `/` or `/.` at the end. With it, the system would show the target of a link
+        // instead of the link.
+        let Some(path) = paths.get(at).map(|path| PathBuf::from_iter(path.components())) else {
+            break;
+        };
         for part in path.ancestors() {
             if parts.iter().all(|known| known != part) {
                 let target = fs::read_link(part).ok().zip(part.parent());
@@ -149,15 +155,32 @@ fn is_own(path: &Path) -> io::Result<bool> {
     Ok(has_own_owner(&file) && (is_protected || is_closed))
 }
 
+/// Returns true if an access control list lets other accounts write to the new files in `folder`.
+/// The umask does not apply to these files.
+fn opens_new_files(folder: &Path) -> bool {
+    const OWNER: u8 = 1;
+    const MASK: u8 = 16;
+    let mut list = vec![0; 64 << 10];
+    let length = rustix::fs::getxattr(folder, DEFAULT_LIST, &mut list[..]).unwrap_or(0);
+    // After the version, each entry has its kind (2 bytes), its permissions (2) and an id (4).
+    let mut entries = list.get(4..length).unwrap_or_default().chunks_exact(8);
+    entries.any(|entry| ![OWNER, MASK].contains(&entry[0]) && entry[2] & 0o2 != 0)
+}
+
 /// For tests: lets the account 54321 write to a file of mode 0775, through an access control list.
 #[cfg(test)]
 pub(crate) fn open_by_access_list(path: &Path) -> io::Result<()> {
+    set_list(path, ACCESS_LIST)
+}
+
+#[cfg(test)]
+fn set_list(path: &Path, attribute: &str) -> io::Result<()> {
     // The version, then entries of kind, permissions and id: owner, account, group, mask, others.
     let entries =
         [(1, 7, u32::MAX), (2, 7, 54_321), (4, 5, u32::MAX), (16, 7, u32::MAX), (32, 5, u32::MAX)];
     let entries = entries.into_iter().flat_map(|(kind, rights, id)| [kind | rights << 16, id]);
     let list: Vec<u8> = std::iter::once(2).chain(entries).flat_map(u32::to_le_bytes).collect();
-    Ok(rustix::fs::setxattr(path, ACCESS_LIST, &list, rustix::fs::XattrFlags::empty())?)
+    Ok(rustix::fs::setxattr(path, attribute, &list, rustix::fs::XattrFlags::empty())?)
 }
 
 /// Returns true if only the account `uid` is in the group `gid`. Many systems create such a group
@@ -232,6 +255,26 @@ mod tests {
             return eprintln!("skipped: this mount has no access control lists: {error}");
         }
         assert_eq!(writable_by_others(&file).unwrap(), Some(file));
+        // Each new file in this folder would get the list.
+        make_own_folder(&folder.path().join("first")).unwrap();
+        set_list(folder.path(), DEFAULT_LIST).unwrap();
+        make_own_folder(&folder.path().join("second")).unwrap_err();
+    }
+
+    /// The link leads to a folder of this account. A shell adds the `/` when it completes the name.
+    #[test]
+    fn planted_link_is_found_with_a_slash_at_its_end() {
+        let [shared, own] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        fs::set_permissions(&shared, fs::Permissions::from_mode(0o1777)).unwrap();
+        std::os::unix::fs::symlink(&own, shared.path().join("link")).unwrap();
+        std::os::unix::fs::symlink(shared.path().join("link/."), own.path().join("way")).unwrap();
+        if std::os::unix::fs::lchown(shared.path().join("link"), Some(65_534), None).is_err() {
+            return eprintln!("skipped: this test needs root");
+        }
+        for path in [shared.path().join("link/"), own.path().join("way")] {
+            assert!(refuse_planted(&path).is_err(), "{path:?}");
+            assert!(writable_by_others(&path).unwrap().is_some(), "{path:?}");
+        }
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
+use crate::foreign_files::writable_by_others;
 use crate::{carried, digest};
 
 const NAMED: &str = "check the path in the inventory (`binary` in [cluster])";
@@ -38,17 +39,18 @@ pub fn default_program() -> Result<PathBuf> {
     };
     let own = std::env::current_exe().map_err(|error| missing(error.to_string()))?;
     let beside = own.with_file_name("paxos-node");
-    let owner = |path: &Path| std::fs::symlink_metadata(path).map(|file| file.uid());
-    match (owner(&beside), owner(&own)) {
-        // In a folder like /tmp, another account can create a file beside `paxosctl`.
-        (Ok(node), Ok(tool)) if node != tool && node != 0 => {
-            Err(missing(format!("{} belongs to another account than `paxosctl`", beside.display())))
-        }
-        (Ok(_), Ok(_)) => Ok(beside),
-        (Err(error), _) | (_, Err(error)) => {
-            Err(missing(format!("cannot use {}: {error}", beside.display())))
-        }
+    let cannot_use = |error| missing(format!("cannot use {}: {error}", beside.display()));
+    // Both programs may belong to another account, for example in the checkout of a team.
+    let rights = |path: &Path| {
+        let file = std::fs::symlink_metadata(path).map_err(cannot_use)?;
+        Ok((file.uid(), file.gid(), file.mode()))
+    };
+    if rights(&beside)? != rights(&own)?
+        && let Some(part) = writable_by_others(&beside).map_err(cannot_use)?
+    {
+        return Err(missing(format!("another account can write to {}", part.display())));
     }
+    Ok(beside)
 }
 
 /// Returns the node programs that the inventory names, by architecture.

@@ -18,6 +18,7 @@ set -eu
 if ! getent passwd {{user}} > /dev/null; then
     useradd --system --create-home --home-dir /home/{{user}} --shell /bin/sh --user-group {{user}}
 fi
+[ "$(id -u {{user}})" != 0 ] || { echo 'error: {{user}} has the rights of root: choose another ssh.user' >&2; exit 1; }
 group=$(id -gn {{user}})
 
 # {{user}} can put links into its own folders. So all commands that change such a folder run with the rights of
@@ -34,19 +35,22 @@ cd /
 # Prints why {{user}} cannot use the folder $1, and ends this script.
 refuse() { echo "error: $1 $2, or choose another folder in the inventory" >&2; exit 1; }
 
-# Prints the first account other than root that owns a part of the path $1, also behind links.
-owner_of() { namei -o "$1" | awk '$1 ~ /^[-dl]$/ && $2 != "-" && $2 != "root" { print $2; exit }'; }
+# Prints the first account other than root that owns a part of the path $1, also behind links. Otherwise prints
+# `root`, or `-` if a part is missing.
+owner_of() { namei -o "$1" | awk 'NR > 1 { owner = $2; if (owner != "root") exit } END { print owner }'; }
 
-# Prints the parts of the path $1 in which a group or all accounts can replace the files of root.
-shared_part() { namei -om "$1" | awk '$1 ~ /^d........[-x]/ && ($1 ~ /^d.......w/ || $1 ~ /^d....w/ && $3 != "root")'; }
+# Prints the parts of the path $1 in which a group or all accounts can replace the files of root. With an access
+# control list, the permissions of the group stand for any accounts in the list.
+shared_part() { namei -m "$1" | awk '$1 ~ /^d........[-x]/ && $1 ~ /^d....(w|...w)/'; }
 
 # Gives the folder $1 to {{user}}, with the permissions $2. Root may only change a folder if no other account
-# could have put a link there. So look again after `mkdir`: in a folder like /tmp, a link may have come first.
+# can put a link there. So look again after `mkdir`: in a folder like /tmp, another account may have come first.
 give() {
-    [ -n "$(owner_of "$1")" ] || mkdir -p "$1"
+    [ "$(owner_of "$1")" != - ] || mkdir -p "$1"
     owner=$(owner_of "$1")
     case $owner in
-        '') # An operator lock of root may be there, because `up` locks all hosts.
+        -|'') refuse "$1" "was not created: check that namei of util-linux is installed" ;;
+        root) # An operator lock of root may be there, because `up` locks all hosts.
             [ -z "$(data_names "$1" | grep -vxE 'lock|lock\..+|audit\.ndjson')" ] ||
                 refuse "$1" "has files of root: if they belong to this node, run \`chown -R {{user}} $1\`"
             [ -z "$(shared_part "${1%/*}/")" ] ||

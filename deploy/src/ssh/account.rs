@@ -33,8 +33,8 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
     }
     let folders: Vec<String> =
         folders.iter().map(|folder| quote(&folder.display().to_string())).collect();
-    let folders = folders.join(" ");
     let line = quote(&format!("{}; {line}", refuse_foreign(&folders)));
+    let folders = folders.join(" ");
     // `namei -om` prints the permissions and the owner of each part of a path, also behind symbolic
     // links. For a missing part, it prints the name and `-`.
     format!(
@@ -42,7 +42,7 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
          parts=$(namei -om {folders} 2>/dev/null); \
          owner=$(echo \"$parts\" | awk '$2 == \"-\" {{ if (is_open) {{ print $2, $1; exit }} next }} \
          $1 ~ /^[-dl]......../ && $2 != \"root\" {{ print (is_open && $2 != \"{DEFAULT_USER}\" ? \"+ \" : \"\") $2; exit }} \
-         {{ is_open = $1 ~ /^d.......w/ }}'); \
+         {{ is_open = $1 ~ /^d.......(w|.[tT])/ }}'); \
          if [ -z \"$parts\" ] || ! command -v setpriv >/dev/null; then \
          echo 'install util-linux: a login as root needs its programs namei and setpriv' >&2; exit 1; fi; \
          case $owner in '- '*) echo \"{REFUSED} every account can create the missing folder ${{owner#- }}: create it as root\" >&2; exit 1;; \
@@ -54,10 +54,16 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
     )
 }
 
+/// Shell text that succeeds if the write permission of the group of the file `$1` lets only its owner
+/// write. Many systems give each account a group of its name, without other members. With an access
+/// control list, which `ls` shows as `+`, this permission stands for any accounts in the list.
+const HAS_PRIVATE_GROUP: &str = r#"set -f; set -- $(ls -ldL "$1"); [ "$1" = "${1%+}" ] && [ "$3" = "$4" ] || exit 1; IFS=:; set -- $(getent group "$4" || grep "^$4:" /etc/group); [ -n "$3" ] && [ "${4:-$1}" = "$1" ] && ! cut -d: -f1,4 /etc/passwd | grep -v "^$1:" | grep -q ":$3$""#;
+
 /// Returns shell text that fails if another account than root and the present one can write to one
 /// of the quoted `folders` or to a file in it, or can replace it or a folder above it. The data
 /// folder may be sticky, like a new tmpfs, because it must be empty when it gets its permissions.
-fn refuse_foreign(folders: &str) -> String {
+fn refuse_foreign(folders: &[String]) -> String {
+    let (deploy, folders) = (&folders[0], folders.join(" "));
     // `$p` is the last part of the path that exists. In a sticky folder like /tmp, other accounts
     // cannot replace the next part, but they could create it. So create it first.
     let find_last = "next=; while [ ! -e \"$p\" ] && [ ! -L \"$p\" ]; do next=$p; p=${p%/*}; p=${p:-/}; done; \
@@ -65,24 +71,30 @@ fn refuse_foreign(folders: &str) -> String {
     // List the folders above `$p`, before and behind symbolic links. `/.` marks the deploy folder.
     let list_parts = "set -- \"$@\" \"$p$mark\"; mark=; cd -P \"$p\" || PWD=; for q in \"$p\" \"$PWD\"; do \
          while [ -n \"$q\" ]; do set -- \"$@\" \"$q\"; q=${q%/*}; done; done";
-    // `id` prints `uid=1000(ann) gid=1000(ann) …`. Many systems give each account a group of its
-    // name. Any other group may have more members.
-    let read_ids = "g=$(id); u=${g#uid=}; u=${u%% *}; g=${g#* gid=}; g=${g%% *}; \
-         [ \"${u#*[(]}\" = \"${g#*[(]}\" ] || g=0; u=${u%%[(]*}; g=${g%%[(]*}";
-    // `-perm -000` is false only for a file that the node has just removed, and that so has no owner.
-    // With an access control list, which `ls` shows as `+`, the permissions of the group stand for
-    // any accounts in the list.
-    let is_foreign = "-perm -000 '(' ! -user 0 ! -user \"$u\" -o ! -type l '(' ! -perm -1000 -o -path '*/.' ')' \
-         '(' -perm -002 -o -perm -020 '(' ! -group 0 ! -group \"$g\" \
-         -o -exec sh -c 'ls -ld \"$1\" | grep -q \"^..........+\"' sh {} ';' ')' ')' ')' -print";
-    // The deepest file that scripts use is `releases/NAME/paxos-node`.
+    // Prints the foreign files. Only the owner counts for a file that `except` describes.
+    // The node may remove a file while `find` runs. `find` then sees neither root nor this account
+    // as its owner. `-perm -000` skips such a file, because it is true for all files that exist.
+    let print_foreign = |except: &str| {
+        format!(
+            "-perm -000 '(' ! -user 0 ! -user \"$u\" -o ! '(' -type l -o {except} ')' \
+             '(' -perm -002 -o -perm -020 ! -exec sh -c \"$private\" sh {{}} ';' ')' ')' -print"
+        )
+    };
+    // A log may be a link to /dev/null.
+    let inside = print_foreign("-type c");
+    let above = print_foreign("-perm -1000 ! -path '*/.'");
+    // The deepest file that scripts use is `releases/NAME/paxos-node`. `-H` checks links, and `-L`
+    // the files behind them. Everybody can write to /dev/null, so a `find` that works prints it.
     format!(
-        "foreign=$(exec 2>/dev/null; set -- /; mark=/.; \
-         for p in {folders}; do {find_last}; {list_parts}; done; cd /; {read_ids}; \
-         find -H {folders} -mindepth 1 -maxdepth 3 {is_foreign}; exec find \"$@\" -prune {is_foreign}); \
-         if [ -n \"$foreign\" ]; then \
-         echo {REFUSED} another account than \"$(id -un)\" can write to \"$(echo \"$foreign\" | tail -n 1)\": \
-         log in as its owner, or correct this as root with chown or chmod go-w >&2; exit 1; fi"
+        "foreign=$(exec 2>/dev/null; set -- /; mark=/.; private={}; u=$(id -u); \
+         for p in {folders}; do {find_last}; {list_parts}; done; cd /; \
+         find -H {folders} -mindepth 1 -maxdepth 3 {inside}; find -L {deploy} -mindepth 1 -maxdepth 3 {inside}; \
+         exec find \"$@\" /dev/null -prune {above}); \
+         case $foreign in /dev/null) ;; \
+         */dev/null) echo {REFUSED} another account than \"$(id -un)\" can write to \"$(printf %s \"${{foreign%/dev/null}}\" | tail -n 1)\": \
+         log in as its owner, or correct this as root with chown or chmod go-w >&2; exit 1;; \
+         *) echo {REFUSED} the program find cannot check the folders of the node: install findutils >&2; exit 1;; esac",
+        quote(HAS_PRIVATE_GROUP)
     )
 }
 
@@ -167,7 +179,8 @@ mod tests {
             (0, (0, 0, 0o1777), false),
             (0, (0, 4_243, 0o775), false),
             (4_242, (0, 0, 0o755), true),
-            (4_242, (4_242, 4_242, 0o775), true),
+            (65_534, (65_534, 0, 0o775), false),
+            (DAEMON, (DAEMON, DAEMON, 0o775), true),
             (4_242, (4_243, 4_243, 0o755), false),
         ] {
             set(&deploy, folder).unwrap();
@@ -195,6 +208,52 @@ mod tests {
     }
 
     const NOBODY: Option<u32> = Some(65_534);
+    /// An account with a group of its name and number.
+    const DAEMON: u32 = 1;
+
+    #[test]
+    fn group_with_another_member_counts_as_another_account() {
+        let [folder, etc] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let Some(_) = as_root(&[], "true") else { return };
+        set_permissions(&folder, Permissions::from_mode(0o775)).unwrap();
+        let line = run_as_owner(&[folder.path().to_owned()], "echo ran");
+        let mount = "for file in passwd group; do mount --bind $file /etc/$file; done; eval \"$0\"";
+        for (gid, members, said) in [(7, "", "ran\n"), (0, "", ""), (7, "bob", "")] {
+            let accounts = format!("root:x:0:0::/:\nbob:x:7:{gid}::/:\n");
+            std::fs::write(etc.path().join("passwd"), accounts).unwrap();
+            std::fs::write(etc.path().join("group"), format!("root:x:0:{members}\n")).unwrap();
+            let mut shell = Command::new("unshare");
+            shell.args(["--mount", "sh", "-c", mount, &line]).current_dir(&etc);
+            assert_eq!(shell.output().unwrap().stdout, said.as_bytes(), "{gid} {members}");
+        }
+    }
+
+    /// For example, the releases were moved to a larger disk.
+    #[test]
+    fn open_file_is_refused_also_behind_a_link_or_with_a_sticky_bit() {
+        let [deploy, disk] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let folders = [deploy.path().to_owned()];
+        std::os::unix::fs::symlink(&disk, folders[0].join("releases")).unwrap();
+        std::os::unix::fs::symlink("/dev/null", folders[0].join("node.out")).unwrap();
+        for file in [disk.path().join("paxos-node"), folders[0].join("service.sh")] {
+            std::fs::write(&file, "").unwrap();
+            for (mode, expected) in [(0o1777, ""), (0o777, ""), (0o755, "ran\n")] {
+                set_permissions(&file, Permissions::from_mode(mode)).unwrap();
+                let Some(said) = as_root(&folders, "echo ran") else { return };
+                assert_eq!(said, expected, "{file:?} {mode:o}");
+            }
+        }
+    }
+
+    #[test]
+    fn nothing_runs_on_a_host_that_cannot_check_its_folders() {
+        let [deploy, programs] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        std::os::unix::fs::symlink("/bin/false", programs.path().join("find")).unwrap();
+        let path = format!("{}:/usr/bin:/bin", programs.path().display());
+        let line = run_as_owner(&[deploy.path().to_owned()], "echo ran");
+        let output = Command::new("sh").args(["-c", &line]).env("PATH", path).output().unwrap();
+        assert!(output.stdout.is_empty(), "{output:?}");
+    }
 
     /// For example after `chown root /opt/paxos` without `-R`.
     #[test]
@@ -221,7 +280,7 @@ mod tests {
         create_dir(&folders[0]).unwrap();
         let Some(_) = as_root(&folders, "true") else { return };
         chown(&folders[0], NOBODY, None).unwrap();
-        for (mode, said) in [(0o755, "65534\n"), (0o1777, "")] {
+        for (mode, said) in [(0o755, "65534\n"), (0o1777, ""), (0o1775, "")] {
             set_permissions(&shared, Permissions::from_mode(mode)).unwrap();
             assert_eq!(as_root(&folders, "id -u").unwrap(), said);
         }
