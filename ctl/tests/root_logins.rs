@@ -38,6 +38,15 @@ fn account_of_a_node_gets_no_root_rights_from_an_operator_who_logs_in_as_root() 
     site.ctl(inventory, &HEALTHY).expect(0);
     assert_eq!(on("stat -c %U /proc/$(pidof paxos-node)"), "paxos\n", "the node runs as root");
 
+    // An administrator has restored the folders from an archive, without their owners.
+    site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
+    on("chown -R root /opt/paxos /var/lib/paxos");
+    for command in ["start", "restart", "up"] {
+        site.ctl(inventory, &[command, "--yes"]).expect(7).says("cannot run the node as root");
+    }
+    on("chown -R paxos /opt/paxos /var/lib/paxos");
+    site.ctl(inventory, &["start"]).expect(0);
+
     // The planted program runs as soon as the host starts the node again.
     as_account(&site, PLANT);
     site.lab.kill_processes("n1", "paxos-node").unwrap();
@@ -80,6 +89,16 @@ fn second_bootstrap_follows_no_link_of_the_account() {
     on("mkdir -pm 1777 /var/lib/paxos; cd /var/lib/paxos; touch backup-x; chown 4242 backup-x");
     site.lab.output("n1", &script).unwrap_err();
     on("rm /var/lib/paxos/backup-x");
+    // In a folder like /tmp, an account removes its folder after the `mkdir` of root. Right before
+    // root changes the folder, the account creates a link there.
+    let race =
+        "mkdir() { :; }; chmod() { ln -s /root/given /tmp/paxos; }; command mkdir /root/given\n";
+    site.lab.run("n1", &(race.to_owned() + &script.replace("/opt/paxos", "/tmp/paxos"))).unwrap();
+    assert_eq!(on("stat -c %U /root/given"), "root\n");
+    // With an access control list, the permissions of the group can stand for any account.
+    on("chmod g+w /var/lib");
+    site.lab.output("n1", &script).unwrap_err();
+    on("chmod g-w /var/lib");
     on(&script);
     let keys = on("cat /home/paxos/.ssh/authorized_keys");
     assert_eq!(keys, std::fs::read_to_string(key).unwrap());

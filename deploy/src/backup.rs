@@ -14,6 +14,7 @@ use crate::admin;
 use crate::cluster_state::{self, no_leader};
 use crate::digest;
 use crate::error::{Error, Kind, Result};
+use crate::facts;
 use crate::fleet::{Fleet, Member};
 use crate::progress::Progress;
 use crate::supervisor;
@@ -103,13 +104,16 @@ pub async fn take(
         return Err(no_leader(now.statuses(), doing));
     };
     let below = acknowledged_below(leader, doing).await?;
-    let follower = now
+    let mut followers: Vec<_> = now
         .hosts
         .iter()
         .filter_map(|(member, report)| Some((member, report.status()?)))
         .filter(|(_, other)| other.id != status.id && other.leader == Some(status.id))
-        .max_by_key(|(_, other)| other.applied_slot);
-    let source = follower.map_or(leader, |(member, _)| member);
+        .collect();
+    followers.sort_by_key(|(_, other)| other.applied_slot);
+    let sources = followers.into_iter().rev().map(|(member, _)| member).chain([leader]);
+    // A doubtful backup is better than none.
+    let source = first_unchanged(sources, progress).await.unwrap_or(leader);
     let mut attempt = 1;
     loop {
         let covered = snapshot(source, below, progress).await?;
@@ -132,6 +136,21 @@ pub async fn take(
             received => return copied(doing, source, received?),
         }
     }
+}
+
+/// Returns the first host whose node is as `up` has installed it. Reports the hosts before it.
+async fn first_unchanged<'a>(
+    members: impl Iterator<Item = &'a Member>,
+    progress: &Progress,
+) -> Option<&'a Member> {
+    for member in members {
+        let found = facts::read(member).await.unwrap_or_default();
+        let Some(part) = found.changed_part() else { return Some(member) };
+        let text =
+            format!("warning: the node {part} was changed or deleted after its installation");
+        progress.step(&member.host.name, text);
+    }
+    None
 }
 
 /// Returns the description of a copied snapshot. `received` contains two texts from

@@ -235,6 +235,7 @@ fn up_of_selected_nodes_changes_no_other_node() {
     let mut world = World::running();
     for id in [1, 2] {
         world.of(id).process.as_mut().unwrap().release = "b".repeat(12);
+        world.of(id).releases.push("b".repeat(12));
     }
     world.of(3).process = None;
     let limited = |world: &World, names: &[&str]| -> deploy::Result<Plan> {

@@ -473,3 +473,15 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leader transfers. The quorum is kept at every step (at least 2 of 3 voters run).
     ");
 }
+
+/// n2 is hostile, and says that it leads. It has swapped its name with that of n1.
+#[test]
+fn hostile_node_cannot_have_another_host_removed_in_its_place() {
+    let mut world = serving();
+    let members = &mut world.of(LEADER).status.as_mut().unwrap().configuration.members;
+    (members[0].name, members[1].name) = ("n2".to_owned(), "n1".to_owned());
+    let desired =
+        DesiredState { inventory: &world.inventory, releases: &world.releases, fresh_uuid: "" };
+    let plan = member::remove(&desired, &world.facts, "n2").unwrap();
+    assert_eq!(plan.change.unwrap().leaves.unwrap().id, 2);
+}

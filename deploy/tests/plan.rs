@@ -68,6 +68,7 @@ fn a_killed_node_is_only_started() {
 fn pitfall_96_running_program_is_compared_with_the_release() {
     let mut world = World::running();
     world.of(3).process.as_mut().unwrap().release = "b".repeat(12);
+    world.of(3).releases.push("b".repeat(12));
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
     ~ n3  (voter, id 3)
         ~ restart the node: replace release bbbbbbbbbbbb with aaaaaaaaaaaa

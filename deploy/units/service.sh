@@ -93,10 +93,11 @@ node_find() {
 
 # Prints the name of the release that the process $1 runs. Usually, this is the name of the program's folder.
 # If the program is not in `releases/`, or if its file was replaced or deleted after the start, this function
-# computes the name from the digest of the program.
+# computes the name from the digest of the program. A program that cannot be read gets a name of zeros.
 release_of() {
   program=$(readlink "/proc/$1/exe"); program=${program#"$real/releases/"}
   case $program in
+    '') echo 000000000000;;
     */*/*|*" (deleted)"|/*) sha256sum < "/proc/$1/exe" | cut -c1-12;;
     *) echo "${program%/paxos-node}";;
   esac

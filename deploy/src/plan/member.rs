@@ -193,9 +193,15 @@ impl<'a> MembershipPlanner<'a> {
     fn departing(&self, name: &str, new: Option<u32>) -> Result<DepartingMember> {
         let live = self.live;
         let is_other = |id: &u32| Some(*id) != new;
-        let by_log = live.members.iter().filter(|m| m.name == name).map(|m| m.id).find(is_other);
-        let by_inventory =
-            || self.desired.inventory.host(name).map(|host| host.id).filter(is_other);
+        let inventory = self.desired.inventory;
+        // A hostile node could give its own name to another host, so that this host is removed.
+        let fits_inventory = |id: &u32| match (inventory.host(name), inventory.host_by_id(*id)) {
+            (Some(named), Some(host)) => named.id == host.id,
+            _ => true,
+        };
+        let named = live.members.iter().filter(|m| m.name == name).map(|m| m.id);
+        let by_log = named.filter(fits_inventory).find(is_other);
+        let by_inventory = || inventory.host(name).map(|host| host.id).filter(is_other);
         let by_number = || {
             let id = name.strip_prefix('n').unwrap_or(name).parse::<u32>().ok()?;
             let is_known = live.member(id).is_some() || live.removed.contains(&id);

@@ -339,6 +339,23 @@ pub(super) fn free_id(inventory: &Inventory, facts: &AllFacts) -> u32 {
     used.max().unwrap_or(0).saturating_add(1)
 }
 
+/// Returns an error if a node would run as root. Scripts run as root only if no other account owns the
+/// folders of the node: see `ssh/account.rs`.
+pub(super) fn own_account(host: &Host, facts: &Facts) -> Result<()> {
+    if facts.user != "root" || (facts.process.is_none() && facts.service.version.is_empty()) {
+        return Ok(());
+    }
+    let (name, account) = (&host.name, render::service_user(host));
+    let [deploy_dir, data_dir] = [&host.deploy_dir, &host.data_dir].map(|folder| folder.display());
+    Err(Error::new(Kind::Guard, "cannot run the node as root")
+        .on(&**name)
+        .because(format!("the folders of the node belong to root, not to {account}"))
+        .hint(format!(
+            "stop the node with `paxosctl stop -n {name}`. Then run `chown -R {account} \
+             {deploy_dir} {data_dir}` on the host as root"
+        )))
+}
+
 /// Returns whether the service that starts the node must be installed. Returns an error if the host
 /// does not support the settings of the inventory.
 pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> Result<bool> {
@@ -349,13 +366,7 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
             .because(cause)
             .hint(hint))
     };
-    // Scripts run as root only on a host that was not prepared yet: see `ssh/account.rs`.
-    if facts.user == "root" && facts.process.is_some() {
-        return refused(
-            "a node runs as root on this host. Nodes now run under an account of their own",
-            "run `paxosctl stop --all`, then `paxosctl up`".to_owned(),
-        );
-    }
+    own_account(host, facts)?;
     let has_systemd = matches!(service.offered, Boot::System | Boot::User);
     if host.supervisor == hosts::Supervisor::Systemd && !has_systemd {
         let (account, name) = (&facts.user, &host.name);
