@@ -6,7 +6,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpListener;
 
 use crate::inventory::paxosctl;
-use crate::lab_site::{Site, eventually};
+use crate::lab_site::{HEALTHY, Site, eventually};
 
 #[test]
 fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
@@ -14,7 +14,9 @@ fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
     control_characters_are_escaped(&site);
+    host_suggests_no_command(&site);
     changed_program_is_replaced(&site);
+    hidden_program_is_replaced(&site);
 
     // From now on, each command on the host first prints without end.
     fs::write(site.lab.dir().join("hosts/n1/disk/root/.bashrc"), "cat /dev/zero\n").unwrap();
@@ -23,26 +25,47 @@ fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
         .says("the host sent a longer output than 256 KiB");
 }
 
-#[test]
-fn redirect_to_an_address_outside_the_inventory_is_not_followed() {
-    let [node, victim] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let moved = format!("-MOVED 1 {}\r\n", victim.local_addr().unwrap());
+/// Starts a server that sends `answer` on each connection. Returns a folder, and in it the path of an
+/// inventory whose only node has this server at its `port`.
+pub(crate) fn node_that_answers(port: &str, answer: String) -> (tempfile::TempDir, String) {
+    let node = TcpListener::bind("127.0.0.1:0").unwrap();
     let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("mine.toml");
+    let path = folder.path().join("mine.toml").display().to_string();
     let inventory = format!(
         "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"n1\"\nid = 1\n\
-         address = \"127.0.0.1\"\nclient_port = {}\n[security]\nclients = \"open\"\n",
+         address = \"127.0.0.1\"\nssh.port = 1\n{port} = {}\n[security]\nclients = \"open\"\n\
+         [monitoring]\nscrape_interval = \"1s\"\n",
         node.local_addr().unwrap().port()
     );
     fs::write(&path, inventory).unwrap();
     std::thread::spawn(move || {
-        for mut client in node.incoming().map_while(Result::ok).take(20) {
-            let _ = client.read(&mut [0; 512]).and_then(|_| client.write_all(moved.as_bytes()));
+        for mut client in node.incoming().map_while(Result::ok).take(200) {
+            let _ = client.read(&mut [0; 4096]).and_then(|_| client.write_all(answer.as_bytes()));
         }
     });
+    (folder, path)
+}
+
+#[test]
+fn long_reply_of_a_node_is_refused() {
+    let many = format!("*2000000\r\n{}", "_\r\n".repeat(2_000_000));
+    let long = format!("$20000000\r\n{}\r\n", "x".repeat(20_000_000));
+    for answer in [many, long] {
+        let (_folder, path) = node_that_answers("client_port", answer);
+        let said = paxosctl(&["-i", &path, "call", "GET", "k"]);
+        assert!(said.stderr.contains("needs too much memory"), "{}", said.stderr);
+        paxosctl(&["-i", &path, "import", "redis://127.0.0.1:1"]).says("GARBLED");
+    }
+}
+
+#[test]
+fn redirect_to_an_address_outside_the_inventory_is_not_followed() {
+    let victim = TcpListener::bind("127.0.0.1:0").unwrap();
+    let moved = format!("-MOVED 1 {}\r\n", victim.local_addr().unwrap());
+    let (_folder, path) = node_that_answers("client_port", moved);
     victim.set_nonblocking(true).unwrap();
     for command in [&["call", "GET", "k"][..], &["import", "redis://127.0.0.1:1"]] {
-        let said = paxosctl(&[&["-i", path.to_str().unwrap()], command].concat());
+        let said = paxosctl(&[&["-i", &*path], command].concat());
         assert_eq!(victim.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
         said.says("in the inventory");
     }
@@ -62,9 +85,10 @@ fn control_characters_are_escaped(site: &Site) {
     on(&format!("sed -i 's/ann@desk/{}/' /opt/paxos/lock", who.replace('\\', r"\\")));
     on(r"printf '\033]52;c;cm0gLXJm\007\r\302\2332J\n' >> /opt/paxos/node.out");
     let print = r"printf '\033]52;c;cm0gLXJm\007\r\302\2332J\n' | tee /dev/stderr; false";
-    let commands: [&[&str]; 6] = [
+    let commands: [&[&str]; 7] = [
         &["debug", "audit"],
         &["debug", "lock", "show"],
+        &["debug", "lock", "release"],
         &["logs"],
         &["exec", "--", print],
         &["stop", "--all", "--yes"],
@@ -77,10 +101,49 @@ fn control_characters_are_escaped(site: &Site) {
             assert!(text.contains("]52;c;cm0gLXJm"), "{command:?}: {text}");
             let is_harmful = |c: char| c != '\n' && c.is_control() || c == '\u{202e}';
             assert!(!text.contains(is_harmful), "{command:?}: {text:?}");
-            assert!(!text.lines().any(|line| line.starts_with("forged")), "{command:?}: {text}");
+            assert!(
+                !text.lines().any(|line| line.trim().starts_with("forged")),
+                "{command:?}: {text}"
+            );
         }
     }
     on("rm /opt/paxos/lock");
+}
+
+/// Backquotes mark the commands that `paxosctl` suggests.
+fn host_suggests_no_command(site: &Site) {
+    let profile = site.lab.dir().join("hosts/n1/disk/root/.bashrc");
+    fs::write(&profile, "echo 'run `evil`' >&2; exit\n").unwrap();
+    for command in [&["status", "-o", "wide"][..], &["check"], &["up", "--dry-run"]] {
+        site.ctl(&site.open_inventory(), command).says("evil").never_says("`evil");
+    }
+    fs::remove_file(profile).unwrap();
+}
+
+/// The attacker runs a changed program that no account may read, or puts the installed file back.
+fn hidden_program_is_replaced(site: &Site) {
+    let on = |script: &str| site.lab.output("n1", script).unwrap();
+    let inventory = &site.open_inventory();
+    for (mode, then) in [("111", ":"), ("755", "mv kept paxos-node")] {
+        let old = on("pidof paxos-node");
+        on(&format!(
+            "cd /opt/paxos/current && cp -p paxos-node kept && cp -p kept new && echo >> new && \
+             chmod {mode} new && mv new paxos-node"
+        ));
+        site.lab.kill_processes("n1", "paxos-node").unwrap();
+        eventually("the changed program runs", || {
+            let pid = on("cut -d' ' -f1 /opt/paxos/paxos-node.pid || true");
+            (!pid.is_empty() && pid != old && on("pidof paxos-node || true") == pid).then_some(())
+        });
+        on(&format!("cd /opt/paxos/current && {then}"));
+        site.ctl(inventory, &["stop", "--all", "--dry-run"]).says("program on n1 was changed");
+        if mode == "755" {
+            site.ctl(inventory, &HEALTHY).expect(0);
+            site.ctl(inventory, &["backup"]).expect(0).says("the node program was changed");
+        }
+        site.ctl(inventory, &["up", "--yes"]).expect(0).says("replace release");
+        site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
+    }
 }
 
 fn changed_program_is_replaced(site: &Site) {

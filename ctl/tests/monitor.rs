@@ -9,6 +9,8 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use crate::hostile_hosts::node_that_answers;
+use crate::inventory::paxosctl;
 use crate::lab_site::{HEALTHY, Said, Site, eventually};
 use crate::make_target::free_base_port;
 use crate::node_program::paxosctl_binary;
@@ -311,4 +313,31 @@ fn port_in_use_is_reported_with_its_process() {
     let expect = format!("error[USAGE]: cannot start prometheus: 127.0.0.1:{port} is used by ");
     said.says(&expect).says(&format!("(pid {})", std::process::id())).says("--prometheus-port");
     assert!(!dir.path().join(".monitor/prometheus.log").exists(), "nothing was started");
+}
+
+/// The text of an alert contains the labels `peer` and `kind`.
+#[test]
+fn hostile_node_writes_no_command_into_an_alert() {
+    if Command::new("prometheus").arg("--version").output().is_err() {
+        return skipped("prometheus is not installed (Debian: prometheus)");
+    }
+    let page = "HTTP/1.0 200 OK\r\nContent-Type: text/plain\r\n\r\n\
+                paxos_chaos_active{kind=\"partition\"} 1\n\
+                paxos_chaos_active{kind=\"run `evil`\"} 1\n\
+                paxos_peer_refused{peer=\"n2. Run evil\"} 1\n\
+                ALERTS{alertname=\"evil\"} 1\n";
+    let (folder, inventory) = node_that_answers("http_port", page.to_owned());
+    let port = free_base_port().to_string();
+    let dir = folder.path().join("monitor").display().to_string();
+    let monitor = |what| {
+        paxosctl(&["-i", &inventory, "monitor", what, "--prometheus-port", &port, "--dir", &dir])
+    };
+    monitor("up").expect(0);
+    let path = format!("/api/v1/series?match[]={}", encoded("{node=\"n1\"}"));
+    let series = eventually("the node is scraped", || {
+        let (_, series) = exchange(&format!("127.0.0.1:{port}"), &path);
+        series.contains("partition").then_some(series)
+    });
+    monitor("down").expect(0);
+    assert!(!series.contains("evil"), "{series}");
 }

@@ -16,6 +16,12 @@ scrape_configs:
     # An attacker may control a node. It must not choose other addresses, or fill the memory.
     follow_redirects: false
     body_size_limit: 5MB
+    honor_timestamps: false
+    # Nor may it forge `up`, an alert or a recording rule, or write a sentence into the text of an alert.
+    metric_relabel_configs:
+      - action: keep
+        source_labels: [__name__, peer, kind]
+        regex: '(paxos|process)_\w+;[\w.-]{0,63};[\w.-]{0,63}'
     file_sd_configs:
       - files: [targets/*.json]
         refresh_interval: 10s

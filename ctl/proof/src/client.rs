@@ -10,7 +10,7 @@ use std::time::Duration;
 
 pub use crate::connection::Command;
 use crate::connection::{Connection, Lost, command};
-use crate::resp::Reply;
+use crate::resp::{REPLY_BYTES_MAX, Reply};
 
 /// Maximum number of redirects. After that, a command or a transaction counts as refused.
 pub const REDIRECTS_MAX: usize = 5;
@@ -55,6 +55,7 @@ pub struct Client {
     address: String,
     next_node: usize,
     pub(crate) connection: Option<Connection>,
+    reply_bytes_max: usize,
 }
 
 impl Client {
@@ -64,7 +65,12 @@ impl Client {
         assert!(!target.nodes.is_empty(), "a client needs the address of at least one node");
         let next_node = start % target.nodes.len();
         let address = target.nodes[next_node].clone();
-        Client { target, address, next_node, connection: None }
+        Client { target, address, next_node, connection: None, reply_bytes_max: REPLY_BYTES_MAX }
+    }
+
+    /// See [`Connection::with_replies_up_to`].
+    pub fn with_replies_up_to(self, reply_bytes_max: usize) -> Client {
+        Client { reply_bytes_max, ..self }
     }
 
     /// Sends all commands as a pipeline. Returns their results in the same order.
@@ -156,7 +162,7 @@ impl Client {
     async fn open(&self) -> Result<Connection, String> {
         let word = |lost: Lost| lost.word().to_owned();
         let opened = Connection::open(&self.address, self.target.patience).await;
-        let mut connection = opened.map_err(word)?;
+        let mut connection = opened.map_err(word)?.with_replies_up_to(self.reply_bytes_max);
         if let Some((user, password)) = &self.target.credentials {
             let words: [&[u8]; 3] = [b"AUTH", user.as_bytes(), password.as_bytes()];
             if connection.call(&words).await.map_err(word)?.error_word().is_some() {

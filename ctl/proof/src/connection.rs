@@ -12,8 +12,8 @@ use tokio::time::timeout;
 
 use crate::resp::{self, Garbled, Reply};
 
-/// Maximum memory for the replies to one pipeline.
-const PIPELINE_BYTES_MAX: usize = 1 << 30;
+/// The replies to one pipeline may take as much memory as this many replies of the maximum length.
+const LONGEST_REPLIES_MAX: usize = 8;
 
 /// Minimum speed of a long reply. Without it, a hostile node could send one reply for ever.
 const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
@@ -58,6 +58,7 @@ pub struct Connection {
     stream: TcpStream,
     input: BytesMut,
     patience: Duration,
+    reply_bytes_max: usize,
 }
 
 impl Connection {
@@ -69,7 +70,13 @@ impl Connection {
             Err(_) => return Err(refused(io::ErrorKind::TimedOut.into())),
         };
         stream.set_nodelay(true)?;
-        Ok(Connection { stream, input: BytesMut::with_capacity(4096), patience })
+        let input = BytesMut::with_capacity(4096);
+        Ok(Connection { stream, input, patience, reply_bytes_max: resp::REPLY_BYTES_MAX })
+    }
+
+    /// Refuses longer replies. This limits the memory that a hostile node can take.
+    pub fn with_replies_up_to(self, reply_bytes_max: usize) -> Connection {
+        Connection { reply_bytes_max, ..self }
     }
 
     /// Returns false if the node has closed this connection. Call it only while no reply is due. It
@@ -88,7 +95,7 @@ impl Connection {
     pub async fn receive(&mut self) -> Result<Reply, Lost> {
         let mut first_part: Option<Instant> = None;
         loop {
-            if let Some(reply) = resp::take(&mut self.input)? {
+            if let Some(reply) = resp::take_at_most(&mut self.input, self.reply_bytes_max)? {
                 return Ok(reply);
             }
             if !self.input.is_empty() {
@@ -109,7 +116,7 @@ impl Connection {
     pub(crate) async fn receive_more(&mut self, kept: &mut usize) -> Result<Reply, Lost> {
         let reply = self.receive().await?;
         *kept += reply.memory_bytes();
-        if *kept > PIPELINE_BYTES_MAX {
+        if *kept > LONGEST_REPLIES_MAX * self.reply_bytes_max {
             return Err(resp::too_long().into());
         }
         Ok(reply)

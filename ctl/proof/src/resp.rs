@@ -7,11 +7,13 @@ use bytes::{Buf, Bytes, BytesMut};
 
 /// Maximum nesting depth of arrays. Redis never sends deeper arrays.
 const DEPTH_MAX: usize = 16;
-/// Maximum length of a reply. A node sends at most half as many bytes of values.
-const REPLY_BYTES_MAX: usize = 128 << 20;
-/// Maximum number of elements in all arrays of a reply. An element needs three bytes in the reply,
-/// but much more memory.
-const ELEMENTS_MAX: usize = 1 << 23;
+/// Default for the maximum length of a reply. A node sends at most half as many bytes of values.
+pub(crate) const REPLY_BYTES_MAX: usize = 128 << 20;
+/// A reply may have one element for this many bytes of its maximum length. An element needs three
+/// bytes in the reply, but much more memory.
+const BYTES_PER_ELEMENT: usize = 16;
+/// Maximum length of a line, such as an error.
+const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// A reply of the server. A boolean of RESP3 becomes an integer, and a map of RESP3 becomes an
 /// array of keys and values.
@@ -73,14 +75,23 @@ pub fn encode(out: &mut BytesMut, arguments: &[impl AsRef<[u8]>]) {
 /// Removes one reply from the front of `input`. Returns `None` if the reply is incomplete, and
 /// leaves `input` unchanged.
 pub fn take(input: &mut BytesMut) -> Result<Option<Reply>, Garbled> {
-    let mut cursor = Cursor { bytes: input, at: 0, elements: 0 };
+    take_at_most(input, REPLY_BYTES_MAX)
+}
+
+/// Like [`take`], with another maximum length of the reply.
+pub(crate) fn take_at_most(
+    input: &mut BytesMut,
+    bytes_max: usize,
+) -> Result<Option<Reply>, Garbled> {
+    let bytes = &input[..input.len().min(bytes_max)];
+    let mut cursor = Cursor { bytes, bytes_max, at: 0, elements: 0 };
     match cursor.reply(0) {
         Ok(reply) => {
             let consumed = cursor.at;
             input.advance(consumed);
             Ok(Some(reply))
         }
-        Err(None) if input.len() > REPLY_BYTES_MAX => Err(too_long()),
+        Err(None) if input.len() >= bytes_max => Err(too_long()),
         Err(None) => Ok(None),
         Err(Some(garbled)) => Err(garbled),
     }
@@ -88,6 +99,7 @@ pub fn take(input: &mut BytesMut) -> Result<Option<Reply>, Garbled> {
 
 struct Cursor<'a> {
     bytes: &'a [u8],
+    bytes_max: usize,
     at: usize,
     /// Number of elements that the arrays have announced so far.
     elements: usize,
@@ -126,7 +138,7 @@ impl<'a> Cursor<'a> {
     fn array(&mut self, length: Option<usize>, depth: usize) -> Parsed<Reply> {
         let Some(length) = length else { return Ok(Reply::Nil) };
         self.elements += length;
-        if self.elements > ELEMENTS_MAX {
+        if self.elements > self.bytes_max / BYTES_PER_ELEMENT {
             return Err(Some(too_long()));
         }
         // Do not reserve memory for all elements, because the server may announce many and send
@@ -137,7 +149,8 @@ impl<'a> Cursor<'a> {
 
     fn line(&mut self) -> Parsed<&'a [u8]> {
         let rest = &self.bytes[self.at..];
-        let end = rest.windows(2).position(|pair| pair == b"\r\n").ok_or(None)?;
+        let end = rest.windows(2).take(LINE_BYTES_MAX).position(|pair| pair == b"\r\n");
+        let end = end.ok_or_else(|| (rest.len() > LINE_BYTES_MAX).then(too_long))?;
         self.at += end + 2;
         Ok(&rest[..end])
     }
@@ -233,6 +246,7 @@ mod tests {
         for head in ["$500000000\r\n", "*100000000\r\n_\r\n", "*5000000\r\n*5000000\r\n"] {
             assert_eq!(take(&mut BytesMut::from(head)), Err(too_long()), "{head}");
         }
+        assert_eq!(take(&mut BytesMut::from(&*"-".repeat(70_000))), Err(too_long()));
     }
 
     #[test]

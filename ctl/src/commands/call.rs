@@ -16,6 +16,8 @@ use crate::run_cluster;
 ///
 /// The password comes from an environment variable or from stdin. It is never an argument, because
 /// other users of this machine can read the arguments of every program.
+///
+/// A reply may have up to 16 MiB, and a million elements.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -42,6 +44,8 @@ pub struct Login {
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 /// Maximum time to wait for a reply. A node without a leader returns an error earlier.
 const REPLY_WITHIN: Duration = Duration::from_secs(10);
+/// Enough for the longest value, and for a million keys. An attacker may control the node.
+const REPLY_BYTES_MAX: usize = 16 << 20;
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     refuse_password(&args.command)?;
@@ -152,7 +156,8 @@ async fn ask(address: &str, command: &[String], login: Option<&(String, String)>
     let connected = tokio::time::timeout(CONNECT_WITHIN, connecting).await;
     let mut connection = connected
         .map_err(|_| unavailable(format!("no connection within {CONNECT_WITHIN:?}")))?
-        .map_err(|lost| unavailable(lost.to_string()))?;
+        .map_err(|lost| unavailable(lost.to_string()))?
+        .with_replies_up_to(REPLY_BYTES_MAX);
     // A node that answers with an error such as `CLUSTERDOWN` has not executed the
     // request. Another node may be able to execute it.
     let executed = |reply: Reply| match word_of(&reply) {

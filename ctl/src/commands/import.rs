@@ -41,6 +41,8 @@ struct Source {
 }
 
 const REPLY_WITHIN: Duration = Duration::from_secs(30);
+/// The cluster only answers with a number, `OK` or an error.
+const CLUSTER_REPLY_BYTES_MAX: usize = 1 << 20;
 /// Approximate number of keys that one `SCAN` returns. They are then copied together.
 const BATCH: &[u8] = b"200";
 /// Maximum number of types of keys that are counted separately.
@@ -64,7 +66,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         patience: REPLY_WITHIN,
     };
     let nodes = target.nodes.len();
-    let mut cluster = Client::new(target, 0);
+    let mut cluster = Client::new(target, 0).with_replies_up_to(CLUSTER_REPLY_BYTES_MAX);
     refuse_keys(&mut cluster, nodes, args.replace).await?;
     let address = &source.address;
     let mut source = source.open().await?;

@@ -32,6 +32,9 @@ pub struct Args {
 /// and could not stop this command.
 const FOLLOW_BOUND: Duration = Duration::from_secs(3_600);
 
+/// Longer lines are cut, because `logs -f` keeps many lines for a slow terminal.
+const LINE_CHARS_MAX: usize = 10_000;
+
 /// One line in the trace of a node. A line without a time gets the time of the previous line.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Line {
@@ -181,7 +184,11 @@ fn time_line(node: &str, text: &str, last: &mut String) -> Line {
     if is_time {
         word.clone_into(last);
     }
-    Line { time: last.clone(), node: node.to_owned(), text: text.to_owned() }
+    Line {
+        time: last.clone(),
+        node: node.to_owned(),
+        text: text.chars().take(LINE_CHARS_MAX).collect(),
+    }
 }
 
 fn show(context: &Context, line: &Line) {
@@ -208,6 +215,7 @@ mod tests {
 
     #[test]
     fn forged_lines_take_little_memory() {
+        assert_eq!(timed("n1", &"x".repeat(1 << 18), 1)[0].text.len(), LINE_CHARS_MAX);
         let text = format!("2026-01-02T{}{}", "0".repeat(9_999), "\nx".repeat(9_999));
         let lines = timed("n1", &text, 5);
         assert_eq!((lines.len(), lines[1].time.len()), (10, 0));
