@@ -51,6 +51,7 @@ mod service;
 mod skips;
 mod small_machines;
 mod snapshots;
+mod ssh_logins;
 mod status;
 mod thin_link;
 mod verbs;

@@ -1,5 +1,5 @@
-//! Tests how `paxosctl` handles problems: failed steps, a killed tool, locks, changed host keys,
-//! lost disks, and commands for the wrong cluster. A number in the name of a test is the row in
+//! Tests how `paxosctl` handles problems: failed steps, a killed tool, locks, lost disks, and
+//! commands for the wrong cluster. A number in the name of a test is the row in
 //! `ctl/tests/pitfalls.md`.
 
 use std::fs;
@@ -7,7 +7,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use crate::lab_site::{HEALTHY, Releases, Said, Site, eventually};
@@ -195,112 +195,6 @@ fn ctrl_c_finishes_the_current_step_and_releases_the_lock() {
     site.ctl(inventory, &["debug", "lock", "show"]).expect(0).says("free");
     site.ctl(inventory, &["debug", "audit"]).expect(0).says("Partly");
     site.ctl(inventory, &["up"]).expect(0);
-}
-
-/// Every command refuses a host whose key has changed.
-#[test]
-fn pitfall_93_changed_host_key_is_refused_by_every_command() {
-    let Some(site) = Site::new("swapped", 1) else { return };
-    let inventory = &site.open_inventory();
-    site.ctl(inventory, &["check"]).expect(0);
-    // Replace the recorded key. To `paxosctl`, this looks like a host whose key has changed.
-    let known_hosts = site.lab.known_hosts();
-    let other = site.path("other");
-    let made = std::process::Command::new("ssh-keygen")
-        .args(["-q", "-t", "ed25519", "-N", "", "-f"])
-        .arg(&other)
-        .status();
-    assert!(made.unwrap().success());
-    let public = fs::read_to_string(other.with_extension("pub")).unwrap();
-    let key: Vec<&str> = public.split_whitespace().take(2).collect();
-    let text = fs::read_to_string(&known_hosts).unwrap();
-    let subject = text.split_whitespace().next().unwrap();
-    // The file has comments in Latin-1, which is not UTF-8.
-    let (comment, line) = (b"# caf\xe9\n", format!("{subject} {}", key.join(" ")));
-    fs::write(&known_hosts, [comment, line.as_bytes(), b" m\xfcller\n"].concat()).unwrap();
-    let verbs: [&[&str]; 9] = [
-        &["up", "--dry-run"],
-        &["up"],
-        &["stop", "--all", "--yes"],
-        &["destroy"],
-        &["logs"],
-        &["exec", "true"],
-        &["debug", "audit"],
-        &["debug", "lock", "show"],
-        &["check"],
-    ];
-    for verb in verbs {
-        let said = site.ctl(inventory, verb).expect(3);
-        assert!(format!("{}{}", said.stdout, said.stderr).contains("another key"), "{verb:?}");
-    }
-    site.ctl(inventory, &["status", "-o", "wide"]).says("another key").says("unreachable");
-    site.ctl(inventory, &["check", "--trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
-    site.ctl(inventory, &["check", "--trust", "--yes", "--replace"]).expect(0);
-    let saved = fs::read(&known_hosts).unwrap();
-    assert!(saved.starts_with(comment) && !saved.contains(&0xfc), "{}", saved.escape_ascii());
-
-    // An attacker presents a key of another type than the recorded one.
-    let host_key = site.lab.dir().join("hosts/n1/etc/ssh_host_ed25519_key");
-    fs::remove_file(&host_key).unwrap();
-    let mut make = Command::new("ssh-keygen");
-    make.args(["-q", "-t", "ecdsa", "-N", "", "-f"]).arg(&host_key);
-    assert!(make.status().unwrap().success());
-    site.lab.switch_off("n1").unwrap();
-    site.lab.switch_on("n1").unwrap();
-    site.ctl(inventory, &["check", "--trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
-
-    // The old key is only in a file that the configuration of ssh names.
-    let (home, named) = (site.path("home"), site.path("named file"));
-    let own_file = home.join(".ssh/known_hosts");
-    fs::create_dir_all(home.join(".ssh")).unwrap();
-    // Other accounts could replace the files of ssh in these two folders.
-    let open = site.path("open");
-    fs::create_dir(&open).unwrap();
-    fs::set_permissions(&open, std::os::unix::fs::PermissionsExt::from_mode(0o777)).unwrap();
-    let at_home = |inventory: &std::path::Path, args: &[&str]| {
-        let mut command = site.command(inventory, args);
-        command.env("HOME", &home).env("XDG_RUNTIME_DIR", &open).env("TMPDIR", "/nowhere");
-        Said::of(command.output().unwrap())
-    };
-    let trust = |args: &[&str]| at_home(inventory, args);
-    let old = fs::read(&known_hosts).unwrap();
-    fs::rename(&known_hosts, &named).unwrap();
-    fs::write(home.join(".ssh/config"), format!("UserKnownHostsFile {named:?}")).unwrap();
-    let accepting = inventory.with_file_name("accepting.toml");
-    let text = fs::read_to_string(inventory).unwrap();
-    let text = text.replace("[defaults.ssh]", "[defaults.ssh]\nhost_keys = \"accept-new\"");
-    fs::write(&accepting, text).unwrap();
-    at_home(&accepting, &["exec", "true"]).expect(3).says("another key");
-    trust(&["check", "--trust", "--yes"]).expect(3).says("CHANGED");
-    assert!(!known_hosts.exists());
-    trust(&["check", "--trust", "--yes", "--replace"]).expect(0);
-    assert_eq!(fs::read(&named).unwrap(), comment, "ssh would accept the old key");
-    assert!(fs::read_dir(&open).unwrap().next().is_none());
-    fs::write(&known_hosts, old).unwrap();
-
-    // The old key is only in the operator's own known_hosts file, with a hashed name.
-    fs::rename(&known_hosts, &own_file).unwrap();
-    let mut hash = Command::new("ssh-keygen");
-    assert!(hash.args(["-q", "-H", "-f"]).arg(&own_file).output().unwrap().status.success());
-    trust(&["check", "--trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
-    trust(&["check", "--trust", "--yes", "--replace"]).expect(0);
-    assert_eq!(fs::read(&own_file).unwrap(), comment, "ssh would accept the old key");
-    site.ctl(inventory, &["check"]).expect(0);
-
-    // A new key beside the recorded one is no change, although ssh prefers the type of the new key.
-    let second_key = host_key.with_file_name("second_key");
-    let mut make = Command::new("ssh-keygen");
-    make.args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(&second_key);
-    assert!(make.status().unwrap().success());
-    let config = host_key.with_file_name("sshd_config");
-    let text = fs::read_to_string(&config).unwrap();
-    fs::write(&config, format!("HostKey /mnt/etc/second_key\n{text}")).unwrap();
-    site.lab.switch_off("n1").unwrap();
-    site.lab.switch_on("n1").unwrap();
-    site.ctl(inventory, &["check", "--trust", "--yes"])
-        .expect(0)
-        .says("trusted already")
-        .says("ecdsa");
 }
 
 /// A password that was used in commands must not appear in their output or on the host.
@@ -546,31 +440,6 @@ fn status_answers_with_a_dead_host() {
     site.lab.switch_on("n3").unwrap();
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &HEALTHY).expect(0);
-}
-
-/// n2 can be reached only through the jump host n1. All commands must connect to n2 through n1.
-#[test]
-fn commands_work_through_a_jump_host() {
-    let Some(site) = Site::new("bastion", 2) else { return };
-    let inventory = &site.path("mine.toml");
-    let text = fs::read_to_string(site.open_inventory()).unwrap();
-    // n1 is only the jump host. The cluster consists of n2.
-    let (head, hosts) = text.split_once("[[host]]").unwrap();
-    let (_, rest) = hosts.split_once("[[host]]").unwrap();
-    let ssh = format!("known_hosts = \"mine\"\njump = [\"root@{}\"]", site.address("n1"));
-    let head = head.replace("known_hosts = \"known_hosts\"", &ssh);
-    let text = format!("{head}[[host]]{rest}");
-    fs::write(inventory, text).unwrap();
-    fs::copy(site.lab.identity_file(), site.path("id_ed25519")).unwrap();
-
-    site.ctl(inventory, &["up", "--dry-run"]).expect(3);
-    let said = site.ctl(inventory, &["check", "--trust", "--yes"]).expect(0);
-    for host in ["n1", "n2"] {
-        assert!(said.stdout.contains(&site.address(host)), "{}", said.stdout);
-    }
-    site.ctl(inventory, &["up"]).expect(0);
-    site.ctl(inventory, &HEALTHY).expect(0);
-    assert!(site.lab.processes("n1", "paxos-node").unwrap().is_empty());
 }
 
 /// A saved plan must be executed unchanged or not at all. An unreachable host is skipped only with
