@@ -1,9 +1,11 @@
 //! Tests the ssh login to hosts: their keys, and jump hosts.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use crate::lab_site::{HEALTHY, Said, Site};
+use crate::node_program::paxosctl_binary;
 
 /// Every command refuses a host whose key has changed.
 #[test]
@@ -127,6 +129,7 @@ fn commands_work_through_a_jump_host() {
     fs::copy(site.lab.identity_file(), site.path("id_ed25519")).unwrap();
 
     site.ctl(inventory, &["up", "--dry-run"]).expect(3);
+    unchecked_hosts_get_nothing(&site, inventory);
     let said = site.ctl(inventory, &["check", "--trust", "--yes"]).expect(0);
     for host in ["n1", "n2"] {
         assert!(said.stdout.contains(&site.address(host)), "{}", said.stdout);
@@ -134,4 +137,23 @@ fn commands_work_through_a_jump_host() {
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &HEALTHY).expect(0);
     assert!(site.lab.processes("n1", "paxos-node").unwrap().is_empty());
+}
+
+/// The user's own configuration shares connections, and forwards a socket. `check --trust` logs in to
+/// hosts whose keys nobody has confirmed.
+fn unchecked_hosts_get_nothing(site: &Site, inventory: &Path) {
+    let (config, shared) = (site.path("ssh_config"), site.path("shared"));
+    let (jump, host) = (site.address("n1"), site.address("n2"));
+    let text = format!(
+        "Host {jump}\nControlMaster auto\nControlPersist 20\nControlPath {}\n\
+         Host {host}\nRemoteForward /tmp/forwarded /run/agent\nExitOnForwardFailure yes\n",
+        shared.display()
+    );
+    fs::write(&config, text).unwrap();
+    let script = r#"mount --bind "$0" /etc/ssh/ssh_config && "$1" -i "$2" check --trust --dry-run"#;
+    let mut check = Command::new("unshare");
+    check.args(["--mount", "sh", "-c", script]).arg(config).arg(paxosctl_binary()).arg(inventory);
+    Said::of(check.output().unwrap()).expect(0).says(&jump);
+    assert!(!shared.exists(), "plain ssh would use the connection to the unchecked jump host");
+    site.lab.output("n2", "test ! -e /tmp/forwarded").unwrap();
 }

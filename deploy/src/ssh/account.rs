@@ -56,8 +56,15 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
 
 /// Shell text that succeeds if the write permission of the group of the file `$1` lets only its owner
 /// write. Many systems give each account a group of its name, without other members. With an access
-/// control list, which `ls` shows as `+`, this permission stands for any accounts in the list.
-const HAS_PRIVATE_GROUP: &str = r#"set -f; set -- $(ls -ldL "$1"); [ "$1" = "${1%+}" ] && [ "$3" = "$4" ] || exit 1; IFS=:; set -- $(getent group "$4" || grep "^$4:" /etc/group); [ -n "$3" ] && [ "${4:-$1}" = "$1" ] && ! cut -d: -f1,4 /etc/passwd | grep -v "^$1:" | grep -q ":$3$""#;
+/// control list, this permission stands for any accounts in the list. `ls` shows such a list as `+`,
+/// except the `ls` of BusyBox, which has no option `--version`.
+const HAS_PRIVATE_GROUP: &str = concat!(
+    r#"ls --version >/dev/null || exit 1; set -f; set -- $(ls -ldL "$1"); "#,
+    r#"[ "$1" = "${1%+}" ] && [ "$3" = "$4" ] || exit 1; "#,
+    // NAME:PASSWORD:GID:MEMBER,…
+    r#"IFS=:; set -- $(getent group "$4"); [ -n "$3" ] && [ "${4:-$1}" = "$1" ] || exit 1; "#,
+    r#"! cut -d: -f1,4 /etc/passwd | grep -v "^$1:" | grep -q ":$3$""#,
+);
 
 /// Returns shell text that fails if another account than root and the present one can write to one
 /// of the quoted `folders` or to a file in it, or can replace it or a folder above it. The data
@@ -138,6 +145,9 @@ mod tests {
         set_permissions(&above, Permissions::from_mode(0o755)).unwrap();
         if crate::foreign_files::open_by_access_list(above.path()).is_ok() {
             assert!(!runs());
+            std::os::unix::fs::symlink("/bin/busybox", deploy.path().join("ls")).unwrap();
+            let line = format!("PATH={}:$PATH; {line}", deploy.path().display());
+            assert!(!Command::new("sh").args(["-c", &line]).output().unwrap().status.success());
         }
     }
 

@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use super::command::{Condition, OutputUse};
 use crate::digest;
 use crate::error::{Error, Kind, Result};
-use crate::foreign_files::{refuse_planted, refuse_planted_input, writable_by_others};
+use crate::foreign_files::{refuse_planted_input, writable_by_others};
 
 /// Maximum length of the path of the folder for ssh's sockets. The kernel allows 107 bytes for the
 /// path of a socket, and ssh temporarily appends 17 bytes. The name of a socket has 16 bytes.
@@ -254,7 +254,7 @@ pub fn user_known_hosts() -> PathBuf {
 /// inventory, which gets new keys, and all files that plain `ssh` would read.
 pub async fn known_hosts_files(destination: &Destination) -> Result<Vec<PathBuf>> {
     refuse_option_like(destination)?;
-    refuse_planted(&destination.ssh.known_hosts)?;
+    refuse_planted_input(&destination.ssh.known_hosts)?;
     let mut files = vec![destination.ssh.known_hosts.clone()];
     // For `~`, ssh ignores the variable HOME. So name the file of the user too.
     files.extend(Some(user_known_hosts()).filter(|file| is_usable(file)));
@@ -306,9 +306,9 @@ pub async fn scan_host_keys(destination: &Destination) -> Result<Vec<String>> {
     probe.ssh.known_hosts = scratch.path().join("known_hosts");
     probe.ssh.host_keys = HostKeys::AcceptNew;
     // ssh must not compare the key with other files, because it would refuse a changed key without
-    // showing it.
+    // showing it. Nor may it keep the connection to an unchecked jump host for other logins.
     let files = known_hosts_line(std::slice::from_ref(&probe.ssh.known_hosts))
-        + "GlobalKnownHostsFile /dev/null\n";
+        + "GlobalKnownHostsFile /dev/null\nControlMaster no\n";
     let outcome = log_in(&probe, &(files + &configuration(&probe))).await;
     let seen = fs::read_to_string(&probe.ssh.known_hosts).unwrap_or_default();
     match outcome {
@@ -418,6 +418,7 @@ fn configuration(destination: &Destination) -> String {
          ServerAliveCountMax 3\n\
          ForwardAgent no\n\
          ForwardX11 no\n\
+         ClearAllForwardings yes\n\
          PermitLocalCommand no\n\
          {}\n\
          Include ~/.ssh/config\n\
