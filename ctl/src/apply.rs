@@ -43,7 +43,7 @@ impl LockWait {
         {
             if !std::mem::replace(&mut has_waited, true) {
                 let Holder { who, what, .. } = found.holder;
-                context.ui.say(format!("waiting for the operator lock: {who} runs `{what}`"));
+                context.ui.say(format!("waiting for the operator lock: {who} runs {what:?}"));
             }
             tokio::time::sleep(RETRY_LOCK_AFTER).await;
         }
@@ -153,7 +153,7 @@ pub async fn apply(
             {
                 let Holder { who, what, .. } = found.holder;
                 context.ui.warn(format!(
-                    "{who} is changing the hosts with `{what}`, so this plan may be outdated in a \
+                    "{who} is changing the hosts with {what:?}, so this plan may be outdated in a \
                      moment"
                 ));
             }

@@ -145,7 +145,8 @@ fn pitfall_92_lock_names_its_holder_and_expires() {
     let inventory = &site.open_inventory();
     site.leave_lock("n2", -600);
     let said = site.ctl(inventory, &["up"]).expect(8);
-    for word in ["error[LOCK] n2", "ann@desk", "`upgrade`", "2026-01-02T03:04:05Z", "lock release"]
+    for word in
+        ["error[LOCK] n2", "ann@desk", "\"upgrade\"", "2026-01-02T03:04:05Z", "lock release"]
     {
         assert!(said.stderr.contains(word), "no {word} in {}", said.stderr);
     }

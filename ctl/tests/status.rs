@@ -226,7 +226,7 @@ fn plans_beside_another_operators_restart_do_no_harm(cluster: &Cluster) {
     for _ in 0..8 {
         let said = cluster.ctl(&["up", "--dry-run"]).expect(0);
         assert!(!said.stdout.contains("mv ") && !said.stderr.contains("mv "), "{said:?}");
-        said.says("ann@desk is changing the hosts with `upgrade`");
+        said.says("ann@desk is changing the hosts with \"upgrade\"");
     }
     cluster.on("n2", "rm /tmp/restarts; sleep 0.5");
 

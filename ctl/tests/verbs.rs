@@ -152,7 +152,7 @@ impl Cluster {
         self.ctl(&["debug", "audit"]).expect(0).says("broken off");
         self.ctl(&HEALTHY).expect(0);
         let said = self.ctl(&["member", "lead", "--lock-wait", "1s"]).expect(0);
-        said.says("taking over the lock of your command `restart -n n2`, which has ended");
+        said.says("taking over the lock of your command \"restart -n n2\", which has ended");
     }
 
     fn a_member_gets_another_port_and_another_folder(&self, web: &str) {

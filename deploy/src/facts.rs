@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use monitoring::format::{harmless, harmless_text};
+use monitoring::format::harmless;
 use monitoring::status::{self, NodeStatus};
 
 use crate::backup::{REPLACED_BY, UNFINISHED_BACKUP, is_of_restore};
@@ -234,9 +234,7 @@ fn parse(said: &str) -> Result<Facts, String> {
         let (key, value) = line.split_once(' ').unwrap_or((line, ""));
         // Hints contain commands with these words.
         let word = || harmless(value);
-        let invalid = || {
-            format!("the answer of the host contains the unexpected line `{}`", harmless_text(line))
-        };
+        let invalid = || format!("the answer of the host contains the unexpected line {line:?}");
         match key {
             "arch" => facts.arch = word(),
             "machine" => facts.machine = Machine::parse(value),
@@ -445,8 +443,8 @@ data_disk 1000 500 -
         assert_eq!((&*facts.backup.unwrap(), &*facts.user), ("backup-x__id_", "__id_"));
         assert_eq!(facts.data_disk.unwrap().mount.at, "/_id");
         assert_eq!(harmless("-Hevil-host"), "_Hevil-host");
-        let error = parse("current x`. Run `reboot\n").unwrap_err();
-        assert!(error.ends_with("`current x'. Run 'reboot`"), "{error}");
+        let error = parse("current x; reboot\n").unwrap_err();
+        assert!(error.ends_with("line \"current x; reboot\""), "{error}");
     }
 
     #[test]

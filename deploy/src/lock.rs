@@ -153,7 +153,7 @@ async fn take_on_all(fleet: &Fleet, holder: &Holder, progress: &Progress) -> Res
             if !std::mem::replace(&mut has_told, true) {
                 let what = former.what;
                 let text =
-                    format!("taking over the lock of your command `{what}`, which has ended");
+                    format!("taking over the lock of your command {what:?}, which has ended");
                 progress.step(&member.host.name, text);
             }
             take_on(member, holder, &former.token).await?;
@@ -230,7 +230,7 @@ pub async fn await_scripts(fleet: &Fleet, progress: &Progress) {
 pub async fn explain(error: Error, fleet: &Fleet) -> Error {
     match live(fleet).await {
         Some(Found { holder: Holder { who, what, since, .. }, .. }) => error
-            .because(format!("{who} has been changing the hosts with `{what}` since {since}"))
+            .because(format!("{who} has been changing the hosts with {what:?} since {since}"))
             .hint("nothing was changed. Run this command again when the other command has ended"),
         None => error,
     }
@@ -330,7 +330,7 @@ fn held(host: &hosts::Host, found: Option<Found>) -> Error {
     };
     let left = EXPIRES_AFTER.as_secs().saturating_sub(renewed_seconds_ago);
     error
-        .because(format!("{who} has held the lock for `{what}` since {since}"))
+        .because(format!("{who} has held the lock for {what:?} since {since}"))
         .because(format!(
             "the holder renewed the lock {renewed_seconds_ago} s ago; without another renewal, the \
              lock expires in {left} s"

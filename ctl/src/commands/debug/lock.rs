@@ -37,7 +37,7 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
         return Ok(());
     };
     context.ui.confirm(&format!(
-        "{} holds the operator lock for `{}` since {}, and renewed it {renewed_seconds_ago} s ago. \
+        "{} holds the operator lock for {:?} since {}, and renewed it {renewed_seconds_ago} s ago. \
          Release the lock?",
         holder.who, holder.what, holder.since
     ))?;
