@@ -54,15 +54,11 @@ pub fn list(folder: &Path, cluster: &str) -> Result<Vec<PathBuf>> {
 /// `keep` backups are left. Never returns `new` itself, even if its name is older than the others,
 /// because the clock of this machine may have been set back.
 pub fn surplus(new: &Path, cluster: &str, keep: usize) -> Result<Vec<PathBuf>> {
-    let mut old = list(folder(new), cluster)?;
+    let mut old = list(foreign_files::folder_of(new), cluster)?;
     let count = old.len().saturating_sub(keep);
     old.retain(|path| path.file_name() != new.file_name());
     old.truncate(count);
     Ok(old)
-}
-
-pub fn folder(path: &Path) -> &Path {
-    path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."))
 }
 
 /// Checks that a finished backup matches `expected`, and renames its file to `path`. Returns false

@@ -370,21 +370,65 @@ pub fn check_paths(matches: &ArgMatches) -> Result<()> {
 
 /// Replaces a file atomically, and keeps its permissions and a symbolic link to it.
 pub fn write_atomically(path: &Path, text: impl AsRef<[u8]>) -> Result<()> {
-    let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-    // Check after the link was read, so that another account cannot create it in between.
     foreign_files::refuse_planted(path)?;
+    // In a shared folder, another account can create a missing file or link at any time. So use an
+    // old file only if no other account can remove it.
+    let is_safe = foreign_files::refuse_planted_input(path).is_ok();
+    let old = is_safe.then(|| fs::canonicalize(path).ok()).flatten();
+    let target = old.as_deref().unwrap_or(path);
     let write = || {
-        let part = PartFile::with_mode(&target, 0o666)?;
-        if let Ok(old) = fs::metadata(&target) {
-            part.file().set_permissions(old.permissions())?;
+        let part = PartFile::with_mode(target, 0o666)?;
+        if let Some(old) = &old {
+            part.file().set_permissions(fs::metadata(old)?.permissions())?;
         }
         part.file().write_all(text.as_ref())?;
         part.file().sync_all()?;
-        part.finish(&target)
+        part.finish(target)
     };
     write().map_err(file_error("write", path))
 }
 
 pub fn random(bytes: usize) -> Result<String> {
     deploy::digest::random(bytes).map_err(internal("read random bytes from the system"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Another account creates and removes a link in a shared folder, as fast as it can.
+    #[test]
+    fn link_that_comes_and_goes_is_never_followed() {
+        let [shared, own] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let (link, away) = (shared.path().join("link"), shared.path().join("away"));
+        let victim = own.path().join("victim");
+        fs::set_permissions(&shared, std::os::unix::fs::PermissionsExt::from_mode(0o1777)).unwrap();
+        fs::write(&victim, "kept").unwrap();
+        for (target, path) in [(&*victim, link.clone()), (own.path(), link.join("victim"))] {
+            let _ = fs::remove_file(&away);
+            std::os::unix::fs::symlink(target, &away).unwrap();
+            if std::os::unix::fs::lchown(&away, Some(65_534), None).is_err() {
+                return eprintln!("skipped: this test needs root");
+            }
+            let while_link_comes_and_goes = |work: &(dyn Fn() + Sync)| {
+                let end = Instant::now() + std::time::Duration::from_secs(1);
+                std::thread::scope(|scope| {
+                    scope.spawn(|| {
+                        while Instant::now() < end {
+                            work()
+                        }
+                    });
+                    while Instant::now() < end {
+                        let _ = fs::hard_link(&away, &link);
+                        let _ = fs::remove_file(&link);
+                    }
+                });
+            };
+            while_link_comes_and_goes(&|| {
+                drop(foreign_files::refuse_planted_input(&path).unwrap_err())
+            });
+            while_link_comes_and_goes(&|| drop(write_atomically(&path, "new")));
+            assert_eq!(fs::read_to_string(&victim).unwrap(), "kept");
+        }
+    }
 }

@@ -116,7 +116,7 @@ pub fn load(
 impl RunCluster {
     fn read(dir: &Path) -> Result<RunCluster> {
         let path = dir.join("members.toml");
-        foreign_files::refuse_planted(&path)?;
+        foreign_files::refuse_planted_input(&path)?;
         let members = Members::load(&path).map_err(file_error("read", &path))?.members;
         let servers = members.len() as u32;
         let first = members.first().and_then(|member| member.client.parse::<SocketAddr>().ok());

@@ -33,39 +33,54 @@ pub fn writable_by_others(path: &Path) -> io::Result<Option<PathBuf>> {
 }
 
 /// Returns an error if another account has put this file, or a folder above it, into a folder that
-/// all accounts share, such as /tmp. The file need not exist.
+/// all accounts share, such as /tmp. The file need not exist, so another account can still create it.
 pub fn refuse_planted(path: &Path) -> Result<()> {
+    refuse_in_shared_folder(path, true)
+}
+
+/// Like [`refuse_planted`], for a file that will be read or run, or a folder that will get a file. In a
+/// shared folder, it must exist. Otherwise, another account could create it after this check.
+pub fn refuse_planted_input(path: &Path) -> Result<()> {
+    refuse_in_shared_folder(path, false)
+}
+
+fn refuse_in_shared_folder(path: &Path, may_be_missing: bool) -> Result<()> {
     let refusal = || Error::usage(format!("cannot use {}", path.display()));
     let path = std::path::absolute(path).map_err(|cause| refusal().because(cause))?;
     let program = std::env::current_exe().unwrap_or_default();
-    let is_planted = |part: &PathBuf| {
-        !program.starts_with(part)
-            && part.parent().is_some_and(is_shared)
-            && fs::symlink_metadata(part).is_ok_and(|file| !has_own_owner(&file))
-    };
-    let Some(part) = parts_on_the_way(&path).into_iter().find(is_planted) else {
-        return Ok(());
-    };
-    Err(refusal()
-        .because(format!("another account has put {} into a shared folder", part.display()))
-        .hint("work in a folder that other accounts cannot write to"))
+    let is_open =
+        |part: &PathBuf| !program.starts_with(part) && part.parent().is_some_and(is_shared);
+    for part in parts_on_the_way(&path).into_iter().filter(is_open) {
+        // Look only once, because another account may create and remove its file all the time.
+        match fs::symlink_metadata(&part) {
+            Ok(file) if !has_own_owner(&file) => {
+                return Err(refusal()
+                    .because(format!(
+                        "another account has put {} into a shared folder",
+                        part.display()
+                    ))
+                    .hint("work in a folder that other accounts cannot write to"));
+            }
+            Err(_) if !may_be_missing => {
+                return Err(refusal()
+                    .because("the file does not exist, and every account could create it")
+                    .hint("check the path"));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
-/// Like [`refuse_planted`], for a file that will be read or run. In a shared folder, this file must
-/// exist. Otherwise, another account could create it after this check.
-pub fn refuse_planted_input(path: &Path) -> Result<()> {
-    if is_missing_in_shared_folder(path) {
-        return Err(Error::usage(format!("cannot use {}", path.display()))
-            .because("the file does not exist, and every account could create it")
-            .hint("check the path"));
-    }
-    refuse_planted(path)
+/// Returns the folder that contains `path`.
+pub fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."))
 }
 
 /// Creates an empty file if it is missing in a shared folder, before another account does so.
 pub fn create_if_shared(path: &Path) {
-    if is_missing_in_shared_folder(path) {
-        // Ignore an error, because `refuse_planted_input` reports a missing or foreign file.
+    if is_shared(folder_of(path)) && refuse_planted_input(folder_of(path)).is_ok() {
+        // Ignore an error. The file exists, or `refuse_planted_input` reports that it is missing.
         let _ = fs::File::options().write(true).create_new(true).mode(0o644).open(path);
     }
 }
@@ -114,12 +129,6 @@ fn parts_on_the_way(path: &Path) -> Vec<PathBuf> {
 pub fn is_shared(folder: &Path) -> bool {
     let of_group = STICKY | 0o020;
     fs::metadata(folder).is_ok_and(|it| it.mode() & 0o002 != 0 || it.mode() & of_group == of_group)
-}
-
-fn is_missing_in_shared_folder(path: &Path) -> bool {
-    let path = std::path::absolute(path).unwrap_or_default();
-    let last_part = path.ancestors().find(|part| part.exists());
-    last_part.is_some_and(|part| part != path && is_shared(part))
 }
 
 /// Returns true if the file belongs to this account or to root.

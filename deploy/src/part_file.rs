@@ -8,6 +8,8 @@ use std::path::Path;
 
 use tempfile::NamedTempFile;
 
+use crate::foreign_files::{folder_of, refuse_planted_input};
+
 /// The name of an incomplete file ends with `.paxosctl-`, random letters and digits, and `.part`.
 const MARK: &str = ".paxosctl-";
 const RANDOM_CHARS: usize = 8;
@@ -31,8 +33,8 @@ impl PartFile {
 
     /// Creates a file beside `path` with these permissions, reduced by the umask.
     pub fn with_mode(path: &Path, mode: u32) -> io::Result<PartFile> {
-        let folder = path.parent().filter(|folder| *folder != Path::new(""));
-        let folder = folder.unwrap_or(Path::new("."));
+        let folder = folder_of(path);
+        refuse_planted_input(folder).map_err(io::Error::other)?;
         remove_abandoned(folder);
         let mut prefix = path.file_name().unwrap_or_default().to_owned();
         prefix.push(MARK);

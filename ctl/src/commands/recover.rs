@@ -202,7 +202,7 @@ impl Recover<'_> {
             let disks: Vec<(u32, &Survey)> = found.iter().map(|(m, s)| (m.host.id, s)).collect();
             let lost = survivors::lost(&disks)?;
             let unknown = self.refuse_living(fleet, &lost).await?;
-            let folder = backup_file::folder(path);
+            let folder = deploy::foreign_files::folder_of(path);
             let (Copied { facts, .. }, merged) =
                 survivors::merge(&found, folder, &mut file, &self.progress).await?;
             backup_file::finish(partial, file, path, &facts, self.desired.releases).await?;

@@ -47,6 +47,7 @@ pub(super) async fn print(places: &[String], key: Option<&Path>, context: &Conte
         ssh.map(|ssh| ssh.insert("identity_file".into(), key.display().to_string().into()));
     }
     if let Some(preset) = preset {
+        deploy::foreign_files::refuse_planted(Path::new(PRESET))?;
         if !fs::read_to_string(PRESET).is_ok_and(|present| present == preset) {
             let created = fs::File::create_new(PRESET);
             let written = created.and_then(|mut file| file.write_all(preset.as_bytes()));
