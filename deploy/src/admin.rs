@@ -10,8 +10,6 @@ use serde_json::Value;
 use crate::cluster_state::{self, no_leader};
 use crate::error::{Kind, Result};
 use crate::fleet::{Fleet, Member};
-use crate::procedures::Phase;
-use crate::run::Run;
 use crate::ssh::quote;
 use crate::supervisor;
 
@@ -84,20 +82,19 @@ pub async fn await_leader(fleet: &Fleet, doing: &str) -> Result<(Member, NodeSta
 }
 
 /// Sends the command `words` with `options` to the leader until `is_done` accepts the leader's
-/// configuration. If the leader accepts the command, it must show the change within
-/// [`Run::healthy_within`].
-pub(crate) async fn change(
-    run: &Run<'_>,
-    phase: Phase,
+/// configuration. If the leader accepts the command, it must show the change within `shown_within`.
+pub async fn change(
+    fleet: &Fleet,
+    shown_within: Duration,
+    doing: &str,
     is_done: impl Fn(&Configuration) -> bool,
     words: &[&str],
     options: &[String],
 ) -> Result<NodeStatus> {
-    let doing = phase.title();
     let mut refusal: Option<(Instant, Refusal)> = None;
     let mut first_accepted: Option<Instant> = None;
     loop {
-        let (leader, status) = await_leader(run.fleet, doing).await?;
+        let (leader, status) = await_leader(fleet, doing).await?;
         if is_done(&status.configuration) && !status.configuration.change_under_way {
             return Ok(status);
         }
@@ -113,7 +110,7 @@ pub(crate) async fn change(
                 .because(format!("the leader refuses this change: {}", refusal.said))
                 .hint("`paxosctl status -o wide` shows the current state"));
         }
-        if first_accepted.is_some_and(|at| at.elapsed() > run.healthy_within) {
+        if first_accepted.is_some_and(|at| at.elapsed() > shown_within) {
             return Err(leader
                 .session
                 .error(Kind::Unknown, doing)

@@ -7,12 +7,12 @@ use serde::{Deserialize, Deserializer, Serialize};
 use monitoring::format::harmless;
 use monitoring::status::{self, NodeStatus};
 
-use crate::backup::{REPLACED_BY, UNFINISHED_BACKUP, is_of_restore};
 use crate::cluster_state::{self, NodeReport, no_leader};
 use crate::error::{Error, Kind, Result};
 use crate::fleet::{Fleet, Member};
 use crate::folders::Mount;
 use crate::machine::Machine;
+use crate::restore_marks::{REPLACED_BY, UNFINISHED_BACKUP, is_of_restore};
 use crate::supervisor::Service;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]

@@ -31,6 +31,7 @@ pub mod procedures;
 pub mod progress;
 pub mod release;
 pub mod render;
+mod restore_marks;
 pub mod run;
 pub mod ssh;
 pub mod supervisor;

@@ -5,10 +5,10 @@
 //! An attacker may control the host. So the hints contain no word of its audit log.
 
 use crate::audit::{self, Entry};
-use crate::backup::is_of_restore;
 use crate::error::Result;
 use crate::facts;
 use crate::fleet::Member;
+use crate::restore_marks::is_of_restore;
 
 /// Number of commands that are read from the end of the audit log.
 const COMMANDS: usize = 50;

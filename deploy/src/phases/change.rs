@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use monitoring::status::Configuration;
+use monitoring::status::{Configuration, NodeStatus};
 
 use crate::admin;
 use crate::cluster_state;
@@ -12,6 +12,17 @@ use crate::plan::addresses::Addresses;
 use crate::plan::{HostPlan, Step};
 use crate::procedures::Phase;
 use crate::run::Run;
+
+/// Calls [`admin::change`] for a phase of this run. Returns the status of the leader after the change.
+async fn ask_leader(
+    run: &Run<'_>,
+    phase: Phase,
+    is_done: impl Fn(&Configuration) -> bool,
+    words: &[&str],
+    options: &[String],
+) -> Result<NodeStatus> {
+    admin::change(run.fleet, run.healthy_within, phase.title(), is_done, words, options).await
+}
 
 pub(crate) async fn add_learner(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     let phase = Phase::AddLearner;
@@ -43,7 +54,7 @@ pub(crate) async fn add_learner(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     }
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let is_done = |c: &Configuration| c.member(plan.id).is_some();
-    let leader = admin::change(run, phase, is_done, &words, &options).await?;
+    let leader = ask_leader(run, phase, is_done, &words, &options).await?;
     // Another run may have added a member with the same id but with another disk. Report this as an
     // error.
     if let Some(leader) = run.fleet.member(leader.id) {
@@ -64,7 +75,7 @@ pub(crate) async fn change_settings(run: &Run<'_>, plan: &HostPlan) -> Result<()
     let Some(Step::ChangeSettings(settings)) = plan.step(phase) else { return Ok(()) };
     let (words, options) = (["member", "settings"], settings.flags());
     let is_done = |c: &Configuration| settings.are_in_effect(c);
-    let leader = admin::change(run, phase, is_done, &words, &options).await?;
+    let leader = ask_leader(run, phase, is_done, &words, &options).await?;
     let number = leader.configuration.number;
     let text = format!("cluster settings changed: {settings} (configuration {number})");
     run.progress.step(&plan.name, text);
@@ -92,7 +103,7 @@ pub(crate) async fn change_addresses(run: &Run<'_>) -> Result<()> {
 pub(super) async fn set_addresses(run: &Run<'_>, plan: &HostPlan, to: &Addresses) -> Result<()> {
     let is_done = |c: &Configuration| c.member(plan.id).is_some_and(|member| to.are_of(member));
     let words = ["member", "move", &plan.id.to_string(), &to.peer, &to.client, &to.http];
-    admin::change(run, Phase::ChangeAddresses, is_done, &words, &[]).await?;
+    ask_leader(run, Phase::ChangeAddresses, is_done, &words, &[]).await?;
     run.progress.step(&plan.name, format!("clients now find this node at {}", to.client));
     Ok(())
 }
@@ -101,7 +112,7 @@ pub(crate) async fn promote(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     run.check_quorum_after_change(1, &BTreeSet::new()).await?;
     let words = ["member", "promote", &plan.id.to_string()];
     let is_done = |c: &Configuration| c.is_voter(plan.id);
-    admin::change(run, Phase::Promote, is_done, &words, &[]).await?;
+    ask_leader(run, Phase::Promote, is_done, &words, &[]).await?;
     run.progress.step(&plan.name, "is a voter now");
     Ok(())
 }
@@ -113,7 +124,7 @@ pub(crate) async fn replace_voter(run: &Run<'_>, plan: &HostPlan) -> Result<()> 
     transfer_leadership_from(run, *old, old_name).await?;
     let words = ["member", "replace", &old.to_string(), &plan.id.to_string()];
     let is_done = |c: &Configuration| c.is_voter(plan.id) && c.member(*old).is_none();
-    admin::change(run, phase, is_done, &words, &[]).await?;
+    ask_leader(run, phase, is_done, &words, &[]).await?;
     let text = format!("is a voter now; {old_name} (id {old}) is no longer a member");
     run.progress.step(&plan.name, text);
     Ok(())
@@ -126,7 +137,7 @@ pub(crate) async fn remove_member(run: &Run<'_>, plan: &HostPlan) -> Result<()> 
     }
     let words = ["member", "remove", &plan.id.to_string()];
     let is_done = |c: &Configuration| c.member(plan.id).is_none();
-    let leader = admin::change(run, Phase::RemoveMember, is_done, &words, &[]).await?;
+    let leader = ask_leader(run, Phase::RemoveMember, is_done, &words, &[]).await?;
     let number = leader.configuration.number;
     run.progress.step(&plan.name, format!("is no longer a member (configuration {number})"));
     Ok(())

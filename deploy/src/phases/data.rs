@@ -1,11 +1,12 @@
 //! Creates, replaces and removes the data folders of nodes.
 
-use crate::backup::{REPLACED_BY, UNFINISHED_BACKUP, names_of_copies, show_transfer};
+use crate::backup::show_transfer;
 use crate::error::{Error, Kind, Result};
 use crate::fleet::Member;
 use crate::plan::{HostPlan, Step};
 use crate::procedures::Phase;
 use crate::render::remove_units;
+use crate::restore_marks::{REPLACED_BY, UNFINISHED_BACKUP, names_of_copies};
 use crate::run::Run;
 use crate::ssh::quote;
 use crate::survivors::WORK;

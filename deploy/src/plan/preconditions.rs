@@ -4,12 +4,12 @@ use hosts::{Host, Inventory};
 use monitoring::status::NodeStatus;
 
 use super::membership::{has_members, has_started};
-use crate::backup::UNFINISHED_BACKUP;
 use crate::error::{Error, Kind, Result};
 use crate::facts::{self, AllFacts, Data, Facts, Identity};
 use crate::folders;
 use crate::machine;
 use crate::render;
+use crate::restore_marks::UNFINISHED_BACKUP;
 use crate::supervisor::Boot;
 
 /// Returns an error if two nodes on the same machine would use the same port or folder.

@@ -10,9 +10,10 @@ use super::installed::is_installed;
 use super::preconditions::{move_data_away, unknown_files};
 use super::up::{host_plan, up};
 use super::{DesiredState, Plan, Quorum, Step, stop};
-use crate::backup::{BackupFile, is_of_restore};
+use crate::backup::BackupFile;
 use crate::error::{Error, Kind, Result};
 use crate::facts::{self, AllFacts, Data, Facts, Identity};
+use crate::restore_marks::is_of_restore;
 
 /// Returns the plan for `restore`. Existing data on the hosts is an error, unless `set_aside` is
 /// true: then the plan moves this data into another folder.

@@ -87,8 +87,8 @@ fn refuse_foreign(folders: &[String]) -> String {
              '(' -perm -002 -o -perm -020 ! -exec sh -c \"$private\" sh {{}} ';' ')' ')' -print"
         )
     };
-    // A log may be a link to /dev/null.
-    let inside = print_foreign("-type c");
+    // A log may be a link to /dev/null. The admin socket is open to the group of the node.
+    let inside = print_foreign("-type c -o -type s");
     let above = print_foreign("-perm -1000 ! -path '*/.'");
     // The deepest file that scripts use is `releases/NAME/paxos-node`. `-H` checks links, and `-L`
     // the files behind them. Everybody can write to /dev/null, so a `find` that works prints it.
@@ -224,7 +224,10 @@ mod tests {
     #[test]
     fn group_with_another_member_counts_as_another_account() {
         let [folder, etc] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let Some(_) = as_root(&[], "true") else { return };
+        if !Command::new("unshare").args(["--mount", "true"]).status().is_ok_and(|it| it.success())
+        {
+            return eprintln!("skipped: a mount namespace needs root");
+        }
         set_permissions(&folder, Permissions::from_mode(0o775)).unwrap();
         let line = run_as_owner(&[folder.path().to_owned()], "echo ran");
         let mount = "for file in passwd group; do mount --bind $file /etc/$file; done; eval \"$0\"";
@@ -245,6 +248,10 @@ mod tests {
         let folders = [deploy.path().to_owned()];
         std::os::unix::fs::symlink(&disk, folders[0].join("releases")).unwrap();
         std::os::unix::fs::symlink("/dev/null", folders[0].join("node.out")).unwrap();
+        let socket = folders[0].join("admin.sock");
+        drop(std::os::unix::net::UnixListener::bind(&socket).unwrap());
+        set_permissions(&socket, Permissions::from_mode(0o660)).unwrap();
+        let _ = chown(&socket, None, NOBODY);
         for file in [disk.path().join("paxos-node"), folders[0].join("service.sh")] {
             std::fs::write(&file, "").unwrap();
             for (mode, expected) in [(0o1777, ""), (0o777, ""), (0o755, "ran\n")] {
