@@ -62,7 +62,9 @@ async fn request_with(
         let said = said.strip_prefix("error: ").unwrap_or(said).to_owned();
         return Ok(Err(Refusal { said, is_final: output.status == EXIT_REFUSED }));
     }
-    member.parse(&doing, &output.stdout).map(Ok)
+    // `Member::parse` would cut the list of members, which is one long text.
+    let answer = serde_json::from_str(&output.stdout).map(Ok);
+    answer.map_err(|cause| member.session.error(Kind::Remote, &doing).because(cause))
 }
 
 pub async fn await_leader(fleet: &Fleet, doing: &str) -> Result<(Member, NodeStatus)> {

@@ -14,6 +14,7 @@ use crate::admin;
 use crate::cluster_state::{self, no_leader};
 use crate::digest;
 use crate::error::{Error, Kind, Result};
+use crate::facts;
 use crate::fleet::{Fleet, Member};
 use crate::progress::Progress;
 use crate::supervisor;
@@ -34,29 +35,6 @@ const WRITTEN_WITHIN: Duration = Duration::from_secs(3600);
 const ATTEMPTS: usize = 3;
 /// Minimum speed at which a host can read and check a backup, in bytes per second.
 const CHECKED_PER_SECOND_MIN: u64 = 4 << 20;
-
-/// Name of a file in the data folder of a node. It exists until `restore` has copied the whole
-/// backup there. Until then, `up` refuses to start the node. The file contains the name that the
-/// complete copy will get.
-pub(crate) const UNFINISHED_BACKUP: &str = "backup-unfinished";
-
-/// `restore` moves the old data of a node to a folder `replaced-TIME`. The file with this name in
-/// that folder contains the name of the backup.
-pub(crate) const REPLACED_BY: &str = "replaced-by";
-
-/// Returns a shell pattern for the file names of copied backups, see [`BackupFile::name`]. It does
-/// not match files that an operator has put into the folder.
-pub(crate) fn names_of_copies() -> String {
-    format!("backup-{}", "[0-9a-f]".repeat(12))
-}
-
-/// Returns whether a file in the data folder was created by `restore`. The node removes such a file
-/// at its first start. So while the file exists, no node has started there yet.
-pub(crate) fn is_of_restore(name: &str) -> bool {
-    let digits = name.strip_prefix("backup-").unwrap_or_default();
-    let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-    name == UNFINISHED_BACKUP || digits.len() == 12 && digits.bytes().all(is_digit)
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct BackupFile {
@@ -103,13 +81,16 @@ pub async fn take(
         return Err(no_leader(now.statuses(), doing));
     };
     let below = acknowledged_below(leader, doing).await?;
-    let follower = now
+    let mut followers: Vec<_> = now
         .hosts
         .iter()
         .filter_map(|(member, report)| Some((member, report.status()?)))
         .filter(|(_, other)| other.id != status.id && other.leader == Some(status.id))
-        .max_by_key(|(_, other)| other.applied_slot);
-    let source = follower.map_or(leader, |(member, _)| member);
+        .collect();
+    followers.sort_by_key(|(_, other)| other.applied_slot);
+    let sources = followers.into_iter().rev().map(|(member, _)| member).chain([leader]);
+    // A doubtful backup is better than none.
+    let source = first_unchanged(sources, progress).await.unwrap_or(leader);
     let mut attempt = 1;
     loop {
         let covered = snapshot(source, below, progress).await?;
@@ -132,6 +113,21 @@ pub async fn take(
             received => return copied(doing, source, received?),
         }
     }
+}
+
+/// Returns the first host whose node is as `up` has installed it. Reports the hosts before it.
+async fn first_unchanged<'a>(
+    members: impl Iterator<Item = &'a Member>,
+    progress: &Progress,
+) -> Option<&'a Member> {
+    for member in members {
+        let found = facts::read(member).await.unwrap_or_default();
+        let Some(part) = found.changed_part() else { return Some(member) };
+        let text =
+            format!("warning: the node {part} was changed or deleted after its installation");
+        progress.step(&member.host.name, text);
+    }
+    None
 }
 
 /// Returns the description of a copied snapshot. `received` contains two texts from

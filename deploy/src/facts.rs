@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use monitoring::format::{harmless, harmless_text};
+use monitoring::format::harmless;
 use monitoring::status::{self, NodeStatus};
 
-use crate::backup::{REPLACED_BY, UNFINISHED_BACKUP, is_of_restore};
 use crate::cluster_state::{self, NodeReport, no_leader};
 use crate::error::{Error, Kind, Result};
 use crate::fleet::{Fleet, Member};
 use crate::folders::Mount;
 use crate::machine::Machine;
+use crate::restore_marks::{REPLACED_BY, UNFINISHED_BACKUP, is_of_restore};
 use crate::supervisor::Service;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -159,7 +159,10 @@ impl Facts {
     /// Returns the name of a part of the installation that was changed, if there is one.
     pub fn changed_part(&self) -> Option<&'static str> {
         let script = (self.service.version == "changed").then_some("start script");
-        self.has_changed_program().then_some("program").or(script)
+        // An attacker may have put the installed program back after the start of another one.
+        let runs_another =
+            self.process.as_ref().is_some_and(|process| !self.releases.contains(&process.release));
+        (self.has_changed_program() || runs_another).then_some("program").or(script)
     }
 
     pub fn report(&self) -> NodeReport {
@@ -231,9 +234,7 @@ fn parse(said: &str) -> Result<Facts, String> {
         let (key, value) = line.split_once(' ').unwrap_or((line, ""));
         // Hints contain commands with these words.
         let word = || harmless(value);
-        let invalid = || {
-            format!("the answer of the host contains the unexpected line `{}`", harmless_text(line))
-        };
+        let invalid = || format!("the answer of the host contains the unexpected line {line:?}");
         match key {
             "arch" => facts.arch = word(),
             "machine" => facts.machine = Machine::parse(value),
@@ -442,8 +443,8 @@ data_disk 1000 500 -
         assert_eq!((&*facts.backup.unwrap(), &*facts.user), ("backup-x__id_", "__id_"));
         assert_eq!(facts.data_disk.unwrap().mount.at, "/_id");
         assert_eq!(harmless("-Hevil-host"), "_Hevil-host");
-        let error = parse("current x`. Run `reboot\n").unwrap_err();
-        assert!(error.ends_with("`current x'. Run 'reboot`"), "{error}");
+        let error = parse("current x; reboot\n").unwrap_err();
+        assert!(error.ends_with("line \"current x; reboot\""), "{error}");
     }
 
     #[test]
