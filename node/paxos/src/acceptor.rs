@@ -13,7 +13,7 @@ use std::hash::{Hash, Hasher};
 use rules::{required, rule};
 
 use crate::ballot::{Ballot, Slot};
-use crate::log_size::LogSize;
+use crate::log_size::{LogSize, entry_bytes};
 use crate::message::{Accepted, PromisedEntry, Value};
 use crate::settings::Limits;
 
@@ -85,7 +85,7 @@ impl Acceptor {
         first_kept: Slot,
     ) -> Acceptor {
         let mut size = LogSize::default();
-        entries.iter().for_each(|(slot, entry)| size.add(*slot, &entry.value));
+        entries.iter().for_each(|(slot, entry)| size.add(*slot, &entry.value, None));
         let chosen_below = (Ballot::ZERO, Slot::ZERO);
         let acceptor = Acceptor { promised, entries, size, first_kept, chosen_below };
         for (slot, entry) in &acceptor.entries {
@@ -310,12 +310,16 @@ impl Acceptor {
     }
 
     fn insert(&mut self, slot: Slot, entry: Entry) {
-        self.size.add(slot, &entry.value);
-        self.entries.insert(slot, entry);
+        let value = entry.value.clone();
+        let former = self.entries.insert(slot, entry);
+        self.size.add(slot, &value, former.as_ref().map(|former| &former.value));
     }
 
     pub(crate) fn memory_from(&self, slot: Slot) -> u64 {
-        self.size.bytes_from(slot)
+        let slot = slot.max(self.entries.keys().next().copied().unwrap_or(slot));
+        let (next, bytes) = self.size.bytes_after(slot);
+        let before = self.entries.range(slot..next).map(|(_, entry)| entry_bytes(&entry.value));
+        bytes + before.sum::<u64>()
     }
 
     pub(crate) fn trim(&mut self, first_kept: Slot) -> Trimmed {

@@ -148,7 +148,7 @@ impl Replica {
         self.learner.has_store
     }
 
-    /// Returns the approximate memory use of the log from `slot` on, without reading the entries.
+    /// Returns the approximate memory use of the log from `slot` on. It reads few entries.
     pub fn log_bytes(&self, slot: Slot) -> u64 {
         self.acceptor.memory_from(slot)
     }
