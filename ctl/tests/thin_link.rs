@@ -31,7 +31,7 @@ const PATIENCE: Duration = Duration::from_secs(300);
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 const SMALL_SNAPSHOTS: &str =
     "snapshot_every_bytes = 4194304\nsegment_bytes = 1048576\ncommand_bytes_max = 262144\n";
-/// The sender of a snapshot stops if the receiver has made no progress for this long.
+/// A node keeps an old snapshot for a peer until the peer has made no progress for this long.
 const STREAM_LASTS: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -179,6 +179,8 @@ pub fn reserve_port(address: SocketAddr, security: PeerSecurity) -> Result<TcpSo
 
 /// Messages with more bytes than this are sent on the bulk lane.
 const CONTROL_MESSAGE_LEN_MAX: usize = 64 << 10;
+/// The same limit for the messages of a snapshot transfer.
+pub const CONTROL_PART_LEN_MAX: usize = 1 << 10;
 
 /// Maximum time until a peer's report about its disk is written to the journal. The report is
 /// written earlier if there are other records.
@@ -285,9 +287,10 @@ impl Links {
         sent
     }
 
-    /// Sends one part of a snapshot. Callers check [`Links::bulk_bytes_queued`] first.
+    /// Sends a message of a snapshot transfer. Requests and offers do not wait behind parts.
     pub fn send_snapshot(&self, to: NodeId, part: &Bytes) -> Sent {
-        self.send_frame(to, Lane::Bulk, &Frame::Snapshot(part.clone()))
+        let lane = if part.len() > CONTROL_PART_LEN_MAX { Lane::Bulk } else { Lane::Control };
+        self.send_frame(to, lane, &Frame::Snapshot(part.clone()))
     }
 
     pub fn send_states(&self, to: NodeId, states: &[(Slot, u128)]) -> Sent {

@@ -153,7 +153,6 @@ impl Server {
             LinkEvent::Disconnected(peer) => {
                 tracing::info!(peer = %peer, "lost the connection to the peer");
                 self.engine.disconnected(clock::now(), peer);
-                self.snapshots.peer_lost(clock::now(), peer);
             }
             LinkEvent::Received { from, frames } => {
                 for frame in frames {
@@ -180,7 +179,7 @@ impl Server {
                 }
             }
             Frame::Snapshot(message) => {
-                self.snapshots.received(now, from, message, &self.engine, &self.links);
+                self.snapshots.received(now, from, message, &self.engine.replica, &self.links);
             }
             Frame::States(states) => self.receive_states(from, states),
             _ => unreachable!("a connection handles all other frames itself"),
@@ -297,7 +296,7 @@ impl Server {
         self.append(now, effects);
         self.report_when_synced(effects.position);
         for peer in effects.snapshot_for.drain(..) {
-            self.snapshots.wanted(now, peer, &self.engine, &self.links);
+            self.snapshots.wanted(now, peer, &self.engine.replica, &self.links);
         }
         if let Some(task) = effects.long_task.take() {
             self.store_thread.start(task);

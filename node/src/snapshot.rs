@@ -10,13 +10,12 @@
 pub mod backup;
 mod durable;
 mod file;
-mod log_retention;
+mod lagging;
 mod log_share;
 mod messages;
 mod partial_file;
 mod receiver;
 mod sender;
-mod transfers;
 mod worker;
 
 use std::collections::BTreeMap;
@@ -28,11 +27,9 @@ use journal::Disk;
 use paxos::{Message, NodeId, Now, Replica, Slot};
 use rules::rule;
 
-use self::log_retention::LogRetention;
+use self::lagging::LaggingPeer;
 use self::log_share::{LogShare, Pace};
-use self::messages::{Rest, TransferMessage};
 use self::receiver::Incoming;
-use self::transfers::LaggingPeer;
 use self::worker::Worker;
 use crate::engine::Engine;
 use crate::memory;
@@ -41,6 +38,7 @@ use crate::peers::Links;
 use crate::store::{SnapshotStep, Store};
 
 pub use self::file::{FileId, Found, SnapshotError, load_newest};
+pub use self::messages::TransferMessage;
 pub use self::worker::{Done, Files, Job, Jobs};
 
 /// Number of bytes of records that one step copies from the store for a snapshot.
@@ -87,9 +85,10 @@ pub struct Snapshots {
     /// Whether the disk was full at the last tick.
     is_full: bool,
     lagging: BTreeMap<NodeId, LaggingPeer>,
-    retention: LogRetention,
     pub log_share: LogShare,
-    incoming: Incoming,
+    incoming: Option<Incoming>,
+    /// This node ignores the offers of a peer until this time, because a transfer has failed.
+    paused_until_us: BTreeMap<NodeId, u64>,
     /// Why the node must stop: a sync failed, or a received snapshot could not be loaded.
     pub failure: Option<String>,
 }
@@ -97,7 +96,9 @@ pub struct Snapshots {
 /// When this node writes its next snapshot.
 struct Schedule {
     every_bytes: u64,
-    /// A snapshot is due when this process has written this many bytes to the journal.
+    /// Bytes that this process has written to the journal.
+    journal_bytes: u64,
+    /// A snapshot is due when `journal_bytes` reaches this number.
     due_bytes: u64,
     /// If set, the next snapshot begins at this time, even if the journal has not grown enough.
     /// Used after a failure, and if a peer or an administrator needs a snapshot.
@@ -109,8 +110,15 @@ struct Schedule {
 #[derive(Clone, Copy, Debug)]
 struct CompleteFile {
     bytes: u64,
-    /// Identity of the file. `None` if this process has neither read nor received the file yet.
-    file: Option<FileId>,
+    check: Check,
+}
+
+/// A file is checked before it is offered to a peer.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Check {
+    Missing,
+    Running,
+    Passed(FileId),
 }
 
 struct Writing {
@@ -140,12 +148,13 @@ impl Snapshots {
         metrics: Arc<Metrics>,
     ) -> (Snapshots, Jobs) {
         let (worker, jobs) = Worker::new();
-        let file = |(below, bytes)| (below, CompleteFile { bytes, file: None });
+        let file = |(below, bytes)| (below, CompleteFile { bytes, check: Check::Missing });
         let kept: BTreeMap<_, _> = found.into_iter().map(file).collect();
         let newest = kept.last_key_value().map_or(Slot::ZERO, |(below, _)| *below);
         let unreadable = file::skipped(&*disk, newest);
         let due_bytes = every_bytes;
-        let schedule = Schedule { every_bytes, due_bytes, retry_us: None, full_again_us: 0 };
+        let schedule =
+            Schedule { every_bytes, journal_bytes: 0, due_bytes, retry_us: None, full_again_us: 0 };
         let snapshots = Snapshots {
             disk,
             worker,
@@ -156,9 +165,9 @@ impl Snapshots {
             writing: None,
             is_full: false,
             lagging: BTreeMap::new(),
-            retention: LogRetention::new(every_bytes, u64::MAX),
-            log_share: LogShare::new(u64::MAX),
-            incoming: Incoming::default(),
+            log_share: LogShare::new(u64::MAX, every_bytes),
+            incoming: None,
+            paused_until_us: BTreeMap::new(),
             failure: None,
         };
         (snapshots, jobs)
@@ -172,11 +181,9 @@ impl Snapshots {
         self
     }
 
-    /// Sets how many bytes of memory the log may use. A quarter may hold entries that are kept only
-    /// for lagging peers, and another quarter while such a peer receives a snapshot file.
+    /// Sets how many bytes of memory the log may use.
     pub fn within(mut self, log_bytes_max: u64) -> Snapshots {
-        self.retention = LogRetention::new(self.schedule.every_bytes, log_bytes_max / 4);
-        self.log_share = LogShare::new(log_bytes_max);
+        self.log_share = LogShare::new(log_bytes_max, self.schedule.every_bytes);
         self
     }
 
@@ -187,10 +194,7 @@ impl Snapshots {
 
     /// Returns true while a snapshot is being written, sent or received.
     pub fn is_under_way(&self) -> bool {
-        self.writing.is_some()
-            || self.is_installing()
-            || self.outgoing().next().is_some()
-            || !self.retention.pins.is_empty()
+        self.writing.is_some() || self.is_installing() || self.served().next().is_some()
     }
 
     /// Does the next short step of all snapshot work. `journal_bytes` counts from the start of the
@@ -202,7 +206,7 @@ impl Snapshots {
         links: &dyn PartSender,
         journal_bytes: u64,
     ) {
-        self.retention.journal_bytes = journal_bytes;
+        self.schedule.journal_bytes = journal_bytes;
         let was_full = std::mem::replace(&mut self.is_full, engine.is_full());
         if self.is_full && !was_full {
             self.worker.order(Job::Remove { below: None });
@@ -211,15 +215,14 @@ impl Snapshots {
             self.on_done(now, done, engine, links);
         }
         // Write no snapshot while a peer sends one. The received file covers more slots, and the
-        // snapshot thread must be free to answer the sender in time.
-        if !self.incoming.needs_thread(now.mono_us) {
+        // snapshot thread must be free to write its parts.
+        if !self.receives(now) {
             self.begin_if_due(now, engine);
             self.walk(engine);
         }
-        self.tick_incoming(now, engine.first_unapplied());
-        let by_peers = self.tick_outgoing(now, engine, links);
-        let by_memory = self.pace_by_memory(now, engine);
-        let pace = [by_peers, by_memory].into_iter().flatten().min();
+        self.tick_incoming(now, &engine.replica, links);
+        let peers_room = self.tick_lagging(now, &engine.replica, links);
+        let pace = self.pace(now, engine, peers_room);
         engine.throttle_writers(pace);
     }
 
@@ -228,57 +231,34 @@ impl Snapshots {
         now: Now,
         from: NodeId,
         message: Bytes,
-        engine: &Engine,
+        replica: &Replica,
         links: &dyn PartSender,
     ) {
-        let has_applied = |below| below <= engine.first_unapplied();
-        let answer = |answer: TransferMessage| links.tell(from, &answer);
-        let sent = self.outgoing_to(from).map_or(Slot::ZERO, |outgoing| outgoing.below);
         match TransferMessage::decode(message) {
-            // This node has already applied all slots of the offered snapshot. Its answer tells the
-            // sender to stop.
-            Ok(
-                TransferMessage::Offer(FileId { below, bytes, .. })
-                | TransferMessage::Part { below, total: bytes, .. },
-            ) if has_applied(below) => answer(TransferMessage::Have { below, bytes }),
-            // If the queue of the snapshot thread is full, ignore the offer. The sender repeats it.
-            Ok(TransferMessage::Offer(file)) => {
-                match self.incoming.offered(from, file, now.mono_us) {
-                    Some(refusal) => answer(refusal),
-                    None if self.worker.is_full() => {}
-                    None => self.worker.order(Job::Offered(file)),
-                }
+            Ok(TransferMessage::Offer { file, first_kept }) => {
+                self.on_offer(now, from, (file, first_kept), replica, links);
             }
-            Ok(TransferMessage::Part { below, offset, total, bytes: Rest(bytes) }) => {
-                if let Some(refusal) = self.incoming.part(from, (below, total), now.mono_us) {
-                    answer(refusal);
-                } else if let Some(file) = self.incoming.file()
-                    && !self.worker.is_full()
-                {
-                    self.worker.order(Job::Receive { file, offset, bytes });
-                }
+            Ok(TransferMessage::Fetch { file, offset, length }) => {
+                self.on_fetch(now, from, (file, offset, length), replica, links);
             }
-            Ok(TransferMessage::Have { below, bytes }) if below == sent => {
-                self.on_have(now, from, bytes, links);
+            Ok(TransferMessage::Part { file, offset, bytes }) => {
+                self.on_part(now, file, offset, bytes);
             }
-            Ok(TransferMessage::Refused { below }) if below == sent => self.on_refused(now, from),
-            Ok(TransferMessage::Failed { below }) if below == sent => {
-                self.on_failed(now, from, below);
+            Ok(TransferMessage::Unusable(file)) if self.kept.contains_key(&file.below) => {
+                self.on_damaged(from, file);
             }
-            Ok(TransferMessage::Busy { have, .. }) => self.on_busy(now, from, have, engine),
-            // Ignore an answer about a file that this node no longer sends.
-            Ok(_) => {}
+            Ok(TransferMessage::Unusable(file)) => self.on_gone(from, file),
             Err(error) => {
                 tracing::warn!(peer = %from, %error, "ignoring a malformed snapshot message");
             }
         }
     }
 
-    fn pace_by_memory(&mut self, now: Now, engine: &Engine) -> Option<Pace> {
+    fn pace(&mut self, now: Now, engine: &Engine, peers_room: Option<u64>) -> Option<Pace> {
         let log_bytes = engine.replica.log_bytes(engine.replica.first_kept());
         let bytes = log_bytes + engine.store.snapshot_waiting_bytes() as u64;
         let written = self.writing.as_ref().map(Writing::part_written);
-        self.log_share.pace(now.mono_us, bytes, written)
+        self.log_share.pace(now.mono_us, bytes, written, peers_room)
     }
 
     /// Returns false if the node must ignore `message`, because the log already uses too much
@@ -319,12 +299,14 @@ impl Snapshots {
                 self.forget_old();
             }
             Done::Checked { below, result: Ok(file) } => {
-                self.on_checked(now, FileId { below, ..file }, links);
+                let check = Check::Passed(FileId { below, ..file });
+                self.kept.entry(below).and_modify(|kept| kept.check = check);
             }
             Done::Checked { below, result: Err(error) } => self.is_bad(now, below, &error),
-            Done::Received { file, have } => self.on_received(file, have, links),
+            Done::Received { file, have } => self.on_received(now, file, have, links),
             Done::ReceiveFailed { file, error, bad } => {
-                self.on_receive_failed(now, file, &error, bad, links);
+                tracing::error!(below = %file.below, error, "cannot receive a snapshot");
+                self.on_receive_failed(now, file, bad, links);
             }
             Done::SyncFailed { error } | Done::LoadFailed { error } => {
                 tracing::error!(error, "cannot sync or load a snapshot: this node stops");
@@ -333,7 +315,7 @@ impl Snapshots {
             Done::Verified { file, configuration } => {
                 match engine.give_up_store(now, file.below, &configuration) {
                     Some(old) => self.make_room(old, file),
-                    None => self.has_arrived(now, file, engine, links),
+                    None => self.has_arrived(now, file),
                 }
             }
             Done::Buried(file) => {
@@ -342,7 +324,7 @@ impl Snapshots {
             }
             Done::RestoredState { file, loaded } => {
                 self.worker.order(Job::Free(engine.install(now, *loaded)));
-                self.has_arrived(now, file, engine, links);
+                self.has_arrived(now, file);
             }
         }
     }
@@ -360,18 +342,12 @@ impl Snapshots {
     }
 
     /// Ends a transfer from a peer: the store now holds everything that this snapshot covers.
-    fn has_arrived(&mut self, now: Now, file: FileId, engine: &mut Engine, links: &dyn PartSender) {
+    fn has_arrived(&mut self, now: Now, file: FileId) {
         let FileId { below, bytes, .. } = file;
-        if let Some(from) = self.incoming.sender_of(file) {
-            tracing::info!(peer = %from, %below, bytes, "snapshot installed");
-            links.tell(from, &TransferMessage::Have { below, bytes });
-            // This node still needs the log entries after the snapshot. Ask the sender, which has
-            // kept them: a new leader may have trimmed some of them.
-            engine.ask(from);
+        if let Some(peer) = self.end_incoming(now, file, true) {
+            tracing::info!(%peer, %below, bytes, "snapshot installed");
         }
-        let took = self.incoming.ended(now.mono_us);
-        self.metrics.observe_snapshot(SnapshotKind::Install, took, true);
-        self.kept.insert(below, CompleteFile { bytes, file: Some(file) });
+        self.kept.insert(below, CompleteFile { bytes, check: Check::Passed(file) });
         self.forget_old();
     }
 
@@ -379,7 +355,7 @@ impl Snapshots {
     /// covers, except entries that a lagging peer still needs.
     fn keep(&mut self, below: Slot, bytes: u64, engine: &mut Engine) {
         self.writing.take_if(|writing| writing.below == below);
-        self.kept.insert(below, CompleteFile { bytes, file: None });
+        self.kept.insert(below, CompleteFile { bytes, check: Check::Missing });
         // If an unreadable file had the same name, the new file has replaced it.
         self.unreadable.retain(|bad| !self.kept.contains_key(bad));
         for below in self.unreadable.drain(..) {
@@ -390,7 +366,7 @@ impl Snapshots {
         self.forget_old();
         let second = self.kept.keys().rev().nth(rule!(TrimStopsAtSecondSnapshot, 1));
         let Some(second) = second.copied() else { return };
-        let first_kept = self.retention.first_needed().map_or(second, |needed| needed.min(second));
+        let first_kept = self.first_needed().map_or(second, |needed| needed.min(second));
         let (replica, output) = engine.replica_mut();
         self.worker.order(Job::Free(replica.trim(first_kept, output)));
     }
@@ -398,7 +374,7 @@ impl Snapshots {
     /// Removes all snapshot files except the two newest ones and files that are being sent.
     fn forget_old(&mut self) {
         let newest_bytes = self.kept.last_key_value().map_or(0, |(_, newest)| newest.bytes);
-        let is_sent = |below: &Slot| self.outgoing().any(|(_, out)| out.below == *below);
+        let is_sent = |below: &Slot| self.served().any(|peer| peer.fetched_below() == Some(*below));
         let old: Vec<Slot> =
             self.kept.keys().rev().skip(2).filter(|below| !is_sent(below)).copied().collect();
         for below in old {
@@ -418,8 +394,9 @@ impl Snapshots {
         let log_bytes = |slot| engine.replica.log_bytes(slot);
         let added = log_bytes(self.newest_below().max(engine.replica.first_kept()));
         let unapplied = log_bytes(engine.first_unapplied());
+        let can_trim = self.first_needed().is_none_or(|slot| slot > engine.replica.first_kept());
         self.log_share.wants_snapshot(added.saturating_sub(unapplied))
-            || (self.log_share.is_nearly_used_up() && self.retention.first_needed().is_none())
+            || (self.log_share.is_nearly_used_up() && can_trim)
     }
 
     /// Begins a snapshot if one is due. A full disk is a reason too: the journal then hardly grows,
@@ -433,7 +410,7 @@ impl Snapshots {
             Some(retry_us) => now.mono_us >= retry_us,
             None => {
                 is_full
-                    || self.retention.journal_bytes >= self.schedule.due_bytes
+                    || self.schedule.journal_bytes >= self.schedule.due_bytes
                     || self.log_wants_snapshot(engine)
             }
         };
@@ -455,7 +432,7 @@ impl Snapshots {
             return;
         }
         self.schedule.due_bytes =
-            self.retention.journal_bytes.saturating_add(self.schedule.every_bytes);
+            self.schedule.journal_bytes.saturating_add(self.schedule.every_bytes);
         self.schedule.retry_us = None;
         self.schedule.full_again_us = now.mono_us + RETRY_US;
         let (below, head, configuration) = engine.begin_snapshot();

@@ -40,10 +40,10 @@ pub use self::record::{
     encode_record, encode_records,
 };
 
-pub const WIRE_VERSION: u8 = 3;
+pub const WIRE_VERSION: u8 = 4;
 /// The oldest frame version that this release reads. If a release raises [`WIRE_VERSION`], it must
 /// still read the version of the release before it.
-pub const WIRE_VERSION_OLDEST: u8 = 3;
+pub const WIRE_VERSION_OLDEST: u8 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions {

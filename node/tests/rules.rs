@@ -229,7 +229,8 @@ pub(crate) fn data_of_a_failed_sync_is_never_reported_as_durable() {
 /// Simulates a peer that offers a snapshot file and sends the part that this node lacks. Returns
 /// the result.
 fn receive(files: &mut Files, file: FileId, bytes: &Bytes) -> Done {
-    let offered = files.work(Job::Offered(file)).expect("an answer");
+    let offered =
+        files.work(Job::Receive { file, offset: 0, bytes: Bytes::new() }).expect("an answer");
     let Done::Received { have: offset, .. } = offered else { return offered };
     let bytes = bytes.slice(offset as usize..);
     let received = files.work(Job::Receive { file, offset, bytes }).expect("an answer");

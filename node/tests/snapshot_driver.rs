@@ -45,11 +45,11 @@ impl SnapshotDriver {
 
     /// Begins to send the newest snapshot to a peer.
     pub(crate) fn wanted(&mut self, now: Now, peer: NodeId, node: &Engine) {
-        self.snapshots.wanted(now, peer, node, &self.outbox);
+        self.snapshots.wanted(now, peer, &node.replica, &self.outbox);
     }
 
     pub(crate) fn receive(&mut self, now: Now, from: NodeId, part: Bytes, node: &Engine) {
-        self.snapshots.received(now, from, part, node, &self.outbox);
+        self.snapshots.received(now, from, part, &node.replica, &self.outbox);
     }
 
     /// Executes all waiting jobs on snapshot files, and continues the transfers to peers.

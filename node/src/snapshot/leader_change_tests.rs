@@ -16,6 +16,7 @@ use crate::command::ConnectionState;
 use crate::engine::clients::ClientId;
 use crate::engine::{Effects, Engine};
 use crate::log_writer::Append;
+use crate::peers::CONTROL_PART_LEN_MAX;
 use crate::wire::PeerDisks;
 
 const TICK_US: u64 = 5_000;
@@ -104,6 +105,7 @@ impl World {
             return;
         }
         let bulk_bytes = match &frame {
+            Frame::Part(part) if part.len() <= CONTROL_PART_LEN_MAX => 0,
             Frame::Part(part) => part.len() as u64,
             Frame::Paxos(Message::Chosen { values, .. }) => {
                 values.iter().map(|value| value.len_bytes() as u64).sum()
@@ -135,7 +137,7 @@ impl World {
             engine.turn(now, &mut effects);
         }
         for peer in effects.snapshot_for.drain(..) {
-            snapshots.wanted(now, peer, engine, outbox);
+            snapshots.wanted(now, peer, &engine.replica, outbox);
         }
         let parts = outbox.0.take();
         for Envelope { to, message, .. } in effects.sends {
@@ -155,7 +157,7 @@ impl World {
             let Machine { engine, snapshots, outbox, .. } = self.at(to);
             match frame {
                 Frame::Paxos(message) => engine.received(now, Envelope { from, to, message }),
-                Frame::Part(part) => snapshots.received(now, from, part, engine, outbox),
+                Frame::Part(part) => snapshots.received(now, from, part, &engine.replica, outbox),
             }
             self.turn(to);
         }
@@ -230,9 +232,8 @@ impl World {
     }
 }
 
-/// PITFALLS 68: after a change of leader, the old leader continues to send its snapshot file to a
-/// peer, and the new leader throttles writers. The peer then catches up from the log that the old
-/// leader has kept. So one snapshot must be enough, even if the leader changes several times.
+/// PITFALLS 68: after a change of leader, a peer continues to fetch the file of the old leader. The
+/// new leader has kept the log too, and throttles writers. So one snapshot must be enough.
 #[test]
 fn one_snapshot_is_enough_though_the_leader_changes_on_its_way() {
     let mut world = World::new();

@@ -7,12 +7,14 @@
 //! When a snapshot begins, clients may fill only half of the memory that is left for the log. The
 //! other half becomes available step by step while the snapshot is written. So clients are
 //! throttled, but never stopped.
+//!
+//! A lagging peer can leave less room than the memory does (`lagging.rs`). The lower one counts.
 
 /// Writers are throttled if they may add less than 1 / `PLENTY` of the log's memory limit.
 const PLENTY: u64 = 8;
-/// Minimum speed of throttled writers: a quarter of the log's memory limit in this time. So clients
-/// can still delete data when the disk is full and no snapshot can be written.
-const FLOOR_US: u64 = 1_024_000_000;
+/// Minimum speed of throttled writers: [`LogShare::step_bytes`] in this time. So clients can still
+/// delete data when the disk is full and no snapshot can be written.
+const FLOOR_US: u64 = 256_000_000;
 
 /// How many bytes throttled writers may propose until the next tick, and their maximum batch size.
 pub(super) type Pace = (u64, usize);
@@ -20,6 +22,7 @@ pub(super) type Pace = (u64, usize);
 #[derive(Default)]
 pub struct LogShare {
     share_bytes: u64,
+    step_bytes: u64,
     /// Current memory limit for the log: `share_bytes`, or half of it if the node is short of
     /// memory.
     bytes_max: u64,
@@ -34,8 +37,18 @@ pub struct LogShare {
 }
 
 impl LogShare {
-    pub(super) fn new(bytes_max: u64) -> LogShare {
-        LogShare { share_bytes: bytes_max, bytes_max, ..LogShare::default() }
+    pub(super) fn new(bytes_max: u64, every_bytes: u64) -> LogShare {
+        let step_bytes = every_bytes.min(bytes_max / 16);
+        LogShare { share_bytes: bytes_max, step_bytes, bytes_max, ..LogShare::default() }
+    }
+
+    pub(super) fn bytes_max(&self) -> u64 {
+        self.bytes_max
+    }
+
+    /// Returns `snapshot_every_bytes`, or less if the machine has little memory.
+    pub(super) fn step_bytes(&self) -> u64 {
+        self.step_bytes
     }
 
     /// While the node is short of memory (`is_short`), the log may use only half of its share.
@@ -74,7 +87,14 @@ impl LogShare {
     ///
     /// `bytes` is the size of the log and of the overwritten values that the store keeps for the
     /// snapshot. `written` is the finished fraction of the snapshot that is being written.
-    pub(super) fn pace(&mut self, now_us: u64, bytes: u64, written: Option<f64>) -> Option<Pace> {
+    /// `peers_room` is how much the clients may add if they are throttled for a lagging peer.
+    pub(super) fn pace(
+        &mut self,
+        now_us: u64,
+        bytes: u64,
+        written: Option<f64>,
+        peers_room: Option<u64>,
+    ) -> Option<Pace> {
         let bytes = bytes + self.unsynced_bytes;
         self.bytes = bytes;
         let passed_us = now_us.saturating_sub(std::mem::replace(&mut self.paced_us, now_us));
@@ -86,11 +106,9 @@ impl LogShare {
             }
             None => self.bytes_max,
         };
-        let left = most.saturating_sub(bytes);
-        if left > self.bytes_max / PLENTY {
-            return None;
-        }
-        let floor = (self.bytes_max / 4).saturating_mul(passed_us) / FLOOR_US;
+        let room = Some(most.saturating_sub(bytes)).filter(|room| *room <= self.bytes_max / PLENTY);
+        let left = room.into_iter().chain(peers_room).min()?;
+        let floor = self.step_bytes.saturating_mul(passed_us).div_ceil(FLOOR_US);
         Some((left.max(floor), (left / 4).clamp(4 << 10, 1 << 20) as usize))
     }
 }
@@ -111,16 +129,16 @@ mod tests {
     /// `snapshot_s` seconds. Returns the maximum size of the log, and the bytes that the clients
     /// wrote in the first and in the second half of this time.
     fn race(writers: u64, snapshot_s: u64) -> (u64, u64, u64) {
-        let mut share = LogShare::new(MAX);
+        let mut share = LogShare::new(MAX, MAX);
         let mut bytes = MAX / 2;
-        share.pace(0, bytes, None);
+        share.pace(0, bytes, None, None);
         share.snapshot_begins();
         let (mut most, mut halves) = (0, [0, 0]);
         let end_us = snapshot_s * 1_000_000;
         for now_us in (TICK_US..=end_us).step_by(TICK_US as usize) {
             let written = now_us as f64 / end_us as f64;
             let wish = writers * TICK_US / 1_000_000;
-            let added = match share.pace(now_us, bytes, Some(written)) {
+            let added = match share.pace(now_us, bytes, Some(written), None) {
                 None => wish,
                 Some((allowed, _)) => wish.min(allowed),
             };
@@ -170,9 +188,9 @@ mod tests {
 
     #[test]
     fn writers_continue_slowly_if_the_snapshot_hangs() {
-        let mut share = LogShare::new(MAX);
-        share.pace(0, MAX, None);
-        let allowed = share.pace(1_000_000, MAX, Some(0.0));
+        let mut share = LogShare::new(MAX, MAX);
+        share.pace(0, MAX, None, None);
+        let allowed = share.pace(1_000_000, MAX, Some(0.0), None);
         assert_eq!(allowed, Some((MAX / 4 / 1_024, 4 << 10)));
         assert!(share.is_nearly_used_up() && !share.is_exceeded());
     }

@@ -1,7 +1,5 @@
-//! The messages of a snapshot transfer. The sender begins with [`TransferMessage::Offer`]. The
-//! receiver answers the offer and each part with [`TransferMessage::Have`]. The receiver may
-//! already have a part of the file when it gets the offer, from an interrupted transfer or from
-//! another node.
+//! The messages of a snapshot transfer. The receiver asks for one part of a file after another, so
+//! any node that has the file can answer.
 
 use bytes::{Bytes, BytesMut};
 use paxos::Slot;
@@ -9,56 +7,39 @@ use paxos::Slot;
 use super::file::FileId;
 use crate::wire::{Field, Input, Numbered, Out, WireError, fields, variants};
 
+/// Maximum length of a part. The event loop of the sender reads and encodes it in one step.
+pub(super) const PART_BYTES_MAX: u64 = 2 << 20;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum TransferMessage {
-    /// The sender offers this file.
-    Offer(FileId),
-    /// A part of the offered file. `total` is the length of the whole file.
-    Part { below: Slot, offset: u64, total: u64, bytes: Rest },
-    /// The receiver has this number of bytes of the file.
-    Have { below: Slot, bytes: u64 },
-    /// The receiver does not accept the file now, for example because its disk is full.
-    Refused { below: Slot },
-    /// The receiver gets a file from another peer, or waits until that peer reconnects. `have` is
-    /// how many bytes of that file have arrived.
-    Busy { below: Slot, have: u64 },
-    /// The receiver has the whole file but cannot read it.
-    Failed { below: Slot },
-}
-
-/// The last field of a message. It needs no length, because it ends with the message.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Rest(pub(super) Bytes);
-
-impl Field for Rest {
-    fn put(&self, out: &mut impl Out) {
-        out.bytes(&self.0);
-    }
-
-    fn take(input: &mut Input, _what: &'static str) -> Result<Rest, WireError> {
-        Ok(Rest(input.rest()))
-    }
+pub enum TransferMessage {
+    /// This node has `file`, and has trimmed its log below `first_kept`.
+    Offer { file: FileId, first_kept: Slot },
+    /// This node has the first `offset` bytes of `file`, and asks for `length` more. With length 0,
+    /// it only reports its progress. Each node that has the file answers a report with an offer.
+    Fetch { file: FileId, offset: u64, length: u64 },
+    /// The answer to a `Fetch`.
+    Part { file: FileId, offset: u64, bytes: Bytes },
+    /// From the sender: it no longer has the file. From the receiver: the file arrived damaged.
+    Unusable(FileId),
 }
 
 fields!(FileId { below: Slot, bytes: u64, sum: u128 });
 
 variants!(TransferMessage {
-    1 => Part { below, offset, total, bytes },
-    2 => Have { below, bytes },
-    3 => Offer(file),
-    4 => Failed { below },
-    5 => Refused { below },
-    6 => Busy { below, have },
+    1 => Offer { file, first_kept },
+    2 => Fetch { file, offset, length },
+    3 => Part { file, offset, bytes },
+    4 => Unusable(file),
 });
 
 impl TransferMessage {
-    pub(super) fn encode(&self) -> Bytes {
+    pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         self.put(&mut out);
         out.freeze()
     }
 
-    pub(super) fn decode(message: Bytes) -> Result<TransferMessage, WireError> {
+    pub fn decode(message: Bytes) -> Result<TransferMessage, WireError> {
         Field::take(&mut Input::new(message), "message about a snapshot transfer")
     }
 }

@@ -1,231 +1,226 @@
-//! The receiver's side of a snapshot transfer: decides from which peer this node accepts a file.
+//! The receiver's side of a snapshot transfer. It fetches one file, one part at a time.
 //!
-//! The node receives one file at a time, because two transfers would delete each other's partial
-//! files (PITFALLS 68). A second sender can take over when the current one is silent.
+//! Meanwhile it reports its progress to all members, and those that have the file answer with an
+//! offer. If a part is overdue, it asks the next node that offers the file. So the transfer
+//! continues after a lost message, a partition or the death of the sender.
 //!
-//! A partition can cut this node off from all peers while a file is half received. The first peer
-//! that reconnects may offer a different file. This node refuses it for some seconds, because the
-//! first sender may reconnect too and complete its file.
+//! The disk may have space for only one partial file. So the receiver changes to another file only
+//! if nobody offers the current one any more (PITFALLS 68, 70).
 
 use std::time::Duration;
 
-use paxos::{NodeId, Now, Slot};
+use bytes::Bytes;
+use paxos::{NodeId, Now, Replica, Slot};
 
 use super::file::FileId;
-use super::messages::TransferMessage;
+use super::messages::{PART_BYTES_MAX, TransferMessage};
 use super::{Job, PartSender, Snapshots};
 use crate::metrics::SnapshotKind;
 
-/// A transfer ends if nothing arrives for this time.
-const SILENT_US: u64 = 5_000_000;
-/// If the connection to the sender is lost, the transfer ends after this time.
-const CUT_US: u64 = 2_000_000;
-/// How long offers of other files are refused while the node waits for the sender of an incomplete
-/// file. This is enough for two connection attempts over a slow link.
-const BACK_US: u64 = 4_000_000;
-/// If no part has arrived for this time, the snapshot thread may write a snapshot.
-const BUSY_US: u64 = 1_000_000;
+/// Length of the first part. The length then adapts, so that a part takes at most about a second.
+/// A longer part would delay other messages too much.
+const PART_BYTES_MIN: u64 = 8 << 10;
+const REPORT_US: u64 = 250_000;
+/// A part is overdue after this time, or later on a slow link.
+const PATIENCE_US_MIN: u64 = 1_000_000;
+const PATIENCE_US_MAX: u64 = 4_000_000;
+/// How long offers of other files are ignored. After a partition, another peer may reconnect before
+/// the sender does. This time is enough for two connection attempts over a slow link.
+const OTHER_FILE_US: u64 = 4_000_000;
+/// After a failed transfer, this node ignores the offers of its sender for this time.
+const PAUSE_US: u64 = 5_000_000;
 
-#[derive(Default)]
 pub(super) struct Incoming {
-    transfer: Option<IncomingTransfer>,
-    /// The incomplete snapshot file that this node is receiving, or has received last.
-    partial: Option<Partial>,
-}
-
-struct Partial {
     file: FileId,
     from: NodeId,
-    have: u64,
-    /// When other peers offered another file for the first and for the last time. `None` if they
-    /// did not.
-    others_us: Option<(u64, u64)>,
-}
-
-struct IncomingTransfer {
-    from: NodeId,
-    file: FileId,
     /// How many bytes of the file are on disk.
     have: u64,
-    /// True at the beginning, until the node knows how much of the file it already has. Also true
-    /// after a lost connection, until the sender continues.
-    begins: bool,
-    /// True if the whole file has arrived. Then no other peer can take over the transfer.
-    loading: bool,
+    stage: Stage,
+    part_bytes: u64,
+    patience_us: u64,
+    /// When a peer first offered another file. `None` again if the current file is still available.
+    other_since_us: Option<u64>,
     started_us: u64,
-    heard_us: u64,
+    reported_us: u64,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Stage {
+    /// The snapshot thread finds out how much of the file is on disk from an earlier transfer.
+    Opening,
+    /// This node waits for the next part. It has asked for it at these times, first and last.
+    Asked { first_us: u64, last_us: u64 },
+    /// The snapshot thread writes a part.
+    Writing,
+    /// The snapshot thread checks and loads the whole file.
+    Loading,
 }
 
 impl Incoming {
-    /// Returns true if parts of a file have arrived recently, or the complete file is being read.
-    pub(super) fn needs_thread(&self, now_us: u64) -> bool {
-        let Some(transfer) = &self.transfer else { return false };
-        transfer.loading || now_us.saturating_sub(transfer.heard_us) < BUSY_US
+    fn fetch(&self, peer: NodeId, length: u64, links: &dyn PartSender) {
+        links.tell(peer, &TransferMessage::Fetch { file: self.file, offset: self.have, length });
     }
 
-    pub(super) fn file(&self) -> Option<FileId> {
-        self.transfer.as_ref().map(|transfer| transfer.file)
-    }
-
-    /// Returns the peer that sends `file`, if this file is being received.
-    pub(super) fn sender_of(&self, file: FileId) -> Option<NodeId> {
-        let transfer = self.transfer.as_ref()?;
-        (transfer.file == file).then_some(transfer.from)
-    }
-
-    /// Handles the offer of the peer `from` to send `file`. Returns an answer if this node refuses
-    /// the file or has all of it. Otherwise the snapshot thread finds out how much is on disk.
-    pub(super) fn offered(
-        &mut self,
-        from: NodeId,
-        file: FileId,
-        now_us: u64,
-    ) -> Option<TransferMessage> {
-        let FileId { below, bytes, .. } = file;
-        let waited_for =
-            self.partial.as_mut().and_then(|partial| partial.is_missed(from, file, now_us));
-        if let Some(transfer) = &mut self.transfer {
-            if transfer.loading && transfer.file == file {
-                return Some(TransferMessage::Have { below, bytes });
-            }
-            if transfer.loading || transfer.from != from && !transfer.is_silent(now_us) {
-                return Some(TransferMessage::Busy { below, have: transfer.have });
-            }
-            if transfer.file == file {
-                let was_quiet = now_us.saturating_sub(transfer.heard_us) >= CUT_US / 4;
-                transfer.begins |= transfer.from != from || was_quiet;
-                (transfer.from, transfer.heard_us) = (from, now_us);
-                return None;
-            }
-        }
-        if let Some(have) = waited_for {
-            return Some(TransferMessage::Busy { below, have });
-        }
-        let (started_us, heard_us) = (now_us, now_us);
-        let (have, begins, loading) = (0, true, false);
-        self.transfer =
-            Some(IncomingTransfer { from, file, have, begins, loading, started_us, heard_us });
-        None
-    }
-
-    /// Handles a part of the file that `below` and `total` identify. Returns an answer if this node
-    /// does not need the part. Returns `None` if it needs the part. Also returns `None` if no
-    /// transfer is in progress, because the sender will offer the file again.
-    pub(super) fn part(
-        &mut self,
-        from: NodeId,
-        (below, total): (Slot, u64),
-        now_us: u64,
-    ) -> Option<TransferMessage> {
-        let transfer = self.transfer.as_mut()?;
-        if transfer.from != from {
-            return Some(TransferMessage::Busy { below, have: transfer.have });
-        }
-        if (transfer.file.below, transfer.file.bytes) != (below, total) {
-            return Some(TransferMessage::Refused { below });
-        }
-        transfer.heard_us = now_us;
-        transfer.loading.then_some(TransferMessage::Have { below, bytes: total })
-    }
-
-    /// Ends the transfer and returns how long it took.
-    pub(super) fn ended(&mut self, now_us: u64) -> Duration {
-        self.partial = None;
-        let started_us = self.transfer.take().map_or(now_us, |transfer| transfer.started_us);
-        Duration::from_micros(now_us.saturating_sub(started_us))
-    }
-
-    pub(super) fn link_lost(&mut self, peer: NodeId, now_us: u64) {
-        if let Some(transfer) = &mut self.transfer
-            && transfer.from == peer
+    /// Handles an offer of the current file. If a part is overdue, asks this peer for it.
+    fn on_same_offer(&mut self, now_us: u64, from: NodeId, links: &dyn PartSender) {
+        self.other_since_us = None;
+        if let Stage::Asked { first_us, last_us } = self.stage
+            && now_us >= last_us + self.patience_us
         {
-            transfer.begins = true;
-            let cut_us = (now_us + CUT_US).saturating_sub(SILENT_US);
-            transfer.heard_us = transfer.heard_us.min(cut_us);
+            self.stage = Stage::Asked { first_us, last_us: now_us };
+            (self.from, self.part_bytes) = (from, PART_BYTES_MIN);
+            self.patience_us = (2 * self.patience_us).min(PATIENCE_US_MAX);
+            self.fetch(from, self.part_bytes, links);
         }
     }
-}
 
-impl Partial {
-    /// Returns `None` if this node can accept `file`. Otherwise it still waits for the rest of the
-    /// partial file, and returns how many bytes of that file it has.
-    fn is_missed(&mut self, from: NodeId, file: FileId, now_us: u64) -> Option<u64> {
-        if self.file == file || self.from == from {
-            return None;
-        }
-        let is_recent = |last_us: u64| now_us.saturating_sub(last_us) < BACK_US;
-        let others_us = self.others_us.filter(|(_, last_us)| is_recent(*last_us));
-        let since_us = others_us.map_or(now_us, |(since_us, _)| since_us);
-        self.others_us = Some((since_us, now_us));
-        is_recent(since_us).then_some(self.have)
-    }
-}
-
-impl IncomingTransfer {
-    fn is_silent(&self, now_us: u64) -> bool {
-        !self.loading && now_us.saturating_sub(self.heard_us) >= SILENT_US
+    /// Handles an offer of another file. Returns true if this node should fetch it instead.
+    fn gives_way(&mut self, now_us: u64) -> bool {
+        matches!(self.stage, Stage::Asked { .. })
+            && now_us >= *self.other_since_us.get_or_insert(now_us) + OTHER_FILE_US
     }
 }
 
 impl Snapshots {
     pub fn is_installing(&self) -> bool {
-        self.incoming.transfer.is_some()
+        self.incoming.is_some()
     }
 
-    /// Ends a transfer if the sender has sent nothing for a while, or if this node has already
-    /// applied all slots that the file covers.
-    pub(super) fn tick_incoming(&mut self, now: Now, first_unapplied: Slot) {
-        self.incoming.transfer.take_if(|transfer| transfer.is_silent(now.mono_us));
-        if let Some(file) = self.incoming.file()
-            && file.below <= first_unapplied
-        {
-            self.incoming.ended(now.mono_us);
-            self.worker.order(Job::Forget { below: file.below });
+    /// Returns true if the snapshot thread will probably soon have work for a received file.
+    pub(super) fn receives(&self, now: Now) -> bool {
+        self.incoming.as_ref().is_some_and(|incoming| match incoming.stage {
+            Stage::Asked { first_us, .. } => now.mono_us < first_us + PATIENCE_US_MIN,
+            _ => true,
+        })
+    }
+
+    fn incoming_of(&mut self, file: FileId) -> Option<&mut Incoming> {
+        self.incoming.as_mut().filter(|incoming| incoming.file == file)
+    }
+
+    pub(super) fn on_offer(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        (file, first_kept): (FileId, Slot),
+        replica: &Replica,
+        links: &dyn PartSender,
+    ) {
+        let now_us = now.mono_us;
+        if let Some(incoming) = self.incoming_of(file) {
+            return incoming.on_same_offer(now_us, from, links);
         }
+        // The offer may be late: this node may have installed an older file meanwhile.
+        let is_needed = replica.first_unchosen() < first_kept.min(file.below);
+        if !is_needed
+            || self.paused_until_us.get(&from).is_some_and(|until_us| now_us < *until_us)
+            || self.incoming.as_mut().is_some_and(|incoming| !incoming.gives_way(now_us))
+        {
+            return;
+        }
+        self.incoming = Some(Incoming {
+            file,
+            from,
+            have: 0,
+            stage: Stage::Opening,
+            part_bytes: PART_BYTES_MIN,
+            patience_us: PATIENCE_US_MIN,
+            other_since_us: None,
+            started_us: now_us,
+            reported_us: 0,
+        });
+        self.worker.order(Job::Receive { file, offset: 0, bytes: Bytes::new() });
+    }
+
+    pub(super) fn on_part(&mut self, now: Now, file: FileId, offset: u64, bytes: Bytes) {
+        let Some(incoming) = self.incoming_of(file) else { return };
+        let Stage::Asked { first_us, .. } = incoming.stage else { return };
+        if offset != incoming.have {
+            return;
+        }
+        let took_us = now.mono_us.saturating_sub(first_us);
+        let part_bytes = match took_us {
+            ..500_000 => incoming.part_bytes * 2,
+            1_000_000.. => incoming.part_bytes / 2,
+            _ => incoming.part_bytes,
+        };
+        incoming.part_bytes = part_bytes.clamp(PART_BYTES_MIN, PART_BYTES_MAX);
+        incoming.patience_us = (4 * took_us).clamp(PATIENCE_US_MIN, PATIENCE_US_MAX);
+        (incoming.stage, incoming.other_since_us) = (Stage::Writing, None);
+        self.worker.order(Job::Receive { file, offset, bytes });
+    }
+
+    /// Ends the transfer if its sender no longer has the file. The partial file stays on disk.
+    pub(super) fn on_gone(&mut self, from: NodeId, file: FileId) {
+        self.incoming.take_if(|incoming| {
+            (incoming.from, incoming.file) == (from, file) && incoming.stage != Stage::Loading
+        });
     }
 
     /// Handles the report of the snapshot thread that `have` bytes of the file are on disk.
-    pub(super) fn on_received(&mut self, file: FileId, have: u64, links: &dyn PartSender) {
-        let Incoming { transfer, partial } = &mut self.incoming;
-        let Some(transfer) = transfer.as_mut().filter(|transfer| transfer.file == file) else {
-            return;
-        };
-        let (from, below) = (transfer.from, file.below);
-        transfer.have = have;
-        let begins = std::mem::take(&mut transfer.begins);
-        if have > 0 {
-            if begins {
-                tracing::info!(peer = %from, %below, have, "resuming the transfer of a snapshot");
+    pub(super) fn on_received(
+        &mut self,
+        now: Now,
+        file: FileId,
+        have: u64,
+        links: &dyn PartSender,
+    ) {
+        let Some(incoming) = self.incoming_of(file) else { return };
+        match incoming.stage {
+            Stage::Opening => {
+                let (peer, FileId { below, bytes, .. }) = (incoming.from, file);
+                tracing::info!(%peer, %below, bytes, have, "fetching a snapshot");
             }
-            *partial = Some(Partial { file, from, have, others_us: None });
+            Stage::Writing => {}
+            // This report belongs to an earlier transfer of the same file.
+            Stage::Asked { .. } | Stage::Loading => return,
         }
-        if have == file.bytes && !std::mem::replace(&mut transfer.loading, true) {
-            self.worker.order(Job::Verify(file));
+        incoming.have = have;
+        if have == file.bytes {
+            incoming.stage = Stage::Loading;
+            return self.worker.order(Job::Verify(file));
         }
-        links.tell(from, &TransferMessage::Have { below, bytes: have });
+        incoming.stage = Stage::Asked { first_us: now.mono_us, last_us: now.mono_us };
+        incoming.fetch(incoming.from, incoming.part_bytes, links);
     }
 
-    /// Ends a failed transfer, and tells the sender. `bad` is true if the content of the file is
-    /// damaged, and false if this node could not write the file.
+    /// Reports the progress to all members. Ends the transfer if this node no longer needs the file.
+    pub(super) fn tick_incoming(&mut self, now: Now, replica: &Replica, links: &dyn PartSender) {
+        let Some(incoming) = &mut self.incoming else { return };
+        if incoming.file.below <= replica.first_unchosen() {
+            self.worker.order(Job::Forget { below: incoming.file.below });
+            self.incoming = None;
+        } else if now.mono_us >= incoming.reported_us + REPORT_US {
+            incoming.reported_us = now.mono_us;
+            // A node that was away for long may not know yet that the sender is a member.
+            let members = replica.peer_views(now).into_iter().map(|view| view.node);
+            for peer in members.filter(|peer| *peer != incoming.from).chain([incoming.from]) {
+                incoming.fetch(peer, 0, links);
+            }
+        }
+    }
+
+    /// Ends the transfer of `file`. Returns its sender, or `None` if it had already ended.
+    pub(super) fn end_incoming(&mut self, now: Now, file: FileId, is_ok: bool) -> Option<NodeId> {
+        let incoming = self.incoming.take_if(|incoming| incoming.file == file)?;
+        let took = Duration::from_micros(now.mono_us.saturating_sub(incoming.started_us));
+        self.metrics.observe_snapshot(SnapshotKind::Install, took, is_ok);
+        Some(incoming.from)
+    }
+
+    /// Ends a failed transfer. `bad` is true if the content of the file is damaged, and false if
+    /// this node could not write the file.
     pub(super) fn on_receive_failed(
         &mut self,
         now: Now,
         file: FileId,
-        error: &str,
         bad: bool,
         links: &dyn PartSender,
     ) {
-        let below = file.below;
-        let sender = self.incoming.sender_of(file);
-        let peer = sender.map(tracing::field::display);
-        tracing::error!(peer, %below, error, "cannot receive a snapshot");
-        let Some(from) = sender else { return };
-        let took = self.incoming.ended(now.mono_us);
-        self.metrics.observe_snapshot(SnapshotKind::Install, took, false);
-        let answer = match bad {
-            true => TransferMessage::Failed { below },
-            false => TransferMessage::Refused { below },
-        };
-        links.tell(from, &answer);
+        let Some(from) = self.end_incoming(now, file, false) else { return };
+        self.paused_until_us.insert(from, now.mono_us + PAUSE_US);
+        if bad {
+            links.tell(from, &TransferMessage::Unusable(file));
+        }
     }
 }

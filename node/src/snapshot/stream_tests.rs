@@ -11,9 +11,9 @@ use journal::Disk;
 use paxos::{Envelope, Message, NodeId, Now, Slot};
 
 use super::file::verify;
-use super::messages::{Rest, TransferMessage};
-use super::tests::{learn, new_node_of, snapshots_found, write_snapshot};
-use super::{Done, Files, Job, Jobs, PartSender, Snapshots};
+use super::messages::{PART_BYTES_MAX, TransferMessage};
+use super::tests::{learn, node_with_snapshot, snapshots_found, write_snapshot};
+use super::{Done, FileId, Files, Job, Jobs, PartSender, Snapshots};
 use crate::engine::{Effects, Engine};
 
 const TICK_US: u64 = 50_000;
@@ -51,10 +51,12 @@ impl Machine {
     fn new(id: NodeId, disk: &FaultyDisk) -> Machine {
         let names = disk.list().expect("list");
         let slots = names.iter().filter_map(|name| name.strip_prefix("snapshot-")?.parse().ok());
-        let (snapshots, jobs) = snapshots_found(disk, slots.collect(), 1 << 30);
+        let slots: Vec<u64> = slots.collect();
+        let below = slots.iter().max().map_or(Slot::FIRST, |below| Slot(*below));
+        let (snapshots, jobs) = snapshots_found(disk, slots, 1 << 30);
         Machine {
             disk: disk.clone(),
-            engine: new_node_of(id),
+            engine: node_with_snapshot(id, below),
             snapshots,
             jobs,
             files: Files::new(Arc::new(disk.clone())),
@@ -74,6 +76,8 @@ struct World {
     carried: VecDeque<(u64, NodeId, NodeId, Bytes)>,
     busy_until_us: BTreeMap<(NodeId, NodeId), u64>,
     cut: bool,
+    /// A node whose links are cut.
+    away: Option<NodeId>,
     /// The node whose snapshot parts are damaged on the link: one bit of each part is changed.
     /// `None` if no parts are damaged.
     damages: Option<NodeId>,
@@ -95,6 +99,7 @@ impl World {
             carried: VecDeque::new(),
             busy_until_us: BTreeMap::new(),
             cut: false,
+            away: None,
             damages: None,
             sent_bytes: 0,
         }
@@ -120,7 +125,7 @@ impl World {
         let message = Message::Learned { first_unchosen: lacks };
         machine.engine.received(now, Envelope { from: to, to: from, message });
         if lacks < Slot(50) {
-            machine.snapshots.wanted(now, to, &machine.engine, &machine.outbox);
+            machine.snapshots.wanted(now, to, &machine.engine.replica, &machine.outbox);
         }
     }
 
@@ -130,9 +135,9 @@ impl World {
         while let Some((_, from, to, part)) =
             self.carried.pop_front_if(|(arrival_us, ..)| *arrival_us <= now.mono_us)
         {
-            if !self.cut {
+            if !self.cut && self.away.is_none_or(|away| ![from, to].contains(&away)) {
                 let Machine { engine, snapshots, outbox, .. } = self.at(to);
-                snapshots.received(now, from, part, engine, outbox);
+                snapshots.received(now, from, part, &engine.replica, outbox);
             }
         }
         for machine in self.machines.values_mut() {
@@ -173,14 +178,10 @@ impl World {
         (self.now_us - start_us) / SECOND
     }
 
-    fn cut(&mut self, seconds: u64, from: NodeId) {
+    fn cut(&mut self, seconds: u64) {
         self.cut = true;
         self.carried.clear();
         self.busy_until_us.clear();
-        let now = self.now();
-        for (id, peer) in [(from, B), (B, from)] {
-            self.at(id).snapshots.peer_lost(now, peer);
-        }
         let end_us = self.now_us + seconds * SECOND;
         while self.now_us < end_us {
             self.step();
@@ -200,14 +201,11 @@ impl World {
 /// If the message contains file content, changes one bit of this content.
 fn damaged(part: Bytes) -> Bytes {
     match TransferMessage::decode(part.clone()) {
-        Ok(TransferMessage::Part { below, offset, total, bytes: Rest(bytes) })
-            if !bytes.is_empty() =>
-        {
+        Ok(TransferMessage::Part { file, offset, bytes }) => {
             let mut bytes = bytes.to_vec();
             let middle = bytes.len() / 2;
             bytes[middle] ^= 1;
-            let bytes = Rest(bytes.into());
-            TransferMessage::Part { below, offset, total, bytes }.encode()
+            TransferMessage::Part { file, offset, bytes: bytes.into() }.encode()
         }
         _ => part,
     }
@@ -228,22 +226,54 @@ fn a_large_state_arrives_over_a_slow_link() {
     assert!(world.sent_bytes < 4_400_000, "{} bytes were sent", world.sent_bytes);
 }
 
-/// Even on a very fast link, only a limited number of bytes is sent in one tick, so that the event
-/// loop has time for other work.
+/// The sender reads a part in its event loop. So a part has a limited length, whatever the receiver
+/// asks for, and the kernel reads the next part ahead.
 #[test]
-fn bytes_per_tick_are_limited_on_a_fast_link() {
+fn sender_reads_only_a_limited_part_at_once() {
     let mut world = World::new(1 << 50, 8_000_000);
-    let (mut most, mut ticks) = (0, 0);
-    while world.below(B) < 50 {
-        let before = world.sent_bytes;
-        world.want(A, B);
-        world.step();
-        (most, ticks) = (most.max(world.sent_bytes - before), ticks + 1);
-        assert!(ticks < 100, "{} bytes were sent", world.sent_bytes);
+    world.until(10, A, |world| arrived(world) > 0);
+    let now = world.now();
+    let Machine { disk, engine, snapshots, outbox, .. } = world.at(A);
+    let (file, _) = verify(disk, "snapshot-00000000000000000050").expect("it is good");
+    let read_ahead_bytes = disk.counts().read_ahead_bytes;
+    let fetch = TransferMessage::Fetch { file, offset: 0, length: u64::MAX };
+    snapshots.received(now, B, fetch.encode(), &engine.replica, outbox);
+    let (_, answer) = outbox.0.take().pop().expect("an answer");
+    let Ok(TransferMessage::Part { bytes, .. }) = TransferMessage::decode(answer) else {
+        panic!("the answer is no part")
+    };
+    assert_eq!(bytes.len() as u64, PART_BYTES_MAX);
+    assert_eq!(disk.counts().read_ahead_bytes - read_ahead_bytes, PART_BYTES_MAX);
+}
+
+/// The receiver has installed a file. Then the offer of a newer file arrives, from a node that still
+/// has the log entries in between. The receiver must not fetch that file.
+#[test]
+fn late_offer_is_ignored_if_the_log_suffices() {
+    let mut world = World::new(1_000_000, 100_000);
+    world.until(60, A, |world| world.below(B) == 50);
+    let now = world.now();
+    let Machine { engine, snapshots, outbox, .. } = world.at(B);
+    let file = FileId { below: Slot(70), bytes: 1_000, sum: 1 };
+    for (first_kept, fetches) in [(Slot(50), false), (Slot(51), true)] {
+        let offer = TransferMessage::Offer { file, first_kept };
+        snapshots.received(now, A, offer.encode(), &engine.replica, outbox);
+        assert_eq!(snapshots.is_installing(), fetches);
     }
-    // The limit applies to one tick. A step of this simulation can include parts of two ticks, so
-    // this test allows more.
-    assert!(most < 600_000, "{most} bytes in one tick");
+}
+
+/// The sender restarts in the middle of a transfer. It knows nothing of the transfer then, and it
+/// has a newer snapshot too.
+#[test]
+fn a_stream_goes_on_after_a_restart_of_the_sender() {
+    let mut world = World::new(100_000, 4_000_000);
+    world.until(60, A, |world| arrived(world) > 2_000_000);
+    world.cut(3);
+    let disk = world.machines[&A].disk.clone();
+    write_snapshot(&disk, 60, 4_000_000);
+    world.machines.insert(A, Machine::new(A, &disk));
+    world.until(60, A, |world| world.below(B) == 50);
+    assert!(world.sent_bytes < 4_400_000, "{} bytes were sent", world.sent_bytes);
 }
 
 /// A snapshot transfer continues after lost connections and after a restart of the receiver. Only
@@ -252,12 +282,12 @@ fn bytes_per_tick_are_limited_on_a_fast_link() {
 fn a_stream_goes_on_where_it_was() {
     let mut world = World::new(100_000, 4_000_000);
     world.until(60, A, |world| arrived(world) > 1_000_000);
-    world.cut(4, A);
+    world.cut(4);
     world.until(60, A, |world| arrived(world) > 2_000_000);
     world.restart_b();
     world.until(60, A, |world| arrived(world) > 2_500_000);
     // Cut the link until the time limit of the transfer has passed.
-    world.cut(15, A);
+    world.cut(15);
     world.until(60, A, |world| world.below(B) == 50);
     // The file has 4 MB. When the receiver restarted, the last frame on its disk was incomplete.
     // The receiver keeps only complete frames, so this frame was sent twice.
@@ -275,8 +305,7 @@ fn a_stream_moves_to_a_peer_with_the_same_file() {
     disk.create(name).expect("create").write_at(0, &copy).expect("write");
     world.machines.insert(C, Machine::new(C, &disk));
     world.until(60, A, |world| arrived(world) > 2_000_000);
-    world.cut(1, A);
-    world.machines.insert(A, Machine::new(A, &FaultyDisk::new(5)));
+    world.away = Some(A);
     world.until(60, C, |world| world.below(B) == 50);
     assert!(world.sent_bytes < 4_400_000, "{} bytes were sent", world.sent_bytes);
 }
@@ -291,11 +320,13 @@ fn partial_file_is_kept_when_another_peer_reconnects_first() {
     write_snapshot(&disk, 60, 4_000_000);
     world.machines.insert(C, Machine::new(C, &disk));
     world.until(60, A, |world| arrived(world) > 2_000_000);
-    world.cut(6, A);
-    for _ in 0..SECOND / TICK_US {
+    world.cut(6);
+    world.away = Some(A);
+    for _ in 0..3 * SECOND / TICK_US {
         world.want(C, B);
         world.step();
     }
+    world.away = None;
     assert!(arrived(&world) > 2_000_000, "{} bytes are left", arrived(&world));
     world.until(60, A, |world| world.below(B) == 50);
     assert!(world.sent_bytes < 4_500_000, "{} bytes were sent", world.sent_bytes);
@@ -310,26 +341,27 @@ fn partial_file_is_replaced_if_its_sender_stays_away() {
     write_snapshot(&disk, 60, 1_000_000);
     world.machines.insert(C, Machine::new(C, &disk));
     world.until(60, A, |world| arrived(world) > 2_000_000);
-    world.cut(1, A);
-    world.machines.insert(A, Machine::new(A, &FaultyDisk::new(5)));
+    world.away = Some(A);
     let seconds = world.until(60, C, |world| world.below(B) == 60);
     assert!(seconds < 25, "took {seconds} s, but sending the file takes only 15 s");
 }
 
-/// Node A has three snapshot files. It keeps the oldest one only until a transfer to a peer ends,
-/// because the next snapshot may need the disk space.
+/// Node A writes two more snapshots while B fetches its file. It keeps this file and the log after
+/// it. It removes the file when the transfer ends, because the next snapshot may need the space.
 #[test]
 fn oldest_snapshot_is_removed_when_a_transfer_ends() {
-    let mut world = World::new(1_000_000, 100_000);
+    let mut world = World::new(100_000, 1_000_000);
+    world.until(60, A, |world| arrived(world) > 100_000);
     let disk = world.machines[&A].disk.clone();
-    [60, 70].into_iter().for_each(|below| write_snapshot(&disk, below, 100_000));
-    world.machines.insert(A, Machine::new(A, &disk));
-    let machine = world.at(A);
-    learn(&mut machine.engine, 1..70, 10);
-    machine.engine.turn(Now { mono_us: SECOND, wall_ms: 1 }, &mut Effects::default());
+    for below in [60, 70] {
+        learn(&mut world.at(A).engine, below - 10..below, 10);
+        world.at(A).journal_bytes += 1 << 30;
+        world.until(5, A, |world| world.machines[&A].snapshots.newest_below() == Slot(below));
+    }
     let oldest = "snapshot-00000000000000000050";
     world.until(60, A, |_| !disk.list().expect("list").iter().any(|name| name == oldest));
-    assert_eq!(world.below(B), 70);
+    assert_eq!(world.below(B), 50);
+    assert_eq!(world.machines[&A].engine.replica.first_kept(), Slot(50));
 }
 
 /// Creates a node A whose newest snapshot file, snapshot-60, became damaged after it was written.
@@ -341,7 +373,7 @@ fn with_damaged_snapshot(below: u64) -> (World, FaultyDisk) {
     disk.flip("snapshot-00000000000000000060", 500_000, 1);
     world.machines.insert(A, Machine::new(A, &disk));
     let machine = world.at(A);
-    learn(&mut machine.engine, 1..below, 10);
+    learn(&mut machine.engine, 60..below, 10);
     machine.engine.turn(Now { mono_us: SECOND, wall_ms: 1 }, &mut Effects::default());
     (world, disk)
 }

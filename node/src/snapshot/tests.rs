@@ -283,10 +283,16 @@ pub(super) fn new_node() -> Engine {
 }
 
 pub(super) fn new_node_of(id: NodeId) -> Engine {
+    node_with_snapshot(id, Slot::FIRST)
+}
+
+/// Returns a node that has started from an empty snapshot of the slots below `below`.
+pub(super) fn node_with_snapshot(id: NodeId, below: Slot) -> Engine {
     let mut output = Output::default();
-    let settings = Settings::new(id, 7, 0);
-    let replica = Replica::start(settings, configuration(), OnDisk::default(), NOW, &mut output);
-    let loaded = RestoredState::nothing(configuration());
+    let on_disk = OnDisk { snapshot_below: below, ..OnDisk::default() };
+    let replica =
+        Replica::start(Settings::new(id, 7, 0), configuration(), on_disk, NOW, &mut output);
+    let loaded = RestoredState { below, ..RestoredState::nothing(configuration()) };
     Engine::new(replica, loaded, config::Behaviour::default(), ProcessId::default(), output, NOW)
 }
 

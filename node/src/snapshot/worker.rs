@@ -39,9 +39,8 @@ pub enum Job {
     /// Free disk space: remove the spare file (an old snapshot that is kept for its disk space),
     /// and the snapshot file `below` if it is given.
     Remove { below: Option<Slot> },
-    /// A peer offers this file. Report how many bytes of it this node already has.
-    Offered(FileId),
-    /// A part of this file has arrived. Append it to the partial file.
+    /// A part of this file has arrived. Append it to the partial file. With an empty part, only
+    /// report how much of the file this node already has.
     Receive { file: FileId, offset: u64, bytes: Bytes },
     /// This file has arrived completely. Check it, and give it its final name if it is good.
     Verify(FileId),
@@ -206,7 +205,6 @@ impl Files {
                 tidied("reuse the space of an old snapshot", retired)
             }
             Job::Remove { below } => self.remove(below),
-            Job::Offered(file) => Some(self.receive(file, 0, &[])),
             Job::Receive { file, offset, bytes } => Some(self.receive(file, offset, &bytes)),
             Job::Verify(file) => {
                 let incoming = self.incoming.take_if(|incoming| incoming.file == file)?;

@@ -391,7 +391,7 @@ fn newer_versions_are_named() {
     let error = decode_in_pieces(&bytes, 99).expect_err("newer");
     assert_eq!(
         error.to_string(),
-        "frame version 4 is newer than 3, the newest that this release reads"
+        "frame version 5 is newer than 4, the newest that this release reads"
     );
     let next = RECORD_VERSION + 1;
     let error = decode_record(Bytes::copy_from_slice(&[next, 0, 0, 0, 0, 1])).expect_err("newer");
@@ -422,10 +422,10 @@ fn a_longer_hello_is_read() {
 #[test]
 fn versions_are_agreed_on() {
     let agree = |oldest, newest| Versions::OURS.agree(Versions { oldest, newest });
-    assert_eq!(agree(3, 3), Some(3));
-    assert_eq!(agree(3, 4), Some(3));
-    assert_eq!(agree(4, 5), None);
-    assert_eq!(agree(2, 2), None);
+    assert_eq!(agree(4, 4), Some(4));
+    assert_eq!(agree(4, 5), Some(4));
+    assert_eq!(agree(5, 6), None);
+    assert_eq!(agree(3, 3), None);
 }
 
 /// The decoder does not copy a long payload, but returns a slice of the receive buffer. A slice

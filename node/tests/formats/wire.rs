@@ -1,28 +1,20 @@
 //! The formats that nodes exchange: frames, snapshot parts in frames, and log entries with
 //! batches of commands. Log entries are also stored in journals.
 
-use std::sync::Arc;
-
 use bytes::{Bytes, BytesMut};
-use faulty_disk::FaultyDisk;
-use journal::Disk;
+use node::engine::ProcessId;
 use node::engine::batch::BatchBuilder;
 use node::engine::entry::{Entry, Head};
-use node::engine::{Engine, ProcessId, RestoredState};
-use node::metrics::Metrics;
-use node::snapshot::{Done, FileId, Job, Snapshots};
+use node::snapshot::{FileId, TransferMessage};
 use node::store::{BatchName, Limits};
 use node::wire::{
     self, FRAME_BYTES_MAX, Frame, FrameDecoder, HeardPulse, Hello, Lane, Led, Pulse, Refusal,
     RefusalCode, Versions, WIRE_VERSION, WIRE_VERSION_OLDEST, WireError,
 };
-use paxos::{Member, NodeId, Now, OnDisk, Output, Replica, Settings, Slot};
+use paxos::{NodeId, Slot};
 
 use super::golden;
 use super::samples::{a_configuration, ballot, one_of_each, without_terms};
-use crate::snapshot_driver::Outbox;
-
-const NOW: Now = Now { mono_us: 1_000_000, wall_ms: 1_000_000 };
 
 pub(crate) fn hello() -> Hello {
     Hello {
@@ -124,70 +116,24 @@ fn only_consecutive_releases_agree_on_a_version() {
     assert_eq!(agree(0, WIRE_VERSION_OLDEST - 1), None);
 }
 
-fn idle_node() -> Engine {
-    let mut output = Output::default();
-    let members = (1..=3).map(|id| (NodeId(id), Member::default())).collect();
-    let configuration = paxos::Configuration { members, ..Default::default() };
-    let settings = Settings::new(NodeId(2), 7, 0);
-    let loaded = RestoredState::nothing(configuration.clone());
-    let replica = Replica::start(settings, configuration, OnDisk::default(), NOW, &mut output);
-    let process = ProcessId { start: 1, nonce: 7 };
-    Engine::new(replica, loaded, config::Behaviour::default(), process, output, NOW)
-}
-
 /// The messages of a snapshot transfer, in both directions. They have no version of their own, but
 /// use the version of the frame.
 #[test]
 fn messages_of_a_snapshot_transfer_keep_their_format() {
-    let disk = FaultyDisk::new(1);
-    let handle = disk.create("snapshot-00000000000000000009").unwrap();
-    handle.write_at(0, b"the file's bytes").unwrap();
-    let disk: Arc<dyn Disk> = Arc::new(disk);
-    let metrics = Arc::new(Metrics::new("test", "none"));
-    let found = vec![(Slot(9), 16)];
-    let (mut snapshots, jobs) = Snapshots::new(disk, 1 << 30, found, metrics);
-    let mut node = idle_node();
-    let sent = Outbox::default();
-    // The node reads its snapshot file, offers it to a peer that has no part of it, and sends it.
-    snapshots.wanted(NOW, NodeId(3), &node, &sent);
     let file = FileId { below: Slot(9), bytes: 16, sum: 0x0102_0304_0506_0708_090a };
-    jobs.results.send(Done::Checked { below: Slot(9), result: Ok(file) }).unwrap();
-    snapshots.tick(NOW, &mut node, &sent, 0);
-    let have_nothing = [&b"\x02"[..], &[9, 0, 0, 0, 0, 0, 0, 0], &[0; 8]];
-    snapshots.received(NOW, NodeId(3), have_nothing.concat().into(), &node, &sent);
-    // A peer sends a snapshot that is older than the state of this node. The node replies that it
-    // has the whole file, so that the peer stops.
-    let old_news = [&b"\x01"[..], &[1, 0, 0, 0, 0, 0, 0, 0], &[0; 8], &[16, 0, 0, 0, 0, 0, 0, 0]];
-    snapshots.received(NOW, NodeId(3), old_news.concat().into(), &node, &sent);
-    let messages = Vec::from(sent.0.take());
-    let [offer, part, have] = &messages[..] else { panic!("{} messages", messages.len()) };
-    // n1 sends a snapshot file to this node. n3 offers the same file, and this node tells n3 how
-    // much of it has arrived. n1 also sends a part of another file, which this node refuses. In the
-    // end, the received file is damaged, and this node reports that to n1.
-    snapshots.received(NOW, NodeId(1), offer.clone(), &node, &sent);
-    snapshots.received(NOW, NodeId(3), offer.clone(), &node, &sent);
-    let other = [&b"\x01"[..], &[9, 0, 0, 0, 0, 0, 0, 0], &[0; 8], &[17, 0, 0, 0, 0, 0, 0, 0]];
-    snapshots.received(NOW, NodeId(1), other.concat().into(), &node, &sent);
-    let job = std::iter::from_fn(|| jobs.received.try_recv().ok()).last().expect("a job");
-    assert!(matches!(job, Job::Offered(offered) if offered == file));
-    snapshots.received(NOW, NodeId(1), part.clone(), &node, &sent);
-    let job = jobs.received.try_recv().expect("a part to be written");
-    let Job::Receive { file: written, offset, bytes } = job else { panic!("another job") };
-    assert_eq!((written, offset, &bytes[..]), (file, 0, &b"the file's bytes"[..]));
-    let (error, bad) = ("no good".to_owned(), true);
-    jobs.results.send(Done::ReceiveFailed { file, error, bad }).unwrap();
-    snapshots.tick(NOW, &mut node, &sent, 0);
-    let answers = Vec::from(sent.0.take());
-    let [busy, refused, failed] = &answers[..] else { panic!("{} answers", answers.len()) };
-    let named = ["offer", "part", "have", "busy", "refused", "failed"].into_iter();
-    let named = named.zip([offer, part, have, busy, refused, failed].map(|one| one.to_vec()));
+    let named = [
+        ("offer", TransferMessage::Offer { file, first_kept: Slot(5) }),
+        ("fetch", TransferMessage::Fetch { file, offset: 4, length: 12 }),
+        ("part", TransferMessage::Part { file, offset: 4, bytes: "file's bytes".into() }),
+        ("unusable", TransferMessage::Unusable(file)),
+    ];
     let (name, place) =
         (format!("transfer-{WIRE_VERSION}.hex"), "WIRE_VERSION in node/src/wire.rs");
-    golden::check(&name, place, &golden::lines(named));
-
-    // A part of a file that was not offered is ignored.
-    snapshots.received(NOW, NodeId(1), part.clone(), &node, &sent);
-    assert!(jobs.received.try_recv().is_err() && sent.0.take().is_empty());
+    let encoded = named.iter().map(|(name, message)| (*name, message.encode().to_vec()));
+    golden::check(&name, place, &golden::lines(encoded));
+    for ((_, bytes), (_, message)) in golden::read_lines(&name).into_iter().zip(named) {
+        assert_eq!(TransferMessage::decode(bytes.into()), Ok(message));
+    }
 }
 
 #[test]

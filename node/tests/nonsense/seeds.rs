@@ -1,7 +1,7 @@
 //! Valid inputs for each parser, from the golden files of today's formats.
 
 use bytes::Bytes;
-use node::snapshot::{Done, Job};
+use node::snapshot::{Done, Job, TransferMessage};
 use node::wire::{self, PeerDisk};
 use paxos::{Ballot, NodeId, Slot};
 
@@ -45,7 +45,7 @@ fn requests() -> Vec<Vec<u8>> {
 }
 
 fn frames() -> Vec<Vec<u8>> {
-    let mut frames = bytes_of("wire-3.hex");
+    let mut frames = bytes_of("wire-4.hex");
     frames.push(frames.concat());
     // A list of very small elements takes the most memory for each byte of input.
     for values in [100, 20_000] {
@@ -89,14 +89,13 @@ fn parts() -> Vec<u8> {
     let below = source.state().0;
     let checked = source.files.work(Job::Check { below });
     let Some(Done::Checked { result: Ok(id), .. }) = checked else { panic!("a sample is bad") };
-    let head = |kind: u8| [&[kind], &below.0.to_le_bytes()[..]].concat();
-    let sum = id.sum.to_le_bytes();
     let mut parts = Vec::new();
-    put_part(&mut parts, &[&head(3), &id.bytes.to_le_bytes()[..], &sum].concat());
+    put_part(&mut parts, &TransferMessage::Offer { file: id, first_kept: below }.encode());
     let (one, two) = file.split_at(file.len() / 2);
     for (offset, bytes) in [(0, one), (one.len() as u64, two)] {
-        let place = [offset.to_le_bytes(), id.bytes.to_le_bytes()].concat();
-        put_part(&mut parts, &[&head(1), &place, bytes].concat());
+        let part = TransferMessage::Part { file: id, offset, bytes: bytes.to_vec().into() };
+        put_part(&mut parts, &part.encode());
     }
+    put_part(&mut parts, &TransferMessage::Fetch { file: id, offset: 1, length: 9 }.encode());
     parts
 }

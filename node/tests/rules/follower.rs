@@ -157,7 +157,7 @@ impl Follower {
 
     /// Receives a part of a peer's snapshot. The part may hold any bytes.
     pub fn part(&mut self, part: Bytes) {
-        self.snapshots.received(NOW, NodeId(1), part, &self.node, &Nowhere);
+        self.snapshots.received(NOW, NodeId(1), part, &self.node.replica, &Nowhere);
     }
 
     /// Returns the first slot that is not applied, and the hash of the state before it.

@@ -191,7 +191,7 @@ impl PartSender for Outbox {
     fn send_part(&self, to: NodeId, part: &Bytes) {
         let mut frame = BytesMut::new();
         Frame::Snapshot(part.clone()).encode(wire::WIRE_VERSION, &mut frame);
-        self.push(to, frame, true);
+        self.push(to, frame, part.len() > node::peers::CONTROL_PART_LEN_MAX);
     }
 
     fn queued_bytes(&self, _to: NodeId) -> usize {

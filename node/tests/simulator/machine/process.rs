@@ -29,7 +29,7 @@ impl Process {
                 }
             }
             Ok(Some(Frame::Snapshot(part))) => {
-                self.snapshots.received(now, from, part, &self.node, &self.outbox);
+                self.snapshots.received(now, from, part, &self.node.replica, &self.outbox);
             }
             Ok(Some(Frame::Durable { promised, last_slot })) => {
                 self.links.stated(from, Remembered { promised, last_slot });
@@ -83,7 +83,6 @@ impl Process {
     pub fn peer_lost(&mut self, now: Now, peer: NodeId) {
         self.links.closed(peer);
         self.node.disconnected(now, peer);
-        self.snapshots.peer_lost(now, peer);
     }
 
     pub fn tick(&mut self, now: Now) {
@@ -167,7 +166,7 @@ impl Process {
             self.claim = (effects.position, Remembered::durable(&self.node.replica));
         }
         for peer in effects.snapshot_for.drain(..) {
-            self.snapshots.wanted(now, peer, &self.node, &self.outbox);
+            self.snapshots.wanted(now, peer, &self.node.replica, &self.outbox);
         }
         effects.notes.iter().for_each(|note| self.leaving.on_note(&self.node, now, note));
         turned.notes.append(&mut effects.notes);

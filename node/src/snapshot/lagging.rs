@@ -1,0 +1,179 @@
+//! Keeps the log for a peer that fetches a snapshot, because it needs the entries after the
+//! snapshot too. Otherwise it would need one snapshot after another (PITFALLS 68). The peer reports
+//! its progress to all members. So all of them keep the log, and the leader may change meanwhile.
+//!
+//! The *lag* of the peer is the memory of these entries. It has a limit, and the leader throttles
+//! writers near this limit (`log_share.rs`). The limit rises while the file arrives. Afterwards it
+//! sinks by half of what the peer receives. So writers get half of the link, and the peer catches
+//! up.
+//!
+//! The log is not kept for a peer that makes no progress, or whose lag has used up the log's memory.
+
+use paxos::{NodeId, Now, PeerView, Replica, Slot};
+use rules::rule;
+
+use super::file::FileId;
+use super::log_share::LogShare;
+use super::{PartSender, Snapshots};
+
+/// At first, writers may add this many steps (see [`LogShare::step_bytes`]) to the lag.
+const STEPS_AHEAD: u64 = 5;
+/// The log is no longer kept for a peer that has made no progress for this time.
+const STALLED_US: u64 = 10_000_000;
+/// Writers are not throttled for a peer that this node has not heard of for this time.
+const SILENT_US: u64 = 2_000_000;
+/// If this many bytes wait to be sent to the peer, a part or an entry may wait behind them.
+const QUEUED_BYTES_LONG: usize = 64 << 10;
+
+pub(super) struct LaggingPeer {
+    pub(super) file: FileId,
+    pub(super) started_us: u64,
+    /// How many bytes of the file the peer has.
+    have: u64,
+    /// The first slot that the peer needs from the log. It rises when the file is installed.
+    needs: Slot,
+    lag_bytes_max: u64,
+    /// By how much each byte of the file raises `lag_bytes_max`. Below 1 if memory is scarce.
+    lag_per_byte: f64,
+    progress_us: u64,
+    heard_us: u64,
+    is_installed: bool,
+    /// Whether this node keeps the log and the file for the peer.
+    is_served: bool,
+    /// While writers are throttled for this peer: how many bytes they may still add.
+    room_bytes: Option<u64>,
+}
+
+impl LaggingPeer {
+    pub(super) fn new(
+        now_us: u64,
+        file: FileId,
+        have: u64,
+        share: &LogShare,
+        lag_bytes: u64,
+    ) -> LaggingPeer {
+        // Writers get a third of the free memory now, and a third while the file arrives.
+        let third = share.bytes_max().saturating_sub(lag_bytes) / 3;
+        LaggingPeer {
+            file,
+            started_us: now_us,
+            have,
+            needs: file.below,
+            lag_bytes_max: lag_bytes + third.min(STEPS_AHEAD * share.step_bytes()),
+            lag_per_byte: (third as f64 / file.bytes.max(1) as f64).min(1.0),
+            progress_us: now_us,
+            heard_us: now_us,
+            is_installed: false,
+            is_served: true,
+            room_bytes: None,
+        }
+    }
+
+    /// Returns the slot in the name of the file, until the peer has installed it.
+    pub(super) fn fetched_below(&self) -> Option<Slot> {
+        (!self.is_installed).then_some(self.file.below)
+    }
+
+    pub(super) fn on_report(&mut self, now_us: u64, have: u64) {
+        let gained = have.min(self.file.bytes).saturating_sub(self.have);
+        self.lag_bytes_max += (gained as f64 * self.lag_per_byte) as u64;
+        (self.have, self.heard_us) = (have, now_us);
+        if gained > 0 || self.is_loading() {
+            self.progress_us = now_us;
+        }
+    }
+
+    fn is_loading(&self) -> bool {
+        self.have >= self.file.bytes && !self.is_installed
+    }
+
+    /// Follows the progress of the peer. Returns false if it has nearly caught up. `is_queued` is
+    /// true if many bytes wait to be sent to the peer. `log_bytes` is the log's size from a slot on.
+    fn tick(
+        &mut self,
+        now_us: u64,
+        view: &PeerView,
+        is_queued: bool,
+        leads: bool,
+        share: &LogShare,
+        log_bytes: impl Fn(Slot) -> u64,
+    ) -> bool {
+        let mut lag_bytes = log_bytes(self.needs);
+        self.is_installed = view.first_unchosen >= self.file.below;
+        if view.first_unchosen > self.needs {
+            self.needs = view.first_unchosen;
+            let before = std::mem::replace(&mut lag_bytes, log_bytes(self.needs));
+            self.lag_bytes_max = self.lag_bytes_max.saturating_sub((before - lag_bytes) / 2);
+            (self.progress_us, self.heard_us) = (now_us, now_us);
+        }
+        // Values of clients may fill the link. The peer continues when the writers are throttled.
+        if self.is_served && is_queued {
+            (self.progress_us, self.heard_us) = (now_us, now_us);
+        }
+        let is_served = now_us < self.progress_us + STALLED_US && lag_bytes <= share.bytes_max();
+        let peer = view.node;
+        if std::mem::replace(&mut self.is_served, is_served) && !is_served {
+            tracing::warn!(%peer, lag_bytes, "the peer does not catch up; giving up its log entries");
+        }
+        let receives = view.connected || now_us < self.heard_us + SILENT_US;
+        let may_slow = is_served && receives && !self.is_loading() && leads;
+        if !may_slow {
+            // Writers need not make up for what they add now.
+            self.lag_bytes_max = self.lag_bytes_max.max(lag_bytes);
+        }
+        let room_bytes = self.lag_bytes_max.saturating_sub(lag_bytes);
+        // Throttling ends later than it begins, because each part of the file adds some room.
+        let was_slowed = self.room_bytes.is_some();
+        let plenty = share.step_bytes() * (1 + u64::from(was_slowed));
+        let slows = rule!(WritersAreThrottledForPeer, may_slow && room_bytes < plenty);
+        if slows && !was_slowed {
+            tracing::warn!(%peer, "throttling writes, so that the peer can catch up");
+        }
+        self.room_bytes = slows.then_some(room_bytes);
+        !self.is_installed || lag_bytes > share.step_bytes() / 4
+    }
+}
+
+impl Snapshots {
+    /// Returns the lagging peers for which writers are throttled now.
+    pub fn slowed_for(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.lagging.iter().filter_map(|(peer, lagging)| lagging.room_bytes.map(|_| *peer))
+    }
+
+    /// Returns the peers for which this node keeps its log and a file.
+    pub(super) fn served(&self) -> impl Iterator<Item = &LaggingPeer> {
+        self.lagging.values().filter(|lagging| lagging.is_served)
+    }
+
+    /// Returns the first slot that a lagging peer needs from the log.
+    pub(super) fn first_needed(&self) -> Option<Slot> {
+        self.served().map(|lagging| lagging.needs).min()
+    }
+
+    /// Follows all lagging peers. If writers must be throttled, returns how much they may add.
+    pub(super) fn tick_lagging(
+        &mut self,
+        now: Now,
+        replica: &Replica,
+        links: &dyn PartSender,
+    ) -> Option<u64> {
+        if self.lagging.is_empty() {
+            return None;
+        }
+        let (views, leads) = (replica.peer_views(now), replica.leading().is_some());
+        let log_bytes = |slot| replica.log_bytes(slot);
+        self.lagging.retain(|peer, lagging| {
+            let is_queued = links.queued_bytes(*peer) >= QUEUED_BYTES_LONG;
+            let view = views.iter().find(|view| view.node == *peer);
+            view.is_some_and(|view| {
+                lagging.tick(now.mono_us, view, is_queued, leads, &self.log_share, log_bytes)
+            })
+        });
+        // An old file may have been kept only for a transfer.
+        self.forget_old();
+        self.lagging.values().filter_map(|lagging| lagging.room_bytes).min()
+    }
+}
+
+#[cfg(test)]
+mod tests;
