@@ -148,12 +148,8 @@ impl NeededRecords {
     fn take(&mut self, record: JournalRecord) {
         let record = match record {
             JournalRecord::Log(record) => record,
-            // Keep the highest values, because a peer must never lose what it has reported.
             JournalRecord::PeerDisk(disk) => {
-                let known = self.peer_disks.entry((disk.node, disk.incarnation)).or_insert(disk);
-                known.promised = known.promised.max(disk.promised);
-                known.last_slot = known.last_slot.max(disk.last_slot);
-                known.process = disk.process;
+                self.peer_disks.insert((disk.node, disk.incarnation), disk);
                 return;
             }
         };

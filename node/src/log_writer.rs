@@ -2,20 +2,15 @@
 //! sync thread as one group. The sync thread makes all waiting groups durable with one sync. A sync
 //! usually takes 0.1 ms, but sometimes 25 ms: the event loop must not wait for it.
 //!
-//! On the fastest disks, a sync takes less time than waking the sync thread. There, the event loop
-//! syncs by itself (`sync_times.rs`).
-//!
 //! If the disk is full, the records wait in memory, and the node reports that it cannot accept
 //! proposals. After any other failure the node stops (PITFALLS 2).
 
 mod appender;
 mod disk_full;
-mod sync_times;
 
-use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -23,7 +18,6 @@ use journal::{Error, Journal, Leeway};
 use paxos::{Message, Position, Replica};
 use tokio::sync::Notify;
 
-use self::sync_times::SyncTimes;
 use crate::clock;
 use crate::engine::entry;
 
@@ -235,10 +229,6 @@ pub struct LogWriter {
     /// `None` after [`LogWriter::finish`].
     appends: Option<Sender<Append>>,
     pub state: Arc<SyncState>,
-    writer: Arc<Mutex<Writer>>,
-    /// The position after the last records that were passed to [`LogWriter::append`]. To keep the
-    /// order, the event loop writes records by itself only if this position is synced.
-    last: Cell<Position>,
     /// Notified when the sync thread has changed the state.
     pub wake: Arc<Notify>,
     thread: Option<JoinHandle<()>>,
@@ -254,58 +244,29 @@ impl LogWriter {
         let (appends, received) = channel();
         let (appender, state) = (Appender::new(journal), Arc::new(SyncState::default()));
         state.publish(&appender);
-        let writer = Arc::new(Mutex::new(Writer {
+        let mut writer = Writer {
             appender,
             state: Arc::clone(&state),
             wake: Arc::clone(&wake),
-            times: SyncTimes::UNKNOWN,
             observe: Box::new(observe),
-        }));
-        let shared = Arc::clone(&writer);
+        };
         let thread = std::thread::Builder::new().name("sync".into()).spawn(move || {
-            if let Err(error) = write_received(&shared, &received) {
-                lock(&shared).report_failure(error);
+            if let Err(error) = write_received(&mut writer, &received) {
+                writer.report_failure(error);
             }
         })?;
-        let (appends, thread) = (Some(appends), Some(thread));
-        Ok(LogWriter { appends, state, writer, last: Cell::new(Position(0)), wake, thread })
+        Ok(LogWriter { appends: Some(appends), state, wake, thread: Some(thread) })
     }
 
     /// Writes the records of one iteration. They are durable when [`SyncState::synced`] reaches
-    /// their position. This can happen before the call returns.
+    /// their position.
     pub fn append(&self, append: Append) {
-        let (position, now_us) = (append.position, clock::now().mono_us);
-        self.state.hand_over(append.len_bytes(), now_us);
-        if let Some(append) = self.append_here(append)
-            && let Some(appends) = &self.appends
-        {
+        self.state.hand_over(append.len_bytes(), clock::now().mono_us);
+        if let Some(appends) = &self.appends {
             // Sending fails only if the sync thread has ended. Then it has stored the reason in
             // `state`, and the event loop stops the node.
             let _ = appends.send(append);
         }
-        self.last.set(position);
-    }
-
-    /// Writes records on the calling thread. Returns them if the sync thread has to write them.
-    fn append_here(&self, append: Append) -> Option<Append> {
-        let all_synced = self.state.synced() >= self.last.get();
-        let is_short = append.len_bytes() <= HERE_BYTES_MAX && append.trim_below.is_none();
-        let is_slowed = self.state.slower_ms.load(Relaxed) > 0;
-        if !all_synced || !is_short || is_slowed || self.state.is_full() {
-            return Some(append);
-        }
-        // If the sync thread holds the lock, it is busy, for example with new segment files. It
-        // then also has to write these records.
-        let Ok(mut writer) = self.writer.try_lock() else { return Some(append) };
-        if !writer.times.are_short(Instant::now()) {
-            return Some(append);
-        }
-        writer.appender.take(append);
-        // If the disk has no space, the sync thread repeats the write.
-        if let Err(error) = writer.write() {
-            writer.report_failure(error);
-        }
-        None
     }
 
     /// Stops the sync thread, after it has written all waiting records. If the disk has no space
@@ -320,13 +281,11 @@ impl LogWriter {
     }
 }
 
-/// Writes and syncs records. A lock ensures that the sync thread and the event loop never do this
-/// at the same time.
+/// The state of the sync thread.
 struct Writer {
     appender: Appender,
     state: Arc<SyncState>,
     wake: Arc<Notify>,
-    times: SyncTimes,
     observe: Box<dyn Fn(Duration) + Send>,
 }
 
@@ -358,13 +317,11 @@ impl Writer {
             self.state.sync_found_no_space();
             return Ok(false);
         }
-        let now = Instant::now();
-        let took = now - started;
+        let took = started.elapsed();
         if took >= SLOW_SYNC {
             let took_ms = took.as_millis();
             tracing::warn!(took_ms, "a sync of the journal took long: the disk is slow or busy");
         }
-        self.times.note(took, now);
         (self.observe)(took);
         Ok(true)
     }
@@ -379,10 +336,6 @@ impl Writer {
         self.state.fail(text);
         self.wake.notify_one();
     }
-}
-
-fn lock(writer: &Mutex<Writer>) -> MutexGuard<'_, Writer> {
-    writer.lock().expect("no holder of this lock panics")
 }
 
 /// If the sync thread gets no records for this long, it marks the last ones as durable in the
@@ -401,18 +354,14 @@ const UNSYNCED_US_MAX: u64 = 500_000;
 const DISK_BYTES_PER_US_MIN: u64 = 16;
 /// Maximum number of bytes of records that may wait for the disk.
 const UNSYNCED_BYTES_MAX: u64 = 64 << 20;
-/// The event loop writes a group of records by itself only if the group is not longer than this.
-const HERE_BYTES_MAX: u64 = 64 << 10;
 /// Maximum number of record groups in one sync. With more, the first group would wait too long.
 const APPENDS_MAX: usize = 1_024;
 
 /// The loop of the sync thread. Returns when the event loop has ended.
-fn write_received(writer: &Mutex<Writer>, appends: &Receiver<Append>) -> Result<(), Error> {
+fn write_received(writer: &mut Writer, appends: &Receiver<Append>) -> Result<(), Error> {
     let mut pause = IDLE;
     loop {
-        let received = appends.recv_timeout(pause);
-        let mut writer = lock(writer);
-        match received {
+        match appends.recv_timeout(pause) {
             Ok(append) => writer.appender.take(append),
             Err(RecvTimeoutError::Timeout) if writer.is_idle() => {
                 let more = writer.appender.idle()?;

@@ -29,7 +29,6 @@ mod error;
 mod events;
 mod handshake;
 mod inbound;
-mod known_disks;
 mod lane;
 mod members;
 mod outbound;
@@ -39,7 +38,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -66,7 +64,6 @@ pub use self::counters::PeerCounters;
 pub use self::disk_history::{DiskHistory, for_journal};
 pub use self::error::OlderCopy;
 pub use self::events::{LinkEvent, LinkEvents};
-pub use self::known_disks::{KnownDisks, KnownDisksError};
 pub use self::lane::Introduction;
 pub use self::members::check_own;
 pub use self::reports::Remembered;
@@ -85,10 +82,9 @@ pub struct LinkSettings {
     pub listen: SocketAddr,
     pub security: PeerSecurity,
     pub limits: LinkLimits,
-    pub data_dir: PathBuf,
     /// This node's highest promise and last log slot at the start of the process.
     pub remembered: Remembered,
-    /// The promise and the last log slot of each peer, as recorded in this node's journal.
+    /// What this node's journal says about the disks of the peers.
     pub peer_disks: Vec<PeerDisk>,
     pub store_version_newest: u32,
     /// Always [`Versions::OURS`], except in tests that simulate the next release.
@@ -109,8 +105,6 @@ pub struct LinkLimits {
     /// Delay before the next attempt to connect. It doubles with each attempt, up to `retry_max`.
     pub retry_min: Duration,
     pub retry_max: Duration,
-    /// Interval between attempts to write the file `known_disks` while the disk is full.
-    pub keep_known: Duration,
 }
 
 impl LinkLimits {
@@ -126,7 +120,6 @@ impl LinkLimits {
             half_open_max: 64,
             retry_min: Duration::from_millis(20),
             retry_max: Duration::from_millis(500),
-            keep_known: Duration::from_secs(60),
         }
     }
 }
@@ -144,8 +137,6 @@ pub enum LinksError {
     Listen { address: SocketAddr, source: io::Error },
     #[error("cannot set up TLS between nodes")]
     Tls(#[from] KeyError),
-    #[error(transparent)]
-    KnownDisks(#[from] KnownDisksError),
     #[error(
         "connections without TLS (peers = \"plain\") are allowed only on loopback, but {who} is at \
          {address}: set peers = \"tls\""
@@ -177,9 +168,7 @@ pub fn reserve_port(address: SocketAddr, security: PeerSecurity) -> Result<TcpSo
     crate::sockets::reserve(address).map_err(|source| LinksError::Listen { address, source })
 }
 
-/// Messages with more bytes than this are sent on the bulk lane.
-const CONTROL_MESSAGE_LEN_MAX: usize = 64 << 10;
-/// The same limit for the messages of a snapshot transfer.
+/// Messages of a snapshot transfer with more bytes than this are sent on the bulk lane.
 pub const CONTROL_PART_LEN_MAX: usize = 1 << 10;
 
 /// Maximum time until a peer's report about its disk is written to the journal. The report is
@@ -194,7 +183,8 @@ struct Shared {
     peers: RefCell<BTreeMap<NodeId, Rc<Peer>>>,
     counters: RefCell<BTreeMap<NodeId, Rc<PeerCounters>>>,
     reports: Reports,
-    known_disks: KnownDisks,
+    /// The disks of current and former members, by node id and incarnation.
+    disks: RefCell<BTreeMap<(NodeId, u64), Rc<DiskHistory>>>,
     twins: RefCell<DuplicateCheck>,
     events: EventSender,
     tasks: RefCell<JoinSet<()>>,
@@ -218,7 +208,10 @@ impl Links {
         let Identity { id, incarnation, key, .. } = identity;
         check_own(*id, *incarnation, key.public(), configuration, settings.security)?;
         let members = members::read(configuration, settings.security)?;
-        let known_disks = KnownDisks::load(&settings.data_dir, &settings.peer_disks)?;
+        let mut disks = BTreeMap::<_, Rc<DiskHistory>>::new();
+        for disk in &settings.peer_disks {
+            disks.entry((disk.node, disk.incarnation)).or_default().recall(disk);
+        }
         let tls = match settings.security {
             PeerSecurity::Tls => Some(PeerTls::new(key)?),
             PeerSecurity::Plain => None,
@@ -249,8 +242,8 @@ impl Links {
             tls,
             peers: RefCell::default(),
             counters: RefCell::default(),
-            known_disks,
-            twins: RefCell::new(DuplicateCheck::new(identity.id, process.nonce)),
+            disks: RefCell::new(disks),
+            twins: RefCell::new(DuplicateCheck::new(identity.id, process.starts, process.nonce)),
             events,
             tasks: RefCell::default(),
             quiet: LogLimiter::default(),
@@ -259,28 +252,21 @@ impl Links {
         });
         shared.replace_members(members);
         shared.spawn(inbound::accept(shared.clone(), listener));
-        shared.spawn(keep_known_disks(shared.clone()));
         Ok((Links { shared }, received))
     }
 
     pub fn send(&self, to: NodeId, message: &Message) -> Sent {
         let peers = self.shared.peers.borrow();
         let Some(peer) = peers.get(&to) else { return Sent::Unconnected };
-        let len = match wire::frame_len(message) {
-            Ok(len) => len,
-            Err(error) => return peer.refuse_to_send(&self.shared, message.kind(), &error),
-        };
-        let is_long = matches!(message, Message::Chosen { .. }) || len > CONTROL_MESSAGE_LEN_MAX;
         if let Message::Heartbeat(_) = message {
-            peer.lane(Lane::Control).push_frame(&self.shared.pulse());
+            let Remembered { promised, last_slot } = self.shared.reports.durable.get();
+            peer.lane(Lane::Control).push_short(&Frame::Durable { promised, last_slot });
+            peer.lane(Lane::Control).push_short(&self.shared.pulse(to));
         }
         // Forwarded batches must arrive in order, so short and long ones use the same lane.
-        let is_bulk = is_long || matches!(message, Message::Forward { .. });
+        let is_bulk = matches!(message, Message::Chosen { .. } | Message::Forward { .. });
         let lane = if is_bulk { Lane::Bulk } else { Lane::Control };
-        let sent = peer.send(&self.shared, lane, len, |out, version| match is_long {
-            false => wire::put_message(out.short(), version, message, len),
-            true => out.push_pieces(wire::message_pieces(version, message)),
-        });
+        let sent = peer.send(&self.shared, lane, &Frame::Paxos(message.clone()));
         if sent == Sent::Queued {
             peer.counters.sent[wire::kind_index(message)].update(|count| count + 1);
         }
@@ -299,13 +285,7 @@ impl Links {
 
     fn send_frame(&self, to: NodeId, lane: Lane, frame: &Frame) -> Sent {
         let peer = self.shared.peer(to).filter(|peer| !peer.is_removed());
-        let Some(peer) = peer else { return Sent::Unconnected };
-        match frame.encoded_len() {
-            Ok(len) => peer.send(&self.shared, lane, len, |out, version| {
-                frame.encode(version, out.short());
-            }),
-            Err(error) => peer.refuse_to_send(&self.shared, "frame", &error),
-        }
+        peer.map_or(Sent::Unconnected, |peer| peer.send(&self.shared, lane, frame))
     }
 
     /// Writes all waiting messages to the sockets. Call this once per iteration of the event loop.
@@ -319,29 +299,14 @@ impl Links {
     /// true if this iteration writes other records too, so that the reports need no extra sync.
     pub fn disks_for_journal(&self, now_us: u64, with_records: bool) -> PeerDisks {
         let peers = self.shared.peers.borrow();
-        let news_since_us = &self.shared.reports.news_since_us;
-        let has_news = peers.values().any(|peer| peer.disk.has_news());
-        news_since_us.set(has_news.then(|| news_since_us.get().unwrap_or(now_us)));
-        let is_late = |since_us| now_us >= since_us + NEWS_WAIT_US;
-        if !with_records && !news_since_us.get().is_some_and(is_late) {
+        let wait_until_us = &self.shared.reports.news_wait_until_us;
+        let is_due =
+            now_us >= wait_until_us.get() && peers.values().any(|peer| peer.disk.has_news());
+        if !with_records && !is_due {
             return PeerDisks::default();
         }
+        wait_until_us.set(now_us + NEWS_WAIT_US);
         for_journal(peers.values().map(|peer| ((peer.id, peer.member.incarnation), &*peer.disk)))
-    }
-
-    /// Writes the file `known_disks` when the node stops. The returned future does not borrow
-    /// `self`, so the caller need not borrow the server while it waits.
-    pub fn keep_known_disks(&self) -> impl Future<Output = ()> + use<> {
-        let shared = Rc::clone(&self.shared);
-        async move {
-            if let Err(error) = shared.known_disks.keep().await {
-                tracing::warn!(
-                    %error,
-                    "cannot write the file known_disks: after the next start, this node could \
-                     accept a peer that was restored from an old backup"
-                );
-            }
-        }
     }
 
     pub fn bulk_bytes_queued(&self, to: NodeId) -> usize {
@@ -422,26 +387,7 @@ impl Shared {
         self.peers.borrow().get(&id).cloned()
     }
 
-    fn not_kept(&self, error: &io::Error) {
-        self.quiet.trace(format!("known disks {error}"), |more| {
-            tracing::warn!(
-                "cannot write the file known_disks, which this node needs after a restart to \
-                 refuse peers that were restored from an old backup; trying again: {error}{more}"
-            );
-        });
-    }
-
     fn jittered(&self, pause: Duration) -> Duration {
         pause.mul_f64(self.random.borrow_mut().random_range(0.5..=1.0))
-    }
-}
-
-/// Writes the file `known_disks` again if that has failed before because the disk was full.
-async fn keep_known_disks(shared: Rc<Shared>) {
-    loop {
-        tokio::time::sleep(shared.settings.limits.keep_known).await;
-        if let Err(error) = shared.known_disks.keep().await {
-            shared.not_kept(&error);
-        }
     }
 }

@@ -379,16 +379,11 @@ pub async fn run(
     }
 }
 
-/// Runs the last iteration before the node stops, syncs the journal, and writes the file
-/// `known_disks`.
-pub async fn finish(handle: &ServerHandle) {
-    let known_disks_kept = {
-        let mut server = handle.server.borrow_mut();
-        server.turn(&mut Effects::default());
-        server.log_writer.finish();
-        server.links.keep_known_disks()
-    };
-    known_disks_kept.await;
+/// Runs the last iteration before the node stops, and syncs the journal.
+pub fn finish(handle: &ServerHandle) {
+    let mut server = handle.server.borrow_mut();
+    server.turn(&mut Effects::default());
+    server.log_writer.finish();
 }
 
 #[cfg(test)]

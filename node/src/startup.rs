@@ -190,7 +190,6 @@ pub async fn run(mut config: NodeConfig, config_path: &Path, set_filter: SetFilt
         listen: config.listen.peer,
         security: config.security.peers,
         limits: peers::LinkLimits::for_window(config.behaviour.window_bytes as usize),
-        data_dir: config.data_dir.clone(),
         remembered: peers::Remembered::of(&engine.replica),
         peer_disks,
         store_version_newest: engine.replica.store_version_newest(),
@@ -227,7 +226,7 @@ async fn finish(handle: &ServerHandle, reason: ExitReason) -> Result<()> {
         reason,
         ExitReason::Asked | ExitReason::Removed(_) | ExitReason::UnsupportedStoreVersion(_)
     ) {
-        server::finish(handle).await;
+        server::finish(handle);
     }
     let NodeConfig { name, data_dir, .. } = handle.server.borrow().setup.config.clone();
     let _ = std::fs::remove_file(data_dir.join(ADMIN_SOCKET));

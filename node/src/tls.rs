@@ -4,9 +4,9 @@
 //! lists the public keys of the members. A handshake succeeds only with the key of a current
 //! member. After the handshake, each peer also says which *member* it is: see `peers/handshake.rs`.
 
-use crate::hex;
 use std::collections::BTreeSet;
 use std::fmt;
+use std::io;
 use std::sync::{Arc, RwLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -19,10 +19,13 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{AlwaysResolvesServerRawPublicKeys, NoServerSessionStorage};
 use rustls::sign::{CertifiedKey, SigningKey};
 use rustls::{
-    CertificateError, ClientConfig, ClientConnection, Connection, DigitallySignedStruct,
-    DistinguishedName, Error, OtherError, PeerIncompatible, ServerConfig, ServerConnection,
-    SignatureScheme,
+    CertificateError, ClientConfig, CommonState, DigitallySignedStruct, DistinguishedName, Error,
+    OtherError, PeerIncompatible, ServerConfig, SignatureScheme,
 };
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+
+use crate::hex;
 
 /// The protocol name that both sides send in a TLS handshake (ALPN).
 pub const ALPN: &[u8] = b"paxos-peer/1";
@@ -92,8 +95,8 @@ impl fmt::Debug for NodeKey {
 /// The TLS settings for connections between nodes. In both directions, this node presents its own
 /// key and requires the key of a member.
 pub struct PeerTls {
-    client: Arc<ClientConfig>,
-    server: Arc<ServerConfig>,
+    client: TlsConnector,
+    server: TlsAcceptor,
     verifier: Arc<MemberVerifier>,
 }
 
@@ -124,26 +127,30 @@ impl PeerTls {
         server.alpn_protocols = vec![ALPN.to_vec()];
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
-        Ok(PeerTls { client: Arc::new(client), server: Arc::new(server), verifier })
+        Ok(PeerTls { client: Arc::new(client).into(), server: Arc::new(server).into(), verifier })
     }
 
     pub fn replace_members(&self, keys: BTreeSet<PublicKey>) {
         *self.verifier.members.write().expect("no holder of this lock panics") = keys;
     }
 
-    pub fn dial(&self) -> Result<Connection, Error> {
+    /// Does the TLS handshake on a connection. `dials` is true if this node has opened it.
+    pub async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        socket: S,
+        dials: bool,
+    ) -> io::Result<TlsStream<S>> {
         // The TLS library requires a server name. Any name works, because keys identify the peers.
         let name = ServerName::try_from("paxos-peer").expect("`paxos-peer` is a valid DNS name");
-        Ok(ClientConnection::new(self.client.clone(), name)?.into())
-    }
-
-    pub fn accept(&self) -> Result<Connection, Error> {
-        Ok(ServerConnection::new(self.server.clone())?.into())
+        Ok(match dials {
+            true => self.client.connect(name, socket).await?.into(),
+            false => self.server.accept(socket).await?.into(),
+        })
     }
 }
 
 /// Returns the key that the peer has proven to own in the TLS handshake.
-pub fn peer_key(session: &Connection) -> Option<PublicKey> {
+pub fn peer_key(session: &CommonState) -> Option<PublicKey> {
     raw_key(session.peer_certificates()?.first()?)
 }
 

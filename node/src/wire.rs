@@ -18,23 +18,19 @@ mod bytes;
 mod field;
 mod hello;
 mod message;
-mod pieces;
-mod pulse;
 mod record;
 mod value;
 
 use ::bytes::{Buf, Bytes, BytesMut};
 use paxos::{Ballot, Configuration, Message, Slot};
 
-use self::bytes::Count;
-use self::pieces::Pieces;
+use self::bytes::{Checksum, Count};
 
 pub(crate) use self::bytes::Input;
 pub use self::bytes::Out;
 pub(crate) use self::field::{Field, Numbered, fields, variants};
-pub use self::hello::{Hello, Lane, Led, Refusal, RefusalCode};
+pub use self::hello::{Hello, Lane, Led, Pulse, Refusal, RefusalCode};
 pub use self::message::kind_index;
-pub use self::pulse::{HeardPulse, Pulse};
 pub use self::record::{
     JournalRecord, PeerDisk, PeerDisks, RECORD_VERSION, decode_record, decode_records,
     encode_record, encode_records,
@@ -80,7 +76,6 @@ pub const HANDSHAKE_FRAME_BYTES_MAX: usize = 1 << 10;
 pub use self::bytes::LIST_COUNT_MAX;
 
 const FRAME_HEAD_LEN: usize = 8;
-const BODY_HEAD_LEN: usize = 6;
 /// Maximum capacity of an empty receive buffer in bytes. A larger empty buffer is freed.
 const KEEP_BYTES_MAX: usize = 4 * READ_BYTES;
 /// Free space in the receive buffer for the next read, in bytes.
@@ -102,9 +97,8 @@ pub enum Frame {
     KeepAlive,
     /// The sender's highest promise and its last log slot, as synced to its disk.
     Durable { promised: Ballot, last_slot: Slot },
-    /// Sent with each heartbeat, to detect that a member runs twice. `heard` holds the last pulse
-    /// (a random number, see `pulse.rs`) that the sender has received from each other member.
-    Pulse { own: Pulse, heard: Vec<HeardPulse> },
+    /// Sent with each heartbeat, to detect that a member runs twice (`peers/duplicates.rs`).
+    Pulse { own: Pulse, heard: Vec<Pulse> },
     /// The first frame on a connection, from the node that opened it.
     Hello(Hello),
     /// The answer to a `Hello`, with the same fields.
@@ -125,7 +119,6 @@ variants!(Frame {
     18 => Refused(refusal),
 });
 
-const PAXOS: u8 = 1;
 /// Frame kinds from this number on belong to the handshake.
 const HANDSHAKE_KIND_MIN: u8 = 16;
 
@@ -157,97 +150,44 @@ pub enum WireError {
     NotText { what: &'static str },
 }
 
-/// Returns the length of the frame for `message`, including its header.
-pub fn frame_len(message: &Message) -> Result<usize, WireError> {
-    let (what, count) = match message {
-        Message::Prepare { holds, .. } => ("list of entries in a Prepare", holds.len()),
-        Message::Promise { entries, .. } => ("promised entries", entries.len()),
-        Message::Chosen { values, .. } => ("chosen values", values.len()),
-        Message::Heartbeat(heartbeat) => ("connected nodes", heartbeat.connected.len()),
-        _ => ("", 0),
-    };
-    if count > LIST_COUNT_MAX {
-        return Err(WireError::TooMany { what, count });
-    }
-    measure(|fields| message.put(fields))
-}
-
-/// Returns the length of a frame with these fields.
-fn measure(put_fields: impl FnOnce(&mut Count)) -> Result<usize, WireError> {
-    let mut fields = Count::default();
-    put_fields(&mut fields);
-    let length = FRAME_HEAD_LEN + BODY_HEAD_LEN + fields.0;
-    if length > FRAME_BYTES_MAX {
-        return Err(WireError::TooLong { length, limit: FRAME_BYTES_MAX });
-    }
-    Ok(length)
-}
-
-/// Appends the frame for `message`. `len` is the result of [`frame_len`].
-pub fn put_message(out: &mut BytesMut, version: u8, message: &Message, len: usize) {
-    out.reserve(len);
-    put_frame(out, version, PAXOS, |out| message.put(out));
-}
-
-/// Returns the frame for `message` in several pieces, so that long payloads need not be copied.
-pub fn message_pieces(version: u8, message: &Message) -> Vec<Bytes> {
-    let mut out = Pieces::default();
-    put_head(&mut out, version, PAXOS);
-    message.put(&mut out);
-    let length = out.iter().map(<[u8]>::len).sum::<usize>() - FRAME_HEAD_LEN;
-    let length = u32::try_from(length).expect("a frame has at most FRAME_BYTES_MAX bytes");
-    let mut hasher = crc32fast::Hasher::new();
-    hasher.update(&length.to_le_bytes());
-    let mut head_bytes = FRAME_HEAD_LEN;
-    for piece in out.iter() {
-        hasher.update(&piece[head_bytes..]);
-        head_bytes = 0;
-    }
-    let head = out.first_mut();
-    head[..4].copy_from_slice(&length.to_le_bytes());
-    head[4..8].copy_from_slice(&hasher.finalize().to_le_bytes());
-    out.into_bytes()
-}
-
 impl Frame {
-    pub fn encode(&self, version: u8, out: &mut BytesMut) {
-        let kind = self.number();
-        let version = if kind < HANDSHAKE_KIND_MIN { version } else { HANDSHAKE_VERSION };
-        put_frame(out, version, kind, |out| self.put_fields(out));
-    }
-
+    /// Returns the length of this frame with its header, or why a peer would refuse it.
     pub fn encoded_len(&self) -> Result<usize, WireError> {
-        match self {
-            Frame::Paxos(message) => return frame_len(message),
-            Frame::States(states) if states.len() > LIST_COUNT_MAX => {
-                return Err(WireError::TooMany { what: "states", count: states.len() });
-            }
-            _ => {}
+        let count = self.count();
+        let length = FRAME_HEAD_LEN + count.bytes;
+        if count.longest_list > LIST_COUNT_MAX {
+            return Err(WireError::TooMany { what: "message", count: count.longest_list });
         }
-        measure(|fields| self.put_fields(fields))
+        if length > FRAME_BYTES_MAX {
+            return Err(WireError::TooLong { length, limit: FRAME_BYTES_MAX });
+        }
+        Ok(length)
     }
-}
 
-fn put_frame(out: &mut BytesMut, version: u8, kind: u8, fields: impl FnOnce(&mut BytesMut)) {
-    out.reserve(FRAME_HEAD_LEN + BODY_HEAD_LEN);
-    let start = out.len();
-    put_head(out, version, kind);
-    fields(out);
-    let frame = &mut out[start..];
-    assert!(frame.len() <= FRAME_BYTES_MAX, "a frame of {} bytes is too long", frame.len());
-    let length = u32::try_from(frame.len() - FRAME_HEAD_LEN)
-        .expect("a frame has at most FRAME_BYTES_MAX bytes");
-    frame[..4].copy_from_slice(&length.to_le_bytes());
-    let crc = checksum(length, &frame[FRAME_HEAD_LEN..]);
-    frame[4..8].copy_from_slice(&crc.to_le_bytes());
-}
+    /// Appends this frame. It must not be too long: see [`Frame::encoded_len`].
+    pub fn encode(&self, version: u8, out: &mut impl Out) {
+        let length = u32::try_from(self.count().bytes).expect("the frame is not too long");
+        let mut checksum = Checksum::default();
+        checksum.u32(length);
+        self.put_body(version, &mut checksum);
+        out.u32(length);
+        out.u32(checksum.0.finalize());
+        self.put_body(version, out);
+    }
 
-/// Writes the header of a frame. Its length and checksum are zero until the frame is complete.
-fn put_head(out: &mut impl Out, version: u8, kind: u8) {
-    out.u64(0);
-    out.u8(version);
-    out.u8(kind);
-    out.u32(GROUP);
+    fn count(&self) -> Count {
+        let mut count = Count::default();
+        self.put_body(WIRE_VERSION, &mut count);
+        count
+    }
+
+    fn put_body(&self, version: u8, out: &mut impl Out) {
+        let kind = self.number();
+        out.u8(if kind < HANDSHAKE_KIND_MIN { version } else { HANDSHAKE_VERSION });
+        out.u8(kind);
+        out.u32(GROUP);
+        self.put_fields(out);
+    }
 }
 
 fn checksum(length: u32, body: &[u8]) -> u32 {

@@ -79,7 +79,6 @@ impl Disk {
             listen: self.config.listen.peer,
             security,
             limits: LinkLimits::default(),
-            data_dir: self.config.data_dir.clone(),
             remembered: Remembered::default(),
             peer_disks: Vec::new(),
             store_version_newest: 1,

@@ -12,7 +12,7 @@ use faulty_disk::{FailedSync, FaultyDisk};
 use follower::{EVERY_BYTES, Follower, OPTIONS, members};
 use journal::{Disk, Journal};
 use node::log_writer::{Append, Appender};
-use node::peers::KnownDisks;
+use node::peers::{DiskHistory, for_journal};
 use node::snapshot::{Done, FileId, Files, Job, load_newest};
 use node::store::{Applying, Loader, SnapshotStep, Store};
 use node::wire::{Hello, Lane};
@@ -298,7 +298,6 @@ pub(crate) fn failed_sync_of_an_own_snapshot_is_reported() {
 /// restart, it still refuses an older copy of such a disk.
 #[test]
 pub(crate) fn older_copy_is_recognized_after_a_restart() {
-    let dir = tempfile::tempdir().expect("a folder");
     let hello = |starts| Hello {
         version_oldest: node::wire::WIRE_VERSION_OLDEST,
         version_newest: node::wire::WIRE_VERSION,
@@ -315,12 +314,11 @@ pub(crate) fn older_copy_is_recognized_after_a_restart() {
         store_version_newest: None,
         led: None,
     };
-    let known = KnownDisks::load(dir.path(), &[]).expect("nothing yet");
-    known.disk(NodeId(2), 7).met(&hello(5));
-    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("runtime");
-    runtime.block_on(known.keep()).expect("a small file");
-    let known = KnownDisks::load(dir.path(), &[]).expect("its own file");
-    let refusal = known.disk(NodeId(2), 7).check(&hello(4), "here").expect_err("it is older");
+    let (before, after) = (DiskHistory::default(), DiskHistory::default());
+    before.met(&hello(5));
+    let journal = for_journal([((NodeId(2), 7), &before)].into_iter()).news;
+    journal.iter().for_each(|disk| after.recall(disk));
+    let refusal = after.check(&hello(4), "here").expect_err("it is older");
     assert!(refusal.to_string().contains("has counted 4 starts"), "{refusal}");
-    known.disk(NodeId(2), 7).check(&hello(6), "here").expect("the next one");
+    after.check(&hello(6), "here").expect("the next one");
 }

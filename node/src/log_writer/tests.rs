@@ -57,63 +57,6 @@ fn append(syncer: &LogWriter, position: u64) {
     });
 }
 
-/// Appends records until the calling thread writes and syncs one by itself, without the sync
-/// thread. Returns the next position.
-fn until_written_here(syncer: &LogWriter) -> u64 {
-    let began = Instant::now();
-    for position in 1.. {
-        let handed_over = syncer.writer.try_lock().is_ok_and(|writer| {
-            !writer.times.are_short(Instant::now()) || syncer.state.synced() < syncer.last.get()
-        });
-        append(syncer, position);
-        if !handed_over && syncer.state.synced() == Position(position) {
-            return position + 1;
-        }
-        assert!(began.elapsed() < Duration::from_secs(120), "the sync thread does it for ever");
-        std::thread::sleep(Duration::from_micros(200));
-    }
-    unreachable!("there is always another position");
-}
-
-/// If a sync is faster than waking the sync thread, the event loop syncs by itself. So a record is
-/// durable when `append` returns.
-#[test]
-fn event_loop_syncs_by_itself_on_a_fast_disk() {
-    let disk = FaultyDisk::new(1);
-    let journal = Journal::create(Arc::new(disk.clone()), OPTIONS, &[]).expect("create");
-    let syncer = LogWriter::start(journal, Arc::default(), |_| ()).expect("a thread");
-    let next = until_written_here(&syncer);
-    assert!(next > 10, "a disk of which nothing is known is not trusted: {next}");
-
-    syncer.state.slow_down(Duration::from_millis(50));
-    append(&syncer, next);
-    assert!(syncer.state.synced() < Position(next), "the event loop waited for a slow disk");
-}
-
-/// PITFALLS 2: the event loop syncs by itself, and the sync fails. The failure is reported, no
-/// record counts as durable, and the sync thread does not retry the sync.
-#[test]
-fn failed_sync_on_the_event_loop_is_reported() {
-    let disk = FaultyDisk::new(1);
-    let journal = Journal::create(Arc::new(disk.clone()), OPTIONS, &[]).expect("create");
-    let syncer = LogWriter::start(journal, Arc::default(), |_| ()).expect("a thread");
-    let next = until_written_here(&syncer);
-    disk.fail_sync_after(0, FailedSync::DropsDirty);
-    append(&syncer, next);
-    let failure = loop {
-        if let Some(failure) = syncer.state.failure() {
-            break failure;
-        }
-        std::thread::sleep(Duration::from_millis(1));
-    };
-    assert!(failure.contains("sync"), "{failure}");
-    let syncs = disk.counts().data_syncs;
-    append(&syncer, next + 1);
-    std::thread::sleep(2 * IDLE);
-    assert_eq!((syncer.state.synced(), disk.counts().data_syncs), (Position(next - 1), syncs));
-    assert_eq!(syncer.state.failure(), Some(failure), "the first failure is the one to report");
-}
-
 /// PITFALLS 59: a node that is told to stop must stop, even if its disk has no space for the
 /// waiting records. The space may be missing for a new segment, or for the write itself.
 #[test]

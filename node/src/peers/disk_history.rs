@@ -2,42 +2,40 @@
 //! forgotten promises, so a chosen value could be lost.
 //!
 //! A copy has the same id, incarnation and key as the original (PITFALLS 9 and 10). So every node
-//! remembers the last process that ran on each peer's disk, in the file `known_disks`. In its
-//! journal, it also remembers the highest promise and slot that each peer has reported as durable.
-//! A new process must be a successor of the remembered one, and still know the remembered promise
-//! and slot.
+//! remembers in its journal the last process that ran on each peer's disk, and the highest promise
+//! and slot that the peer has reported as durable. A new process must be a successor of the
+//! remembered one, and still know the remembered promise and slot.
 
 use std::cell::Cell;
 
 use paxos::{Ballot, Message, NodeId, Slot};
+use rules::rule;
 
-use super::Remembered;
-use super::known_disks::KnownProcess;
 use crate::data_dir::identity::Process;
 use crate::wire::{Hello, PeerDisk, PeerDisks, Refusal, RefusalCode};
 
 #[derive(Debug, Default)]
 pub struct DiskHistory {
-    /// The last process on this disk that this node has accepted.
-    pub(super) process: Cell<Option<KnownProcess>>,
-    /// The highest promise and the highest slot that the peer has reported.
-    stated: Cell<Remembered>,
-    /// The random number of the process that last reported a promise or a slot; 0 if there is none.
-    stated_by: Cell<u64>,
-    /// The last value of `stated` that this node has written to its journal.
-    journaled: Cell<Remembered>,
+    /// The id and the incarnation of the disk are filled in only for the journal.
+    known: Cell<PeerDisk>,
+    /// Whether `known` has changed since this node has written it to its journal.
+    has_news: Cell<bool>,
 }
 
 impl DiskHistory {
     /// Restores what an earlier process of this node has recorded in the journal.
-    pub fn recall_stated(&self, disk: &PeerDisk) {
-        self.stated(disk.promised, disk.last_slot);
-        self.stated_by.set(disk.process);
-        self.journaled.set(self.stated.get());
+    pub fn recall(&self, disk: &PeerDisk) {
+        rule!(KnownDisksSurviveRestart, self.known.set(*disk));
+    }
+
+    fn note(&self, known: PeerDisk) {
+        if self.known.replace(known) != known {
+            self.has_news.set(true);
+        }
     }
 
     pub(super) fn has_news(&self) -> bool {
-        self.stated.get() != self.journaled.get()
+        self.has_news.get()
     }
 
     /// Remembers a promise or a log entry that the peer must have synced before it sent this
@@ -54,25 +52,20 @@ impl DiskHistory {
 
     /// Remembers the promise and the last slot that the peer has reported as durable.
     pub fn stated(&self, promised: Ballot, last_slot: Slot) {
-        self.stated.update(|stated| stated.max(Remembered { promised, last_slot }));
-        self.stated_by.set(self.process.get().map_or(0, |process| process.nonce));
+        let known = self.known.get();
+        let (promised, last_slot) = (known.promised.max(promised), known.last_slot.max(last_slot));
+        self.note(PeerDisk { promised, last_slot, ..known });
     }
 
     /// Returns an error if the sender of `hello` runs on an old copy of this disk.
     pub fn check(&self, hello: &Hello, at: &str) -> Result<(), Refusal> {
-        match self.process.get() {
-            Some(seen) if hello.process == seen.nonce => return Ok(()),
-            Some(seen) => check_successor(hello, seen, at)?,
-            None => {}
-        }
-        // This process itself has sent the last report, so its disk is no older copy. The file
-        // `known_disks` may lack the process if this node's disk was full when the process
-        // connected.
-        if hello.process == self.stated_by.get() {
+        let (id, known) = (hello.id, self.known.get());
+        // The `Hello` of a process always has the promise and the slot from its start.
+        if hello.process == known.process {
             return Ok(());
         }
-        let id = hello.id;
-        let Remembered { promised, last_slot } = self.stated.get();
+        check_successor(hello, known, at)?;
+        let PeerDisk { promised, last_slot, .. } = known;
         if hello.promised < promised || hello.last_slot < last_slot {
             let text = format!(
                 "{id} at {at} has a promise for ballot {} and entries up to slot {}, but earlier \
@@ -87,7 +80,7 @@ impl DiskHistory {
 
     /// Remembers the sender of `hello`, which was accepted, as the last process on this disk.
     pub fn met(&self, hello: &Hello) {
-        self.process.set(Some(KnownProcess { starts: hello.starts, nonce: hello.process }));
+        self.note(PeerDisk { starts: hello.starts, process: hello.process, ..self.known.get() });
     }
 }
 
@@ -95,23 +88,15 @@ impl DiskHistory {
 pub fn for_journal<'a>(disks: impl Iterator<Item = ((NodeId, u64), &'a DiskHistory)>) -> PeerDisks {
     let mut found = PeerDisks::default();
     for ((node, incarnation), disk) in disks {
-        let remembered = disk.stated.get();
-        if remembered == Remembered::default() {
-            continue;
-        }
-        let Remembered { promised, last_slot } = remembered;
-        let process = disk.stated_by.get();
-        let stated = PeerDisk { node, incarnation, process, promised, last_slot };
-        found.all.push(stated);
-        if disk.journaled.replace(remembered) != remembered {
-            found.news.push(stated);
-        }
+        let known = PeerDisk { node, incarnation, ..disk.known.get() };
+        found.all.push(known);
+        found.news.extend(disk.has_news.take().then_some(known));
     }
     found
 }
 
 /// Checks that `hello` comes from a later process than `seen`, on the same data directory.
-fn check_successor(hello: &Hello, seen: KnownProcess, at: &str) -> Result<(), Refusal> {
+fn check_successor(hello: &Hello, seen: PeerDisk, at: &str) -> Result<(), Refusal> {
     let process = Process { starts: hello.starts, nonce: hello.process, former: hello.former };
     let id = hello.id;
     if process.starts < seen.starts {
@@ -123,13 +108,13 @@ fn check_successor(hello: &Hello, seen: KnownProcess, at: &str) -> Result<(), Re
         );
         return Err(Refusal::new(RefusalCode::OlderCopy, text));
     }
-    let ancestor = process.ancestor(seen.starts);
-    if ancestor.is_some_and(|ancestor| ancestor != seen.nonce) {
+    let ancestor = process.ancestor(seen.starts).filter(|_| seen.starts > 0);
+    if ancestor.is_some_and(|ancestor| ancestor != seen.process) {
         let text = format!(
             "the data directory of {id} was copied: process {:016x} at {at} does not know the \
              earlier process {:016x} (start {} of {id}). Start the node on its original data \
              directory, or replace the node under a new id",
-            process.nonce, seen.nonce, seen.starts
+            process.nonce, seen.process, seen.starts
         );
         return Err(Refusal::new(RefusalCode::OlderCopy, text));
     }

@@ -20,11 +20,6 @@ pub(super) enum LinkError {
     Unexpected(&'static str),
     #[error("the peer repeated the handshake on an open connection")]
     SecondHello,
-    #[error(
-        "the peer speaks another protocol: it sent data on a connection on which only this node \
-         sends"
-    )]
-    UnexpectedData,
     #[error("the peer closed the connection during the handshake")]
     ClosedInHandshake,
     #[error("the peer closed the connection")]
@@ -35,8 +30,6 @@ pub(super) enum LinkError {
     Silent(Duration),
     #[error("an injected fault cuts this node off from the peer")]
     Deaf,
-    #[error("two processes of this peer are running: stop one of them permanently")]
-    RunsTwice,
     #[error("the peer refuses this node: {0}")]
     RefusedByPeer(Refusal),
     #[error("this node refuses the peer: {0}")]

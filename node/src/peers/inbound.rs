@@ -2,25 +2,28 @@
 
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
 use config::PeerSecurity;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
-use tokio::time::{MissedTickBehavior, timeout};
+use tokio::time::{MissedTickBehavior, sleep, timeout};
 
 use super::channel::Channel;
 use super::error::LinkError;
 use super::members::{Inbound, Peer};
 use super::{LinkEvent, Shared};
 use crate::sockets::{self, Place, Places};
-use crate::wire::{Frame, FrameDecoder, Hello, Lane, kind_index};
+use crate::wire::{Frame, Hello, Lane, kind_index};
 
 /// How often a connection is checked for new bytes during the time limit `idle`. It is closed after
 /// more checks in a row without new bytes. One check is not enough: after a pause of this process,
 /// the peer's bytes may not have been read yet.
 const LOOKS: u32 = 4;
-/// While a long frame arrives, other tasks run each time this many bytes were read.
+/// Other tasks run each time this many bytes were read.
 const BURST_BYTES_MAX: usize = 256 << 10;
+/// How often a connection checks whether an injected fault has ended.
+const DEAF_CHECK_EVERY: Duration = Duration::from_millis(20);
 /// Maximum number of connections that the kernel has established and this node has not accepted.
 pub(super) const BACKLOG: u32 = 128;
 
@@ -59,7 +62,6 @@ pub(super) struct Arrival {
     pub(super) hello: Hello,
     pub(super) from: SocketAddr,
     pub(super) channel: Channel,
-    pub(super) decoder: FrameDecoder,
 }
 
 impl Arrival {
@@ -104,7 +106,8 @@ impl Arrival {
         loop {
             let count = tokio::select! {
                 biased;
-                count = self.channel.read(self.decoder.spare()) => count?,
+                count = self.channel.read(), if !self.peer.is_deaf.get() => count?,
+                () = async { sleep(DEAF_CHECK_EVERY).await }, if self.peer.is_deaf.get() => continue,
                 _ = look.tick() => {
                     silent_looks += 1;
                     if silent_looks > LOOKS {
@@ -115,6 +118,9 @@ impl Arrival {
             };
             if count == 0 {
                 return Ok(());
+            }
+            if self.peer.is_deaf.get() {
+                continue;
             }
             silent_looks = 0;
             read_bytes += count;
@@ -130,7 +136,7 @@ impl Arrival {
                     return Ok(());
                 }
             }
-            if is_burst || has_frames && !self.channel.is_drained {
+            if is_burst {
                 tokio::task::yield_now().await;
                 read_bytes = 0;
             }
@@ -142,7 +148,7 @@ impl Arrival {
     /// the caller must still process them.
     fn decode(&mut self, shared: &Shared, frames: &mut Vec<Frame>) -> Result<(), LinkError> {
         let peer = &self.peer;
-        while let Some(frame) = self.decoder.next_frame()? {
+        while let Some(frame) = self.channel.decoder.next_frame()? {
             match frame {
                 // The protocol itself ignores what a removed member has no right to say.
                 Frame::Snapshot(_) | Frame::States(_) | Frame::Pulse { .. }
@@ -155,11 +161,7 @@ impl Arrival {
                 Frame::Snapshot(_) | Frame::States(_) => frames.push(frame),
                 Frame::KeepAlive => {}
                 Frame::Durable { promised, last_slot } => peer.disk.stated(promised, last_slot),
-                Frame::Pulse { own, heard } => {
-                    if !shared.hear_pulse(peer.id, self.hello.process, own, &heard) {
-                        return Err(LinkError::RunsTwice);
-                    }
-                }
+                Frame::Pulse { own, heard } => shared.hear_pulse(peer.id, own, &heard)?,
                 Frame::Refused(refusal) => return Err(LinkError::RefusedByPeer(refusal)),
                 Frame::Hello(_) | Frame::Welcome(_) => return Err(LinkError::SecondHello),
             }

@@ -2,40 +2,36 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::io::ErrorKind;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
-use tokio::sync::Notify;
+use tokio::io::ReadBuf;
 
 use super::Sent;
-use super::channel::Channel;
+use super::channel::Stream;
 use super::error::LinkError;
 use crate::clock::{self, LogTimeSample};
-use crate::wire::{Frame, FrameDecoder, Hello, Led};
+use crate::wire::{Frame, Hello, Led, Out};
 
 /// Approximate maximum size of one write. A larger write would delay heartbeats.
 const WRITE_BYTES_MAX: usize = 256 << 10;
-/// If an empty send buffer uses more memory than this, in bytes, the memory is freed.
-const KEEP_BYTES_MAX: usize = 1 << 20;
+/// A longer payload is not copied into the buffer, but needs a write of its own.
+const COPY_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Default)]
 pub(super) struct OutLane {
     bytes_max: usize,
-    out: RefCell<OutBuffer>,
-    /// `None` while there is no connection. The buffer `out` is then empty.
-    connection: RefCell<Option<Connection>>,
-    /// Wakes the task of this connection when the socket takes no more bytes, or has failed.
-    pub(super) attention: Notify,
-    failure: RefCell<Option<LinkError>>,
-    /// Whether a message was dropped since the buffer was last empty.
-    pub(super) full: Cell<bool>,
+    pub(super) connection: RefCell<Option<Connection>>,
     /// Whether something was sent since the last keep-alive check.
     pub(super) active: Cell<bool>,
 }
 
 pub(super) struct Connection {
-    pub(super) channel: Channel,
-    decoder: FrameDecoder,
+    stream: Pin<Box<dyn Stream>>,
+    out: OutBuffer,
+    /// Wakes the task of this connection, which writes what [`OutLane::flush`] has left.
+    task: Waker,
     version: u8,
     pub(super) process: u64,
     pub(super) introduction: Introduction,
@@ -52,56 +48,40 @@ pub struct Introduction {
 
 impl Connection {
     /// `welcome` is the answer of the peer in the handshake.
-    pub(super) fn new(
-        channel: Channel,
-        decoder: FrameDecoder,
-        welcome: &Hello,
-        version: u8,
-    ) -> Connection {
+    pub(super) fn new(stream: Pin<Box<dyn Stream>>, welcome: &Hello, version: u8) -> Connection {
         let now_us = clock::now().mono_us as i64;
-        let led = welcome.led.filter(|led| led.log_ms > 0);
         let introduction = Introduction {
             store_version_newest: welcome.store_version_newest,
-            log_time: led.map(|Led { log_ms, ago_us }| LogTimeSample {
+            log_time: welcome.led.map(|Led { log_ms, ago_us }| LogTimeSample {
                 mono_us: now_us.saturating_sub_unsigned(ago_us),
                 log_ms,
             }),
         };
-        Connection { channel, decoder, version, process: welcome.process, introduction }
+        let (out, task) = (OutBuffer::default(), Waker::noop().clone());
+        Connection { stream, out, task, version, process: welcome.process, introduction }
     }
-}
 
-/// Frames that wait for the socket.
-#[derive(Default)]
-pub(super) struct OutBuffer {
-    /// The bytes to send first: long payloads, and the short frames between them.
-    pieces: VecDeque<Bytes>,
-    pieces_bytes: usize,
-    /// The bytes to send after `pieces`: short frames, one after another.
-    bytes: BytesMut,
+    /// Writes what the socket takes now. Is ready only after an error or after `WRITE_BYTES_MAX`.
+    fn write(&mut self) -> Poll<Result<(), LinkError>> {
+        let context = &mut Context::from_waker(&self.task);
+        let mut budget = WRITE_BYTES_MAX;
+        while let Some(piece) = self.out.front() {
+            let bytes = &piece[..piece.len().min(budget)];
+            let count = ready!(self.stream.as_mut().poll_write(context, bytes))?;
+            self.out.advance(count);
+            budget -= count;
+            if budget == 0 {
+                return Poll::Ready(Ok(()));
+            }
+        }
+        ready!(self.stream.as_mut().poll_flush(context))?;
+        Poll::Pending
+    }
 }
 
 impl OutLane {
     pub(super) fn new(bytes_max: usize) -> OutLane {
         OutLane { bytes_max, ..OutLane::default() }
-    }
-
-    pub(super) fn connect(&self, connection: Connection) {
-        assert!(!self.out.borrow().has_remaining(), "bytes were queued without a connection");
-        *self.failure.borrow_mut() = None;
-        *self.connection.borrow_mut() = Some(connection);
-    }
-
-    /// Closes the connection and drops all unsent frames. Returns false if there was no connection.
-    pub(super) fn disconnect(&self) -> bool {
-        *self.out.borrow_mut() = OutBuffer::default();
-        self.connection.borrow_mut().take().is_some()
-    }
-
-    /// Tells the task of this connection to close the connection.
-    pub(super) fn give_up(&self) {
-        *self.failure.borrow_mut() = Some(LinkError::RunsTwice);
-        self.attention.notify_one();
     }
 
     pub(super) fn is_connected(&self) -> bool {
@@ -114,123 +94,138 @@ impl OutLane {
     }
 
     pub(super) fn bytes_queued(&self) -> usize {
-        self.out.borrow().remaining()
+        self.get(|connection| connection.out.len_bytes).unwrap_or(0)
     }
 
-    /// Appends a frame of `len` bytes, which `put` encodes in the format version of the connection.
-    /// An empty buffer accepts a frame above the limit, because it could never be sent otherwise.
-    pub(super) fn push(&self, len: usize, put: impl FnOnce(&mut OutBuffer, u8)) -> Sent {
-        let Some(version) = self.get(|connection| connection.version) else {
+    /// Appends a frame of `len` bytes. An empty buffer accepts a frame above the limit, because it
+    /// could never be sent otherwise.
+    pub(super) fn push(&self, frame: &Frame, len: usize) -> Sent {
+        let mut connection = self.connection.borrow_mut();
+        let Some(Connection { out, version, .. }) = connection.as_mut() else {
             return Sent::Unconnected;
         };
-        let mut out = self.out.borrow_mut();
-        if out.has_remaining() && out.remaining() + len > self.bytes_max {
+        if out.len_bytes > 0 && out.len_bytes + len > self.bytes_max {
             return Sent::Full;
         }
-        let before = out.remaining();
-        put(&mut out, version);
-        let added = out.remaining() - before;
-        assert_eq!(added, len, "an encoded frame does not have the expected length");
+        frame.encode(*version, out);
+        self.active.set(true);
         Sent::Queued
     }
 
     /// Appends a short frame. Drops it if the buffer is full.
-    pub(super) fn push_frame(&self, frame: &Frame) {
-        let len = frame.encoded_len().expect("the frame is shorter than the limit");
-        let _ = self.push(len, |out, version| frame.encode(version, out.short()));
+    pub(super) fn push_short(&self, frame: &Frame) {
+        self.push(frame, 0);
     }
 
-    /// Writes what the socket takes now. Wakes the task of this connection if bytes are left.
+    /// Writes what the socket takes now, and leaves the rest to the task of this connection. After
+    /// an error, this task gets an error too.
     pub(super) fn flush(&self) {
-        if !self.out.borrow().has_remaining() {
-            return;
+        if let Some(connection) = self.connection.borrow_mut().as_mut()
+            && connection.out.len_bytes > 0
+            && connection.write().is_ready()
+        {
+            connection.task.wake_by_ref();
         }
-        match self.write() {
-            Ok(true) => return,
-            Ok(false) => {}
-            Err(error) => *self.failure.borrow_mut() = Some(error),
-        }
-        self.attention.notify_one();
     }
 
-    /// Writes what the socket takes now, up to a limit. Returns true if no bytes are left.
-    pub(super) fn write(&self) -> Result<bool, LinkError> {
-        if let Some(error) = self.failure.borrow_mut().take() {
-            return Err(error);
-        }
+    /// The work of this connection's task. Is ready with `Ok` if other tasks should run before it
+    /// writes more, and with an error if the connection has ended.
+    pub(super) fn poll(&self, context: &mut Context<'_>) -> Poll<Result<(), LinkError>> {
         let mut connection = self.connection.borrow_mut();
-        let Some(Connection { channel, .. }) = connection.as_mut() else {
-            return Ok(true);
-        };
-        let mut out = self.out.borrow_mut();
-        let all_gone = channel.try_write(&mut *out, WRITE_BYTES_MAX)?;
-        self.active.set(true);
-        if out.bytes.is_empty() && out.bytes.capacity() > KEEP_BYTES_MAX {
-            out.bytes = BytesMut::new();
-        }
-        if all_gone {
-            self.full.set(false);
-        }
-        Ok(all_gone)
-    }
-
-    /// Reads from an outgoing connection, on which only a refusal may arrive.
-    pub(super) fn read(&self) -> Result<(), LinkError> {
-        let mut connection = self.connection.borrow_mut();
-        let Some(Connection { channel, decoder, .. }) = connection.as_mut() else {
-            return Err(LinkError::Closed);
-        };
-        loop {
-            match decoder.next_frame()? {
-                None => {}
-                Some(Frame::Refused(refusal)) => return Err(LinkError::RefusedByPeer(refusal)),
-                Some(_) => return Err(LinkError::UnexpectedData),
-            }
-            match channel.try_read(decoder.spare()) {
-                Ok(0) => return Err(LinkError::Closed),
-                Ok(_) => {}
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
-                Err(error) => return Err(error.into()),
-            }
+        let connection = connection.as_mut().ok_or(LinkError::Closed)?;
+        connection.task.clone_from(context.waker());
+        // The peer sends nothing on this connection. So a read ends only when the connection does.
+        match connection.stream.as_mut().poll_read(context, &mut ReadBuf::new(&mut [0])) {
+            Poll::Pending => connection.write(),
+            Poll::Ready(Err(error)) if error.raw_os_error().is_some() => Err(error)?,
+            Poll::Ready(_) => Err(LinkError::Closed)?,
         }
     }
 }
 
-impl Buf for OutBuffer {
-    fn remaining(&self) -> usize {
-        self.pieces_bytes + self.bytes.len()
+/// Frames that wait for the socket.
+#[derive(Default)]
+struct OutBuffer {
+    /// The bytes to send first: long payloads, and the short frames between them.
+    pieces: VecDeque<Bytes>,
+    /// The bytes to send after `pieces`: short frames, one after another.
+    last: BytesMut,
+    len_bytes: usize,
+}
+
+impl Out for OutBuffer {
+    fn bytes(&mut self, bytes: &[u8]) {
+        self.last.extend_from_slice(bytes);
+        self.len_bytes += bytes.len();
     }
 
-    fn chunk(&self) -> &[u8] {
-        self.pieces.front().map_or(&self.bytes, |piece| piece)
-    }
-
-    fn advance(&mut self, mut count: usize) {
-        while let Some(first) = self.pieces.front_mut() {
-            let taken = count.min(first.len());
-            first.advance(taken);
-            self.pieces_bytes -= taken;
-            count -= taken;
-            if !first.is_empty() {
-                return;
-            }
-            self.pieces.pop_front();
+    fn payload(&mut self, payload: &Bytes) {
+        if payload.len() <= COPY_BYTES_MAX {
+            return self.blob(payload);
         }
-        self.bytes.advance(count);
+        self.count(payload.len());
+        self.end_piece();
+        self.pieces.push_back(payload.clone());
+        self.len_bytes += payload.len();
     }
 }
 
 impl OutBuffer {
-    pub(super) fn short(&mut self) -> &mut BytesMut {
-        &mut self.bytes
+    /// Moves `last` to `pieces`. Its memory is used again only if it is small.
+    fn end_piece(&mut self) {
+        let is_small = self.last.capacity() <= WRITE_BYTES_MAX;
+        let piece = if is_small { self.last.split() } else { std::mem::take(&mut self.last) };
+        self.pieces.push_back(piece.freeze());
     }
 
-    /// Appends a frame in pieces, so that its payload is not copied.
-    pub(super) fn push_pieces(&mut self, pieces: Vec<Bytes>) {
-        let before = self.bytes.split().freeze();
-        for piece in std::iter::once(before).chain(pieces).filter(|piece| !piece.is_empty()) {
-            self.pieces_bytes += piece.len();
-            self.pieces.push_back(piece);
+    fn front(&mut self) -> Option<&Bytes> {
+        if self.pieces.is_empty() && !self.last.is_empty() {
+            self.end_piece();
+        }
+        self.pieces.front()
+    }
+
+    /// Removes `count` bytes of the piece that [`OutBuffer::front`] has returned.
+    fn advance(&mut self, count: usize) {
+        self.len_bytes -= count;
+        self.pieces[0].advance(count);
+        if self.pieces[0].is_empty() {
+            self.pieces.pop_front();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use paxos::{Ballot, BatchId, Message, Slot, Value};
+
+    use super::*;
+
+    /// A frame has the same bytes in the buffer as in one piece. Its long payloads are not copied.
+    #[test]
+    fn long_payloads_are_not_copied() {
+        let payload = Bytes::from(vec![7; 100_000]);
+        let value = |payload| Value::Batch { id: BatchId::default(), payload };
+        let (short, long) = (value(Bytes::from_static(b"short")), value(payload.clone()));
+        let (ballot, slot) = (Ballot::ZERO, Slot(5));
+        let accept = Message::Accept { ballot, slot, value: long.clone(), chosen_below: slot };
+        let forward = Message::Forward { ballot, batch: payload.clone() };
+        let values = vec![short.clone(), long.clone(), long, short];
+        for (message, count) in
+            [(accept, 1), (forward, 1), (Message::Chosen { first: slot, values }, 2)]
+        {
+            let (frame, mut whole, mut out) =
+                (Frame::Paxos(message), Vec::new(), OutBuffer::default());
+            frame.encode(1, &mut whole);
+            frame.encode(1, &mut out);
+            let mut pieces = Vec::new();
+            while let Some(piece) = out.front().cloned() {
+                out.advance(piece.len());
+                pieces.push(piece);
+            }
+            assert_eq!((pieces.concat(), out.len_bytes), (whole, 0));
+            let same = pieces.iter().filter(|piece| piece.as_ptr() == payload.as_ptr());
+            assert_eq!(same.count(), count);
         }
     }
 }

@@ -10,11 +10,14 @@ use paxos::{Configuration, NodeId};
 use tokio::sync::{Notify, watch};
 
 use super::disk_history::DiskHistory;
-use super::lane::{OutBuffer, OutLane};
+use super::lane::OutLane;
 use super::{LinkEvent, LinksError, PeerCounters, Sent, Shared, outbound};
 use crate::hex;
 use crate::tls::PublicKey;
-use crate::wire::{Lane, WireError};
+use crate::wire::{Frame, Lane};
+
+/// Frames with more bytes than this are sent on the bulk lane.
+const CONTROL_FRAME_LEN_MAX: usize = 64 << 10;
 
 #[derive(Clone, Debug)]
 pub(super) struct Member {
@@ -43,9 +46,9 @@ pub(super) struct Peer {
     pub(super) alive: Notify,
     /// Whether the event loop was told that this peer is connected.
     announced: Cell<bool>,
-    /// Whether an injected fault cuts this node off from what the peer sends. All connections to
-    /// and from the peer share this flag.
-    pub(super) is_deaf: Rc<Cell<bool>>,
+    /// While this is true, the node reads nothing from the peer, as if the network lost its packets.
+    /// Only an injected fault sets it (`server/fault_injection.rs`).
+    pub(super) is_deaf: Cell<bool>,
 }
 
 /// An incoming connection whose handshake is finished.
@@ -101,40 +104,27 @@ impl Peer {
         is_same
     }
 
-    pub(super) fn send(
-        &self,
-        shared: &Shared,
-        lane: Lane,
-        len: usize,
-        put: impl FnOnce(&mut OutBuffer, u8),
-    ) -> Sent {
-        let sent = self.lane(lane).push(len, put);
-        match sent {
-            Sent::Queued => self.counters.sent_bytes.update(|bytes| bytes + len as u64),
-            _ => self.counters.dropped.update(|count| count + 1),
+    /// Queues a frame on `lane`, or on the bulk lane if it is long.
+    pub(super) fn send(&self, shared: &Shared, lane: Lane, frame: &Frame) -> Sent {
+        let (peer, len) = (self.id, frame.encoded_len());
+        let is_long = len.as_ref().is_ok_and(|len| *len > CONTROL_FRAME_LEN_MAX);
+        let lane = if is_long { Lane::Bulk } else { lane };
+        let sent = len.as_ref().map_or(Sent::TooLong, |len| self.lane(lane).push(frame, *len));
+        match len {
+            Ok(len) if sent == Sent::Queued => {
+                self.counters.sent_bytes.update(|bytes| bytes + len as u64);
+                return sent;
+            }
+            Ok(_) if sent == Sent::Full => shared.quiet.trace(format!("{peer} {lane} full"), |more| {
+                tracing::warn!(%peer, %lane, "the send buffer is full; dropping messages{more}");
+            }),
+            Ok(_) => {}
+            Err(error) => shared.quiet.trace(format!("{peer} too long"), |more| {
+                tracing::error!(%peer, "dropped a message that is too long: {error}{more}");
+            }),
         }
-        if sent == Sent::Full && !self.lane(lane).full.replace(true) {
-            shared.quiet.trace(format!("{} {lane} full", self.id), |more| {
-                tracing::warn!(
-                    peer = %self.id,
-                    %lane,
-                    "the send buffer for this peer is full; dropping messages{more}"
-                );
-            });
-        }
-        sent
-    }
-
-    pub(super) fn refuse_to_send(&self, shared: &Shared, kind: &str, error: &WireError) -> Sent {
         self.counters.dropped.update(|count| count + 1);
-        shared.quiet.trace(format!("{} {kind} {error}", self.id), |more| {
-            tracing::error!(
-                peer = %self.id,
-                kind,
-                "dropped a message that is too long: {error}{more}"
-            );
-        });
-        Sent::TooLong
+        sent
     }
 
     /// Tells the event loop when both connections to this peer are established.
@@ -146,7 +136,8 @@ impl Peer {
     }
 
     pub(super) async fn disconnected(&self, shared: &Shared, lane: Lane) {
-        if !self.lane(lane).disconnect() {
+        // This closes the connection and drops all unsent frames.
+        if self.lane(lane).connection.take().is_none() {
             return;
         }
         self.counters.disconnects.update(|count| count + 1);
@@ -154,19 +145,10 @@ impl Peer {
             shared.events.send(Lane::Control, LinkEvent::Disconnected(self.id)).await;
         }
     }
-
-    /// Closes all connections to and from this peer. Both nodes may connect again afterwards.
-    pub(super) fn end_connections(&self) {
-        self.lanes.iter().for_each(OutLane::give_up);
-        for inbound in self.inbound.borrow().iter().flatten() {
-            inbound.close.notify_one();
-        }
-    }
 }
 
 impl Shared {
     pub(super) fn replace_members(self: &Rc<Self>, members: BTreeMap<NodeId, Member>) {
-        self.known_disks.keep_to(&members);
         if let Some(tls) = &self.tls {
             tls.replace_members(members.values().filter_map(|member| member.key).collect());
         }
@@ -188,7 +170,7 @@ impl Shared {
             if id == self.me.id || self.peer(id).is_some() {
                 continue;
             }
-            let disk = self.known_disks.disk(id, member.incarnation);
+            let disk = self.disks.borrow_mut().entry((id, member.incarnation)).or_default().clone();
             let removed = Cell::new(member.is_removed);
             let lanes = [limits.control_bytes_max, limits.bulk_bytes_max].map(OutLane::new);
             let peer = Rc::new(Peer {
@@ -202,7 +184,7 @@ impl Shared {
                 gone: watch::Sender::new(false),
                 alive: Notify::new(),
                 announced: Cell::new(false),
-                is_deaf: Rc::default(),
+                is_deaf: Cell::new(false),
             });
             for lane in Lane::ALL {
                 self.spawn(outbound::run(self.clone(), peer.clone(), lane));

@@ -1,16 +1,16 @@
 //! Keeps connections to peers open. If a socket does not take all bytes, writes the rest later.
 
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use tokio::net::TcpStream;
 use tokio::time::MissedTickBehavior;
 
+use super::Shared;
 use super::error::LinkError;
-use super::lane::Connection;
+use super::lane::{Connection, OutLane};
 use super::members::Peer;
-use super::{Remembered, Shared};
 use crate::wire::{Frame, Lane};
 
 /// If a connection has lasted this long, the node waits only the shortest delay before it connects
@@ -56,20 +56,16 @@ async fn keep_connected(shared: &Shared, peer: &Peer, lane: Lane) {
 
 async fn use_connection(shared: &Shared, peer: &Peer, lane: Lane, connection: Connection) {
     let (id, address) = (peer.id, peer.address());
-    let socket = connection.channel.socket.clone();
-    peer.lane(lane).connect(connection);
+    peer.lane(lane).connection.replace(Some(connection));
     if let (Lane::Control, Some(state)) = (lane, shared.reports.state.get()) {
-        peer.lane(lane).push_frame(&Frame::States(vec![state]));
+        peer.lane(lane).push_short(&Frame::States(vec![state]));
     }
     peer.counters.set_trouble(None);
     shared.quiet.trace(format!("{id} {lane} connected"), |more| {
         tracing::info!(peer = %id, address, %lane, "connected{more}");
     });
     peer.connected(shared).await;
-    let Err(ended) = watch(shared, peer, lane, &socket).await;
-    // This variable also keeps the socket open. Drop it, so that `disconnected` closes the
-    // connection.
-    drop(socket);
+    let Err(ended) = watch(peer.lane(lane), shared.settings.limits.idle).await;
     peer.disconnected(shared, lane).await;
     shared.quiet.trace(format!("{id} {lane} {ended}"), |more| {
         tracing::warn!(peer = %id, %lane, "lost the connection to the peer: {ended}{more}");
@@ -78,44 +74,20 @@ async fn use_connection(shared: &Shared, peer: &Peer, lane: Lane, connection: Co
 }
 
 /// Watches a connection until it ends. Returns the reason.
-async fn watch(
-    shared: &Shared,
-    peer: &Peer,
-    kind: Lane,
-    socket: &TcpStream,
-) -> Result<Infallible, LinkError> {
-    let lane = peer.lane(kind);
-    let mut told = None;
-    let mut beat = tokio::time::interval(shared.settings.limits.idle / 4);
+async fn watch(lane: &OutLane, idle: Duration) -> Result<Infallible, LinkError> {
+    let mut beat = tokio::time::interval(idle / 4);
     beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut blocked = false;
     loop {
         tokio::select! {
-            // The socket is readable if the peer has sent a refusal, or if the connection has
-            // ended.
-            readable = socket.readable() => {
-                readable?;
-                lane.read()?;
-            }
-            () = lane.attention.notified() => blocked = true,
-            _ = socket.writable(), if blocked => {
-                blocked = !lane.write()?;
-                // Let other tasks run, even if the socket can take more bytes now.
+            written = poll_fn(|context| lane.poll(context)) => {
+                written?;
                 tokio::task::yield_now().await;
             }
             _ = beat.tick() => {
-                let durable = shared.reports.durable.get();
-                if kind == Lane::Control && told != Some(durable) {
-                    let Remembered { promised, last_slot } = durable;
-                    lane.push_frame(&Frame::Durable { promised, last_slot });
-                    lane.flush();
-                    told = Some(durable);
+                if !lane.active.get() {
+                    lane.push_short(&Frame::KeepAlive);
                 }
-                if !lane.active.replace(false) {
-                    lane.push_frame(&Frame::KeepAlive);
-                    lane.flush();
-                    lane.active.set(false);
-                }
+                lane.active.set(false);
             }
         }
     }

@@ -5,11 +5,7 @@ use std::cell::Cell;
 use paxos::{Ballot, Replica, Slot};
 
 use super::Links;
-use crate::clock::{self, LogTimeSample};
-use crate::wire::{Frame, Lane};
-
-/// Minimum time between two reports of the durable promise and slot to the peers.
-const DURABLE_TOLD_US: u64 = 50_000;
+use crate::clock::LogTimeSample;
 
 /// The highest promise and the last log slot that a replica knows. Peers refuse a node that knows
 /// less than it has reported before: see `disk_history.rs`.
@@ -38,46 +34,25 @@ impl Remembered {
         let last_slot = replica.last_slot().map_or(trimmed, |last_slot| last_slot.max(trimmed));
         Remembered { promised: replica.promised(), last_slot }
     }
-
-    pub(super) fn max(self, other: Remembered) -> Remembered {
-        Remembered {
-            promised: self.promised.max(other.promised),
-            last_slot: self.last_slot.max(other.last_slot),
-        }
-    }
 }
 
 #[derive(Default)]
 pub(super) struct Reports {
-    /// The promise and the last slot that are durable on this node. Sent to every peer regularly.
+    /// The promise and the last slot that are durable on this node. Sent with each heartbeat.
     pub(super) durable: Cell<Remembered>,
-    pub(super) told_us: Cell<u64>,
     /// The log time (see `clock.rs`). Sent to every peer that connects.
     pub(super) log_time: Cell<Option<LogTimeSample>>,
     /// The newest applied slot and the hash of the state after it. Sent to every new connection.
     pub(super) state: Cell<Option<(Slot, u128)>>,
-    /// The time since which a peer's report waits to be written to this node's journal.
-    pub(super) news_since_us: Cell<Option<u64>>,
+    /// Until this time, news about the peers' disks is written only together with other records.
+    pub(super) news_wait_until_us: Cell<u64>,
 }
 
 impl Links {
-    /// Sets the promise and the last slot that are durable on this node, and reports them to the
-    /// peers. From then on, the peers refuse older copies of this node's data directory. If there
-    /// are many changes, the last one may be reported half a second later: see `outbound.rs`.
+    /// Sets the promise and the last slot that are durable on this node. After the next heartbeat,
+    /// the peers refuse older copies of this node's data directory.
     pub fn note_durable(&self, durable: Remembered) {
-        let reports = &self.shared.reports;
-        let before = reports.durable.get();
-        let durable = before.max(durable);
-        reports.durable.set(durable);
-        let now_us = clock::now().mono_us;
-        let is_due = now_us >= reports.told_us.get() + DURABLE_TOLD_US;
-        if is_due && before != durable {
-            reports.told_us.set(now_us);
-            let Remembered { promised, last_slot } = durable;
-            for peer in self.shared.peers.borrow().values() {
-                peer.lane(Lane::Control).push_frame(&Frame::Durable { promised, last_slot });
-            }
-        }
+        self.shared.reports.durable.set(durable);
     }
 
     /// Sets the log time and this node's newest state hash, for peers that connect.

@@ -88,7 +88,6 @@ impl Alone {
             listen: address,
             security: PeerSecurity::Plain,
             limits: LinkLimits::default(),
-            data_dir: config.data_dir.clone(),
             remembered: Remembered::of(&engine.replica),
             store_version_newest: 1,
             versions: Versions::OURS,

@@ -29,6 +29,9 @@ pub trait Out {
         self.bytes(&value.to_le_bytes());
     }
     /// Writes the length of a list. Callers refuse lists longer than [`LIST_COUNT_MAX`].
+    fn list(&mut self, count: usize) {
+        self.count(count);
+    }
     fn count(&mut self, count: usize) {
         self.u32(u32::try_from(count).unwrap_or(u32::MAX));
     }
@@ -57,11 +60,28 @@ impl<B: BufMut> Out for B {
 }
 
 #[derive(Default)]
-pub(crate) struct Count(pub(crate) usize);
+pub(super) struct Count {
+    pub(super) bytes: usize,
+    pub(super) longest_list: usize,
+}
 
 impl Out for Count {
     fn bytes(&mut self, bytes: &[u8]) {
-        self.0 += bytes.len();
+        self.bytes += bytes.len();
+    }
+
+    fn list(&mut self, count: usize) {
+        self.longest_list = self.longest_list.max(count);
+        self.count(count);
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Checksum(pub(super) crc32fast::Hasher);
+
+impl Out for Checksum {
+    fn bytes(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
     }
 }
 
@@ -125,13 +145,6 @@ impl Input {
     pub(crate) fn short(&mut self, what: &'static str) -> Result<Vec<u8>, WireError> {
         let len = u16::take(self, what)?;
         Ok(self.take(len.into(), what)?.to_vec())
-    }
-
-    pub(super) fn unless_at_end<T: Field>(
-        &mut self,
-        what: &'static str,
-    ) -> Result<Option<T>, WireError> {
-        (!self.rest.is_empty()).then(|| T::take(self, what)).transpose()
     }
 
     pub(crate) fn remaining(&self) -> usize {

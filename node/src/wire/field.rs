@@ -38,27 +38,18 @@ impl<T: Numbered> Field for T {
     }
 }
 
-/// Defines the encoding of a struct: its fields, in this order. The section `later` lists optional
-/// fields, which old releases do not send. If one of them is `None`, all fields after it must be
-/// `None` too.
+/// Defines the encoding of a struct: its fields, in this order.
 macro_rules! fields {
-    (
-        $type:ident { $($field:tt: $kind:ty),* $(,)? }
-        $(later { $($later:ident),* $(,)? })?
-    ) => {
+    ($type:ident { $($field:tt: $kind:ty),* $(,)? }) => {
         impl Field for $type {
             const LEN_MIN: usize = 0 $(+ <$kind>::LEN_MIN)*;
 
             fn put(&self, out: &mut impl Out) {
                 $(self.$field.put(out);)*
-                $($(self.$later.iter().for_each(|later| later.put(out));)*)?
             }
 
             fn take(input: &mut Input, what: &'static str) -> Result<Self, WireError> {
-                Ok($type {
-                    $($field: <$kind as Field>::take(input, what)?,)*
-                    $($($later: input.unless_at_end(what)?,)*)?
-                })
+                Ok($type { $($field: <$kind as Field>::take(input, what)?,)* })
             }
         }
     };
@@ -208,7 +199,7 @@ impl<T: Field> Field for Vec<T> {
     const LEN_MIN: usize = 4;
 
     fn put(&self, out: &mut impl Out) {
-        out.count(self.len());
+        out.list(self.len());
         self.iter().for_each(|element| element.put(out));
     }
 

@@ -1,4 +1,4 @@
-//! The frames of the handshake between two nodes.
+//! The frames with which a node identifies itself: the handshake and the pulse.
 
 use std::fmt;
 
@@ -35,8 +35,7 @@ config::words!(Lane { Control = "control", Bulk = "bulk" });
 /// The last moment at which the cluster had an active leader, as far as the sender knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Led {
-    /// The log time (see `clock.rs`) when the cluster last had an active leader. 0 if the sender
-    /// knows of no leader.
+    /// The log time (see `clock.rs`) when the cluster last had an active leader.
     pub log_ms: u64,
     /// Microseconds from the last activity of a leader until this message was sent.
     pub ago_us: u64,
@@ -69,10 +68,10 @@ pub struct Hello {
     pub promised: Ballot,
     /// The last slot for which the sender had an entry when its process was started.
     pub last_slot: Slot,
-    /// The newest store version that the sender supports. Old releases do not send this field.
+    /// The newest store version that the sender supports.
     pub store_version_newest: Option<u32>,
     /// The last log time that the sender knows. A node that has just started sets its log clock
-    /// from it. Old releases do not send this field.
+    /// from it.
     pub led: Option<Led>,
 }
 
@@ -95,7 +94,24 @@ fields!(Hello {
     former: [u64; 8],
     promised: Ballot,
     last_slot: Slot,
-} later { store_version_newest, led });
+    store_version_newest: Option<u32>,
+    led: Option<Led>,
+});
+
+/// A sign of life of one process, which it sends with its heartbeats.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pulse {
+    pub node: NodeId,
+    /// These two fields are the same as in the process's [`Hello`].
+    pub starts: u64,
+    pub process: u64,
+    /// Rises with the monotonic clock of the machine.
+    pub number: u64,
+    /// A random number. It differs even between clones of a virtual machine.
+    pub mark: u64,
+}
+
+fields!(Pulse { node: NodeId, starts: u64, process: u64, number: u64, mark: u64 });
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RefusalCode {

@@ -7,7 +7,7 @@ use super::bytes::{Input, Out};
 use super::field::{Field, Numbered, fields, variants};
 use super::{GROUP, WireError, check_group, check_version};
 
-pub const RECORD_VERSION: u8 = 4;
+pub const RECORD_VERSION: u8 = 5;
 
 variants!(Record {
     1 => Promised(ballot),
@@ -21,15 +21,17 @@ variants!(Record {
 /// The number of the record kind for a [`PeerDisk`], which is not a part of the replicated log.
 const PEER_DISK: u8 = 8;
 
-/// A peer's report about the promise and the last log slot that it has synced to its disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What this node knows about the disk of a peer: see `peers/disk_history.rs`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerDisk {
     pub node: NodeId,
     /// Random number of the peer's data directory.
     pub incarnation: u64,
-    /// Random number of the peer's process that sent the report. The `Hello` frame of this process
-    /// may contain an older promise and slot: those from the start of the process.
+    /// The last process on this disk that this node has accepted: the number of starts until then,
+    /// and its random number. Both are 0 if there was none.
+    pub starts: u64,
     pub process: u64,
+    /// The highest promise and the highest slot that the peer has reported as synced.
     pub promised: Ballot,
     pub last_slot: Slot,
 }
@@ -37,6 +39,7 @@ pub struct PeerDisk {
 fields!(PeerDisk {
     node: NodeId,
     incarnation: u64,
+    starts: u64,
     process: u64,
     promised: Ballot,
     last_slot: Slot,

@@ -214,27 +214,15 @@ fn decode_in_pieces(bytes: &[u8], piece: usize) -> Result<Vec<Frame>, WireError>
     Ok(frames)
 }
 
-/// A frame that is encoded in several pieces has the same bytes as a frame that is encoded in one
-/// piece. Its long payloads are not copied.
-#[test]
-fn long_payloads_are_not_copied() {
-    let payload = Bytes::from(vec![7; 100_000]);
-    let value = |payload| Value::Batch { id: BatchId::default(), payload };
-    let short = value(Bytes::from_static(b"short"));
-    let (ballot, slot) = (Ballot::ZERO, Slot(5));
-    let accept =
-        Message::Accept { ballot, slot, value: value(payload.clone()), chosen_below: slot };
-    let values = vec![short.clone(), value(payload.clone()), value(payload.clone()), short];
-    let forward = Message::Forward { ballot, batch: payload.clone() };
-    let chosen = Message::Chosen { first: slot, values };
-    for (message, copies) in [(accept, 1), (forward, 1), (chosen, 2)] {
-        let mut whole = BytesMut::new();
-        put_message(&mut whole, WIRE_VERSION, &message, frame_len(&message).expect("it fits"));
-        let pieces = message_pieces(WIRE_VERSION, &message);
-        assert_eq!(pieces.concat(), whole);
-        let same = pieces.iter().filter(|piece| piece.as_ptr() == payload.as_ptr());
-        assert_eq!(same.count(), copies);
-    }
+const PAXOS: u8 = 1;
+
+/// Appends a frame with a valid header and any fields.
+fn put_frame(out: &mut BytesMut, version: u8, kind: u8, fields: impl FnOnce(&mut BytesMut)) {
+    let mut body = BytesMut::from(&[version, kind, 0, 0, 0, 0][..]);
+    fields(&mut body);
+    out.put_u32_le(body.len() as u32);
+    out.put_u32_le(checksum(body.len() as u32, &body));
+    out.put_slice(&body);
 }
 
 proptest! {
@@ -244,10 +232,7 @@ proptest! {
     fn messages_survive_the_stream(messages in prop::collection::vec(messages(), 1..5), piece in 1..5000_usize) {
         let mut bytes = BytesMut::new();
         for message in &messages {
-            let before = bytes.len();
-            let len = frame_len(message).expect("generated messages are small");
-            put_message(&mut bytes, WIRE_VERSION, message, len);
-            prop_assert_eq!(bytes.len() - before, len);
+            bytes.extend(encode(&Frame::Paxos(message.clone())));
         }
         let frames = decode_in_pieces(&bytes, piece).expect("decode");
         let sent = messages.into_iter().map(Frame::Paxos).collect::<Vec<_>>();
@@ -378,7 +363,7 @@ fn values_at_the_limit_travel_and_above_it_are_refused() {
     assert!(matches!(too_long.encoded_len(), Err(WireError::TooLong { .. })));
     let states = |count| Frame::States(vec![(Slot(1), 2); count]).encoded_len();
     assert!(states(LIST_COUNT_MAX).is_ok());
-    let (what, count) = ("states", LIST_COUNT_MAX + 1);
+    let (what, count) = ("message", LIST_COUNT_MAX + 1);
     assert_eq!(states(count), Err(WireError::TooMany { what, count }));
 }
 

@@ -13,38 +13,11 @@ fields!(BatchId { incarnation: u64, counter: u64 });
 fields!(LeaseTerms { lease_us: u64, drift_percent: u32 });
 variants!(Role { 0 => Voter, 1 => Learner, });
 
-impl Field for Value {
-    fn put(&self, out: &mut impl Out) {
-        match self {
-            Value::Noop => out.u8(0),
-            Value::Batch { id, payload } => {
-                out.u8(1);
-                id.put(out);
-                out.payload(payload);
-            }
-            Value::Configuration { id, configuration } => {
-                out.u8(2);
-                id.put(out);
-                configuration.put(out);
-            }
-        }
-    }
-
-    fn take(input: &mut Input, _what: &'static str) -> Result<Value, WireError> {
-        Ok(match input.u8("value kind")? {
-            0 => Value::Noop,
-            1 => Value::Batch {
-                id: Field::take(input, "batch id")?,
-                payload: input.blob("batch payload")?,
-            },
-            2 => Value::Configuration {
-                id: Field::take(input, "batch id")?,
-                configuration: Field::take(input, "configuration")?,
-            },
-            value => return Err(WireError::UnknownKind { what: "value", value }),
-        })
-    }
-}
+variants!(Value {
+    0 => Noop,
+    1 => Batch { id, payload },
+    2 => Configuration { id, configuration },
+});
 
 impl Field for Member {
     const LEN_MIN: usize = 1 + 8 + 5 * 2;

@@ -14,10 +14,9 @@ use node::data_dir::identity::{self, FORMER_COUNT, Process};
 use node::data_dir::retired;
 use node::loading::{Origin, load};
 use node::log_writer::{Append, Appender};
-use node::peers::KnownDisks;
 use node::snapshot::{Done, Files, Job, load_newest};
 use node::store::{Applying, BatchName, ProcessId, SnapshotStep, Store};
-use node::wire::{self, Hello, JournalRecord, PeerDisk, RECORD_VERSION};
+use node::wire::{self, JournalRecord, PeerDisk, RECORD_VERSION};
 use paxos::{Ballot, Configuration, NodeId, Position, Record, Slot, Value};
 
 use super::golden;
@@ -40,7 +39,7 @@ fn records_keep_their_format() {
         assert_eq!(decoded, Ok(JournalRecord::Log(expected)), "{name}");
         bytes[0] = RECORD_VERSION + 1;
         let error = wire::decode_record(bytes.into()).expect_err("a newer version").to_string();
-        assert!(error.contains("record version 5 is newer than 4"), "{name}: {error}");
+        assert!(error.contains("record version 6 is newer than 5"), "{name}: {error}");
     }
 }
 
@@ -48,6 +47,7 @@ fn records_keep_their_format() {
 const PEER_DISK: PeerDisk = PeerDisk {
     node: NodeId(2),
     incarnation: 0x0123_4567_89ab_cdef,
+    starts: 7,
     process: 0xfeed,
     promised: Ballot { configuration: 1, round: 7, node: NodeId(2) },
     last_slot: Slot(12),
@@ -238,7 +238,7 @@ fn snapshot_files_keep_their_format() {
 #[test]
 fn older_journal_and_snapshot_are_refused_and_not_changed() {
     for (journal, snapshots, words) in [
-        (golden::read_files("older-journal.hex"), vec![], "record version 3 is older than 4"),
+        (golden::read_files("older-journal.hex"), vec![], "record version 3 is older than 5"),
         (vec![], golden::read_files("older-snapshot.hex"), "state version 4 is older than 5"),
     ] {
         let disks = [disk_with(&journal), disk_with(&snapshots)];
@@ -405,38 +405,6 @@ fn longest_lease_file_keeps_its_format() {
     let newer = today.replace("version 2", "version 3");
     fs::write(&path, &newer).unwrap();
     assert_refused(&longest(200_000).unwrap_err(), &path, "has version 3, but");
-    assert_eq!(fs::read_to_string(&path).unwrap(), newer);
-}
-
-#[tokio::test]
-async fn known_disks_file_keeps_its_format() {
-    let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().join("known_disks");
-    let load = || KnownDisks::load(directory.path(), &[]);
-    let disk = || load().unwrap().disk(NodeId(2), 0x0123_4567_89ab_cdef);
-    let known = load().unwrap();
-    let met = known.disk(NodeId(2), 0x0123_4567_89ab_cdef);
-    let last = super::wire::hello();
-    met.met(&last);
-    // This node has never been connected to n3, so it writes nothing about the disk of n3.
-    known.disk(NodeId(3), 9);
-    known.keep().await.unwrap();
-    let today = fs::read_to_string(&path).unwrap();
-    golden::check("known_disks-1.txt", "KNOWN_DISKS in node/src/peers/known_disks.rs", &today);
-
-    fs::write(&path, golden::read("known_disks-1.txt")).unwrap();
-    let next = Hello { starts: 8, process: 1, former: [0xfeed; FORMER_COUNT], ..last.clone() };
-    disk().check(&last, "here").expect("the process that was met");
-    disk().check(&next, "here").expect("the one after it");
-    for forgetful in [
-        Hello { starts: 6, ..next.clone() },
-        Hello { former: [0xbeef; FORMER_COUNT], ..next.clone() },
-    ] {
-        assert!(disk().check(&forgetful, "here").is_err(), "{forgetful:?}");
-    }
-    let newer = today.replace("version 1", "version 2");
-    fs::write(&path, &newer).unwrap();
-    assert_refused(&load().err().unwrap(), &path, "has version 2, but");
     assert_eq!(fs::read_to_string(&path).unwrap(), newer);
 }
 

@@ -8,8 +8,8 @@ use node::engine::entry::{Entry, Head};
 use node::snapshot::{FileId, TransferMessage};
 use node::store::{BatchName, Limits};
 use node::wire::{
-    self, FRAME_BYTES_MAX, Frame, FrameDecoder, HeardPulse, Hello, Lane, Led, Pulse, Refusal,
-    RefusalCode, Versions, WIRE_VERSION, WIRE_VERSION_OLDEST, WireError,
+    self, FRAME_BYTES_MAX, Frame, FrameDecoder, Hello, Lane, Led, Pulse, Refusal, RefusalCode,
+    Versions, WIRE_VERSION, WIRE_VERSION_OLDEST, WireError,
 };
 use paxos::{NodeId, Slot};
 
@@ -40,8 +40,8 @@ fn one_of_each_frame() -> Vec<(&'static str, Frame)> {
         .into_iter()
         .map(|message| (message.kind(), Frame::Paxos(message)))
         .collect();
-    let pulse = Pulse { number: 1_000, mark: 0xfeed };
-    let heard = HeardPulse { node: NodeId(3), process: 0xbeef, pulse };
+    let pulse = Pulse { node: NodeId(2), starts: 7, process: 0xcafe, number: 1_000, mark: 0xfeed };
+    let heard = Pulse { node: NodeId(3), process: 0xbeef, ..pulse };
     let states = vec![(Slot(64), 1 << 100 | 7), (Slot(128), 9)];
     frames.extend([
         ("snapshot", Frame::Snapshot(Bytes::from_static(b"opaque"))),

@@ -15,7 +15,7 @@ pub fn of(parser: &str) -> Vec<Vec<u8>> {
         "wire" => frames(),
         "record" => records(),
         "batch" => bytes_of("entry-3.hex"),
-        "journal" => vec![joined(&golden::read_files("journal-1-4.hex"))],
+        "journal" => vec![joined(&golden::read_files("journal-1-5.hex"))],
         "snapshot" => snapshots(),
         "part" => vec![parts()],
         "node_toml" => vec![golden::read("node-1.toml").into_bytes()],
@@ -54,20 +54,20 @@ fn frames() -> Vec<Vec<u8>> {
             values: vec![paxos::Value::Noop; values],
         };
         let mut frame = bytes::BytesMut::new();
-        let len = wire::frame_len(&message).expect("it fits");
-        wire::put_message(&mut frame, wire::WIRE_VERSION, &message, len);
+        wire::Frame::Paxos(message).encode(wire::WIRE_VERSION, &mut frame);
         frames.push(frame.to_vec());
     }
     frames
 }
 
 fn records() -> Vec<Vec<u8>> {
-    let mut records = bytes_of("record-4.hex");
+    let mut records = bytes_of("record-5.hex");
     let decoded = records.iter().map(|bytes| wire::decode_record(Bytes::from(bytes.clone())));
     let decoded = decoded.filter_map(|record| record.expect("a sample").log());
     let decoded = decoded.collect::<Vec<_>>();
     let (promised, last_slot) = (Ballot::ZERO, Slot(9));
-    let disk = PeerDisk { node: NodeId(2), incarnation: 7, process: 8, promised, last_slot };
+    let disk =
+        PeerDisk { node: NodeId(2), incarnation: 7, starts: 2, process: 8, promised, last_slot };
     records.push(disk.encode().to_vec());
     records.push(wire::encode_records(&decoded, &[disk]).to_vec());
     records.extend(bytes_of("configuration-4.hex"));

@@ -313,7 +313,7 @@ fn leader_that_forgot_what_it_reported_is_refused() {
     });
 }
 
-/// A node reports to every peer what is durable on its disk. The reported values never go back.
+/// A node reports to every peer what is durable on its disk. It does so with each heartbeat.
 #[test]
 fn node_reports_its_durable_state_to_its_peers() {
     run(async {
@@ -327,7 +327,8 @@ fn node_reports_its_durable_state_to_its_peers() {
         let remembered =
             |round, slot| Remembered { promised: promised(round), last_slot: Slot(slot) };
         end_one.links.note_durable(remembered(3, 40));
-        end_one.links.note_durable(remembered(2, 41));
+        end_one.links.note_durable(remembered(3, 41));
+        end_one.send(NodeId(2), &Message::Heartbeat(Heartbeat::default()));
         let wanted = Frame::Durable { promised: promised(3), last_slot: Slot(41) };
         let streams = std::mem::take(&mut *held.borrow_mut());
         let (sender, mut told) = tokio::sync::mpsc::channel(1);

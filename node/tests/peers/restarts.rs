@@ -1,12 +1,8 @@
-//! A node stores what it learns about the disks of its peers in the file `known_disks`, and reads
-//! this file after a restart.
+//! A node stores what it learns about the disks of its peers in its journal, and uses this after a
+//! restart.
 
 use super::refusals::copy_of;
 use super::*;
-
-fn known_disks(disk: &Disk) -> std::path::PathBuf {
-    disk.config.data_dir.join("known_disks")
-}
 
 /// PITFALLS 10: an older copy of a node's data is put back, and all other nodes are restarted. They
 /// must recognize the older copy from what they have stored on their own disks.
@@ -24,11 +20,16 @@ fn older_copy_is_refused_after_all_other_nodes_restarted() {
             other.until(LinkEvent::Connected(NodeId(2))).await;
         }
         end_two.end().await;
+        let journals = others.each_ref().map(|other| other.links.disks_for_journal(0, false).news);
         for other in others {
             other.end().await;
         }
 
-        let mut others = [&one, &three].map(|disk| disk.start(&listed, PeerSecurity::Tls));
+        let mut others = [(&one, &journals[0]), (&three, &journals[1])].map(|(disk, journal)| {
+            let settings = disk.settings(PeerSecurity::Tls);
+            let settings = LinkSettings { peer_disks: journal.clone(), ..settings };
+            disk.start_as(disk.begin_process(), &listed, settings)
+        });
         let end_ancient = ancient.start(&listed, PeerSecurity::Tls);
         let reason =
             ["older copy", "has counted 1 starts", "had counted 2", "has forgotten promises"];
@@ -71,6 +72,7 @@ fn copy_that_lacks_reported_data_is_refused_after_a_restart() {
             let mut end_one = start(&one, Remembered::default(), Vec::new());
             let end_two = start(&two, Remembered::default(), Vec::new());
             end_one.until(LinkEvent::Connected(NodeId(2))).await;
+            assert_eq!(end_one.links.disks_for_journal(0, false).news.len(), 1, "a new process");
             while end_two.send(NodeId(1), &stated) != Sent::Queued {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
@@ -93,52 +95,6 @@ fn copy_that_lacks_reported_data_is_refused_after_a_restart() {
             end_two.end().await;
             let _end_two = start(&two, full, Vec::new());
             end_one.until(LinkEvent::Connected(NodeId(2))).await;
-        }
-    });
-}
-
-/// Before a node accepts a peer, it records on disk which process of this peer has connected. If
-/// the write fails, the node refuses the peer and tries again later. If the disk is full, the node
-/// accepts the peer without this record.
-#[test]
-fn peer_is_accepted_only_after_it_is_recorded_on_disk() {
-    run(async {
-        let ([one, two], listed) = format_cluster();
-        // The new file is written under this name first, and then renamed.
-        let part = one.config.data_dir.join("known_disks.part");
-        std::fs::create_dir(&part).expect("a folder in the way");
-        let mut end_one = one.start(&listed, PeerSecurity::Plain);
-        let mut end_two = two.start(&listed, PeerSecurity::Plain);
-        end_one.until_trouble(NodeId(2), &["write the file known_disks"]).await;
-        end_two.until_trouble(NodeId(1), &["closed the connection"]).await;
-        assert!(!end_one.links.is_connected(NodeId(2)) && !end_two.links.is_connected(NodeId(1)));
-        std::fs::remove_dir(&part).expect("it is empty");
-        end_one.until(LinkEvent::Connected(NodeId(2))).await;
-        end_two.until(LinkEvent::Connected(NodeId(1))).await;
-        assert!(known_disks(&one).exists() && known_disks(&two).exists());
-        end_one.end().await;
-        end_two.end().await;
-
-        std::fs::remove_file(known_disks(&one)).expect("it was there");
-        std::os::unix::fs::symlink("/dev/full", &part).expect("a disk without room");
-        let mut end_one = one.start(&listed, PeerSecurity::Plain);
-        let _end_two = two.start(&listed, PeerSecurity::Plain);
-        end_one.until(LinkEvent::Connected(NodeId(2))).await;
-        assert!(!known_disks(&one).exists());
-    });
-}
-
-#[test]
-fn node_with_damaged_known_disks_does_not_start() {
-    run(async {
-        let ([one, _two], listed) = format_cluster();
-        std::fs::write(known_disks(&one), "2:7:1\nversion 1\n").expect("a file");
-        let settings = one.settings(PeerSecurity::Plain);
-        let error = one.try_start(one.begin_process(), &listed, settings);
-        let error = error.err().expect("it is damaged").to_string();
-        let path = known_disks(&one).display().to_string();
-        for words in [&path[..], "damaged", "nothing was changed", "remove this file by hand"] {
-            assert!(error.contains(words), "{error}");
         }
     });
 }

@@ -48,13 +48,25 @@ fn both_copies_of_a_machine_that_was_cloned_while_it_ran_are_refused() {
         end_two.until(LinkEvent::Connected(NodeId(1))).await;
         end_three.until(LinkEvent::Connected(NodeId(1))).await;
 
-        let links = [(&end_one, 2), (&end_double, 3), (&end_two, 3), (&end_three, 2)];
+        // The peers hear both machines before they exchange heartbeats with each other.
+        while_beating(&[(&end_one, 2), (&end_double, 3)], async {
+            end_two.until_message(NodeId(1)).await;
+            end_three.until_message(NodeId(1)).await;
+        })
+        .await;
+        let links = [
+            (&end_one, 2),
+            (&end_double, 3),
+            (&end_two, 3),
+            (&end_three, 2),
+            (&end_two, 1),
+            (&end_three, 1),
+        ];
         while_beating(&links, async {
             for end in [&end_two, &end_three] {
-                end.until_trouble(NodeId(1), &["two processes claim to be", "cloned while it ran"])
-                    .await;
+                end.until_trouble(NodeId(1), &["refuses this node", "n1 runs twice"]).await;
             }
-            end_one.until_trouble(NodeId(2), &["refuses this node", "restart the other"]).await;
+            end_one.until_trouble(NodeId(2), &["n1 runs twice", "restart the other"]).await;
         })
         .await;
 

@@ -42,7 +42,7 @@ impl Links {
         let disks: BTreeMap<(NodeId, u64), DiskHistory> = BTreeMap::new();
         let disks = peer_disks.iter().fold(disks, |mut disks, disk| {
             let memory = disks.entry((disk.node, disk.incarnation)).or_default();
-            memory.recall_stated(disk);
+            memory.recall(disk);
             disks
         });
         let membership = Membership::new(own.id, known, initial);

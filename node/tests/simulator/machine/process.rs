@@ -136,9 +136,9 @@ impl Process {
         self.node.turn(now, &mut effects);
         for mut envelope in effects.sends.drain(..) {
             self.distort(&mut envelope.message);
-            let len = wire::frame_len(&envelope.message).expect("what a node says fits a frame");
-            let mut frame = BytesMut::new();
-            wire::put_message(&mut frame, wire::WIRE_VERSION, &envelope.message, len);
+            let (message, mut frame) = (Frame::Paxos(envelope.message.clone()), BytesMut::new());
+            message.encoded_len().expect("what a node says fits a frame");
+            message.encode(wire::WIRE_VERSION, &mut frame);
             let is_bulk =
                 matches!(envelope.message, Message::Chosen { .. } | Message::Forward { .. });
             self.outbox.push(envelope.to, frame, is_bulk);
