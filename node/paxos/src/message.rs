@@ -188,6 +188,10 @@ pub enum Message {
     /// The leader of `ballot` reports chosen slots to a follower whose clients wait for them. For
     /// `below`, see `chosen_below` in [`Heartbeat`].
     ChosenBelow { ballot: Ballot, below: Slot },
+    /// An `Accept` that only names its value, because the value is large and the receiver has
+    /// reported it in its promise. If the receiver no longer holds it, it ignores this message. The
+    /// leader then repeats it as an `Accept`.
+    AcceptHeld { ballot: Ballot, slot: Slot, id: BatchId },
 }
 
 impl Message {
@@ -212,11 +216,12 @@ impl Message {
             Message::ReadFrom { .. } => "read_from",
             Message::Forward { .. } => "forward",
             Message::ChosenBelow { .. } => "chosen_below",
+            Message::AcceptHeld { .. } => "accept_held",
         }
     }
 
     /// The names of all message kinds. The metrics show a counter for each, even if it is 0.
-    pub const KINDS: [&'static str; 19] = [
+    pub const KINDS: [&'static str; 20] = [
         "prepare",
         "promise",
         "nack",
@@ -236,5 +241,6 @@ impl Message {
         "read_from",
         "forward",
         "chosen_below",
+        "accept_held",
     ];
 }

@@ -24,6 +24,7 @@ variants!(Message {
     17 => ReadFrom { read, slot, clock_ms },
     18 => Forward { ballot, batch },
     19 => ChosenBelow { ballot, below },
+    20 => AcceptHeld { ballot, slot, id },
 });
 
 fields!(PromisedEntry { slot: Slot, accepted: Accepted, value: Option<Value> });

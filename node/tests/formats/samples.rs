@@ -114,6 +114,11 @@ pub(crate) fn one_of_each(configuration: Configuration) -> Vec<Message> {
         Message::ReadFrom { read: 33, slot: Some(Slot(9)), clock_ms: 1_700_000_000_456 },
         Message::Forward { ballot: ballot(7), batch: Bytes::from_static(b"INCR k") },
         Message::ChosenBelow { ballot: ballot(7), below: Slot(13) },
+        Message::AcceptHeld {
+            ballot: ballot(7),
+            slot: Slot(9),
+            id: BatchId { incarnation: 3, counter: 4 },
+        },
     ]
 }
 

@@ -1,13 +1,13 @@
 //! Phase 1: a candidate collects the promises of a quorum.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 
 use rules::{required, rule};
 
 use crate::ballot::{Ballot, NodeId, Slot};
 use crate::configuration::Configuration;
-use crate::message::{Accepted, PromisedEntry, Value};
+use crate::message::{Accepted, BatchId, PromisedEntry, Value};
 use crate::quorum::Tally;
 
 #[derive(Clone, Debug, Default, Hash)]
@@ -25,7 +25,12 @@ pub(crate) struct Preparing {
     pub(crate) answers: BTreeMap<NodeId, Answer>,
     /// For each slot, the reported entry with the highest ballot.
     pub(crate) highest: BTreeMap<Slot, (Accepted, Value)>,
+    /// The large values that each acceptor has reported. The new leader does not send them back.
+    pub(crate) held: BTreeSet<(NodeId, Slot, BatchId)>,
 }
+
+/// A value above this size is large.
+const SMALL_VALUE_BYTES_MAX: usize = 64 << 10;
 
 /// The end of the last chunk in an answer. This chunk has no upper limit: it covers all higher
 /// slots.
@@ -69,6 +74,9 @@ impl Preparing {
             // this node knows the chosen value. Or an entry of a higher ballot replaced the value,
             // and this candidacy will fail.
             let Some(value) = value else { continue };
+            if value.len_bytes() > SMALL_VALUE_BYTES_MAX {
+                self.held.extend(value.batch_id().map(|id| (from, slot, id)));
+            }
             let known = self.highest.get(&slot).map(|(held, _)| *held);
             if known.is_none_or(|held| rule!(HighestBallotIsAdopted, accepted > held)) {
                 self.highest.insert(slot, (accepted, value));

@@ -113,6 +113,13 @@ impl Replica {
                     self.output.forwarded.push((from, batch));
                 }
             }
+            Message::AcceptHeld { ballot, slot, id } => {
+                let held = self.acceptor.entry(slot).map(|entry| &entry.value);
+                if let Some(value) = held.filter(|value| value.batch_id() == Some(id)).cloned() {
+                    let chosen_below = Slot::ZERO;
+                    self.dispatch(from, Message::Accept { ballot, slot, value, chosen_below });
+                }
+            }
             Message::ChosenBelow { ballot, below } => {
                 self.on_chosen_below(ballot, below);
                 self.deliver_chosen();

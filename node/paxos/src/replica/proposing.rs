@@ -173,7 +173,15 @@ impl Replica {
                 Value::Configuration { configuration, .. } => configuration.number,
                 Value::Noop | Value::Batch { .. } => 0,
             };
-            self.propose_value(slot, value);
+            // A node with a full disk must see the value, to decide whether it has space for it.
+            let has_space =
+                |peer| self.election.peers.get(&peer).is_none_or(|peer| !peer.heartbeat.full);
+            let holds = |peer: &NodeId| {
+                value.batch_id().is_some_and(|id| preparing.held.contains(&(*peer, slot, id)))
+            };
+            let holders: Vec<NodeId> =
+                self.others().into_iter().filter(|peer| holds(peer) && has_space(*peer)).collect();
+            self.propose_held(slot, value, &holders);
             // This leader's ballot ends when this new configuration is chosen.
             let is_new = configuration > self.configuration.number;
             if rule!(NothingAdoptedAboveConfiguration, is_new) {
@@ -199,14 +207,22 @@ impl Replica {
 
     /// Proposes `value` in `slot` (phase 2a). The Accepts are sent before this node's own sync.
     pub(super) fn propose_value(&mut self, slot: Slot, value: Value) {
+        self.propose_held(slot, value, &[]);
+    }
+
+    /// Like `propose_value`, but the peers in `holders` have the value already.
+    fn propose_held(&mut self, slot: Slot, value: Value, holders: &[NodeId]) {
         let leading = self.proposer.leading_mut().expect("only a leader proposes");
         leading.propose(slot, value.clone(), self.now.mono_us);
         let ballot = leading.ballot;
         let chosen_below =
             rule!(ChosenBelowNeedsQuorum, leading.chosen_below, instead_of = slot.next());
         for peer in self.others() {
-            let value = value.clone();
-            self.send(peer, Message::Accept { ballot, slot, value, chosen_below });
+            let message = match value.batch_id().filter(|_| holders.contains(&peer)) {
+                Some(id) => Message::AcceptHeld { ballot, slot, id },
+                None => Message::Accept { ballot, slot, value: value.clone(), chosen_below },
+            };
+            self.send(peer, message);
         }
         self.on_accept(self.settings.id, ballot, slot, value, chosen_below);
     }

@@ -112,7 +112,9 @@ pub fn message(message: &Message) -> String {
         Message::ReadIndex { read } => format!("ReadIndex {read}"),
         Message::ReadFrom { read, slot: Some(slot), .. } => format!("ReadFrom {read} slot {slot}"),
         Message::ReadFrom { read, slot: None, .. } => format!("ReadFrom {read} not here"),
-        Message::Forward { .. } | Message::ChosenBelow { .. } => message.kind().to_owned(),
+        Message::Forward { .. } | Message::AcceptHeld { .. } | Message::ChosenBelow { .. } => {
+            message.kind().to_owned()
+        }
     }
 }
 

@@ -99,6 +99,7 @@ pub fn canonical(mut envelope: Envelope, newest: u64, leases: bool) -> Option<En
         | Message::ReadIndex { .. }
         | Message::ReadFrom { .. }
         | Message::Forward { .. }
+        | Message::AcceptHeld { .. }
         | Message::ChosenBelow { .. } => return None,
     }
     Some(envelope)
