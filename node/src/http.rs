@@ -29,16 +29,14 @@ use self::latest_status::LatestStatus;
 use crate::command::split_address;
 use crate::sockets::{self, Places};
 
-/// A client must send the head of a request within this time after it connected or got an answer.
-pub const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
+/// A client must send the head of a request within this time after it has connected.
+pub const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this time without a new status, `/healthz` reports that the event loop has stopped.
 const SILENCE_MS_MAX: u64 = 2_000;
 /// Maximum number of connections from known addresses. A further one replaces an older one.
 const CONNECTIONS_MAX: usize = 64;
-const CONNECTION_LIFETIME_MAX: Duration = Duration::from_secs(600);
 /// Like `CONNECTIONS_MAX`, for unknown addresses. They cannot take the places of Prometheus.
 const STRANGERS_MAX: usize = 32;
-const STRANGER_LIFETIME_MAX: Duration = Duration::from_secs(10);
 
 /// Opens the port and serves the pages on a separate thread, until the process ends. `own_names`
 /// are the host names of this node's pages until the status with the current members is known.
@@ -82,18 +80,14 @@ async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Pages
     loop {
         let failure = "cannot accept connections to the HTTP pages";
         let (stream, from) = sockets::accept(|| listener.accept(), failure).await;
-        let (places, lifetime_max) = match pages.allows(from.ip()) {
-            true => (&mut readers, CONNECTION_LIFETIME_MAX),
-            false => (&mut strangers, STRANGER_LIFETIME_MAX),
-        };
+        let places = if pages.allows(from.ip()) { &mut readers } else { &mut strangers };
         let place = places.take(from.ip());
         sockets::limit_stranger(&stream);
         let pages = Arc::clone(&pages);
         tokio::spawn(async move {
             let answer = |request: &Request| pages.answer(from.ip(), request);
             // An error here concerns only this connection, so ignore it.
-            let _ =
-                place.keep(connection::serve(stream, header_timeout, lifetime_max, answer)).await;
+            let _ = place.keep(connection::serve(stream, header_timeout, answer)).await;
         });
     }
 }

@@ -204,7 +204,7 @@ fn malformed_requests_are_closed_and_valid_ones_are_served() {
 /// its answer at once.
 #[test]
 fn idle_connections_do_not_block_the_health_pages() {
-    let (address, latest_status) = start(HEADER_TIMEOUT);
+    let (address, latest_status) = start(Duration::from_secs(3_600));
     latest_status.store(status());
     let idle: Vec<TcpStream> = (0..200).map(|_| connect(address)).collect();
     for page in ["/healthz", "/readyz", "/metrics"] {
@@ -220,20 +220,12 @@ fn idle_connections_do_not_block_the_health_pages() {
     });
 }
 
+/// A client sends many requests and reads nothing. Only one answer may wait in the kernel.
 #[test]
 fn kernel_keeps_few_unread_answers() {
     let (address, _latest_status) = start(HEADER_TIMEOUT);
-    let mut silent = connect(address);
-    silent.write_all(&b"GET /runbook HTTP/1.1\n\n".repeat(200)).unwrap();
-    // The pages share one thread, and each connection gets one answer in turn.
-    for _ in 0..200 {
-        get(address, "/healthz");
-    }
-    let ports = [address.port(), silent.local_addr().unwrap().port()];
-    let ends = format!("0100007F:{:04X} 0100007F:{:04X} 01 ", ports[0], ports[1]);
-    let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
-    let unsent_bytes = u32::from_str_radix(&table.split_once(&ends).unwrap().1[..8], 16).unwrap();
-    assert!(unsent_bytes < 256 << 10, "{unsent_bytes}");
+    let answers = raw(address, &b"GET /runbook HTTP/1.1\n\n".repeat(200));
+    assert_eq!(answers.matches("HTTP/1.1 200").count(), 1);
 }
 
 #[test]

@@ -409,7 +409,7 @@ fn new_snapshot_of_the_same_slots_replaces_the_damaged_file() {
 }
 
 /// A file becomes damaged while it is sent. The receiver must notice and report it. The sender must
-/// then check the file, and send its other snapshot file.
+/// then check the file, and send another one.
 #[test]
 fn file_that_becomes_damaged_is_not_sent_again() {
     let mut world = World::new(200_000, 1_000_000);
@@ -418,7 +418,7 @@ fn file_that_becomes_damaged_is_not_sent_again() {
     world.machines.insert(A, Machine::new(A, &disk));
     world.until(60, A, |world| arrived(world) > 300_000);
     disk.flip("snapshot-00000000000000000060", 900_000, 1);
-    world.until(60, A, |world| world.below(B) == 50);
+    world.until(60, A, |world| world.below(B) >= 50);
     assert!(world.sent_bytes < 2_300_000, "{} bytes were sent", world.sent_bytes);
 }
 
