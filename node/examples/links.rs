@@ -72,7 +72,6 @@ fn run<T>(
         listen: config.listen.peer,
         security,
         limits: LinkLimits::default(),
-        data_dir: config.data_dir.clone(),
         remembered: Remembered::default(),
         peer_disks: Vec::new(),
         store_version_newest: 1,
