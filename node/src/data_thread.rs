@@ -116,7 +116,11 @@ impl Handle {
     }
 }
 
-pub async fn run(handle: Rc<Handle>, mut orders: mpsc::UnboundedReceiver<Order>, mut timer: TickTimer) {
+pub async fn run(
+    handle: Rc<Handle>,
+    mut orders: mpsc::UnboundedReceiver<Order>,
+    mut timer: TickTimer,
+) {
     let (mailboxes, mut more) = (&handle.mailboxes, false);
     let (send_served, mut served) = mpsc::unbounded_channel();
     loop {
@@ -190,7 +194,9 @@ impl DataThread {
         if now.mono_us >= publish_us {
             self.publish(now);
         }
-        self.data.next_due_us(self.stopping_since_us.is_some()).min(self.publish_us.unwrap_or(u64::MAX))
+        self.data
+            .next_due_us(self.stopping_since_us.is_some())
+            .min(self.publish_us.unwrap_or(u64::MAX))
     }
 
     fn count_requests(&mut self) {

@@ -28,7 +28,8 @@ impl Engine {
         let consensus = Consensus::new(replica, &loaded, behaviour.clone(), process, output, now);
         let RestoredState { below, configuration, mut store } = loaded;
         store.set_version(configuration.store_version);
-        let mut engine = Engine { consensus, data: Data::new(below, store, behaviour, !process.nonce) };
+        let mut engine =
+            Engine { consensus, data: Data::new(below, store, behaviour, !process.nonce) };
         engine.turn_data(now, &mut data::Effects::default());
         engine
     }

@@ -36,7 +36,10 @@ pub struct ToData {
 /// The data half handles the events in their order.
 pub enum Event {
     /// The next slot of the log. `entry` is `None` if the slot has no effect on the data.
-    Chosen { slot: Slot, entry: Option<ValidEntry> },
+    Chosen {
+        slot: Slot,
+        entry: Option<ValidEntry>,
+    },
     /// The slots from now on are applied with this store version.
     StoreVersion(u32),
     /// The next slot is the first one of a new leader. Its clock may be behind that of the former
@@ -44,11 +47,16 @@ pub enum Event {
     NewLeader,
     /// The store now has all writes that were answered before this read round began. This is also
     /// true for all earlier rounds. `clock_ms` is the log time by the leader's clock.
-    RoundConfirmed { round: u64, clock_ms: u64 },
+    RoundConfirmed {
+        round: u64,
+        clock_ms: u64,
+    },
     RoundRefused(u64),
     /// The node gives up all its unexecuted batches. The outcome of the oldest `unknown` batches is
     /// unknown. The others are certainly not executed.
-    GaveUp { unknown: usize },
+    GaveUp {
+        unknown: usize,
+    },
     /// The oldest unexecuted batch of this node is covered by a snapshot, so its replies are lost.
     RepliesLost,
     /// Asks for a copy of the store, for a snapshot.
@@ -56,7 +64,10 @@ pub enum Event {
     /// A snapshot from a peer will replace the store. The memory may be too small for both.
     DropStore,
     /// The store of that snapshot. It contains the slots below `below`.
-    Install { below: Slot, store: Box<Store> },
+    Install {
+        below: Slot,
+        store: Box<Store>,
+    },
 }
 
 /// A log entry that is not void, with its batches that are not void.

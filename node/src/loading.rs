@@ -12,8 +12,8 @@ use paxos::{Ballot, Configuration, NodeId, Now, OnDisk, Output, Record, Replica,
 
 use crate::consensus::{RestoredState, UnsupportedStoreVersion};
 use crate::engine::Engine;
-use crate::store::ProcessId;
 use crate::snapshot;
+use crate::store::ProcessId;
 use crate::wire::{self, JournalRecord, PeerDisk};
 
 pub struct Origin {
@@ -150,12 +150,8 @@ impl NeededRecords {
     fn take(&mut self, record: JournalRecord) {
         let record = match record {
             JournalRecord::Log(record) => record,
-            // Keep the highest values, because a peer must never lose what it has reported.
             JournalRecord::PeerDisk(disk) => {
-                let known = self.peer_disks.entry((disk.node, disk.incarnation)).or_insert(disk);
-                known.promised = known.promised.max(disk.promised);
-                known.last_slot = known.last_slot.max(disk.last_slot);
-                known.process = disk.process;
+                self.peer_disks.insert((disk.node, disk.incarnation), disk);
                 return;
             }
         };

@@ -35,18 +35,18 @@ use self::shutdown::{ExitReason, NodeShutdown};
 use self::status_tracker::StatusTracker;
 use self::watchdog::Watchdog;
 use crate::clock;
+use crate::consensus::{Consensus, Effects};
 use crate::data_dir::identity::Identity;
 use crate::data_dir::recent_starts::Restarts;
-use crate::consensus::{Consensus, Effects};
 use crate::exchange::ToConsensus;
-use crate::mailboxes::{Mailboxes, Order};
-use crate::tick_timer::TickTimer;
 use crate::http::latest_status::LatestStatus;
 use crate::log_writer::{DiskFullPolicy, LogWriter};
+use crate::mailboxes::{Mailboxes, Order};
 use crate::memory::MemoryGuard;
 use crate::metrics::Metrics;
 use crate::peers::{LinkEvent, LinkEvents, Links};
 use crate::snapshot::Snapshots;
+use crate::tick_timer::TickTimer;
 use crate::trace::SetFilter;
 use crate::wire::Frame;
 
@@ -131,7 +131,6 @@ impl Server {
             LinkEvent::Disconnected(peer) => {
                 tracing::info!(peer = %peer, "lost the connection to the peer");
                 self.consensus.disconnected(clock::now(), peer);
-                self.snapshots.peer_lost(clock::now(), peer);
             }
             LinkEvent::Received { from, frames } => {
                 for frame in frames {
@@ -158,7 +157,7 @@ impl Server {
                 }
             }
             Frame::Snapshot(message) => {
-                self.snapshots.received(now, from, message, &self.consensus, &self.links);
+                self.snapshots.received(now, from, message, &self.consensus.replica, &self.links);
             }
             Frame::States(states) => self.receive_states(from, states),
             _ => unreachable!("a connection handles all other frames itself"),
@@ -196,7 +195,11 @@ impl Server {
         if self.consensus.replica.has_store() && !self.consensus.report.has_dropped_store {
             let data_bytes = self.consensus.report.store.memory_bytes as u64;
             let log_is_large = self.snapshots.log_share.is_half_used_up();
-            self.consensus.limit_data(self.memory_guard.look(now.mono_us, data_bytes, log_is_large));
+            self.consensus.limit_data(self.memory_guard.look(
+                now.mono_us,
+                data_bytes,
+                log_is_large,
+            ));
         }
         self.consensus.to_data.spare_bytes = Some(self.memory_guard.spare_bytes());
         let unsynced_bytes = self.log_writer.state.unsynced_bytes();
@@ -300,12 +303,13 @@ impl Server {
         self.append(now, effects);
         self.report_when_synced(effects.position);
         for peer in effects.snapshot_for.drain(..) {
-            self.snapshots.wanted(now, peer, &self.consensus, &self.links);
+            self.snapshots.wanted(now, peer, &self.consensus.replica, &self.links);
         }
         let leadership = effects.notes.iter().any(|note| {
             matches!(note, Note::Elected { .. } | Note::Deposed { .. } | Note::Following { .. })
         });
-        let members = effects.notes.iter().any(|note| matches!(note, Note::ConfigurationKnown { .. }));
+        let members =
+            effects.notes.iter().any(|note| matches!(note, Note::ConfigurationKnown { .. }));
         for note in effects.notes.drain(..) {
             self.shutdown.on_note(&self.consensus, now, &note);
             self.on_transfer_note(now, &note);
@@ -316,7 +320,8 @@ impl Server {
             event_trace::trace(&note);
         }
         self.follow_configuration(now);
-        self.links.note_state(self.consensus.measured_time(now), self.consensus.divergence.newest_own());
+        self.links
+            .note_state(self.consensus.measured_time(now), self.consensus.divergence.newest_own());
         self.shutdown.removed_by = effects.tombstone.take().or(self.shutdown.removed_by);
         if leadership {
             self.tracker.chosen_history = Default::default();
@@ -378,12 +383,10 @@ pub async fn run(
     }
 }
 
-/// Runs the last iteration before the node stops, syncs the journal, and writes the file
-/// `known_disks`.
-pub async fn finish(server: &mut Server) {
+/// Runs the last iteration before the node stops, and syncs the journal.
+pub fn finish(server: &mut Server) {
     server.turn(&mut Effects::default());
     server.log_writer.finish();
-    server.links.keep_known_disks().await;
 }
 
 #[cfg(test)]

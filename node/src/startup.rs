@@ -21,15 +21,13 @@ use crate::data_dir::recent_starts::{self, Restarts};
 use crate::data_dir::retired::{self, RetiredError};
 use crate::data_dir::small_file::write_durably;
 use crate::data_dir::{ADMIN_SOCKET, JOURNAL_DIR, SNAPSHOT_DIR};
-use crate::descriptors;
 use crate::data_thread;
+use crate::descriptors;
 use crate::engine::Engine;
-use crate::mailboxes::Mailboxes;
-use crate::store::ProcessId;
-use crate::tick_timer::TickTimer;
 use crate::http::{self, latest_status::LatestStatus};
 use crate::loading::{self, Origin, Start};
 use crate::log_writer::LogWriter;
+use crate::mailboxes::Mailboxes;
 use crate::memory::{self, Memory, MemoryGuard};
 use crate::metrics::Metrics;
 use crate::peers::{self, LinkSettings, Links};
@@ -39,6 +37,8 @@ use crate::server::{self, Server, Setup, admin};
 use crate::settings::{configuration, refuse_unprotected_ports, settings, users};
 use crate::snapshot::{Snapshots, backup};
 use crate::sockets;
+use crate::store::ProcessId;
+use crate::tick_timer::TickTimer;
 use crate::trace::SetFilter;
 use crate::wire::Versions;
 
@@ -194,7 +194,6 @@ pub async fn run(mut config: NodeConfig, config_path: &Path, set_filter: SetFilt
         listen: config.listen.peer,
         security: config.security.peers,
         limits: peers::LinkLimits::for_window(config.behaviour.window_bytes as usize),
-        data_dir: config.data_dir.clone(),
         remembered: peers::Remembered::of(&engine.replica),
         peer_disks,
         store_version_newest: engine.replica.store_version_newest(),
@@ -239,9 +238,12 @@ async fn finish(server: &mut Server, reason: ExitReason) -> Result<()> {
     // Sync the last records, unless the disk has failed, or the node has diverged or runs twice.
     if matches!(
         reason,
-        ExitReason::Asked | ExitReason::Blocked | ExitReason::Removed(_) | ExitReason::UnsupportedStoreVersion(_)
+        ExitReason::Asked
+            | ExitReason::Blocked
+            | ExitReason::Removed(_)
+            | ExitReason::UnsupportedStoreVersion(_)
     ) {
-        server::finish(server).await;
+        server::finish(server);
     }
     let NodeConfig { name, data_dir, .. } = server.setup.config.clone();
     let _ = std::fs::remove_file(data_dir.join(ADMIN_SOCKET));

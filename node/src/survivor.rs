@@ -20,14 +20,14 @@ use monitoring::backup::{Merged, Survey, SurveyedMember};
 use paxos::{Ballot, BatchId, NodeId, OnDisk, Record, Role, Slot, Value};
 use serde_json::json;
 
-use crate::data_dir::{JOURNAL_DIR, SNAPSHOT_DIR, identity, retired};
 use crate::consensus::RestoredState;
-use crate::engine::{Engine};
+use crate::data_dir::{JOURNAL_DIR, SNAPSHOT_DIR, identity, retired};
+use crate::engine::Engine;
 use crate::entry::Entry as LogEntry;
-use crate::store::ProcessId;
 use crate::loading::{NeededRecords, start_engine};
 use crate::settings::settings;
 use crate::snapshot::{self, SnapshotError, backup};
+use crate::store::ProcessId;
 use crate::{clock, startup, wire};
 
 struct Found {
@@ -289,8 +289,8 @@ mod tests {
     use paxos::Configuration;
 
     use super::*;
-    use crate::entry::Head;
     use crate::engine::tests::{entry, write};
+    use crate::entry::Head;
 
     fn ballot(round: u64) -> Ballot {
         Ballot { configuration: 0, round, node: NodeId(1) }

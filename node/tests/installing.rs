@@ -12,10 +12,10 @@ use bytes::Bytes;
 use config::Behaviour;
 use journal::{Disk, RealDisk};
 use node::consensus::{Effects, RestoredState};
-use node::engine::{Engine};
-use node::store::{ProcessId};
+use node::engine::Engine;
 use node::settings;
 use node::snapshot::{Done, Files, Job, load_newest};
+use node::store::ProcessId;
 use node::store::{Applying, Store};
 use paxos::{Configuration, Envelope, Member, Message, NodeId, Now, OnDisk, Output, Replica, Slot};
 

@@ -12,7 +12,7 @@ use faulty_disk::{FailedSync, FaultyDisk};
 use follower::{EVERY_BYTES, Follower, OPTIONS, members};
 use journal::{Disk, Journal};
 use node::log_writer::{Append, Appender};
-use node::peers::KnownDisks;
+use node::peers::{DiskHistory, for_journal};
 use node::snapshot::{Done, FileId, Files, Job, load_newest};
 use node::store::{Applying, Store};
 use node::wire::{Hello, Lane};
@@ -207,7 +207,8 @@ pub(crate) fn data_of_a_failed_sync_is_never_reported_as_durable() {
 /// Simulates a peer that offers a snapshot file and sends the part that this node lacks. Returns
 /// the result.
 fn receive(files: &mut Files, file: FileId, bytes: &Bytes) -> Done {
-    let offered = files.work(Job::Offered(file)).expect("an answer");
+    let offered =
+        files.work(Job::Receive { file, offset: 0, bytes: Bytes::new() }).expect("an answer");
     let Done::Received { have: offset, .. } = offered else { return offered };
     let bytes = bytes.slice(offset as usize..);
     let received = files.work(Job::Receive { file, offset, bytes }).expect("an answer");
@@ -275,7 +276,6 @@ pub(crate) fn failed_sync_of_an_own_snapshot_is_reported() {
 /// restart, it still refuses an older copy of such a disk.
 #[test]
 pub(crate) fn older_copy_is_recognized_after_a_restart() {
-    let dir = tempfile::tempdir().expect("a folder");
     let hello = |starts| Hello {
         version_oldest: node::wire::WIRE_VERSION_OLDEST,
         version_newest: node::wire::WIRE_VERSION,
@@ -292,12 +292,11 @@ pub(crate) fn older_copy_is_recognized_after_a_restart() {
         store_version_newest: None,
         led: None,
     };
-    let known = KnownDisks::load(dir.path(), &[]).expect("nothing yet");
-    known.disk(NodeId(2), 7).met(&hello(5));
-    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("runtime");
-    runtime.block_on(known.keep()).expect("a small file");
-    let known = KnownDisks::load(dir.path(), &[]).expect("its own file");
-    let refusal = known.disk(NodeId(2), 7).check(&hello(4), "here").expect_err("it is older");
+    let (before, after) = (DiskHistory::default(), DiskHistory::default());
+    before.met(&hello(5));
+    let journal = for_journal([((NodeId(2), 7), &before)].into_iter()).news;
+    journal.iter().for_each(|disk| after.recall(disk));
+    let refusal = after.check(&hello(4), "here").expect_err("it is older");
     assert!(refusal.to_string().contains("has counted 4 starts"), "{refusal}");
-    known.disk(NodeId(2), 7).check(&hello(6), "here").expect("the next one");
+    after.check(&hello(6), "here").expect("the next one");
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use journal::Disk;
-use node::engine::{Engine};
+use node::engine::Engine;
 use node::metrics::Metrics;
 use node::snapshot::{Files, Jobs, PartSender, Snapshots};
 use paxos::{NodeId, Now, Slot};
@@ -45,11 +45,11 @@ impl SnapshotDriver {
 
     /// Begins to send the newest snapshot to a peer.
     pub(crate) fn wanted(&mut self, now: Now, peer: NodeId, node: &Engine) {
-        self.snapshots.wanted(now, peer, node, &self.outbox);
+        self.snapshots.wanted(now, peer, &node.replica, &self.outbox);
     }
 
     pub(crate) fn receive(&mut self, now: Now, from: NodeId, part: Bytes, node: &Engine) {
-        self.snapshots.received(now, from, part, node, &self.outbox);
+        self.snapshots.received(now, from, part, &node.replica, &self.outbox);
     }
 
     /// Executes all waiting jobs on snapshot files, and continues the transfers to peers.

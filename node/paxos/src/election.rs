@@ -128,7 +128,12 @@ impl Election {
     pub(crate) fn new(settings: &Settings, now_us: u64) -> Election {
         let mut election = Election {
             settings: settings.clone(),
-            health: Health { can_accept: true, disk_full: false, data_bytes_max: 0, store_lags: false },
+            health: Health {
+                can_accept: true,
+                disk_full: false,
+                data_bytes_max: 0,
+                store_lags: false,
+            },
             peers: BTreeMap::new(),
             followed: None,
             heartbeats: Heartbeats::default(),

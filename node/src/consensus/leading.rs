@@ -133,7 +133,10 @@ impl Consensus {
         // A time mark is not held back, because waiting reads may need it.
         let holds_back = waiting.is_empty()
             || self.throttle.is_some_and(|throttle| throttle.bytes <= 0)
-            || rule!(LeaderWaitsForStores, self.store_lags() || self.replica.needs_lagging_stores(now));
+            || rule!(
+                LeaderWaitsForStores,
+                self.store_lags() || self.replica.needs_lagging_stores(now)
+            );
         let (mut count, mut bytes) = (0, 0);
         for batch in waiting.iter().take_while(|_| !holds_back) {
             if count > 0 && bytes + batch.bytes.len() > self.batch_bytes_max() {

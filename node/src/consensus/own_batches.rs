@@ -103,7 +103,8 @@ impl Consensus {
             if own.sent.is_empty() {
                 own.sent_us = now.mono_us;
             }
-            own.sent.push_back(SentBatch { batch: batch.clone(), awaited_since_us: Some(since_us) });
+            own.sent
+                .push_back(SentBatch { batch: batch.clone(), awaited_since_us: Some(since_us) });
             self.send_batch(leader, batch);
         }
     }

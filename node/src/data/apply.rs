@@ -54,8 +54,8 @@ impl Data {
             let Some(argv) = commands.next() else { break };
             let request = requests.next();
             // The leader has refused a command without arguments.
-            let reply =
-                (!argv.is_empty()).then(|| self.store.apply_for(applying, &argv, request.is_some()));
+            let reply = (!argv.is_empty())
+                .then(|| self.store.apply_for(applying, &argv, request.is_some()));
             let Some(BatchedRequest { id, kind }) = request else { continue };
             let reply = match (kind, reply) {
                 (RequestKind::Exec(exec), Some(reply)) => exec.reply(reply),

@@ -63,7 +63,8 @@ impl Data {
         let added = self.clients.add_request(client_id, op, request_bytes(call.argv));
         let Some(id) = added else { return };
         let Some(client) = self.clients.get(client_id) else { return };
-        let waits = client.has_held() || self.has_to_wait(id, call.spec, batch::encoded_len(call.argv));
+        let waits =
+            client.has_held() || self.has_to_wait(id, call.spec, batch::encoded_len(call.argv));
         if waits || !self.take(now, id, call) {
             let request = ClientRequest::Command(call.into_owned());
             self.clients.hold(HeldRequest { id, request });

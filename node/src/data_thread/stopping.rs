@@ -27,7 +27,8 @@ impl DataThread {
     pub(super) fn continue_stop(&mut self, now: Now) -> bool {
         let Some(since_us) = self.stopping_since_us else { return false };
         let closing_us = now.mono_us.saturating_sub(since_us);
-        let has_no_leader = matches!(self.news.standing.service, Service::NoLeader | Service::Removed);
+        let has_no_leader =
+            matches!(self.news.standing.service, Service::NoLeader | Service::Removed);
         if has_no_leader || closing_us >= REFUSES_AFTER_US {
             // The clients then know that these requests were not executed.
             self.data.refuse_unsent(now);

@@ -27,7 +27,8 @@ impl NodeView<'_> {
 
     fn status(&self) -> &NodeStatus {
         let published = || self.thread.latest_status.published();
-        self.status.get_or_init(|| published().expect("the data thread starts after the first status"))
+        self.status
+            .get_or_init(|| published().expect("the data thread starts after the first status"))
     }
 }
 

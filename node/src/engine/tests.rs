@@ -18,10 +18,10 @@ use paxos::{
 
 use super::Engine;
 use crate::batch::BatchBuilder;
+use crate::command::ConnectionState;
 use crate::consensus::{Effects, RestoredState};
 use crate::data::clients::{Call, ClientId};
 use crate::entry::{Entry, Head};
-use crate::command::ConnectionState;
 use crate::store::{BatchName, ProcessId};
 
 /// Returns a log entry with one batch of node 9. `start` and `number` are the name of the batch.
@@ -144,7 +144,10 @@ impl TestNode {
     }
 
     pub(super) fn connect(&mut self) -> ClientId {
-        self.engine.data.clients.open(|id| ConnectionState::new(id, "a:1".into(), "b:1".into(), true, 0))
+        self.engine
+            .data
+            .clients
+            .open(|id| ConnectionState::new(id, "a:1".into(), "b:1".into(), true, 0))
     }
 
     pub(super) fn ask(&mut self, client: ClientId, words: &[&[u8]]) {

@@ -4,8 +4,8 @@ use paxos::{Member, NodeId, Value};
 
 use super::*;
 use crate::data_dir::identity::FORMER_COUNT;
-use crate::entry::Head;
 use crate::engine::tests::entry;
+use crate::entry::Head;
 use crate::peers::{DiskHistory, Remembered};
 use crate::snapshot::{Files, Job, SnapshotError};
 use crate::store::Store;
@@ -293,7 +293,10 @@ fn each_slot_is_applied_by_the_version_in_effect() {
     let log = a_log(true);
     let nowhere = FaultyDisk::new(2);
     let of_whole_log = start_newer(&journal_with(&log), &nowhere);
-    assert_eq!((of_whole_log.data.store.version(), of_whole_log.first_unapplied()), (2, Slot(LAST + 1)));
+    assert_eq!(
+        (of_whole_log.data.store.version(), of_whole_log.first_unapplied()),
+        (2, Slot(LAST + 1))
+    );
     let expected = hashes(&of_whole_log);
     assert_eq!(expected.iter().map(|(slot, _)| *slot).collect::<Vec<_>>(), [64, 128]);
     // In both logs, version 1 is in effect until slot `RAISED`, so the states after slot 64 are

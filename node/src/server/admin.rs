@@ -30,8 +30,8 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::Server;
 use super::leadership_transfer::RequestedTransfer;
-use crate::data_dir::ADMIN_SOCKET;
 use crate::command::User;
+use crate::data_dir::ADMIN_SOCKET;
 use crate::mailboxes::Order;
 use crate::{clock, settings, sockets};
 

@@ -17,8 +17,8 @@ use tokio::sync::oneshot;
 use super::Server;
 use super::admin::{AdminReply, try_again};
 use crate::command::split_address;
-use crate::data_dir::longest_lease::longest_lease_us;
 use crate::consensus::ProposalOutcome;
+use crate::data_dir::longest_lease::longest_lease_us;
 use crate::{hex, settings};
 
 pub use command::USAGE;
@@ -163,7 +163,8 @@ impl Server {
 
     /// Describes each listen address whose port differs from the one in the cluster configuration.
     pub(crate) fn listens_elsewhere(&self) -> Vec<String> {
-        let Some(member) = self.consensus.configuration().members.get(&self.setup.identity.id) else {
+        let Some(member) = self.consensus.configuration().members.get(&self.setup.identity.id)
+        else {
             return Vec::new();
         };
         let listen = &self.setup.config.listen;

@@ -79,7 +79,8 @@ impl NodeShutdown {
         match consensus.hand_over(now, None) {
             // Try again while the other voters form a quorum: one of them may be able to lead soon.
             Err(refusal)
-                if refusal == HandoverRefusal::ChangeUnderWay || others_are_enough(consensus, now) =>
+                if refusal == HandoverRefusal::ChangeUnderWay
+                    || others_are_enough(consensus, now) =>
             {
                 let is_logged = std::mem::replace(&mut self.wait_is_logged, true);
                 (!is_logged).then_some(Err(refusal))
@@ -111,8 +112,9 @@ impl NodeShutdown {
 
     /// Returns true if a node that was told to stop no longer has to wait for a new leader.
     pub fn is_over(&self, consensus: &Consensus, now: Now) -> bool {
-        self.by_us
-            .is_some_and(|by_us| !self.awaits_leader || other_leads(consensus) || now.mono_us >= by_us)
+        self.by_us.is_some_and(|by_us| {
+            !self.awaits_leader || other_leads(consensus) || now.mono_us >= by_us
+        })
     }
 }
 

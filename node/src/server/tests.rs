@@ -14,13 +14,13 @@ use tokio::task::JoinHandle;
 
 use super::admin::AdminCommand;
 use super::*;
-use crate::data_dir::identity;
 use crate::consensus::RestoredState;
+use crate::data_dir::identity;
 use crate::data_thread::{self, Handle};
 use crate::engine::Engine;
-use crate::store::ProcessId;
 use crate::peers::{self, LinkLimits, LinkSettings, Remembered};
 use crate::settings;
+use crate::store::ProcessId;
 use crate::wire::Versions;
 
 const OPTIONS: Options = Options {
@@ -42,7 +42,11 @@ pub(crate) struct Alone {
 
 impl Alone {
     /// Starts the node. It writes a snapshot whenever the journal has grown by `every_bytes`.
-    fn start(disk: &FaultyDisk, files: &FaultyDisk, every_bytes: u64) -> (Alone, JoinHandle<ExitReason>) {
+    fn start(
+        disk: &FaultyDisk,
+        files: &FaultyDisk,
+        every_bytes: u64,
+    ) -> (Alone, JoinHandle<ExitReason>) {
         let dir = tempfile::tempdir().expect("a folder");
         let address = "127.0.0.1:0".parse().expect("an address");
         let mut config = NodeConfig::new(
@@ -88,7 +92,6 @@ impl Alone {
             listen: address,
             security: PeerSecurity::Plain,
             limits: LinkLimits::default(),
-            data_dir: config.data_dir.clone(),
             remembered: Remembered::of(&engine.replica),
             store_version_newest: 1,
             versions: Versions::OURS,
@@ -217,9 +220,13 @@ fn bad_admin_request_gets_an_error_that_explains_it() {
 #[test]
 fn injected_faults_are_active_until_they_are_healed() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
-        let active = async |args: &[&str]| alone.administer("chaos", args).await.expect("an answer");
+        let active =
+            async |args: &[&str]| alone.administer("chaos", args).await.expect("an answer");
         assert_eq!(active(&["disk", "1", "3600"]).await, json!({ "active": ["disk"] }));
-        assert_eq!(alone.administer("status", &[]).await.expect("a status")["chaos"], json!(["disk"]));
+        assert_eq!(
+            alone.administer("status", &[]).await.expect("a status")["chaos"],
+            json!(["disk"])
+        );
         assert_eq!(active(&["heal"]).await, json!({ "active": [] }));
     });
 }
@@ -230,9 +237,13 @@ fn injected_faults_are_active_until_they_are_healed() {
 fn import_stops_a_node_that_already_knows_of_its_removal() {
     live(&FaultyDisk::new(1), async |alone, ended| {
         let import = async |exported: &Value| {
-            alone.administer("member", &["import", &exported.to_string()]).await.expect("it is imported")
+            alone
+                .administer("member", &["import", &exported.to_string()])
+                .await
+                .expect("it is imported")
         };
-        let mut exported = alone.administer("member", &["export"]).await.expect("the configuration");
+        let mut exported =
+            alone.administer("member", &["export"]).await.expect("the configuration");
         assert_eq!(import(&exported).await["news"], json!(false));
         exported["removed"] = json!([1]);
         assert_eq!(import(&exported).await["news"], json!(true));

@@ -20,9 +20,9 @@ use serde::Serialize;
 
 use super::Snapshots;
 use super::file::{self, Writer, name_of};
-use crate::data_dir::BACKUP_PREFIX;
 use crate::consensus::RestoredState;
-use crate::engine::{Engine};
+use crate::data_dir::BACKUP_PREFIX;
+use crate::engine::Engine;
 use crate::hex;
 use crate::store::Order;
 

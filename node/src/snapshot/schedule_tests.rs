@@ -10,8 +10,8 @@ use super::tests::{
     write_snapshot, written,
 };
 use super::{Done, FileId, Files, Job, Snapshots, load_newest};
-use crate::consensus::{Effects};
-use crate::engine::{Engine};
+use crate::consensus::Effects;
+use crate::engine::Engine;
 
 /// Two snapshot files are damaged when the node starts. The node must keep them until it has
 /// written a new snapshot, and then remove them.
@@ -86,8 +86,9 @@ fn node_writes_no_snapshot_while_it_receives_one() {
     learn(&mut engine, 1..60, 10);
     engine.turn(NOW, &mut Effects::default());
     let offered = FileId { below: Slot(100), bytes: 8 << 20, sum: 1 };
-    let offer = super::messages::TransferMessage::Offer(offered).encode();
-    snapshots.received(NOW, NodeId(1), offer, &engine, &Nowhere);
+    let offer = super::TransferMessage::Offer { file: offered, first_kept: Slot(90) }.encode();
+    snapshots.received(NOW, NodeId(1), offer, &engine.replica, &Nowhere);
+    jobs.results.send(Done::Received { file: offered, have: 0 }).expect("it listens");
     let mut orders_after = |us| {
         let now = Now { mono_us: NOW.mono_us + us, ..NOW };
         snapshots.tick(now, &mut engine, &Nowhere, 100);
@@ -144,7 +145,7 @@ fn useless_install_does_not_drop_the_own_snapshot() {
     jobs.results.send(verified).expect("it listens");
     tick(&mut engine);
     assert!(matches!(taken[..], [Job::Write(_), ..]) && snapshots.writing.is_some());
-    assert!(!taken.iter().any(|job| matches!(job, Job::Bury { .. })));
+    assert!(!taken.iter().any(|job| matches!(job, Job::Load(_))));
 }
 
 /// A snapshot is due when the journal has grown by a certain size. Bytes that were written before a

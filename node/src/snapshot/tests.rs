@@ -12,13 +12,13 @@ use paxos::{
 };
 
 use super::{Done, FileId, Files, Job, Jobs, PartSender, Snapshots, load_newest};
+use crate::consensus::Effects;
+use crate::consensus::RestoredState;
+use crate::engine::Engine;
 use crate::engine::tests::write as log_entry;
-use crate::consensus::{Effects};
-use crate::engine::{Engine};
-use crate::store::{ProcessId};
-use crate::consensus::{RestoredState};
 use crate::log_writer::{Append, Appender};
 use crate::metrics::Metrics;
+use crate::store::ProcessId;
 use crate::store::Store;
 use crate::wire::{self, JournalRecord, PeerDisks};
 
@@ -128,12 +128,12 @@ fn later_jobs_are_done_while_a_snapshot_is_written() {
         let (sender, later) = std::sync::mpsc::channel();
         sender.send(Job::Offered(file)).expect("it listens");
         if is_replaced {
-            sender.send(Job::Bury { store: Box::default(), file }).expect("it listens");
+            sender.send(Job::Load(file)).expect("it listens");
         }
         let (job, mut done) = (jobs(Slot(10), 4 << 20).remove(0), Vec::new());
         Files::new(Arc::new(disk.clone())).work_and_serve(job, &later, &mut |one| done.push(one));
         match is_replaced {
-            true => assert!(matches!(done[..], [Done::Received { .. }, Done::Buried(_)])),
+            true => assert!(matches!(done[..], [Done::Received { .. }, Done::LoadFailed { .. }])),
             false => assert!(matches!(done[..], [Done::Received { .. }, Done::Written { .. }])),
         }
         let own_files = names(&disk).iter().filter(|name| name.starts_with("snapshot")).count();
@@ -295,10 +295,16 @@ pub(super) fn new_node() -> Engine {
 }
 
 pub(super) fn new_node_of(id: NodeId) -> Engine {
+    node_with_snapshot(id, Slot::FIRST)
+}
+
+/// Returns a node that has started from an empty snapshot of the slots below `below`.
+pub(super) fn node_with_snapshot(id: NodeId, below: Slot) -> Engine {
     let mut output = Output::default();
-    let settings = Settings::new(id, 7, 0);
-    let replica = Replica::start(settings, configuration(), OnDisk::default(), NOW, &mut output);
-    let loaded = RestoredState::nothing(configuration());
+    let on_disk = OnDisk { snapshot_below: below, ..OnDisk::default() };
+    let replica =
+        Replica::start(Settings::new(id, 7, 0), configuration(), on_disk, NOW, &mut output);
+    let loaded = RestoredState { below, ..RestoredState::nothing(configuration()) };
     Engine::new(replica, loaded, config::Behaviour::default(), ProcessId::default(), output, NOW)
 }
 
@@ -442,7 +448,7 @@ fn an_install_meets_chosen_slots_that_are_not_applied_yet() {
         let values = (1..=4).map(|slot| log_entry(slot, &["INCR", "n"])).collect();
         let message = Message::Chosen { first: Slot::FIRST, values };
         engine.received(NOW, Envelope { from: NodeId(1), to: NodeId(2), message });
-        if engine.give_up_store(NOW, Slot(below), &configuration()).is_some() {
+        if engine.give_up_store(NOW, Slot(below), &configuration()) {
             engine.install(
                 NOW,
                 RestoredState { below: Slot(below), ..RestoredState::nothing(configuration()) },

@@ -215,27 +215,15 @@ fn decode_in_pieces(bytes: &[u8], piece: usize) -> Result<Vec<Frame>, WireError>
     Ok(frames)
 }
 
-/// A frame that is encoded in several pieces has the same bytes as a frame that is encoded in one
-/// piece. Its long payloads are not copied.
-#[test]
-fn long_payloads_are_not_copied() {
-    let payload = Bytes::from(vec![7; 100_000]);
-    let value = |payload| Value::Batch { id: BatchId::default(), payload };
-    let short = value(Bytes::from_static(b"short"));
-    let (ballot, slot) = (Ballot::ZERO, Slot(5));
-    let accept =
-        Message::Accept { ballot, slot, value: value(payload.clone()), chosen_below: slot };
-    let values = vec![short.clone(), value(payload.clone()), value(payload.clone()), short];
-    let forward = Message::Forward { ballot, batch: payload.clone() };
-    let chosen = Message::Chosen { first: slot, values };
-    for (message, copies) in [(accept, 1), (forward, 1), (chosen, 2)] {
-        let mut whole = BytesMut::new();
-        put_message(&mut whole, WIRE_VERSION, &message, frame_len(&message).expect("it fits"));
-        let pieces = message_pieces(WIRE_VERSION, &message);
-        assert_eq!(pieces.concat(), whole);
-        let same = pieces.iter().filter(|piece| piece.as_ptr() == payload.as_ptr());
-        assert_eq!(same.count(), copies);
-    }
+const PAXOS: u8 = 1;
+
+/// Appends a frame with a valid header and any fields.
+fn put_frame(out: &mut BytesMut, version: u8, kind: u8, fields: impl FnOnce(&mut BytesMut)) {
+    let mut body = BytesMut::from(&[version, kind, 0, 0, 0, 0][..]);
+    fields(&mut body);
+    out.put_u32_le(body.len() as u32);
+    out.put_u32_le(checksum(body.len() as u32, &body));
+    out.put_slice(&body);
 }
 
 proptest! {
@@ -245,10 +233,7 @@ proptest! {
     fn messages_survive_the_stream(messages in prop::collection::vec(messages(), 1..5), piece in 1..5000_usize) {
         let mut bytes = BytesMut::new();
         for message in &messages {
-            let before = bytes.len();
-            let len = frame_len(message).expect("generated messages are small");
-            put_message(&mut bytes, WIRE_VERSION, message, len);
-            prop_assert_eq!(bytes.len() - before, len);
+            bytes.extend(encode(&Frame::Paxos(message.clone())));
         }
         let frames = decode_in_pieces(&bytes, piece).expect("decode");
         let sent = messages.into_iter().map(Frame::Paxos).collect::<Vec<_>>();
@@ -379,7 +364,7 @@ fn values_at_the_limit_travel_and_above_it_are_refused() {
     assert!(matches!(too_long.encoded_len(), Err(WireError::TooLong { .. })));
     let states = |count| Frame::States(vec![(Slot(1), 2); count]).encoded_len();
     assert!(states(LIST_COUNT_MAX).is_ok());
-    let (what, count) = ("states", LIST_COUNT_MAX + 1);
+    let (what, count) = ("message", LIST_COUNT_MAX + 1);
     assert_eq!(states(count), Err(WireError::TooMany { what, count }));
 }
 
@@ -392,7 +377,7 @@ fn newer_versions_are_named() {
     let error = decode_in_pieces(&bytes, 99).expect_err("newer");
     assert_eq!(
         error.to_string(),
-        "frame version 4 is newer than 3, the newest that this release reads"
+        "frame version 5 is newer than 4, the newest that this release reads"
     );
     let next = RECORD_VERSION + 1;
     let error = decode_record(Bytes::copy_from_slice(&[next, 0, 0, 0, 0, 1])).expect_err("newer");
@@ -423,10 +408,10 @@ fn a_longer_hello_is_read() {
 #[test]
 fn versions_are_agreed_on() {
     let agree = |oldest, newest| Versions::OURS.agree(Versions { oldest, newest });
-    assert_eq!(agree(3, 3), Some(3));
-    assert_eq!(agree(3, 4), Some(3));
-    assert_eq!(agree(4, 5), None);
-    assert_eq!(agree(2, 2), None);
+    assert_eq!(agree(4, 4), Some(4));
+    assert_eq!(agree(4, 5), Some(4));
+    assert_eq!(agree(5, 6), None);
+    assert_eq!(agree(3, 3), None);
 }
 
 /// The decoder does not copy a long payload, but returns a slice of the receive buffer. A slice

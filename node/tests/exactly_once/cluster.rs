@@ -6,13 +6,13 @@ use std::collections::{BTreeSet, VecDeque};
 
 use config::Behaviour;
 use node::command::{ConnectionState, Spec};
-use node::data::clients::ClientId;
 use node::consensus::{Effects, RestoredState};
-use node::engine::{Engine};
-use node::store::{ProcessId};
+use node::data::clients::ClientId;
+use node::engine::Engine;
 use node::log_writer::DiskFullPolicy;
 use node::log_writer::{Settled, SyncState};
 use node::resp::Reply;
+use node::store::ProcessId;
 
 use journal::Leeway;
 use node::settings;

@@ -1,7 +1,7 @@
 //! Valid inputs for each parser, from the golden files of today's formats.
 
 use bytes::Bytes;
-use node::snapshot::{Done, Job};
+use node::snapshot::{Done, Job, TransferMessage};
 use node::wire::{self, PeerDisk};
 use paxos::{Ballot, NodeId, Slot};
 
@@ -15,7 +15,7 @@ pub fn of(parser: &str) -> Vec<Vec<u8>> {
         "wire" => frames(),
         "record" => records(),
         "batch" => bytes_of("entry-3.hex"),
-        "journal" => vec![joined(&golden::read_files("journal-1-4.hex"))],
+        "journal" => vec![joined(&golden::read_files("journal-1-5.hex"))],
         "snapshot" => snapshots(),
         "part" => vec![parts()],
         "node_toml" => vec![golden::read("node-1.toml").into_bytes()],
@@ -45,7 +45,7 @@ fn requests() -> Vec<Vec<u8>> {
 }
 
 fn frames() -> Vec<Vec<u8>> {
-    let mut frames = bytes_of("wire-3.hex");
+    let mut frames = bytes_of("wire-4.hex");
     frames.push(frames.concat());
     // A list of very small elements takes the most memory for each byte of input.
     for values in [100, 20_000] {
@@ -54,20 +54,20 @@ fn frames() -> Vec<Vec<u8>> {
             values: vec![paxos::Value::Noop; values],
         };
         let mut frame = bytes::BytesMut::new();
-        let len = wire::frame_len(&message).expect("it fits");
-        wire::put_message(&mut frame, wire::WIRE_VERSION, &message, len);
+        wire::Frame::Paxos(message).encode(wire::WIRE_VERSION, &mut frame);
         frames.push(frame.to_vec());
     }
     frames
 }
 
 fn records() -> Vec<Vec<u8>> {
-    let mut records = bytes_of("record-4.hex");
+    let mut records = bytes_of("record-5.hex");
     let decoded = records.iter().map(|bytes| wire::decode_record(Bytes::from(bytes.clone())));
     let decoded = decoded.filter_map(|record| record.expect("a sample").log());
     let decoded = decoded.collect::<Vec<_>>();
     let (promised, last_slot) = (Ballot::ZERO, Slot(9));
-    let disk = PeerDisk { node: NodeId(2), incarnation: 7, process: 8, promised, last_slot };
+    let disk =
+        PeerDisk { node: NodeId(2), incarnation: 7, starts: 2, process: 8, promised, last_slot };
     records.push(disk.encode().to_vec());
     records.push(wire::encode_records(&decoded, &[disk]).to_vec());
     records.extend(bytes_of("configuration-4.hex"));
@@ -89,14 +89,13 @@ fn parts() -> Vec<u8> {
     let below = source.state().0;
     let checked = source.files.work(Job::Check { below });
     let Some(Done::Checked { result: Ok(id), .. }) = checked else { panic!("a sample is bad") };
-    let head = |kind: u8| [&[kind], &below.0.to_le_bytes()[..]].concat();
-    let sum = id.sum.to_le_bytes();
     let mut parts = Vec::new();
-    put_part(&mut parts, &[&head(3), &id.bytes.to_le_bytes()[..], &sum].concat());
+    put_part(&mut parts, &TransferMessage::Offer { file: id, first_kept: below }.encode());
     let (one, two) = file.split_at(file.len() / 2);
     for (offset, bytes) in [(0, one), (one.len() as u64, two)] {
-        let place = [offset.to_le_bytes(), id.bytes.to_le_bytes()].concat();
-        put_part(&mut parts, &[&head(1), &place, bytes].concat());
+        let part = TransferMessage::Part { file: id, offset, bytes: bytes.to_vec().into() };
+        put_part(&mut parts, &part.encode());
     }
+    put_part(&mut parts, &TransferMessage::Fetch { file: id, offset: 1, length: 9 }.encode());
     parts
 }

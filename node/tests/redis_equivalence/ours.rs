@@ -4,12 +4,12 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use node::command::{self, CommandContext, ConnectionState, ServerFigures, ServerView, User};
-use node::consensus::{RestoredState};
+use node::consensus::Effects;
+use node::consensus::RestoredState;
 use node::data::clients::ClientId;
-use node::consensus::{Effects};
-use node::engine::{Engine};
-use node::store::{ProcessId};
+use node::engine::Engine;
 use node::resp::{RequestLimits, RequestParser};
+use node::store::ProcessId;
 use node::store::{Loader, STORE_VERSION_NEWEST};
 use paxos::{Configuration, Member, NodeId, Now, OnDisk, Output, Replica, Settings};
 
@@ -91,8 +91,10 @@ impl Ours {
         let behaviour = config::Behaviour::default();
         let process = ProcessId { start: 1, nonce: 1 };
         let mut node = Engine::new(replica, loaded, behaviour, process, output, now);
-        let id =
-            node.data.clients.open(|id| ConnectionState::new(id, String::new(), String::new(), true, 0));
+        let id = node
+            .data
+            .clients
+            .open(|id| ConnectionState::new(id, String::new(), String::new(), true, 0));
         let mut ours = Ours { node, id, parser: RequestParser::new(), mono_us: 1, close: false };
         for _ in 0..1_000 {
             if ours.node.log_time_ms(ours.now()).is_some() {

@@ -8,15 +8,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Journal, Options};
+use node::consensus::Effects;
+use node::engine::Engine;
 use node::entry::Head;
-use node::consensus::{Effects};
-use node::engine::{Engine};
-use node::store::{ProcessId};
 use node::loading::{Origin, load};
 use node::log_writer::{Append, Appender};
 use node::metrics::Metrics;
 use node::settings;
 use node::snapshot::{Files, Jobs, PartSender, Snapshots};
+use node::store::ProcessId;
 use node::wire::PeerDisks;
 use paxos::{Configuration, Envelope, Member, Message, NodeId, Now, Slot};
 
@@ -159,7 +159,7 @@ impl Follower {
 
     /// Receives a part of a peer's snapshot. The part may hold any bytes.
     pub fn part(&mut self, part: Bytes) {
-        self.snapshots.received(NOW, NodeId(1), part, &self.node, &Nowhere);
+        self.snapshots.received(NOW, NodeId(1), part, &self.node.replica, &Nowhere);
     }
 
     /// Returns the first slot that is not applied, and the hash of the state before it.

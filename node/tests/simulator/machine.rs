@@ -12,11 +12,10 @@ use bytes::{Bytes, BytesMut};
 use config::Behaviour;
 use faulty_disk::{FaultyDisk, Kept, Unsynced};
 use journal::{Disk, Journal, Options};
-use node::data_dir::identity;
 use node::consensus::{self, Effects};
 use node::data::{self, ServedRead, clients::ClientId};
+use node::data_dir::identity;
 use node::engine::Engine;
-use node::store::ProcessId;
 use node::loading::{self, Origin, Start};
 use node::log_writer::DiskFullPolicy;
 use node::log_writer::{Appender, SyncState};
@@ -26,6 +25,7 @@ use node::resp::RequestParser;
 use node::server::shutdown::NodeShutdown;
 use node::settings;
 use node::snapshot::{Files, Job, Jobs, PartSender, Snapshots};
+use node::store::ProcessId;
 use node::wire::{self, Frame, FrameDecoder, Hello, Lane};
 use paxos::{Configuration, Message, NodeId, Now, Position, Record, Slot};
 
@@ -204,7 +204,7 @@ impl PartSender for Outbox {
     fn send_part(&self, to: NodeId, part: &Bytes) {
         let mut frame = BytesMut::new();
         Frame::Snapshot(part.clone()).encode(wire::WIRE_VERSION, &mut frame);
-        self.push(to, frame, true);
+        self.push(to, frame, part.len() > node::peers::CONTROL_PART_LEN_MAX);
     }
 
     fn queued_bytes(&self, _to: NodeId) -> usize {

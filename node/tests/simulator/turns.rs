@@ -93,7 +93,8 @@ impl Simulation {
         let nonce = process.nonce;
         if !std::mem::replace(&mut process.data_is_scheduled, true) {
             let is_held = !self.calm && self.chance.ppm(self.plan.stall_ppm);
-            let delay_us = if is_held { self.chance.between(25 * MS, 2 * SECOND) } else { self.hop_us() };
+            let delay_us =
+                if is_held { self.chance.between(25 * MS, 2 * SECOND) } else { self.hop_us() };
             self.coverage.add(Rare::DataThreadHeld, u64::from(is_held));
             self.after(delay_us, Event::DataTurn { node, nonce });
         }

@@ -8,11 +8,11 @@ use journal::{Error, Journal, Options};
 use paxos::{Change, Configuration, Member, NodeId, Now};
 
 use crate::command::ConnectionState;
-use crate::consensus::{Effects};
-use crate::engine::{Engine};
-use crate::store::{ProcessId};
+use crate::consensus::Effects;
+use crate::engine::Engine;
 use crate::loading::{Origin, load};
 use crate::log_writer::{Append, Appender};
+use crate::store::ProcessId;
 use crate::wire::PeerDisks;
 
 const OPTIONS: Options = Options {

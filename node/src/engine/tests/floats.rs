@@ -20,4 +20,3 @@ fn iteration_applies_few_commands_with_long_numbers() {
         assert!(expected.contains(&most), "{most} replies, {} digits", value.len());
     }
 }
-

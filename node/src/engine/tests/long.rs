@@ -234,8 +234,7 @@ fn unread_replies_cost_an_iteration_nothing() {
     let held = greedy.iter().map(|client| node.engine.data.clients.get(*client).expect("open"));
     assert!(held.clone().all(|client| client.count_in(Stage::Read) > 180));
     assert!(
-        held.map(crate::data::clients::Client::reply_bytes).sum::<usize>()
-            < 20 * 10 * VALUE_BYTES
+        held.map(crate::data::clients::Client::reply_bytes).sum::<usize>() < 20 * 10 * VALUE_BYTES
     );
     // One of the clients begins to read. It gets all replies that it has not read yet, in order.
     let (received, _) = node.read_on(greedy[0], 500);

@@ -222,7 +222,10 @@ fn batch_is_applied_with_the_limit_of_its_leader() {
         head.limits.data_bytes_max = of_leader;
         let values = vec![entry(head, (1, 0), [["SET", "k", "v"]])];
         node.receive(2, Message::Chosen { first: Slot::FIRST, values });
-        assert_eq!((node.engine.first_unapplied(), node.engine.data.store.len()), (Slot(2), key_count));
+        assert_eq!(
+            (node.engine.first_unapplied(), node.engine.data.store.len()),
+            (Slot(2), key_count)
+        );
     }
 }
 
@@ -413,7 +416,11 @@ fn long_reads_wait_for_memory_one_by_one() {
     let clients: Vec<ClientId> = (0..20).map(|_| node.connect()).collect();
     clients.iter().for_each(|client| node.ask(*client, &[b"GET", b"long"]));
     node.turn();
-    assert!(node.engine.data.clients.bytes() < 32 * MIB, "{} bytes", node.engine.data.clients.bytes());
+    assert!(
+        node.engine.data.clients.bytes() < 32 * MIB,
+        "{} bytes",
+        node.engine.data.clients.bytes()
+    );
     let mut served = 0;
     for _ in 0..100 {
         for client in &clients {

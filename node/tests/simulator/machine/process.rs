@@ -30,7 +30,7 @@ impl Process {
                 }
             }
             Ok(Some(Frame::Snapshot(part))) => {
-                self.snapshots.received(now, from, part, &self.node, &self.outbox);
+                self.snapshots.received(now, from, part, &self.node.replica, &self.outbox);
             }
             Ok(Some(Frame::Durable { promised, last_slot })) => {
                 self.links.stated(from, Remembered { promised, last_slot });
@@ -85,7 +85,6 @@ impl Process {
     pub fn peer_lost(&mut self, now: Now, peer: NodeId) {
         self.links.closed(peer);
         self.node.disconnected(now, peer);
-        self.snapshots.peer_lost(now, peer);
     }
 
     pub fn tick(&mut self, now: Now) {
@@ -109,8 +108,7 @@ impl Process {
 
     /// Returns the time of the next tick, by the same rule as the event loop of a real node.
     pub fn next_tick_us(&self, now: Now) -> u64 {
-        let waits =
-            self.is_stopping || self.snapshots.is_under_way();
+        let waits = self.is_stopping || self.snapshots.is_under_way();
         if waits { now.mono_us } else { self.node.next_due_us(now) }
     }
 
@@ -140,7 +138,8 @@ impl Process {
         if let Some(served) = self.served.take() {
             data.finish_long_read(served);
         }
-        turned.has_installed = news.events.iter().any(|event| matches!(event, Event::Install { .. }));
+        turned.has_installed =
+            news.events.iter().any(|event| matches!(event, Event::Install { .. }));
         data.turn(now, news, &mut effects);
         self.served = effects.long_read.map(data::LongRead::run);
         self.data_is_woken = effects.more || self.served.is_some();
@@ -167,9 +166,9 @@ impl Process {
         self.data_is_woken |= std::mem::take(&mut effects.wakes_data);
         for mut envelope in effects.sends.drain(..) {
             self.distort(&mut envelope.message);
-            let len = wire::frame_len(&envelope.message).expect("what a node says fits a frame");
-            let mut frame = BytesMut::new();
-            wire::put_message(&mut frame, wire::WIRE_VERSION, &envelope.message, len);
+            let (message, mut frame) = (Frame::Paxos(envelope.message.clone()), BytesMut::new());
+            message.encoded_len().expect("what a node says fits a frame");
+            message.encode(wire::WIRE_VERSION, &mut frame);
             let is_bulk =
                 matches!(envelope.message, Message::Chosen { .. } | Message::Forward { .. });
             self.outbox.push(envelope.to, frame, is_bulk);
@@ -197,7 +196,7 @@ impl Process {
             self.claim = (effects.position, Remembered::durable(&self.node.replica));
         }
         for peer in effects.snapshot_for.drain(..) {
-            self.snapshots.wanted(now, peer, &self.node, &self.outbox);
+            self.snapshots.wanted(now, peer, &self.node.replica, &self.outbox);
         }
         effects.notes.iter().for_each(|note| self.leaving.on_note(&self.node, now, note));
         turned.notes.append(&mut effects.notes);
