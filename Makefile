@@ -133,7 +133,7 @@ sim: ## simulate the protocol and whole nodes with SEEDS random seeds, starting 
 
 model: ## check the states of each protocol model; STATES=n sets the maximum number (0: no limit), ONLY=part of a name
 	STATES=$(or $(STATES),full) cargo test --locked -p paxos --test simulator models:: -- --nocapture --test-threads=1
-	cargo test --locked -p node --lib store::order::model -- --nocapture
+	cargo test --locked -p node --lib order::model -- --nocapture
 
 mutants: ## break each rule of the protocol, journal, node, disks and clients, and list the tests that detect it
 	@.ci/mutants

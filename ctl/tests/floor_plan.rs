@@ -105,13 +105,13 @@ const APPLY: [&str; 15] = [
     "node/src/types.rs",
     "node/src/command",
     "node/src/command.rs",
-    "node/src/engine/batch.rs",
-    "node/src/engine/entry.rs",
+    "node/src/batch.rs",
+    "node/src/entry.rs",
     "node/src/engine/arguments.rs",
     "node/src/resp/reply.rs",
     "node/src/wire/bytes.rs",
     "node/src/wire/field.rs",
-    "node/src/engine/apply.rs",
+    "node/src/data/apply.rs",
 ];
 
 /// The modules of `node` that the files in [`APPLY`] may import. This test does not search
@@ -158,7 +158,7 @@ const ALLOWED: [(&str, &str, &str); 7] = [
     ("node/src/spec/context.rs", "std::time", "how long a connection waits"),
     ("node/src/command/server.rs", "std::env", "INFO, which no log holds"),
     ("node/src/command/server.rs", "std::process", "INFO, which no log holds"),
-    ("node/src/engine/apply.rs", "wall_ms", "a fault made by hand, which no build that runs has"),
+    ("node/src/data/apply.rs", "wall_ms", "a fault made by hand, which no build that runs has"),
 ];
 
 /// Replaces comment lines, and items that are only compiled for tests, by empty lines.
@@ -199,7 +199,7 @@ fn apply_code_uses_nothing_that_differs_between_nodes() {
     for (name, text) in APPLY.into_iter().flat_map(sources) {
         let is_test = name.ends_with("tests.rs") || name.contains("/tests/");
         // Only tests compile this model checker.
-        let is_model = name == "node/src/store/order/model.rs";
+        let is_model = name == "node/src/order/model.rs";
         if is_test || is_model || !name.ends_with(".rs") {
             continue;
         }

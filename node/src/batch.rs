@@ -9,8 +9,8 @@
 use bytes::{Buf, BufMut, Bytes};
 use paxos::NodeId;
 
+use crate::order::{BatchName, ProcessId};
 use crate::resp::Argv;
-use crate::store::{BatchName, ProcessId};
 
 /// A batch of this size takes no more requests.
 pub const BATCH_BYTES_MAX: usize = 1 << 20;

@@ -50,7 +50,7 @@ fn micros(time: Timespec) -> u64 {
 /// Offset that a test adds to the wall clock of this process.
 static WALL_OFF_MS: AtomicI64 = AtomicI64::new(0);
 
-/// Makes the wall clock of this process wrong, for tests (`server/fault_injection.rs`).
+/// Makes the wall clock of this process wrong, for tests (`consensus_thread/fault_injection.rs`).
 pub(crate) fn set_wall_off_ms(off_ms: i64) {
     WALL_OFF_MS.store(off_ms, Relaxed);
 }

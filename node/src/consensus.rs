@@ -34,7 +34,7 @@ use self::own_batches::OwnBatches;
 use self::read_rounds::ReadRounds;
 pub use self::snapshots::RestoredState;
 use crate::exchange::{Event, Report, Service, Standing, ToConsensus, ToData};
-use crate::store::{BatchName, ProcessId};
+use crate::order::{BatchName, ProcessId};
 
 /// The work with files, sockets and threads that has to be done after one iteration.
 #[derive(Default)]

@@ -8,7 +8,7 @@ use paxos::{Now, Output, Replica};
 
 use crate::consensus::{Consensus, Effects, RestoredState};
 use crate::data::{self, Data};
-use crate::store::ProcessId;
+use crate::order::ProcessId;
 
 pub struct Engine {
     pub consensus: Consensus,
@@ -26,7 +26,7 @@ impl Engine {
         now: Now,
     ) -> Engine {
         let consensus = Consensus::new(replica, &loaded, behaviour.clone(), process, output, now);
-        let RestoredState { below, configuration, mut store } = loaded;
+        let RestoredState { below, configuration, mut store, .. } = loaded;
         store.set_version(configuration.store_version);
         let mut engine =
             Engine { consensus, data: Data::new(below, store, behaviour, !process.nonce) };

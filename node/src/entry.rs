@@ -106,7 +106,7 @@ mod tests {
 
     use super::*;
     use crate::batch::BatchBuilder;
-    use crate::store::{BatchName, ProcessId};
+    use crate::order::{BatchName, ProcessId};
 
     proptest! {
         #[test]

@@ -12,8 +12,8 @@ use paxos::{Ballot, Configuration, NodeId, Now, OnDisk, Output, Record, Replica,
 
 use crate::consensus::{RestoredState, UnsupportedStoreVersion};
 use crate::engine::Engine;
+use crate::order::ProcessId;
 use crate::snapshot;
-use crate::store::ProcessId;
 use crate::wire::{self, JournalRecord, PeerDisk};
 
 pub struct Origin {

@@ -9,10 +9,10 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
 use config::NodeConfig;
+use node::consensus_thread::admin::{self, AdminCommand};
+use node::consensus_thread::{fault_injection, membership};
 use node::data_dir::identity::{self, IdentityError};
 use node::data_dir::retired::RetiredError;
-use node::server::admin::{self, AdminCommand};
-use node::server::{fault_injection, membership};
 use node::snapshot::{SnapshotError, backup};
 use node::trace::SetFilter;
 use node::{startup, survivor};
@@ -204,7 +204,7 @@ fn live<N: Future<Output = Result<()>>>(
     break_rule()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
-        .on_thread_unpark(node::server::woke_up)
+        .on_thread_unpark(node::consensus_thread::woke_up)
         .build()
         .context("cannot start the async runtime")?;
     let local = tokio::task::LocalSet::new();

@@ -32,7 +32,7 @@ use self::lagging::LaggingPeer;
 use self::log_share::{LogShare, Pace};
 use self::receiver::Incoming;
 use self::worker::Worker;
-use crate::consensus::{Consensus, RestoredState};
+use crate::consensus::Consensus;
 use crate::metrics::{Metrics, SnapshotKind};
 use crate::peers::Links;
 use crate::store::StoreFigures;
@@ -330,12 +330,12 @@ impl Snapshots {
 
     /// Gives the snapshot thread the jobs that have waited for the data thread.
     fn follow_data_thread(&mut self, now: Now, consensus: &mut Consensus) {
-        if let Some(RestoredState { below, configuration, store }) = consensus.take_snapshot() {
+        if let Some(state) = consensus.take_snapshot() {
             let writing = self.writing.as_mut().expect("this node has asked for the copy");
-            tracing::info!(%below, records = store.len(), "writing a snapshot");
-            writing.copy = store.figures();
+            tracing::info!(below = %state.below, records = state.store.len(), "writing a snapshot");
+            writing.copy = state.store.figures();
             let (started_us, written_bytes) = (now.mono_us, Arc::clone(&writing.written_bytes));
-            let snapshot = NewSnapshot { below, store, configuration, started_us, written_bytes };
+            let snapshot = NewSnapshot { state, started_us, written_bytes };
             self.worker.order(Job::Write(Box::new(snapshot)));
         }
         // The memory may be too small for both stores.

@@ -15,6 +15,9 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::clock;
 use crate::command::split_address;
+use crate::consensus_thread::membership::Membership;
+use crate::consensus_thread::shutdown::ExitReason;
+use crate::consensus_thread::{self, ConsensusThread, Setup, admin};
 use crate::data_dir::identity::{self, Process};
 use crate::data_dir::longest_lease::longest_lease_us;
 use crate::data_dir::recent_starts::{self, Restarts};
@@ -30,14 +33,11 @@ use crate::log_writer::LogWriter;
 use crate::mailboxes::Mailboxes;
 use crate::memory::{self, Memory, MemoryGuard};
 use crate::metrics::Metrics;
+use crate::order::ProcessId;
 use crate::peers::{self, LinkSettings, Links};
-use crate::server::membership::Membership;
-use crate::server::shutdown::ExitReason;
-use crate::server::{self, Server, Setup, admin};
 use crate::settings::{configuration, refuse_unprotected_ports, settings, users};
 use crate::snapshot::{Snapshots, backup};
 use crate::sockets;
-use crate::store::ProcessId;
 use crate::tick_timer::TickTimer;
 use crate::trace::SetFilter;
 use crate::wire::Versions;
@@ -218,8 +218,9 @@ pub async fn run(mut config: NodeConfig, config_path: &Path, set_filter: SetFilt
     let listener = client_port.listen(CLIENT_BACKLOG).and_then(|listener| listener.into_std());
     let listener = listener.with_context(cannot_listen)?;
     let setup = Setup { config, identity, set_filter, latest_status, mailboxes };
-    let mut server = Server::new(setup, consensus, links, log_writer, snapshots, membership);
-    (server.memory_guard, server.restarts) = (MemoryGuard::new(memory), restarts);
+    let mut thread =
+        ConsensusThread::new(setup, consensus, links, log_writer, snapshots, membership);
+    (thread.memory_guard, thread.restarts) = (MemoryGuard::new(memory), restarts);
     data_thread::start(of_data, orders, listener)?;
     let stop = Rc::new(Notify::new());
     stop_on_signals(Rc::clone(&stop))?;
@@ -227,14 +228,14 @@ pub async fn run(mut config: NodeConfig, config_path: &Path, set_filter: SetFilt
     // future, the runtime asks the kernel for events, which would slow down every iteration.
     let tick_timer = TickTimer::new().context("cannot create the timer of the event loop")?;
     let event_loop = tokio::task::spawn_local(async move {
-        let reason = server::run(&mut server, tick_timer, link_events, admin, stop).await;
-        finish(&mut server, reason).await
+        let reason = consensus_thread::run(&mut thread, tick_timer, link_events, admin, stop).await;
+        finish(&mut thread, reason).await
     });
     event_loop.await.context("the event loop failed")?
 }
 
 /// Returns an error, unless the node was asked to stop or was removed from the cluster.
-async fn finish(server: &mut Server, reason: ExitReason) -> Result<()> {
+async fn finish(thread: &mut ConsensusThread, reason: ExitReason) -> Result<()> {
     // Sync the last records, unless the disk has failed, or the node has diverged or runs twice.
     if matches!(
         reason,
@@ -243,9 +244,9 @@ async fn finish(server: &mut Server, reason: ExitReason) -> Result<()> {
             | ExitReason::Removed(_)
             | ExitReason::UnsupportedStoreVersion(_)
     ) {
-        server::finish(server);
+        consensus_thread::finish(thread);
     }
-    let NodeConfig { name, data_dir, .. } = server.setup.config.clone();
+    let NodeConfig { name, data_dir, .. } = thread.setup.config.clone();
     let _ = std::fs::remove_file(data_dir.join(ADMIN_SOCKET));
     match reason {
         ExitReason::Asked => {

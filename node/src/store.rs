@@ -27,7 +27,6 @@ mod key_versions;
 mod keyspace;
 mod limits;
 mod once_sessions;
-mod order;
 mod pointer;
 mod read;
 mod record;
@@ -41,7 +40,6 @@ pub(crate) use expires::ExpiresAt;
 pub use key_hash_slot::{HASH_SLOTS, hash_slot};
 pub(crate) use limits::STRING_BYTES_MAX;
 pub use limits::{Limits, MemoryIsFull};
-pub use order::{BatchName, Order, ProcessId};
 pub use read::{REPLY_BYTES_MAX, View};
 pub use record::WrongType;
 pub(crate) use record::{Form, Parts, Record, Value, natural};
@@ -121,8 +119,6 @@ impl StoreFigures {
 pub struct Store {
     keyspace: Keyspace,
     sessions: Arc<OnceSessions>,
-    /// Decides which batches of the log are executed.
-    pub order: Order,
     time_ms: u64,
     /// Wall time minus log time. It grows while there is no leader, and never decreases.
     behind_ms: u64,

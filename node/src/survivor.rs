@@ -25,9 +25,9 @@ use crate::data_dir::{JOURNAL_DIR, SNAPSHOT_DIR, identity, retired};
 use crate::engine::Engine;
 use crate::entry::Entry as LogEntry;
 use crate::loading::{NeededRecords, start_engine};
+use crate::order::ProcessId;
 use crate::settings::settings;
 use crate::snapshot::{self, SnapshotError, backup};
-use crate::store::ProcessId;
 use crate::{clock, startup, wire};
 
 struct Found {
@@ -268,7 +268,7 @@ fn apply(
     for run in entries.chunk_by(|(slot, _), (next, _)| slot.next() == *next) {
         let (from, end) = (run[0].0, run[run.len() - 1].0.next());
         if from != loaded.below {
-            loaded.store.order.skip_lost_slots();
+            loaded.order.skip_lost_slots();
         }
         let records = run.iter().cloned().map(|(slot, value)| Record::Chosen { slot, value });
         let mut engine = start(RestoredState { below: from, ..loaded }, records.collect())?;

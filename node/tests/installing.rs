@@ -13,9 +13,9 @@ use config::Behaviour;
 use journal::{Disk, RealDisk};
 use node::consensus::{Effects, RestoredState};
 use node::engine::Engine;
+use node::order::ProcessId;
 use node::settings;
 use node::snapshot::{Done, Files, Job, load_newest};
-use node::store::ProcessId;
 use node::store::{Applying, Store};
 use paxos::{Configuration, Envelope, Member, Message, NodeId, Now, OnDisk, Output, Replica, Slot};
 
@@ -177,7 +177,10 @@ fn write_snapshot(folder: &Path, below: Slot, value: &str) -> usize {
     }
     let bytes = store.memory_bytes();
     let mut files = Files::new(Arc::new(RealDisk::create(folder).expect("a folder")));
-    assert!(matches!(files.work(Job::write(below, store, members())), Some(Done::Written { .. })));
+    assert!(matches!(
+        files.work(Job::write(RestoredState { below, store, ..RestoredState::nothing(members()) })),
+        Some(Done::Written { .. })
+    ));
     bytes
 }
 

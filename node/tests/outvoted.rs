@@ -10,7 +10,7 @@ use config::NodeConfig;
 use journal::{Group, Journal, Options, RealDisk};
 use node::batch::BatchBuilder;
 use node::entry::{Entry, Head};
-use node::store::{BatchName, ProcessId};
+use node::order::{BatchName, ProcessId};
 use node::wire;
 use paxos::{Ballot, BatchId, NodeId, Record, Slot, Value};
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use faulty_disk::{FailedSync, FaultyDisk};
 use follower::{EVERY_BYTES, Follower, OPTIONS, members};
 use journal::{Disk, Journal};
+use node::consensus::RestoredState;
 use node::log_writer::{Append, Appender};
 use node::peers::{DiskHistory, for_journal};
 use node::snapshot::{Done, FileId, Files, Job, load_newest};
@@ -111,7 +112,11 @@ pub(crate) fn state_is_complete_after_a_crash_at_any_step_of_a_snapshot() {
 fn jobs(below: u64, value: &[u8], configuration: Configuration) -> Vec<Job> {
     let mut store = Store::new();
     store.apply(Applying { slot: 1, time_ms: 1, seed: 0 }, &[b"SET", b"key", value]);
-    vec![Job::write(Slot(below), store, configuration)]
+    vec![Job::write(RestoredState {
+        below: Slot(below),
+        store,
+        ..RestoredState::nothing(configuration)
+    })]
 }
 
 fn work(files: &mut Files, jobs: Vec<Job>) -> Vec<Done> {

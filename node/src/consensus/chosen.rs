@@ -11,7 +11,7 @@ use super::{Consensus, Leading, RestoredState};
 use crate::clock::LogTime;
 use crate::entry::Entry;
 use crate::exchange::{Event, ValidEntry};
-use crate::store::Order;
+use crate::order::Order;
 
 /// Approximate memory that an unapplied slot takes in addition to its value.
 const SLOT_BYTES: u64 = 512;
@@ -76,7 +76,7 @@ impl ChosenLog {
         ChosenLog {
             next: state.below,
             configuration: state.configuration.clone(),
-            order: state.store.order.clone(),
+            order: state.order.clone(),
             time: LogTime { ms: state.store.time_ms(), behind_ms: state.store.behind_ms() },
             unapplied: VecDeque::new(),
             unapplied_bytes: 0,

@@ -16,7 +16,7 @@ use rules::rule;
 use super::Consensus;
 use crate::batch::{Batch, BatchBuilder};
 use crate::exchange::Event;
-use crate::store::BatchName;
+use crate::order::BatchName;
 
 /// A write that may have reached a leader waits at least this long for its answer, even if
 /// `hold_ms` is shorter. An error would be harmless, but a closed connection leaves the client in

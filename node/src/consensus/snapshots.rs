@@ -5,10 +5,12 @@
 //! But it applies nothing, does not lead, and lets the requests of its clients wait.
 
 use paxos::{Configuration, Now, Slot, Trimmed};
+use rules::rule;
 
 use super::{ChosenLog, Consensus};
 use crate::exchange::Event;
-use crate::store::Store;
+use crate::order::Order;
+use crate::store::{SnapshotHead, Store};
 
 /// The content of a snapshot.
 pub struct RestoredState {
@@ -16,12 +18,24 @@ pub struct RestoredState {
     pub below: Slot,
     /// The configuration in effect at the slot `below`.
     pub configuration: Configuration,
+    pub order: Order,
     pub store: Store,
 }
 
 impl RestoredState {
     pub fn nothing(configuration: Configuration) -> RestoredState {
-        RestoredState { below: Slot::FIRST, configuration, store: Store::new() }
+        RestoredState {
+            below: Slot::FIRST,
+            configuration,
+            order: Order::default(),
+            store: Store::new(),
+        }
+    }
+
+    pub fn head(&self) -> SnapshotHead {
+        let mut head = self.store.snapshot_head();
+        head.order = rule!(SnapshotContainsOrder, self.order.clone());
+        head
     }
 }
 
@@ -32,14 +46,13 @@ impl Consensus {
         let is_ready = self.replica.has_store() && self.copy.is_none();
         assert!(is_ready, "a snapshot needs a store, and must wait for the snapshot before it");
         let mut state = RestoredState::nothing(self.log.configuration.clone());
-        (state.below, state.store.order) = (self.log.next, self.log.order.clone());
+        (state.below, state.order) = (self.log.next, self.log.order.clone());
         self.copy = Some((state, false));
         self.tell_data(Event::CopyStore);
     }
 
-    pub(super) fn take_store_copy(&mut self, mut store: Store) {
+    pub(super) fn take_store_copy(&mut self, store: Store) {
         let (state, is_complete) = self.copy.as_mut().expect("the copy was asked for");
-        store.order = state.store.order.clone();
         (state.store, *is_complete) = (store, true);
     }
 
@@ -71,7 +84,7 @@ impl Consensus {
         let has_store = self.replica.has_store();
         assert!(!has_store, "a snapshot must not be installed over an existing store");
         self.log = ChosenLog::after(&loaded);
-        let RestoredState { below, configuration, mut store } = loaded;
+        let RestoredState { below, configuration, mut store, .. } = loaded;
         store.set_version(configuration.store_version);
         self.tell_data(Event::Install { below, store: Box::new(store) });
         self.restart_rounds();

@@ -6,8 +6,8 @@ use std::time::Duration;
 use faulty_disk::FaultyDisk;
 
 use super::*;
-use crate::server::shutdown::ExitReason;
-use crate::server::tests::{Alone, ask, live};
+use crate::consensus_thread::shutdown::ExitReason;
+use crate::consensus_thread::tests::{Alone, ask, live};
 
 mod strangers;
 

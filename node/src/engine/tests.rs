@@ -22,7 +22,7 @@ use crate::command::ConnectionState;
 use crate::consensus::{Effects, RestoredState};
 use crate::data::clients::{Call, ClientId};
 use crate::entry::{Entry, Head};
-use crate::store::{BatchName, ProcessId};
+use crate::order::{BatchName, ProcessId};
 
 /// Returns a log entry with one batch of node 9. `start` and `number` are the name of the batch.
 pub(crate) fn entry<A: AsRef<[u8]>>(

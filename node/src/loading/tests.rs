@@ -70,13 +70,15 @@ fn members() -> Configuration {
 
 /// Writes the snapshot of an empty store.
 fn write_snapshot(disk: &FaultyDisk, below: u64) {
-    Files::new(Arc::new(disk.clone())).work(Job::write(Slot(below), Store::new(), members()));
+    Files::new(Arc::new(disk.clone())).work(Job::write(RestoredState {
+        below: Slot(below),
+        ..RestoredState::nothing(members())
+    }));
 }
 
 /// Writes a snapshot of the node's current state.
 fn snapshot_of(node: &mut Engine, disk: &FaultyDisk) {
-    let RestoredState { below, store, configuration } = node.snapshot();
-    Files::new(Arc::new(disk.clone())).work(Job::write(below, store, configuration));
+    Files::new(Arc::new(disk.clone())).work(Job::write(node.snapshot()));
 }
 
 fn origin(journal: &FaultyDisk, snapshots: &FaultyDisk) -> Origin {

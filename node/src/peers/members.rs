@@ -47,7 +47,7 @@ pub(super) struct Peer {
     /// Whether the event loop was told that this peer is connected.
     announced: Cell<bool>,
     /// While this is true, the node reads nothing from the peer, as if the network lost its packets.
-    /// Only an injected fault sets it (`server/fault_injection.rs`).
+    /// Only an injected fault sets it (`consensus_thread/fault_injection.rs`).
     pub(super) is_deaf: Cell<bool>,
 }
 

@@ -20,11 +20,10 @@ use serde::Serialize;
 
 use super::Snapshots;
 use super::file::{self, Writer, name_of};
-use crate::consensus::RestoredState;
 use crate::data_dir::BACKUP_PREFIX;
 use crate::engine::Engine;
 use crate::hex;
-use crate::store::Order;
+use crate::order::Order;
 
 const COPY_BYTES: usize = 256 << 10;
 
@@ -112,11 +111,11 @@ pub fn stream(
 /// Writes a snapshot of everything that `engine` has applied. Returns the first slot that the
 /// snapshot does not cover.
 pub fn write(engine: &mut Engine, disk: &Arc<dyn Disk>) -> io::Result<Slot> {
-    let RestoredState { below, configuration, store } = engine.snapshot();
-    let mut writer = Writer::create(disk, below, &store.snapshot_head(), &configuration, None)?;
-    store.snapshot_chunks(|chunk| writer.chunk(chunk))?;
+    let state = engine.snapshot();
+    let mut writer = Writer::create(disk, state.below, &state.head(), &state.configuration, None)?;
+    state.store.snapshot_chunks(|chunk| writer.chunk(chunk))?;
     writer.finish()?;
-    Ok(below)
+    Ok(state.below)
 }
 
 /// If the data directory of a new node holds a backup, turns it into the first snapshot of the

@@ -152,13 +152,14 @@ fn read(
     loader: fn(SnapshotHead, u32) -> Loader,
 ) -> Result<(FileId, RestoredState), SnapshotError> {
     let (mut frames, below, configuration, head) = open(disk, name)?;
+    let order = head.order.clone();
     let mut loader = loader(head, configuration.store_version);
     while let Some(chunk) = frames.next_chunk()? {
         loader.add(&chunk).map_err(|error| frames.corrupt(&error.to_string()))?;
     }
     let store = loader.finish().map_err(|error| frames.corrupt(&error.to_string()))?;
     let file = FileId { below, bytes: frames.length, sum: frames.finish()? };
-    Ok((file, RestoredState { below, configuration, store }))
+    Ok((file, RestoredState { below, configuration, order, store }))
 }
 
 /// Returns how many bytes at the beginning of an unfinished file are valid. After a power cut, data

@@ -31,7 +31,7 @@ fn damaged_files_found_at_the_start_are_removed_after_the_next_snapshot() {
     let mut files = Files::new(Arc::new(disk.clone()));
     let done = written(&mut files, jobs(Slot(40), 1_000));
     worker.results.send(done).expect("the event loop runs");
-    snapshots.tick(NOW, &mut engine, &Nowhere, 0);
+    snapshots.tick_with_data(NOW, &mut engine, 0);
     worker.received.try_iter().for_each(|job| drop(files.work(job)));
     assert_eq!(names(&disk), [10, 40].map(name));
 }
@@ -46,7 +46,7 @@ fn failed_snapshot_frees_the_space_of_the_oldest_file() {
     let (mut snapshots, jobs) = snapshots_found(&disk, vec![10, 20, 30], 1 << 30);
     let failed = Done::WriteFailed { below: Slot(40), error: "no space".to_owned() };
     jobs.results.send(failed).expect("the event loop runs");
-    snapshots.tick(NOW, &mut new_node(), &Nowhere, 0);
+    snapshots.tick_with_data(NOW, &mut new_node(), 0);
     let is_oldest = |job: &Job| matches!(job, Job::Retire { below: Slot(10), .. });
     assert!(jobs.received.try_iter().any(|job| is_oldest(&job)));
 }
@@ -65,7 +65,7 @@ fn a_full_disk_keeps_no_space_for_the_next_snapshot() {
             files.work(job).into_iter().for_each(|done| jobs.results.send(done).expect("heard"));
         }
         engine.set_can_accept(true, is_full);
-        snapshots.tick(NOW, &mut engine, &Nowhere, 0);
+        snapshots.tick_with_data(NOW, &mut engine, 0);
         jobs.received.try_iter().for_each(|job| drop(files.work(job)));
         names(&disk).iter().any(|name| name.starts_with("spare"))
     };
@@ -91,7 +91,7 @@ fn node_writes_no_snapshot_while_it_receives_one() {
     jobs.results.send(Done::Received { file: offered, have: 0 }).expect("it listens");
     let mut orders_after = |us| {
         let now = Now { mono_us: NOW.mono_us + us, ..NOW };
-        snapshots.tick(now, &mut engine, &Nowhere, 100);
+        snapshots.tick_with_data(now, &mut engine, 100);
         jobs.received.try_iter().map(|job| matches!(job, Job::Write(_))).collect::<Vec<_>>()
     };
     assert_eq!(orders_after(0), [false], "the offer, and nothing else");
@@ -111,16 +111,16 @@ fn node_writes_snapshots_after_an_install_interrupted_one() {
     };
     learn_in_a_turn(&mut engine, 1..9, 1 << 20);
     let (mut snapshots, jobs) = snapshots(&FaultyDisk::new(1), 1);
-    snapshots.tick(NOW, &mut engine, &Nowhere, 10);
+    snapshots.tick_with_data(NOW, &mut engine, 10);
     for (done, journal_bytes) in installed(100).into_iter().zip([20, 30]) {
         jobs.results.send(done).expect("it listens");
-        snapshots.tick(NOW, &mut engine, &Nowhere, journal_bytes);
+        snapshots.tick_with_data(NOW, &mut engine, journal_bytes);
         engine.turn(NOW, &mut Effects::default());
     }
     learn_in_a_turn(&mut engine, 100..109, 100);
     while jobs.received.try_recv().is_ok() {}
-    snapshots.tick(NOW, &mut engine, &Nowhere, 1_000_000);
-    let begins = |job| matches!(job, Job::Write(snapshot) if snapshot.below == Slot(109));
+    snapshots.tick_with_data(NOW, &mut engine, 1_000_000);
+    let begins = |job| matches!(job, Job::Write(snapshot) if snapshot.state.below == Slot(109));
     assert!(
         std::iter::from_fn(|| jobs.received.try_recv().ok()).any(begins),
         "no snapshot ever again"
@@ -137,7 +137,7 @@ fn useless_install_does_not_drop_the_own_snapshot() {
     let (mut snapshots, jobs) = snapshots(&FaultyDisk::new(1), 1);
     let mut taken: Vec<Job> = Vec::new();
     let mut tick = |engine: &mut Engine| {
-        snapshots.tick(NOW, engine, &Nowhere, 10);
+        snapshots.tick_with_data(NOW, engine, 10);
         taken.extend(std::iter::from_fn(|| jobs.received.try_recv().ok()));
     };
     tick(&mut engine);
@@ -158,7 +158,7 @@ fn journal_bytes_before_a_restart_count_for_the_next_snapshot() {
         engine.turn(NOW, &mut Effects::default());
         let (snapshots, jobs) = snapshots(&FaultyDisk::new(1), 1_000);
         let mut snapshots = snapshots.behind(found_bytes);
-        snapshots.tick(NOW, &mut engine, &Nowhere, 100);
+        snapshots.tick_with_data(NOW, &mut engine, 100);
         assert_eq!(jobs.received.try_recv().is_ok(), begins, "{found_bytes}");
     }
 }
@@ -176,10 +176,10 @@ fn a_full_disk_makes_a_snapshot_due() {
     let (mut snapshots, jobs) = snapshots(&FaultyDisk::new(1), 1 << 30);
     let begins_at = |engine: &mut Engine, snapshots: &mut Snapshots, after_us| {
         let now = Now { mono_us: NOW.mono_us + after_us, ..NOW };
-        snapshots.tick(now, engine, &Nowhere, 100);
+        snapshots.tick_with_data(now, engine, 100);
         std::iter::from_fn(|| jobs.received.try_recv().ok()).find_map(|job| match job {
             Job::Write(snapshot) => {
-                let below = snapshot.below;
+                let below = snapshot.state.below;
                 let written = Done::Written { below, bytes: 9, started_us: 0 };
                 jobs.results.send(written).expect("it listens");
                 Some(below)

@@ -18,7 +18,7 @@ use crate::engine::Engine;
 use crate::engine::tests::write as log_entry;
 use crate::log_writer::{Append, Appender};
 use crate::metrics::Metrics;
-use crate::store::ProcessId;
+use crate::order::ProcessId;
 use crate::store::Store;
 use crate::wire::{self, JournalRecord, PeerDisks};
 
@@ -31,7 +31,11 @@ pub(super) fn jobs(below: Slot, value_bytes: usize) -> Vec<Job> {
     for (number, value) in vec![b'v'; value_bytes].chunks(100_000).enumerate() {
         store.apply(applying, &[b"SET", format!("key{number}").as_bytes(), value]);
     }
-    vec![Job::write(below, store, Configuration::default())]
+    vec![Job::write(RestoredState {
+        below,
+        store,
+        ..RestoredState::nothing(Configuration::default())
+    })]
 }
 
 pub(super) fn names(disk: &dyn Disk) -> Vec<String> {
@@ -109,7 +113,10 @@ fn a_snapshot_that_does_not_read_back_gets_no_name() {
     let mut files = Files::new(Arc::clone(&disk));
     // The state hash includes the store version, so this file is read as another state.
     let other_version = Configuration { store_version: 2, ..Configuration::default() };
-    let done = Vec::from_iter(files.work(Job::write(Slot(10), Store::new(), other_version)));
+    let done = Vec::from_iter(files.work(Job::write(RestoredState {
+        below: Slot(10),
+        ..RestoredState::nothing(other_version)
+    })));
     assert!(matches!(done[..], [Done::WriteFailed { .. }]), "{} reports", done.len());
     assert_eq!(names(&*disk), Vec::<String>::new());
 
@@ -126,7 +133,7 @@ fn later_jobs_are_done_while_a_snapshot_is_written() {
     for is_replaced in [false, true] {
         let disk = FaultyDisk::new(1);
         let (sender, later) = std::sync::mpsc::channel();
-        sender.send(Job::Offered(file)).expect("it listens");
+        sender.send(Job::Receive { file, offset: 0, bytes: Bytes::new() }).expect("it listens");
         if is_replaced {
             sender.send(Job::Load(file)).expect("it listens");
         }
@@ -138,6 +145,15 @@ fn later_jobs_are_done_while_a_snapshot_is_written() {
         }
         let own_files = names(&disk).iter().filter(|name| name.starts_with("snapshot")).count();
         assert_eq!(own_files, usize::from(!is_replaced));
+    }
+}
+
+impl Snapshots {
+    /// Runs a tick, and lets the data half answer at once.
+    pub(super) fn tick_with_data(&mut self, now: Now, engine: &mut Engine, journal_bytes: u64) {
+        self.tick(now, engine, &Nowhere, journal_bytes);
+        engine.turn_data(now, &mut Default::default());
+        self.follow_data_thread(now, engine);
     }
 }
 
@@ -352,7 +368,7 @@ pub(super) fn installed(below: u64) -> [Done; 2] {
     let (below, in_effect) = (Slot(below), configuration());
     let file = FileId { below, bytes: 9, sum: 1 };
     let configuration = Box::new(in_effect.clone());
-    let loaded = Box::new(RestoredState { below, configuration: in_effect, store: Store::new() });
+    let loaded = Box::new(RestoredState { below, ..RestoredState::nothing(in_effect) });
     [Done::Verified { file, configuration }, Done::RestoredState { file, loaded }]
 }
 

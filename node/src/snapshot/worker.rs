@@ -1,11 +1,10 @@
 //! The work on snapshot files: writing, receiving, checking and loading. [`Files`] does it on a
 //! separate thread, so that the event loop never waits for it. A simulator needs no thread.
 
-use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, Sender, SyncSender, TrySendError, channel, sync_channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 
 use bytes::Bytes;
 use journal::Disk;
@@ -17,16 +16,12 @@ use super::file::{self, FileId, Writer, name_of};
 use super::partial_file::{self, PartialFile};
 use crate::consensus::RestoredState;
 use crate::memory;
-use crate::store::Store;
 use crate::thread_priority;
 
 /// A snapshot that has to be written.
 pub struct NewSnapshot {
-    /// The first slot that the snapshot does not cover.
-    pub below: Slot,
-    /// A copy of the store.
-    pub store: Store,
-    pub configuration: Configuration,
+    /// Its store is a copy.
+    pub state: RestoredState,
     pub started_us: u64,
     /// How many bytes are written so far. `usize::MAX` when the copy of the store is dropped.
     pub written_bytes: Arc<AtomicUsize>,
@@ -57,9 +52,9 @@ pub enum Job {
 
 impl Job {
     /// Returns the job that writes a snapshot, for a caller that does not watch its progress.
-    pub fn write(below: Slot, store: Store, configuration: Configuration) -> Job {
+    pub fn write(state: RestoredState) -> Job {
         let (started_us, written_bytes) = Default::default();
-        Job::Write(Box::new(NewSnapshot { below, store, configuration, started_us, written_bytes }))
+        Job::Write(Box::new(NewSnapshot { state, started_us, written_bytes }))
     }
 }
 
@@ -88,13 +83,9 @@ pub enum Done {
 
 /// The event loop's end of the two queues between it and the snapshot thread: jobs and results.
 pub(super) struct Worker {
-    jobs: SyncSender<Job>,
+    jobs: Sender<Job>,
     done: Receiver<Done>,
-    /// Jobs that did not fit into the queue.
-    waiting: VecDeque<Job>,
 }
-
-const JOBS_MAX: usize = 16;
 
 /// The snapshot thread's end of the two queues: it receives jobs and sends results.
 pub struct Jobs {
@@ -104,36 +95,18 @@ pub struct Jobs {
 
 impl Worker {
     pub(super) fn new() -> (Worker, Jobs) {
-        let (jobs, received) = sync_channel(JOBS_MAX);
+        let (jobs, received) = channel();
         let (results, done) = channel();
-        (Worker { jobs, done, waiting: VecDeque::new() }, Jobs { received, results })
+        (Worker { jobs, done }, Jobs { received, results })
     }
 
     pub(super) fn next_done(&mut self) -> Option<Done> {
-        self.hand_over();
         self.done.try_recv().ok()
     }
 
-    /// Queues a job. If the queue is full, the job waits in memory. Jobs stay in order.
     pub(super) fn order(&mut self, job: Job) {
-        self.waiting.push_back(job);
-        self.hand_over();
-    }
-
-    /// Returns true if the queue is full. The caller should then submit no job that can also be
-    /// done later.
-    pub(super) fn is_full(&mut self) -> bool {
-        self.hand_over();
-        !self.waiting.is_empty()
-    }
-
-    fn hand_over(&mut self) {
-        while let Some(job) = self.waiting.pop_front() {
-            if let Err(TrySendError::Full(job)) = self.jobs.try_send(job) {
-                self.waiting.push_front(job);
-                return;
-            }
-        }
+        // Sending fails only if the node is stopping.
+        let _ = self.jobs.send(job);
     }
 }
 
@@ -201,8 +174,9 @@ impl Files {
         snapshot: NewSnapshot,
         continues: &mut dyn FnMut(&mut Files) -> bool,
     ) -> Option<Done> {
-        let NewSnapshot { below, store, configuration, started_us, written_bytes } = snapshot;
-        let (head, pace) = (store.snapshot_head(), self.is_paced.then_some(DiskPacing::START));
+        let NewSnapshot { state, started_us, written_bytes } = snapshot;
+        let (head, pace) = (state.head(), self.is_paced.then_some(DiskPacing::START));
+        let RestoredState { below, configuration, store, .. } = state;
         let mut is_wanted = true;
         let writer = Writer::create(&self.disk, below, &head, &configuration, pace);
         let written = writer.and_then(|mut writer| {

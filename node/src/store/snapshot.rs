@@ -9,12 +9,13 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
-use rules::{required, rule};
+use rules::required;
 
 use super::collection::Collection;
 use super::record::{Form, Parts, Record, Value, natural};
 use super::table::Secret;
-use super::{ExpiresAt, Order, Store};
+use super::{ExpiresAt, Store};
+use crate::order::Order;
 use crate::wire::{Field, Input, Out, WireError, check_version};
 
 /// A chunk ends after the piece with which it reaches this length.
@@ -40,6 +41,7 @@ pub struct SnapshotHead {
     secret: u64,
     pub records: u64,
     pub state_hash: u128,
+    /// The store does not need it: see [`RestoredState::head`](crate::consensus::RestoredState::head).
     pub order: Order,
 }
 
@@ -72,7 +74,7 @@ impl Store {
             secret: self.keyspace.secret.0,
             records: self.len() as u64,
             state_hash: self.state_hash(),
-            order: rule!(SnapshotContainsOrder, self.order.clone()),
+            order: Order::default(),
         }
     }
 
@@ -221,7 +223,6 @@ impl Loader {
     pub fn finish(mut self) -> Result<Store, LoadError> {
         self.complete_collection();
         let Loader { head, mut store, record_count, only_checks, .. } = self;
-        store.order = head.order;
         if record_count != head.records {
             return Err(LoadError::Records { found: record_count, promised: head.records });
         }

@@ -11,8 +11,8 @@ use node::data::clients::ClientId;
 use node::engine::Engine;
 use node::log_writer::DiskFullPolicy;
 use node::log_writer::{Settled, SyncState};
+use node::order::ProcessId;
 use node::resp::Reply;
-use node::store::ProcessId;
 
 use journal::Leeway;
 use node::settings;
@@ -263,11 +263,13 @@ impl Cluster {
     }
 
     pub(crate) fn snapshot(&mut self, from: usize) -> RestoredState {
-        let RestoredState { below, store: copy, configuration } = self.nodes[from].snapshot();
+        let state = self.nodes[from].snapshot();
+        let order = state.head().order;
+        let RestoredState { below, store: copy, configuration, .. } = state;
         let mut loader = Loader::new(copy.snapshot_head(), configuration.store_version);
         copy.snapshot_chunks(|chunk| loader.add(chunk)).expect("whole pieces");
         let store = loader.finish().expect("what its head promises");
-        RestoredState { below, configuration, store }
+        RestoredState { below, configuration, order, store }
     }
 
     /// Runs the cluster for 5 ms.
@@ -494,7 +496,7 @@ impl Cluster {
             assert_eq!((node.first_unapplied(), node.data.store.state_hash()), first);
             // This call creates and loads a snapshot. Loading fails if the records do not match the
             // state hash.
-            assert_eq!(self.snapshot(place).store.order, self.snapshot(0).store.order);
+            assert_eq!(self.snapshot(place).order, self.snapshot(0).order);
         }
     }
 }

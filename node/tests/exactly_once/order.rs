@@ -7,9 +7,10 @@ use std::sync::Arc;
 use faulty_disk::FaultyDisk;
 use journal::{Disk, RealDisk};
 use node::batch::BatchBuilder;
+use node::consensus::RestoredState;
 use node::entry::{Entry, Head};
+use node::order::{BatchName, ProcessId};
 use node::snapshot::{backup, load_newest};
-use node::store::{BatchName, ProcessId};
 use paxos::{Ballot, BatchId, Configuration, Envelope, Message, NodeId, Slot, Value};
 
 use super::cluster::{Cluster, configuration};
@@ -66,10 +67,9 @@ pub(crate) fn entry_of_an_older_ballot_is_void_with_its_time_stamp() {
     for fence in [mark, Value::Configuration { id, configuration: next }] {
         let lock = entry(head(1, 1_000), name(3, 1, 0), "SET lock me PX 500");
         let late = entry(head(1, 9_000), name(3, 1, 1), "SET late v");
-        let cluster = with_log(vec![lock, fence, late]);
-        let store = &cluster.nodes[0].data.store;
+        let RestoredState { store, order, .. } = with_log(vec![lock, fence, late]).snapshot(0);
         assert_eq!((store.peek(b"lock"), store.len(), store.time_ms()), (&b"me"[..], 1, 1_000));
-        assert_eq!(store.order.next_of(NodeId(3)), Some(name(3, 1, 1)), "it can be sent again");
+        assert_eq!(order.next_of(NodeId(3)), Some(name(3, 1, 1)), "it can be sent again");
     }
 }
 

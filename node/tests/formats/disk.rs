@@ -10,12 +10,14 @@ use bytes::Bytes;
 use config::{Listen, Members, NodeConfig};
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Entry, Journal, Options};
+use node::consensus::RestoredState;
 use node::data_dir::identity::{self, FORMER_COUNT, Process};
 use node::data_dir::retired;
 use node::loading::{Origin, load};
 use node::log_writer::{Append, Appender};
+use node::order::{BatchName, Order, ProcessId};
 use node::snapshot::{Done, Files, Job, load_newest};
-use node::store::{Applying, BatchName, ProcessId, Store};
+use node::store::{Applying, Store};
 use node::wire::{self, JournalRecord, PeerDisk, RECORD_VERSION};
 use paxos::{Ballot, Configuration, NodeId, Position, Record, Slot, Value};
 
@@ -167,14 +169,17 @@ fn journal_segments_keep_their_format() {
     journal.sync().unwrap();
 }
 
+fn an_order() -> Order {
+    let (mut order, process) = (Order::default(), ProcessId { start: 7, nonce: 0xfeed });
+    assert!(order.enter(ballot(7)));
+    assert!(order.take(BatchName { node: NodeId(2), process, number: 0 }));
+    order
+}
+
 /// Returns a store with every kind of content: a plain key, a key with a time to live, a session
-/// with a stored reply, the slots in which keys were last changed (needed for `WATCH`), and the
-/// next batch of a node.
+/// with a stored reply, and the slots in which keys were last changed (needed for `WATCH`).
 fn a_store() -> Store {
     let mut store = Store::new();
-    let process = ProcessId { start: 7, nonce: 0xfeed };
-    assert!(store.order.enter(ballot(7)));
-    assert!(store.order.take(BatchName { node: NodeId(2), process, number: 0 }));
     let commands: [&[&[u8]]; 4] = [
         &[b"SET", b"plain", b"value"],
         &[b"SET", b"short-lived", b"\x00\xff", b"PXAT", b"99999999999"],
@@ -193,7 +198,12 @@ fn a_store() -> Store {
 fn a_snapshot(store: &Store, below: Slot, configuration: Configuration) -> Vec<u8> {
     let disk = FaultyDisk::new(1);
     let mut files = Files::new(Arc::new(disk.clone()));
-    let done = files.work(Job::write(below, store.clone(), configuration));
+    let done = files.work(Job::write(RestoredState {
+        below,
+        configuration,
+        order: an_order(),
+        store: store.clone(),
+    }));
     assert!(matches!(done, Some(Done::Written { .. })));
     disk.contents(SNAPSHOT)
 }
@@ -215,7 +225,7 @@ fn snapshot_files_keep_their_format() {
     assert_eq!((loaded.below, &loaded.configuration), (below, &configuration));
     assert_eq!(loaded.store.version(), 6);
     assert_eq!(loaded.store.state_hash(), store.state_hash());
-    assert_eq!(loaded.store.order, store.order);
+    assert_eq!(loaded.order, an_order());
     // The snapshot contains the `ONCE` session, so a retry gets the first reply again.
     let mut loaded = loaded.store;
     let applying = Applying { slot: 5, time_ms: 1_000, seed: 0 };

@@ -4,9 +4,10 @@
 use bytes::{Bytes, BytesMut};
 use node::batch::BatchBuilder;
 use node::entry::{Entry, Head};
+use node::order::BatchName;
+use node::order::ProcessId;
 use node::snapshot::{FileId, TransferMessage};
-use node::store::ProcessId;
-use node::store::{BatchName, Limits};
+use node::store::Limits;
 use node::wire::{
     self, FRAME_BYTES_MAX, Frame, FrameDecoder, Hello, Lane, Led, Pulse, Refusal, RefusalCode,
     Versions, WIRE_VERSION, WIRE_VERSION_OLDEST, WireError,
@@ -152,7 +153,7 @@ fn log_entries_keep_their_format() {
     let payload = Entry::encode(head, &batches);
     let version = payload[0];
     let name = format!("entry-{version}.hex");
-    let place = "VERSION in node/src/engine/entry.rs";
+    let place = "VERSION in node/src/entry.rs";
     golden::check(&name, place, &golden::lines([("entry", payload.to_vec())]));
 
     let kept = Bytes::from(golden::read_lines(&name).remove(0).1);

@@ -8,8 +8,8 @@ use node::consensus::Effects;
 use node::consensus::RestoredState;
 use node::data::clients::ClientId;
 use node::engine::Engine;
+use node::order::ProcessId;
 use node::resp::{RequestLimits, RequestParser};
-use node::store::ProcessId;
 use node::store::{Loader, STORE_VERSION_NEWEST};
 use paxos::{Configuration, Member, NodeId, Now, OnDisk, Output, Replica, Settings};
 

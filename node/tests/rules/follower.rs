@@ -14,9 +14,9 @@ use node::entry::Head;
 use node::loading::{Origin, load};
 use node::log_writer::{Append, Appender};
 use node::metrics::Metrics;
+use node::order::ProcessId;
 use node::settings;
 use node::snapshot::{Files, Jobs, PartSender, Snapshots};
-use node::store::ProcessId;
 use node::wire::PeerDisks;
 use paxos::{Configuration, Envelope, Member, Message, NodeId, Now, Slot};
 

@@ -152,10 +152,9 @@ impl Simulation {
             Done::WriteFailed { error, .. }
             | Done::ReceiveFailed { error, .. }
             | Done::LoadFailed { error } => (Rare::SnapshotFailed, format!("failed: {error}")),
-            Done::Checked { result: Ok(_), .. }
-            | Done::Received { .. }
-            | Done::Verified { .. }
-            | Done::Buried(_) => return,
+            Done::Checked { result: Ok(_), .. } | Done::Received { .. } | Done::Verified { .. } => {
+                return;
+            }
             Done::SyncFailed { error } => {
                 (Rare::SnapshotSyncFailed, format!("not synced: {error}"))
             }

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use node::consensus_thread::membership::Membership;
 use node::peers::{self, DiskHistory, KnownPeer, Remembered, admit};
-use node::server::membership::Membership;
 use node::wire::{Hello, PeerDisk, PeerDisks, Refusal};
 use paxos::{Configuration, Member, Message, NodeId, Now, Slot};
 

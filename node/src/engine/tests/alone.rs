@@ -12,7 +12,7 @@ use crate::consensus::Effects;
 use crate::engine::Engine;
 use crate::loading::{Origin, load};
 use crate::log_writer::{Append, Appender};
-use crate::store::ProcessId;
+use crate::order::ProcessId;
 use crate::wire::PeerDisks;
 
 const OPTIONS: Options = Options {

@@ -25,7 +25,7 @@ fn ask(dir: &Path, verb: &str, args: &[&str]) -> Result<Value> {
 }
 
 /// Runs `check` on another thread while a server listens on the admin socket in `dir`. `check`
-/// sends requests to this server, as `paxosctl` or `paxos-node admin` would.
+/// sends requests to this thread, as `paxosctl` or `paxos-node admin` would.
 fn with_server(dir: &Path, check: impl FnOnce(&Path) + Send + 'static) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("runtime").block_on(async {

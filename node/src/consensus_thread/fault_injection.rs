@@ -9,7 +9,7 @@ use anyhow::{Result, bail};
 use paxos::{NodeId, Now};
 use serde_json::{Value, json};
 
-use super::Server;
+use super::ConsensusThread;
 use super::admin::number;
 use crate::clock;
 use crate::mailboxes::Order;
@@ -47,7 +47,7 @@ impl FaultInjection {
     }
 }
 
-impl Server {
+impl ConsensusThread {
     pub(super) fn inject(&mut self, now: Now, args: &[&str]) -> Result<Value> {
         if !self.setup.config.behaviour.chaos {
             bail!(

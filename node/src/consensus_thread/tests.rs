@@ -18,9 +18,9 @@ use crate::consensus::RestoredState;
 use crate::data_dir::identity;
 use crate::data_thread::{self, Handle};
 use crate::engine::Engine;
+use crate::order::ProcessId;
 use crate::peers::{self, LinkLimits, LinkSettings, Remembered};
 use crate::settings;
-use crate::store::ProcessId;
 use crate::wire::Versions;
 
 const OPTIONS: Options = Options {
@@ -111,12 +111,13 @@ impl Alone {
             mailboxes: Arc::clone(&mailboxes),
         });
         let setup = Setup { config, identity, set_filter, latest_status, mailboxes };
-        let mut server = Server::new(setup, consensus, links, log_writer, snapshots, membership);
+        let mut thread =
+            ConsensusThread::new(setup, consensus, links, log_writer, snapshots, membership);
         let timer = || TickTimer::new().expect("create a timer");
         tokio::task::spawn_local(data_thread::run(Rc::clone(&handle), orders, timer()));
         let ((admin, requests), stop) = (mpsc::channel(1), Rc::new(Notify::new()));
         let alone = Alone { _dir: dir, handle, stop: Rc::clone(&stop), admin };
-        let ended = async move { run(&mut server, timer(), events, requests, stop).await };
+        let ended = async move { run(&mut thread, timer(), events, requests, stop).await };
         (alone, tokio::task::spawn_local(ended))
     }
 

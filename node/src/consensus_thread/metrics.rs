@@ -7,7 +7,7 @@ use monitoring::metrics as table;
 use paxos::{Message, Now};
 use prometheus::IntCounter;
 
-use super::Server;
+use super::ConsensusThread;
 use crate::clock;
 use crate::metrics::seconds;
 
@@ -24,7 +24,7 @@ pub fn woke_up() {
     WOKE_US.set(clock::now().mono_us);
 }
 
-impl Server {
+impl ConsensusThread {
     /// Measures how late the event loop begins the tick that is due at `tick_due_us`. A heartbeat is
     /// late by this time.
     pub(super) fn note_wake_up(&self, tick_due_us: u64) {

@@ -28,7 +28,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-use super::Server;
+use super::ConsensusThread;
 use super::leadership_transfer::RequestedTransfer;
 use crate::command::User;
 use crate::data_dir::ADMIN_SOCKET;
@@ -224,7 +224,7 @@ pub(super) enum Answer {
     Users(Vec<User>),
 }
 
-impl Server {
+impl ConsensusThread {
     pub(super) fn administer(&mut self, request: AdminRequest) {
         let AdminRequest { command: AdminCommand { verb, args }, reply } = request;
         let args: Vec<&str> = args.iter().map(String::as_str).collect();

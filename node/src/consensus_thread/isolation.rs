@@ -3,13 +3,13 @@
 
 use paxos::{Now, PeerView};
 
-use super::Server;
+use super::ConsensusThread;
 
 /// A node counts as isolated if no other member was connected for this time. An election or a
 /// restart of all other nodes takes less time.
 const ALONE_US: u64 = 5_000_000;
 
-impl Server {
+impl ConsensusThread {
     pub(super) fn check_isolation(&mut self, now: Now) -> Option<String> {
         let others = self.consensus.replica.peer_views(now);
         let is_there = |peer: &PeerView| peer.connected || self.links.is_connected(peer.node);

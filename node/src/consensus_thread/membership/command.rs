@@ -4,9 +4,9 @@ use anyhow::{Context, Result, anyhow, bail};
 use paxos::{Addresses, Change, ClusterSettings, Member, NodeId, Now, Role};
 use serde_json::json;
 
-use super::{Exported, Server};
+use super::{ConsensusThread, Exported};
+use crate::consensus_thread::admin::{Answer, number, try_again};
 use crate::hex;
-use crate::server::admin::{Answer, number, try_again};
 
 pub const USAGE: [&str; 11] = [
     "list",
@@ -23,8 +23,8 @@ pub const USAGE: [&str; 11] = [
     "move MEMBER PEER CLIENT HTTP",
 ];
 
-impl Server {
-    pub(in crate::server) fn administer_members(
+impl ConsensusThread {
+    pub(in crate::consensus_thread) fn administer_members(
         &mut self,
         now: Now,
         args: &[&str],

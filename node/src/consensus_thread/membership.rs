@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
-use super::Server;
+use super::ConsensusThread;
 use super::admin::{AdminReply, try_again};
 use crate::command::split_address;
 use crate::consensus::ProposalOutcome;
@@ -125,7 +125,7 @@ fn is_before_joining(own: NodeId, configuration: &Configuration) -> bool {
     !configuration.contains(own) && !configuration.removed.contains(&own)
 }
 
-impl Server {
+impl ConsensusThread {
     /// Connects to the members of a new configuration. Tells administrators the results of their
     /// membership changes. Runs after each iteration of the event loop.
     pub(crate) fn follow_configuration(&mut self, now: Now) {

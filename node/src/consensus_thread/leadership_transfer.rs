@@ -5,7 +5,7 @@ use anyhow::{Result, anyhow};
 use paxos::{HandoverRefusal, NodeId, Note, Now};
 use serde_json::json;
 
-use super::Server;
+use super::ConsensusThread;
 use super::admin::{AdminReply, Answer, try_again};
 
 /// An administrator gets an answer after at most this time, even if the result is not known yet.
@@ -20,7 +20,7 @@ pub(super) struct RequestedTransfer {
     begun_us: u64,
 }
 
-impl Server {
+impl ConsensusThread {
     /// Handles `admin transfer [ID]`. The answer is sent when the transfer succeeds or fails.
     pub(super) fn transfer(&mut self, now: Now, wish: Option<NodeId>) -> Result<Answer> {
         if self.requested_transfer.is_some() {

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use paxos::{HandoverRefusal, NodeId, Note, Now, PeerView};
 
-use super::Server;
+use super::ConsensusThread;
 use crate::consensus::{Consensus, UnsupportedStoreVersion};
 use crate::mailboxes::{Order, REFUSES_AFTER_US};
 
@@ -131,7 +131,7 @@ fn others_are_enough(consensus: &Consensus, now: Now) -> bool {
     able >= configuration.quorum_size()
 }
 
-impl Server {
+impl ConsensusThread {
     pub(super) fn begin_shutdown(&mut self, now: Now) {
         tracing::info!("stopping; if this node leads, it first transfers its leadership");
         self.setup.latest_status.note_stop();

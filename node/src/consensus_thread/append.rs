@@ -3,7 +3,7 @@
 
 use paxos::{Now, Position};
 
-use super::Server;
+use super::ConsensusThread;
 use crate::consensus::Effects;
 use crate::log_writer::Append;
 use crate::peers::Remembered;
@@ -17,7 +17,7 @@ pub(super) struct SyncedJournal {
     next_report: (Position, Remembered),
 }
 
-impl Server {
+impl ConsensusThread {
     /// Gives new records to the sync thread, which writes them to the journal. Sometimes adds a
     /// record with the peers' latest reports about their own disks.
     pub(super) fn append(&mut self, now: Now, effects: &mut Effects) {

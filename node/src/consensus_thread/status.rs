@@ -7,12 +7,12 @@ use monitoring::status::{self, NodeStatus, StateHash};
 use paxos::{NodeId, Now, Role};
 use rustix::fs::StatVfs;
 
-use super::{Server, Setup, event_trace};
+use super::{ConsensusThread, Setup, event_trace};
 use crate::data_dir;
 use crate::exchange::State;
 use crate::peers::OlderCopy;
 
-impl Server {
+impl ConsensusThread {
     pub(super) fn status(&mut self, now: Now) -> NodeStatus {
         let alone = self.check_isolation(now);
         let leader = self.consensus.replica.happy_with(now).map(|id| id.0);

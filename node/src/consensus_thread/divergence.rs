@@ -2,11 +2,11 @@
 
 use paxos::NodeId;
 
-use super::Server;
+use super::ConsensusThread;
 use crate::consensus::divergence::Divergence;
 use crate::exchange::State;
 
-impl Server {
+impl ConsensusThread {
     pub(super) fn receive_states(&mut self, from: NodeId, states: Vec<State>) {
         trace(self.consensus.receive_states(from, states));
         if self.consensus.divergence.has_wanted() {

@@ -60,7 +60,7 @@ pub struct Setup {
     pub mailboxes: Arc<Mailboxes>,
 }
 
-pub struct Server {
+pub struct ConsensusThread {
     pub setup: Setup,
     consensus: Consensus,
     /// The message of the data thread. It is empty between two iterations: only its memory is reused.
@@ -84,7 +84,7 @@ pub struct Server {
 const TURNS_MAX: usize = 4;
 const PUBLISH_US: u64 = 100_000;
 
-impl Server {
+impl ConsensusThread {
     /// Also publishes the first status, which the data thread needs.
     pub fn new(
         setup: Setup,
@@ -93,11 +93,11 @@ impl Server {
         log_writer: LogWriter,
         snapshots: Snapshots,
         membership: Membership,
-    ) -> Server {
+    ) -> ConsensusThread {
         let mut tracker = StatusTracker::default();
         tracker.first_slot = consensus.replica.first_unchosen().0;
         setup.mailboxes.to_consensus().report = consensus.report;
-        let mut server = Server {
+        let mut thread = ConsensusThread {
             metrics: Arc::clone(&setup.latest_status.metrics),
             setup,
             from_data: ToConsensus::default(),
@@ -116,7 +116,7 @@ impl Server {
             consensus,
             log_writer,
         };
-        server.publish(clock::now());
+        thread.publish(clock::now());
         server
     }
 
@@ -344,38 +344,38 @@ impl Server {
 
 /// Runs the event loop until the node has to stop. Then ends the data thread.
 pub async fn run(
-    server: &mut Server,
+    thread: &mut ConsensusThread,
     mut tick_timer: TickTimer,
     mut link_events: LinkEvents,
     mut admin: mpsc::Receiver<AdminRequest>,
     stop: Rc<Notify>,
 ) -> ExitReason {
     let (mut effects, mut more) = (Effects::default(), false);
-    let wake = Arc::clone(&server.setup.mailboxes.wake_consensus);
-    server.tracker.iteration_ended_us = (clock::now().mono_us, clock::processor_us());
+    let wake = Arc::clone(&thread.setup.mailboxes.wake_consensus);
+    thread.tracker.iteration_ended_us = (clock::now().mono_us, clock::processor_us());
     loop {
         let tick_due_us = tick_timer.due_us();
         tokio::select! {
             biased;
-            Some(event) = link_events.recv() => server.on_link(event),
+            Some(event) = link_events.recv() => thread.on_link(event),
             () = wake.notified() => {}
             () = tick_timer.expired() => {}
-            Some(request) = admin.recv() => server.administer(request),
-            () = stop.notified() => server.begin_shutdown(clock::now()),
+            Some(request) = admin.recv() => thread.administer(request),
+            () = stop.notified() => thread.begin_shutdown(clock::now()),
             // This must stay the last branch of `select!`, so that new events and due ticks come
             // first.
             () = std::future::ready(()), if more => {}
         }
-        server.note_wake_up(tick_due_us);
-        match server.iterate(&mut link_events, &mut tick_timer, &mut effects) {
+        thread.note_wake_up(tick_due_us);
+        match thread.iterate(&mut link_events, &mut tick_timer, &mut effects) {
             ControlFlow::Break(ended) => {
-                server.setup.mailboxes.order(Order::End);
+                thread.setup.mailboxes.order(Order::End);
                 return ended;
             }
             ControlFlow::Continue(has_more) => more = has_more,
         }
-        tick_timer.set(server.next_tick_us(clock::now()));
-        server.note_iteration(tick_due_us);
+        tick_timer.set(thread.next_tick_us(clock::now()));
+        thread.note_iteration(tick_due_us);
         if more {
             // Let the tasks of the links run first, so that messages from peers do not wait.
             tokio::task::yield_now().await;
@@ -384,9 +384,9 @@ pub async fn run(
 }
 
 /// Runs the last iteration before the node stops, and syncs the journal.
-pub fn finish(server: &mut Server) {
-    server.turn(&mut Effects::default());
-    server.log_writer.finish();
+pub fn finish(thread: &mut ConsensusThread) {
+    thread.turn(&mut Effects::default());
+    thread.log_writer.finish();
 }
 
 #[cfg(test)]
