@@ -12,39 +12,14 @@ pub fn hash_slot(key: &[u8]) -> u16 {
     crc16(tag.unwrap_or(key)) % HASH_SLOTS
 }
 
-/// Processes eight bytes at a time, because a key can be long.
 fn crc16(bytes: &[u8]) -> u16 {
-    let (chunks, rest) = bytes.as_chunks::<8>();
-    let crc = chunks.iter().fold(0_u16, |crc, chunk| {
-        let mut chunk = *chunk;
-        chunk[0] ^= (crc >> 8) as u8;
-        chunk[1] ^= crc as u8;
-        let parts = chunk.iter().zip(TABLES.iter().rev());
-        parts.fold(0, |crc, (byte, table)| crc ^ table[usize::from(*byte)])
-    });
-    rest.iter().fold(crc, |crc, byte| (crc << 8) ^ TABLES[0][usize::from((crc >> 8) as u8 ^ byte)])
+    bytes.iter().fold(0, |crc: u16, byte| {
+        // Eight steps of the division by the polynomial 0x1021 at once.
+        let high = (crc >> 8) ^ u16::from(*byte);
+        let high = high ^ (high >> 4);
+        (crc << 8) ^ (high << 12) ^ (high << 5) ^ high
+    })
 }
-
-/// `TABLES[n][byte]` is the CRC of `byte` followed by `n` zeros.
-const TABLES: [[u16; 256]; 8] = {
-    let mut tables = [[0; 256]; 8];
-    let mut index = 0;
-    while index < 256 {
-        let mut crc = (index as u16) << 8;
-        let mut zeros = 0;
-        while zeros < 8 {
-            let mut bit = 0;
-            while bit < 8 {
-                crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
-                bit += 1;
-            }
-            tables[zeros][index] = crc;
-            zeros += 1;
-        }
-        index += 1;
-    }
-    tables
-};
 
 #[cfg(test)]
 mod tests {

@@ -28,8 +28,6 @@ impl LongDouble {
 
     /// Returns `None` for an invalid text, and for numbers that are too large or too close to zero.
     pub(super) fn parse(text: &[u8]) -> Option<LongDouble> {
-        #[cfg(test)]
-        PARSED.set(PARSED.get() + 1);
         if text.len() > TEXT_BYTES_MAX {
             return None;
         }
@@ -314,10 +312,5 @@ impl Big {
     }
 }
 
-#[cfg(test)]
-thread_local! {
-    /// Counts, in tests, how many numbers were parsed.
-    pub(crate) static PARSED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
-}
 #[cfg(test)]
 mod tests;

@@ -29,7 +29,6 @@ fn invalid_write_does_not_get_into_the_log() {
         "DELEX k FOO v",
         "INCRBY k x",
         "DECRBY k -9223372036854775808",
-        "INCRBYFLOAT k x",
         "EXPIRE k 1 GT LT",
         "COPY k k",
         "FLUSHALL now",
