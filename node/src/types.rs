@@ -3,6 +3,7 @@
 
 mod counter;
 mod expiry;
+mod hash;
 mod keys;
 mod lcs;
 pub(crate) mod listing;
@@ -19,6 +20,7 @@ pub(crate) const COMMANDS: &[&[Spec]] = &[
     string::COMMANDS,
     counter::COMMANDS,
     lcs::COMMANDS,
+    hash::COMMANDS,
     #[cfg(any(test, feature = "mutants"))]
     next_release::COMMANDS,
 ];

@@ -332,6 +332,10 @@ fn command_sequences_get_the_replies_of_redis() {
             "EXEC",
             "FLUSHALL",
         ]);
+        let fields: String = (0..2_000).map(|index| format!(" f{index} v")).collect();
+        for name in ["HSET", "HMSET", "HMGET", "HDEL"] {
+            pair.check_all(&[&format!("{name} many{fields}"), "HGETALL many"]);
+        }
         let long = "x".repeat(200);
         pair.check_all(&[&long, &format!("{long} {long} b"), &format!("CLIENT {long}")]);
     }

@@ -110,6 +110,10 @@ fn apply(store: &mut Store, entry: &Entry) -> Vec<u8> {
     reply.to_bytes(Protocol::Resp3)
 }
 
+fn newest_store() -> Store {
+    Store { version: STORE_VERSION_NEWEST, ..Store::new() }
+}
+
 fn applying(entry: &Entry) -> Applying {
     Applying { slot: entry.slot, time_ms: entry.time_ms, seed: entry.slot }
 }
@@ -132,11 +136,11 @@ fn every_node_answers_the_same_log_alike() {
         let log: Vec<Entry> =
             (1..=600).map(|slot| entry(&mut random, slot, &mut time_ms)).collect();
 
-        let mut straight = Store::new();
+        let mut straight = newest_store();
         let straight_replies: Vec<_> =
             log.iter().map(|entry| apply(&mut straight, entry)).collect();
 
-        let mut live = Store::new();
+        let mut live = newest_store();
         let mut replies = Vec::new();
         let begin = random.random_range(0..300);
         for entry in &log[..begin] {
@@ -172,7 +176,7 @@ fn reads_and_errors_change_nothing() {
     for seed in 0..20 {
         let mut random = SmallRng::seed_from_u64(seed);
         let mut time_ms = 1_000;
-        let mut store = Store::new();
+        let mut store = newest_store();
         for slot in 1..=500 {
             let entry = entry(&mut random, slot, &mut time_ms);
             store.mark_time(applying(&entry));

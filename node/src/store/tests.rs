@@ -1,6 +1,7 @@
 //! Tests the store as a whole. The replies to single commands are compared with those of Redis in
 //! `tests/redis_equivalence`.
 
+mod collections;
 mod limits;
 mod listing;
 mod snapshots;

@@ -167,7 +167,7 @@ fn journal_segments_keep_their_format() {
     journal.sync().unwrap();
 }
 
-/// Returns a store with every kind of content: a plain key, a key with a time to live, a session
+/// Returns a store with every kind of content: a plain key, a key with a time to live, a hash, a session
 /// with a stored reply, the slots in which keys were last changed (needed for `WATCH`), and the
 /// next batch of a node.
 fn a_store() -> Store {
@@ -175,12 +175,14 @@ fn a_store() -> Store {
     let process = ProcessId { start: 7, nonce: 0xfeed };
     assert!(store.order.enter(ballot(7)));
     assert!(store.order.take(BatchName { node: NodeId(2), process, number: 0 }));
-    let commands: [&[&[u8]]; 4] = [
+    let commands: [&[&[u8]]; 5] = [
         &[b"SET", b"plain", b"value"],
         &[b"SET", b"short-lived", b"\x00\xff", b"PXAT", b"99999999999"],
         &[b"ONCE", b"OPEN"],
         &[b"ONCE", b"3", b"1", b"INCR", b"counter"],
+        &[b"HSET", b"hash", b"field", b"value", b"other", b""],
     ];
+    store.set_version(2);
     for (index, argv) in commands.iter().enumerate() {
         let applying = Applying { slot: index as u64 + 1, time_ms: 1_000, seed: 0 };
         let reply = store.apply(applying, argv);

@@ -16,8 +16,10 @@ use super::golden;
 
 #[test]
 fn every_build_computes_the_same_states() {
-    let log = golden::read("states-1.txt");
     for version in STORE_VERSION_FIRST..=STORE_VERSION_NEWEST {
+        // For a new version, copy the previous file, add commands, and run with `FORMATS=write`.
+        let name = format!("states-{version}.txt");
+        let log = golden::read(&name);
         let mut store = Store::new();
         store.set_version(version);
         let (mut today, mut changes) = (String::new(), 0);
@@ -36,7 +38,10 @@ fn every_build_computes_the_same_states() {
         }
         assert!(changes > 200, "{changes} entries change the state, which proves little");
         let place = "STORE_VERSION_NEWEST in node/src/store.rs";
-        golden::check(&format!("states-{version}.txt"), place, &today);
+        if std::env::var_os("FORMATS").is_some() && version == STORE_VERSION_NEWEST {
+            std::fs::write(golden::path(&name), &today).unwrap();
+        }
+        golden::check(&name, place, &today);
     }
 }
 

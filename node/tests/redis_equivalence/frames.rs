@@ -58,8 +58,26 @@ pub(crate) fn comparable(command: &[Vec<u8>], reply: &[u8]) -> Vec<u8> {
         items.sort_unstable();
         items.concat()
     };
+    let head = |array: &[u8]| array.split(|byte| *byte == b'\n').next().unwrap().to_vec();
+    let sorted_pairs = |array: &[u8]| {
+        let mut pairs: Vec<Vec<u8>> = items(array).chunks(2).map(<[_]>::concat).collect();
+        pairs.sort_unstable();
+        [head(array), pairs.concat()].concat()
+    };
     match command[0].to_ascii_lowercase().as_slice() {
-        b"keys" if reply[0] == b'*' => sorted(reply),
+        b"hgetall" if reply[0] != b'-' => sorted_pairs(reply),
+        b"hscan" if reply[0] == b'*' => [items(reply)[0], &sorted_pairs(items(reply)[1])].concat(),
+        // With this count, both servers return all fields. RESP3 has an array for each pair.
+        b"hrandfield" if reply[0] == b'*' && command[2] == b"50" => {
+            let is_flat = command.len() == 4 && items(reply).iter().all(|item| item[0] == b'$');
+            if is_flat { sorted_pairs(reply) } else { [head(reply), sorted(reply)].concat() }
+        }
+        // The servers choose different fields. Compare only the number and the kind of the items.
+        b"hrandfield" if reply[0] == b'*' => {
+            [head(reply), items(reply).iter().map(|item| item[0]).collect()].concat()
+        }
+        b"hrandfield" if reply[0] == b'$' && reply[1] != b'-' => b"$".to_vec(),
+        b"keys" | b"hkeys" | b"hvals" if reply[0] == b'*' => [head(reply), sorted(reply)].concat(),
         // There are few keys and `COUNT` is large, so both servers return all keys in one reply.
         b"scan" if reply[0] == b'*' => {
             let parts = items(reply);

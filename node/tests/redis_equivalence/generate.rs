@@ -197,7 +197,8 @@ impl Generator {
     pub(crate) fn data_command(&mut self) -> Command {
         let key = self.key();
         let name = |name: &str| name.as_bytes().to_vec();
-        match self.random.random_range(0..64) {
+        match self.random.random_range(0..80) {
+            64.. => self.hash_command(key),
             0..=5 => {
                 let mut command = vec![name("SET"), key, self.value()];
                 command.extend(self.set_options());
@@ -304,6 +305,46 @@ impl Generator {
             }
             _ => vec![name("GET"), key],
         }
+    }
+
+    fn hash_command(&mut self, key: Vec<u8>) -> Command {
+        // After the name and the key: `f` is a field, `v` a value, and `i` an integer.
+        const FORMS: [&str; 25] = [
+            "HSET f v",
+            "HSET f v f v f v",
+            "HSET f i",
+            "HMSET f v f v",
+            "HSETNX f v",
+            "HDEL f",
+            "HDEL f f f",
+            "HGET f",
+            "HMGET f f f",
+            "HEXISTS f",
+            "HSTRLEN f",
+            "HLEN",
+            "HGETALL",
+            "HKEYS",
+            "HVALS",
+            "HINCRBY f i",
+            "HINCRBYFLOAT f v",
+            "HRANDFIELD",
+            "HRANDFIELD i",
+            "HRANDFIELD i withvalues",
+            "HRANDFIELD 50 WITHVALUES",
+            "HSCAN 0 COUNT 100000",
+            "HSCAN 0 COUNT 100000 MATCH [ab]*",
+            "HSCAN 0 COUNT 100000 TYPE hash",
+            "HSCAN x",
+        ];
+        let words = self.pick(&FORMS).split(' ').map(|word| match word {
+            "f" => self.pick(&[&b"a"[..], b"b", b"", b"12", b"\x00\r\n"]).to_vec(),
+            "v" => self.value(),
+            "i" => self.integer(),
+            word => word.as_bytes().to_vec(),
+        });
+        let mut command: Command = words.collect();
+        command.insert(1, key);
+        command
     }
 
     /// Returns a data command with errors: words are missing, added, doubled, swapped or replaced.
@@ -428,6 +469,7 @@ impl Generator {
             || ((is(name, "EXPIRE") || is(name, "PEXPIRE")) && (has("GT") || has("LT")))
             // Redis and our server use different cursors, except for 0.
             || (is(name, "SCAN") && (command.len() < 4 || command[1] != b"0" || !is(&command[2], "COUNT") || command[3] != b"100000"))
+            || (is(name, "HSCAN") && command.len() > 2 && (command.len() < 5 || command[2..5] != [&b"0"[..], b"COUNT", b"100000"] || command[5..].iter().any(|word| is(word, "COUNT"))))
             || is(name, "RANDOMKEY")
     }
 
@@ -536,5 +578,6 @@ impl Generator {
 /// transaction may contain the command.
 fn is_exact(command: &Command) -> bool {
     let open = ["KEYS", "SCAN", "RANDOMKEY", "TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME", "LCS"];
-    !open.iter().any(|name| command[0].eq_ignore_ascii_case(name.as_bytes()))
+    let unordered = ["HGETALL", "HKEYS", "HVALS", "HSCAN", "HRANDFIELD"];
+    !open.iter().chain(&unordered).any(|name| command[0].eq_ignore_ascii_case(name.as_bytes()))
 }

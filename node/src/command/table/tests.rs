@@ -46,7 +46,7 @@ fn the_shortest_call_is_validated() {
 #[test]
 fn each_store_version_keeps_its_number_of_commands() {
     let count = |version| with_subcommands().filter(|spec| spec.since.0 == version).count();
-    assert_eq!((1..=STORE_VERSION_NEWEST).map(count).collect::<Vec<_>>(), [51, 0]);
+    assert_eq!((1..=STORE_VERSION_NEWEST).map(count).collect::<Vec<_>>(), [51, 16]);
     assert_eq!(count(STORE_VERSION_NEWEST + 1), 1, "only `types/next_release.rs`");
     assert!(with_subcommands().all(|spec| spec.is_data() == (spec.since.0 > 0)));
 }

@@ -72,13 +72,17 @@ fn small_changes_of_a_long_string_are_fast() {
 #[test]
 fn write_beyond_the_memory_limit_changes_nothing() {
     let mut store = Store::new();
+    store.set_version(STORE_VERSION_NEWEST);
     run(&mut store, "SET k 1 EX 100");
+    run(&mut store, "HSET h f v");
     leave_room(&mut store, 100);
     let (before, long) = (store.state_hash(), "v".repeat(200));
     for line in [
         format!("SET k {long}"),
         format!("GETSET new {long}"),
         format!("APPEND k {long}"),
+        format!("HSET h f new g {long}"),
+        "HSET new f v".to_owned(),
         format!("MSET k 2 a 1 b {long} c 1"),
         "SETRANGE new 200 x".to_owned(),
         "INCRBYFLOAT k 1e4900".to_owned(),
@@ -112,7 +116,7 @@ fn write_beyond_the_memory_limit_uses_no_once_number() {
 
 fn any_write(random: &mut SmallRng) -> Vec<Vec<u8>> {
     let (key, other) = (random.random_range(0..300), random.random_range(0..300));
-    words(&match random.random_range(0..25) / 2 {
+    words(&match random.random_range(0..33) / 2 {
         0 => format!("SET k{key} {other}"),
         1 => format!("SET k{key} v EX {}", other + 1),
         2 => format!("DEL k{key} k{other}"),
@@ -125,6 +129,10 @@ fn any_write(random: &mut SmallRng) -> Vec<Vec<u8>> {
         9 => format!("MSET k{key} 1 k{other} 2 k{key} 3"),
         10 => "ONCE OPEN".to_owned(),
         11 => format!("ONCE 1 {} INCR n", 1 + other % 3),
+        12 => format!("HSET h{} f{} 1 f{} {other}", key % 3, key % 4, other % 4),
+        13 => format!("HDEL h{} f{} f{}", key % 3, key % 4, other % 4),
+        14 => format!("{} h{} h{}", ["COPY", "RENAME", "DEL"][key % 3], key % 2, other % 3),
+        15 => format!("EXPIRE h{} {}", key % 3, other % 3),
         _ => "FLUSHALL".to_owned(),
     })
 }
@@ -136,7 +144,8 @@ fn transaction_beyond_the_memory_limit_is_undone_completely() {
     for seed in 0..20 {
         let mut random = SmallRng::seed_from_u64(seed);
         let mut store = Store::new();
-        for line in ["ONCE OPEN", "ONCE 1 1 SET k0 first"] {
+        store.set_version(STORE_VERSION_NEWEST);
+        for line in ["ONCE OPEN", "ONCE 1 1 SET k0 first", "HSET h0 f0 a f1 b", "HSET h1 f2 c"] {
             run(&mut store, line);
         }
         for key in 1..300 {
