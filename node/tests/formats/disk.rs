@@ -176,16 +176,18 @@ fn an_order() -> Order {
     order
 }
 
-/// Returns a store with every kind of content: a plain key, a key with a time to live, a session
+/// Returns a store with every kind of content: a plain key, a key with a time to live, a hash, a session
 /// with a stored reply, and the slots in which keys were last changed (needed for `WATCH`).
 fn a_store() -> Store {
     let mut store = Store::new();
-    let commands: [&[&[u8]]; 4] = [
+    let commands: [&[&[u8]]; 5] = [
         &[b"SET", b"plain", b"value"],
         &[b"SET", b"short-lived", b"\x00\xff", b"PXAT", b"99999999999"],
         &[b"ONCE", b"OPEN"],
         &[b"ONCE", b"3", b"1", b"INCR", b"counter"],
+        &[b"HSET", b"hash", b"field", b"value", b"other", b""],
     ];
+    store.set_version(2);
     for (index, argv) in commands.iter().enumerate() {
         let applying = Applying { slot: index as u64 + 1, time_ms: 1_000, seed: 0 };
         let reply = store.apply(applying, argv);
