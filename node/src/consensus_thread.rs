@@ -117,7 +117,7 @@ impl ConsensusThread {
             log_writer,
         };
         thread.publish(clock::now());
-        server
+        thread
     }
 
     fn on_link(&mut self, event: LinkEvent) {

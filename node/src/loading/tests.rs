@@ -8,7 +8,6 @@ use crate::engine::tests::entry;
 use crate::entry::Head;
 use crate::peers::{DiskHistory, Remembered};
 use crate::snapshot::{Files, Job, SnapshotError};
-use crate::store::Store;
 use crate::wire::{Hello, Lane, WIRE_VERSION, WIRE_VERSION_OLDEST};
 
 fn accepted(slot: u64, round: u64) -> Record {

@@ -449,20 +449,3 @@ fn a_file_that_is_damaged_on_the_way_is_refused_and_anothers_is_taken() {
     };
     assert_eq!((hash(B), world.machines[&B].engine.data.store.state_hash()), (hash(C), hash(C)));
 }
-
-/// If the queue of the snapshot thread is full, jobs that must not be lost wait until it has space.
-#[test]
-fn jobs_that_must_not_be_lost_wait_while_the_queue_is_full() {
-    let (mut worker, jobs) = super::worker::Worker::new();
-    while !worker.is_full() {
-        worker.order(Job::Check { below: Slot(1) });
-    }
-    worker.order(Job::Remove { below: None });
-    worker.order(Job::Retire { below: Slot(7), newest_bytes: 0 });
-    let mut taken = Vec::new();
-    while let Ok(job) = jobs.received.try_recv() {
-        taken.push(job);
-        let _ = worker.next_done();
-    }
-    assert!(matches!(taken[taken.len() - 2..], [Job::Remove { .. }, Job::Retire { .. }]));
-}

@@ -222,7 +222,7 @@ impl Loader {
     /// Returns the complete store, or an error if it does not match the head.
     pub fn finish(mut self) -> Result<Store, LoadError> {
         self.complete_collection();
-        let Loader { head, mut store, record_count, only_checks, .. } = self;
+        let Loader { head, store, record_count, only_checks, .. } = self;
         if record_count != head.records {
             return Err(LoadError::Records { found: record_count, promised: head.records });
         }
