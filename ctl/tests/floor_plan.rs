@@ -107,7 +107,7 @@ const APPLY: [&str; 15] = [
     "node/src/command.rs",
     "node/src/batch.rs",
     "node/src/entry.rs",
-    "node/src/engine/arguments.rs",
+    "node/src/order.rs",
     "node/src/resp/reply.rs",
     "node/src/wire/bytes.rs",
     "node/src/wire/field.rs",
@@ -115,20 +115,10 @@ const APPLY: [&str; 15] = [
 ];
 
 /// The modules of `node` that the files in [`APPLY`] may import. This test does not search
-/// the last three for forbidden words, so only replies may depend on them, and never the store.
-const APPLY_MAY_NAME: [&str; 12] = [
-    "store",
-    "spec",
-    "types",
-    "command",
-    "resp",
-    "wire",
-    "batch",
-    "entry",
-    "arguments",
-    "clients",
-    "own_batches",
-    "data_limit",
+/// the last four for forbidden words, so only replies may depend on them, and never the store.
+const APPLY_MAY_NAME: [&str; 13] = [
+    "store", "spec", "types", "command", "resp", "wire", "batch", "entry", "order", "exchange",
+    "clients", "batching", "requests",
 ];
 
 /// Words that the files in [`APPLY`] must not contain, except for the uses in [`ALLOWED`]. Each
@@ -198,9 +188,7 @@ fn apply_code_uses_nothing_that_differs_between_nodes() {
     let mut allowed_for = BTreeSet::new();
     for (name, text) in APPLY.into_iter().flat_map(sources) {
         let is_test = name.ends_with("tests.rs") || name.contains("/tests/");
-        // Only tests compile this model checker.
-        let is_model = name == "node/src/order/model.rs";
-        if is_test || is_model || !name.ends_with(".rs") {
+        if is_test || !name.ends_with(".rs") {
             continue;
         }
         looked_at += 1;
@@ -215,10 +203,10 @@ fn apply_code_uses_nothing_that_differs_between_nodes() {
                 allowed_for.insert((*file, *word));
             }
         }
-        // Files in the folder `engine` import their neighbour modules through `super::` instead of
+        // Files in the folder `data` import their neighbour modules through `super::` instead of
         // `crate::`. Check these imports too, because a neighbour module may work differently on
         // each node.
-        let beside = if name.contains("/engine/") { "super::" } else { "crate::" };
+        let beside = if name.contains("/data/") { "super::" } else { "crate::" };
         for (_, module) in names_behind("crate::", &code).chain(names_behind(beside, &code)) {
             assert!(
                 APPLY_MAY_NAME.contains(&module) || module.starts_with(char::is_uppercase),
@@ -229,6 +217,32 @@ fn apply_code_uses_nothing_that_differs_between_nodes() {
     assert!(looked_at > 30, "only {looked_at} files were looked at");
     for (file, word, why) in ALLOWED {
         assert!(allowed_for.contains(&(file, word)), "{file} does not need {word} any more: {why}");
+    }
+}
+
+/// The consensus half treats commands as bytes, and the data half knows no ballots and no peers.
+#[test]
+fn halves_of_the_node_do_not_know_each_other() {
+    let of_data = ["data", "data_thread", "types", "spec", "resp"];
+    let of_consensus =
+        ["consensus", "consensus_thread", "order", "peers", "log_writer", "snapshot"];
+    for (modules, banned, words) in [
+        (&of_consensus[..], &of_data[..], &[][..]),
+        (&of_data[..2], &of_consensus[..], &["Replica", "Ballot", "Message", "Envelope"][..]),
+    ] {
+        for (name, text) in sources("node/src") {
+            let file = &name["node/src/".len()..];
+            if !modules.contains(&module_of(file).as_str()) || file.contains("tests") {
+                continue;
+            }
+            let code = code(&text);
+            for (_, module) in names_behind("crate::", &code) {
+                assert!(!banned.contains(&module), "{name} uses the module {module}");
+            }
+            for word in words {
+                assert!(!names(&code, word), "{name} mentions {word}");
+            }
+        }
     }
 }
 

@@ -3,9 +3,12 @@
 
 use std::time::Duration;
 
-use crate::local_cluster::{SOON, start};
+use crate::local_cluster::{SOON, admin, as_by_default, start, until};
 use config::Behaviour;
+use ctl::local::last_lines;
+use proof::connection::Connection;
 use proof::greedy::{self, KINDS};
+use proof::resp::Reply;
 
 /// PITFALLS 46: greedy clients must not cause a change of the leader, and a normal client must
 /// still be served.
@@ -39,4 +42,45 @@ async fn greedy_clients_change_no_leader() {
     assert_eq!(cluster.wait_until_caught_up(SOON).await.unwrap(), leader);
     let after = cluster.node(leader).status().await.expect("it runs");
     assert_eq!(after.ballot, status.ballot, "there was an election");
+}
+
+/// PITFALLS 46: the data threads of all nodes stand still for two seconds, as behind a long write.
+/// That is more than ten times the silence after which followers replace their leader.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn held_data_threads_cause_no_election() {
+    let mut cluster = start(3, |spec| {
+        as_by_default(spec);
+        spec.behaviour.chaos = true;
+    })
+    .await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let ballot = cluster.node(leader).status().await.expect("it runs").ballot;
+    let mut connections = Vec::new();
+    for address in cluster.client_addresses() {
+        connections.push(Connection::open(&address, SOON).await.unwrap());
+    }
+    (1..=3).for_each(|id| drop(admin(&cluster, id, "chaos data 2").unwrap()));
+    for (connection, count) in connections.iter_mut().zip(1..) {
+        assert_eq!(connection.call(&[b"INCR", b"n"]).await.unwrap(), Reply::Integer(count));
+    }
+    assert_eq!(cluster.wait_until_caught_up(SOON).await.unwrap(), leader);
+    let after = cluster.node(leader).status().await.expect("it runs");
+    assert_eq!(after.ballot, ballot, "there was an election");
+}
+
+/// The data thread of the leader never continues. The node must hand over its leadership and stop
+/// with an error, so that its watcher starts it again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_with_a_blocked_data_thread_stops() {
+    let mut cluster = start(3, |spec| spec.behaviour.chaos = true).await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    admin(&cluster, leader, "chaos data 600").unwrap();
+    until("the stop", async || cluster.node(leader).has_ended()).await;
+    let node = cluster.node(leader);
+    assert!(node.exit_status().is_some_and(|status| !status.success()));
+    let said = last_lines(&node.log_path(), 40);
+    assert!(said.contains("the data thread is blocked"), "{said}");
+    let other = &cluster.client_addresses()[leader as usize % 3];
+    let mut connection = Connection::open(other, SOON).await.unwrap();
+    assert_eq!(connection.call(&[b"INCR", b"n"]).await.unwrap(), Reply::Integer(1));
 }

@@ -110,7 +110,7 @@ fn simulations_and_measurements() {
     made.unwrap_or_else(bench).expect(0).says("1 client").says("operations/s");
     let made =
         documented("make greedy", &["DURATION=500ms", "ONLY=no greedy clients", &port]).expect(0);
-    made.says("no greedy clients").says("iteration max ms");
+    made.says("no greedy clients").says("heartbeat late ms");
 }
 
 /// Runs the lab commands from the guides, with a name and folders that no other lab uses.

@@ -158,21 +158,21 @@ table! {
     BATCH_SIZE = histogram("paxos_batch_size_commands", BATCH_BUCKETS,
         "Client commands in one proposed batch.");
 
-    // Event loop of the node
+    // Event loop of the consensus thread
     LOOP_DURATION = histogram("paxos_loop_iteration_duration_seconds", SYNC_BUCKETS,
-        "Duration of one iteration of the event loop, including the work for clients before it. \
-         Messages from peers wait during this time.");
+        "Duration of one iteration of the consensus thread. Messages from peers wait during this time.");
     TICK_LATEST = gauge("paxos_loop_latest_tick_seconds",
-        "Longest delay of a timer of the consensus thread since the start. A heartbeat was late by at most this time.");
+        "Longest delay of a timer of the consensus thread since the node started. A heartbeat was \
+         late by at most this time.");
     LOOP_LONGEST = gauge("paxos_loop_longest_iteration_seconds",
-        "Duration of the longest iteration of the event loop since the node started.");
+        "Duration of the longest iteration of the consensus thread since the node started.");
     LOOP_MOST_WORK = gauge("paxos_loop_most_processor_seconds",
-        "Longest processor time of one iteration of the event loop since the node started. It does \
+        "Longest processor time of one iteration of the consensus thread since the node started. It does \
          not include the time in which the thread waited for a free processor.");
     LOOP_WORKING = gauge("paxos_loop_working_ratio",
-        "Share of the last 10 seconds in which the event loop used a processor.");
+        "Share of the last 10 seconds in which the consensus thread used a processor.");
     LOOP_WAITING = gauge("paxos_loop_waiting_ratio",
-        "Share of the last 10 seconds in which the event loop had work, but its thread did not run.");
+        "Share of the last 10 seconds in which the consensus thread had work, but did not run.");
 
     // Disk, journal and snapshots
     JOURNAL_SYNC_DURATION = histogram("paxos_journal_sync_duration_seconds", SYNC_BUCKETS,

@@ -1,8 +1,9 @@
 use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::{Duration, Instant};
 
 use monitoring::format::grouped;
-use monitoring::metrics::{LOOP_LONGEST, LOOP_MOST_WORK};
+use monitoring::metrics::{LOOP_MOST_WORK, TICK_LATEST};
 use proof::greedy::{Greedy, KINDS, Measurement};
 use serde_json::{Value, json};
 
@@ -18,13 +19,9 @@ use crate::ui::{Cell, Style};
 /// Each kind of greedy client is measured alone. It requests as much as the protocol allows, or
 /// does not read the replies. Meanwhile, a normal client reads a short value.
 ///
-/// The table shows the processor time that the event loop of a node needed for one iteration, and
-/// how long an iteration took. An iteration also waits while all processors are busy, because three
-/// nodes and the clients share this machine.
-///
-/// On a virtual machine, the processor time also contains the time for which the host has stopped
-/// the machine. So a result above 10 ms is measured up to three times, and the table shows the best
-/// result.
+/// The table also shows how late a heartbeat was at most, and the longest processor time of one
+/// iteration of a consensus thread. Three nodes and the clients share this machine, so every thread
+/// wakes up late at times. For comparison, the table shows this delay for threads that only sleep.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Duration of the measurement for each kind of greedy client.
@@ -46,15 +43,15 @@ pub struct Args {
 
 const MEMBERS: u32 = 3;
 const START_WITHIN: Duration = Duration::from_secs(60);
-/// The table marks an iteration of the event loop as bad if it needs more processor time than this.
-const WORK_MS_MAX: f64 = 10.0;
-/// How often a kind of greedy clients is measured if an iteration needs more than `WORK_MS_MAX`.
-const TRIES_MAX: usize = 3;
+/// A busy node checks its timers this often.
+const TICK: Duration = Duration::from_millis(5);
 
 struct Outcome {
     measured: Measurement,
-    /// The longest iteration of the event loop, over all nodes.
-    longest_ms: f64,
+    /// The longest delay of a timer of the consensus thread, over all nodes.
+    late_ms: f64,
+    /// The same for threads that only sleep.
+    idle_late_ms: f64,
     /// The maximum processor time that an iteration needed, over all nodes.
     work_ms: f64,
     elections: u64,
@@ -71,17 +68,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let mut items = Vec::new();
     for greedy in chosen {
         context.ui.step("greedy", greedy.name);
-        let mut best = measure(greedy, &args).await?;
-        for _ in 1..TRIES_MAX {
-            if best.work_ms <= WORK_MS_MAX {
-                break;
-            }
-            let again = measure(greedy, &args).await?;
-            let elections = best.elections + again.elections;
-            let better = if again.work_ms < best.work_ms { again } else { best };
-            best = Outcome { elections, ..better };
-        }
-        items.push(row(greedy, &best));
+        items.push(row(greedy, &measure(greedy, &args).await?));
         context.ui.step("greedy", "done");
     }
     let head = [
@@ -90,8 +77,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         "GET p50 ms",
         "p99 ms",
         "max ms",
-        "iteration max processor ms",
-        "iteration max ms",
+        "heartbeat late ms",
+        "idle thread late ms",
+        "consensus processor ms",
         "elections",
     ];
     context.print_list("clients", &head, items);
@@ -104,6 +92,7 @@ async fn measure(greedy: Greedy, args: &Args) -> Result<Outcome> {
     let spec =
         Spec { base_port: args.base_port, ..Spec::new(MEMBERS, &args.dir, args.program.path()?) };
     local_setup::prepare(&spec, false)?;
+    let idle_threads = [(); MEMBERS as usize].map(|()| start_idle_thread());
     let mut cluster = LocalCluster::start(spec)?;
     let leader = cluster.wait_until_caught_up(START_WITHIN).await?;
     let leader_address = cluster.node(leader).listen.client.to_string();
@@ -120,19 +109,39 @@ async fn measure(greedy: Greedy, args: &Args) -> Result<Outcome> {
     })?;
     // Each election raises the round of the ballot. So the difference is the number of elections.
     let elections = rounds(&cluster).await.saturating_sub(before);
-    let mut outcome = Outcome { measured, longest_ms: 0.0, work_ms: 0.0, elections };
+    let mut outcome =
+        Outcome { measured, late_ms: 0.0, idle_late_ms: 0.0, work_ms: 0.0, elections };
     for node in &cluster.nodes {
-        let Outcome { longest_ms, work_ms, .. } = &mut outcome;
-        for (max_ms, metric) in [(longest_ms, LOOP_LONGEST), (work_ms, LOOP_MOST_WORK)] {
+        let Outcome { late_ms, work_ms, .. } = &mut outcome;
+        for (max_ms, metric) in [(late_ms, TICK_LATEST), (work_ms, LOOP_MOST_WORK)] {
             let seconds = local::metric(node.listen.http, metric.name).await;
             *max_ms = max_ms.max(seconds.unwrap_or(f64::INFINITY) * 1e3);
         }
     }
-    Ok(outcome)
+    let idle_late = idle_threads.map(|stop| stop()).into_iter().max().unwrap_or_default();
+    Ok(Outcome { idle_late_ms: idle_late.as_secs_f64() * 1e3, ..outcome })
+}
+
+/// Starts a thread that only sleeps. The returned function ends it, and says how late it has woken
+/// up at most.
+fn start_idle_thread() -> impl FnOnce() -> Duration {
+    let (running, stopped) = channel::<()>();
+    let thread = std::thread::spawn(move || {
+        let (mut latest, mut slept) = (Duration::ZERO, Instant::now());
+        while stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
+            latest = latest.max(slept.elapsed().saturating_sub(TICK));
+            slept = Instant::now();
+        }
+        latest
+    });
+    move || {
+        drop(running);
+        thread.join().expect("the thread does not panic")
+    }
 }
 
 fn row(greedy: Greedy, outcome: &Outcome) -> (Value, Vec<Cell>) {
-    let &Outcome { longest_ms, work_ms, elections, .. } = outcome;
+    let &Outcome { late_ms, idle_late_ms, work_ms, elections, .. } = outcome;
     let Measurement { requests, latencies } = &outcome.measured;
     let [p50, p99, max] =
         [50.0, 99.0, 100.0].map(|percent| latencies.percentile(percent).as_secs_f64() * 1e3);
@@ -142,8 +151,9 @@ fn row(greedy: Greedy, outcome: &Outcome) -> (Value, Vec<Cell>) {
         "get_p50_ms": p50,
         "get_p99_ms": p99,
         "get_max_ms": max,
-        "iteration_processor_max_ms": work_ms,
-        "iteration_max_ms": longest_ms,
+        "heartbeat_late_max_ms": late_ms,
+        "idle_thread_late_max_ms": idle_late_ms,
+        "consensus_processor_max_ms": work_ms,
         "elections": elections,
     });
     let style = |is_bad| if is_bad { Style::Bad } else { Style::Plain };
@@ -153,8 +163,9 @@ fn row(greedy: Greedy, outcome: &Outcome) -> (Value, Vec<Cell>) {
         format!("{p50:.2}").into(),
         format!("{p99:.2}").into(),
         format!("{max:.2}").into(),
-        Cell::new(format!("{work_ms:.1}"), style(work_ms > WORK_MS_MAX)),
-        format!("{longest_ms:.1}").into(),
+        Cell::new(format!("{late_ms:.1}"), style(late_ms > 2.0 * idle_late_ms)),
+        format!("{idle_late_ms:.1}").into(),
+        format!("{work_ms:.1}").into(),
         Cell::new(elections.to_string(), style(elections > 0)),
     ];
     (json, row)
