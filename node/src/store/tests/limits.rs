@@ -46,6 +46,30 @@ fn values_grow_to_a_limit() {
 }
 
 #[test]
+fn append_after_a_deletion_in_a_transaction_starts_with_an_empty_value() {
+    let mut store = Store::new();
+    store.set_limits(Limits { data_bytes_max: 64 << 20, value_bytes_max: 8 << 20 });
+    run(&mut store, &format!("SET k {}", "v".repeat(7 << 20)));
+    let reply = run(&mut store, &format!("MULTI 0 2 DEL k 3 APPEND k {}", "w".repeat(2 << 20)));
+    assert_eq!(reply, Reply::Array(vec![Reply::Integer(1), Reply::Integer(2 << 20)]));
+}
+
+/// These commands must neither copy nor hash the whole value. If they did, the loop would process
+/// more than 100 GB.
+#[test]
+fn small_changes_of_a_long_string_are_fast() {
+    let mut store = Store::new();
+    run(&mut store, "SETRANGE k 100000000 x");
+    let began = std::time::Instant::now();
+    for _ in 0..300 {
+        for line in ["APPEND k more", "SETRANGE k 7 x", "EXPIRE k 99", "RENAME k j", "RENAME j k"] {
+            assert!(!run(&mut store, line).is_error(), "{line}");
+        }
+        assert!(began.elapsed().as_secs() < 5);
+    }
+}
+
+#[test]
 fn write_beyond_the_memory_limit_changes_nothing() {
     let mut store = Store::new();
     run(&mut store, "SET k 1 EX 100");
@@ -93,7 +117,7 @@ fn any_write(random: &mut SmallRng) -> Vec<Vec<u8>> {
         1 => format!("SET k{key} v EX {}", other + 1),
         2 => format!("DEL k{key} k{other}"),
         3 => format!("APPEND k{} {other}", key % 3),
-        4 => format!("SETRANGE k{} {} abc", key % 3, other % 9),
+        4 => format!("SETRANGE k{} {} abc", key % 3, other % 9 * (other % 4) * 1_000),
         5 => format!("EXPIRE k{key} {}", other % 3),
         6 => format!("PERSIST k{key}"),
         7 => format!("RENAME k{key} k{other}"),
@@ -105,8 +129,8 @@ fn any_write(random: &mut SmallRng) -> Vec<Vec<u8>> {
     })
 }
 
-/// Random transactions exceed the limit with their last command, while a snapshot and a search run.
-/// The store, the snapshot and the search must all be as if there had been no such transaction.
+/// Random transactions exceed the limit with their last command. The store and an earlier copy
+/// of it must be as if there had been no such transaction.
 #[test]
 fn transaction_beyond_the_memory_limit_is_undone_completely() {
     for seed in 0..20 {
@@ -118,22 +142,19 @@ fn transaction_beyond_the_memory_limit_is_undone_completely() {
         for key in 1..300 {
             run(&mut store, &format!("SET k{key} {key} {}", ["KEEPTTL", "EX 50"][key % 2]));
         }
-        leave_room(&mut store, 50_000);
+        leave_room(&mut store, 500_000);
         let figures = |store: &Store| (store.state_hash(), store.memory_bytes(), store.len());
         let before = figures(&store);
-        let search = store.begin_search(Reading { clock_ms: 1, seed: 0 }, Search::matching(b"*"));
-        let (head, chunks) = snapshot_in_steps(&mut store, 300, |store| {
+        let copy = (seed % 2 == 0).then(|| store.clone());
+        for _ in 0..30 {
             let mut commands: Vec<_> = (0..12).map(|_| any_write(&mut random)).collect();
-            commands.push(words("SETRANGE k1 99999 x"));
-            let reply = run_at(store, 2, &Transaction::write(&[], &commands));
+            commands.push(words("SETRANGE last 999999 x"));
+            let reply = run_at(&mut store, 2, &Transaction::write(&[], &commands));
             assert_eq!(reply.error_code(), Some("EXECABORT"), "seed {seed}");
-            assert_eq!(figures(store), before, "seed {seed}");
-        });
-        assert!(chunks.len() > 10, "only {} transactions", chunks.len());
-        assert_eq!(figures(&load(&head, &chunks).expect("a valid snapshot")), before);
-        let found = store.search_on(search.expect("no key has expired"), usize::MAX);
-        let (reply, _) = found.expect("it is complete").expect("it is short").take_part();
-        assert!(reply.starts_with(b"*300\r\n"), "seed {seed}");
-        check_state_hash(&mut store);
+            assert_eq!(figures(&store), before, "seed {seed}");
+        }
+        for store in copy.iter().chain([&store]) {
+            assert_eq!(figures(&reloaded(store)), before, "seed {seed}");
+        }
     }
 }
