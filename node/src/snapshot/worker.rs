@@ -1,11 +1,10 @@
 //! The work on snapshot files: writing, receiving, checking and loading. [`Files`] does it on a
 //! separate thread, so that the event loop never waits for it. A simulator needs no thread.
 
-use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, Sender, SyncSender, TrySendError, channel, sync_channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 
 use bytes::Bytes;
 use journal::Disk;
@@ -91,14 +90,11 @@ pub enum Done {
 }
 
 /// The event loop's end of the two queues between it and the snapshot thread: jobs and results.
+/// They need no limit, because at most one snapshot and one received part are under way.
 pub(super) struct Worker {
-    jobs: SyncSender<Job>,
+    jobs: Sender<Job>,
     done: Receiver<Done>,
-    /// Jobs that did not fit into the queue.
-    waiting: VecDeque<Job>,
 }
-
-const JOBS_MAX: usize = 16;
 
 /// The snapshot thread's end of the two queues: it receives jobs and sends results.
 pub struct Jobs {
@@ -108,36 +104,17 @@ pub struct Jobs {
 
 impl Worker {
     pub(super) fn new() -> (Worker, Jobs) {
-        let (jobs, received) = sync_channel(JOBS_MAX);
-        let (results, done) = channel();
-        (Worker { jobs, done, waiting: VecDeque::new() }, Jobs { received, results })
+        let ((jobs, received), (results, done)) = (channel(), channel());
+        (Worker { jobs, done }, Jobs { received, results })
     }
 
-    pub(super) fn next_done(&mut self) -> Option<Done> {
-        self.hand_over();
+    pub(super) fn next_done(&self) -> Option<Done> {
         self.done.try_recv().ok()
     }
 
-    /// Queues a job. If the queue is full, the job waits in memory. Jobs stay in order.
-    pub(super) fn order(&mut self, job: Job) {
-        self.waiting.push_back(job);
-        self.hand_over();
-    }
-
-    /// Returns true if the queue is full. The caller should then submit no job that can also be
-    /// done later.
-    pub(super) fn is_full(&mut self) -> bool {
-        self.hand_over();
-        !self.waiting.is_empty()
-    }
-
-    fn hand_over(&mut self) {
-        while let Some(job) = self.waiting.pop_front() {
-            if let Err(TrySendError::Full(job)) = self.jobs.try_send(job) {
-                self.waiting.push_front(job);
-                return;
-            }
-        }
+    pub(super) fn order(&self, job: Job) {
+        // The snapshot thread ends only with the process.
+        let _ = self.jobs.send(job);
     }
 }
 
