@@ -124,7 +124,7 @@ fn later_jobs_are_done_while_a_snapshot_is_written() {
     for is_replaced in [false, true] {
         let disk = FaultyDisk::new(1);
         let (sender, later) = std::sync::mpsc::channel();
-        sender.send(Job::Offered(file)).expect("it listens");
+        sender.send(Job::Receive { file, offset: 0, bytes: Bytes::new() }).expect("it listens");
         if is_replaced {
             sender.send(Job::Bury { store: Box::default(), file }).expect("it listens");
         }
