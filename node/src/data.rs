@@ -141,7 +141,7 @@ impl Data {
         for event in news.events.drain(..) {
             self.handle(now, event, effects);
         }
-        self.retry_held(now);
+        self.retry_held();
         let mut reply_bytes_left = confirmed_reads::ITERATION_BYTES;
         loop {
             let sent = self.send_batch(now);
@@ -150,7 +150,7 @@ impl Data {
             if !(sent || confirmed || served) {
                 break;
             }
-            self.retry_held(now);
+            self.retry_held();
         }
         effects.long_read = effects.long_read.take().or_else(|| self.begin_long_read());
         if now.mono_us >= self.last_tick_us + TICK_US {

@@ -117,7 +117,8 @@ struct CompleteFile {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Check {
     Missing,
-    Running,
+    /// This peer gets an offer when the check has passed.
+    Running(NodeId),
     Passed(FileId),
 }
 
@@ -300,8 +301,7 @@ impl Snapshots {
                 self.forget_old();
             }
             Done::Checked { below, result: Ok(file) } => {
-                let check = Check::Passed(FileId { below, ..file });
-                self.kept.entry(below).and_modify(|kept| kept.check = check);
+                self.on_checked(FileId { below, ..file }, &consensus.replica, links);
             }
             Done::Checked { below, result: Err(error) } => self.is_bad(now, below, &error),
             Done::Received { file, have } => self.on_received(now, file, have, links),

@@ -13,14 +13,14 @@ use crate::resp::Reply;
 
 impl Data {
     /// Tries to accept the waiting requests, one connection after the other.
-    pub(super) fn retry_held(&mut self, now: Now) {
+    pub(super) fn retry_held(&mut self) {
         for _ in 0..self.clients.holding_count() {
             if self.batch_is_full() {
                 break;
             }
             let Some((client_id, mut requests)) = self.clients.take_next_held() else { break };
             while let Some(held) = requests.pop_front() {
-                if let Some(held) = self.take_held(now, held) {
+                if let Some(held) = self.take_held(held) {
                     requests.push_front(held);
                     break;
                 }

@@ -75,13 +75,13 @@ impl PendingReads {
 }
 
 impl Data {
-    pub(super) fn accept_read(&mut self, now: Now, id: RequestId, call: Call<'_>) {
+    pub(super) fn accept_read(&mut self, id: RequestId, call: Call<'_>) {
         self.clients.set_stage(id, Stage::Read, 0);
         self.reads.waiting.push(WaitingRead {
             id,
             command: call.into_owned(),
             path: ReadPath::Round,
-            accepted_us: now.mono_us,
+            accepted_us: 0,
             clock_ms: 0,
             retry_after: None,
         });
@@ -96,6 +96,7 @@ impl Data {
         if self.reads.waiting.is_empty() {
             return false;
         }
+        self.reads.waiting.iter_mut().for_each(|read| read.accepted_us = now.mono_us);
         let is_valid = |lease: &Lease| {
             rule!(LeaseIsCheckedAfterArrival, now.mono_us < lease.until_us, instead_of = true)
         };
@@ -151,7 +152,7 @@ impl Data {
     pub(super) fn restart_overdue_reads(&mut self, now: Now) {
         let (hold_us, resend_us) =
             (self.behaviour.hold_ms * 1_000, self.behaviour.resend_ms * 1_000);
-        // A read may have used up `hold_us` behind other requests of its connection. So the leader
+        // A read may have used up `hold_us` behind other requests, or behind a long write. So the leader
         // always gets `resend_us` for its answer.
         let is_overdue = |read: &WaitingRead| {
             now.mono_us >= read.accepted_us + resend_us

@@ -40,32 +40,32 @@ impl Data {
             command::check_version(spec, argv, self.store.version())?;
             Ok(spec)
         });
-        let spec = allowed.inspect_err(|reply| self.refuse_command(now, id, argv, reply)).ok()?;
+        let spec = allowed.inspect_err(|reply| self.refuse_command(id, argv, reply)).ok()?;
         let call = Call { spec, argv };
         let is_never_queued =
             matches!(spec.connection_effect, ConnectionEffect::Closes | ConnectionEffect::Resets);
         if let Handler::Transaction(step) = spec.handler {
-            self.transact(now, id, step, call);
+            self.transact(id, step, call);
         } else if self.queue_of(id).is_some() && !is_never_queued {
             return (!self.queue_command(id, call)).then_some(spec);
         } else if let Err(reply) = command::validate(spec, argv) {
             self.answer(id, Op::Invalid, &reply);
         } else if spec.is_data() {
-            self.request(now, id, call);
+            self.request(id, call);
         } else {
             return Some(spec);
         }
         None
     }
 
-    pub(super) fn request(&mut self, now: Now, client_id: ClientId, call: Call<'_>) {
+    pub(super) fn request(&mut self, client_id: ClientId, call: Call<'_>) {
         let op = if call.spec.is_write() { Op::Write } else { Op::Read };
         let added = self.clients.add_request(client_id, op, request_bytes(call.argv));
         let Some(id) = added else { return };
         let Some(client) = self.clients.get(client_id) else { return };
         let waits =
             client.has_held() || self.has_to_wait(id, call.spec, batch::encoded_len(call.argv));
-        if waits || !self.take(now, id, call) {
+        if waits || !self.take(id, call) {
             let request = ClientRequest::Command(call.into_owned());
             self.clients.hold(HeldRequest { id, request });
         }
@@ -95,7 +95,7 @@ impl Data {
 
     /// Accepts or refuses a command that has passed [`Data::has_to_wait`]. Returns false if it has
     /// to wait nevertheless.
-    pub(super) fn take(&mut self, now: Now, id: RequestId, call: Call<'_>) -> bool {
+    pub(super) fn take(&mut self, id: RequestId, call: Call<'_>) -> bool {
         if self.redirects() {
             if is_watch(call.spec) {
                 self.watch_failed(id.client_id);
@@ -109,7 +109,7 @@ impl Data {
         if rule!(ReadWaitsForEarlierWrites, client.count_in_batches() > 0) {
             return self.take_read_in_batch(id, call);
         }
-        self.accept_read(now, id, call);
+        self.accept_read(id, call);
         true
     }
 

@@ -42,33 +42,29 @@ impl Data {
 
     /// Sends an error for an invalid or forbidden command. If the command is `EXEC`, this also ends
     /// the transaction.
-    pub(super) fn refuse_command(&mut self, now: Now, id: ClientId, argv: &[&[u8]], reply: &Reply) {
+    pub(super) fn refuse_command(&mut self, id: ClientId, argv: &[&[u8]], reply: &Reply) {
         let spec = argv.first().and_then(|name| table::lookup(name));
         let is_exec =
             spec.is_some_and(|spec| matches!(spec.handler, Handler::Transaction(Step::Exec)));
         match reply {
             Reply::Error(text) if is_exec => {
-                self.discard(
-                    now,
-                    id,
-                    Transaction::discarded(text.strip_prefix("ERR ").unwrap_or(text)),
-                );
+                self.discard(id, Transaction::discarded(text.strip_prefix("ERR ").unwrap_or(text)));
             }
             _ => self.refuse(id, reply),
         }
     }
 
     /// Ends the transaction of this connection without executing it.
-    fn discard(&mut self, now: Now, id: ClientId, reply: Reply) {
+    fn discard(&mut self, id: ClientId, reply: Reply) {
         self.clients.update(id, |client| client.queue = None);
-        self.submit(now, id, ClientRequest::Unwatch(reply));
+        self.submit(id, ClientRequest::Unwatch(reply));
     }
 
     pub(super) fn queue_of(&mut self, id: ClientId) -> Option<&mut Queue> {
         self.clients.get_mut(id)?.queue.as_mut()
     }
 
-    pub(super) fn transact(&mut self, now: Now, id: ClientId, step: Step, call: Call<'_>) {
+    pub(super) fn transact(&mut self, id: ClientId, step: Step, call: Call<'_>) {
         let Some(client) = self.clients.get_mut(id) else { return };
         let queue = &mut client.queue;
         let error = match (step, queue.is_some()) {
@@ -84,22 +80,22 @@ impl Data {
                 let queue = queue.take().unwrap_or_default();
                 if queue.refused {
                     let text = "EXECABORT Transaction discarded because of previous errors.";
-                    return self.discard(now, id, Reply::error(text));
+                    return self.discard(id, Reply::error(text));
                 }
                 let exec = Exec { queue, watches: None };
-                return self.submit(now, id, ClientRequest::Exec(Box::new(exec)));
+                return self.submit(id, ClientRequest::Exec(Box::new(exec)));
             }
-            (Step::Discard, true) => return self.discard(now, id, Reply::OK),
+            (Step::Discard, true) => return self.discard(id, Reply::OK),
             (Step::Watch, false) => {
                 // `watch` refuses more than `WATCHED_KEYS_MAX` keys, so keep only one more.
                 let argv = &call.argv[..call.argv.len().min(WATCHED_KEYS_MAX + 2)];
-                return self.request(now, id, Call { argv, ..call });
+                return self.request(id, Call { argv, ..call });
             }
             // After `MULTI`, `UNWATCH` has no effect, because `EXEC` checks the watched keys before
             // it executes the queued commands.
             (Step::Unwatch, true) => return self.queue_answered(id, Reply::OK),
             (Step::Unwatch, false) => {
-                return self.submit(now, id, ClientRequest::Unwatch(Reply::OK));
+                return self.submit(id, ClientRequest::Unwatch(Reply::OK));
             }
         };
         self.answer(id, Op::Invalid, &Reply::error(error));
@@ -133,7 +129,7 @@ impl Data {
     pub fn answered(&mut self, now: Now, id: ClientId, spec: &'static Spec, reply: Reply) {
         self.clients.now_us = now.mono_us;
         match spec.connection_effect {
-            ConnectionEffect::Resets => self.discard(now, id, reply),
+            ConnectionEffect::Resets => self.discard(id, reply),
             ConnectionEffect::Closes => self.answer(id, Op::Local, &reply),
             _ if self.queue_of(id).is_some() => self.queue_answered(id, reply),
             _ => self.answer(id, Op::Local, &reply),
@@ -158,20 +154,20 @@ impl Data {
     }
 
     /// Processes a request, or lets it wait behind earlier requests of its connection.
-    pub(super) fn submit(&mut self, now: Now, client_id: ClientId, request: ClientRequest) {
+    pub(super) fn submit(&mut self, client_id: ClientId, request: ClientRequest) {
         let op = if matches!(request, ClientRequest::Exec(_)) { Op::Write } else { Op::Local };
         let bytes = request.len_bytes();
         let Some(id) = self.clients.add_request(client_id, op, bytes) else { return };
         let held = HeldRequest { id, request };
         let Some(client) = self.clients.get(client_id) else { return };
-        let left = if client.has_held() { Some(held) } else { self.take_held(now, held) };
+        let left = if client.has_held() { Some(held) } else { self.take_held(held) };
         if let Some(held) = left {
             self.clients.hold(held);
         }
     }
 
     /// Processes a request, or returns it if it has to wait.
-    pub(super) fn take_held(&mut self, now: Now, mut held: HeldRequest) -> Option<HeldRequest> {
+    pub(super) fn take_held(&mut self, mut held: HeldRequest) -> Option<HeldRequest> {
         let id = held.id;
         // Drop the request if the node has given up an earlier one, because it must not overtake
         // it.
@@ -181,7 +177,7 @@ impl Data {
         let is_taken = match &mut held.request {
             ClientRequest::Command(command) => {
                 !self.has_to_wait(id, command.spec, command.len_bytes())
-                    && self.take(now, id, Call { spec: command.spec, argv: &command.argv() })
+                    && self.take(id, Call { spec: command.spec, argv: &command.argv() })
             }
             _ if is_reading => false,
             ClientRequest::Unwatch(reply) => {

@@ -39,11 +39,19 @@ impl Snapshots {
                 links
                     .tell(peer, &TransferMessage::Offer { file, first_kept: replica.first_kept() });
             }
-            Check::Running => {}
+            Check::Running(_) => {}
             Check::Missing => {
-                kept.check = Check::Running;
+                kept.check = Check::Running(peer);
                 self.worker.order(Job::Check { below });
             }
+        }
+    }
+
+    /// Offers a file as soon as it is checked. Under heavy load, it may soon be too old.
+    pub(super) fn on_checked(&mut self, file: FileId, replica: &Replica, links: &dyn PartSender) {
+        let Some(kept) = self.kept.get_mut(&file.below) else { return };
+        if let Check::Running(peer) = std::mem::replace(&mut kept.check, Check::Passed(file)) {
+            self.offer(peer, file.below, replica, links);
         }
     }
 

@@ -13,7 +13,7 @@ use paxos::{Envelope, Message, NodeId, Now, Slot};
 use super::file::verify;
 use super::messages::{PART_BYTES_MAX, TransferMessage};
 use super::tests::{learn, node_with_snapshot, snapshots_found, write_snapshot};
-use super::{Done, FileId, Files, Job, Jobs, PartSender, Snapshots};
+use super::{Done, FileId, Files, Jobs, PartSender, Snapshots};
 use crate::consensus::Effects;
 use crate::engine::Engine;
 
@@ -448,4 +448,23 @@ fn a_file_that_is_damaged_on_the_way_is_refused_and_anothers_is_taken() {
         found.newest.expect("it is there").store.state_hash()
     };
     assert_eq!((hash(B), world.machines[&B].engine.data.store.state_hash()), (hash(C), hash(C)));
+}
+
+/// Node A completes a new snapshot while it checks the previous one. It must offer the checked file
+/// at once. If it checked each newer file first, a node under heavy load might never offer any.
+#[test]
+fn checked_file_is_offered_although_a_newer_one_is_complete() {
+    let mut world = World::new(1_000_000, 100_000);
+    world.want(A, B);
+    let now = world.now();
+    let Machine { disk, jobs, engine, snapshots, outbox, .. } = world.at(A);
+    write_snapshot(disk, 60, 100_000);
+    learn(engine, 50..60, 10);
+    engine.turn(now, &mut Effects::default());
+    let written = Done::Written { below: Slot(60), bytes: 100_000, started_us: 0 };
+    jobs.results.send(written).expect("the event loop runs");
+    snapshots.tick(now, engine, outbox, 0);
+    // The replica of A does not ask for a snapshot again.
+    (0..40).for_each(|_| world.step());
+    assert_eq!(world.below(B), 50);
 }

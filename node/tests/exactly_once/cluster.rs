@@ -253,6 +253,7 @@ impl Cluster {
         self.make_room(to, &loaded);
         let now = self.now(to);
         self.nodes[to].install(now, loaded);
+        self.nodes[to].turn_data(now, &mut Default::default());
     }
 
     /// Removes the store of a node from memory, to make space for the store of a snapshot.

@@ -159,7 +159,7 @@ fn record(bytes: &[u8]) -> bool {
 /// Parses the payload of a log entry, with all its batches and their commands.
 fn batch(bytes: &[u8]) -> bool {
     let Ok(entry) = Entry::read(&Bytes::copy_from_slice(bytes)) else { return false };
-    entry.batches().map(|batch| batch.without_growth().commands().count()).count() > 0
+    entry.batches().map(|batch| batch.without_growth().commands().count()).sum::<usize>() > 0
 }
 
 /// Decodes `bytes` as the files of a journal or snapshot directory. Each file consists of the

@@ -70,7 +70,7 @@ fn long_read_delays_only_its_own_connection() {
         node.engine.data.finish_long_read(read.run());
         node.turn();
         let said = node.read_text(client);
-        assert!(said.starts_with(reply) && said.ends_with("\r\n:1\r\n"), "{:.40}", said);
+        assert!(said.starts_with(reply) && said.ends_with("\r\n:1\r\n"), "{said:.40}");
     }
 }
 
