@@ -110,7 +110,7 @@ impl StoreFigures {
     /// current figures of the store, and `copy` are those of the copy.
     pub fn kept_by_copy_bytes(&self, copy: &StoreFigures) -> u64 {
         /// A change copies one leaf with records, and perhaps one with deadlines. Branches are few.
-        const LEAF_BYTES: u64 = 2 << 10;
+        const LEAF_BYTES: u64 = 8 << 10;
         let leaves = self.change_count.saturating_sub(copy.change_count) * LEAF_BYTES;
         let values = self.left_to_copies_bytes.saturating_sub(copy.left_to_copies_bytes);
         (leaves.min(copy.tree_bytes) + values).min(copy.memory_bytes as u64)

@@ -4,7 +4,13 @@ use std::cmp::Ordering;
 
 use super::expires::ExpiresAt;
 use super::table::{ENTRY_BYTES, Place};
-use super::tree::Tree;
+use super::tree::{Key, Tree};
+
+impl Key for (ExpiresAt, Place) {
+    fn number(self) -> u64 {
+        self.0.0
+    }
+}
 
 /// One tree for deadlines in log time and one for those in wall time, because the difference
 /// between these clocks changes. Two keys with the same deadline and place have two entries.

@@ -7,7 +7,7 @@ use std::hash::Hasher;
 
 use super::hash_slot;
 use super::record::{Record, Value};
-use super::tree::Tree;
+use super::tree::{Key, Tree};
 
 /// The position of a record, which is computed from its key. It has 53 bits, because some client
 /// languages have no exact numbers with more bits.
@@ -17,6 +17,12 @@ pub(super) struct Place(pub(super) u64);
 const PLACE_BITS: u32 = 53;
 /// The place of a key of the store begins with the 14 bits of its hash slot. These bits follow.
 const BITS_IN_HASH_SLOT: u32 = PLACE_BITS - 14;
+
+impl Key for Place {
+    fn number(self) -> u64 {
+        self.0
+    }
+}
 
 impl Place {
     pub(super) fn first_of(hash_slot: u16) -> Place {

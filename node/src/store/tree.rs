@@ -13,7 +13,21 @@ use std::sync::Arc;
 
 /// A node is divided when it has this number of entries or children. Tests use a small number, so
 /// that their trees are deep.
-const WIDTH_MAX: usize = if cfg!(test) { 8 } else { 64 };
+const WIDTH_MAX: usize = if cfg!(test) { 8 } else { 256 };
+
+pub(super) trait Key: Ord + Copy {
+    /// A number that does not decrease if the key increases. It is used only for guesses.
+    fn number(self) -> u64;
+}
+
+/// A key, and a guess where it is in the current node. Hashes are spread evenly, so the guess is
+/// good. A search then reads little of a node, and mostly does not have to wait for the memory.
+#[derive(Clone, Copy)]
+struct Wanted<K> {
+    key: K,
+    /// The part of the node's range that is below the key, in 256ths.
+    guess: usize,
+}
 
 #[derive(Clone)]
 pub(super) struct Tree<K, V> {
@@ -34,7 +48,7 @@ impl<K, V> Default for Tree<K, V> {
     }
 }
 
-impl<K: Ord + Copy, V: Clone> Tree<K, V> {
+impl<K: Key, V: Clone> Tree<K, V> {
     fn of(node: Node<K, V>) -> Self {
         let len = match &node {
             Node::Leaf(entries) => entries.len(),
@@ -48,18 +62,28 @@ impl<K: Ord + Copy, V: Clone> Tree<K, V> {
     }
 
     pub(super) fn get(&self, key: K, compare: impl Fn(&V) -> Ordering) -> Option<&V> {
-        match &*self.node {
-            Node::Leaf(entries) => search(entries, key, compare).ok().map(|at| &entries[at].1),
-            Node::Branch(children) => children[child_for(children, key)].1.get(key, compare),
+        let (mut tree, mut wanted) = (self, Wanted::new(key));
+        loop {
+            match &*tree.node {
+                Node::Leaf(entries) => {
+                    return Some(&entries[wanted.entry(entries, compare).ok()?].1);
+                }
+                Node::Branch(children) => tree = &children[wanted.child(children)].1,
+            }
         }
     }
 
     pub(super) fn get_mut(&mut self, key: K, compare: impl Fn(&V) -> Ordering) -> Option<&mut V> {
-        match Arc::make_mut(&mut self.node) {
-            Node::Leaf(entries) => search(entries, key, compare).ok().map(|at| &mut entries[at].1),
-            Node::Branch(children) => {
-                let at = child_for(children, key);
-                children[at].1.get_mut(key, compare)
+        let (mut tree, mut wanted) = (self, Wanted::new(key));
+        loop {
+            match Arc::make_mut(&mut tree.node) {
+                Node::Leaf(entries) => {
+                    return wanted.entry(entries, compare).ok().map(|at| &mut entries[at].1);
+                }
+                Node::Branch(children) => {
+                    let at = wanted.child(children);
+                    tree = &mut children[at].1;
+                }
             }
         }
     }
@@ -67,9 +91,9 @@ impl<K: Ord + Copy, V: Clone> Tree<K, V> {
     /// Returns the number of entries with a lower key.
     pub(super) fn rank(&self, key: K) -> usize {
         match &*self.node {
-            Node::Leaf(entries) => count_below(entries, key),
+            Node::Leaf(entries) => entries.partition_point(|(other, _)| *other < key),
             Node::Branch(children) => {
-                let at = child_for(children, key);
+                let at = Wanted::new(key).child(children);
                 let before: usize = children[..at].iter().map(|(_, child)| child.len).sum();
                 before + children[at].1.rank(key)
             }
@@ -110,9 +134,10 @@ impl<K: Ord + Copy, V: Clone> Tree<K, V> {
         value: V,
         compare: impl Fn(&V, &V) -> Ordering,
     ) -> Option<V> {
-        let (old, upper) = self.insert_below(key, value, compare);
+        let (old, upper) = self.insert_below(Wanted::new(key), value, compare);
         if let Some(upper) = upper {
-            *self = Tree::of(Node::Branch(vec![(key, std::mem::take(self)), upper]));
+            let first = self.iter_from(0).next().map_or(key, |(first, _)| *first);
+            *self = Tree::of(Node::Branch(vec![(first, std::mem::take(self)), upper]));
         }
         old
     }
@@ -120,19 +145,19 @@ impl<K: Ord + Copy, V: Clone> Tree<K, V> {
     /// Also returns the upper part of this node, if the node was divided.
     fn insert_below(
         &mut self,
-        key: K,
+        mut wanted: Wanted<K>,
         value: V,
         compare: impl Fn(&V, &V) -> Ordering,
     ) -> (Option<V>, Option<(K, Self)>) {
         let upper = match Arc::make_mut(&mut self.node) {
-            Node::Leaf(entries) => match search(entries, key, |old| compare(old, &value)) {
+            Node::Leaf(entries) => match wanted.entry(entries, |old| compare(old, &value)) {
                 Ok(at) => return (Some(std::mem::replace(&mut entries[at].1, value)), None),
-                Err(at) => insert_or_divide(entries, at, (key, value))
+                Err(at) => insert_or_divide(entries, at, (wanted.key, value))
                     .map(|upper| (upper[0].0, Tree::of(Node::Leaf(upper)))),
             },
             Node::Branch(children) => {
-                let at = child_for(children, key);
-                match children[at].1.insert_below(key, value, compare) {
+                let at = wanted.child(children);
+                match children[at].1.insert_below(wanted, value, compare) {
                     (Some(old), _) => return (Some(old), None),
                     (None, None) => None,
                     (None, Some(child)) => insert_or_divide(children, at + 1, child)
@@ -145,7 +170,7 @@ impl<K: Ord + Copy, V: Clone> Tree<K, V> {
     }
 
     pub(super) fn remove(&mut self, key: K, compare: impl Fn(&V) -> Ordering) -> Option<V> {
-        let old = self.remove_below(key, compare);
+        let old = self.remove_below(Wanted::new(key), compare);
         while let Node::Branch(children) = &*self.node
             && let [(_, only)] = &children[..]
         {
@@ -154,12 +179,16 @@ impl<K: Ord + Copy, V: Clone> Tree<K, V> {
         old
     }
 
-    fn remove_below(&mut self, key: K, compare: impl Fn(&V) -> Ordering) -> Option<V> {
+    fn remove_below(
+        &mut self,
+        mut wanted: Wanted<K>,
+        compare: impl Fn(&V) -> Ordering,
+    ) -> Option<V> {
         let old = match Arc::make_mut(&mut self.node) {
-            Node::Leaf(entries) => entries.remove(search(entries, key, compare).ok()?).1,
+            Node::Leaf(entries) => entries.remove(wanted.entry(entries, compare).ok()?).1,
             Node::Branch(children) => {
-                let at = child_for(children, key);
-                let old = children[at].1.remove_below(key, compare)?;
+                let at = wanted.child(children);
+                let old = children[at].1.remove_below(wanted, compare)?;
                 if children[at].1.width() <= WIDTH_MAX / 4 && children.len() > 1 {
                     join(children, at.max(1));
                 }
@@ -178,31 +207,46 @@ impl<K: Ord + Copy, V: Clone> Tree<K, V> {
     }
 }
 
-/// Reads the keys one after the other. A binary search is slower, because it has to wait for the
-/// memory in each step.
-fn count_below<K: Ord, T>(items: &[(K, T)], key: K) -> usize {
-    items.iter().take_while(|(other, _)| *other < key).count()
-}
+impl<K: Key> Wanted<K> {
+    fn new(key: K) -> Wanted<K> {
+        Wanted { key, guess: 128 }
+    }
 
-fn child_for<K: Ord, T>(children: &[(K, T)], key: K) -> usize {
-    children[1..].iter().take_while(|(first, _)| *first <= key).count()
-}
-
-/// Returns the index of the wanted entry, or as an error the index at which it belongs.
-fn search<K: Ord + Copy, V>(
-    entries: &[(K, V)],
-    key: K,
-    compare: impl Fn(&V) -> Ordering,
-) -> Result<usize, usize> {
-    let mut at = count_below(entries, key);
-    while let Some((_, value)) = entries.get(at).filter(|(other, _)| *other == key) {
-        match compare(value) {
-            Ordering::Less => at += 1,
-            Ordering::Equal => return Ok(at),
-            Ordering::Greater => break,
+    /// Returns the number of items at the beginning for which `is_before` is true.
+    fn count<T>(self, items: &[(K, T)], is_before: impl Fn(K) -> bool) -> usize {
+        let (lower, upper) = items.split_at(items.len() * self.guess / 256);
+        match upper.iter().take_while(|(key, _)| is_before(*key)).count() {
+            0 => lower.iter().rposition(|(key, _)| is_before(*key)).map_or(0, |at| at + 1),
+            more => lower.len() + more,
         }
     }
-    Err(at)
+
+    /// Returns the index of the child whose range has the key, and makes the guess for this child.
+    fn child<T>(&mut self, children: &[(K, T)]) -> usize {
+        let at = self.count(&children[1..], |first| first <= self.key);
+        self.guess = children.get(at + 1).map_or(128, |(end, _)| {
+            let from_start = |key: K| key.number().saturating_sub(children[at].0.number());
+            (from_start(self.key) / (from_start(*end) / 256 + 1)) as usize
+        });
+        at
+    }
+
+    /// Returns the index of the wanted entry, or as an error the index at which it belongs.
+    fn entry<V>(
+        self,
+        entries: &[(K, V)],
+        compare: impl Fn(&V) -> Ordering,
+    ) -> Result<usize, usize> {
+        let mut at = self.count(entries, |key| key < self.key);
+        while let Some((_, value)) = entries.get(at).filter(|(key, _)| *key == self.key) {
+            match compare(value) {
+                Ordering::Less => at += 1,
+                Ordering::Equal => return Ok(at),
+                Ordering::Greater => break,
+            }
+        }
+        Err(at)
+    }
 }
 
 /// Inserts an item. If the node is full then, removes and returns its upper part.
@@ -225,7 +269,7 @@ fn insert_or_divide<K: Ord, T>(
 }
 
 /// Joins the child `upper` with the child before it, if they fit into one node.
-fn join<K: Ord + Copy, V: Clone>(children: &mut Vec<(K, Tree<K, V>)>, upper: usize) {
+fn join<K: Key, V: Clone>(children: &mut Vec<(K, Tree<K, V>)>, upper: usize) {
     if children[upper - 1].1.width() + children[upper].1.width() >= WIDTH_MAX {
         return;
     }
@@ -251,6 +295,12 @@ mod tests {
     /// A value is a name, which orders the entries with the same key, and a content.
     type Tested = Tree<u32, (u32, u32)>;
     type Model = BTreeMap<(u32, u32), u32>;
+
+    impl Key for u32 {
+        fn number(self) -> u64 {
+            u64::from(self) << 8
+        }
+    }
 
     fn check(tree: &Tested, model: &Model) {
         let entries = |rank| tree.iter_from(rank).map(|(key, (name, value))| (*key, *name, *value));
