@@ -25,7 +25,7 @@ fn backup(site: &Site, inventory: &Path, name: &str) -> Value {
     said
 }
 
-/// A Redis server with two strings and a list. It is killed when this value is dropped.
+/// A Redis server with two strings, a hash and a list. It is killed when this value is dropped.
 struct Redis {
     server: Child,
     url: String,
@@ -41,11 +41,12 @@ impl Redis {
         let redis = Redis { server, url: format!("redis://127.0.0.1:{port}") };
         let mut stream =
             eventually("Redis answers", || TcpStream::connect(("127.0.0.1", port)).ok());
-        let commands = "SET city Gouda\r\nSET short lived PX 600000\r\nRPUSH queue a b\r\nQUIT\r\n";
+        let commands = "SET city Gouda\r\nSET short lived PX 600000\r\nRPUSH queue a b\r\n\
+                        HSET user name Ann age 7\r\nQUIT\r\n";
         stream.write_all(commands.as_bytes()).unwrap();
         let mut replies = String::new();
         stream.read_to_string(&mut replies).unwrap();
-        assert_eq!(replies, "+OK\r\n+OK\r\n:2\r\n+OK\r\n");
+        assert_eq!(replies, "+OK\r\n+OK\r\n:2\r\n:2\r\n+OK\r\n");
         Some(redis)
     }
 }
@@ -66,8 +67,9 @@ fn import(site: &Site, inventory: &Path) {
     let said = site.ctl(inventory, &["import", url, "--replace"]).expect(2);
     said.says("keys of type list (found 1, for example `queue`)").says("nothing was imported");
     let said = site.ctl(inventory, &["import", url, "--replace", "--skip-other-types"]).expect(0);
-    said.says("imported 2 keys").says("1 of them with an expiry time");
+    said.says("imported 3 keys").says("1 of them with an expiry time");
     assert_eq!(call(site, inventory, &["GET", "city"]), "Gouda");
+    assert_eq!(call(site, inventory, &["HGET", "user", "name"]), "Ann");
     let left_ms: u64 = call(site, inventory, &["PTTL", "short"]).parse().unwrap();
     assert!((1..=600_000).contains(&left_ms), "{left_ms}");
 }

@@ -14,16 +14,17 @@ use crate::error::{Error, Kind, Result};
 
 /// Copy the data of a Redis server into the cluster.
 ///
-/// The cluster can store only strings, with or without an expiry time. If the server has keys of
-/// other types, nothing is imported, unless `--skip-other-types` leaves these keys out. Stop the
-/// writers first, because keys that change during the import may have their old or their new value.
+/// The cluster can store only strings and hashes, with or without an expiry time. If the server has
+/// keys of other types, nothing is imported, unless `--skip-other-types` leaves these keys out. Stop
+/// the writers first, because keys that change during the import may have their old or their new
+/// value.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The Redis server: `redis://[USER@]HOST[:PORT][/DATABASE]`. The password comes from the
     /// environment variable REDISCLI_AUTH.
     #[arg(value_name = "URL")]
     source: String,
-    /// Import the strings and leave keys of other types out.
+    /// Import strings and hashes, and leave keys of other types out.
     #[arg(long)]
     skip_other_types: bool,
     /// Import into a cluster that already has keys. Keys with the same name are replaced.
@@ -80,15 +81,17 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
                 ))
             })
             .hint(
-                "nothing was imported, because the cluster can store only strings. \
-                 `--skip-other-types` imports only the strings",
+                "nothing was imported, because the cluster can store only strings and hashes. \
+                 `--skip-other-types` imports only these",
             ));
     }
     let mut imported = Imported::new();
     for_each_batch(&mut source, async |source, keys| {
-        let strings = keys.into_iter().filter(|(_, kind)| kind == "string");
-        let keys: Vec<Vec<u8>> = strings.map(|(key, _)| key).collect();
-        copy(source, &mut cluster, &keys, &mut imported).await?;
+        let of_type = |wanted: &str| -> Vec<Vec<u8>> {
+            keys.iter().filter(|(_, kind)| kind == wanted).map(|(key, _)| key.clone()).collect()
+        };
+        copy_strings(source, &mut cluster, &of_type("string"), &mut imported).await?;
+        copy_hashes(source, &mut cluster, &of_type("hash"), &mut imported).await?;
         context.ui.tick("import", &format!("{} keys", imported.len()));
         Ok(())
     })
@@ -150,12 +153,14 @@ fn failed(doing: &str, word: &str) -> Error {
     }
 }
 
-/// Counts the keys that are not strings, by type, with the name of one key as an example.
+/// Counts the keys that the cluster cannot store, by type, with the name of one key as an example.
 async fn other_types(source: &mut Connection) -> Result<BTreeMap<String, (u64, String)>> {
     let mut others = BTreeMap::new();
     for_each_batch(source, async |_, keys| {
         // If a key has expired since `SCAN` returned it, its type is `none`.
-        for (key, kind) in keys.into_iter().filter(|(_, kind)| kind != "string" && kind != "none") {
+        for (key, kind) in
+            keys.into_iter().filter(|(_, kind)| !["string", "hash", "none"].contains(&&**kind))
+        {
             // A hostile server could send endless long names of types and keys.
             let short = |name: &[u8]| String::from_utf8_lossy(&name[..name.len().min(200)]).into();
             let mut kind: String = short(kind.as_bytes());
@@ -180,27 +185,80 @@ async fn for_each_batch(
     let mut cursor = b"0".to_vec();
     loop {
         let reply = ask(source, &[command(&[b"SCAN", &cursor, b"COUNT", BATCH])]).await?.pop();
-        let parts = if let Some(Reply::Array(parts)) = reply { parts } else { Vec::new() };
-        let [Reply::Bulk(next), Reply::Array(keys)] = &parts[..] else {
-            return Err(cannot_read("the reply to SCAN has an unknown form"));
-        };
-        let bytes =
-            |key: &Reply| if let Reply::Bulk(key) = key { Some(key.to_vec()) } else { None };
-        let keys: Vec<Vec<u8>> = keys.iter().filter_map(bytes).collect();
+        let (next, keys) = scanned(reply)?;
         let types: Vec<Command> = keys.iter().map(|key| command(&[b"TYPE", key])).collect();
         let kinds = ask(source, &types).await?.into_iter().map(|reply| match reply {
             Reply::Simple(kind) => kind,
             _ => "unknown".to_owned(),
         });
         work(source, keys.into_iter().zip(kinds).collect()).await?;
-        if next == "0" {
+        if next == b"0" {
             return Ok(());
         }
-        cursor = next.to_vec();
+        cursor = next;
     }
 }
 
-async fn copy(
+/// Returns the next cursor and the strings in a reply to `SCAN` or `HSCAN`.
+fn scanned(reply: Option<Reply>) -> Result<(Vec<u8>, Vec<Vec<u8>>)> {
+    let parts = if let Some(Reply::Array(parts)) = reply { parts } else { Vec::new() };
+    let [Reply::Bulk(next), Reply::Array(items)] = &parts[..] else {
+        return Err(cannot_read("the reply to a scan has an unknown form"));
+    };
+    let bytes =
+        |item: &Reply| if let Reply::Bulk(item) = item { Some(item.to_vec()) } else { None };
+    Ok((next.to_vec(), items.iter().filter_map(bytes).collect()))
+}
+
+/// Removes the old keys, copies the fields in parts, and then sets the expiry times. Each step ends
+/// before the next one begins, because `write` may repeat commands in another order.
+async fn copy_hashes(
+    source: &mut Connection,
+    cluster: &mut Client,
+    keys: &[Vec<u8>],
+    imported: &mut Imported,
+) -> Result<()> {
+    /// Maximum length of the fields in one command, unless it has only one field.
+    const COMMAND_BYTES: usize = 64 << 10;
+    write(cluster, keys.iter().map(|key| command(&[b"DEL", key])).collect()).await?;
+    let mut cursors: Vec<(&[u8], Vec<u8>)> =
+        keys.iter().map(|key| (&key[..], b"0".to_vec())).collect();
+    while !cursors.is_empty() {
+        let scans: Vec<Command> = cursors
+            .iter()
+            .map(|(key, cursor)| command(&[b"HSCAN", key, cursor, b"COUNT", BATCH]))
+            .collect();
+        let replies = ask(source, &scans).await?;
+        let mut writes = Vec::new();
+        for ((key, _), reply) in std::mem::take(&mut cursors).into_iter().zip(replies) {
+            let (next, strings) = scanned(Some(reply))?;
+            let longest = strings.iter().map(Vec::len).max().unwrap_or(0);
+            for fields in strings.chunks(2 * (COMMAND_BYTES / (2 * longest + 1)).max(1)) {
+                let words = [&b"HSET"[..], key].into_iter().chain(fields.iter().map(Vec::as_slice));
+                writes.push(command(&words.collect::<Vec<_>>()));
+            }
+            if next != b"0" {
+                cursors.push((key, next));
+            }
+        }
+        write(cluster, writes).await?;
+    }
+    let ttls: Vec<Command> = keys.iter().map(|key| command(&[b"PTTL", key])).collect();
+    let mut writes = Vec::new();
+    for (key, reply) in keys.iter().zip(ask(source, &ttls).await?) {
+        let Reply::Integer(ttl_ms) = reply else { continue };
+        // -1 means no expiry time. -2 means that the key is gone: `PEXPIRE` then removes its copy.
+        if ttl_ms != -1 {
+            writes.push(command(&[b"PEXPIRE", key, ttl_ms.to_string().as_bytes()]));
+        }
+        if ttl_ms == -1 || ttl_ms > 0 {
+            imported.insert(imported.hasher().hash_one(key), ttl_ms > 0);
+        }
+    }
+    write(cluster, writes).await
+}
+
+async fn copy_strings(
     source: &mut Connection,
     cluster: &mut Client,
     keys: &[Vec<u8>],
@@ -227,7 +285,7 @@ async fn copy(
 }
 
 /// Writes keys. If the cluster has no leader, repeats the commands for up to a minute. This is
-/// safe, because a second `SET` has the same effect.
+/// safe, because a second `SET` or `HSET` has the same effect.
 async fn write(cluster: &mut Client, mut writes: Vec<Command>) -> Result<()> {
     let began = Instant::now();
     while !writes.is_empty() {
