@@ -159,7 +159,8 @@ pub(crate) fn live(disk: &FaultyDisk, course: impl AsyncFnOnce(&Alone, JoinHandl
     within_patience(async {
         let (alone, ended) = Alone::start(disk, &FaultyDisk::new(9), 1 << 30);
         let status = async || alone.administer("status", &[]).await.expect("a status");
-        while status().await["applied_slot"].as_u64() < Some(2) {
+        // The first entries of a leader are a no-op and a time mark.
+        while status().await["applied_slot"] != "2" {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         course(&alone, ended).await;

@@ -142,6 +142,8 @@ impl Data {
     /// its connection are applied. A long read does, because it would delay all other clients.
     fn take_read_in_batch(&mut self, id: RequestId, call: Call<'_>) -> bool {
         let is_long = call.spec.is_slow || call.argv.len() > LONG_READ_ARGUMENTS;
+        let is_long =
+            is_long || (call.spec.is_long)(&mut call.argv[1..].iter().copied(), &self.store);
         if is_long || is_watch(call.spec) || self.waits_for_batch(id, 0) {
             return false;
         }
@@ -199,7 +201,9 @@ impl Data {
             // every second key may have a short value.
             let step = call.argv.len() / MEASURED_KEYS_MAX * 2 + 1;
             let keys = call.keys().step_by(step);
-            step * keys.map(|key| self.store.value_len(key).max(longest_ahead)).sum::<usize>()
+            step * keys
+                .map(|key| self.store.key_memory_bytes(key).max(longest_ahead))
+                .sum::<usize>()
         })
     }
 

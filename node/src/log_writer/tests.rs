@@ -4,7 +4,6 @@ use journal::Options;
 use paxos::{Ballot, Configuration, NodeId, Now, OnDisk, Output, Settings, Slot};
 
 use super::*;
-use crate::command::Transaction;
 use crate::engine::tests::write;
 
 const OPTIONS: Options = Options {
@@ -117,14 +116,6 @@ fn full_disk_takes_only_messages_that_add_no_data() {
     assert!(takes_in(&state, &accept(&[b"FLUSHALL"])));
     assert!(!takes_in(&state, &accept(&[b"SET", b"k", b"v"])));
     assert!(!takes_in(&state, &accept(&[b"APPEND", b"k", b"v"])));
-    let transaction = |command: &[&[u8]]| {
-        let command: Vec<_> = command.iter().map(|word| word.to_vec()).collect();
-        let argv = Transaction::write(&[], &[command]);
-        let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
-        takes_in(&state, &accept(&argv))
-    };
-    assert!(transaction(&[b"DEL", b"k"]) && transaction(&[b"GET", b"k"]));
-    assert!(!transaction(&[b"SET", b"k", b"v"]));
     assert!(takes_in(&state, &accept(&[b"ONCE", b"1", b"1", b"DEL", b"k"])));
     assert!(!takes_in(&state, &accept(&[b"ONCE", b"1", b"1", b"SET", b"k", b"v"])));
     state.set_full(false);
@@ -135,7 +126,7 @@ fn full_disk_takes_only_messages_that_add_no_data() {
 /// data. But it must not use the disk space that is reserved for deletions.
 #[test]
 fn needed_node_with_a_full_disk_accepts_values_in_flight() {
-    let value = write(1, &["SET", "k", "v"]);
+    let value = write(1, &["SET", "key", "a value"]);
     assert_eq!(value.len_bytes(), 135, "the sizes below depend on this one");
     let (ballot, slot) = (Ballot::ZERO, Slot::FIRST);
     let messages = [

@@ -4,7 +4,7 @@ use super::TestNode;
 
 #[test]
 fn iteration_applies_few_commands_with_long_numbers() {
-    for (value, expected) in [(&[b'3'; 4_900][..], 1..=20), (b"1e4900", 1..=20), (b"3", 100..=200)]
+    for (value, expected) in [(&[b'3'; 4_900][..], 1..=30), (b"1e4900", 1..=30), (b"3", 100..=200)]
     {
         let (mut node, client) = TestNode::single();
         node.ask(client, &[b"SET", b"f", value]);

@@ -82,6 +82,7 @@ fn writers_keep_the_pace_they_are_given() {
     let sessions: Vec<_> = (0..300).map(|_| node.connect()).collect();
     let reader = node.connect();
     node.engine.throttle_writers(Some((0, 4 << 10)));
+    node.turn();
     let value = vec![b'v'; 900];
     for (number, client) in sessions.iter().enumerate() {
         node.ask(*client, &[b"SET", format!("k{number}").as_bytes(), &value]);
@@ -110,6 +111,7 @@ fn writers_keep_the_pace_they_are_given() {
     assert!((100..140).contains(&done), "{done} in the second that they may wait");
 
     node.engine.throttle_writers(None);
+    node.turn();
     for (number, client) in sessions.iter().enumerate() {
         node.ask(*client, &[b"SET", format!("k{number}").as_bytes(), &value]);
     }

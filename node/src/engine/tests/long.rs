@@ -35,11 +35,13 @@ impl TestNode {
         self.turn();
     }
 
-    /// Runs one iteration of the data half, which must leave a read to another thread.
+    /// Runs both halves until the data half leaves a read to another thread.
     pub(super) fn long_read(&mut self) -> LongRead {
         let mut effects = data::Effects::default();
-        self.engine.consensus.turn(self.now, &mut self.effects);
-        self.engine.turn_data(self.now, &mut effects);
+        for _ in 0..2 {
+            self.engine.consensus.turn(self.now, &mut self.effects);
+            self.engine.turn_data(self.now, &mut effects);
+        }
         effects.long_read.expect("a read is left to another thread")
     }
 }
@@ -201,6 +203,21 @@ fn reads_in_the_batch_of_a_write_get_their_values() {
     node.turn();
     let expected_bytes = "+OK\r\n".len() + ASKED * (VALUE_BYTES + "$60000\r\n\r\n".len());
     assert_eq!(node.read(client).len(), expected_bytes);
+}
+
+/// Reads of a large hash follow a write. In its batch, they would make all their replies at once.
+#[test]
+fn reads_of_a_large_hash_wait_for_the_client() {
+    const ASKED: usize = 200;
+    let (mut node, client) = TestNode::single();
+    node.engine.data.store.set_version(2);
+    node.ask(client, &[b"HSET", b"h", b"f", &vec![b'v'; 200_000]]);
+    node.turn();
+    node.ask(client, &[b"SET", b"x", b"1"]);
+    (0..ASKED).for_each(|_| node.ask(client, &[b"HGETALL", b"h"]));
+    let (received, longest) = node.read_on(client, 10 * ASKED);
+    assert!(received.len() > ASKED * 200_000, "some reads were refused");
+    assert!(longest <= 10 << 20, "{longest} bytes waited at once");
 }
 
 /// Twenty clients request many long values and read no replies. The node keeps only a limited size

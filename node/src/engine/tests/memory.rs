@@ -42,7 +42,7 @@ impl TestNode {
         for answer in refused.clone() {
             assert_eq!(answer, "-OOM command not allowed when used memory > 'maxmemory'.");
         }
-        let limit = self.engine.own_bytes_max().expect("a limit");
+        let limit = self.engine.own_bytes_max().unwrap_or(u64::MAX);
         assert!(self.engine.data.store.memory_bytes() as u64 <= limit, "{limit}");
         commands.len() - refused.count()
     }
@@ -205,9 +205,11 @@ fn data_does_not_grow_while_little_memory_is_left() {
     assert_eq!(node.done_of(client, &[words("SET k v")]), 1);
     let data_bytes = node.engine.data.store.memory_bytes() as u64;
     node.engine.limit_data(Some(data_bytes));
+    node.turn();
     assert_eq!(node.done_of(client, &[words("SET new v")]), 0);
     assert_eq!(node.done_of(client, &[words("DEL k")]), 1);
     node.engine.limit_data(None);
+    node.turn();
     assert_eq!(node.done_of(client, &[words("SET new v")]), 1);
 }
 
