@@ -2,7 +2,7 @@
 //!
 //! Durations are measured with CLOCK_BOOTTIME, which also runs during a suspend (PITFALLS 80).
 //!
-//! The leader gives every entry two timestamps, which never go back. All nodes use them and not
+//! The leader gives every entry two timestamps. All nodes use them and not
 //! their own clocks, so all nodes expire the same keys at the same slot.
 //!
 //! **The log time** measures durations: `PX`, `EXPIRE`, the sessions of `ONCE`. It runs at the
@@ -12,9 +12,9 @@
 //! faster to catch up with the wall clocks. So a key never lives shorter than its duration.
 //!
 //! **The wall time** is for commands with an absolute time: `PXAT`, `EXPIREAT`. It is the log time
-//! plus `behind_ms`, a number in each entry. Only a new leader, or a leader that was paused,
-//! increases `behind_ms`. A new leader computes it from the lower median of the wall clocks of its
-//! phase 1 quorum.
+//! plus `behind_ms`, a number in each entry. A new leader adds the time without a leader, by the
+//! lower median of the wall clocks of its phase 1 quorum. Later, the leader corrects `behind_ms`
+//! if the clocks of a quorum differ from the wall time in the same direction.
 //!
 //! A new leader has to know when the last leader stopped. It cannot compute this from the wall
 //! clocks, because the log may have begun with a clock that was wrong by a year (PITFALLS 107). So
@@ -87,22 +87,22 @@ impl LogTimeSample {
 pub struct LogTime {
     pub ms: u64,
     /// The wall time of the entry minus its log time.
-    pub behind_ms: u64,
+    pub behind_ms: i64,
 }
 
 /// The clock of the leader. It sets the two timestamps of each entry, and is used to check TTLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogClock {
     start: LogTimeSample,
-    /// Wall time minus log time. Constant while this clock runs.
-    pub behind_ms: u64,
+    /// Wall time minus log time.
+    pub behind_ms: i64,
 }
 
 impl LogClock {
     /// Starts the clock of a new leader. `last` is the time of the newest log entry. `quorum_ms` is
     /// the lower median of the quorum's wall clocks. `led` is the last moment with a known leader.
     pub fn start(mono_us: u64, last: LogTime, quorum_ms: u64, led: Option<LogTimeSample>) -> Self {
-        let last_wall_ms = last.ms.saturating_add(last.behind_ms);
+        let last_wall_ms = last.ms.saturating_add_signed(last.behind_ms);
         let (stopped_ms, gap_ms) = match rule!(HeardLogTimeOutranksWallClocks, led) {
             Some(led) => (led.log_ms, led.ago_us(mono_us) / 1_000),
             None => (last.ms, quorum_ms.saturating_sub(last_wall_ms)),
@@ -116,7 +116,7 @@ impl LogClock {
             instead_of = last.ms == 0 || quorum_ms < last.ms
         );
         let log_ms = if begins { quorum_ms } else { resumed_ms.max(last.ms) };
-        let behind_ms = quorum_ms.saturating_sub(log_ms).max(last.behind_ms);
+        let behind_ms = (quorum_ms.wrapping_sub(log_ms) as i64).max(last.behind_ms);
         LogClock { start: LogTimeSample::new(mono_us, log_ms), behind_ms }
     }
 
@@ -125,8 +125,22 @@ impl LogClock {
         rule!(
             LogTimeNeverCatchesUp,
             log_ms,
-            instead_of = log_ms + self.behind_ms.min(self.start.ago_us(mono_us) / 4_000)
+            instead_of =
+                log_ms + (self.behind_ms.max(0) as u64).min(self.start.ago_us(mono_us) / 4_000)
         )
+    }
+
+    /// Moves the wall time into the range from `low_ms` to `high_ms`, if it is outside by more than
+    /// messages between nodes may take. Returns true if it has changed.
+    pub fn correct(&mut self, mono_us: u64, (low_ms, high_ms): (u64, u64)) -> bool {
+        const ERROR_MS_MAX: u64 = 1_000;
+        let wall_ms = self.ms(mono_us).saturating_add_signed(self.behind_ms);
+        let right_ms = wall_ms.max(low_ms).min(high_ms);
+        let is_wrong = right_ms.abs_diff(wall_ms) > ERROR_MS_MAX;
+        if is_wrong {
+            self.behind_ms = right_ms.wrapping_sub(self.ms(mono_us)) as i64;
+        }
+        is_wrong
     }
 
     /// Returns a new clock for a leader that was paused and still leads. The log time stops during
@@ -134,7 +148,7 @@ impl LogClock {
     pub fn after_sleep(self, slept_us: u64, woke_us: u64) -> LogClock {
         let slept = LogTimeSample::new(slept_us, self.ms(slept_us));
         let last = LogTime { ms: slept.log_ms, behind_ms: self.behind_ms };
-        let wall_ms = slept.ms(woke_us).saturating_add(self.behind_ms);
+        let wall_ms = slept.ms(woke_us).saturating_add_signed(self.behind_ms);
         LogClock::start(woke_us, last, wall_ms, Some(slept))
     }
 }
@@ -148,7 +162,7 @@ mod tests {
     const LAST: LogTime = LogTime { ms: 100_000, behind_ms: 0 };
 
     fn times(clock: &LogClock, mono_us: u64) -> (u64, u64) {
-        (clock.ms(mono_us), clock.ms(mono_us) + clock.behind_ms)
+        (clock.ms(mono_us), clock.ms(mono_us).saturating_add_signed(clock.behind_ms))
     }
 
     #[test]

@@ -222,6 +222,7 @@ impl Consensus {
         self.is_far_behind = self.replica.leader_first_unchosen() > lag_max;
         self.forget_rounds_up_to(self.report.last_closed_round);
         self.check_own_batches(now);
+        self.follow_wall_clocks(now);
         self.mark_deadline(now);
         self.log.has_ticked = true;
     }

@@ -4,7 +4,7 @@
 //!
 //! Layout of the head, with little-endian numbers: version u8; the ballot as configuration u32,
 //! round u64 and node u32; then stamp_ms, behind_ms, seed, data_bytes_max and value_bytes_max, each
-//! u64.
+//! with 64 bits.
 
 use bytes::{Buf, BufMut, Bytes};
 use paxos::{Ballot, NodeId, Value};
@@ -24,7 +24,7 @@ pub struct Head {
     /// The log time (`clock.rs`).
     pub stamp_ms: u64,
     /// Wall time minus log time.
-    pub behind_ms: u64,
+    pub behind_ms: i64,
     /// For commands that need random numbers.
     pub seed: u64,
     pub limits: Limits,
@@ -58,7 +58,7 @@ impl Entry {
                 node: NodeId(head.get_u32_le()),
             },
             stamp_ms: head.get_u64_le(),
-            behind_ms: head.get_u64_le(),
+            behind_ms: head.get_i64_le(),
             seed: head.get_u64_le(),
             limits: Limits {
                 data_bytes_max: head.get_u64_le(),
@@ -78,7 +78,7 @@ impl Entry {
         out.put_u64_le(head.ballot.round);
         out.put_u32_le(head.ballot.node.0);
         out.put_u64_le(head.stamp_ms);
-        out.put_u64_le(head.behind_ms);
+        out.put_i64_le(head.behind_ms);
         out.put_u64_le(head.seed);
         out.put_u64_le(head.limits.data_bytes_max);
         out.put_u64_le(head.limits.value_bytes_max);
@@ -119,7 +119,7 @@ mod tests {
             let (node, process) = (NodeId(node), ProcessId { start, nonce });
             let limits = Limits { data_bytes_max, value_bytes_max };
             let ballot = Ballot { configuration, round, node };
-            let head = Head { ballot, stamp_ms, behind_ms, seed, limits };
+            let head = Head { ballot, stamp_ms, behind_ms: behind_ms as i64, seed, limits };
             let built = batches.iter().zip(0..).map(|(commands, number)| {
                 let mut builder = BatchBuilder::default();
                 commands.iter().for_each(|argv| builder.push(argv, false));

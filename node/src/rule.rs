@@ -8,6 +8,8 @@ rules::names! {
     LongPauseStopsLogTime,
     NewsBeforePauseIsIgnored,
     HeardLogTimeOutranksWallClocks,
+    WallTimeFollowsClocks,
+    ExpiredKeyNeverReturns,
     ApplyUsesLogTime,
     HeartbeatIsStampedBeforeSending,
     ReadWaitsForEarlierWrites,

@@ -120,8 +120,8 @@ pub struct Store {
     keyspace: Keyspace,
     sessions: Arc<OnceSessions>,
     time_ms: u64,
-    /// Wall time minus log time. It grows while there is no leader, and never decreases.
-    behind_ms: u64,
+    /// Wall time minus log time. It changes after a time without a leader, and with the clocks.
+    behind_ms: i64,
     /// The store version says how log entries are applied. 0 stands for the first version.
     version: u32,
     /// The limits of the log entry that is being applied.
@@ -163,14 +163,17 @@ impl Store {
         self.time_ms
     }
 
-    pub fn behind_ms(&self) -> u64 {
+    pub fn behind_ms(&self) -> i64 {
         self.behind_ms
     }
 
-    /// Sets wall time minus log time. Ignores a lower value than before, because it comes from a
-    /// log entry of an earlier leader.
-    pub fn set_behind_ms(&mut self, behind_ms: u64) {
-        self.behind_ms = self.behind_ms.max(behind_ms);
+    /// Sets wall time minus log time. A lower value has no effect while expired keys are still in
+    /// memory, because they would exist again. Each later entry repeats the value.
+    pub fn set_behind_ms(&mut self, behind_ms: i64) {
+        let has_expired = || self.next_deadline_ms().is_some_and(|ms| ms <= self.time_ms);
+        if behind_ms >= self.behind_ms || !rule!(ExpiredKeyNeverReturns, has_expired()) {
+            self.behind_ms = behind_ms;
+        }
     }
 
     pub(crate) fn has_expired(&self, expires: ExpiresAt) -> bool {
@@ -219,7 +222,8 @@ impl Store {
     pub fn state_hash(&self) -> u128 {
         let sum = self.keyspace.table.sum().wrapping_add(self.keyspace.key_versions.sum());
         let sum = sum.wrapping_add(self.sessions.sum);
-        let numbers = [self.keyspace.secret.0, self.time_ms, self.behind_ms].map(u64::to_le_bytes);
+        let numbers =
+            [self.keyspace.secret.0, self.time_ms, self.behind_ms as u64].map(u64::to_le_bytes);
         let mut bytes = [0; 44];
         bytes[..16].copy_from_slice(&sum.to_le_bytes());
         bytes[16..40].copy_from_slice(numbers.as_flattened());

@@ -191,9 +191,9 @@ fn read(config: &NodeConfig, path: &Path) -> Result<Found> {
 pub fn survey(config: &NodeConfig, path: &Path) -> Result<Survey> {
     let Found { loaded, log, damage } = read(config, path)?;
     let stamp = |value: &Value| match value {
-        Value::Batch { payload, .. } => {
-            LogEntry::read(payload).ok().map(|entry| entry.head.stamp_ms + entry.head.behind_ms)
-        }
+        Value::Batch { payload, .. } => LogEntry::read(payload)
+            .ok()
+            .map(|entry| entry.head.stamp_ms.saturating_add_signed(entry.head.behind_ms)),
         _ => None,
     };
     let lost_snapshot = (log.trimmed_below > loaded.below)
@@ -217,7 +217,8 @@ pub fn survey(config: &NodeConfig, path: &Path) -> Result<Survey> {
     Ok(Survey {
         snapshot_below: loaded.below.0,
         last_slot: last_slot.max(loaded.below.previous()).0,
-        time_ms: time_ms.unwrap_or(loaded.store.time_ms() + loaded.store.behind_ms()),
+        time_ms: time_ms
+            .unwrap_or(loaded.store.time_ms().saturating_add_signed(loaded.store.behind_ms())),
         configuration: configuration.number,
         members: configuration.members.iter().map(member).collect(),
         damage: damage.or(lost_snapshot),

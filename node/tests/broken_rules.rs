@@ -60,6 +60,8 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     RefusedBatchIsNotSent: held::batch_that_crosses_the_end_of_the_waiting_time_is_not_executed,
     LeaderWaitsForStores: held::leader_waits_for_lagging_stores,
     LeaseIsCheckedAfterArrival: held::lease_in_the_mailbox_ends_by_the_clock,
+    WallTimeFollowsClocks: time::expireat_follows_a_correction_of_all_clocks,
+    ExpiredKeyNeverReturns: time::expired_keys_do_not_return_if_the_clocks_are_set_back,
     RestoreClearsOrder: order::restored_cluster_can_write,
     ReadIndexCarriesClock: follower_reads::follower_never_returns_a_key_that_is_due_at_the_leader,
     WritersAreThrottledForPeer: pace::throttled_writers_let_a_peer_catch_up_with_one_snapshot,

@@ -98,6 +98,8 @@ pub struct Heartbeat {
     /// True if the sender's disk is nearly full. A leader also sends true if it cannot reach a
     /// quorum of voters with disk space. Nodes with nearly full disks then accept proposals too.
     pub full: bool,
+    /// The sender's wall clock.
+    pub wall_ms: u64,
     /// True if the sender's store is far behind its log.
     pub store_lags: bool,
     /// Maximum size of the data in the sender's memory; 0 for no limit.

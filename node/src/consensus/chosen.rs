@@ -59,7 +59,7 @@ pub(super) struct ChosenLog {
     /// The configuration in effect at `next`. The replica may already know a newer one.
     pub(super) configuration: Configuration,
     pub(super) order: Order,
-    /// The highest times of all entries that are not void.
+    /// The times of the last entry that is not void.
     pub(super) time: LogTime,
     /// The size of each slot that is passed on, but not applied yet.
     unapplied: VecDeque<(Slot, u64)>,
@@ -218,7 +218,7 @@ impl Consensus {
         }
         let time = &mut self.log.time;
         time.ms = head.stamp_ms.max(rule!(LogTimeNeverGoesBack, time.ms));
-        time.behind_ms = time.behind_ms.max(head.behind_ms);
+        time.behind_ms = head.behind_ms;
         self.measure_time(now);
         Some(ValidEntry { head, batches })
     }

@@ -100,6 +100,18 @@ impl Consensus {
         }
     }
 
+    /// Called at each tick. If the clocks of a quorum were set, the leader writes their time into the
+    /// log. After a pause, the heartbeats that report these clocks may be old.
+    pub(super) fn follow_wall_clocks(&mut self, now: Now) {
+        if rule!(WallTimeFollowsClocks, now.mono_us >= self.log_time.doubts_until_us)
+            && let Some(clock) = &mut self.log_time.clock
+            && let Some(range_ms) = self.replica.wall_range_ms(now)
+            && clock.correct(now.mono_us, range_ms)
+        {
+            self.want_mark();
+        }
+    }
+
     pub(super) fn start_clock(&mut self, now: Now) {
         let Now { mono_us, wall_ms } = self.log_time.quorum_clock;
         let quorum_ms = LogTimeSample::new(mono_us, wall_ms).ms(now.mono_us);

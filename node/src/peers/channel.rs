@@ -19,6 +19,9 @@ use crate::wire::{
 
 /// Size of the buffer for encrypted bytes. The TLS library alone would read only 4 KiB at once.
 const READ_BYTES: usize = 64 << 10;
+/// The node reads at most this many bytes before a peer has proven its key. A member needs less than
+/// 1 KiB. Longer handshakes of strangers would take time from the heartbeats.
+const TLS_HANDSHAKE_BYTES_MAX: u64 = 4 << 10;
 /// Time limit for a refused peer to receive the reason.
 const GOODBYE_MAX: Duration = Duration::from_millis(500);
 /// Maximum number of bytes that the node ignores after a refusal.
@@ -51,9 +54,12 @@ impl Shared {
         let Some(tls) = &self.tls else {
             return Ok(Channel { stream: Box::pin(socket), decoder, key: None });
         };
-        let socket = BufReader::with_capacity(READ_BYTES, socket);
-        let stream = tls.secure(socket, dials).await.map_err(read_error)?;
-        let (_, session) = stream.get_ref();
+        let (read, write) = socket.into_split();
+        let read = BufReader::with_capacity(READ_BYTES, read.take(TLS_HANDSHAKE_BYTES_MAX));
+        let mut stream =
+            tls.secure(tokio::io::join(read, write), dials).await.map_err(read_error)?;
+        let (socket, session) = stream.get_mut();
+        socket.reader_mut().get_mut().set_limit(u64::MAX);
         if session.alpn_protocol() != Some(tls::ALPN) {
             return Err(LinkError::Unexpected("a TLS connection for another protocol"));
         }

@@ -66,7 +66,7 @@ fn facts(disk: &dyn Disk, name: &str) -> Result<BackupFacts> {
         keys: head.records,
         state_hash: format!("{:032x}", head.state_hash),
         store_version: configuration.store_version.max(1),
-        time_ms: head.time_ms + head.behind_ms,
+        time_ms: head.time_ms.saturating_add_signed(head.behind_ms),
     })
 }
 

@@ -43,16 +43,16 @@ impl Deadlines {
     }
 
     /// Returns the earliest deadline. `behind_ms` is wall time minus log time.
-    pub(super) fn first(&self, behind_ms: u64) -> Option<(ExpiresAt, Place)> {
+    pub(super) fn first(&self, behind_ms: i64) -> Option<(ExpiresAt, Place)> {
         let firsts = self.0.iter().filter_map(|tree| tree.iter_from(0).next());
         firsts.map(|(first, ())| *first).min_by_key(|(expires, _)| expires.log_ms(behind_ms))
     }
 
     /// Returns the number of deadlines that have passed at the log time `time_ms`, and the log time
     /// of the next one.
-    pub(super) fn split_at(&self, time_ms: u64, behind_ms: u64) -> (usize, Option<u64>) {
+    pub(super) fn split_at(&self, time_ms: u64, behind_ms: i64) -> (usize, Option<u64>) {
         let after_ms = time_ms.saturating_add(1);
-        let wall_after_ms = after_ms.saturating_add(behind_ms);
+        let wall_after_ms = after_ms.saturating_add_signed(behind_ms);
         let afters = [ExpiresAt::at_log_ms(after_ms), ExpiresAt::at_wall_ms(wall_after_ms)];
         let passed = [0, 1].map(|clock| self.0[clock].rank((afters[clock], Place(0))));
         let next = self.0.iter().zip(passed).filter_map(|(tree, rank)| tree.iter_from(rank).next());

@@ -32,22 +32,22 @@ impl ExpiresAt {
 
     /// Returns true if the deadline has passed at the log time `time_ms`. `behind_ms` is wall time
     /// minus log time.
-    pub(super) fn has_passed(self, time_ms: u64, behind_ms: u64) -> bool {
+    pub(super) fn has_passed(self, time_ms: u64, behind_ms: i64) -> bool {
         !self.is_never() && self.log_ms(behind_ms) <= time_ms
     }
 
     /// Returns the log time at which the deadline passes.
-    pub(crate) fn log_ms(self, behind_ms: u64) -> u64 {
+    pub(crate) fn log_ms(self, behind_ms: i64) -> u64 {
         match self.0 & WALL {
             0 => self.0,
-            _ => (self.0 & !WALL).saturating_sub(behind_ms),
+            _ => (self.0 & !WALL).saturating_sub_signed(behind_ms),
         }
     }
 
     /// Returns the wall time at which the deadline passes.
-    pub(crate) fn moment_ms(self, behind_ms: u64) -> u64 {
+    pub(crate) fn moment_ms(self, behind_ms: i64) -> u64 {
         match self.0 & WALL {
-            0 => self.0.saturating_add(behind_ms),
+            0 => self.0.saturating_add_signed(behind_ms),
             _ => self.0 & !WALL,
         }
     }

@@ -134,7 +134,7 @@ impl Keyspace {
     }
 
     /// Removes up to `records_max` expired records, in an order that is the same on every node.
-    pub(super) fn remove_due(&mut self, time_ms: u64, behind_ms: u64, records_max: usize) {
+    pub(super) fn remove_due(&mut self, time_ms: u64, behind_ms: i64, records_max: usize) {
         for _ in 0..records_max {
             let first = self.deadlines.first(behind_ms);
             let Some((expires, place)) =

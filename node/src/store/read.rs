@@ -29,7 +29,7 @@ pub struct View<'a> {
 
 impl<'a> View<'a> {
     /// Wall time minus log time.
-    pub(crate) fn behind_ms(&self) -> u64 {
+    pub(crate) fn behind_ms(&self) -> i64 {
         self.store.behind_ms
     }
 

@@ -36,7 +36,7 @@ const LAST_SESSION: u8 = 18;
 pub struct SnapshotHead {
     pub time_ms: u64,
     /// Wall time minus log time when the snapshot began.
-    pub behind_ms: u64,
+    pub behind_ms: i64,
     /// The key of the hash function for keys.
     secret: u64,
     pub records: u64,
@@ -51,7 +51,7 @@ impl SnapshotHead {
 
 impl Field for SnapshotHead {
     fn put(&self, out: &mut impl Out) {
-        (Self::VERSION, (self.time_ms, self.behind_ms)).put(out);
+        (Self::VERSION, (self.time_ms, self.behind_ms as u64)).put(out);
         (self.secret, (self.records, self.state_hash)).put(out);
         self.order.put(out);
     }
@@ -59,10 +59,17 @@ impl Field for SnapshotHead {
     fn take(input: &mut Input, what: &'static str) -> Result<SnapshotHead, WireError> {
         let version = input.u8(what)?;
         check_version("state", version, (Self::VERSION, Self::VERSION))?;
-        let (time_ms, behind_ms) = Field::take(input, what)?;
+        let (time_ms, behind_ms): (u64, u64) = Field::take(input, what)?;
         let (secret, (records, state_hash)) = Field::take(input, what)?;
         let order = Field::take(input, what)?;
-        Ok(SnapshotHead { time_ms, behind_ms, secret, records, state_hash, order })
+        Ok(SnapshotHead {
+            time_ms,
+            behind_ms: behind_ms as i64,
+            secret,
+            records,
+            state_hash,
+            order,
+        })
     }
 }
 

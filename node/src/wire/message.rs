@@ -45,6 +45,7 @@ fields!(Heartbeat {
     happy_with: Option<NodeId>,
     can_accept: bool,
     full: bool,
+    wall_ms: u64,
     store_lags: bool,
     data_bytes_max: u64,
     quorum_connected: bool,

@@ -96,6 +96,7 @@ fn heartbeats() -> impl Strategy<Value = Heartbeat> {
             lease_us: lease.0,
             asks_grant: lease.1,
             full: lease.2,
+            wall_ms: lease.3 / 2,
             store_lags: lease.3 % 2 == 1,
             data_bytes_max: lease.3,
         })

@@ -342,3 +342,41 @@ pub(crate) fn key_set_after_a_time_without_a_leader_lives_as_long_as_asked() {
         cluster.assert_equal();
     }
 }
+
+/// A leader is elected while all clocks are wrong by a year. Then the clocks are corrected, without
+/// an election. `EXPIREAT` must follow them, and a time to live must not notice.
+#[test]
+pub(crate) fn expireat_follows_a_correction_of_all_clocks() {
+    for off_ms in [YEAR_MS, -YEAR_MS] {
+        let mut cluster = Cluster::with_clocks(&[off_ms; 3]);
+        let (leader, client) = cluster.client_of_leader();
+        cluster.ask(leader, client, "SET lock v EX 60");
+        (0..3).for_each(|place| cluster.set_wall_clock(place, 0));
+        cluster.wait(2_000);
+        let at_ms = cluster.now(0).wall_ms + 5_000;
+        assert_eq!(cluster.ask(leader, client, &format!("SET k v PXAT {at_ms}")), "+OK");
+        cluster.wait(4_900);
+        assert_eq!(cluster.ask(leader, client, "EXISTS k lock"), ":2", "{off_ms}");
+        cluster.wait(200);
+        assert_eq!(cluster.ask(leader, client, "EXISTS k; TTL lock"), ":0 :53", "{off_ms}");
+        cluster.assert_equal();
+    }
+}
+
+/// More keys have expired than one entry removes from memory. Then the wall time is set back.
+#[test]
+pub(crate) fn expired_keys_do_not_return_if_the_clocks_are_set_back() {
+    use node::store::{Applying, Reading, Store};
+    let (mut store, at) = (Store::new(), |slot, time_ms| Applying { slot, time_ms, seed: 1 });
+    for key in 0..10_000 {
+        store.apply(at(1, 1_000), &[b"SET", key.to_string().as_bytes(), b"v", b"PXAT", b"5000"]);
+    }
+    store.mark_time(at(2, 6_000));
+    for slot in 3..10 {
+        store.set_behind_ms(-4_000);
+        store.mark_time(at(slot, 6_000));
+        let count = store.read(Reading { clock_ms: 6_000, seed: 1 }, &[b"DBSIZE"]);
+        assert_eq!(count, Ok(node::resp::Reply::Integer(0)));
+    }
+    assert_eq!(store.behind_ms(), -4_000);
+}

@@ -90,6 +90,7 @@ pub(crate) fn one_of_each(configuration: Configuration) -> Vec<Message> {
             happy_with: Some(NodeId(2)),
             can_accept: true,
             full: false,
+            wall_ms: 1_700_000_000_000,
             store_lags: true,
             data_bytes_max: 1 << 30,
             quorum_connected: false,

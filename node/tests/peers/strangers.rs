@@ -35,6 +35,24 @@ fn connections_of_strangers_are_closed() {
     });
 }
 
+/// A stranger begins a TLS hello of 60 KB, which takes milliseconds to parse. The node must close the
+/// connection without waiting for the rest.
+#[test]
+fn long_tls_hello_of_a_stranger_is_not_read() {
+    run(async {
+        let ([one, _two], listed) = format_cluster();
+        let mut settings = one.settings(PeerSecurity::Tls);
+        settings.limits.handshake = PATIENCE * 3;
+        let _end_one = one.start_as(one.begin_process(), &listed, settings);
+        let mut stranger = TcpStream::connect(one.config.listen.peer).await.expect("dial");
+        // A handshake record of 16 KiB, with the beginning of a ClientHello of 60 KiB.
+        let mut record = vec![22, 3, 1, 0x40, 0, 1, 0, 0xf0, 0];
+        record.resize(5 + (16 << 10), 0);
+        let _ = stranger.write_all(&record).await;
+        is_closed(&mut stranger).await;
+    });
+}
+
 /// Unknown clients open many connections and send nothing. The node closes the oldest of them, so
 /// that a member can still connect.
 #[test]

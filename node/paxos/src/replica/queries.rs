@@ -77,6 +77,22 @@ impl Replica {
         lagging > 0 && others < self.configuration.quorum_size()
     }
 
+    /// Returns the latest time that the wall clocks of a quorum have reached, and the earliest time
+    /// that the clocks of a quorum have not passed. A minority of wrong clocks can only widen this
+    /// range. `None` without a quorum.
+    pub fn wall_range_ms(&self, now: Now) -> Option<(u64, u64)> {
+        let others = self.election.connected(now.mono_us).map(|(node, peer)| {
+            let age_us = now.mono_us.saturating_sub(peer.received_us.unwrap_or(now.mono_us));
+            (node, peer.heartbeat.wall_ms.saturating_add(age_us / 1_000))
+        });
+        let all = others.chain([(self.settings.id, now.wall_ms)]);
+        let voters = all.filter(|(node, _)| self.configuration.is_voter(*node));
+        let mut clocks: Vec<u64> = voters.map(|(_, wall_ms)| wall_ms).collect();
+        clocks.sort_unstable();
+        let quorum_size = self.configuration.quorum_size();
+        Some((clocks[clocks.len().checked_sub(quorum_size)?], clocks[quorum_size - 1]))
+    }
+
     /// Returns the lowest limit for the data that a connected node has reported.
     pub fn data_bytes_max_of_others(&self, now: Now) -> Option<u64> {
         let connected = self.election.connected(now.mono_us);

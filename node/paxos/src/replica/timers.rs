@@ -205,6 +205,7 @@ impl Replica {
                 Some(_) => self.lacks_space(self.now),
                 None => self.election.health.disk_full,
             },
+            wall_ms: self.now.wall_ms,
             store_lags: self.election.health.store_lags,
             data_bytes_max: self.election.health.data_bytes_max,
             quorum_connected,
