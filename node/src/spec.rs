@@ -144,6 +144,8 @@ pub struct Spec {
     pub is_long: IsLong,
     /// Returns true if the reply to a write can contain the value that the key had before.
     pub returns_value: fn(&[&[u8]]) -> bool,
+    /// Returns how often the reply to a read can contain the same value of one key.
+    pub repeats: fn(&[&[u8]]) -> usize,
     /// Set for a write that does more than to store its arguments and to free old values.
     pub estimate: Option<Estimator>,
 }
@@ -252,6 +254,7 @@ impl Spec {
             is_slow: false,
             is_long: |_, _| false,
             returns_value: |_| false,
+            repeats: |_| 1,
             estimate: None,
         };
         Spec { may_grow: spec.has_flag("denyoom"), ..spec }
@@ -287,6 +290,10 @@ impl Spec {
 
     pub(crate) const fn long_if(self, is_long: IsLong) -> Spec {
         Spec { is_long, ..self }
+    }
+
+    pub(crate) const fn repeats(self, repeats: fn(&[&[u8]]) -> usize) -> Spec {
+        Spec { repeats, ..self }
     }
 
     pub(crate) const fn returns_value_if(self, returns_value: fn(&[&[u8]]) -> bool) -> Spec {

@@ -13,7 +13,7 @@ use crate::exchange::ValidEntry;
 use crate::resp::Reply;
 use crate::store::{Applying, Reading};
 
-/// The reply to a read that is not executed, because its client has too many unread replies.
+/// The reply to a read that is not executed, because there are too many unread replies.
 const TOO_LONG: &str =
     "TRYAGAIN The command was not executed: read the earlier replies, then retry";
 
@@ -76,7 +76,11 @@ impl Data {
 
     fn read_in_batch(&mut self, applying: Applying, id: RequestId, read: &OwnedCommand) {
         let client = self.clients.get(id.client_id);
-        if client.is_none_or(|client| client.reply_bytes() >= OUT_BYTES_REFUSE) {
+        // An earlier write may have made the replies much longer than they were estimated.
+        let is_far_above_limit = self.clients.bytes() / 3 * 2 > self.clients.bytes_max();
+        if is_far_above_limit
+            || client.is_none_or(|client| client.reply_bytes() >= OUT_BYTES_REFUSE)
+        {
             return self.clients.complete(id, &Reply::error(TOO_LONG));
         }
         let reading = Reading { clock_ms: applying.time_ms, seed: applying.seed };

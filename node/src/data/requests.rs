@@ -14,7 +14,7 @@ use crate::command::{self, ConnectionEffect, Estimate, Handler, Spec};
 use crate::exchange::Service;
 use crate::metrics::Op;
 use crate::resp::Reply;
-use crate::store::MemoryIsFull;
+use crate::store::{MemoryIsFull, REPLY_BYTES_MAX};
 
 pub(super) const DISK_IS_FULL: &str = "OOM the disks of the leader or of too many followers are full: the \
      command was not executed. Delete keys, or free disk space on these nodes";

@@ -164,11 +164,14 @@ fn copy(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
 }
 
 fn matching_keys(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
-    /// Maximum number of comparisons of bytes for one key. Only a harmful pattern needs more.
-    const KEY_STEPS: u64 = 1 << 22;
-    let mut error = None;
+    /// The search may compare bytes this often, and `BYTE_STEPS` times more for each byte of a key.
+    /// Only a harmful pattern needs more.
+    const STEPS: u64 = 1 << 22;
+    const BYTE_STEPS: u64 = 32;
+    let (mut steps, mut error) = (STEPS, None);
     let wanted = view.open()?.keys(None)?.map_while(|key| {
-        let wanted = is_wanted(argv[1], key, &mut { KEY_STEPS });
+        steps += BYTE_STEPS * (1 + key.len() as u64);
+        let wanted = is_wanted(argv[1], key, &mut steps);
         wanted.map(|is_wanted| is_wanted.then_some(key)).map_err(|reply| error = Some(reply)).ok()
     });
     let reply = list(wanted.flatten(), false)?;

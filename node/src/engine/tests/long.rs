@@ -38,8 +38,9 @@ impl TestNode {
     /// Runs both halves until the data half leaves a read to another thread.
     pub(super) fn long_read(&mut self) -> LongRead {
         let mut effects = data::Effects::default();
-        for _ in 0..2 {
+        for _ in 0..6 {
             self.engine.consensus.turn(self.now, &mut self.effects);
+            self.engine.synced(self.now, self.effects.position);
             self.engine.turn_data(self.now, &mut effects);
         }
         effects.long_read.expect("a read is left to another thread")
@@ -192,8 +193,8 @@ fn number_of_watched_keys_is_limited() {
 /// all replies before the client can read one. Each read must get its value.
 #[test]
 fn reads_in_the_batch_of_a_write_get_their_values() {
-    const VALUE_BYTES: usize = 60_000;
-    const ASKED: usize = 200;
+    const VALUE_BYTES: usize = 45_000;
+    const ASKED: usize = 250;
     let (mut node, client) = TestNode::single();
     node.ask(client, &[b"SET", b"k", &vec![b'v'; VALUE_BYTES]]);
     node.turn();
@@ -201,7 +202,7 @@ fn reads_in_the_batch_of_a_write_get_their_values() {
     node.ask(client, &[b"SET", b"x", b"1"]);
     (0..ASKED).for_each(|_| node.ask(client, &[b"GET", b"k"]));
     node.turn();
-    let expected_bytes = "+OK\r\n".len() + ASKED * (VALUE_BYTES + "$60000\r\n\r\n".len());
+    let expected_bytes = "+OK\r\n".len() + ASKED * (VALUE_BYTES + "$45000\r\n\r\n".len());
     assert_eq!(node.read(client).len(), expected_bytes);
 }
 
@@ -218,6 +219,46 @@ fn reads_of_a_large_hash_wait_for_the_client() {
     let (received, longest) = node.read_on(client, 10 * ASKED);
     assert!(received.len() > ASKED * 200_000, "some reads were refused");
     assert!(longest <= 10 << 20, "{longest} bytes waited at once");
+}
+
+/// A short command repeats one value a thousand times. Many clients send it behind a write, and read
+/// nothing. Together they must not get much more than the memory for clients.
+#[test]
+fn repeated_fields_count_for_the_memory_of_clients() {
+    let fields = [&[&b"HMGET"[..], b"h"][..], &[&b"f"[..]; 1_000]].concat();
+    for (read, is_applied) in [
+        (&fields[..], true),
+        (&[b"HRANDFIELD", b"h", b"-1000", b"WITHVALUES"], true),
+        (&fields, false),
+    ] {
+        let (mut node, writer) = TestNode::single();
+        node.engine.data.store.set_version(2);
+        node.engine.data.clients.limit_bytes(16 << 20);
+        node.ask(writer, &[b"HSET", b"h", b"f", &[b'v'; 5_000]]);
+        if is_applied {
+            node.turn();
+        }
+        for _ in 0..20 {
+            let client = node.connect();
+            node.ask(client, &[b"SET", b"a", b"1"]);
+            node.ask(client, read);
+        }
+        node.turn();
+        let bytes = node.engine.data.clients.bytes();
+        assert!(bytes < 48 << 20, "{bytes} bytes");
+    }
+}
+
+/// A pattern is slow on each of many keys. All other long reads would wait for this `KEYS`.
+#[test]
+fn keys_has_one_limit_for_all_its_comparisons() {
+    let (mut node, client) = TestNode::single();
+    for number in 0..50 {
+        node.ask(client, &[b"SET", &[&[b'a'; 4_000][..], &[number]].concat(), b"v"]);
+    }
+    node.ask(client, &[b"KEYS", &[&b"*"[..], &[b'a'; 300], b"!"].concat()]);
+    node.turn();
+    assert!(node.read_text(client).contains("-ERR the pattern takes too long"));
 }
 
 /// Twenty clients request many long values and read no replies. The node keeps only a limited size
