@@ -83,7 +83,9 @@ node_find() {
   if [ -f "$d/paxos-node.pid" ] && read -r pid start config < "$d/paxos-node.pid"; then
     if lives "$pid" "$start"; then return 0; fi
   fi
-  config=
+  pid= start= config=
+  # Root does not search: no node runs as root, and any account can make a process look like one of root.
+  [ "$(id -u)" != 0 ] || return 1
   # Every account chooses the paths in this list, also with line breaks. So take only digits from it.
   for pid in $(ls -l /proc/[0-9]*/exe 2>/dev/null | grep -F -e " -> $real/releases/" -e ' -> /releases/' | sed -n 's|.* /proc/\([0-9]*\)/exe -> .*|\1|p'); do
     if ours "$pid" && is_node "$pid"; then start=$born; return 0; fi

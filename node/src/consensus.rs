@@ -92,6 +92,8 @@ pub struct Consensus {
     throttle: Option<WriteThrottle>,
     /// The state for a snapshot, and whether the data half has delivered its store.
     copy: Option<(RestoredState, bool)>,
+    /// Whether the memory is too full for more writes until this node's snapshot is complete.
+    pub waits_for_snapshot: bool,
     /// Whether the leader has chosen many more slots than this node knows.
     is_far_behind: bool,
     /// The new outcomes of this node's proposals.
@@ -130,6 +132,7 @@ impl Consensus {
             leading: Leading::default(),
             throttle: None,
             copy: None,
+            waits_for_snapshot: false,
             is_far_behind: false,
             outcomes: Vec::new(),
             log_time: LogTimeTracker::new(now),
@@ -163,7 +166,10 @@ impl Consensus {
         }
         self.rounds.wanted = message.round.take().or(self.rounds.wanted);
         if std::mem::take(&mut message.wants_mark) {
-            self.want_mark();
+            match self.serves_as_leader() {
+                true => self.want_mark(),
+                false => self.own.want_entry(),
+            }
         }
         if let Some(store) = message.store_copy.take() {
             self.take_store_copy(store);
@@ -209,7 +215,7 @@ impl Consensus {
     /// the time that [`Consensus::next_due_us`] returns, but not more often than every 5 ms.
     pub fn tick(&mut self, now: Now) {
         self.detect_pause(now);
-        self.replica.set_store_lags(self.store_lags());
+        self.replica.set_store_lags(self.store_lags() || self.waits_for_snapshot);
         let stamp = rule!(
             HeartbeatIsStampedBeforeSending,
             now,

@@ -180,7 +180,9 @@ impl Data {
             Event::CopyStore => self.to_consensus.store_copy = Some(self.store.clone()),
             Event::DropStore => {
                 self.restart_reads();
-                self.store = Store::new();
+                // New requests are still checked against the version.
+                let version = std::mem::take(&mut self.store).version();
+                self.store.set_version(version);
                 (self.has_dropped_store, effects.has_dropped_store) = (true, true);
             }
             Event::Install { below, store } => self.install(below, *store),

@@ -43,7 +43,7 @@ pub enum Event {
     /// The slots from now on are applied with this store version.
     StoreVersion(u32),
     /// The next slot is the first one of a new leader. Its clock may be behind that of the former
-    /// leader, so all unanswered reads begin again.
+    /// leader, so the waiting reads begin again.
     NewLeader,
     /// The store now has all writes that were answered before this read round began. This is also
     /// true for all earlier rounds. `clock_ms` is the log time by the leader's clock.

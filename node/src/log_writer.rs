@@ -87,6 +87,7 @@ impl SyncState {
     pub fn takes_in(&self, message: &Message, replica: &Replica) -> bool {
         match message {
             Message::Accept { .. } | Message::Chosen { .. } if self.blocked.load(Relaxed) => false,
+            Message::AcceptHeld { .. } => !self.blocked.load(Relaxed) && !self.is_behind(),
             // A `Prepare` needs memory too: the answer contains log entries, and waits until the
             // promise is synced. A `Promise` brings log entries that this node must write.
             Message::Accept { .. }

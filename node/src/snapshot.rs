@@ -84,6 +84,8 @@ pub struct Snapshots {
     to_load: Option<FileId>,
     /// Whether the disk was full at the last tick.
     is_full: bool,
+    /// Whether the memory was too full for more log entries at the last tick.
+    is_overfull: bool,
     lagging: BTreeMap<NodeId, LaggingPeer>,
     pub log_share: LogShare,
     incoming: Option<Incoming>,
@@ -165,6 +167,7 @@ impl Snapshots {
             writing: None,
             to_load: None,
             is_full: false,
+            is_overfull: false,
             lagging: BTreeMap::new(),
             log_share: LogShare::new(u64::MAX, every_bytes),
             incoming: None,
@@ -255,20 +258,31 @@ impl Snapshots {
         }
     }
 
-    fn pace(&mut self, now: Now, consensus: &Consensus, peers_room: Option<u64>) -> Option<Pace> {
+    fn pace(
+        &mut self,
+        now: Now,
+        consensus: &mut Consensus,
+        peers_room: Option<u64>,
+    ) -> Option<Pace> {
         let log_bytes = consensus.replica.log_bytes(consensus.replica.first_kept());
         let copy = self.writing.as_ref().filter(|writing| writing.part_written() < 1.0);
-        let bytes = log_bytes
-            + copy.map_or(0, |writing| consensus.report.store.kept_by_copy_bytes(&writing.copy));
+        let copy_bytes =
+            copy.map_or(0, |writing| consensus.report.store.kept_by_copy_bytes(&writing.copy));
         let written = self.writing.as_ref().map(Writing::part_written);
-        self.log_share.pace(now.mono_us, bytes, written, peers_room)
+        let pace = self.log_share.pace(now.mono_us, log_bytes + copy_bytes, written, peers_room);
+        // One short command, such as `FLUSHALL`, can make the copies of all nodes large at once. If
+        // they all ignored entries, the leader would step down. So they ask it to wait instead.
+        consensus.waits_for_snapshot = self.writing.is_some() && self.log_share.is_exceeded(0);
+        let is_needed = !consensus.replica.other_stores_keep_up(now);
+        self.is_overfull = self.log_share.is_exceeded(if is_needed { copy_bytes } else { 0 });
+        pace
     }
 
     /// Returns false if the node must ignore `message`, because the log already uses too much
     /// memory and will soon be trimmed. The sender repeats the message.
     pub fn takes_in(&self, message: &Message, replica: &Replica) -> bool {
         let frees_soon = self.writing.is_some() || self.is_installing();
-        if !frees_soon || !self.log_share.is_exceeded() {
+        if !frees_soon || !self.is_overfull {
             return true;
         }
         match message {

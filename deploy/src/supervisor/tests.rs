@@ -9,6 +9,9 @@ use std::process::{Command, Stdio};
 
 use super::*;
 
+/// Searches for the node as its account does. Root would not search.
+const FIND: &str = "id() { echo 1000; }; node_find";
+
 /// Returns a shell that runs `script` after the functions of `service.sh`, for a node in `folder`.
 fn shell(folder: &Path, script: &str) -> Command {
     let mut shell = Command::new("sh");
@@ -69,7 +72,7 @@ fn process_of_another_account_is_not_the_node() {
         let line = format!("paxos-node --config {}/node.toml", folder.path().display());
         // This copy of `sh` runs until its stdin is closed.
         let mut node = command.arg0(line).stdin(Stdio::piped()).spawn()?;
-        let found = shell(folder.path(), "node_find").status()?.success();
+        let found = shell(folder.path(), FIND).status()?.success();
         drop(node.stdin.take());
         node.wait().map(|_| found)
     };
@@ -78,6 +81,23 @@ fn process_of_another_account_is_not_the_node() {
         Ok(found) => assert!(!found, "the program of another account was taken for the node"),
         Err(error) => eprintln!("skipped: a process of another account needs root: {error}"),
     }
+}
+
+/// With a setuid program such as `newgrp`, any account can start a process that belongs to root
+/// during the check, and then runs a program of this account. So root must not search at all.
+#[test]
+fn root_does_not_search_for_the_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let program = folder.path().join("releases/new/paxos-node");
+    fs::create_dir_all(program.parent().unwrap()).unwrap();
+    fs::copy("/bin/sh", &program).unwrap();
+    let line = format!("paxos-node --config {}/node.toml", folder.path().display());
+    let mut node = Command::new(&program).arg0(line).stdin(Stdio::piped()).spawn().unwrap();
+    let finds = |script| shell(folder.path(), script).status().unwrap().success();
+    let found = [FIND, "id() { echo 0; }; node_find"].map(finds);
+    drop(node.stdin.take());
+    node.wait().unwrap();
+    assert_eq!(found, [true, false]);
 }
 
 /// A container has a process of the same account. It names a link in its own files like our folder.
@@ -91,7 +111,7 @@ exec chroot . /paxos-node -c 'echo; read line' "paxos-node --config $0/node.toml
     container.args(["--mount", "--propagation", "private", "sh", "-c", start]).arg(folder.path());
     let mut container = container.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let runs = BufReader::new(container.stdout.take().unwrap()).lines().next().is_some();
-    let is_found = shell(folder.path(), "node_find").status().unwrap().success();
+    let is_found = shell(folder.path(), FIND).status().unwrap().success();
     drop(container.stdin.take());
     container.wait().unwrap();
     match runs {
@@ -114,7 +134,7 @@ fn path_of_a_foreign_program_is_not_taken_for_a_pid() {
     fs::create_dir_all(program.parent().unwrap()).unwrap();
     fs::copy("/bin/sh", &program).unwrap();
     let mut foreign = Command::new(&program).stdin(Stdio::piped()).spawn().unwrap();
-    let found = shell(&folder, "node_find; echo $pid").output().unwrap();
+    let found = shell(&folder, &format!("{FIND}; echo $pid")).output().unwrap();
     drop(foreign.stdin.take());
     foreign.wait().unwrap();
     assert_eq!(String::from_utf8_lossy(&found.stdout), "\n");

@@ -100,7 +100,7 @@ pub struct Heartbeat {
     pub full: bool,
     /// The sender's wall clock.
     pub wall_ms: u64,
-    /// True if the sender's store is far behind its log.
+    /// True if the sender's store is far behind its log, or needs time for a snapshot.
     pub store_lags: bool,
     /// Maximum size of the data in the sender's memory; 0 for no limit.
     pub data_bytes_max: u64,

@@ -199,7 +199,7 @@ impl Consensus {
         for batch in entry.batches() {
             if self.log.order.take(batch.name) {
                 let is_awaited = self.own.take_executed(now, batch.name);
-                self.wakes_data |= is_awaited;
+                self.wakes_data |= batch.name.node == self.replica.id();
                 batches.push((batch, is_awaited));
             } else {
                 self.counts.batches_void += 1;

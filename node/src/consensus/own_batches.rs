@@ -31,7 +31,7 @@ const DOUBLINGS_MAX: u32 = 3;
 #[derive(Debug)]
 struct SentBatch {
     batch: Batch,
-    /// When the data half delivered the batch. `None` after the node has given it up.
+    /// When the data half delivered the batch. `None` if no client waits for its replies.
     awaited_since_us: Option<u64>,
 }
 
@@ -39,8 +39,8 @@ struct SentBatch {
 pub(super) struct OwnBatches {
     /// The name that the next sent batch will get.
     next: BatchName,
-    /// The batches that no leader has got, each with the time at which the data half delivered it.
-    unsent: VecDeque<(BatchBuilder, u64)>,
+    /// The batches that no leader has got, each with its [`SentBatch::awaited_since_us`].
+    unsent: VecDeque<(BatchBuilder, Option<u64>)>,
     /// The sent batches that are not executed yet, oldest first.
     sent: VecDeque<SentBatch>,
     /// The leader that has got all batches in `sent`. `None` if they must be sent again.
@@ -62,7 +62,14 @@ impl OwnBatches {
 
     pub(super) fn add(&mut self, now: Now, give_ups: u64, batch: BatchBuilder) {
         if rule!(RefusedBatchIsNotSent, give_ups == self.give_ups, instead_of = true) {
-            self.unsent.push_back((batch, now.mono_us));
+            self.unsent.push_back((batch, Some(now.mono_us)));
+        }
+    }
+
+    /// Makes sure that a batch is on its way, because its entry brings a new time stamp.
+    pub(super) fn want_entry(&mut self) {
+        if self.sent.is_empty() && self.unsent.is_empty() {
+            self.unsent.push_back((BatchBuilder::default(), None));
         }
     }
 
@@ -96,15 +103,14 @@ impl Consensus {
                 self.send_batch(leader, self.own.sent[index].batch.clone());
             }
         }
-        while let Some((builder, since_us)) = self.own.unsent.pop_front() {
+        while let Some((builder, awaited_since_us)) = self.own.unsent.pop_front() {
             let own = &mut self.own;
             let batch = builder.finish(own.next);
             own.next.number += 1;
             if own.sent.is_empty() {
                 own.sent_us = now.mono_us;
             }
-            own.sent
-                .push_back(SentBatch { batch: batch.clone(), awaited_since_us: Some(since_us) });
+            own.sent.push_back(SentBatch { batch: batch.clone(), awaited_since_us });
             self.send_batch(leader, batch);
         }
     }
@@ -131,7 +137,7 @@ impl Consensus {
             (own.sent_to, own.sent_us) = (None, now.mono_us);
         }
         let oldest_sent_us = own.sent.iter().find_map(|sent| sent.awaited_since_us);
-        let since_us = oldest_sent_us.or(own.unsent.front().map(|(_, since_us)| *since_us));
+        let since_us = oldest_sent_us.or(own.unsent.iter().find_map(|(_, since_us)| *since_us));
         let waiting_us = WAITING_US_MIN.max(self.behaviour.hold_ms * 1_000);
         if since_us.is_some_and(|since_us| now.mono_us >= since_us.max(own.contact_us) + waiting_us)
         {
@@ -162,7 +168,7 @@ impl Consensus {
     /// Call this function shortly before the node stops. If batches still wait for a leader, their
     /// clients learn that they were not executed.
     pub fn give_up_unsent_batches(&mut self) {
-        if !self.own.unsent.is_empty() {
+        if self.own.unsent.iter().any(|(_, since_us)| since_us.is_some()) {
             self.give_up_batches();
         }
     }

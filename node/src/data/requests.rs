@@ -201,9 +201,9 @@ impl Data {
             // every second key may have a short value.
             let step = call.argv.len() / MEASURED_KEYS_MAX * 2 + 1;
             let keys = call.keys().step_by(step);
-            step * keys
-                .map(|key| self.store.key_memory_bytes(key).max(longest_ahead))
-                .sum::<usize>()
+            let bytes: usize =
+                keys.map(|key| self.store.key_memory_bytes(key).max(longest_ahead)).sum();
+            (step * bytes).saturating_mul((call.spec.repeats)(call.argv)).min(REPLY_BYTES_MAX)
         })
     }
 

@@ -6,7 +6,7 @@
 //!
 //! When a snapshot begins, clients may fill only half of the memory that is left for the log. The
 //! other half becomes available step by step while the snapshot is written. So clients are
-//! throttled, but never stopped.
+//! throttled evenly.
 //!
 //! A lagging peer can leave less room than the memory does (`lagging.rs`). The lower one counts.
 
@@ -79,8 +79,9 @@ impl LogShare {
     /// Returns true if a follower must not accept more log entries. The log of a follower may
     /// exceed its share, because it needs little memory for clients. Usually the leader throttles
     /// its clients earlier, unless it has more memory or a faster disk than this follower.
-    pub(super) fn is_exceeded(&self) -> bool {
-        self.bytes > self.share_bytes.saturating_add(self.share_bytes / 2)
+    pub(super) fn is_exceeded(&self, ignored_bytes: u64) -> bool {
+        self.bytes.saturating_sub(ignored_bytes)
+            > self.share_bytes.saturating_add(self.share_bytes / 2)
     }
 
     /// Returns how much the clients may write until the next tick. `None` means no limit.
@@ -186,12 +187,33 @@ mod tests {
         assert_eq!(taken_after(3..4, 10), [false, false]);
     }
 
+    /// A follower writes a snapshot, and its copy of the store keeps all data that `FLUSHALL` has
+    /// removed. The leader needs this follower, so it must go on accepting, and ask for a pause.
+    #[test]
+    fn needed_follower_with_a_large_copy_accepts_and_asks_for_a_pause() {
+        let (ballot, slot) = (Ballot { configuration: 0, round: 1, node: NodeId(1) }, Slot(20));
+        let accept = Message::Accept { ballot, slot, value: Value::Noop, chosen_below: Slot(3) };
+        let mut engine = new_node_of(NodeId(2));
+        let (snapshots, _jobs) = snapshots_found(&FaultyDisk::new(1), Vec::new(), 1);
+        let mut snapshots = snapshots.within(1 << 20);
+        let mut learn = |engine: &mut crate::engine::Engine, slot, argv: &[&str]| {
+            let values = vec![crate::engine::tests::write(slot, argv)];
+            let message = Message::Chosen { first: Slot(slot), values };
+            engine.received(NOW, paxos::Envelope { from: NodeId(1), to: NodeId(2), message });
+            engine.turn(NOW, &mut Effects::default());
+            snapshots.tick_with_data(NOW, engine, 10);
+            (engine.waits_for_snapshot, snapshots.takes_in(&accept, &engine.replica))
+        };
+        assert_eq!(learn(&mut engine, 1, &["SETRANGE", "k", "4000000", "x"]), (false, true));
+        assert_eq!(learn(&mut engine, 2, &["FLUSHALL"]), (true, true));
+    }
+
     #[test]
     fn writers_continue_slowly_if_the_snapshot_hangs() {
         let mut share = LogShare::new(MAX, MAX);
         share.pace(0, MAX, None, None);
         let allowed = share.pace(1_000_000, MAX, Some(0.0), None);
         assert_eq!(allowed, Some((MAX / 4 / 1_024, 4 << 10)));
-        assert!(share.is_nearly_used_up() && !share.is_exceeded());
+        assert!(share.is_nearly_used_up() && !share.is_exceeded(0));
     }
 }

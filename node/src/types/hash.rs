@@ -59,7 +59,7 @@ pub(super) const COMMANDS: &[Spec] = &[
                 .map_or(1, |count| count.min(-1).unsigned_abs() as usize)
         })
         .long_if(asks_for_many),
-    read("hscan", -3, SINCE, SLOW, hscan).keys_at(READ).tips("nondeterministic_output"),
+    read("hscan", -3, SINCE, SLOW, hscan).keys_at(READ).tips("nondeterministic_output").slow(),
     write("hset", -4, SINCE, GROWS, hset).keys_at(&[key(1, "RW update")]).with_list(),
     write("hsetnx", 4, SINCE, GROWS, hsetnx).keys_at(&[key(1, "RW insert")]),
     read("hstrlen", 3, SINCE, FAST, |argv, view| {

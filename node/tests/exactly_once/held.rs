@@ -94,3 +94,14 @@ pub(crate) fn lease_in_the_mailbox_ends_by_the_clock() {
     assert!(lease.is_some());
     assert_eq!(cluster.replies(leader, client), "");
 }
+
+/// Only the store of the leader knows when a key is due. A follower must get its time stamp anyway.
+#[test]
+fn follower_reads_an_expired_key_while_the_leaders_store_stands_still() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let client = cluster.client(follower);
+    cluster.held.insert(leader);
+    assert_eq!(cluster.ask(follower, client, "SET k v PX 100"), "+OK");
+    cluster.wait(200);
+    assert_eq!(cluster.ask(follower, client, "GET k"), "$-1");
+}

@@ -14,7 +14,7 @@ pub fn of(parser: &str) -> Vec<Vec<u8>> {
         "resp" => requests(),
         "wire" => frames(),
         "record" => records(),
-        "batch" => bytes_of("entry-3.hex"),
+        "batch" => bytes_of("entry-4.hex"),
         "journal" => vec![joined(&golden::read_files("journal-1-5.hex"))],
         "snapshot" => snapshots(),
         "part" => vec![parts()],

@@ -69,12 +69,19 @@ impl Replica {
     /// True if this node has no quorum without voters whose stores are far behind their logs. A
     /// leader should then propose nothing, so that these stores can catch up.
     pub fn needs_lagging_stores(&self, now: Now) -> bool {
-        let (mut lagging, mut others) = (0, 1);
-        for (node, peer) in self.election.connected(now.mono_us) {
-            let count = if peer.heartbeat.store_lags { &mut lagging } else { &mut others };
-            *count += usize::from(self.configuration.is_voter(node));
-        }
-        lagging > 0 && others < self.configuration.quorum_size()
+        self.count_other_stores(now, true) > 0
+            && 1 + self.count_other_stores(now, false) < self.configuration.quorum_size()
+    }
+
+    /// True if the other voters form a quorum whose stores do not lag.
+    pub fn other_stores_keep_up(&self, now: Now) -> bool {
+        self.count_other_stores(now, false) >= self.configuration.quorum_size()
+    }
+
+    fn count_other_stores(&self, now: Now, lags: bool) -> usize {
+        let voters = self.election.connected(now.mono_us);
+        let voters = voters.filter(|(node, _)| self.configuration.is_voter(*node));
+        voters.filter(|(_, peer)| peer.heartbeat.store_lags == lags).count()
     }
 
     /// Returns the latest time that the wall clocks of a quorum have reached, and the earliest time

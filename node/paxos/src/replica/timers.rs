@@ -95,6 +95,7 @@ impl Replica {
             peer.heartbeat.first_unchosen > far || peer.first_kept > first_unchosen
         };
         !self.learner.has_store
+            || self.election.health.store_lags
             || self.has_more_chosen() && self.acceptor.is_chosen(far)
             || self.settings.election == ElectionStrategy::HighestId
                 && rule!(

@@ -24,6 +24,18 @@ fn heartbeats_go_on_while_the_data_half_stands_still() {
     assert_eq!(node.read_text(client), ":1\r\n");
 }
 
+/// While a snapshot replaces the store, a command of a later store version waits like any other.
+#[test]
+fn node_without_a_store_keeps_its_store_version() {
+    let mut node = TestNode::new(3);
+    node.engine.data.store.set_version(2);
+    let (client, configuration) = (node.connect(), node.engine.configuration().clone());
+    assert!(node.engine.give_up_store(node.now, Slot(9), &configuration));
+    node.turn();
+    node.ask(client, &[b"HGET", b"h", b"f"]);
+    assert_eq!(node.read(client), b"");
+}
+
 /// Waking a thread takes longer than applying a slot. So slots for which no client of this node
 /// waits wake the data thread only once per tick.
 #[test]
