@@ -94,7 +94,7 @@ pub struct Consensus {
     copy: Option<(RestoredState, bool)>,
     /// Whether the memory is too full for more writes until this node's snapshot is complete.
     pub waits_for_snapshot: bool,
-    /// Whether the leader has chosen many more slots than this node knows.
+    /// Whether the leader has chosen more slots than this node can learn soon.
     is_far_behind: bool,
     /// The new outcomes of this node's proposals.
     outcomes: Vec<(BatchId, ProposalOutcome)>,
@@ -224,7 +224,9 @@ impl Consensus {
         self.replica.tick(stamp, &mut self.output);
         self.update_data_limit(now);
         self.update_leader_seen(now);
-        let lag_max = Slot(self.replica.first_unchosen().0 + LAG_SLOTS_MAX);
+        // With a full disk, this node may have no space even for one missing entry.
+        let lag_slots = if self.data_limit.own_disk_is_full { 0 } else { LAG_SLOTS_MAX };
+        let lag_max = Slot(self.replica.first_unchosen().0 + lag_slots);
         self.is_far_behind = self.replica.leader_first_unchosen() > lag_max;
         self.forget_rounds_up_to(self.report.last_closed_round);
         self.check_own_batches(now);

@@ -20,6 +20,7 @@ pub(super) struct DataLimit {
     pub(super) leader_refuses: bool,
     /// Whether this node takes no more entries, because its disk is full and the others have space.
     pub(super) is_stuck_on_full_disk: bool,
+    pub(super) own_disk_is_full: bool,
 }
 
 impl Consensus {
@@ -49,6 +50,7 @@ impl Consensus {
         self.replica.set_can_accept(can_accept);
         self.replica.set_full(full);
         self.data_limit.disks_are_full = full;
+        self.data_limit.own_disk_is_full = full;
         self.data_limit.is_stuck_on_full_disk = full && !can_accept;
     }
 

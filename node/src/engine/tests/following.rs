@@ -156,12 +156,16 @@ fn read_does_not_use_the_index_of_an_earlier_round() {
 /// The leader would execute the writes of this follower, but the follower could not answer them.
 #[test]
 fn follower_that_is_far_behind_refuses_requests() {
-    let (mut node, client) = follower(0);
-    node.follow_at(20_000, Slot(5_000));
-    node.ask(client, &[b"SET", b"k", b"v"]);
-    node.ask(client, &[b"GET", b"k"]);
-    node.follow_at(1_100_000, Slot(5_000));
-    let replies = node.read_text(client);
-    assert_eq!(replies.matches("-CLUSTERDOWN This node is behind").count(), 2, "{replies}");
-    assert_eq!(node.engine.data.pending_count(), 0);
+    // With a full disk, one missing slot is enough, even if the leader needs this follower.
+    for (is_full, of_leader) in [(false, Slot(5_000)), (true, Slot(3))] {
+        let (mut node, client) = follower(0);
+        node.engine.set_can_accept(true, is_full);
+        node.follow_at(20_000, of_leader);
+        node.ask(client, &[b"DEL", b"k"]);
+        node.ask(client, &[b"GET", b"k"]);
+        node.follow_at(1_100_000, of_leader);
+        let replies = node.read_text(client);
+        assert_eq!(replies.matches("-CLUSTERDOWN This node is behind").count(), 2, "{replies}");
+        assert_eq!(node.engine.data.pending_count(), 0);
+    }
 }
