@@ -118,9 +118,10 @@ pub fn merge(mut json: Value, more: Value) -> Value {
 }
 
 /// Returns true if the selected cluster is the folder of a `paxosctl run`, and not an inventory. The
-/// default inventory is never such a folder, because another account may have created it.
+/// default inventory and `-` are never such a folder, because another account may have created it.
 pub fn is_folder_of_run(global: &Global) -> bool {
-    global.source != Source::Default && global.inventory.join("members.toml").is_file()
+    let is_stdin = global.inventory.as_os_str() == "-";
+    !is_stdin && global.source != Source::Default && global.inventory.join("members.toml").is_file()
 }
 
 pub fn load_inventory(context: &Context) -> Result<Inventory> {

@@ -22,7 +22,10 @@ pub struct NodeProgram {
 
 impl NodeProgram {
     pub fn path(&self) -> Result<PathBuf> {
-        self.binary.clone().map_or_else(deploy::release::default_program, Ok)
+        // A name without a folder must not be searched in PATH.
+        let named =
+            self.binary.as_ref().map(|path| std::path::absolute(path).unwrap_or(path.clone()));
+        named.map_or_else(deploy::release::default_program, Ok)
     }
 }
 
@@ -134,6 +137,12 @@ pub fn check_ports(addresses: &[SocketAddr]) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn named_program_is_a_file_in_the_current_folder() {
+        let program = NodeProgram { binary: Some("paxos-node".into()) }.path().unwrap();
+        assert_eq!(program, std::env::current_dir().unwrap().join("paxos-node"));
+    }
 
     #[test]
     fn numbers_are_bounded() {

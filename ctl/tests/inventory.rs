@@ -193,6 +193,18 @@ fn a_lab_is_made_listed_and_removed() {
     assert!(!paxosctl(&["dev", "lab", "list"]).stdout.contains(&name));
 }
 
+/// Another account has created a folder `-` that looks like that of a `paxosctl run`.
+#[test]
+fn inventory_on_stdin_is_never_taken_for_a_folder() {
+    let current = tempfile::tempdir().unwrap();
+    std::fs::create_dir(current.path().join("-")).unwrap();
+    std::fs::write(current.path().join("-/members.toml"), "planted").unwrap();
+    let mut command = Command::new(paxosctl_binary());
+    command.args(["-i", "-", "call", "GET", "k"]).current_dir(&current);
+    let said = Said::of(command.output().unwrap());
+    assert!(said.code != 0 && !said.stderr.contains("members.toml"), "{}", said.stderr);
+}
+
 /// Another account has put files into a folder above the current one, such as /tmp.
 #[test]
 fn files_of_other_accounts_around_the_current_folder_are_not_used() {

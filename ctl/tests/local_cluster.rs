@@ -221,9 +221,18 @@ pub(crate) fn held_by(node: &LocalNode) -> [u64; 3] {
 /// Returns the arguments of `paxos-node admin member` that describe the member `new`.
 pub(crate) fn description(verb: &str, new: &MemberConfig) -> Vec<String> {
     let id = new.id.to_string();
-    [verb, &id, &new.name, &new.incarnation, &new.public_key, &new.peer, &new.client, &new.http]
-        .map(str::to_owned)
-        .to_vec()
+    let words = [
+        verb,
+        &id,
+        &new.name,
+        &new.incarnation,
+        &new.public_key,
+        &new.peer,
+        &new.client,
+        &new.http,
+    ];
+    let version = ["--store-version-newest", "2"].into_iter().filter(|_| verb == "add");
+    words.into_iter().chain(version).map(str::to_owned).collect()
 }
 
 /// Runs `paxos-node admin member …` at node `at`. Returns its output or its error message.

@@ -89,7 +89,7 @@ impl Fleet {
         let id = self.all.keys().next_back().expect("there are nodes") + 1;
         let new = self.format(id, &host);
         let words = format!(
-            "add {id} n{id} {} {} {} {} {}",
+            "add {id} n{id} {} {} {} {} {} --store-version-newest 2",
             new.incarnation, new.public_key, new.peer, new.client, new.http
         );
         self.change(&words, |now| has(now, id));

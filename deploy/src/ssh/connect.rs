@@ -264,9 +264,7 @@ pub async fn known_hosts_files(destination: &Destination) -> Result<Vec<PathBuf>
         let Some(hop) = hops.get(at).cloned() else { break };
         for (name, value) in settings_of(&hop).await?.lines().filter_map(|it| it.split_once(' ')) {
             if name.ends_with("knownhostsfile") {
-                // ssh does not quote the paths, so a space separates two paths only before a `/`.
-                let value = format!(" {value}").replace(" ~/", &format!(" {}/", home().display()));
-                for file in value.split(" /").skip(1).map(|rest| Path::new("/").join(rest)) {
+                for file in possible_paths(value) {
                     if !files.contains(&file) && is_usable(&file) {
                         files.push(file);
                     }
@@ -281,6 +279,21 @@ pub async fn known_hosts_files(destination: &Destination) -> Result<Vec<PathBuf>
         }
     }
     Ok(files)
+}
+
+/// Returns each file that a list of paths in the output of `ssh -G` may mean. ssh does not quote the
+/// paths, so a space may be inside a path or between two.
+fn possible_paths(list: &str) -> Vec<PathBuf> {
+    let words: Vec<&str> = list.split(' ').collect();
+    let ranges =
+        (0..words.len()).flat_map(|first| (first..words.len()).map(move |last| first..=last));
+    let paths = ranges.map(|range| words[range].join(" ")).filter_map(|path| {
+        match path.strip_prefix("~/") {
+            Some(in_home) => Some(home().join(in_home)),
+            None => std::path::absolute(path).ok(),
+        }
+    });
+    paths.collect()
 }
 
 fn is_usable(file: &Path) -> bool {
@@ -486,4 +499,18 @@ fn essence(said: &str) -> String {
     };
     let lines = said.lines().map(str::trim).filter(is_useful);
     lines.map(|line| line.trim_matches(['@', ' '])).collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn relative_known_hosts_file_is_found_and_hides_no_other() {
+        let paths = possible_paths("/etc/old keys mine ~/more");
+        let current = std::env::current_dir().unwrap();
+        for path in ["/etc/old keys".into(), current.join("mine"), home().join("more")] {
+            assert!(paths.contains(&path), "{paths:?}");
+        }
+    }
 }

@@ -21,6 +21,9 @@ const STRANGERS_MAX: usize = 1_000;
 /// A client that has not logged in is disconnected after this time without a complete request. A
 /// client of Redis Sentinel, which never logs in, stays connected as long as it asks often enough.
 const STRANGER_IDLE_MAX: Duration = Duration::from_secs(60);
+/// For this long, a new connection loses its place only if all strangers are as new. Otherwise a
+/// program that opens many connections at once would displace its own ones before their login.
+const LOGIN_WITHIN: Duration = Duration::from_secs(1);
 /// Maximum number of unsent bytes of replies that the kernel buffers for one client. The kernel's
 /// default is up to 4 MiB, which control groups (version 2) count as memory of the node.
 const UNSENT_BYTES_MAX: u32 = 256 << 10;
@@ -28,6 +31,7 @@ const UNSENT_BYTES_MAX: u32 = 256 << 10;
 pub(super) struct ClientSocket {
     pub(super) stream: TcpStream,
     address: IpAddr,
+    opened_at: Instant,
     /// Wakes the task of the connection, so that it writes, reads again, or closes the connection.
     pub(super) wake: Notify,
     /// True if the task of the connection has to write replies that the socket did not take.
@@ -81,6 +85,7 @@ impl Connections {
         let socket = Rc::new(ClientSocket {
             stream,
             address: address.to_canonical(),
+            opened_at: Instant::now(),
             wake: Notify::new(),
             backlog: Cell::new(false),
             paused: Cell::new(false),
@@ -116,8 +121,12 @@ impl Connections {
         if limit.is_none() && self.strangers.len() < STRANGERS_MAX {
             return false;
         }
+        let is_new = |socket: &ClientSocket| socket.opened_at.elapsed() < LOGIN_WITHIN;
+        let spares_new = self.strangers.values().next().is_some_and(|oldest| !is_new(oldest));
+        let candidates =
+            self.strangers.iter().take_while(|(_, socket)| !(spares_new && is_new(socket)));
         let (ids, from): (Vec<_>, Vec<_>) =
-            self.strangers.iter().map(|(id, socket)| (*id, socket.address)).unzip();
+            candidates.map(|(id, socket)| (*id, socket.address)).unzip();
         let Some(at) = first_to_close(&from) else { return false };
         let socket = Rc::clone(&self.strangers[&ids[at]]);
         self.close(ids[at]);

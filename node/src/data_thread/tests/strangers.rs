@@ -133,6 +133,28 @@ fn strangers_never_take_the_places_of_users() {
     });
 }
 
+/// Idle strangers from several addresses have all places. A program opens its connections at once, so
+/// its address is the busiest one. They must get the places of the strangers anyway.
+#[test]
+fn new_connections_displace_idle_strangers_and_not_each_other() {
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let address = listen_with_user(alone).await;
+        alone.handle.thread.borrow_mut().behaviour.connections_max = 4;
+        let mut idle = Vec::new();
+        for host in 2..6 {
+            let socket = TcpSocket::new_v4().expect("a socket");
+            socket.bind(([127, 0, 0, host], 0).into()).expect("a loopback address");
+            idle.push(socket.connect(address).await.expect("it listens"));
+        }
+        until(&alone.handle, |thread| thread.connections.received == 4).await;
+        tokio::time::sleep(Duration::from_millis(1_100)).await;
+        let _pool = [(); 4].map(|()| std::net::TcpStream::connect(address).expect("it listens"));
+        for stranger in &mut idle {
+            assert!(is_closed(stranger).await);
+        }
+    });
+}
+
 /// One stranger is silent, and one sends an endless request byte by byte. Both must be
 /// disconnected. A stranger that sends complete requests stays connected, and so does a silent
 /// user.
