@@ -241,6 +241,7 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     let ended = site.kill_at(inventory, &recover, |line| line.contains("copy the backup"));
     assert!(ended.is_none(), "{ended:?}");
     assert_eq!(next_step_of_unfinished_restore(&site, inventory), "restore --set-aside FILE");
+    site.ctl(inventory, &["recover", "--yes"]).expect(2).says("--accept-data-loss");
     let said = site.ctl(inventory, &recover).expect(0).says("An earlier run was interrupted");
     said.says("Prometheus now monitors n1, n3, n4");
     let targets = site.path(&format!(".monitor/prometheus/targets/{name}.json"));

@@ -1,4 +1,4 @@
-//! Connections between nodes, called links. All their tasks run on the event loop's thread, inside
+//! Connections between nodes, called links. All their tasks run on the consensus thread, inside
 //! its `LocalSet`.
 //!
 //! Each node opens two connections to every other member, and sends on them: the *control* lane for

@@ -1,7 +1,7 @@
 //! Snapshots: when the node writes one, which log entries it trims afterwards, and how it transfers
 //! one to a peer that needs trimmed log entries.
 //!
-//! The event loop does only bounded work. The snapshot thread (`worker.rs`) writes, checks and
+//! The consensus thread only gives orders. The snapshot thread (`worker.rs`) writes, checks and
 //! loads the files. A file gets its final name only when it is complete and synced (`file.rs`).
 //!
 //! The node trims only log entries that the *second* newest snapshot covers. If the newest snapshot

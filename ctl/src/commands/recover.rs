@@ -68,12 +68,21 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     })?;
     let facts = survey_all(&fleet).await?;
     let paxosctl = &context.ui.paxosctl;
+    let confirm = |question: String| {
+        let (phrase, flag) = (format!("recover {name}"), format!("--accept-data-loss {name}"));
+        match args.accept_data_loss {
+            Some(_) => Ok(()),
+            None => context.ui.confirm_phrase(&question, &phrase, &flag),
+        }
+    };
     if let Some(file) = saved_earlier(name, args.out.as_deref(), &facts)? {
         context.ui.say(format!(
             "An earlier run was interrupted after it had saved the data in {0}. This run continues \
              like `{paxosctl} restore --set-aside {0}`.",
             file.display()
         ));
+        // Only a host says so, and it could name the file of a much older recovery.
+        confirm(format!("Replace the data of {name} by {}?", file.display()))?;
         let args = restore::Args { file, set_aside: true, start: args.start };
         return Box::pin(restore::run(args, context)).await;
     }
@@ -126,15 +135,10 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         set_aside: true,
         start: &args.start,
         confirm: &|| {
-            if args.accept_data_loss.is_some() {
-                return Ok(());
-            }
-            let question = format!(
+            confirm(format!(
                 "`{paxosctl} {start_former}` starts the former nodes again. Start a new cluster \
                  {name} with this data instead?"
-            );
-            let flag = format!("--accept-data-loss {name}");
-            context.ui.confirm_phrase(&question, &format!("recover {name}"), &flag)
+            ))
         },
         lost,
         former: recover.former,

@@ -1,4 +1,4 @@
-//! The newest status of the event loop. Other threads hold its lock only to copy one pointer.
+//! The newest status of the node. Other threads hold its lock only to copy one pointer.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -31,7 +31,7 @@ impl LatestStatus {
         self.is_stopping.load(Relaxed)
     }
 
-    /// Stores a new status. The event loop calls this every 100 ms, and when the leader changes.
+    /// Stores a new status. The consensus thread calls this every 100 ms, and if the leader changes.
     pub fn store(&self, status: NodeStatus) {
         let status = Some((Instant::now(), Arc::new(status)));
         *self.newest.lock().expect("no holder of this lock panics") = status;
