@@ -123,6 +123,7 @@ async fn transfer_waits_for_a_membership_change() {
             ["admin", "member", "add"].map(str::to_owned).to_vec(),
             vec![id.to_string(), format!("x{id}"), format!("{id:016x}"), format!("{id:064x}")],
             vec![port(0), port(1), port(2)],
+            ["--store-version-newest", "2"].map(str::to_owned).to_vec(),
         ]
         .concat();
         let config = cluster.node(leader).config_path();

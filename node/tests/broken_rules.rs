@@ -23,7 +23,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     LogTimeNeverCatchesUp: time::key_set_after_a_time_without_a_leader_lives_as_long_as_asked,
     LongPauseStopsLogTime: time::lock_survives_a_pause_of_all_nodes,
     NewsBeforePauseIsIgnored: time::lock_survives_a_pause_of_all_nodes,
-    HeardLogTimeOutranksWallClocks: time::locks_and_sessions_survive_a_first_leader_a_year_behind,
+    HeardLogTimeOutranksWallClocks: time::lock_survives_a_jump_of_the_clocks_during_an_election,
     ApplyUsesLogTime: time::keys_and_sessions_expire_only_by_log_time,
     HeartbeatIsStampedBeforeSending: time::heartbeat_gets_its_timestamp_before_it_is_sent,
     ReadWaitsForEarlierWrites: exactly_once::pipeline_sees_its_own_writes_and_gets_replies_in_order,

@@ -98,7 +98,7 @@ pub(crate) fn heartbeat_gets_its_timestamp_before_it_is_sent() {
 /// and the clocks of the two remaining nodes are right. Locks and sessions must survive, because
 /// the cluster was not without a leader for a year.
 #[test]
-pub(crate) fn locks_and_sessions_survive_a_first_leader_a_year_behind() {
+fn locks_and_sessions_survive_a_first_leader_a_year_behind() {
     let first = Cluster::new(3).leader();
     let mut clocks = [0; 3];
     clocks[first] = -YEAR_MS;
@@ -127,6 +127,21 @@ pub(crate) fn locks_and_sessions_survive_a_first_leader_a_year_behind() {
     assert_eq!(cluster.ask(next, client, "GET lock"), "$-1");
     cluster.heal();
     cluster.assert_equal();
+}
+
+/// PITFALLS 107: the clocks of a quorum jump ahead by a year while there is no leader. The nodes have
+/// measured that this time was short, so the lock must survive.
+#[test]
+pub(crate) fn lock_survives_a_jump_of_the_clocks_during_an_election() {
+    let mut cluster = Cluster::new(3);
+    let (leader, client) = cluster.client_of_leader();
+    assert_eq!(cluster.ask(leader, client, "SET lock me PX 10000"), "+OK");
+    cluster.cut_off(leader);
+    for place in 0..3 {
+        cluster.set_wall_clock(place, YEAR_MS);
+    }
+    let (next, client) = cluster.client_of_leader();
+    assert_eq!(cluster.ask(next, client, "GET lock"), "$me");
 }
 
 /// PITFALLS 107: the log time is a year behind, because the first leader had a wrong clock. There
@@ -375,8 +390,8 @@ pub(crate) fn expired_keys_do_not_return_if_the_clocks_are_set_back() {
     for slot in 3..10 {
         store.set_behind_ms(-4_000);
         store.mark_time(at(slot, 6_000));
-        let count = store.read(Reading { clock_ms: 6_000, seed: 1 }, &[b"DBSIZE"]);
-        assert_eq!(count, Ok(node::resp::Reply::Integer(0)));
+        let keys = store.read(Reading { clock_ms: 6_000, seed: 1 }, &[b"KEYS", b"*"]);
+        assert!(keys == Ok(node::resp::Reply::Array(Vec::new())), "keys exist again");
     }
     assert_eq!(store.behind_ms(), -4_000);
 }

@@ -19,7 +19,7 @@ fn heartbeats_go_on_while_the_data_half_stands_still() {
         node.engine.synced(node.now, node.effects.position);
     }
     assert_eq!(node.engine.replica.leading(), Some(ballot));
-    assert_eq!(node.engine.first_unpassed(), node.engine.first_unapplied().next());
+    assert!(node.engine.first_unpassed() > node.engine.first_unapplied(), "the write waits");
     node.turn();
     assert_eq!(node.read_text(client), ":1\r\n");
 }
