@@ -66,6 +66,17 @@ const HAS_PRIVATE_GROUP: &str = concat!(
     r#"! cut -d: -f1,4 /etc/passwd | grep -v "^$1:" | grep -q ":$3$""#,
 );
 
+/// Shell text that adds to the paths in `$@` everything on the way to them: the folder above each
+/// path, and the target of each link. It treats the added paths in the same way. It exits if the list
+/// gets too long, which means that links form a circle.
+const ADD_WAYS: &str = concat!(
+    r#"i=0; while [ $i -lt $# ]; do i=$((i + 1)); [ $i -lt 1000 ] || exit; eval "p=\${$i}"; "#,
+    r#"[ -z "${p%/*}" ] || set -- "$@" "${p%/*}"; [ -L "$p" ] || continue; "#,
+    // The `x` keeps line breaks at the end of the target.
+    r#"t=$(readlink -n "$p" && echo x) || continue; t=${t%x}; "#,
+    r#"case $t in /dev/null) ;; /*) set -- "$@" "$t";; *) set -- "$@" "${p%/*}/$t";; esac; done"#,
+);
+
 /// Returns shell text that fails if another account than root and the present one can write to one
 /// of the quoted `folders` or to a file in it, or can replace it or a folder above it. The data
 /// folder may be sticky, like a new tmpfs, because it must be empty when it gets its permissions.
@@ -75,12 +86,9 @@ fn refuse_foreign(folders: &[String]) -> String {
     // cannot replace the next part, but they could create it. So create it first.
     let find_last = "next=; while [ ! -e \"$p\" ] && [ ! -L \"$p\" ]; do next=$p; p=${p%/*}; p=${p:-/}; done; \
          if [ -n \"$next\" ] && [ -k \"$p\" ]; then mkdir -m 755 \"$next\"; [ ! -e \"$next\" ] && [ ! -L \"$next\" ] || p=$next; fi";
-    // List the folders above `$p`, before and behind symbolic links. `/.` marks the deploy folder.
-    let list_parts = "set -- \"$@\" \"$p$mark\"; mark=; cd -P \"$p\" || PWD=; for q in \"$p\" \"$PWD\"; do \
-         while [ -n \"$q\" ]; do set -- \"$@\" \"$q\"; q=${q%/*}; done; done";
     // Prints the foreign files. Only the owner counts for a file that `except` describes.
-    // The node may remove a file while `find` runs. `find` then sees neither root nor this account
-    // as its owner. `-perm -000` skips such a file, because it is true for all files that exist.
+    // The node may remove a file while `find` runs. Such a file has no owner, and must not count as
+    // foreign. So the first test is `-perm -000`, which is true for each file that still exists.
     let print_foreign = |except: &str| {
         format!(
             "-perm -000 '(' ! -user 0 ! -user \"$u\" -o ! '(' -type l -o {except} ')' \
@@ -90,17 +98,19 @@ fn refuse_foreign(folders: &[String]) -> String {
     // A log may be a link to /dev/null. The admin socket is open to the group of the node.
     let inside = print_foreign("-type c -o -type s");
     let above = print_foreign("-perm -1000 ! -path '*/.'");
-    // The deepest file that scripts use is `releases/NAME/paxos-node`. `-H` checks links, and `-L`
+    // `/.` marks the deploy folder. The deepest file that scripts use is `releases/NAME/paxos-node`. `-H` checks links, and `-L`
     // the files behind them. Everybody can write to /dev/null, so a `find` that works prints it.
     format!(
         "foreign=$(exec 2>/dev/null; set -- /; mark=/.; private={}; u=$(id -u); \
-         for p in {folders}; do {find_last}; {list_parts}; done; cd /; \
+         for p in {folders}; do {find_last}; set -- \"$@\" \"$p$mark\"; mark=; done; \
+         for p in {deploy}/* {deploy}/*/* {deploy}/*/*/*; do [ ! -L \"$p\" ] || set -- \"$@\" \"$p\"; done; \
+         {ADD_WAYS}; cd /; \
          find -H {folders} -mindepth 1 -maxdepth 3 {inside}; find -L {deploy} -mindepth 1 -maxdepth 3 {inside}; \
          exec find \"$@\" /dev/null -prune {above}); \
          case $foreign in /dev/null) ;; \
          */dev/null) echo {REFUSED} another account than \"$(id -un)\" can write to \"$(printf %s \"${{foreign%/dev/null}}\" | tail -n 1)\": \
          log in as its owner, or correct this as root with chown or chmod go-w >&2; exit 1;; \
-         *) echo {REFUSED} the program find cannot check the folders of the node: install findutils >&2; exit 1;; esac",
+         *) echo {REFUSED} the program find cannot check the folders of the node: install findutils, and remove links that form a circle >&2; exit 1;; esac",
         quote(HAS_PRIVATE_GROUP)
     )
 }
@@ -260,6 +270,30 @@ mod tests {
                 assert_eq!(said, expected, "{file:?} {mode:o}");
             }
         }
+    }
+
+    /// An administrator has made links through a folder of a team. A member of the team could
+    /// replace the link or the folder there, after the check.
+    #[test]
+    fn folder_in_the_middle_of_a_chain_of_links_is_checked() {
+        use std::os::unix::fs::symlink;
+        let root = tempfile::tempdir().unwrap();
+        let path = |name: &str| root.path().join(name);
+        for folder in ["team", "team/releases", "big", "plain"] {
+            create_dir(path(folder)).unwrap();
+        }
+        symlink("../big", path("team/paxos")).unwrap();
+        symlink("team/paxos/", path("chain")).unwrap();
+        symlink(path("team/releases"), path("plain/releases")).unwrap();
+        for deploy in ["chain", "plain"] {
+            for (mode, expected) in [(0o755, "ran\n"), (0o777, "")] {
+                set_permissions(path("team"), Permissions::from_mode(mode)).unwrap();
+                let Some(said) = as_root(&[path(deploy)], "echo ran") else { return };
+                assert_eq!(said, expected, "{deploy} {mode:o}");
+            }
+        }
+        symlink("circle", path("big/circle")).unwrap();
+        assert_eq!(as_root(&[path("big")], "echo ran").unwrap(), "");
     }
 
     #[test]

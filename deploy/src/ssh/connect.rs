@@ -259,12 +259,13 @@ pub async fn known_hosts_files(destination: &Destination) -> Result<Vec<PathBuf>
     // For `~`, ssh ignores the variable HOME. So name the file of the user too.
     files.extend(Some(user_known_hosts()).filter(|file| is_usable(file)));
     files.dedup();
+    let current = std::env::current_dir().unwrap_or_else(|_| "/".into());
     let mut hops = vec![destination.clone()];
     for at in 0..HOPS_MAX {
         let Some(hop) = hops.get(at).cloned() else { break };
         for (name, value) in settings_of(&hop).await?.lines().filter_map(|it| it.split_once(' ')) {
             if name.ends_with("knownhostsfile") {
-                for file in possible_paths(value) {
+                for file in possible_paths(value, &current) {
                     if !files.contains(&file) && is_usable(&file) {
                         files.push(file);
                     }
@@ -282,15 +283,18 @@ pub async fn known_hosts_files(destination: &Destination) -> Result<Vec<PathBuf>
 }
 
 /// Returns each file that a list of paths in the output of `ssh -G` may mean. ssh does not quote the
-/// paths, so a space may be inside a path or between two.
-fn possible_paths(list: &str) -> Vec<PathBuf> {
+/// paths, so a space may be inside a path or between two. A relative path in the folder `current`
+/// may be only a part of a path. So it counts only if no other account can write there.
+fn possible_paths(list: &str, current: &Path) -> Vec<PathBuf> {
     let words: Vec<&str> = list.split(' ').collect();
     let ranges =
         (0..words.len()).flat_map(|first| (first..words.len()).map(move |last| first..=last));
+    let is_own = |path: &PathBuf| matches!(writable_by_others(path), Ok(None));
     let paths = ranges.map(|range| words[range].join(" ")).filter_map(|path| {
         match path.strip_prefix("~/") {
             Some(in_home) => Some(home().join(in_home)),
-            None => std::path::absolute(path).ok(),
+            None if path.starts_with('/') => Some(path.into()),
+            None => Some(current.join(&path)).filter(|it| path != "none" && is_own(it)),
         }
     });
     paths.collect()
@@ -507,10 +511,17 @@ mod tests {
 
     #[test]
     fn relative_known_hosts_file_is_found_and_hides_no_other() {
-        let paths = possible_paths("/etc/old keys mine ~/more");
-        let current = std::env::current_dir().unwrap();
-        for path in ["/etc/old keys".into(), current.join("mine"), home().join("more")] {
+        let current = tempfile::tempdir().unwrap();
+        let (current, mine) = (current.path(), current.path().join("mine"));
+        for file in [&mine, &current.join("none")] {
+            fs::write(file, "").unwrap();
+        }
+        let paths = possible_paths("/etc/old keys mine ~/more", current);
+        for path in ["/etc/old keys".into(), mine, home().join("more")] {
             assert!(paths.contains(&path), "{paths:?}");
         }
+        assert!(possible_paths("none", current).is_empty());
+        fs::set_permissions(current, fs::Permissions::from_mode(0o777)).unwrap();
+        assert!(possible_paths("mine", current).is_empty(), "another account can replace it");
     }
 }
