@@ -28,6 +28,11 @@ const READ_BYTES: usize = 64 << 10;
 /// Like `READ_BYTES`, for a client that has not logged in. It is enough for `HELLO 3 AUTH …`, and
 /// other strangers need not wait for long.
 const STRANGER_READ_BYTES: usize = 1 << 10;
+/// A stranger is disconnected if more of its bytes wait in the kernel. They take memory there, up to
+/// megabytes for each connection.
+const STRANGER_UNREAD_BYTES_MAX: u64 = 8 << 10;
+/// Time between two checks whether a stranger is idle or has too many unread bytes.
+const STRANGER_CHECK: Duration = Duration::from_secs(1);
 
 thread_local! {
     /// All connections read into this buffer, so that idle clients need no buffer of their own.
@@ -130,6 +135,7 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
     // Start of the time limit `PATIENCE`; `None` while the client has no time limit.
     let mut counted_from = None;
     let idle_max = handle.thread.borrow().connections.stranger_idle_max;
+    let mut check_at = Instant::now() + STRANGER_CHECK;
     loop {
         let (has_room, waits_since, is_stranger) = {
             let thread = handle.thread.borrow();
@@ -140,6 +146,18 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
             let is_stranger = client.connection.is_stranger();
             (thread.data.clients.has_room(id), client.waits_since(), is_stranger)
         };
+        if is_stranger && check_at <= Instant::now() {
+            if connection.last_request_at.get().elapsed() >= idle_max
+                || connection.unread_bytes() > STRANGER_UNREAD_BYTES_MAX
+            {
+                return false;
+            }
+            check_at = Instant::now() + STRANGER_CHECK;
+        }
+        let take_turn = async || match is_stranger {
+            true => handle.scheduler.enter_as_stranger(&connection.turn_of_address).await,
+            false => handle.scheduler.enter().await,
+        };
         if waits_since.is_some() && waits_since != counted_from {
             deadline.as_mut().reset(Instant::now() + PATIENCE);
         }
@@ -147,14 +165,14 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
         connection.paused.set(!has_room);
         tokio::select! {
             () = std::future::ready(()), if has_room && has_requests => {
-                let _pass = handle.scheduler.enter_as(is_stranger).await;
+                let _pass = take_turn().await;
                 has_requests = parse_requests(handle, id, connection, &mut parser, &mut rest, &[]);
             }
             ready = connection.stream.readable(), if has_room && !has_requests => {
                 if ready.is_err() {
                     return false;
                 }
-                let _pass = handle.scheduler.enter_as(is_stranger).await;
+                let _pass = take_turn().await;
                 // Check the memory limit again: other connections may have reached it while this
                 // task waited.
                 if !handle.thread.borrow().data.clients.has_room(id) {
@@ -182,12 +200,12 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
                 if ready.is_err() {
                     return false;
                 }
-                let _pass = handle.scheduler.enter_as(is_stranger).await;
+                let _pass = take_turn().await;
                 connection.backlog.set(false);
                 handle.thread.borrow_mut().flush_replies(id);
             }
             () = connection.wake.notified() => {}
-            () = idle_for(connection, idle_max), if is_stranger => return false,
+            () = async { sleep_until(check_at).await }, if is_stranger => {}
             () = &mut deadline, if counted_from.is_some() => {
                 let thread = handle.thread.borrow();
                 let client = thread.data.clients.get(id);
@@ -197,11 +215,6 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
             }
         }
     }
-}
-
-/// Waits until the last complete request of this client is `time` old.
-async fn idle_for(connection: &ClientSocket, time: Duration) {
-    sleep_until(connection.last_request_at.get() + time).await;
 }
 
 /// Called when the client has closed its sending side. The client may still read, as `nc -N` does,

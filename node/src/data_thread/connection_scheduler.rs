@@ -9,23 +9,23 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+use tokio::sync::{Mutex, MutexGuard, Notify, Semaphore};
 
 use crate::clock;
 
 /// Client connections may work for this many microseconds (an interval). Then the event loop runs.
 /// A single long command may take longer.
 const INTERVAL_US: u64 = 1_000;
-/// Strangers (clients that have not logged in) together get 1 / `STRANGER_SHARE` of the time.
+/// After a stranger (a client that has not logged in) has worked, all strangers pause. Work and pause
+/// together are this many times as long as the work.
 const STRANGER_SHARE: u64 = 4;
 
 pub(super) struct ConnectionScheduler {
     /// Holds a single permit, which a task must have while it works. After each [`INTERVAL_US`] of
     /// work, no task gets the permit until the event loop has run.
     permits: Semaphore,
-    /// Holds a single permit. A client that has not logged in must have it before it may wait for
-    /// `permits`.
-    strangers: Semaphore,
+    /// A stranger must hold this before it may wait for `permits`.
+    strangers: Mutex<()>,
     /// The time at which strangers have used no more than their share again.
     strangers_due_us: Cell<u64>,
     /// True while no task gets the permit, because the event loop must run first.
@@ -38,14 +38,14 @@ pub(super) struct ConnectionScheduler {
 pub(super) struct WorkPermit<'a> {
     scheduler: &'a ConnectionScheduler,
     /// For a stranger: its place in the queue, and when it began to work.
-    stranger: Option<(SemaphorePermit<'a>, u64)>,
+    stranger: Option<(MutexGuard<'a, ()>, u64)>,
 }
 
 impl Default for ConnectionScheduler {
     fn default() -> ConnectionScheduler {
         ConnectionScheduler {
             permits: Semaphore::new(1),
-            strangers: Semaphore::new(1),
+            strangers: Mutex::new(()),
             strangers_due_us: Cell::new(0),
             is_closed: Cell::new(false),
             began_us: Cell::new(None),
@@ -57,23 +57,23 @@ impl Default for ConnectionScheduler {
 impl ConnectionScheduler {
     /// Waits in a queue until this task may work.
     pub(super) async fn enter(&self) -> WorkPermit<'_> {
-        self.enter_as(false).await
-    }
-
-    /// Like `enter`. `is_stranger` says whether the task serves a client that has not logged in.
-    pub(super) async fn enter_as(&self, is_stranger: bool) -> WorkPermit<'_> {
-        let stranger = match is_stranger {
-            true => Some(self.strangers.acquire().await.expect("the semaphore is never closed")),
-            false => None,
-        };
-        let ahead_us = || self.strangers_due_us.get().saturating_sub(clock::now().mono_us);
-        if is_stranger && ahead_us() > INTERVAL_US {
-            tokio::time::sleep(Duration::from_micros(ahead_us())).await;
-        }
         self.permits.acquire().await.expect("the semaphore is never closed").forget();
         self.began_us.set(self.began_us.get().or_else(|| Some(clock::now().mono_us)));
-        let stranger = stranger.map(|place| (place, clock::now().mono_us));
-        WorkPermit { scheduler: self, stranger }
+        WorkPermit { scheduler: self, stranger: None }
+    }
+
+    /// Like `enter`, for a client that has not logged in. It first waits for other strangers from its
+    /// address, and then for one stranger from each other address.
+    pub(super) async fn enter_as_stranger(&self, turn_of_address: &Mutex<()>) -> WorkPermit<'_> {
+        let _turn = turn_of_address.lock().await;
+        let place = self.strangers.lock().await;
+        let ahead_us = self.strangers_due_us.get().saturating_sub(clock::now().mono_us);
+        if ahead_us > INTERVAL_US {
+            tokio::time::sleep(Duration::from_micros(ahead_us)).await;
+        }
+        let mut permit = self.enter().await;
+        permit.stranger = Some((place, clock::now().mono_us));
+        permit
     }
 
     /// Returns true if connections have worked for `INTERVAL_US` since the event loop last ran. The
@@ -136,7 +136,7 @@ mod tests {
             for _ in 0..STRANGERS {
                 let (scheduler, done) = (Rc::clone(&scheduler), Rc::clone(&done));
                 tokio::task::spawn_local(async move {
-                    let _pass = scheduler.enter_as(true).await;
+                    let _pass = scheduler.enter_as_stranger(&Mutex::new(())).await;
                     done.set(done.get() + 1);
                 });
             }
@@ -154,13 +154,37 @@ mod tests {
         });
     }
 
+    /// Many strangers from one address wait. A login from another address passes them.
+    #[tokio::test]
+    async fn login_waits_for_at_most_one_stranger_of_each_address() {
+        let test = async {
+            let shared = Rc::new((ConnectionScheduler::default(), Mutex::new(()), Cell::new(0)));
+            let pass = shared.0.enter().await;
+            for shared in (0..150).map(|_| Rc::clone(&shared)) {
+                tokio::task::spawn_local(async move {
+                    let (scheduler, busy_address, done) = &*shared;
+                    let _pass = scheduler.enter_as_stranger(busy_address).await;
+                    done.set(done.get() + 1);
+                    scheduler.reopen();
+                });
+            }
+            tokio::task::yield_now().await;
+            let (scheduler, _, done) = &*shared;
+            drop(pass);
+            scheduler.reopen();
+            let _pass = scheduler.enter_as_stranger(&Mutex::new(())).await;
+            assert_eq!(done.get(), 1);
+        };
+        tokio::task::LocalSet::new().run_until(test).await;
+    }
+
     /// A stranger always has work. It must pause, although no other client waits. A slow machine
     /// only makes the test take longer.
     #[tokio::test]
     async fn strangers_get_only_a_share_of_the_time() {
         let (scheduler, began_us) = (ConnectionScheduler::default(), clock::now().mono_us);
         for _ in 0..11 {
-            let pass = scheduler.enter_as(true).await;
+            let pass = scheduler.enter_as_stranger(&Mutex::new(())).await;
             std::thread::sleep(Duration::from_micros(INTERVAL_US));
             drop(pass);
             scheduler.reopen();

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::net::TcpStream;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
 
 use super::client_limit::Refusals;
@@ -21,9 +21,11 @@ const STRANGERS_MAX: usize = 1_000;
 /// A client that has not logged in is disconnected after this time without a complete request. A
 /// client of Redis Sentinel, which never logs in, stays connected as long as it asks often enough.
 const STRANGER_IDLE_MAX: Duration = Duration::from_secs(60);
-/// For this long, a new connection loses its place only if all strangers are as new. Otherwise a
+/// A connection is *new* for this long, and does not lose its place to other new ones. Otherwise a
 /// program that opens many connections at once would displace its own ones before their login.
 const LOGIN_WITHIN: Duration = Duration::from_secs(1);
+/// If there are more new connections, they get no such protection, because they are an attack.
+const SPARED_MAX: usize = STRANGERS_MAX / 4;
 /// Maximum number of unsent bytes of replies that the kernel buffers for one client. The kernel's
 /// default is up to 4 MiB, which control groups (version 2) count as memory of the node.
 const UNSENT_BYTES_MAX: u32 = 256 << 10;
@@ -32,6 +34,9 @@ pub(super) struct ClientSocket {
     pub(super) stream: TcpStream,
     address: IpAddr,
     opened_at: Instant,
+    /// Shared by the strangers from one address. Only the holder may wait in the scheduler, so that
+    /// they delay a login from another address only once.
+    pub(super) turn_of_address: Rc<Mutex<()>>,
     /// Wakes the task of the connection, so that it writes, reads again, or closes the connection.
     pub(super) wake: Notify,
     /// True if the task of the connection has to write replies that the socket did not take.
@@ -42,6 +47,13 @@ pub(super) struct ClientSocket {
     pub(super) last_request_at: Cell<Instant>,
     /// Ends the task of the connection at once, because another client gets its place.
     pub(super) displaced: Notify,
+}
+
+impl ClientSocket {
+    /// Returns the number of received bytes that wait in the kernel.
+    pub(super) fn unread_bytes(&self) -> u64 {
+        rustix::io::ioctl_fionread(&self.stream).unwrap_or(0)
+    }
 }
 
 pub(super) struct Connections {
@@ -82,9 +94,12 @@ impl Connections {
         address: IpAddr,
         is_stranger: bool,
     ) -> Rc<ClientSocket> {
+        let address = address.to_canonical();
+        let neighbour = self.strangers.values().find(|other| other.address == address);
         let socket = Rc::new(ClientSocket {
             stream,
-            address: address.to_canonical(),
+            address,
+            turn_of_address: neighbour.map(|it| Rc::clone(&it.turn_of_address)).unwrap_or_default(),
             opened_at: Instant::now(),
             wake: Notify::new(),
             backlog: Cell::new(false),
@@ -121,10 +136,10 @@ impl Connections {
         if limit.is_none() && self.strangers.len() < STRANGERS_MAX {
             return false;
         }
-        let is_new = |socket: &ClientSocket| socket.opened_at.elapsed() < LOGIN_WITHIN;
-        let spares_new = self.strangers.values().next().is_some_and(|oldest| !is_new(oldest));
-        let candidates =
-            self.strangers.iter().take_while(|(_, socket)| !(spares_new && is_new(socket)));
+        let is_old = |socket: &&Rc<ClientSocket>| socket.opened_at.elapsed() >= LOGIN_WITHIN;
+        let (all, old) = (self.strangers.len(), self.strangers.values().take_while(is_old).count());
+        let spares_new = old > 0 && all - old <= SPARED_MAX;
+        let candidates = self.strangers.iter().take(if spares_new { old } else { all });
         let (ids, from): (Vec<_>, Vec<_>) =
             candidates.map(|(id, socket)| (*id, socket.address)).unzip();
         let Some(at) = first_to_close(&from) else { return false };

@@ -48,8 +48,7 @@ impl DataThread {
 pub(super) fn close_if_all_is_read(clients: &mut Clients, id: ClientId, socket: &ClientSocket) {
     let is_between_requests =
         |client: &Client| !client.is_ending() && !client.has_partial_request();
-    let has_unread = || rustix::io::ioctl_fionread(&socket.stream).is_ok_and(|len| len > 0);
-    if clients.get(id).is_some_and(is_between_requests) && !has_unread() {
+    if clients.get(id).is_some_and(is_between_requests) && socket.unread_bytes() == 0 {
         clients.close_after_replies(id);
     }
 }

@@ -6,13 +6,14 @@ use crate::data::clients::ClientId;
 
 impl DataThread {
     /// Closes the connections of users that no longer exist or have another role, and returns their
-    /// number. After a change of the password, connections stay open, as in Redis.
+    /// number. The first user closes all connections, because none of them has shown a password.
+    /// After a change of the password, connections stay open, as in Redis.
     pub(super) fn replace_users(&mut self, users: Vec<User>) -> usize {
-        self.users = users;
+        let was_open = std::mem::replace(&mut self.users, users).is_empty();
         // Without users, every client may run every command, so no connection is closed.
         let is_gone = |identity: &AuthenticatedUser| {
             let is_same = |user: &User| user.name == identity.name && user.role == identity.role;
-            !self.users.is_empty() && !self.users.iter().any(is_same)
+            !self.users.is_empty() && (was_open || !self.users.iter().any(is_same))
         };
         let clients = self.data.clients.iter();
         let gone =

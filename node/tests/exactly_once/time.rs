@@ -391,7 +391,8 @@ pub(crate) fn expired_keys_do_not_return_if_the_clocks_are_set_back() {
         store.set_behind_ms(-4_000);
         store.mark_time(at(slot, 6_000));
         let keys = store.read(Reading { clock_ms: 6_000, seed: 1 }, &[b"KEYS", b"*"]);
-        assert!(keys == Ok(node::resp::Reply::Array(Vec::new())), "keys exist again");
+        let keys = keys.expect("no key is past its deadline").to_bytes(node::resp::Protocol::Resp2);
+        assert!(keys == b"*0\r\n", "keys exist again");
     }
     assert_eq!(store.behind_ms(), -4_000);
 }

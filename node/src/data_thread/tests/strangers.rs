@@ -40,7 +40,7 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
 }
 
 /// 150 clients send commands without a pause, and never read the replies. The node must stop
-/// reading from each of them after a few replies, and must still serve a user.
+/// reading from each of them after a few replies, must then close them, and must still serve a user.
 #[test]
 fn strangers_that_never_read_get_few_replies() {
     const STRANGERS: usize = 150;
@@ -52,25 +52,70 @@ fn strangers_that_never_read_get_few_replies() {
         for _ in 0..STRANGERS {
             strangers.push(connect(address).await);
         }
-        let are_paused = || {
+        until(&alone.handle, |thread| thread.connections.received == STRANGERS as u64).await;
+        let are_closed = || {
             let thread = alone.handle.thread.borrow();
             let clients = thread.data.clients.iter();
             let bytes: usize = clients.map(|(_, client)| client.reply_bytes()).sum();
             assert_eq!(thread.data.clients.bytes(), 0, "they take memory from users");
             assert!(bytes < BYTES_MAX, "{STRANGERS} strangers hold {bytes} bytes");
-            let sockets = &thread.connections.sockets;
-            sockets.len() == STRANGERS && sockets.values().all(|socket| socket.paused.get())
+            thread.connections.sockets.is_empty()
         };
-        while !are_paused() {
-            for stranger in &strangers {
-                match stranger.try_write(requests.as_bytes()) {
-                    Err(error) => assert_eq!(error.kind(), ErrorKind::WouldBlock),
-                    Ok(count) => assert!(count > 0),
-                }
-            }
+        while !are_closed() {
+            // A write fails if the socket is full or closed.
+            strangers.iter().for_each(|stranger| drop(stranger.try_write(requests.as_bytes())));
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         assert_eq!(ask(&mut log_in(address).await, "PING\r\n").await, "+PONG\r\n");
+    });
+}
+
+/// A stranger reads its replies, but sends faster than the node reads. Its requests fill the memory of
+/// the kernel, so the node must close it.
+#[test]
+fn stranger_that_fills_the_kernel_with_requests_is_disconnected() {
+    let requests = format!("PING{}", "\r\n".repeat(500)).repeat(64);
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let stranger = TcpStream::connect(listen_with_user(alone).await).await.expect("it listens");
+        let is_closed = |error: std::io::Error| error.kind() != ErrorKind::WouldBlock;
+        while !stranger.try_write(requests.as_bytes()).is_err_and(is_closed) {
+            let _ = stranger.try_read(&mut [0; 8 << 10]);
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    });
+}
+
+/// Before the first user, every connection acts as the user `default`, but without a password.
+#[test]
+fn first_user_closes_open_connections_even_if_its_name_is_default() {
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let mut old = connect(alone.listen().await).await;
+        assert_eq!(ask(&mut old, "PING\r\n").await, "+PONG\r\n");
+        let name = "default".to_owned();
+        let users = vec![User { name, role: UserRole::Rw, password_sha256: vec![[0; 32]] }];
+        assert_eq!(alone.handle.thread.borrow_mut().replace_users(users), 1);
+        assert!(is_closed(&mut old).await);
+    });
+}
+
+/// One address opens more connections within a second than there are places. It must lose its own
+/// ones, and not push out an old client of Sentinel.
+#[test]
+fn many_new_connections_do_not_displace_an_old_one_of_another_address() {
+    crate::descriptors::raise_limit().expect("enough open files");
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let address = listen_with_user(alone).await;
+        alone.handle.thread.borrow_mut().behaviour.connections_max = 300;
+        let socket = TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 0, 2], 0).into()).expect("a loopback address");
+        let mut old = socket.connect(address).await.expect("it listens");
+        tokio::time::sleep(Duration::from_millis(1_100)).await;
+        let mut flood = Vec::new();
+        for _ in 0..310 {
+            flood.push(connect(address).await);
+        }
+        until(&alone.handle, |thread| thread.connections.received == 311).await;
+        assert_eq!(ask(&mut old, "PING\r\n").await, "+PONG\r\n");
     });
 }
 
