@@ -78,6 +78,11 @@ async fn every_panel_has_data_after_a_leader_was_killed() {
     let (link, _) = said.stderr.split_once(" shows the firing alerts").unwrap();
     let (address, path) = address_and_path(link);
     assert_eq!(exchange(address, path).0, 200, "{link}");
+    let mut browser = TcpStream::connect(("127.0.0.1", watched.prometheus_port)).unwrap();
+    let request = "GET /api/v1/query?query=up HTTP/1.0\r\nOrigin: https://example.com\r\n\r\n";
+    std::io::Write::write_all(&mut browser, request.as_bytes()).unwrap();
+    let answer = std::io::read_to_string(browser).unwrap();
+    assert!(!answer.contains("Access-Control-Allow-Origin"), "a web site may read: {answer}");
     drop(load.stop().await);
     watched.monitor("down").expect(0).says("stopped prometheus");
     assert!(TcpStream::connect(("127.0.0.1", watched.prometheus_port)).is_err());

@@ -162,6 +162,8 @@ pub fn prometheus_command(dir: &Path, settings: &Settings) -> CommandLine {
             format!("--storage.tsdb.path={}", dir.join("data").display()),
             format!("--storage.tsdb.retention.time={RETENTION}"),
             format!("--web.listen-address={}", settings.prometheus),
+            // By default, every web site may read the metrics through the browser.
+            "--web.cors.origin=^$".to_owned(),
         ],
         listen: settings.prometheus,
         ready_url: format!("{url}/-/ready"),
