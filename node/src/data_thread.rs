@@ -2,7 +2,6 @@
 //! their requests to it. One iteration handles all requests that have arrived, and writes all bytes
 //! for one socket together, to save system calls.
 
-mod client_limit;
 pub mod connection;
 mod connection_scheduler;
 mod connections;
@@ -19,7 +18,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use anyhow::{Context, Result};
 use config::Behaviour;
 use monitoring::metrics as table;
-use paxos::Now;
 use tokio::sync::mpsc;
 
 use self::connection_scheduler::ConnectionScheduler;
@@ -192,7 +190,7 @@ impl DataThread {
         self.count_requests();
         let publish_us = *self.publish_us.get_or_insert(now.mono_us + PUBLISH_US);
         if now.mono_us >= publish_us {
-            self.publish(now);
+            self.publish();
         }
         self.data
             .next_due_us(self.stopping_since_us.is_some())
@@ -214,9 +212,8 @@ impl DataThread {
         }
     }
 
-    fn publish(&mut self, now: Now) {
+    fn publish(&mut self) {
         self.publish_us = None;
-        self.close_unread(now);
         let (e, clients) = (&self.metrics.exposition, &self.data.clients);
         for (metric, value) in [
             (&table::CLIENT_CONNECTIONS, self.connections.sockets.len()),
@@ -226,6 +223,8 @@ impl DataThread {
         ] {
             e.gauge(metric).set(value as f64);
         }
+        let evictions = e.counter(&table::CLIENT_EVICTIONS);
+        evictions.inc_by(clients.evictions() - evictions.get());
         let counts = &mut self.data.counts;
         for (metric, label, count) in [
             (&table::READS, "quorum", &mut counts.reads_served),

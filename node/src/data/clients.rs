@@ -19,7 +19,6 @@ use crate::metrics::{Code, Op};
 use crate::resp::Reply;
 
 pub use call::{Call, OwnedCommand};
-pub use memory_limit::Evicted;
 use memory_limit::{ClientMemory, MemoryLimit};
 pub use replies::{Encoded, Stage};
 use replies::{Pending, ReplyQueue};
@@ -139,12 +138,6 @@ impl Client {
         if self.connection.is_stranger() { STRANGER_OUT_BYTES_PAUSE } else { OUT_BYTES_PAUSE }
     }
 
-    /// Returns `None` if this client has no time limit now. Otherwise returns the time of its last
-    /// progress. The caller starts the time limit again when this value changes.
-    pub fn waits_since(&self) -> Option<u64> {
-        self.is_ending().then_some(self.memory.progress_us)
-    }
-
     /// Whether to close the connection when the replies that are ready have been sent.
     pub fn is_closing(&self) -> bool {
         self.closing || (self.closes_when_idle && !self.has_pending())
@@ -243,11 +236,13 @@ impl Clients {
 
     pub fn close_after_replies(&mut self, id: ClientId) {
         self.change(id, |client| client.closes_when_idle = true);
+        self.progressed(id);
     }
 
     /// Closes a connection because the outcome of its oldest unanswered request is unknown.
     pub fn close_with_unknown_outcome(&mut self, id: ClientId) {
         self.change(id, |client| client.closing = true);
+        self.progressed(id);
     }
 
     /// Stores what happens to a request now (its `stage`), and the expected size of values in its

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use super::connections::ClientSocket;
 use super::stopping::close_if_all_is_read;
 use super::view::NodeView;
-use super::{DataThread, Handle, client_limit};
+use super::{DataThread, Handle};
 use crate::clock;
 use crate::command::{self, CommandContext, ConnectionState};
 use crate::data::clients::{Client, ClientId};
@@ -22,7 +22,7 @@ use crate::descriptors;
 use crate::resp::{Reply, RequestLimits, RequestParser};
 use crate::sockets::{self, forget_readiness};
 
-/// Time limit for the last replies of a closing connection.
+/// After the last reply, the node waits this long for the client to close the connection.
 const PATIENCE: Duration = Duration::from_secs(10);
 const READ_BYTES: usize = 64 << 10;
 /// Like `READ_BYTES`, for a client that has not logged in. It is enough for `HELLO 3 AUTH …`, and
@@ -31,8 +31,8 @@ const STRANGER_READ_BYTES: usize = 1 << 10;
 /// A stranger is disconnected if more of its bytes wait in the kernel. They take memory there, up to
 /// megabytes for each connection.
 const STRANGER_UNREAD_BYTES_MAX: u64 = 8 << 10;
-/// Time between two checks whether a stranger is idle or has too many unread bytes.
-const STRANGER_CHECK: Duration = Duration::from_secs(1);
+/// Time between two checks of a stranger, or of a client that leaves replies unread.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 thread_local! {
     /// All connections read into this buffer, so that idle clients need no buffer of their own.
@@ -87,14 +87,8 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
     let keepalive = socket2::TcpKeepalive::new().with_time(Duration::from_secs(60));
     let _ = socket.set_tcp_keepalive(&keepalive);
     let mut thread = handle.thread.borrow_mut();
-    thread.connections.received += 1;
     let connections_max = thread.behaviour.connections_max;
-    let limit = client_limit::reached(thread.connections.sockets.len(), connections_max);
-    if !thread.connections.make_place(limit.as_deref())
-        && let Some(limit) = limit
-    {
-        return thread.connections.refusals.refuse(stream, peer, &limit);
-    }
+    let Some(stream) = thread.connections.admit(stream, peer, connections_max) else { return };
     let local = stream.local_addr().map(|address| address.to_string()).unwrap_or_default();
     let open = thread.users.is_empty();
     let now_ms = clock::now().wall_ms;
@@ -130,38 +124,32 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
     let mut parser = RequestParser::new();
     // True if `parse_requests` has stopped early, so that `rest` may hold complete requests.
     let mut has_requests = false;
-    let deadline = tokio::time::sleep(PATIENCE);
-    tokio::pin!(deadline);
-    // Start of the time limit `PATIENCE`; `None` while the client has no time limit.
-    let mut counted_from = None;
-    let idle_max = handle.thread.borrow().connections.stranger_idle_max;
-    let mut check_at = Instant::now() + STRANGER_CHECK;
+    let mut check_at = Instant::now() + CHECK_INTERVAL;
     loop {
-        let (has_room, waits_since, is_stranger) = {
+        let (has_room, is_stranger, needs_checks) = {
             let thread = handle.thread.borrow();
             let Some(client) = thread.data.clients.get(id) else { return false };
             if client.has_ended() {
                 return true;
             }
             let is_stranger = client.connection.is_stranger();
-            (thread.data.clients.has_room(id), client.waits_since(), is_stranger)
+            (thread.data.clients.has_room(id), is_stranger, is_stranger || !client.has_room())
         };
-        if is_stranger && check_at <= Instant::now() {
-            if connection.last_request_at.get().elapsed() >= idle_max
-                || connection.unread_bytes() > STRANGER_UNREAD_BYTES_MAX
-            {
+        if needs_checks && check_at <= Instant::now() {
+            let mut thread = handle.thread.borrow_mut();
+            let is_idle =
+                connection.last_request_at.get().elapsed() >= thread.connections.stranger_idle_max;
+            if is_stranger && (is_idle || connection.unread_bytes() > STRANGER_UNREAD_BYTES_MAX) {
                 return false;
             }
-            check_at = Instant::now() + STRANGER_CHECK;
+            thread.data.clients.close_if_unread(id, clock::now().mono_us);
+            check_at = Instant::now() + CHECK_INTERVAL;
+            continue;
         }
         let take_turn = async || match is_stranger {
             true => handle.scheduler.enter_as_stranger(&connection.turn_of_address).await,
             false => handle.scheduler.enter().await,
         };
-        if waits_since.is_some() && waits_since != counted_from {
-            deadline.as_mut().reset(Instant::now() + PATIENCE);
-        }
-        counted_from = waits_since;
         connection.paused.set(!has_room);
         tokio::select! {
             () = std::future::ready(()), if has_room && has_requests => {
@@ -205,14 +193,7 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
                 handle.thread.borrow_mut().flush_replies(id);
             }
             () = connection.wake.notified() => {}
-            () = async { sleep_until(check_at).await }, if is_stranger => {}
-            () = &mut deadline, if counted_from.is_some() => {
-                let thread = handle.thread.borrow();
-                let client = thread.data.clients.get(id);
-                if client.is_none_or(|client| client.waits_since() == counted_from) {
-                    return false;
-                }
-            }
+            () = async { sleep_until(check_at).await }, if needs_checks => {}
         }
     }
 }

@@ -1,8 +1,8 @@
-//! The connections of clients to this node.
+//! The connections of clients to this node, and the limits for their number.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use tokio::net::TcpStream;
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
 
-use super::client_limit::Refusals;
 use crate::data::clients::ClientId;
-use crate::sockets::{first_to_close, limit_stranger, limit_unsent};
+use crate::descriptors;
+use crate::sockets::{Places, first_to_close, limit_stranger, limit_unsent, say_goodbye};
 use crate::trace::LogLimiter;
 
 /// Maximum number of clients that have not logged in. If one more connects, it gets the place of an
@@ -29,6 +29,12 @@ const SPARED_MAX: usize = STRANGERS_MAX / 4;
 /// Maximum number of unsent bytes of replies that the kernel buffers for one client. The kernel's
 /// default is up to 4 MiB, which control groups (version 2) count as memory of the node.
 const UNSENT_BYTES_MAX: u32 = 256 << 10;
+/// Maximum number of refused clients that are still reading the error.
+const REFUSED_MAX: usize = 16;
+/// A refused client must read the error within this time.
+const REFUSED_READS_WITHIN: Duration = Duration::from_secs(1);
+/// A refused client that sends more than this is disconnected at once.
+const REFUSED_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct ClientSocket {
     pub(super) stream: TcpStream,
@@ -63,7 +69,7 @@ pub(super) struct Connections {
     /// Always [`STRANGER_IDLE_MAX`], except in tests.
     pub(super) stranger_idle_max: Duration,
     quiet: LogLimiter,
-    pub(super) refusals: Refusals,
+    refused: Places,
     /// Set to true when the node must stop accepting clients.
     pub(super) stop_accepting: watch::Sender<bool>,
     /// Number of client connections since the start of the process.
@@ -78,7 +84,7 @@ impl Default for Connections {
             strangers: BTreeMap::new(),
             stranger_idle_max: STRANGER_IDLE_MAX,
             quiet: LogLimiter::default(),
-            refusals: Refusals::default(),
+            refused: Places::new(REFUSED_MAX),
             stop_accepting: watch::Sender::new(false),
             received: 0,
             commands: 0,
@@ -87,6 +93,38 @@ impl Default for Connections {
 }
 
 impl Connections {
+    /// Returns the connection of a new client, if there is a place for it. Otherwise sends an error,
+    /// and closes the connection when the client has read the error.
+    pub(super) fn admit(
+        &mut self,
+        stream: TcpStream,
+        from: SocketAddr,
+        connections_max: u64,
+    ) -> Option<TcpStream> {
+        self.received += 1;
+        let (count, clients_max) = (self.sockets.len() as u64, descriptors::for_clients());
+        let limit = if count >= clients_max {
+            Some(format!(
+                "{clients_max}, because the node may open only {} files",
+                descriptors::limit()
+            ))
+        } else {
+            (count >= connections_max)
+                .then(|| format!("{connections_max} (connections_max in node.toml)"))
+        };
+        let has_made_place = self.make_place(limit.as_deref());
+        let Some(limit) = limit.filter(|_| !has_made_place) else { return Some(stream) };
+        let text = format!("-ERR max number of clients reached: {limit}\r\n");
+        self.quiet.trace(limit.clone(), |more| {
+            tracing::warn!(%from, "refused a client, because the limit is {limit}{more}");
+        });
+        tokio::task::spawn_local(self.refused.take(from.ip()).keep(async move {
+            let _ = stream.try_write(text.as_bytes());
+            say_goodbye(&stream, REFUSED_READS_WITHIN, REFUSED_BYTES_MAX).await;
+        }));
+        None
+    }
+
     pub(super) fn open(
         &mut self,
         id: ClientId,
@@ -132,7 +170,7 @@ impl Connections {
     /// Makes a place for one more client, if `limit` is reached or if there are too many
     /// strangers. Closes the connection of a stranger, because users who have logged in never lose
     /// their place. Returns false if no connection had to be closed, or if there is no stranger.
-    pub(super) fn make_place(&mut self, limit: Option<&str>) -> bool {
+    fn make_place(&mut self, limit: Option<&str>) -> bool {
         if limit.is_none() && self.strangers.len() < STRANGERS_MAX {
             return false;
         }

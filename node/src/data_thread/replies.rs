@@ -2,12 +2,11 @@
 
 use std::net::Shutdown;
 
-use monitoring::metrics as table;
 use paxos::Now;
 use socket2::SockRef;
 
 use super::DataThread;
-use crate::data::clients::{ClientId, Evicted, OUT_BYTES_MAX};
+use crate::data::clients::{ClientId, OUT_BYTES_MAX};
 
 impl DataThread {
     /// Writes replies to a client with one system call. The task of the connection writes the rest.
@@ -53,32 +52,10 @@ impl DataThread {
     /// If all clients together use too much memory, disconnects one of them. When memory is free
     /// again, wakes the connections that had stopped reading. Call this in each iteration.
     pub(super) fn keep_within_budget(&mut self, now: Now) {
-        if let Some(evicted) = self.data.clients.evict(now.mono_us) {
-            let bytes_max = self.data.clients.bytes_max();
-            let of_bytes = evicted.of_bytes;
-            let why = format!("all clients together use {of_bytes} of {bytes_max} allowed bytes");
-            self.trace_evicted(evicted, &why);
-        }
+        self.data.clients.evict(now.mono_us);
         if self.data.clients.take_relieved() {
             let paused = self.connections.sockets.values().filter(|socket| socket.paused.get());
             paused.for_each(|socket| socket.wake.notify_one());
         }
-    }
-
-    pub(super) fn close_unread(&mut self, now: Now) {
-        if let Some(evicted) = self.data.clients.close_unread(now.mono_us) {
-            self.trace_evicted(evicted, "the client has read no reply for a minute");
-        }
-    }
-
-    fn trace_evicted(&self, evicted: Evicted, why_now: &str) {
-        let Evicted { address, name, bytes, because, .. } = evicted;
-        tracing::warn!(
-            client = %address,
-            name,
-            bytes,
-            "closed the connection of a client to free memory: {because}, and {why_now}"
-        );
-        self.metrics.exposition.counter(&table::CLIENT_EVICTIONS).inc();
     }
 }

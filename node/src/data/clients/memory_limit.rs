@@ -17,8 +17,10 @@ const NO_PROGRESS_US: u64 = 200_000;
 /// there is a quorum, at least one request is finished within this time.
 const NO_PROGRESS_AT_WORK_US: u64 = 2_000_000;
 /// The node closes a client that reads nothing for this time, while at least `OUT_BYTES_PAUSE`
-/// bytes of replies wait for it.
+/// bytes of replies wait for it (PITFALLS 42).
 const UNREAD_US_MAX: u64 = 60_000_000;
+/// Like `UNREAD_US_MAX`, for the last replies of a closing connection.
+const CLOSING_US_MAX: u64 = 10_000_000;
 /// The node closes no client that holds less memory than this, because that would free too little.
 const EVICTED_BYTES_MIN: usize = 16 << 10;
 /// This much memory of a client that has not logged in does not count, so that strangers cannot use
@@ -42,6 +44,7 @@ pub(in crate::data) struct MemoryLimit {
     pub(super) allows_one_reply: bool,
     /// Whether the event loop must wake all connections, to read from their sockets again.
     relieved: bool,
+    evictions: u64,
 }
 
 #[derive(Debug, Default)]
@@ -52,18 +55,6 @@ pub(super) struct ClientMemory {
     pub(super) counted_bytes: usize,
     /// When bytes were last received from the client or sent to it.
     pub(super) progress_us: u64,
-}
-
-/// A connection that was closed because it held too much memory.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Evicted {
-    pub id: ClientId,
-    pub address: String,
-    pub name: String,
-    pub bytes: usize,
-    /// Memory of all connections together before this one was closed.
-    pub of_bytes: usize,
-    pub because: &'static str,
 }
 
 impl Client {
@@ -141,8 +132,8 @@ impl Clients {
 
     /// At the memory limit, closes the inactive client that holds the most memory, if no request
     /// was finished for some time. After that, each tick closes one more, until half of the limit
-    /// is free.
-    pub fn evict(&mut self, now_us: u64) -> Option<Evicted> {
+    /// is free. Returns the closed client, and why it held the memory.
+    pub fn evict(&mut self, now_us: u64) -> Option<(ClientId, &'static str)> {
         let is_at_work = self.budget.is_reached && self.by_id.values().any(Client::is_at_work);
         let patience_us = if is_at_work { NO_PROGRESS_AT_WORK_US } else { NO_PROGRESS_US };
         if !self.budget.is_evicting(now_us, patience_us) {
@@ -154,45 +145,48 @@ impl Clients {
         };
         let idle = self.by_id.iter().filter(|(_, client)| is_idle(client));
         let held = idle.map(|(id, client)| (client.held_by_client_bytes(), *id));
-        match held.filter(|(bytes, _)| *bytes >= EVICTED_BYTES_MIN).max() {
-            Some((_, id)) => self.cut_off(id),
-            None => {
-                self.budget.allows_one_reply = true;
-                None
-            }
+        let most = held.filter(|(bytes, _)| *bytes >= EVICTED_BYTES_MIN).max();
+        self.budget.allows_one_reply |= most.is_none();
+        let ((_, id), MemoryLimit { bytes, bytes_max, .. }) = (most?, &self.budget);
+        let why_now = format!("all clients together use {bytes} of {bytes_max} allowed bytes");
+        Some((id, self.cut_off(id, &why_now)?))
+    }
+
+    /// Closes a client that has left many replies, or its last ones, unread for too long.
+    pub fn close_if_unread(&mut self, id: ClientId, now_us: u64) {
+        let Some(client) = self.by_id.get_mut(&id) else { return };
+        let waited_us = now_us.saturating_sub(client.memory.progress_us);
+        if client.is_ending() && waited_us >= CLOSING_US_MAX {
+            client.close_now();
+        } else if !client.takes_replies() && waited_us >= UNREAD_US_MAX {
+            self.cut_off(id, "the client has read no reply for a minute");
         }
     }
 
-    /// Closes a client that leaves many replies unread for a minute (PITFALLS 42).
-    pub fn close_unread(&mut self, now_us: u64) -> Option<Evicted> {
-        let is_unread = |client: &Client| {
-            !client.is_closing()
-                && !client.takes_replies()
-                && now_us.saturating_sub(client.memory.progress_us) >= UNREAD_US_MAX
-        };
-        let id = self.by_id.iter().find(|(_, client)| is_unread(client)).map(|(id, _)| *id)?;
-        self.cut_off(id)
-    }
-
-    /// Closes this client's connection, and frees the memory that it held.
-    fn cut_off(&mut self, id: ClientId) -> Option<Evicted> {
-        let of_bytes = self.budget.bytes;
+    /// Closes this client's connection, and frees the memory that it held. Returns why it held it.
+    fn cut_off(&mut self, id: ClientId, why_now: &str) -> Option<&'static str> {
+        self.budget.evictions += 1;
         self.change(id, |client| {
-            let evicted = Evicted {
-                id,
-                address: client.connection.address.clone(),
-                name: client.connection.name.clone(),
-                bytes: client.held_by_client_bytes(),
-                of_bytes,
-                because: client.why_it_holds(),
-            };
+            let because = client.why_it_holds();
+            tracing::warn!(
+                client = %client.connection.address,
+                name = client.connection.name,
+                bytes = client.held_by_client_bytes(),
+                "closed the connection of a client to free memory: {because}, and {why_now}"
+            );
             (client.queue, client.watches) = Default::default();
             client.close_now();
-            evicted
+            because
         })
     }
 
-    /// Stores the time of the client's last progress. Called after bytes were sent to it.
+    /// Returns how many connections were closed to free memory.
+    pub fn evictions(&self) -> u64 {
+        self.budget.evictions
+    }
+
+    /// Stores the time of the client's last progress. Called after bytes were sent to it, and when
+    /// its connection begins to close.
     pub fn progressed(&mut self, id: ClientId) {
         let now_us = self.now_us;
         self.update(id, |client| client.memory.progress_us = now_us);

@@ -274,12 +274,12 @@ fn clients_that_do_not_read_take_no_more_together_than_they_may() {
     for _ in 0..1_500 {
         node.pass(5_000);
         most = most.max(node.engine.data.clients.bytes());
-        if let Some(gone) = node.engine.data.clients.evict(node.now.mono_us) {
-            assert_ne!(gone.id, good);
-            assert_eq!(gone.because, "the client does not read its replies");
+        if let Some((gone, because)) = node.engine.data.clients.evict(node.now.mono_us) {
+            assert_ne!(gone, good);
+            assert_eq!(because, "the client does not read its replies");
             // The test closes the client here. In a real node, the task of its connection does
             // this.
-            node.engine.data.clients.close(gone.id);
+            node.engine.data.clients.close(gone);
             evicted += 1;
         }
         received += node.read(good).len();
@@ -312,8 +312,9 @@ fn client_is_not_closed_while_the_node_does_not_read() {
         assert_eq!(node.engine.data.clients.evict(node.now.mono_us), None);
     }
     node.pass(2_000_000);
-    let gone = node.engine.data.clients.evict(node.now.mono_us).expect("nothing is done any more");
-    assert_eq!(gone.id, begun);
+    let (gone, _) =
+        node.engine.data.clients.evict(node.now.mono_us).expect("nothing is done any more");
+    assert_eq!(gone, begun);
 }
 
 /// Many clients that have not logged in hold all the memory that they can get. A user must not
@@ -350,10 +351,10 @@ fn incomplete_commands_have_a_common_limit() {
     assert_eq!(node.engine.data.clients.evict(node.now.mono_us), None, "they are given time");
     node.pass(250_000);
     let mut evicted = Vec::new();
-    while let Some(gone) = node.engine.data.clients.evict(node.now.mono_us) {
-        assert_eq!(gone.because, "the client has sent only a part of a command");
-        node.engine.data.clients.close(gone.id);
-        evicted.push(gone.id);
+    while let Some((gone, because)) = node.engine.data.clients.evict(node.now.mono_us) {
+        assert_eq!(because, "the client has sent only a part of a command");
+        node.engine.data.clients.close(gone);
+        evicted.push(gone);
     }
     // The node closes the clients with the most memory first, and no more clients than necessary.
     assert_eq!(evicted.first(), begun.last());
@@ -432,4 +433,25 @@ fn long_reads_wait_for_memory_one_by_one() {
         node.pass(5_000);
     }
     assert_eq!(served, clients.len());
+}
+
+/// PITFALLS 42: a client never reads a long reply. It keeps its connection for a minute, but only for
+/// ten seconds if the connection is closing.
+#[test]
+fn client_that_leaves_replies_unread_is_closed_after_a_time_limit() {
+    for (is_closing, limit_us) in [(false, 60_000_000), (true, 10_000_000)] {
+        let (mut node, id) = TestNode::single();
+        let clients = &mut node.engine.data.clients;
+        clients.progressed(id);
+        if is_closing {
+            clients.close_after_replies(id);
+        }
+        let reply = crate::resp::Reply::Bulk(vec![0; 9 << 20].into());
+        node.engine.data.answer(id, crate::metrics::Op::Read, &reply);
+        for (waited_us, has_ended) in [(limit_us - 1_000_000, false), (limit_us, true)] {
+            let clients = &mut node.engine.data.clients;
+            clients.close_if_unread(id, node.now.mono_us + waited_us);
+            assert_eq!(clients.get(id).map(|client| client.has_ended()), Some(has_ended));
+        }
+    }
 }
