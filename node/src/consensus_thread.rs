@@ -17,15 +17,14 @@ mod status_tracker;
 mod watchdog;
 
 use std::ops::ControlFlow;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use config::NodeConfig;
 use paxos::{Envelope, NodeId, Note, Now};
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::mpsc;
 
-use self::admin::{AdminReply, AdminRequest};
+use self::admin::AdminRequest;
 use self::append::SyncedJournal;
 use self::fault_injection::FaultInjection;
 use self::leadership_transfer::RequestedTransfer;
@@ -73,7 +72,7 @@ pub struct ConsensusThread {
     membership: Membership,
     tracker: StatusTracker,
     synced: SyncedJournal,
-    requested_transfer: Option<(RequestedTransfer, oneshot::Sender<AdminReply>)>,
+    requested_transfer: Option<RequestedTransfer>,
     shutdown: NodeShutdown,
     pub memory_guard: MemoryGuard,
     pub restarts: Restarts,
@@ -348,7 +347,6 @@ pub async fn run(
     mut tick_timer: TickTimer,
     mut link_events: LinkEvents,
     mut admin: mpsc::Receiver<AdminRequest>,
-    stop: Rc<Notify>,
 ) -> ExitReason {
     let (mut effects, mut more) = (Effects::default(), false);
     let wake = Arc::clone(&thread.setup.mailboxes.wake_consensus);
@@ -361,7 +359,6 @@ pub async fn run(
             () = wake.notified() => {}
             () = tick_timer.expired() => {}
             Some(request) = admin.recv() => thread.administer(request),
-            () = stop.notified() => thread.begin_shutdown(clock::now()),
             // This must stay the last branch of `select!`, so that new events and due ticks come
             // first.
             () = std::future::ready(()), if more => {}

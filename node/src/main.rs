@@ -9,8 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
 use config::NodeConfig;
-use node::consensus_thread::admin::{self, AdminCommand};
-use node::consensus_thread::{fault_injection, membership};
+use node::consensus_thread::admin::{self, Refusal};
 use node::data_dir::identity::{self, IdentityError};
 use node::data_dir::retired::RetiredError;
 use node::snapshot::{SnapshotError, backup};
@@ -48,7 +47,7 @@ enum Verb {
     Identity,
     /// Send a request to the running node. The exit code is 3 if the node would refuse the same
     /// request again.
-    #[command(after_help = admin_help())]
+    #[command(after_help = admin::USAGE)]
     Admin {
         /// One of the requests below.
         #[arg(value_name = "REQUEST")]
@@ -94,13 +93,6 @@ enum BackupVerb {
     },
 }
 
-fn admin_help() -> String {
-    let verbs = admin::VERBS.map(|(verb, what)| format!("  {verb:<18} {what}")).join("\n");
-    let members = membership::USAGE.map(|usage| format!("  member {usage}")).join("\n");
-    let chaos = fault_injection::USAGE.map(|usage| format!("  chaos {usage}")).join("\n");
-    format!("Requests:\n{verbs}\n\nArguments of member:\n{members}\n\nArguments of chaos:\n{chaos}")
-}
-
 /// Exit code if the node would refuse a retry of the request too. Other failures may be temporary.
 const EXIT_REFUSED: u8 = 3;
 /// Exit code if the data directory contains no node, or a removed member. A restart would not help.
@@ -109,7 +101,7 @@ const EXIT_NO_NODE: u8 = 4;
 /// would not help.
 const EXIT_DATA: u8 = 74;
 
-/// Time limit for the answer to an admin request, or for an HTTP page.
+/// Time limit for the answer to an admin request.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
 
 fn main() -> ExitCode {
@@ -125,7 +117,7 @@ fn main() -> ExitCode {
 
 fn exit_code(error: &anyhow::Error) -> u8 {
     for cause in error.chain() {
-        if cause.is::<admin::Refused>() {
+        if matches!(cause.downcast_ref(), Some(Refusal::Final(_))) {
             return EXIT_REFUSED;
         }
         if matches!(cause.downcast_ref(), Some(IdentityError::Unformatted { .. }))
@@ -157,13 +149,13 @@ fn run(cli: Cli) -> Result<ExitCode> {
         None => live(&config.clone(), |set_filter| startup::run(config, &path, set_filter))?,
         Some(Verb::Format) => say(&serde_json::to_string(&startup::format(&config)?)?),
         Some(Verb::Identity) => say(&serde_json::to_string(&identity::load(&config)?.public())?),
-        Some(Verb::Admin { verb, mut args }) => {
-            if verb == "reload" && args.is_empty() {
+        Some(Verb::Admin { verb, args }) => {
+            let mut words = [vec![verb], args].concat();
+            if words == ["reload"] {
                 // Send an absolute path: the running node may have another working directory.
-                args.push(std::path::absolute(&path)?.display().to_string());
+                words.push(std::path::absolute(&path)?.display().to_string());
             }
-            let command = AdminCommand { verb, args };
-            let answer = admin::call(&config.data_dir, &command, ANSWERED_WITHIN)?;
+            let answer = admin::call(&config.data_dir, &words, ANSWERED_WITHIN)?;
             say(&serde_json::to_string_pretty(&answer)?);
         }
         Some(Verb::Get { page }) => {

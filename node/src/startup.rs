@@ -3,7 +3,6 @@
 //! refused until the node can serve them, so that clients and load balancers use another node.
 
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -142,7 +141,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path, set_filter: SetFilt
     http::start(listen, own_names, scrape_from, http::HEADER_TIMEOUT, Arc::clone(&latest_status))
         .with_context(failure)?;
     let (admin_requests, mut admin) = mpsc::channel(16);
-    admin::serve(&config.data_dir, admin_requests)?;
+    admin::serve(&config.data_dir, admin_requests.clone())?;
 
     let (send, mut loaded) = oneshot::channel();
     let work = {
@@ -222,13 +221,12 @@ pub async fn run(mut config: NodeConfig, config_path: &Path, set_filter: SetFilt
         ConsensusThread::new(setup, consensus, links, log_writer, snapshots, membership);
     (thread.memory_guard, thread.restarts) = (MemoryGuard::new(memory), restarts);
     data_thread::start(of_data, orders, listener)?;
-    let stop = Rc::new(Notify::new());
-    stop_on_signals(Rc::clone(&stop))?;
+    stop_on_signals(admin_requests)?;
     // Do not run the event loop as the main future of the runtime. Before each run of the main
     // future, the runtime asks the kernel for events, which would slow down every iteration.
     let tick_timer = TickTimer::new().context("cannot create the timer of the event loop")?;
     let event_loop = tokio::task::spawn_local(async move {
-        let reason = consensus_thread::run(&mut thread, tick_timer, link_events, admin, stop).await;
+        let reason = consensus_thread::run(&mut thread, tick_timer, link_events, admin).await;
         finish(&mut thread, reason).await
     });
     event_loop.await.context("the event loop failed")?
@@ -378,7 +376,8 @@ fn load(
     Ok(start)
 }
 
-fn stop_on_signals(stop: Rc<Notify>) -> Result<()> {
+/// A signal has the same effect as `paxos-node admin stop`.
+fn stop_on_signals(requests: mpsc::Sender<admin::AdminRequest>) -> Result<()> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -387,7 +386,7 @@ fn stop_on_signals(stop: Rc<Notify>) -> Result<()> {
             _ = terminate.recv() => tracing::info!("SIGTERM"),
             _ = interrupt.recv() => tracing::info!("SIGINT"),
         }
-        stop.notify_one();
+        admin::submit(vec!["stop".to_owned()], &requests).await
     });
     Ok(())
 }

@@ -10,7 +10,7 @@ use paxos::{NodeId, Now};
 use serde_json::{Value, json};
 
 use super::ConsensusThread;
-use super::admin::number;
+use super::admin::{invalid, number};
 use crate::clock;
 use crate::mailboxes::Order;
 
@@ -19,13 +19,6 @@ const SLOWER_MS_MAX: u64 = 10_000;
 /// Maximum error of the wall clock that can be injected: two years.
 const CLOCK_OFF_MS_MAX: u64 = 2 * 366 * 24 * 3_600_000;
 const SECONDS_MAX: u64 = 3_600;
-
-/// `partition`: the node receives nothing from the nodes IDS, such as `2,3`. To cut a link in both
-/// directions, inject the fault into both nodes. `disk`: each sync takes MS milliseconds longer.
-/// `clock`: the wall clock is MS milliseconds ahead, or behind if MS is negative. `data`: the data thread
-/// does nothing. `heal`: all faults end now, except `data`.
-pub const USAGE: [&str; 5] =
-    ["partition IDS SECONDS", "disk MS SECONDS", "clock MS SECONDS", "data SECONDS", "heal"];
 
 #[derive(Debug, Default)]
 pub(super) struct FaultInjection {
@@ -81,7 +74,7 @@ impl ConsensusThread {
                 self.setup.mailboxes.order(Order::Sleep(time));
             }
             ["heal"] => self.heal(u64::MAX),
-            _ => bail!("invalid arguments: after `chaos`, write one of: {}", USAGE.join(", ")),
+            _ => return Err(invalid("chaos")),
         }
         tracing::warn!(?args, "fault injection");
         // Read the clock again, because the new fault may have changed the wall time.

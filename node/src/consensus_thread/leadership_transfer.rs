@@ -3,10 +3,10 @@
 
 use anyhow::{Result, anyhow};
 use paxos::{HandoverRefusal, NodeId, Note, Now};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::ConsensusThread;
-use super::admin::{AdminReply, Answer, try_again};
+use super::admin::{Reply, try_again};
 
 /// An administrator gets an answer after at most this time, even if the result is not known yet.
 const ANSWER_US_MAX: u64 = 5_000_000;
@@ -18,11 +18,12 @@ pub(super) struct RequestedTransfer {
     /// Whether the transfer waits for a membership change.
     is_waiting: bool,
     begun_us: u64,
+    reply: Reply,
 }
 
 impl ConsensusThread {
     /// Handles `admin transfer [ID]`. The answer is sent when the transfer succeeds or fails.
-    pub(super) fn transfer(&mut self, now: Now, wish: Option<NodeId>) -> Result<Answer> {
+    pub(super) fn transfer(&mut self, now: Now, wish: Option<NodeId>, reply: &Reply) -> Result<()> {
         if self.requested_transfer.is_some() {
             return Err(try_again("another leadership transfer is in progress: try again later"));
         }
@@ -34,14 +35,15 @@ impl ConsensusThread {
             ),
             Err(refusal) => return Err(self.refusal(refusal)),
         }
-        let is_waiting = handed.is_err();
-        Ok(Answer::Transfer(RequestedTransfer { wish, is_waiting, begun_us: now.mono_us }))
+        let (is_waiting, begun_us, reply) = (handed.is_err(), now.mono_us, reply.clone());
+        self.requested_transfer = Some(RequestedTransfer { wish, is_waiting, begun_us, reply });
+        Ok(())
     }
 
     /// Starts a transfer that has waited for a membership change. After `ANSWER_US_MAX`, tells the
     /// administrator that the transfer has not succeeded yet. Call this function at each tick.
     pub(super) fn tick_requested_transfer(&mut self, now: Now) {
-        let Some((transfer, _)) = &mut self.requested_transfer else { return };
+        let Some(transfer) = &mut self.requested_transfer else { return };
         if transfer.is_waiting {
             match self.consensus.hand_over(now, transfer.wish) {
                 // Keep waiting: the membership change is not finished, or it has deposed this node
@@ -112,7 +114,7 @@ impl ConsensusThread {
     }
 
     pub(super) fn on_transfer_note(&mut self, now: Now, note: &Note) {
-        let Some((transfer, _)) = &self.requested_transfer else { return };
+        let Some(transfer) = &self.requested_transfer else { return };
         match *note {
             Note::Following { leader: Some(leader), .. } if leader != self.setup.identity.id => {
                 self.answer_transfer_led(now, leader);
@@ -129,15 +131,15 @@ impl ConsensusThread {
     }
 
     fn answer_transfer_led(&mut self, now: Now, leader: NodeId) {
-        let Some((transfer, _)) = &self.requested_transfer else { return };
+        let Some(transfer) = &self.requested_transfer else { return };
         let took_us = now.mono_us.saturating_sub(transfer.begun_us);
         let name = self.name_of(leader);
         self.answer_transfer(Ok(json!({ "leader": leader.0, "name": name, "took_us": took_us })));
     }
 
-    fn answer_transfer(&mut self, answer: AdminReply) {
-        if let Some((_, reply)) = self.requested_transfer.take() {
-            let _ = reply.send(answer);
+    fn answer_transfer(&mut self, answer: Result<Value>) {
+        if let Some(transfer) = self.requested_transfer.take() {
+            let _ = transfer.reply.send(answer);
         }
     }
 }

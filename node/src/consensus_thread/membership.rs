@@ -7,21 +7,18 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use config::{MemberConfig, Members};
 use paxos::{BatchId, Configuration, Member, NodeId, Now, Role};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tokio::sync::oneshot;
 
 use super::ConsensusThread;
-use super::admin::{AdminReply, try_again};
+use super::admin::{Reply, try_again};
 use crate::command::split_address;
 use crate::consensus::ProposalOutcome;
 use crate::data_dir::longest_lease::longest_lease_us;
 use crate::{hex, settings};
-
-pub use command::USAGE;
 
 /// Connections to a removed member stay open for this time, so that it learns of its removal. It can
 /// use them for nothing else (`peers/members.rs`).
@@ -42,7 +39,7 @@ pub struct Exported {
 pub struct Membership {
     own: NodeId,
     /// Administrators that wait for the result of a membership change, by the id of the change.
-    pub(super) waiting: HashMap<BatchId, oneshot::Sender<AdminReply>>,
+    waiting: HashMap<BatchId, Reply>,
     /// The last configuration for which this node has updated its connections to other nodes.
     followed: Configuration,
     /// Former members that may not know of their removal. The connections to each of them stay
@@ -250,7 +247,9 @@ impl ConsensusThread {
     /// Imports a configuration from another node. This helps if all known peers were replaced or
     /// refuse the connections of this node. If this node was removed, it stops. It does not ask a
     /// quorum to confirm the removal, because the members may refuse its connections.
-    fn import(&mut self, exported: &Exported) -> Result<Value> {
+    pub(super) fn import(&mut self, text: &str) -> Result<Value> {
+        let exported: Exported =
+            serde_json::from_str(text).context("the input is not the output of `member export`")?;
         let members = Members::parse_later(&exported.members_toml, "the imported members")?;
         let (own, theirs) = (self.setup.identity.cluster.to_string(), &members.cluster_uuid);
         if !theirs.eq_ignore_ascii_case(&own) {
@@ -280,7 +279,7 @@ impl ConsensusThread {
         Ok(())
     }
 
-    fn exported(&self) -> Exported {
+    pub(super) fn exported(&self) -> Exported {
         let configuration = self.consensus.configuration();
         let members = configuration.members.iter().map(|(id, member)| MemberConfig {
             id: id.0,

@@ -1,6 +1,7 @@
 //! Tests with all parts of a real node. Both event loops run on the thread of the test. The journal
 //! is on a simulated disk that fails on request.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use config::{Listen, PeerSecurity};
@@ -10,9 +11,9 @@ use paxos::{Configuration, Member, OnDisk, Output, Replica};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use super::admin::AdminCommand;
 use super::*;
 use crate::consensus::RestoredState;
 use crate::data_dir::identity;
@@ -36,7 +37,6 @@ const PATIENCE: Duration = Duration::from_secs(120);
 pub(crate) struct Alone {
     _dir: tempfile::TempDir,
     pub(crate) handle: Rc<Handle>,
-    pub(crate) stop: Rc<Notify>,
     admin: mpsc::Sender<AdminRequest>,
 }
 
@@ -115,18 +115,21 @@ impl Alone {
             ConsensusThread::new(setup, consensus, links, log_writer, snapshots, membership);
         let timer = || TickTimer::new().expect("create a timer");
         tokio::task::spawn_local(data_thread::run(Rc::clone(&handle), orders, timer()));
-        let ((admin, requests), stop) = (mpsc::channel(1), Rc::new(Notify::new()));
-        let alone = Alone { _dir: dir, handle, stop: Rc::clone(&stop), admin };
-        let ended = async move { run(&mut thread, timer(), events, requests, stop).await };
+        let (admin, requests) = mpsc::channel(1);
+        let alone = Alone { _dir: dir, handle, admin };
+        let ended = async move { run(&mut thread, timer(), events, requests).await };
         (alone, tokio::task::spawn_local(ended))
     }
 
-    async fn administer(&self, verb: &str, args: &[&str]) -> AdminReply {
-        let args = args.iter().map(|arg| (*arg).to_owned()).collect();
-        let command = AdminCommand { verb: verb.to_owned(), args };
-        let (reply, replied) = oneshot::channel();
-        self.admin.send(AdminRequest { command, reply }).await.expect("the node runs");
-        replied.await.expect("an answer")
+    async fn administer(&self, verb: &str, args: &[&str]) -> anyhow::Result<Value> {
+        let words = [verb].into_iter().chain(args.iter().copied()).map(str::to_owned);
+        admin::submit(words.collect(), &self.admin).await
+    }
+
+    /// Tells the node to stop, and does not let it run in the meantime.
+    pub(crate) fn stop(&self) {
+        let (words, reply) = (vec!["stop".to_owned()], mpsc::unbounded_channel().0);
+        self.admin.try_send(AdminRequest { words, reply }).expect("the node runs");
     }
 
     /// Accepts clients on a new port, and returns its address.
@@ -204,14 +207,17 @@ fn a_failed_sync_of_a_snapshot_ends_the_node() {
 fn bad_admin_request_gets_an_error_that_explains_it() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         for (verb, args, expect) in [
-            ("reboot", &[][..], "unknown verb `reboot`: use one of status, "),
+            ("reboot", &[][..], "unknown verb `reboot`: `paxos-node admin --help` lists"),
             ("log-level", &[], "expected `log-level FILTER`"),
             ("status", &["now"], "expected `status`"),
             ("transfer", &["two"], "`two` is not the id of a node"),
             ("snapshot", &["all"], "`all` is not a slot"),
-            ("chaos", &["disk", "1"], "partition IDS SECONDS, disk MS SECONDS, clock"),
+            ("chaos", &["disk", "1"], "IDS SECONDS` or `chaos disk MS SECONDS` or"),
             ("chaos", &["disk", "1", "3601"], "SECONDS = `3601` is not a number from 1 to 3600"),
             ("member", &["remove", "n2.example"], "no member is called `n2.example`"),
+            ("member", &["settings"], "`member settings [--lease-ms N]"),
+            // `paxosctl` could not read the output of `member export` with this address.
+            ("member", &["move", "1", "127.0.0.1:1", ":2", "h:3"], "`:2` is not host:port"),
         ] {
             let error = alone.administer(verb, args).await.expect_err("refused").to_string();
             assert!(error.contains(expect), "{verb} {args:?}: {error}");

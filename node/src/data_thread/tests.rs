@@ -33,7 +33,7 @@ fn stopping_node_answers_requests_that_have_arrived() {
         let mut at_the_door = connect();
         at_the_door.write_all(b"PING\r\n").expect("it is open");
         known.write_all(b"INCR k\r\nGET k\r\n").expect("it is open");
-        alone.stop.notify_one();
+        alone.stop();
         assert_eq!(ended.await.expect("it does not panic"), ExitReason::Asked);
         known.read_to_string(&mut unread).expect("it is not reset");
         assert_eq!(unread, "+OK\r\n:2\r\n$1\r\n2\r\n");

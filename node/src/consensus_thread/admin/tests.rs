@@ -8,20 +8,20 @@ use super::*;
 
 /// Simulates a node, which answers each request with the request itself. `stop` ends the node.
 async fn echo(mut requests: mpsc::Receiver<AdminRequest>) {
-    while let Some(AdminRequest { command, reply }) = requests.recv().await {
-        let answer = match command.verb.as_str() {
+    while let Some(AdminRequest { words, reply }) = requests.recv().await {
+        let answer = match words[0].as_str() {
             "stop" => return,
-            "log-level" if command.args == ["bad"] => Err(anyhow!("no filter")),
+            "log-level" if words[1] == "bad" => Err(anyhow!("no filter")),
             "transfer" => Err(try_again("not yet")),
-            verb => Ok(json!([verb, command.args])),
+            verb => Ok(json!([verb, words[1..]])),
         };
         reply.send(answer).expect("somebody waits for the answer");
     }
 }
 
 fn ask(dir: &Path, verb: &str, args: &[&str]) -> Result<Value> {
-    let args = args.iter().map(|arg| (*arg).to_owned()).collect();
-    call(dir, &AdminCommand { verb: verb.to_owned(), args }, Duration::from_secs(120))
+    let words = [verb].into_iter().chain(args.iter().copied()).map(str::to_owned);
+    call(dir, &words.collect::<Vec<_>>(), Duration::from_secs(120))
 }
 
 /// Runs `check` on another thread while a server listens on the admin socket in `dir`. `check`
@@ -57,7 +57,7 @@ fn a_request_is_answered() {
 fn bad_request_gets_an_error_that_explains_it() {
     let dir = tempfile::tempdir().expect("temporary directory");
     with_server(dir.path(), |dir| {
-        for raw in ["GET / HTTP/1.1\n", "{}\n", "{\"verb\":1}\n", "\n", "no end"] {
+        for raw in ["GET / HTTP/1.1\n", "{}\n", "[1]\n", "\n", "no end"] {
             let mut stream = std_net::UnixStream::connect(dir.join(ADMIN_SOCKET)).expect("connect");
             stream.write_all(raw.as_bytes()).expect("write");
             stream.shutdown(std::net::Shutdown::Write).expect("end");
@@ -84,7 +84,8 @@ fn error_says_whether_a_retry_can_succeed() {
             [("log-level", &["bad"][..], true), ("transfer", &[], false), ("stop", &[], false)]
         {
             let error = ask(dir, verb, args).expect_err("refused");
-            assert_eq!(error.is::<Refused>(), is_final, "{verb}: {error}");
+            let refusal: Refusal = error.downcast().expect("the node has answered");
+            assert_eq!(matches!(refusal, Refusal::Final(_)), is_final, "{verb}: {refusal}");
         }
     });
 }
@@ -138,7 +139,7 @@ fn socket_works_in_a_directory_with_a_long_path() {
     let base = dir.path().as_os_str().len();
     // Test path lengths around the limit and far above it. The socket first gets a temporary name,
     // which is longer than the final one.
-    for wanted in [PATH_LEN_MAX - 16, PATH_LEN_MAX - 12, PATH_LEN_MAX - 10, PATH_LEN_MAX, 400] {
+    for wanted in [91, 95, 97, 107, 400] {
         let mut deep = dir.path().to_owned();
         while deep.as_os_str().len() + 1 < wanted {
             let missing = wanted - deep.as_os_str().len() - 1;
