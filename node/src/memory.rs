@@ -7,9 +7,9 @@
 mod control_groups;
 mod guard;
 
-use std::fs::File;
-use std::io::Read;
+use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use config::Behaviour;
 use mimalloc as _;
@@ -77,42 +77,27 @@ pub fn take_back_freed() {
     mi_collect(true);
 }
 
-/// The memory that this process can use.
-#[derive(Clone, Debug, Default)]
-pub struct Memory {
-    groups: Vec<PathBuf>,
+/// The control groups that can limit the memory of this process.
+static GROUPS: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
+    let memberships = read_to_string("/proc/self/cgroup").unwrap_or_default();
+    control_groups::find(Path::new("/sys/fs/cgroup"), &memberships)
+});
+
+/// Returns how much memory this process could use if no other process used any.
+pub fn available_bytes() -> Option<u64> {
+    let groups = GROUPS.iter().filter_map(|group| control_groups::limit_bytes(group));
+    groups.chain(machine_bytes("MemTotal:")).min()
 }
 
-impl Memory {
-    pub fn of_this_process() -> Memory {
-        let memberships = read_kernel_file(Path::new("/proc/self/cgroup")).unwrap_or_default();
-        Memory { groups: control_groups::find(Path::new("/sys/fs/cgroup"), &memberships) }
-    }
-
-    pub fn available_bytes(&self) -> Option<u64> {
-        let groups = self.groups.iter().filter_map(|group| control_groups::limit_bytes(group));
-        groups.chain(machine_bytes("MemTotal:")).min()
-    }
-
-    /// Returns how much more memory this process can use. Cached pages of files count as free,
-    /// because the kernel frees them for processes.
-    pub fn left_bytes(&self) -> Option<u64> {
-        let groups = self.groups.iter().filter_map(|group| control_groups::left_bytes(group));
-        groups.chain(machine_bytes("MemAvailable:")).min()
-    }
+/// Returns how much more memory this process can use. Cached pages of files count as free, because
+/// the kernel frees them for processes.
+pub fn left_bytes() -> Option<u64> {
+    let groups = GROUPS.iter().filter_map(|group| control_groups::left_bytes(group));
+    groups.chain(machine_bytes("MemAvailable:")).min()
 }
 
 fn machine_bytes(name: &str) -> Option<u64> {
-    let kib = number_after(name, &read_kernel_file(Path::new("/proc/meminfo"))?)?;
-    kib.checked_mul(1024)
-}
-
-/// Reads a file of the kernel into a large buffer. The kernel reports length 0 for such files, so
-/// `fs::read_to_string` would need several reads.
-fn read_kernel_file(path: &Path) -> Option<String> {
-    let mut text = String::with_capacity(8 << 10);
-    File::open(path).and_then(|mut file| file.read_to_string(&mut text)).ok()?;
-    Some(text)
+    number_after(name, &read_to_string("/proc/meminfo").ok()?)?.checked_mul(1024)
 }
 
 /// Returns the number after `name`, in a text with one name and one number per line.

@@ -30,7 +30,7 @@ use crate::http::{self, latest_status::LatestStatus};
 use crate::loading::{self, Origin, Start};
 use crate::log_writer::LogWriter;
 use crate::mailboxes::Mailboxes;
-use crate::memory::{self, Memory, MemoryGuard};
+use crate::memory::{self, MemoryGuard};
 use crate::metrics::Metrics;
 use crate::order::ProcessId;
 use crate::peers::{self, LinkSettings, Links};
@@ -110,8 +110,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path, set_filter: SetFilt
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::debug!("cannot disable transparent huge pages: {error}");
     }
-    let memory = Memory::of_this_process();
-    let log_bytes_max = memory::share_out(&mut config.behaviour, memory.available_bytes());
+    let log_bytes_max = memory::share_out(&mut config.behaviour, memory::available_bytes());
     retired::refuse(&config.data_dir, &config.name)?;
     let identity = identity::load(&config)?;
     let members = members(&config, config_path)?;
@@ -219,7 +218,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path, set_filter: SetFilt
     let setup = Setup { config, identity, set_filter, latest_status, mailboxes };
     let mut thread =
         ConsensusThread::new(setup, consensus, links, log_writer, snapshots, membership);
-    (thread.memory_guard, thread.restarts) = (MemoryGuard::new(memory), restarts);
+    (thread.memory_guard, thread.restarts) = (MemoryGuard::of_this_process(), restarts);
     data_thread::start(of_data, orders, listener)?;
     stop_on_signals(admin_requests)?;
     // Do not run the event loop as the main future of the runtime. Before each run of the main

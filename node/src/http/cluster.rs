@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::latest_status::LatestStatus;
 use crate::command::split_address;
-use crate::memory::Memory;
+use crate::memory;
 
 const PACE: Duration = Duration::from_millis(800);
 /// A peer that has not answered after this time is shown as silent.
@@ -27,7 +27,6 @@ const OBSERVE_EVERY: Duration = Duration::from_millis(500);
 
 pub(super) struct ClusterReader {
     latest_status: Arc<LatestStatus>,
-    memory: Memory,
     history: Mutex<History>,
     /// Notified when a browser has asked.
     asked: Notify,
@@ -39,7 +38,6 @@ impl ClusterReader {
     pub(super) fn new(latest_status: Arc<LatestStatus>) -> ClusterReader {
         ClusterReader {
             latest_status,
-            memory: Memory::of_this_process(),
             history: Mutex::default(),
             asked: Notify::new(),
             newest: Mutex::default(),
@@ -49,8 +47,8 @@ impl ClusterReader {
     /// Returns the newest status of this node, with the fields that the event loop does not set.
     pub(super) fn own_status(&self) -> Result<NodeStatus, String> {
         Ok(NodeStatus {
-            memory_free_bytes: self.memory.left_bytes().unwrap_or(0),
-            memory_total_bytes: self.memory.available_bytes().unwrap_or(0),
+            memory_free_bytes: memory::left_bytes().unwrap_or(0),
+            memory_total_bytes: memory::available_bytes().unwrap_or(0),
             events: self.history.lock().expect("no holder of this lock panics").events(),
             ..self.latest_status.newest()?
         })

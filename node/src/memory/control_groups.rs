@@ -3,9 +3,10 @@
 //! Each control group is a folder. Version 1 of control groups has a separate hierarchy for memory,
 //! and other file names. In a container, the top folder may describe the group of the container.
 
+use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 
-use super::{number_after, read_kernel_file};
+use super::number_after;
 
 /// Returns all control groups that can limit the memory of this process. `mounted` is the folder
 /// `/sys/fs/cgroup`, `memberships` is the content of `/proc/self/cgroup`.
@@ -36,7 +37,7 @@ pub(super) fn limit_bytes(group: &Path) -> Option<u64> {
 /// Returns how much more memory this group may use. Cached pages of files count as free.
 pub(super) fn left_bytes(group: &Path) -> Option<u64> {
     let limit_bytes = limit_bytes(group)?;
-    let stat = read_kernel_file(&group.join("memory.stat"))?;
+    let stat = read_to_string(group.join("memory.stat")).ok()?;
     // In version 1, only the entries that begin with "total" include the groups below this one.
     let pages = |total, own| number_after(total, &stat).or_else(|| number_after(own, &stat));
     let active = pages("total_active_file", "active_file").unwrap_or(0);
@@ -48,7 +49,7 @@ pub(super) fn left_bytes(group: &Path) -> Option<u64> {
 
 /// Returns `None` if the file does not exist, or contains "max", which means no limit.
 fn number(group: &Path, name: &str) -> Option<u64> {
-    read_kernel_file(&group.join(name))?.trim().parse().ok()
+    read_to_string(group.join(name)).ok()?.trim().parse().ok()
 }
 
 #[cfg(test)]

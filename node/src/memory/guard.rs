@@ -1,12 +1,9 @@
 //! Checks how much memory is really left. If there is too little, writes that add data are refused.
 
-use super::{Memory, take_back_freed};
-
 /// Limits the data while little memory is free. The default value has no reserve, so it never
 /// limits the data.
 #[derive(Debug, Default)]
 pub struct MemoryGuard {
-    memory: Memory,
     /// The node is short of memory while fewer bytes than this are free.
     reserve_bytes: u64,
     /// `None` before the first check, and if the free memory cannot be measured.
@@ -28,10 +25,9 @@ const RELAXED_LOOK_EVERY_US: u64 = 500_000;
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 
 impl MemoryGuard {
-    pub fn new(memory: Memory) -> MemoryGuard {
-        let reserve_bytes =
-            memory.available_bytes().map_or(0, |bytes| (bytes / 12).min(RESERVE_BYTES_MAX));
-        MemoryGuard { memory, reserve_bytes, ..MemoryGuard::default() }
+    pub fn of_this_process() -> MemoryGuard {
+        let reserve_bytes = RESERVE_BYTES_MAX.min(super::available_bytes().unwrap_or(0) / 12);
+        MemoryGuard { reserve_bytes, ..MemoryGuard::default() }
     }
 
     /// Whether little memory is left. The node then throttles writers, and writes snapshots more
@@ -54,14 +50,14 @@ impl MemoryGuard {
     /// the data is limited only when less than half of `reserve_bytes` is free.
     pub fn look(&mut self, now_us: u64, data_bytes: u64, log_is_large: bool) -> Option<u64> {
         if now_us >= self.next_look_us && self.reserve_bytes > 0 {
-            let left_bytes = self.memory.left_bytes();
+            let left_bytes = super::left_bytes();
             let is_relaxed = left_bytes.is_none_or(|bytes| bytes > 6 * self.reserve_bytes);
             self.next_look_us =
                 now_us + if is_relaxed { RELAXED_LOOK_EVERY_US } else { LOOK_EVERY_US };
             if let Some(left_bytes) = left_bytes {
                 if left_bytes < 2 * self.reserve_bytes {
                     // The next check will count the memory that this call returns to the kernel.
-                    take_back_freed();
+                    super::take_back_freed();
                 }
                 self.judge(data_bytes, left_bytes, log_is_large);
             }
