@@ -7,7 +7,6 @@
 //! restart all nodes and so prevent the next election (PITFALLS 86). `/readyz` tells whether the
 //! node can serve requests, so it fails without a leader (PITFALLS 50), and while the node stops.
 
-pub mod client;
 mod cluster;
 mod connection;
 pub mod latest_status;
@@ -16,14 +15,14 @@ mod pages;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 use std::time::{Duration, Instant};
 
 use config::validate::Cidr;
 use monitoring::status::{LAG_SLOTS_MAX, Member};
+use monitoring::timeline::History;
 use tokio::net::TcpListener;
 
-use self::cluster::ClusterReader;
 use self::connection::{Answer, Request};
 use self::latest_status::LatestStatus;
 use crate::command::split_address;
@@ -50,9 +49,7 @@ pub fn start(
     let listener = std::net::TcpListener::bind(listen)?;
     listener.set_nonblocking(true)?;
     let local_address = listener.local_addr()?;
-    let cluster = Arc::new(ClusterReader::new(Arc::clone(&latest_status)));
-    let members = RwLock::default();
-    let pages = Arc::new(Pages { latest_status, cluster, own_names, scrape_from, members });
+    let pages = Arc::new(Pages::new(latest_status, own_names, scrape_from));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let serve = async move {
         let listener = TcpListener::from_std(listener).expect("the listener does not block");
@@ -64,17 +61,18 @@ pub fn start(
 
 struct Pages {
     latest_status: Arc<LatestStatus>,
-    cluster: Arc<ClusterReader>,
     own_names: Vec<String>,
     scrape_from: Vec<Cidr>,
     /// The IP addresses of the members, from the last name lookup.
     members: RwLock<BTreeSet<IpAddr>>,
+    history: Mutex<History>,
+    /// When the nodes were last read for the page `/cluster`, and the result as JSON.
+    newest_overview: tokio::sync::Mutex<Option<(Instant, String)>>,
 }
 
 async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Pages>) {
     tokio::spawn(follow_members(Arc::clone(&pages)));
-    tokio::spawn(Arc::clone(&pages.cluster).remember_events());
-    tokio::spawn(Arc::clone(&pages.cluster).read_when_asked());
+    tokio::spawn(Arc::clone(&pages).remember_events());
     let mut readers = Places::new(CONNECTIONS_MAX);
     let mut strangers = Places::new(STRANGERS_MAX);
     loop {
@@ -85,7 +83,7 @@ async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Pages
         sockets::limit_stranger(&stream);
         let pages = Arc::clone(&pages);
         tokio::spawn(async move {
-            let answer = |request: &Request| pages.answer(from.ip(), request);
+            let answer = |request| pages.answer(from.ip(), request);
             // An error here concerns only this connection, so ignore it.
             let _ = place.keep(connection::serve(stream, header_timeout, answer)).await;
         });
@@ -93,6 +91,15 @@ async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Pages
 }
 
 impl Pages {
+    fn new(
+        latest_status: Arc<LatestStatus>,
+        own_names: Vec<String>,
+        scrape_from: Vec<Cidr>,
+    ) -> Self {
+        let (members, history, newest_overview) = Default::default();
+        Pages { latest_status, own_names, scrape_from, members, history, newest_overview }
+    }
+
     fn allows(&self, from: IpAddr) -> bool {
         let from = from.to_canonical();
         from.is_loopback()
@@ -114,13 +121,13 @@ impl Pages {
         is_address || name == "localhost" || known.any(|known| known.eq_ignore_ascii_case(name))
     }
 
-    fn answer(&self, from: IpAddr, request: &Request) -> Answer {
+    async fn answer(&self, from: IpAddr, request: Request) -> Answer {
         if !["GET", "HEAD"].contains(&request.method.as_str()) {
             return Answer::plain(405, "these pages are read-only: use GET or HEAD\n");
         }
         let path = request.path.as_str();
         if ["/metrics", "/status", "/cluster"].contains(&path)
-            && let Some(refusal) = self.refusal(from, request)
+            && let Some(refusal) = self.refusal(from, &request)
         {
             return Answer::plain(403, refusal);
         }
@@ -135,7 +142,7 @@ impl Pages {
                 Answer { status: 200, content_type: prometheus::TEXT_FORMAT, body }
             }
             "/status" => self.status(),
-            "/cluster" => match self.cluster.overview() {
+            "/cluster" => match self.overview().await {
                 Err(reason) => Answer::plain(503, reason + "\n"),
                 Ok(body) => Answer { status: 200, content_type: "application/json", body },
             },
@@ -182,7 +189,7 @@ impl Pages {
     }
 
     fn status(&self) -> Answer {
-        match self.cluster.own_status() {
+        match self.own_status() {
             Err(loading) => Answer::plain(503, format!("no status yet: {loading}\n")),
             Ok(status) => {
                 let json = serde_json::to_string_pretty(&status);
@@ -254,19 +261,18 @@ mod tests {
 
     fn pages(scrape_from: &[&str]) -> Arc<Pages> {
         let latest_status = Arc::new(LatestStatus::new(Arc::new(Metrics::new("1.2.3", "abc"))));
-        Arc::new(Pages {
-            cluster: Arc::new(ClusterReader::new(Arc::clone(&latest_status))),
-            latest_status,
-            own_names: vec!["n1.example".into()],
-            scrape_from: scrape_from.iter().map(|network| network.parse().unwrap()).collect(),
-            members: RwLock::default(),
-        })
+        let scrape_from = scrape_from.iter().map(|network| network.parse().unwrap()).collect();
+        Arc::new(Pages::new(latest_status, vec!["n1.example".into()], scrape_from))
+    }
+
+    fn block_on<T>(work: impl Future<Output = T>) -> T {
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(work)
     }
 
     /// Requests a page. Returns the status code and the body of the answer.
     fn ask(pages: &Pages, from: &str, method: &str, path: &str) -> (u16, String) {
         let request = connection::parse(format!("{method} {path} HTTP/1.1\r\n\r\n").as_bytes());
-        let answer = pages.answer(from.parse().unwrap(), &request.unwrap());
+        let answer = block_on(pages.answer(from.parse().unwrap(), request.unwrap()));
         (answer.status, answer.body)
     }
 
@@ -299,6 +305,7 @@ mod tests {
             ("/readyz", 200),
             ("/metrics", 403),
             ("/status", 403),
+            ("/cluster", 403),
         ] {
             assert_eq!(ask(&pages, STRANGER, "GET", path).0, code, "{path}");
             assert_eq!(ask(&pages, "127.0.0.1", "GET", path).0, 200, "{path}");
@@ -306,11 +313,29 @@ mod tests {
             assert_eq!(ask(&pages, "203.0.113.77", "GET", path).0, 200, "{path}");
             assert_eq!(ask(&pages, "::ffff:203.0.113.77", "GET", path).0, 200, "{path}");
         }
-        // The nodes have not been read yet, so `/cluster` answers 503 to those who may read it.
-        assert_eq!(ask(&pages, STRANGER, "GET", "/cluster").0, 403);
-        assert_eq!(ask(&pages, "127.0.0.1", "GET", "/cluster").0, 503);
         let (_, text) = ask(&pages, STRANGER, "GET", "/metrics");
         assert!(text.contains(STRANGER) && text.contains("security.scrape_from"), "{text}");
+    }
+
+    #[test]
+    fn browsers_that_ask_together_share_one_reading_of_the_nodes() {
+        let pages = pages(&[]);
+        // The kernel accepts connections to this peer, but the peer never answers.
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let member = Member {
+            id: 2,
+            name: "n2".into(),
+            role: MemberRole::Voter,
+            peer: String::new(),
+            client: String::new(),
+            http: silent.local_addr().unwrap().to_string(),
+        };
+        let configuration = Configuration { members: vec![member], ..Configuration::default() };
+        pages.latest_status.store(NodeStatus { configuration, ..ready() });
+        let (first, second) = block_on(async { tokio::join!(pages.overview(), pages.overview()) });
+        assert_eq!(first.unwrap(), second.unwrap());
+        silent.set_nonblocking(true).unwrap();
+        assert_eq!(silent.incoming().take_while(Result::is_ok).count(), 1);
     }
 
     /// A web site lets its own name point to the node, and opens the page in an operator's browser.
@@ -320,7 +345,7 @@ mod tests {
         let ask_as = |header: &str, path: &str| {
             let request = format!("GET {path} HTTP/1.1\r\n{header}\r\n\r\n");
             let request = connection::parse(request.as_bytes()).unwrap();
-            let answer = pages.answer("127.0.0.1".parse().unwrap(), &request);
+            let answer = block_on(pages.answer("127.0.0.1".parse().unwrap(), request));
             (answer.status, answer.body)
         };
         assert_eq!(ask_as("Host: n1.example:7381", "/metrics").0, 200, "during loading");
@@ -377,8 +402,8 @@ mod tests {
         assert_eq!(hosts, ["10.0.0.1", "fd00::1", "n1.example"]);
     }
 
-    #[tokio::test]
-    async fn members_read_from_the_addresses_of_the_published_configuration() {
+    #[test]
+    fn members_read_from_the_addresses_of_the_published_configuration() {
         let pages = pages(&[]);
         let member = Member {
             id: 2,
@@ -393,7 +418,7 @@ mod tests {
             Configuration { number: 1, members: vec![member], ..Configuration::default() };
         pages.latest_status.store(NodeStatus { configuration, ..ready() });
         assert_eq!(ask(&pages, STRANGER, "GET", "/metrics").0, 403);
-        *pages.members.write().unwrap() = look_up(&hosts).await;
+        *pages.members.write().unwrap() = block_on(look_up(&hosts));
         assert_eq!(ask(&pages, STRANGER, "GET", "/metrics").0, 200);
     }
 

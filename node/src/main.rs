@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand};
 use config::NodeConfig;
 use node::consensus_thread::admin::{self, Refusal};
@@ -103,6 +103,7 @@ const EXIT_DATA: u8 = 74;
 
 /// Time limit for the answer to an admin request.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
+const PAGE_WITHIN: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
     run(Cli::parse()).unwrap_or_else(|error| {
@@ -159,7 +160,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
             say(&serde_json::to_string_pretty(&answer)?);
         }
         Some(Verb::Get { page }) => {
-            let answer = node::http::client::page(config.listen.http, &page)?;
+            let answer = get(&config, &page)?;
             say(answer.text.trim_end());
             if answer.code != 200 {
                 return Ok(ExitCode::FAILURE);
@@ -168,6 +169,19 @@ fn run(cli: Cli) -> Result<ExitCode> {
         Some(Verb::Backup(verb)) => run_backup(verb, &config, &path)?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// `paxosctl` reads pages in this way if ssh does not allow port forwarding.
+fn get(config: &NodeConfig, page: &str) -> Result<monitoring::http::Answer> {
+    if !page.starts_with('/') || page.contains(char::is_whitespace) {
+        bail!("unknown page `{page}`; use /metrics, /status, /healthz or /readyz");
+    }
+    // If the node listens on 0.0.0.0 or [::], Linux connects to the loopback address.
+    let address = config.listen.http.to_string();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let answer = runtime.block_on(monitoring::http::get(&address, page, PAGE_WITHIN));
+    let doing = || format!("cannot get {page} from {address}: check that the node is running");
+    answer.with_context(doing)
 }
 
 fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> {
@@ -220,7 +234,7 @@ fn break_rule() -> Result<()> {
         paxos::break_rules(&[rule]);
         return Ok(());
     }
-    anyhow::bail!(
+    bail!(
         "this program cannot break the rule `{name}`, which PAXOS_BROKEN asks for. The rules are \
          listed in node/paxos/src/rule.rs, and only a program that was built with `--features \
          mutants` can break them"

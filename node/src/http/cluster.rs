@@ -1,49 +1,25 @@
 //! Reads the state of all nodes for the page `/`, as `paxosctl status` does: from their `/status`
-//! pages. The nodes are read only after a browser has asked, at most once in [`PACE`], however many
-//! browsers ask.
+//! pages. The nodes are read while a browser waits. All browsers share one reading for [`AGE_MAX`].
 
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use monitoring::overview;
 use monitoring::sample::{Failure, Reading, Sample, Target, Via};
 use monitoring::scrape::{self, Deadlines};
 use monitoring::status::{Member, NodeStatus};
-use monitoring::timeline::History;
-use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until};
 
-use super::latest_status::LatestStatus;
+use super::Pages;
 use crate::command::split_address;
 use crate::memory;
 
-const PACE: Duration = Duration::from_millis(800);
+const AGE_MAX: Duration = Duration::from_millis(800);
 /// A peer that has not answered after this time is shown as silent.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
-/// An older reading is not shown. The next one replaces it after at most `ANSWER_MAX`.
-const AGE_MAX: Duration = Duration::from_secs(4);
 /// How often a node compares its status with the one before, to remember events.
 const OBSERVE_EVERY: Duration = Duration::from_millis(500);
 
-pub(super) struct ClusterReader {
-    latest_status: Arc<LatestStatus>,
-    history: Mutex<History>,
-    /// Notified when a browser has asked.
-    asked: Notify,
-    /// The newest overview as JSON, and when the nodes were read.
-    newest: Mutex<Option<(Instant, String)>>,
-}
-
-impl ClusterReader {
-    pub(super) fn new(latest_status: Arc<LatestStatus>) -> ClusterReader {
-        ClusterReader {
-            latest_status,
-            history: Mutex::default(),
-            asked: Notify::new(),
-            newest: Mutex::default(),
-        }
-    }
-
+impl Pages {
     /// Returns the newest status of this node, with the fields that the event loop does not set.
     pub(super) fn own_status(&self) -> Result<NodeStatus, String> {
         Ok(NodeStatus {
@@ -54,14 +30,20 @@ impl ClusterReader {
         })
     }
 
-    /// Returns the last reading as JSON, and asks for the next one. Returns an error with the
-    /// reason if there is none yet.
-    pub(super) fn overview(&self) -> Result<String, String> {
-        self.latest_status.newest()?;
-        self.asked.notify_one();
-        let newest = self.newest.lock().expect("no holder of this lock panics");
-        let fresh = newest.as_ref().filter(|(read, _)| read.elapsed() < AGE_MAX);
-        fresh.map(|(_, json)| json.clone()).ok_or_else(|| "reading the nodes".to_owned())
+    /// Returns the content of the page `/cluster`, or the reason why there is none yet.
+    pub(super) async fn overview(&self) -> Result<String, String> {
+        // Other browsers wait for this lock, and then get the same reading.
+        let mut newest = self.newest_overview.lock().await;
+        if let Some((read_at, json)) = &*newest
+            && read_at.elapsed() < AGE_MAX
+        {
+            return Ok(json.clone());
+        }
+        let status = self.latest_status.newest()?;
+        let overview = overview::overview(&self.read(&status).await, status.id);
+        let json = serde_json::to_string(&overview).expect("an overview can be written as JSON");
+        *newest = Some((Instant::now(), json.clone()));
+        Ok(json)
     }
 
     pub(super) async fn remember_events(self: Arc<Self>) {
@@ -69,23 +51,7 @@ impl ClusterReader {
             if let Ok(status) = self.latest_status.newest() {
                 self.history.lock().expect("no holder of this lock panics").observe(status);
             }
-            sleep(OBSERVE_EVERY).await;
-        }
-    }
-
-    pub(super) async fn read_when_asked(self: Arc<Self>) {
-        loop {
-            self.asked.notified().await;
-            let next = Instant::now() + PACE;
-            if let Ok(status) = self.latest_status.newest() {
-                let samples = self.read(&status).await;
-                let overview = overview::overview(&samples, status.id);
-                let json = serde_json::to_string(&overview);
-                let json = json.expect("an overview can be written as JSON");
-                let newest = Some((Instant::now(), json));
-                *self.newest.lock().expect("no holder of this lock panics") = newest;
-            }
-            sleep_until(next).await;
+            tokio::time::sleep(OBSERVE_EVERY).await;
         }
     }
 

@@ -62,10 +62,10 @@ impl Answer {
 }
 
 /// Answers one request, if its head arrives within `header_timeout`.
-pub(super) async fn serve(
+pub(super) async fn serve<F: Future<Output = Answer>>(
     mut stream: TcpStream,
     header_timeout: Duration,
-    answer: impl Fn(&Request) -> Answer,
+    answer: impl FnOnce(Request) -> F,
 ) -> io::Result<()> {
     let head_until = Instant::now() + header_timeout;
     let mut received = Vec::with_capacity(1 << 10);
@@ -76,12 +76,13 @@ pub(super) async fn serve(
         }
     }
     let request = head_length(&received).and_then(|length| parse(&received[..length]));
-    let answer = request.as_ref().map(answer).unwrap_or_else(|| {
-        let text =
-            format!("this port speaks HTTP/1.1, with heads of up to {HEADER_BYTES_MAX} bytes\n");
-        Answer::plain(400, text)
-    });
-    let with_body = request.is_none_or(|request| request.method != "HEAD");
+    let with_body = request.as_ref().is_none_or(|request| request.method != "HEAD");
+    let hint =
+        || format!("this port speaks HTTP/1.1, with heads of up to {HEADER_BYTES_MAX} bytes\n");
+    let answer = match request {
+        Some(request) => answer(request).await,
+        None => Answer::plain(400, hint()),
+    };
     timeout(SEND_WITHIN, stream.write_all(&answer.encode(with_body))).await??;
     sockets::say_goodbye(&stream, SEND_WITHIN, HEADER_BYTES_MAX).await;
     Ok(())
@@ -132,7 +133,8 @@ mod tests {
         let (stream, _) = listener.accept().await.unwrap();
         reader.write_all(bytes).await.unwrap();
         reader.shutdown().await.unwrap();
-        let page = |request: &Request| Answer::plain(200, format!("<{}>", request.path));
+        let page =
+            |request: Request| async move { Answer::plain(200, format!("<{}>", request.path)) };
         let minute = Duration::from_secs(60);
         serve(stream, minute, page).await.unwrap();
         let mut text = String::new();

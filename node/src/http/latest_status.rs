@@ -1,24 +1,24 @@
 //! The newest status of the node. Other threads hold its lock only to copy one pointer.
 
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
 
 use monitoring::status::NodeStatus;
+use tokio::sync::watch;
 
 use crate::metrics::Metrics;
 
 pub struct LatestStatus {
     pub metrics: Arc<Metrics>,
     pub started: Instant,
-    newest: Mutex<Option<(Instant, Arc<NodeStatus>)>>,
+    newest: watch::Sender<Option<(Instant, Arc<NodeStatus>)>>,
     is_stopping: AtomicBool,
 }
 
 impl LatestStatus {
     pub fn new(metrics: Arc<Metrics>) -> LatestStatus {
-        let (newest, is_stopping) = (Mutex::new(None), AtomicBool::new(false));
+        let (newest, is_stopping) = Default::default();
         LatestStatus { metrics, started: Instant::now(), newest, is_stopping }
     }
 
@@ -33,27 +33,23 @@ impl LatestStatus {
 
     /// Stores a new status. The consensus thread calls this every 100 ms, and if the leader changes.
     pub fn store(&self, status: NodeStatus) {
-        let status = Some((Instant::now(), Arc::new(status)));
-        *self.newest.lock().expect("no holder of this lock panics") = status;
+        self.newest.send_replace(Some((Instant::now(), Arc::new(status))));
     }
 
     pub fn published(&self) -> Option<Arc<NodeStatus>> {
-        let newest = self.newest.lock().expect("no holder of this lock panics");
-        newest.as_ref().map(|(_, status)| Arc::clone(status))
+        self.newest.borrow().clone().map(|(_, status)| status)
     }
 
-    /// Returns the newest status, or [`Self::loading`] if there is none yet.
+    /// Returns a copy of the newest status, or [`Self::loading`] if there is none yet.
     pub fn newest(&self) -> Result<NodeStatus, String> {
-        let newest = self.newest.lock().expect("no holder of this lock panics").clone();
-        let (stored, status) = newest.ok_or_else(|| self.loading())?;
+        let (stored, status) = self.newest.borrow().clone().ok_or_else(|| self.loading())?;
         let age_ms = stored.elapsed().as_millis() as u64;
         Ok(NodeStatus { age_ms, ..NodeStatus::clone(&status) })
     }
 
     pub fn loading(&self) -> String {
-        let (records, bytes) =
-            (self.metrics.loading_records.get(), self.metrics.loading_bytes.get());
-        let seconds = self.started.elapsed().as_secs();
-        format!("loading for {seconds} s, {records} records ({} MiB) read", bytes >> 20)
+        let Metrics { loading_records, loading_bytes, .. } = &*self.metrics;
+        let (seconds, mib) = (self.started.elapsed().as_secs(), loading_bytes.get() >> 20);
+        format!("loading for {seconds} s, {} records ({mib} MiB) read", loading_records.get())
     }
 }
