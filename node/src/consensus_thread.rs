@@ -46,7 +46,6 @@ use crate::metrics::Metrics;
 use crate::peers::{LinkEvent, LinkEvents, Links};
 use crate::snapshot::Snapshots;
 use crate::tick_timer::TickTimer;
-use crate::trace::SetFilter;
 use crate::wire::Frame;
 
 /// The settings and the identity of the node, as read at the start of the process. Only the list of
@@ -54,7 +53,6 @@ use crate::wire::Frame;
 pub struct Setup {
     pub config: NodeConfig,
     pub identity: Identity,
-    pub set_filter: SetFilter,
     pub latest_status: Arc<LatestStatus>,
     pub mailboxes: Arc<Mailboxes>,
 }

@@ -13,7 +13,6 @@ use node::consensus_thread::admin::{self, Refusal};
 use node::data_dir::identity::{self, IdentityError};
 use node::data_dir::retired::RetiredError;
 use node::snapshot::{SnapshotError, backup};
-use node::trace::SetFilter;
 use node::{startup, survivor};
 use paxos::Slot;
 use tracing_appender::non_blocking::WorkerGuard;
@@ -147,7 +146,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
     let config = NodeConfig::load(&path).context("cannot load the settings of this node")?;
     match cli.verb {
         None if cli.check => say(&format!("{} is valid", path.display())),
-        None => live(&config.clone(), |set_filter| startup::run(config, &path, set_filter))?,
+        None => live(&config, startup::run(config.clone(), &path))?,
         Some(Verb::Format) => say(&serde_json::to_string(&startup::format(&config)?)?),
         Some(Verb::Identity) => say(&serde_json::to_string(&identity::load(&config)?.public())?),
         Some(Verb::Admin { verb, args }) => {
@@ -201,12 +200,8 @@ fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> 
     Ok(writeln!(out, "{json}")?)
 }
 
-fn live<N: Future<Output = Result<()>>>(
-    config: &NodeConfig,
-    node: impl FnOnce(SetFilter) -> N,
-) -> Result<()> {
-    let (guard, set_filter) = node::trace::start(config).map_err(anyhow::Error::msg)?;
-    end_on_panic(guard);
+fn live(config: &NodeConfig, node: impl Future<Output = Result<()>>) -> Result<()> {
+    end_on_panic(node::trace::start(config)?);
     break_rule()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -214,7 +209,7 @@ fn live<N: Future<Output = Result<()>>>(
         .build()
         .context("cannot start the async runtime")?;
     let local = tokio::task::LocalSet::new();
-    let result = local.block_on(&runtime, node(set_filter));
+    let result = local.block_on(&runtime, node);
     if let Err(error) = &result {
         tracing::error!("{error:#}");
     }
@@ -309,7 +304,7 @@ mod tests {
         );
         let text = format!("a broken invariant in {place}");
         let panics = move || panic!("{text}");
-        let lived = live(&config, async |_set_filter| {
+        let lived = live(&config, async {
             match place {
                 "task of the loop" => drop(tokio::task::spawn_local(async move { panics() })),
                 "task of a page" => drop(tokio::spawn(async move { panics() })),

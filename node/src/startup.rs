@@ -38,7 +38,6 @@ use crate::settings::{configuration, refuse_unprotected_ports, settings, users};
 use crate::snapshot::{Snapshots, backup};
 use crate::sockets;
 use crate::tick_timer::TickTimer;
-use crate::trace::SetFilter;
 use crate::wire::Versions;
 
 /// Name of the file with this node's copy of the initial configuration.
@@ -102,7 +101,7 @@ fn journal_disk(config: &NodeConfig) -> Result<RealDisk> {
     disk.context("cannot open the journal's folder")
 }
 
-pub async fn run(mut config: NodeConfig, config_path: &Path, set_filter: SetFilter) -> Result<()> {
+pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     refuse_unprotected_ports(&config)?;
     descriptors::raise_limit()?;
     // The kernel needs up to 4 ms to provide a huge page of 2 MiB. The event loop would wait for
@@ -215,7 +214,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path, set_filter: SetFilt
     };
     let listener = client_port.listen(CLIENT_BACKLOG).and_then(|listener| listener.into_std());
     let listener = listener.with_context(cannot_listen)?;
-    let setup = Setup { config, identity, set_filter, latest_status, mailboxes };
+    let setup = Setup { config, identity, latest_status, mailboxes };
     let mut thread =
         ConsensusThread::new(setup, consensus, links, log_writer, snapshots, membership);
     (thread.memory_guard, thread.restarts) = (MemoryGuard::of_this_process(), restarts);

@@ -3,14 +3,14 @@
 mod log_limiter;
 mod rolling;
 
-use std::fs::DirBuilder;
 use std::io::{self, Write};
-use std::os::unix::fs::DirBuilderExt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
+use anyhow::{Context, Result, anyhow};
 use config::NodeConfig;
 use tracing_appender::non_blocking::{NonBlocking, NonBlockingBuilder, WorkerGuard};
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt};
 
 pub(crate) use log_limiter::LogLimiter;
@@ -19,35 +19,33 @@ use rolling::Rolling;
 /// Maximum number of lines that wait for the disk. Further lines are lost.
 const LINES_MAX: usize = 16_384;
 
-/// Sets the filter that decides which messages the node writes to its trace (its text output).
-pub type SetFilter = Box<dyn Fn(&str) -> Result<(), String>>;
+/// Changes the filter of the trace, which exists once in the process.
+static SET_FILTER: OnceLock<Box<dyn Fn(Targets) + Send + Sync>> = OnceLock::new();
 
 /// Starts the text output of the node. Dropping the returned guard waits until all lines are
 /// written, but only about one second.
-pub fn start(config: &NodeConfig) -> Result<(WorkerGuard, SetFilter), String> {
+pub fn start(config: &NodeConfig) -> Result<WorkerGuard> {
     let dir = &config.trace.dir.clone().unwrap_or_else(|| config.data_dir.join("trace"));
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(dir)
-        .map_err(|error| format!("cannot create the trace folder {}: {error}", dir.display()))?;
     let files = Rolling::open(dir, config.trace.files_max, config.trace.file_bytes_max)
-        .map_err(|error| format!("cannot open a trace file in {}: {error}", dir.display()))?;
+        .with_context(|| format!("cannot write the trace into the folder {}", dir.display()))?;
     let filter = &config.trace.filter;
     let filter = monitoring::trace::filter(filter)
-        .map_err(|error| format!("trace.filter = \"{filter}\" is not valid: {error}"))?;
+        .map_err(|error| anyhow!("trace.filter = \"{filter}\" is not valid: {error}"))?;
     let (queue, guard) = Queue::start(files);
     let files = move || queue.clone();
     let output = match config.trace.stderr {
         true => BoxMakeWriter::new(files.and(io::stderr)),
         false => BoxMakeWriter::new(files),
     };
-    let set_filter = monitoring::trace::start(filter, output);
-    let set = move |text: &str| {
-        set_filter(monitoring::trace::filter(text)?);
-        Ok(())
-    };
-    Ok((guard, Box::new(set)))
+    SET_FILTER.get_or_init(|| Box::new(monitoring::trace::start(filter, output)));
+    Ok(guard)
+}
+
+/// Sets the filter that decides which messages the node writes to its trace.
+pub(crate) fn set_filter(text: &str) -> Result<()> {
+    let filter = monitoring::trace::filter(text).map_err(anyhow::Error::msg)?;
+    SET_FILTER.get().context("this process writes no trace")?(filter);
+    Ok(())
 }
 
 /// The lines that a separate thread writes to the disk, so that a slow disk does not block the

@@ -235,7 +235,7 @@ impl ConsensusThread {
                 "wire": crate::wire::WIRE_VERSION,
             }),
             ["log-level", filter] => {
-                (self.setup.set_filter)(filter).map_err(anyhow::Error::msg)?;
+                crate::trace::set_filter(filter)?;
                 json!({ "filter": filter })
             }
             ["reload", path] => {

@@ -100,7 +100,6 @@ impl Alone {
         let started = Links::start(port, &identity, process, &configuration, link_settings);
         let (links, events) = started.expect("links");
         let membership = Membership::new(identity.id, &configuration, configuration.clone());
-        let set_filter: SetFilter = Box::new(|_| Ok(()));
         let (mailboxes, orders) = Mailboxes::new(synced);
         let Engine { consensus, data } = engine;
         let handle = Handle::new(data_thread::Setup {
@@ -110,7 +109,7 @@ impl Alone {
             latest_status: Arc::clone(&latest_status),
             mailboxes: Arc::clone(&mailboxes),
         });
-        let setup = Setup { config, identity, set_filter, latest_status, mailboxes };
+        let setup = Setup { config, identity, latest_status, mailboxes };
         let mut thread =
             ConsensusThread::new(setup, consensus, links, log_writer, snapshots, membership);
         let timer = || TickTimer::new().expect("create a timer");
