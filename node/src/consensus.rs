@@ -55,8 +55,6 @@ pub struct Effects {
     pub wakes_data: bool,
     /// Whether the next iteration has work to do already, so that it need not wait for an event.
     pub more: bool,
-    /// The number of the configuration that has removed this node, which then has to stop.
-    pub tombstone: Option<u32>,
 }
 
 /// Counters for the metrics.
@@ -339,7 +337,6 @@ impl Consensus {
         self.append_records(output.records, effects);
         effects.sends.extend(output.now);
         effects.snapshot_for.extend(output.snapshot_for);
-        effects.tombstone = effects.tombstone.or(output.tombstone);
         if let Some(clock_ms) = output.leader_clock_ms {
             self.log_time.quorum_clock = Now { mono_us: now.mono_us, wall_ms: clock_ms };
         }

@@ -20,6 +20,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use anyhow::{Context, Result};
 use config::NodeConfig;
 use paxos::{Envelope, NodeId, Note, Now};
 use tokio::sync::mpsc;
@@ -30,11 +31,12 @@ use self::fault_injection::FaultInjection;
 use self::leadership_transfer::RequestedTransfer;
 use self::membership::Membership;
 pub use self::metrics::woke_up;
-use self::shutdown::{ExitReason, NodeShutdown};
+use self::shutdown::NodeShutdown;
 use self::status_tracker::StatusTracker;
 use self::watchdog::Watchdog;
 use crate::clock;
 use crate::consensus::{Consensus, Effects};
+use crate::data_dir::ADMIN_SOCKET;
 use crate::data_dir::identity::Identity;
 use crate::data_dir::recent_starts::Restarts;
 use crate::exchange::ToConsensus;
@@ -58,7 +60,7 @@ pub struct Setup {
 }
 
 pub struct ConsensusThread {
-    pub setup: Setup,
+    setup: Setup,
     consensus: Consensus,
     /// The message of the data thread. It is empty between two iterations: only its memory is reused.
     from_data: ToConsensus,
@@ -214,14 +216,14 @@ impl ConsensusThread {
         }
     }
 
-    /// Runs one iteration of the event loop. Returns `Break` if the node must stop, and
-    /// `Continue(true)` if the next iteration has to follow immediately.
+    /// Runs one iteration of the event loop. Returns `Break` if the node must stop, with an error
+    /// if it has failed. Returns `Continue(true)` if the next iteration has to follow immediately.
     fn iterate(
         &mut self,
         link_events: &mut LinkEvents,
         tick_timer: &mut TickTimer,
         effects: &mut Effects,
-    ) -> ControlFlow<ExitReason, bool> {
+    ) -> ControlFlow<Result<()>, bool> {
         // Process all received messages first, because the tick below checks timeouts. Otherwise a
         // node that was paused would conclude that the other nodes were silent (PITFALLS 104).
         while let Some(event) = link_events.try_recv() {
@@ -239,35 +241,15 @@ impl ConsensusThread {
             self.on_tick(clock::now());
         }
         // After a failure, send no more messages: they could confirm data that is not on the disk.
-        if let Some(reason) = self.failure(now) {
-            return ControlFlow::Break(reason);
+        if let Err(failure) = self.check_failures(now) {
+            return ControlFlow::Break(Err(failure));
         }
         let more = self.turns(effects);
-        if let Some(beyond) = self.consensus.unsupported_store_version() {
-            return ControlFlow::Break(ExitReason::UnsupportedStoreVersion(beyond));
-        }
-        if ticks && let Some(reason) = self.finished_shutdown(clock::now()) {
-            return ControlFlow::Break(reason);
+        let is_unsupported = self.consensus.unsupported_store_version().is_some();
+        if is_unsupported || (ticks && self.has_shut_down(clock::now())) {
+            return ControlFlow::Break(Ok(()));
         }
         ControlFlow::Continue(more)
-    }
-
-    /// If the node must stop immediately, returns the reason: a failed disk, a second process of
-    /// this node, or a divergence.
-    fn failure(&mut self, now: Now) -> Option<ExitReason> {
-        let of_journal = self.log_writer.state.failure();
-        if let Some(failure) = of_journal.or_else(|| self.snapshots.failure.clone()) {
-            return Some(ExitReason::Disk(failure));
-        }
-        if self.consensus.runs_twice() {
-            return Some(ExitReason::RunsTwice);
-        }
-        let divergence = &mut self.consensus.divergence;
-        if let Some(contradiction) = divergence.outvoted() {
-            return Some(ExitReason::Outvoted(contradiction.to_string()));
-        }
-        let contradiction = divergence.divided(now.mono_us)?;
-        Some(ExitReason::Divided(contradiction.to_string()))
     }
 
     /// Calls `turn`, and calls it again if more records were synced in the meantime, so that
@@ -319,7 +301,6 @@ impl ConsensusThread {
         self.follow_configuration(now);
         self.links
             .note_state(self.consensus.measured_time(now), self.consensus.divergence.newest_own());
-        self.shutdown.removed_by = effects.tombstone.take().or(self.shutdown.removed_by);
         if leadership {
             self.tracker.chosen_history = Default::default();
         }
@@ -339,17 +320,18 @@ impl ConsensusThread {
     }
 }
 
-/// Runs the event loop until the node has to stop. Then ends the data thread.
+/// Runs the event loop until the node has to stop. Then ends the data thread. Returns an error,
+/// unless the node was asked to stop or was removed from the cluster.
 pub async fn run(
-    thread: &mut ConsensusThread,
-    mut tick_timer: TickTimer,
+    mut thread: ConsensusThread,
     mut link_events: LinkEvents,
     mut admin: mpsc::Receiver<AdminRequest>,
-) -> ExitReason {
+) -> Result<()> {
+    let mut tick_timer = TickTimer::new().context("cannot create the timer of the event loop")?;
     let (mut effects, mut more) = (Effects::default(), false);
     let wake = Arc::clone(&thread.setup.mailboxes.wake_consensus);
     thread.tracker.iteration_ended_us = (clock::now().mono_us, clock::processor_us());
-    loop {
+    let ended = loop {
         let tick_due_us = tick_timer.due_us();
         tokio::select! {
             biased;
@@ -363,10 +345,7 @@ pub async fn run(
         }
         thread.note_wake_up(tick_due_us);
         match thread.iterate(&mut link_events, &mut tick_timer, &mut effects) {
-            ControlFlow::Break(ended) => {
-                thread.setup.mailboxes.order(Order::End);
-                return ended;
-            }
+            ControlFlow::Break(ended) => break ended,
             ControlFlow::Continue(has_more) => more = has_more,
         }
         tick_timer.set(thread.next_tick_us(clock::now()));
@@ -375,13 +354,11 @@ pub async fn run(
             // Let the tasks of the links run first, so that messages from peers do not wait.
             tokio::task::yield_now().await;
         }
-    }
-}
-
-/// Runs the last iteration before the node stops, and syncs the journal.
-pub fn finish(thread: &mut ConsensusThread) {
-    thread.turn(&mut Effects::default());
-    thread.log_writer.finish();
+    };
+    thread.setup.mailboxes.order(Order::End);
+    let _ = std::fs::remove_file(thread.setup.config.data_dir.join(ADMIN_SOCKET));
+    ended.map_err(shutdown::record_failure)?;
+    thread.finish().await
 }
 
 #[cfg(test)]

@@ -129,7 +129,7 @@ fn exit_code(error: &anyhow::Error) -> u8 {
             || matches!(cause.downcast_ref(), Some(journal::Error::Missing { .. }))
             || matches!(cause.downcast_ref(), Some(SnapshotError::NoneGood { .. }))
             || matches!(cause.downcast_ref(), Some(RetiredError::Outvoted { .. }))
-            || cause.is::<startup::RunsTwice>()
+            || matches!(cause.downcast_ref(), Some(RetiredError::RunsTwice { .. }))
         {
             return EXIT_DATA;
         }

@@ -2,11 +2,10 @@
 //! which may take long. So if a port is in use, the start fails immediately. Connections are
 //! refused until the node can serve them, so that clients and load balancers use another node.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, bail};
 use config::{Members, NodeConfig};
 use journal::{Disk, Journal, Options, RealDisk};
 use paxos::{Configuration, NodeId};
@@ -15,14 +14,13 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use crate::clock;
 use crate::command::split_address;
 use crate::consensus_thread::membership::Membership;
-use crate::consensus_thread::shutdown::ExitReason;
 use crate::consensus_thread::{self, ConsensusThread, Setup, admin};
 use crate::data_dir::identity::{self, Process};
 use crate::data_dir::longest_lease::longest_lease_us;
-use crate::data_dir::recent_starts::{self, Restarts};
-use crate::data_dir::retired::{self, RetiredError};
+use crate::data_dir::recent_starts::Restarts;
+use crate::data_dir::retired;
 use crate::data_dir::small_file::write_durably;
-use crate::data_dir::{ADMIN_SOCKET, JOURNAL_DIR, SNAPSHOT_DIR};
+use crate::data_dir::{JOURNAL_DIR, SNAPSHOT_DIR};
 use crate::data_thread;
 use crate::descriptors;
 use crate::engine::Engine;
@@ -37,7 +35,6 @@ use crate::peers::{self, LinkSettings, Links};
 use crate::settings::{configuration, refuse_unprotected_ports, settings, users};
 use crate::snapshot::{Snapshots, backup};
 use crate::sockets;
-use crate::tick_timer::TickTimer;
 use crate::wire::Versions;
 
 /// Name of the file with this node's copy of the initial configuration.
@@ -47,21 +44,6 @@ const MEMBERS_COPY: &str = "members.toml";
 const LOADING_STACK_BYTES: usize = 8 << 20;
 /// Maximum number of connections to the client port that the node has not accepted yet.
 const CLIENT_BACKLOG: u32 = 1_024;
-/// A removed node waits this long before it stops, so that its last replies can be sent.
-const ANSWERS_LEAVE: Duration = Duration::from_millis(50);
-
-/// The error for [`ExitReason::RunsTwice`].
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "the log contains writes from another process of {name}, which did not start before this one. \
-     So this machine was cloned, or {data_dir} is an older copy of the data directory. This process \
-     stops; do not start it again. If no other process runs as {name}, replace this node with \
-     `paxosctl member replace`"
-)]
-pub struct RunsTwice {
-    name: String,
-    data_dir: PathBuf,
-}
 
 /// Creates the node's identity, its key and an empty journal. Run this only once for each node.
 /// After an error, for example on a disk that is too small, it can be run again.
@@ -222,67 +204,8 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     stop_on_signals(admin_requests)?;
     // Do not run the event loop as the main future of the runtime. Before each run of the main
     // future, the runtime asks the kernel for events, which would slow down every iteration.
-    let tick_timer = TickTimer::new().context("cannot create the timer of the event loop")?;
-    let event_loop = tokio::task::spawn_local(async move {
-        let reason = consensus_thread::run(&mut thread, tick_timer, link_events, admin).await;
-        finish(&mut thread, reason).await
-    });
+    let event_loop = tokio::task::spawn_local(consensus_thread::run(thread, link_events, admin));
     event_loop.await.context("the event loop failed")?
-}
-
-/// Returns an error, unless the node was asked to stop or was removed from the cluster.
-async fn finish(thread: &mut ConsensusThread, reason: ExitReason) -> Result<()> {
-    // Sync the last records, unless the disk has failed, or the node has diverged or runs twice.
-    if matches!(
-        reason,
-        ExitReason::Asked
-            | ExitReason::Blocked
-            | ExitReason::Removed(_)
-            | ExitReason::UnsupportedStoreVersion(_)
-    ) {
-        consensus_thread::finish(thread);
-    }
-    let NodeConfig { name, data_dir, .. } = thread.setup.config.clone();
-    let _ = std::fs::remove_file(data_dir.join(ADMIN_SOCKET));
-    match reason {
-        ExitReason::Asked => {
-            recent_starts::note_planned_stop(&data_dir);
-            tracing::info!("node stopped");
-            Ok(())
-        }
-        ExitReason::Removed(number) => {
-            tokio::time::sleep(ANSWERS_LEAVE).await;
-            retired::mark_removed(&data_dir, number)
-                .context("cannot record on disk that this node was removed")?;
-            tracing::warn!(
-                number,
-                "this node was removed from the cluster; it stops and will not start again"
-            );
-            Ok(())
-        }
-        ExitReason::UnsupportedStoreVersion(beyond) => Err(beyond.into()),
-        ExitReason::Disk(failure) => Err(anyhow!(failure)
-            .context("the disk failed, so it is unknown which data it holds; this node stops")),
-        ExitReason::Blocked => bail!(
-            "the data thread is blocked, so this node answers no client and stops. Start it again. \
-             If this happens again, check the memory and the swap space of this machine"
-        ),
-        ExitReason::RunsTwice => Err(RunsTwice { name, data_dir }.into()),
-        ExitReason::Divided(contradiction) => {
-            Err(anyhow!(RetiredError::Divided { name, data_dir, contradiction }))
-        }
-        ExitReason::Outvoted(contradiction) => {
-            let noted = retired::mark_outvoted(&data_dir, &contradiction);
-            let outvoted = anyhow!(RetiredError::Outvoted { name, data_dir, contradiction });
-            Err(match noted {
-                Ok(()) => outvoted,
-                Err(error) => outvoted.context(format!(
-                    "this node must not start again, but it could not record this on disk \
-                     ({error}): do not start it by hand"
-                )),
-            })
-        }
-    }
 }
 
 /// Returns the initial configuration. The first start copies it from `members.toml` into the data

@@ -1,21 +1,27 @@
-//! A planned stop of this node, in three steps:
+//! How a node ends. After a failure, it stops at once. A planned stop has three steps:
 //! 1. The page `/readyz` fails, so that load balancers send no new clients.
 //! 2. A leader transfers its leadership. The node still serves its clients.
 //! 3. The data thread answers the remaining requests and closes the connections
 //!    (`data_thread/stopping.rs`). The node exits after one second in any case.
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
+use anyhow::{Context, Result, anyhow, bail};
 use paxos::{HandoverRefusal, NodeId, Note, Now, PeerView};
 
 use super::ConsensusThread;
-use crate::consensus::{Consensus, UnsupportedStoreVersion};
+use crate::consensus::{Consensus, Effects};
+use crate::data_dir::recent_starts;
+use crate::data_dir::retired::{self, RetiredError};
 use crate::mailboxes::{Order, REFUSES_AFTER_US};
 
 /// A stopping leader waits at most this long for a new leader.
 const LEAVE_US_MAX: u64 = 2_000_000;
 /// Time limit for closing all client connections of a stopping node.
 const CLOSES_US_MAX: u64 = 1_000_000;
+/// A removed node waits this long before it stops, so that its last replies can be sent.
+const ANSWERS_LEAVE: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Default)]
 pub struct NodeShutdown {
@@ -33,25 +39,6 @@ pub struct NodeShutdown {
     closes_since_us: Option<u64>,
     /// Whether the node stops because its data thread is blocked.
     pub(super) is_blocked: bool,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-pub enum ExitReason {
-    Asked,
-    /// This node was removed by the configuration with this number, and is no longer needed.
-    Removed(u32),
-    /// The journal or a snapshot file could not be written or read. The text contains the error.
-    Disk(String),
-    /// Divergence: the other members agree on another state. The text names both states.
-    Outvoted(String),
-    /// Divergence: there are too few members to decide which of two states is right.
-    Divided(String),
-    /// The log holds batches from another process of this node, with the same or a higher number of
-    /// starts. So this machine was cloned, or its disk is an older copy.
-    RunsTwice,
-    /// The data thread neither works nor answers (`watchdog.rs`).
-    Blocked,
-    UnsupportedStoreVersion(UnsupportedStoreVersion),
 }
 
 impl NodeShutdown {
@@ -95,6 +82,7 @@ impl NodeShutdown {
     pub fn on_note(&mut self, consensus: &Consensus, now: Now, note: &Note) {
         match note {
             Note::Elected { .. } => self.awaits_leader = true,
+            Note::Removed { number } => self.removed_by = Some(*number),
             Note::HandoverGivenUp { .. } => self.awaits_leader = others_are_enough(consensus, now),
             _ => {}
         }
@@ -153,19 +141,12 @@ impl ConsensusThread {
         }
     }
 
-    /// Returns the reason for the stop if this node can exit now. Call this function at each tick.
-    pub(super) fn finished_shutdown(&mut self, now: Now) -> Option<ExitReason> {
-        let reason = match self.shutdown.removed_by {
-            Some(number) => ExitReason::Removed(number),
-            None if !self.shutdown.is_over(&self.consensus, now) => return None,
-            None if self.shutdown.is_blocked => ExitReason::Blocked,
-            None => ExitReason::Asked,
-        };
-        self.is_drained(now).then_some(reason)
-    }
-
-    /// Lets the data thread disconnect the clients. Returns true when this is done or takes too long.
-    fn is_drained(&mut self, now: Now) -> bool {
+    /// Returns true if this node has finished a planned stop. Call this function at each tick. It
+    /// lets the data thread disconnect the clients, and waits until this is done or takes too long.
+    pub(super) fn has_shut_down(&mut self, now: Now) -> bool {
+        if self.shutdown.removed_by.is_none() && !self.shutdown.is_over(&self.consensus, now) {
+            return false;
+        }
         let since_us = *self.shutdown.closes_since_us.get_or_insert_with(|| {
             // A removed node stops without a call of `begin_shutdown`.
             self.setup.latest_status.note_stop();
@@ -178,4 +159,69 @@ impl ConsensusThread {
         }
         self.setup.mailboxes.has_closed_connections.load(Relaxed) || closing_us >= CLOSES_US_MAX
     }
+
+    /// Returns an error if the node must stop at once and must write nothing more: its disk has
+    /// failed, it runs twice, or its data differs from the data of other nodes.
+    pub(super) fn check_failures(&mut self, now: Now) -> Result<()> {
+        let of_journal = self.log_writer.state.failure();
+        if let Some(failure) = of_journal.or_else(|| self.snapshots.failure.clone()) {
+            let what = "the disk failed, so it is unknown which data it holds; this node stops";
+            return Err(anyhow!(failure).context(what));
+        }
+        let own = || (self.setup.config.name.clone(), self.setup.config.data_dir.clone());
+        if self.consensus.runs_twice() {
+            let (name, data_dir) = own();
+            bail!(RetiredError::RunsTwice { name, data_dir });
+        }
+        if let Some(divergence) = self.consensus.divergence.outvoted() {
+            let ((name, data_dir), contradiction) = (own(), divergence.to_string());
+            bail!(RetiredError::Outvoted { name, data_dir, contradiction });
+        }
+        if let Some(divergence) = self.consensus.divergence.divided(now.mono_us) {
+            let ((name, data_dir), contradiction) = (own(), divergence.to_string());
+            bail!(RetiredError::Divided { name, data_dir, contradiction });
+        }
+        Ok(())
+    }
+
+    /// Syncs the last records of a node that has not failed. Returns an error, unless the node was
+    /// asked to stop or was removed from the cluster.
+    pub(super) async fn finish(&mut self) -> Result<()> {
+        self.turn(&mut Effects::default());
+        self.log_writer.finish();
+        let data_dir = &self.setup.config.data_dir;
+        if let Some(unsupported) = self.consensus.unsupported_store_version() {
+            bail!(unsupported);
+        } else if let Some(number) = self.shutdown.removed_by {
+            tokio::time::sleep(ANSWERS_LEAVE).await;
+            retired::mark_removed(data_dir, number)
+                .context("cannot record on disk that this node was removed")?;
+            tracing::warn!(
+                number,
+                "this node was removed from the cluster; it stops and will not start again"
+            );
+        } else if self.shutdown.is_blocked {
+            bail!(
+                "the data thread is blocked, so this node answers no client and stops. Start it \
+                 again. If this happens again, check the memory and the swap space of this machine"
+            );
+        } else {
+            recent_starts::note_planned_stop(data_dir);
+            tracing::info!("node stopped");
+        }
+        Ok(())
+    }
+}
+
+/// Prevents another start if `failure` says that the majority has other data than this node.
+pub(super) fn record_failure(failure: anyhow::Error) -> anyhow::Error {
+    if let Some(RetiredError::Outvoted { data_dir, contradiction, .. }) = failure.downcast_ref()
+        && let Err(error) = retired::mark_outvoted(data_dir, contradiction)
+    {
+        return failure.context(format!(
+            "this node must not start again, but it could not record this on disk ({error}): do not \
+             start it by hand"
+        ));
+    }
+    failure
 }

@@ -17,6 +17,7 @@ use tokio::task::JoinHandle;
 use super::*;
 use crate::consensus::RestoredState;
 use crate::data_dir::identity;
+use crate::data_dir::retired::{self, RetiredError};
 use crate::data_thread::{self, Handle};
 use crate::engine::Engine;
 use crate::order::ProcessId;
@@ -35,7 +36,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A cluster of one node, which is always its own quorum.
 pub(crate) struct Alone {
-    _dir: tempfile::TempDir,
+    dir: tempfile::TempDir,
     pub(crate) handle: Rc<Handle>,
     admin: mpsc::Sender<AdminRequest>,
 }
@@ -46,7 +47,7 @@ impl Alone {
         disk: &FaultyDisk,
         files: &FaultyDisk,
         every_bytes: u64,
-    ) -> (Alone, JoinHandle<ExitReason>) {
+    ) -> (Alone, JoinHandle<Result<()>>) {
         let dir = tempfile::tempdir().expect("a folder");
         let address = "127.0.0.1:0".parse().expect("an address");
         let mut config = NodeConfig::new(
@@ -110,17 +111,16 @@ impl Alone {
             mailboxes: Arc::clone(&mailboxes),
         });
         let setup = Setup { config, identity, latest_status, mailboxes };
-        let mut thread =
+        let thread =
             ConsensusThread::new(setup, consensus, links, log_writer, snapshots, membership);
-        let timer = || TickTimer::new().expect("create a timer");
-        tokio::task::spawn_local(data_thread::run(Rc::clone(&handle), orders, timer()));
+        let timer = TickTimer::new().expect("create a timer");
+        tokio::task::spawn_local(data_thread::run(Rc::clone(&handle), orders, timer));
         let (admin, requests) = mpsc::channel(1);
-        let alone = Alone { _dir: dir, handle, admin };
-        let ended = async move { run(&mut thread, timer(), events, requests).await };
-        (alone, tokio::task::spawn_local(ended))
+        let alone = Alone { dir, handle, admin };
+        (alone, tokio::task::spawn_local(run(thread, events, requests)))
     }
 
-    async fn administer(&self, verb: &str, args: &[&str]) -> anyhow::Result<Value> {
+    async fn administer(&self, verb: &str, args: &[&str]) -> Result<Value> {
         let words = [verb].into_iter().chain(args.iter().copied()).map(str::to_owned);
         admin::submit(words.collect(), &self.admin).await
     }
@@ -157,7 +157,7 @@ fn within_patience(test: impl Future<Output = ()>) {
 
 /// Runs a node with its journal on `disk`. When the node is the leader, also runs `course`, the
 /// steps of the test.
-pub(crate) fn live(disk: &FaultyDisk, course: impl AsyncFnOnce(&Alone, JoinHandle<ExitReason>)) {
+pub(crate) fn live(disk: &FaultyDisk, course: impl AsyncFnOnce(&Alone, JoinHandle<Result<()>>)) {
     within_patience(async {
         let (alone, ended) = Alone::start(disk, &FaultyDisk::new(9), 1 << 30);
         let status = async || alone.administer("status", &[]).await.expect("a status");
@@ -181,8 +181,8 @@ fn failed_sync_stops_the_node_without_a_reply() {
         disk.fail_sync_after(0, FailedSync::KeepsDirty);
         client.write_all(b"SET k 2\r\n").await.expect("it is open");
         let ended = ended.await.expect("it does not panic");
-        let ExitReason::Disk(failure) = ended else { panic!("{ended:?}") };
-        assert!(failure.contains("sync"), "{failure}");
+        let failure = format!("{:#}", ended.expect_err("it has failed"));
+        assert!(failure.starts_with("the disk failed") && failure.contains("sync"), "{failure}");
         let answer = tokio::time::timeout(Duration::from_millis(100), ask(&mut client, "")).await;
         assert!(answer.is_err(), "it was told that this is durable");
     });
@@ -197,8 +197,8 @@ fn a_failed_sync_of_a_snapshot_ends_the_node() {
         files.fail_sync_after(0, FailedSync::DropsDirty);
         let (_alone, ended) = Alone::start(&FaultyDisk::new(1), &files, 1);
         let ended = ended.await.expect("it does not panic");
-        let ExitReason::Disk(failure) = ended else { panic!("{ended:?}") };
-        assert!(failure.contains("sync"), "{failure}");
+        let failure = format!("{:#}", ended.expect_err("it has failed"));
+        assert!(failure.starts_with("the disk failed") && failure.contains("sync"), "{failure}");
     });
 }
 
@@ -254,8 +254,9 @@ fn import_stops_a_node_that_already_knows_of_its_removal() {
         assert_eq!(import(&exported).await["news"], json!(false));
         exported["removed"] = json!([1]);
         assert_eq!(import(&exported).await["news"], json!(true));
-        let ended = ended.await.expect("it does not panic");
-        assert!(matches!(ended, ExitReason::Removed(_)), "{ended:?}");
+        ended.await.expect("it does not panic").expect("a removal is no failure");
+        let next_start = retired::refuse(&alone.dir.path().join("data"), "n1");
+        assert!(matches!(next_start, Err(RetiredError::Removed { .. })), "{next_start:?}");
     });
 }
 

@@ -37,6 +37,13 @@ pub enum RetiredError {
          other members under a new id: paxosctl member replace {name} NEW"
     )]
     Divided { name: String, data_dir: PathBuf, contradiction: String },
+    #[error(
+        "the log contains writes from another process of {name}, which did not start before this \
+         one. So this machine was cloned, or {data_dir} is an older copy of the data directory. This \
+         process stops; do not start it again. If no other process runs as {name}, replace this \
+         node with `paxosctl member replace`"
+    )]
+    RunsTwice { name: String, data_dir: PathBuf },
     #[error(transparent)]
     Unreadable(#[from] SmallFileError),
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use faulty_disk::FaultyDisk;
 
 use super::*;
-use crate::consensus_thread::shutdown::ExitReason;
 use crate::consensus_thread::tests::{Alone, ask, live};
 
 mod strangers;
@@ -34,7 +33,7 @@ fn stopping_node_answers_requests_that_have_arrived() {
         at_the_door.write_all(b"PING\r\n").expect("it is open");
         known.write_all(b"INCR k\r\nGET k\r\n").expect("it is open");
         alone.stop();
-        assert_eq!(ended.await.expect("it does not panic"), ExitReason::Asked);
+        ended.await.expect("it does not panic").expect("a planned stop");
         known.read_to_string(&mut unread).expect("it is not reset");
         assert_eq!(unread, "+OK\r\n:2\r\n$1\r\n2\r\n");
         unread.clear();

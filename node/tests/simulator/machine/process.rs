@@ -202,7 +202,8 @@ impl Process {
         turned.notes.append(&mut effects.notes);
         turned.has_left = self.stops_at_once || self.leaving.is_over(&self.node, now);
         self.links.follow(now, self.node.configuration());
-        turned.is_gone = effects.tombstone.take().is_some();
+        turned.is_gone =
+            turned.notes.iter().any(|note| matches!(note, paxos::Note::Removed { .. }));
         self.node.take_outcomes();
         // A real node shows these counters on its status pages. The simulator counts them as events
         // instead.
