@@ -3,7 +3,6 @@
 
 pub mod admin;
 mod append;
-mod divergence;
 mod event_trace;
 pub mod fault_injection;
 mod isolation;
@@ -158,8 +157,22 @@ impl ConsensusThread {
             Frame::Snapshot(message) => {
                 self.snapshots.received(now, from, message, &self.consensus.replica, &self.links);
             }
-            Frame::States(states) => self.receive_states(from, states),
+            Frame::States(states) => {
+                self.consensus.receive_states(from, states);
+                if self.consensus.divergence.has_wanted() {
+                    self.send_states();
+                }
+            }
             _ => unreachable!("a connection handles all other frames itself"),
+        }
+    }
+
+    /// Sends the peers the hashes of this node's state (`consensus/divergence.rs`).
+    fn send_states(&mut self) {
+        let states = self.consensus.take_unsent_states();
+        let members = self.consensus.configuration().members.keys();
+        for peer in members.filter(|id| !states.is_empty() && **id != self.setup.identity.id) {
+            self.links.send_states(*peer, &states);
         }
     }
 

@@ -230,21 +230,27 @@ impl DivergenceCheck {
 }
 
 impl Consensus {
-    pub fn receive_states(&mut self, from: NodeId, states: Vec<State>) -> Option<Divergence> {
+    pub fn receive_states(&mut self, from: NodeId, states: Vec<State>) {
         self.divergence.hear(from, states);
-        self.judge_states()
+        self.judge_states();
     }
 
     /// Compares all hashes again, because this node may have applied more slots. Returns the hashes
-    /// that must be sent to the peers now, and a new divergence if there is one.
-    pub fn take_unsent_states(&mut self) -> (Vec<State>, Option<Divergence>) {
-        let contradiction = self.judge_states();
-        (self.divergence.take_untold(), contradiction)
+    /// that must be sent to the peers now.
+    pub fn take_unsent_states(&mut self) -> Vec<State> {
+        self.judge_states();
+        self.divergence.take_untold()
     }
 
-    fn judge_states(&mut self) -> Option<Divergence> {
+    fn judge_states(&mut self) {
         let members: Vec<NodeId> = self.configuration().members.keys().copied().collect();
-        self.divergence.judge(self.replica.id(), &members)
+        if let Some(contradiction) = self.divergence.judge(self.replica.id(), &members) {
+            tracing::error!(
+                %contradiction,
+                "nodes have different data, although they applied the same log; `paxosctl status` \
+                 shows what to do"
+            );
+        }
     }
 }
 

@@ -477,7 +477,7 @@ impl Cluster {
     /// does this from time to time.
     pub(crate) fn exchange_states(&mut self) {
         for from in 0..self.nodes.len() {
-            let (states, _) = self.nodes[from].take_unsent_states();
+            let states = self.nodes[from].take_unsent_states();
             if states.is_empty() {
                 continue;
             }
