@@ -124,6 +124,15 @@ impl Exposition {
         histograms.with_label_values(label_values)
     }
 
+    /// Removes all series of the gauges that have this label.
+    pub fn remove_gauges_with(&self, label: &str) {
+        for metric in TABLE.iter().filter(|metric| metric.labels.contains(&label)) {
+            if let Some(Family::Gauge(gauges)) = self.families.get(metric.name) {
+                gauges.reset();
+            }
+        }
+    }
+
     fn family(&self, metric: &Metric) -> &Family {
         self.families.get(metric.name).expect("the metric is in the table")
     }

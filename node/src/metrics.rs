@@ -2,9 +2,7 @@
 //! the newest `NodeStatus`, so `/metrics` and `/status` agree. A series exists from the start if
 //! its labels are known, so that Prometheus sees the first event as an increase (PITFALLS 51).
 
-use std::collections::BTreeSet;
-use std::sync::Mutex;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use monitoring::exposition::Exposition;
 use monitoring::metrics as table;
@@ -21,8 +19,6 @@ pub struct Metrics {
     /// All metrics of this node. A metric that is updated often also has its own field, because
     /// finding it here takes a lock.
     pub exposition: Exposition,
-    /// The names of all peers since the start, also of peers that were removed.
-    peer_names: Mutex<BTreeSet<String>>,
     requests: Vec<IntCounter>,
     request_seconds: Vec<Histogram>,
     sync_seconds: Histogram,
@@ -100,7 +96,6 @@ impl Metrics {
         let requests = table::OPS.iter().flat_map(codes);
         let seconds = |op: &&str| e.histogram_with(&table::CLIENT_REQUEST_DURATION, &[op]);
         Metrics {
-            peer_names: Mutex::default(),
             requests: requests.map(|of| e.counter_with(&table::CLIENT_REQUESTS, &of)).collect(),
             request_seconds: table::OPS.iter().map(seconds).collect(),
             sync_seconds: e.histogram(&table::JOURNAL_SYNC_DURATION),
@@ -128,7 +123,7 @@ impl Metrics {
 
     pub fn observe_sync(&self, took: Duration) {
         self.sync_seconds.observe(took.as_secs_f64());
-        self.recent_syncs.record(took);
+        self.recent_syncs.record(Instant::now(), took);
     }
 
     pub fn observe_snapshot(&self, kind: SnapshotKind, took: Duration, succeeded: bool) {
@@ -168,9 +163,7 @@ impl Metrics {
         self.exposition.gauge(&table::NODE_TIME).set(wall.as_secs_f64());
         self.exposition.gauge(&table::LOADING).set(status.is_none().into());
         if let Some(status) = status {
-            let mut names = self.peer_names.lock().expect("no holder of this lock panics");
-            names.extend(status.peers.iter().map(|peer| peer.name.clone()));
-            gauges::set(&self.exposition, status, &names);
+            gauges::set(&self.exposition, status);
         }
         self.exposition.text()
     }
@@ -288,12 +281,12 @@ mod tests {
         let peer = |id, lag_slots| Peer { id, name: "n2".into(), lag_slots, ..Peer::default() };
         let lag = |peers| {
             let page = metrics.page(Some(&NodeStatus { peers, ..NodeStatus::default() }));
-            value(&page, "paxos_replication_lag_slots{peer=\"n2\"}")
+            monitoring::exposition::metric_value(&page, "paxos_replication_lag_slots{peer=\"n2\"}")
         };
-        assert_eq!(lag(vec![peer(2, 5_000)]), 5_000.0);
-        assert_eq!(lag(Vec::new()), 0.0);
-        assert_eq!(lag(vec![peer(6, 7)]), 7.0, "a new member with the same name");
-        assert_eq!(lag(vec![peer(2, 5_000), peer(6, 7)]), 7.0, "both are members");
+        assert_eq!(lag(vec![peer(2, 5_000)]), Some(5_000.0));
+        assert_eq!(lag(Vec::new()), None);
+        assert_eq!(lag(vec![peer(6, 7)]), Some(7.0), "a new member with the same name");
+        assert_eq!(lag(vec![peer(2, 5_000), peer(6, 7)]), Some(7.0), "both are members");
     }
 
     #[test]

@@ -64,7 +64,7 @@ impl ConsensusThread {
         }
     }
 
-    pub(super) fn publish_metrics(&mut self, now: Now) {
+    pub(super) fn publish_metrics(&self, now: Now) {
         let e = &self.metrics.exposition;
         let first_slot = self.tracker.first_slot;
         for (metric, total) in [
@@ -75,18 +75,9 @@ impl ConsensusThread {
         ] {
             raise(&e.counter(metric), total);
         }
-        let counts = &mut self.consensus.counts;
-        for (metric, label, count) in [
-            (&table::PROPOSALS, "resent", &mut counts.batches_resent),
-            (&table::PROPOSALS, "unknown", &mut counts.batches_unknown),
-        ] {
-            e.counter_with(metric, &[label]).inc_by(std::mem::take(count));
-        }
-        self.publish_peer_metrics(now);
-    }
-
-    fn publish_peer_metrics(&self, now: Now) {
-        let e = &self.metrics.exposition;
+        let counts = &self.consensus.counts;
+        raise(&e.counter_with(&table::PROPOSALS, &["resent"]), counts.batches_resent);
+        raise(&e.counter_with(&table::PROPOSALS, &["unknown"]), counts.batches_unknown);
         let members = &self.consensus.configuration().members;
         let views = self.consensus.replica.peer_views(now);
         for (id, counters) in self.links.counters() {

@@ -85,7 +85,7 @@ impl ConsensusThread {
             disk_total_inodes: disk.as_ref().map_or(0, |disk| disk.f_files),
             store_bytes: self.consensus.report.store.memory_bytes as u64,
             store_limit_bytes: self.consensus.own_bytes_max().unwrap_or(0),
-            sync_p99_us: self.metrics.recent_syncs.p99_us(),
+            sync_p99_us: self.metrics.recent_syncs.p99_us(std::time::Instant::now()),
             state_hashes: self.consensus.divergence.own().map(state_hash).collect(),
             uptime_ms: self.setup.latest_status.started.elapsed().as_millis() as u64,
             starts: self.links.starts(),

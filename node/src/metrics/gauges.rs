@@ -1,15 +1,12 @@
 //! The gauges, computed from the newest status when Prometheus reads the page `/metrics`.
 
-use std::collections::BTreeSet;
-
 use monitoring::exposition::Exposition;
 use monitoring::metrics as table;
-use monitoring::status::{NodeStatus, Peer, Role};
+use monitoring::status::{NodeStatus, Role};
 
 use super::seconds;
 
-/// Sets the gauges. `peer_names` contains the names of all members and removed members.
-pub(super) fn set(e: &Exposition, status: &NodeStatus, peer_names: &BTreeSet<String>) {
+pub(super) fn set(e: &Exposition, status: &NodeStatus) {
     let configuration = &status.configuration;
     for (metric, value) in [
         (&table::CONFIGURATION_NUMBER, configuration.number.into()),
@@ -51,12 +48,11 @@ pub(super) fn set(e: &Exposition, status: &NodeStatus, peer_names: &BTreeSet<Str
         let is_active = status.chaos.iter().any(|active| active == kind);
         e.gauge_with(&table::CHAOS_ACTIVE, &[kind]).set(is_active.into());
     }
-    for name in peer_names {
-        // Reset the gauges of a removed member. Its last lag could keep an alert firing.
-        let removed = Peer::default();
-        // A member and its replacement may share a name. The replacement is later in the list.
-        let peer = status.peers.iter().rfind(|peer| peer.name == *name).unwrap_or(&removed);
-        let is_refused = status.refused.iter().any(|refused| refused.name == *name);
+    // Remove the series of former members. Their last lag could keep an alert firing.
+    e.remove_gauges_with("peer");
+    // A member and its replacement may share a name. The replacement is later in the list.
+    for peer in &status.peers {
+        let is_refused = status.refused.iter().any(|refused| refused.name == peer.name);
         for (metric, value) in [
             (&table::PEER_CONNECTED, peer.connected.into()),
             (&table::PEER_REFUSED, is_refused.into()),
@@ -65,7 +61,7 @@ pub(super) fn set(e: &Exposition, status: &NodeStatus, peer_names: &BTreeSet<Str
             (&table::REPLICATION_LAG_SECONDS, peer.lag_ms as f64 / 1e3),
             (&table::WRITERS_SLOWED, peer.slows_writers.into()),
         ] {
-            e.gauge_with(metric, &[name]).set(value);
+            e.gauge_with(metric, &[&peer.name]).set(value);
         }
     }
 }

@@ -1,51 +1,34 @@
-//! The latest durations of syncs, in a ring buffer. They show how fast the disk is *now*, unlike a
-//! histogram. Readers may see some old and some new values, which is harmless.
+//! The latest durations of syncs. They show how fast the disk is *now*, unlike a histogram.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::collections::VecDeque;
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 /// Durations that are older than this are ignored.
-const SECONDS_MAX: u64 = 60;
+const AGE_MAX: Duration = Duration::from_secs(60);
 const ENTRIES_MAX: usize = 1_024;
 
-pub(crate) struct RecentLatency {
-    /// For each sync: its duration in microseconds (lower 32 bits), and when it ended, in seconds
-    /// since `began` (upper 32 bits).
-    ring: [AtomicU64; ENTRIES_MAX],
-    count: AtomicU64,
-    began: Instant,
-}
-
-impl Default for RecentLatency {
-    fn default() -> RecentLatency {
-        let ring = [const { AtomicU64::new(0) }; ENTRIES_MAX];
-        RecentLatency { ring, count: AtomicU64::new(0), began: Instant::now() }
-    }
-}
+/// For each sync, oldest first: when it ended, and how long it took.
+#[derive(Default)]
+pub(crate) struct RecentLatency(Mutex<VecDeque<(Instant, Duration)>>);
 
 impl RecentLatency {
-    pub(super) fn record(&self, took: Duration) {
-        self.record_at(self.began.elapsed().as_secs(), took.as_micros() as u64);
+    pub(super) fn record(&self, now: Instant, took: Duration) {
+        let mut syncs = self.0.lock().expect("no holder of this lock panics");
+        if syncs.len() == ENTRIES_MAX {
+            syncs.pop_front();
+        }
+        syncs.push_back((now, took));
     }
 
     /// The 99th percentile of the last minute, in microseconds. `None` if there are no durations.
-    pub(crate) fn p99_us(&self) -> Option<u64> {
-        self.p99_at(self.began.elapsed().as_secs())
-    }
-
-    fn record_at(&self, second: u64, us: u64) {
-        let index = self.count.fetch_add(1, Relaxed) as usize % ENTRIES_MAX;
-        self.ring[index].store(second << 32 | us.min(u32::MAX.into()), Relaxed);
-    }
-
-    fn p99_at(&self, second: u64) -> Option<u64> {
-        let entries = self.ring.iter().take(self.count.load(Relaxed) as usize);
-        let entries = entries.map(|entry| entry.load(Relaxed));
-        let recent = entries.filter(|entry| (entry >> 32) + SECONDS_MAX >= second);
-        let mut recorded: Vec<u64> = recent.map(|entry| entry & u64::from(u32::MAX)).collect();
-        recorded.sort_unstable();
-        let rank = (recorded.len() * 99).div_ceil(100);
-        recorded.get(rank.checked_sub(1)?).copied()
+    pub(crate) fn p99_us(&self, now: Instant) -> Option<u64> {
+        // Work on a copy, so that the next sync does not wait for the lock.
+        let mut syncs = Vec::from(self.0.lock().expect("no holder of this lock panics").clone());
+        syncs.retain(|(ended, _)| now.duration_since(*ended) <= AGE_MAX);
+        syncs.sort_unstable_by_key(|(_, took)| *took);
+        let rank = (syncs.len() * 99).div_ceil(100);
+        Some(syncs[rank.checked_sub(1)?].1.as_micros() as u64)
     }
 }
 
@@ -56,31 +39,33 @@ mod tests {
     #[test]
     fn a_percentile_of_what_is_there() {
         let recent = RecentLatency::default();
-        assert_eq!(recent.p99_us(), None);
-        recent.record(Duration::from_micros(7));
-        assert_eq!(recent.p99_us(), Some(7));
+        assert_eq!(recent.p99_us(Instant::now()), None);
+        recent.record(Instant::now(), Duration::from_micros(7));
+        assert_eq!(recent.p99_us(Instant::now()), Some(7));
         for us in 1..=99 {
-            recent.record(Duration::from_micros(us));
+            recent.record(Instant::now(), Duration::from_micros(us));
         }
-        assert_eq!(recent.p99_us(), Some(98));
+        assert_eq!(recent.p99_us(Instant::now()), Some(98));
     }
 
     #[test]
     fn old_ones_are_forgotten() {
         let recent = RecentLatency::default();
         for us in [900, 4] {
-            (0..ENTRIES_MAX).for_each(|_| recent.record(Duration::from_micros(us)));
+            (0..ENTRIES_MAX).for_each(|_| recent.record(Instant::now(), Duration::from_micros(us)));
         }
-        assert_eq!(recent.p99_us(), Some(4));
+        assert_eq!(recent.p99_us(Instant::now()), Some(4));
     }
 
     #[test]
     fn durations_older_than_a_minute_do_not_count() {
         let recent = RecentLatency::default();
-        recent.record_at(10, 900);
-        recent.record_at(50, 5);
-        assert_eq!(recent.p99_at(70), Some(900));
-        assert_eq!(recent.p99_at(71), Some(5));
-        assert_eq!(recent.p99_at(111), None);
+        let began = Instant::now();
+        let at = |second| began + Duration::from_secs(second);
+        recent.record(at(10), Duration::from_micros(900));
+        recent.record(at(50), Duration::from_micros(5));
+        assert_eq!(recent.p99_us(at(70)), Some(900));
+        assert_eq!(recent.p99_us(at(71)), Some(5));
+        assert_eq!(recent.p99_us(at(111)), None);
     }
 }
