@@ -6,15 +6,13 @@ use std::process::ExitCode;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand};
 use config::NodeConfig;
-use node::consensus_thread::admin::{self, AdminCommand};
-use node::consensus_thread::{fault_injection, membership};
+use node::consensus_thread::admin::{self, Refusal};
 use node::data_dir::identity::{self, IdentityError};
 use node::data_dir::retired::RetiredError;
 use node::snapshot::{SnapshotError, backup};
-use node::trace::SetFilter;
 use node::{startup, survivor};
 use paxos::Slot;
 use tracing_appender::non_blocking::WorkerGuard;
@@ -48,7 +46,7 @@ enum Verb {
     Identity,
     /// Send a request to the running node. The exit code is 3 if the node would refuse the same
     /// request again.
-    #[command(after_help = admin_help())]
+    #[command(after_help = admin::USAGE)]
     Admin {
         /// One of the requests below.
         #[arg(value_name = "REQUEST")]
@@ -94,13 +92,6 @@ enum BackupVerb {
     },
 }
 
-fn admin_help() -> String {
-    let verbs = admin::VERBS.map(|(verb, what)| format!("  {verb:<18} {what}")).join("\n");
-    let members = membership::USAGE.map(|usage| format!("  member {usage}")).join("\n");
-    let chaos = fault_injection::USAGE.map(|usage| format!("  chaos {usage}")).join("\n");
-    format!("Requests:\n{verbs}\n\nArguments of member:\n{members}\n\nArguments of chaos:\n{chaos}")
-}
-
 /// Exit code if the node would refuse a retry of the request too. Other failures may be temporary.
 const EXIT_REFUSED: u8 = 3;
 /// Exit code if the data directory contains no node, or a removed member. A restart would not help.
@@ -109,8 +100,9 @@ const EXIT_NO_NODE: u8 = 4;
 /// would not help.
 const EXIT_DATA: u8 = 74;
 
-/// Time limit for the answer to an admin request, or for an HTTP page.
+/// Time limit for the answer to an admin request.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
+const PAGE_WITHIN: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
     run(Cli::parse()).unwrap_or_else(|error| {
@@ -125,7 +117,7 @@ fn main() -> ExitCode {
 
 fn exit_code(error: &anyhow::Error) -> u8 {
     for cause in error.chain() {
-        if cause.is::<admin::Refused>() {
+        if matches!(cause.downcast_ref(), Some(Refusal::Final(_))) {
             return EXIT_REFUSED;
         }
         if matches!(cause.downcast_ref(), Some(IdentityError::Unformatted { .. }))
@@ -137,7 +129,7 @@ fn exit_code(error: &anyhow::Error) -> u8 {
             || matches!(cause.downcast_ref(), Some(journal::Error::Missing { .. }))
             || matches!(cause.downcast_ref(), Some(SnapshotError::NoneGood { .. }))
             || matches!(cause.downcast_ref(), Some(RetiredError::Outvoted { .. }))
-            || cause.is::<startup::RunsTwice>()
+            || matches!(cause.downcast_ref(), Some(RetiredError::RunsTwice { .. }))
         {
             return EXIT_DATA;
         }
@@ -154,20 +146,20 @@ fn run(cli: Cli) -> Result<ExitCode> {
     let config = NodeConfig::load(&path).context("cannot load the settings of this node")?;
     match cli.verb {
         None if cli.check => say(&format!("{} is valid", path.display())),
-        None => live(&config.clone(), |set_filter| startup::run(config, &path, set_filter))?,
+        None => live(&config, startup::run(config.clone(), &path))?,
         Some(Verb::Format) => say(&serde_json::to_string(&startup::format(&config)?)?),
         Some(Verb::Identity) => say(&serde_json::to_string(&identity::load(&config)?.public())?),
-        Some(Verb::Admin { verb, mut args }) => {
-            if verb == "reload" && args.is_empty() {
+        Some(Verb::Admin { verb, args }) => {
+            let mut words = [vec![verb], args].concat();
+            if words == ["reload"] {
                 // Send an absolute path: the running node may have another working directory.
-                args.push(std::path::absolute(&path)?.display().to_string());
+                words.push(std::path::absolute(&path)?.display().to_string());
             }
-            let command = AdminCommand { verb, args };
-            let answer = admin::call(&config.data_dir, &command, ANSWERED_WITHIN)?;
+            let answer = admin::call(&config.data_dir, &words, ANSWERED_WITHIN)?;
             say(&serde_json::to_string_pretty(&answer)?);
         }
         Some(Verb::Get { page }) => {
-            let answer = node::http::client::page(config.listen.http, &page)?;
+            let answer = get(&config, &page)?;
             say(answer.text.trim_end());
             if answer.code != 200 {
                 return Ok(ExitCode::FAILURE);
@@ -176,6 +168,19 @@ fn run(cli: Cli) -> Result<ExitCode> {
         Some(Verb::Backup(verb)) => run_backup(verb, &config, &path)?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// `paxosctl` reads pages in this way if ssh does not allow port forwarding.
+fn get(config: &NodeConfig, page: &str) -> Result<monitoring::http::Answer> {
+    if !page.starts_with('/') || page.contains(char::is_whitespace) {
+        bail!("unknown page `{page}`; use /metrics, /status, /healthz or /readyz");
+    }
+    // If the node listens on 0.0.0.0 or [::], Linux connects to the loopback address.
+    let address = config.listen.http.to_string();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let answer = runtime.block_on(monitoring::http::get(&address, page, PAGE_WITHIN));
+    let doing = || format!("cannot get {page} from {address}: check that the node is running");
+    answer.with_context(doing)
 }
 
 fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> {
@@ -195,12 +200,8 @@ fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> 
     Ok(writeln!(out, "{json}")?)
 }
 
-fn live<N: Future<Output = Result<()>>>(
-    config: &NodeConfig,
-    node: impl FnOnce(SetFilter) -> N,
-) -> Result<()> {
-    let (guard, set_filter) = node::trace::start(config).map_err(anyhow::Error::msg)?;
-    end_on_panic(guard);
+fn live(config: &NodeConfig, node: impl Future<Output = Result<()>>) -> Result<()> {
+    end_on_panic(node::trace::start(config)?);
     break_rule()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -208,7 +209,7 @@ fn live<N: Future<Output = Result<()>>>(
         .build()
         .context("cannot start the async runtime")?;
     let local = tokio::task::LocalSet::new();
-    let result = local.block_on(&runtime, node(set_filter));
+    let result = local.block_on(&runtime, node);
     if let Err(error) = &result {
         tracing::error!("{error:#}");
     }
@@ -228,7 +229,7 @@ fn break_rule() -> Result<()> {
         paxos::break_rules(&[rule]);
         return Ok(());
     }
-    anyhow::bail!(
+    bail!(
         "this program cannot break the rule `{name}`, which PAXOS_BROKEN asks for. The rules are \
          listed in node/paxos/src/rule.rs, and only a program that was built with `--features \
          mutants` can break them"
@@ -303,7 +304,7 @@ mod tests {
         );
         let text = format!("a broken invariant in {place}");
         let panics = move || panic!("{text}");
-        let lived = live(&config, async |_set_filter| {
+        let lived = live(&config, async {
             match place {
                 "task of the loop" => drop(tokio::task::spawn_local(async move { panics() })),
                 "task of a page" => drop(tokio::spawn(async move { panics() })),

@@ -1,6 +1,7 @@
 //! Tests with all parts of a real node. Both event loops run on the thread of the test. The journal
 //! is on a simulated disk that fails on request.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use config::{Listen, PeerSecurity};
@@ -10,12 +11,13 @@ use paxos::{Configuration, Member, OnDisk, Output, Replica};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use super::admin::AdminCommand;
 use super::*;
 use crate::consensus::RestoredState;
 use crate::data_dir::identity;
+use crate::data_dir::retired::{self, RetiredError};
 use crate::data_thread::{self, Handle};
 use crate::engine::Engine;
 use crate::order::ProcessId;
@@ -34,9 +36,8 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A cluster of one node, which is always its own quorum.
 pub(crate) struct Alone {
-    _dir: tempfile::TempDir,
+    dir: tempfile::TempDir,
     pub(crate) handle: Rc<Handle>,
-    pub(crate) stop: Rc<Notify>,
     admin: mpsc::Sender<AdminRequest>,
 }
 
@@ -46,7 +47,7 @@ impl Alone {
         disk: &FaultyDisk,
         files: &FaultyDisk,
         every_bytes: u64,
-    ) -> (Alone, JoinHandle<ExitReason>) {
+    ) -> (Alone, JoinHandle<Result<()>>) {
         let dir = tempfile::tempdir().expect("a folder");
         let address = "127.0.0.1:0".parse().expect("an address");
         let mut config = NodeConfig::new(
@@ -100,7 +101,6 @@ impl Alone {
         let started = Links::start(port, &identity, process, &configuration, link_settings);
         let (links, events) = started.expect("links");
         let membership = Membership::new(identity.id, &configuration, configuration.clone());
-        let set_filter: SetFilter = Box::new(|_| Ok(()));
         let (mailboxes, orders) = Mailboxes::new(synced);
         let Engine { consensus, data } = engine;
         let handle = Handle::new(data_thread::Setup {
@@ -110,23 +110,25 @@ impl Alone {
             latest_status: Arc::clone(&latest_status),
             mailboxes: Arc::clone(&mailboxes),
         });
-        let setup = Setup { config, identity, set_filter, latest_status, mailboxes };
-        let mut thread =
+        let setup = Setup { config, identity, latest_status, mailboxes };
+        let thread =
             ConsensusThread::new(setup, consensus, links, log_writer, snapshots, membership);
-        let timer = || TickTimer::new().expect("create a timer");
-        tokio::task::spawn_local(data_thread::run(Rc::clone(&handle), orders, timer()));
-        let ((admin, requests), stop) = (mpsc::channel(1), Rc::new(Notify::new()));
-        let alone = Alone { _dir: dir, handle, stop: Rc::clone(&stop), admin };
-        let ended = async move { run(&mut thread, timer(), events, requests, stop).await };
-        (alone, tokio::task::spawn_local(ended))
+        let timer = TickTimer::new().expect("create a timer");
+        tokio::task::spawn_local(data_thread::run(Rc::clone(&handle), orders, timer));
+        let (admin, requests) = mpsc::channel(1);
+        let alone = Alone { dir, handle, admin };
+        (alone, tokio::task::spawn_local(run(thread, events, requests)))
     }
 
-    async fn administer(&self, verb: &str, args: &[&str]) -> AdminReply {
-        let args = args.iter().map(|arg| (*arg).to_owned()).collect();
-        let command = AdminCommand { verb: verb.to_owned(), args };
-        let (reply, replied) = oneshot::channel();
-        self.admin.send(AdminRequest { command, reply }).await.expect("the node runs");
-        replied.await.expect("an answer")
+    async fn administer(&self, verb: &str, args: &[&str]) -> Result<Value> {
+        let words = [verb].into_iter().chain(args.iter().copied()).map(str::to_owned);
+        admin::submit(words.collect(), &self.admin).await
+    }
+
+    /// Tells the node to stop, and does not let it run in the meantime.
+    pub(crate) fn stop(&self) {
+        let (words, reply) = (vec!["stop".to_owned()], mpsc::unbounded_channel().0);
+        self.admin.try_send(AdminRequest { words, reply }).expect("the node runs");
     }
 
     /// Accepts clients on a new port, and returns its address.
@@ -155,7 +157,7 @@ fn within_patience(test: impl Future<Output = ()>) {
 
 /// Runs a node with its journal on `disk`. When the node is the leader, also runs `course`, the
 /// steps of the test.
-pub(crate) fn live(disk: &FaultyDisk, course: impl AsyncFnOnce(&Alone, JoinHandle<ExitReason>)) {
+pub(crate) fn live(disk: &FaultyDisk, course: impl AsyncFnOnce(&Alone, JoinHandle<Result<()>>)) {
     within_patience(async {
         let (alone, ended) = Alone::start(disk, &FaultyDisk::new(9), 1 << 30);
         let status = async || alone.administer("status", &[]).await.expect("a status");
@@ -179,8 +181,8 @@ fn failed_sync_stops_the_node_without_a_reply() {
         disk.fail_sync_after(0, FailedSync::KeepsDirty);
         client.write_all(b"SET k 2\r\n").await.expect("it is open");
         let ended = ended.await.expect("it does not panic");
-        let ExitReason::Disk(failure) = ended else { panic!("{ended:?}") };
-        assert!(failure.contains("sync"), "{failure}");
+        let failure = format!("{:#}", ended.expect_err("it has failed"));
+        assert!(failure.starts_with("the disk failed") && failure.contains("sync"), "{failure}");
         let answer = tokio::time::timeout(Duration::from_millis(100), ask(&mut client, "")).await;
         assert!(answer.is_err(), "it was told that this is durable");
     });
@@ -195,8 +197,8 @@ fn a_failed_sync_of_a_snapshot_ends_the_node() {
         files.fail_sync_after(0, FailedSync::DropsDirty);
         let (_alone, ended) = Alone::start(&FaultyDisk::new(1), &files, 1);
         let ended = ended.await.expect("it does not panic");
-        let ExitReason::Disk(failure) = ended else { panic!("{ended:?}") };
-        assert!(failure.contains("sync"), "{failure}");
+        let failure = format!("{:#}", ended.expect_err("it has failed"));
+        assert!(failure.starts_with("the disk failed") && failure.contains("sync"), "{failure}");
     });
 }
 
@@ -204,14 +206,17 @@ fn a_failed_sync_of_a_snapshot_ends_the_node() {
 fn bad_admin_request_gets_an_error_that_explains_it() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         for (verb, args, expect) in [
-            ("reboot", &[][..], "unknown verb `reboot`: use one of status, "),
+            ("reboot", &[][..], "unknown verb `reboot`: `paxos-node admin --help` lists"),
             ("log-level", &[], "expected `log-level FILTER`"),
             ("status", &["now"], "expected `status`"),
             ("transfer", &["two"], "`two` is not the id of a node"),
             ("snapshot", &["all"], "`all` is not a slot"),
-            ("chaos", &["disk", "1"], "partition IDS SECONDS, disk MS SECONDS, clock"),
+            ("chaos", &["disk", "1"], "IDS SECONDS` or `chaos disk MS SECONDS` or"),
             ("chaos", &["disk", "1", "3601"], "SECONDS = `3601` is not a number from 1 to 3600"),
             ("member", &["remove", "n2.example"], "no member is called `n2.example`"),
+            ("member", &["settings"], "`member settings [--lease-ms N]"),
+            // `paxosctl` could not read the output of `member export` with this address.
+            ("member", &["move", "1", "127.0.0.1:1", ":2", "h:3"], "`:2` is not host:port"),
         ] {
             let error = alone.administer(verb, args).await.expect_err("refused").to_string();
             assert!(error.contains(expect), "{verb} {args:?}: {error}");
@@ -249,8 +254,9 @@ fn import_stops_a_node_that_already_knows_of_its_removal() {
         assert_eq!(import(&exported).await["news"], json!(false));
         exported["removed"] = json!([1]);
         assert_eq!(import(&exported).await["news"], json!(true));
-        let ended = ended.await.expect("it does not panic");
-        assert!(matches!(ended, ExitReason::Removed(_)), "{ended:?}");
+        ended.await.expect("it does not panic").expect("a removal is no failure");
+        let next_start = retired::refuse(&alone.dir.path().join("data"), "n1");
+        assert!(matches!(next_start, Err(RetiredError::Removed { .. })), "{next_start:?}");
     });
 }
 
