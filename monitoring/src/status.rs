@@ -166,9 +166,7 @@ pub struct LoopLoad {
 }
 
 /// Ballots are compared by configuration, then round, then node.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Ballot {
     pub configuration: u32,
     #[serde(with = "string")]

@@ -2,12 +2,11 @@
 //! (`batch.rs`). An entry without batches is a *time mark*. The crate `paxos` treats the payload as
 //! plain bytes.
 //!
-//! Layout of the head, with little-endian numbers: version u8; the ballot as configuration u32,
-//! round u64 and node u32; then stamp_ms, behind_ms, seed, data_bytes_max and value_bytes_max, each
-//! with 64 bits.
+//! The head begins with a version (u8). Its fields are encoded as in `wire.rs`.
 
-use bytes::{Buf, BufMut, Bytes};
-use paxos::{Ballot, NodeId, Value};
+use borsh::{BorshDeserialize, BorshSerialize};
+use bytes::{BufMut, Bytes};
+use paxos::{Ballot, Value};
 
 use crate::batch::Batch;
 use crate::store::Limits;
@@ -17,6 +16,7 @@ pub const HEAD_LEN: usize = 1 + 16 + 5 * 8;
 
 /// Everything that must be equal on all nodes when they apply the commands of an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub struct Head {
     /// The ballot of the leader that has created the entry. It stays the same if a later leader
     /// proposes the entry again.
@@ -46,25 +46,11 @@ pub enum EntryError {
 
 impl Entry {
     pub fn read(payload: &Bytes) -> Result<Entry, EntryError> {
-        let mut head = payload.get(..HEAD_LEN).ok_or(EntryError::Truncated)?;
-        match head.get_u8() {
-            VERSION => {}
-            version => return Err(EntryError::Version(version)),
+        let (version, head) =
+            BorshDeserialize::deserialize(&mut &payload[..]).map_err(|_| EntryError::Truncated)?;
+        if version != VERSION {
+            return Err(EntryError::Version(version));
         }
-        let head = Head {
-            ballot: Ballot {
-                configuration: head.get_u32_le(),
-                round: head.get_u64_le(),
-                node: NodeId(head.get_u32_le()),
-            },
-            stamp_ms: head.get_u64_le(),
-            behind_ms: head.get_i64_le(),
-            seed: head.get_u64_le(),
-            limits: Limits {
-                data_bytes_max: head.get_u64_le(),
-                value_bytes_max: head.get_u64_le(),
-            },
-        };
         Ok(Entry { head, batches: payload.slice(HEAD_LEN..) })
     }
 
@@ -73,15 +59,7 @@ impl Entry {
         // The log keeps the payload for a long time, so reserve no more than its size.
         let batches_bytes: usize = batches.iter().map(|batch| batch.bytes.len()).sum();
         let mut out = Vec::with_capacity(HEAD_LEN + batches_bytes);
-        out.put_u8(VERSION);
-        out.put_u32_le(head.ballot.configuration);
-        out.put_u64_le(head.ballot.round);
-        out.put_u32_le(head.ballot.node.0);
-        out.put_u64_le(head.stamp_ms);
-        out.put_i64_le(head.behind_ms);
-        out.put_u64_le(head.seed);
-        out.put_u64_le(head.limits.data_bytes_max);
-        out.put_u64_le(head.limits.value_bytes_max);
+        (VERSION, head).serialize(&mut out).expect("a vector grows");
         batches.iter().for_each(|batch| out.put_slice(&batch.bytes));
         out.into()
     }
@@ -101,6 +79,7 @@ pub fn may_grow(value: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use paxos::NodeId;
     use proptest::collection::vec;
     use proptest::prelude::*;
 

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Result, anyhow};
-use bytes::Bytes;
 use config::Behaviour;
 use journal::{Disk, Entry, Error as JournalError, Journal, Options, Refusal};
 use paxos::{Ballot, Configuration, NodeId, Now, OnDisk, Output, Record, Replica, Settings, Slot};
@@ -127,23 +126,12 @@ impl NeededRecords {
 
     /// Reads a journal entry, and returns its size in bytes.
     pub(crate) fn read(&mut self, entry: Entry<'_>) -> Result<usize, Refusal> {
-        let bytes = match entry {
-            Entry::Checkpoint(bytes) => {
-                let records = wire::decode_records(Bytes::copy_from_slice(bytes))?;
-                records.into_iter().for_each(|record| self.take(record));
-                bytes
-            }
-            Entry::Record { bytes, .. } => {
-                let record = wire::decode_record(Bytes::copy_from_slice(bytes))?;
-                if let JournalRecord::Log(record) = &record
-                    && record.slot().is_some_and(|slot| slot >= self.covered_below)
-                {
-                    self.uncovered_bytes += bytes.len() as u64;
-                }
-                self.take(record);
-                bytes
-            }
-        };
+        let (Entry::Checkpoint(bytes) | Entry::Record { bytes, .. }) = entry;
+        // The label of a record is its slot, or 0.
+        if matches!(entry, Entry::Record { label, .. } if label >= self.covered_below.0) {
+            self.uncovered_bytes += bytes.len() as u64;
+        }
+        wire::decode_records(bytes)?.into_iter().for_each(|record| self.take(record));
         Ok(bytes.len())
     }
 

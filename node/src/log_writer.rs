@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use crate::clock;
 use crate::entry;
 
-pub use self::appender::{Append, Appender, Entry, Settled};
+pub use self::appender::{Append, Appender, Settled};
 pub use self::disk_full::DiskFullPolicy;
 
 /// The state of the journal, which the sync thread updates and any thread can read.

@@ -14,13 +14,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use paxos::{Ballot, NodeId};
 use rules::required;
 
-use crate::wire::{Field, Input, Out, WireError, fields};
-
 /// Identifies one process of a node, from its start to its end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub struct ProcessId {
     /// How often the node was started, including this time. It is on disk before the first batch.
     pub start: u64,
@@ -30,6 +30,7 @@ pub struct ProcessId {
 
 /// Identifies a batch. All copies of a batch have the same name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub struct BatchName {
     pub node: NodeId,
     pub process: ProcessId,
@@ -37,18 +38,17 @@ pub struct BatchName {
     pub number: u64,
 }
 
-fields!(ProcessId { start: u64, nonce: u64 });
-fields!(BatchName { node: NodeId, process: ProcessId, number: u64 });
-
 /// The replicated state for the rules above. It is not a part of the state hash, because a cluster
 /// that starts from a backup has the same data but a new order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub struct Order {
     /// The highest ballot of an applied entry.
     ballot: Ballot,
     /// For each node that has ever written: the name of the batch after its last executed one.
     next: BTreeMap<NodeId, BatchName>,
     /// The nodes whose next number was found again: see [`Order::skip_lost_slots`].
+    #[borsh(skip)]
     found_after_gap: Option<BTreeSet<NodeId>>,
 }
 
@@ -99,18 +99,6 @@ impl Order {
     /// Each node continues with its first batch after them, because clients may have got replies.
     pub fn skip_lost_slots(&mut self) {
         self.found_after_gap = Some(BTreeSet::new());
-    }
-}
-
-impl Field for Order {
-    fn put(&self, out: &mut impl Out) {
-        (self.ballot, self.next.values().copied().collect::<Vec<_>>()).put(out);
-    }
-
-    fn take(input: &mut Input, what: &'static str) -> Result<Order, WireError> {
-        let (ballot, next): (Ballot, Vec<BatchName>) = Field::take(input, what)?;
-        let next = next.into_iter().map(|name| (name.node, name)).collect();
-        Ok(Order { ballot, next, found_after_gap: None })
     }
 }
 

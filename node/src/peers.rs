@@ -41,7 +41,6 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use config::PeerSecurity;
 use paxos::{Configuration, Message, NodeId, Slot};
 use rand::rngs::SmallRng;
@@ -57,7 +56,7 @@ use self::reports::Reports;
 use crate::data_dir::identity::{Identity, Process};
 use crate::tls::{KeyError, PeerTls};
 use crate::trace::LogLimiter;
-use crate::wire::{self, Frame, Hello, Lane, PeerDisk, PeerDisks, Versions};
+use crate::wire::{self, Frame, Hello, Lane, PeerDisk, PeerDisks, TransferMessage, Versions};
 
 pub use self::admission::{KnownPeer, admit};
 pub use self::counters::PeerCounters;
@@ -168,9 +167,6 @@ pub fn reserve_port(address: SocketAddr, security: PeerSecurity) -> Result<TcpSo
     crate::sockets::reserve(address).map_err(|source| LinksError::Listen { address, source })
 }
 
-/// Messages of a snapshot transfer with more bytes than this are sent on the bulk lane.
-pub const CONTROL_PART_LEN_MAX: usize = 1 << 10;
-
 /// Maximum time until a peer's report about its disk is written to the journal. The report is
 /// written earlier if there are other records.
 const NEWS_WAIT_US: u64 = 250_000;
@@ -260,13 +256,13 @@ impl Links {
         let Some(peer) = peers.get(&to) else { return Sent::Unconnected };
         if let Message::Heartbeat(_) = message {
             let Remembered { promised, last_slot } = self.shared.reports.durable.get();
-            peer.lane(Lane::Control).push_short(&Frame::Durable { promised, last_slot });
-            peer.lane(Lane::Control).push_short(&self.shared.pulse(to));
+            peer.lane(Lane::Control).push_short(Frame::Durable { promised, last_slot });
+            peer.lane(Lane::Control).push_short(self.shared.pulse(to));
         }
         // Forwarded batches must arrive in order, so short and long ones use the same lane.
         let is_bulk = matches!(message, Message::Chosen { .. } | Message::Forward { .. });
         let lane = if is_bulk { Lane::Bulk } else { Lane::Control };
-        let sent = peer.send(&self.shared, lane, &Frame::Paxos(message.clone()));
+        let sent = peer.send(&self.shared, lane, Frame::Paxos(message.clone()));
         if sent == Sent::Queued {
             peer.counters.sent[wire::kind_index(message)].update(|count| count + 1);
         }
@@ -274,16 +270,17 @@ impl Links {
     }
 
     /// Sends a message of a snapshot transfer. Requests and offers do not wait behind parts.
-    pub fn send_snapshot(&self, to: NodeId, part: &Bytes) -> Sent {
-        let lane = if part.len() > CONTROL_PART_LEN_MAX { Lane::Bulk } else { Lane::Control };
-        self.send_frame(to, lane, &Frame::Snapshot(part.clone()))
+    pub fn send_snapshot(&self, to: NodeId, message: TransferMessage) -> Sent {
+        let is_part = matches!(message, TransferMessage::Part { .. });
+        let lane = if is_part { Lane::Bulk } else { Lane::Control };
+        self.send_frame(to, lane, Frame::Snapshot(message))
     }
 
     pub fn send_states(&self, to: NodeId, states: &[(Slot, u128)]) -> Sent {
-        self.send_frame(to, Lane::Control, &Frame::States(states.to_vec()))
+        self.send_frame(to, Lane::Control, Frame::States(states.to_vec()))
     }
 
-    fn send_frame(&self, to: NodeId, lane: Lane, frame: &Frame) -> Sent {
+    fn send_frame(&self, to: NodeId, lane: Lane, frame: Frame) -> Sent {
         let peer = self.shared.peer(to).filter(|peer| !peer.is_removed());
         peer.map_or(Sent::Unconnected, |peer| peer.send(&self.shared, lane, frame))
     }

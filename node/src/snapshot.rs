@@ -12,7 +12,6 @@ mod durable;
 mod file;
 mod lagging;
 mod log_share;
-mod messages;
 mod partial_file;
 mod receiver;
 mod sender;
@@ -23,7 +22,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use journal::Disk;
 use paxos::{Message, NodeId, Now, Replica, Slot};
 use rules::rule;
@@ -36,9 +34,9 @@ use crate::consensus::Consensus;
 use crate::metrics::{Metrics, SnapshotKind};
 use crate::peers::Links;
 use crate::store::StoreFigures;
+use crate::wire::{FileId, TransferMessage};
 
-pub use self::file::{FileId, Found, SnapshotError, load_newest};
-pub use self::messages::TransferMessage;
+pub use self::file::{Found, SnapshotError, load_newest};
 pub use self::worker::{Done, Files, Job, Jobs, NewSnapshot};
 
 /// If the disk is full, the node writes a snapshot only if the log has at least this many bytes.
@@ -46,23 +44,19 @@ pub use self::worker::{Done, Files, Job, Jobs, NewSnapshot};
 const FREED_BYTES_MIN: u64 = 1 << 20;
 /// Time between a failed snapshot and the next attempt.
 const RETRY_US: u64 = 5_000_000;
+/// Maximum length of a part of a file. The event loop of the sender reads it in one step.
+const PART_BYTES_MAX: u64 = 2 << 20;
 
 pub trait PartSender {
     /// Sends a message of a snapshot transfer. The message may be lost.
-    fn send_part(&self, to: NodeId, part: &Bytes);
+    fn send(&self, to: NodeId, message: TransferMessage);
     /// Returns how many bytes of earlier messages to this peer still wait to be sent.
     fn queued_bytes(&self, to: NodeId) -> usize;
 }
 
-impl dyn PartSender + '_ {
-    fn tell(&self, to: NodeId, message: &TransferMessage) {
-        self.send_part(to, &message.encode());
-    }
-}
-
 impl PartSender for Links {
-    fn send_part(&self, to: NodeId, part: &Bytes) {
-        self.send_snapshot(to, part);
+    fn send(&self, to: NodeId, message: TransferMessage) {
+        self.send_snapshot(to, message);
     }
 
     fn queued_bytes(&self, to: NodeId) -> usize {
@@ -234,27 +228,24 @@ impl Snapshots {
         &mut self,
         now: Now,
         from: NodeId,
-        message: Bytes,
+        message: TransferMessage,
         replica: &Replica,
         links: &dyn PartSender,
     ) {
-        match TransferMessage::decode(message) {
-            Ok(TransferMessage::Offer { file, first_kept }) => {
+        match message {
+            TransferMessage::Offer { file, first_kept } => {
                 self.on_offer(now, from, (file, first_kept), replica, links);
             }
-            Ok(TransferMessage::Fetch { file, offset, length }) => {
+            TransferMessage::Fetch { file, offset, length } => {
                 self.on_fetch(now, from, (file, offset, length), replica, links);
             }
-            Ok(TransferMessage::Part { file, offset, bytes }) => {
+            TransferMessage::Part { file, offset, bytes } => {
                 self.on_part(now, file, offset, bytes);
             }
-            Ok(TransferMessage::Unusable(file)) if self.kept.contains_key(&file.below) => {
+            TransferMessage::Unusable(file) if self.kept.contains_key(&file.below) => {
                 self.on_damaged(from, file);
             }
-            Ok(TransferMessage::Unusable(file)) => self.on_gone(from, file),
-            Err(error) => {
-                tracing::warn!(peer = %from, %error, "ignoring a malformed snapshot message");
-            }
+            TransferMessage::Unusable(file) => self.on_gone(from, file),
         }
     }
 

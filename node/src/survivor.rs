@@ -234,7 +234,7 @@ pub fn send_log(config: &NodeConfig, path: &Path, from: Slot, out: &mut impl Wri
 pub fn merge(config: &NodeConfig, path: &Path, logs: &[PathBuf], into: &Path) -> Result<Merged> {
     let Found { loaded, mut log, .. } = read(config, path)?;
     for log_path in logs {
-        let records = || anyhow::Ok(wire::decode_records(fs::read(log_path)?.into())?);
+        let records = || anyhow::Ok(wire::decode_records(&fs::read(log_path)?)?);
         let records = records().with_context(|| format!("cannot read {}", log_path.display()))?;
         records.into_iter().filter_map(wire::JournalRecord::log).for_each(|record| log.add(record));
     }

@@ -1,45 +1,45 @@
 //! Encodes and decodes the messages to other nodes and the records of the journal.
 //!
-//! Nodes exchange *frames*. This is the format of a frame. All numbers are little-endian:
-//! ```text
-//! 0  u32 length of everything from byte 8 on   8  u8  version      10  u32 group, 0 for now
-//! 4  u32 crc32 of the length and of the rest   9  u8  frame kind   14  fields
-//! ```
+//! The crate `borsh` encodes the fields: in the order of their declaration, with little-endian
+//! numbers. An enum begins with one byte for its variant, so add new variants at the end.
 //!
-//! Records in the journal also begin with a version, a group and a kind. The journal adds the
-//! length and a checksum. Tests compare all formats with the files in `tests/formats`, so that no
-//! format changes by accident. There is one version of each format now. A release that adds a
-//! version must also read the previous one, so that a cluster can be upgraded node by node.
+//! Nodes exchange *frames*:
+//! ```text
+//! 0  u32 length of everything from byte 8 on   8  u8  version            13  the `Frame`
+//! 4  u32 crc32 of the length and of the rest   9  u32 group, 0 for now
+//! ```
+//! A *payload* is a log entry, a batch or a part of a snapshot. Payloads are empty in the encoded
+//! [`Frame`]. Their lengths follow it (u32 each), and then their bytes. So a long payload is not
+//! copied, neither into the send buffer nor out of the receive buffer.
+//!
+//! Tests compare all formats with the files in `tests/formats`, so that no format changes by
+//! accident. There is one version of each format now. A release that adds a version must also read
+//! the previous one, so that a cluster can be upgraded node by node.
 //!
 //! The received bytes may come from an attacker. So the decoder never panics, and it limits the
-//! memory that a frame can use. Long payloads are not copied, but stay in the receive buffer.
+//! memory that a frame can use.
 
-mod bytes;
-mod field;
 mod hello;
-mod message;
 mod record;
-mod value;
+mod transfer;
 
-use ::bytes::{Buf, Bytes, BytesMut};
-use paxos::{Ballot, Configuration, Message, Slot};
+use std::io;
 
-use self::bytes::{Checksum, Count};
+use borsh::{BorshDeserialize, BorshSerialize};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use paxos::{Ballot, Message, Slot, Value};
+use smallvec::{SmallVec, smallvec};
 
-pub(crate) use self::bytes::Input;
-pub use self::bytes::Out;
-pub(crate) use self::field::{Field, Numbered, fields, variants};
 pub use self::hello::{Hello, Lane, Led, Pulse, Refusal, RefusalCode};
-pub use self::message::kind_index;
 pub use self::record::{
-    JournalRecord, PeerDisk, PeerDisks, RECORD_VERSION, decode_record, decode_records,
-    encode_record, encode_records,
+    JournalRecord, PeerDisk, PeerDisks, RECORD_VERSION, decode_records, encode_records,
 };
+pub use self::transfer::{FileId, TransferMessage};
 
-pub const WIRE_VERSION: u8 = 4;
+pub const WIRE_VERSION: u8 = 5;
 /// The oldest frame version that this release reads. If a release raises [`WIRE_VERSION`], it must
 /// still read the version of the release before it.
-pub const WIRE_VERSION_OLDEST: u8 = 4;
+pub const WIRE_VERSION_OLDEST: u8 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions {
@@ -58,13 +58,10 @@ impl Versions {
 
 /// The version of the handshake frames. It never changes, because any two releases must understand
 /// each other's handshake. New fields are added at the end, and older releases ignore them.
-const HANDSHAKE_VERSION: u8 = 1;
-
-/// The version of a configuration in a snapshot. In frames and records, it has their version.
-const CONFIGURATION_VERSION: u8 = 4;
+const HANDSHAKE_VERSION: u8 = 2;
 
 /// The number of the Paxos group. There is only one (DESIGN §11).
-pub(crate) const GROUP: u32 = 0;
+const GROUP: u32 = 0;
 
 /// Maximum size of a log value, in bytes. A value of this size fits into every kind of message that
 /// contains values.
@@ -73,9 +70,12 @@ pub const VALUE_BYTES_MAX: usize = 16 << 20;
 pub const FRAME_BYTES_MAX: usize = VALUE_BYTES_MAX + (1 << 20);
 /// Maximum length of a frame in bytes while its sender is not authenticated yet.
 pub const HANDSHAKE_FRAME_BYTES_MAX: usize = 1 << 10;
-pub use self::bytes::LIST_COUNT_MAX;
 
 const FRAME_HEAD_LEN: usize = 8;
+/// Payloads up to this size are copied out of the receive buffer. The log keeps payloads for a long
+/// time. Without the copy, a short payload would keep its whole receive buffer of at least 64 KiB
+/// in memory. Copying 16 KiB takes less than a microsecond.
+const COPY_BYTES_MAX: usize = 16 << 10;
 /// Maximum capacity of an empty receive buffer in bytes. A larger empty buffer is freed.
 const KEEP_BYTES_MAX: usize = 4 * READ_BYTES;
 /// Free space in the receive buffer for the next read, in bytes.
@@ -83,14 +83,17 @@ const READ_BYTES: usize = 64 << 10;
 
 const _: () = assert!(WIRE_VERSION < WIRE_VERSION_OLDEST + 2);
 const _: () = assert!(FRAME_BYTES_MAX < u32::MAX as usize);
-const _: () = assert!(self::bytes::COPY_BYTES_MAX < READ_BYTES);
+const _: () = assert!(COPY_BYTES_MAX < READ_BYTES);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(BorshSerialize, BorshDeserialize)]
+#[borsh(use_discriminant = true)]
+#[repr(u8)]
 pub enum Frame {
     /// A protocol message.
     Paxos(Message),
-    /// A message about the transfer of a snapshot. `snapshot.rs` encodes and decodes it.
-    Snapshot(Bytes),
+    /// A message about the transfer of a snapshot.
+    Snapshot(TransferMessage),
     /// Pairs of a slot and the hash of the sender's state after this slot was applied.
     States(Vec<(Slot, u128)>),
     /// Shows that the sender is alive if it has sent no other frame for a while.
@@ -100,38 +103,22 @@ pub enum Frame {
     /// Sent with each heartbeat, to detect that a member runs twice (`peers/duplicates.rs`).
     Pulse { own: Pulse, heard: Vec<Pulse> },
     /// The first frame on a connection, from the node that opened it.
-    Hello(Hello),
+    Hello(Hello) = 16,
     /// The answer to a `Hello`, with the same fields.
     Welcome(Hello),
     /// The answer to a `Hello` if the connection is refused.
     Refused(Refusal),
 }
 
-variants!(Frame {
-    1 => Paxos(message),
-    2 => Snapshot(part),
-    3 => KeepAlive,
-    4 => Durable { promised, last_slot },
-    5 => States(states),
-    6 => Pulse { own, heard },
-    16 => Hello(hello),
-    17 => Welcome(hello),
-    18 => Refused(refusal),
-});
-
 /// Frame kinds from this number on belong to the handshake.
 const HANDSHAKE_KIND_MIN: u8 = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    #[error("{what}: the data ends {missing} bytes too early")]
-    Truncated { what: &'static str, missing: usize },
-    #[error("the data has {count} unexpected bytes after its last field")]
-    LeftOver { count: usize },
+    #[error("the fields cannot be decoded: {0}")]
+    Fields(String),
     #[error("the message has {length} bytes, but at most {limit} are allowed")]
     TooLong { length: usize, limit: usize },
-    #[error("{what}: the list has {count} elements, but at most {LIST_COUNT_MAX} are allowed")]
-    TooMany { what: &'static str, count: usize },
     #[error(
         "the message is damaged: its checksum is {computed:08x}, but its header says {stated:08x}"
     )]
@@ -142,74 +129,100 @@ pub enum WireError {
     OlderVersion { what: &'static str, found: u8, oldest: u8 },
     #[error("the message is for Paxos group {found}, but this node has only group {GROUP}")]
     UnknownGroup { found: u32 },
-    #[error("{what}: unknown kind {value}")]
-    UnknownKind { what: &'static str, value: u8 },
-    #[error("{what}: the id {id} appears twice")]
-    Duplicate { what: &'static str, id: u32 },
-    #[error("{what}: the text is not valid UTF-8")]
-    NotText { what: &'static str },
+}
+
+impl From<io::Error> for WireError {
+    fn from(error: io::Error) -> WireError {
+        WireError::Fields(error.to_string())
+    }
+}
+
+/// A frame whose payloads are not copied yet.
+pub struct EncodedFrame {
+    /// All bytes before the payloads. [`EncodedFrame::finish`] fills in the header.
+    head: Vec<u8>,
+    payloads: SmallVec<[Bytes; 1]>,
+    is_handshake: bool,
 }
 
 impl Frame {
-    /// Returns the length of this frame with its header, or why a peer would refuse it.
-    pub fn encoded_len(&self) -> Result<usize, WireError> {
-        let count = self.count();
-        let length = FRAME_HEAD_LEN + count.bytes;
-        if count.longest_list > LIST_COUNT_MAX {
-            return Err(WireError::TooMany { what: "message", count: count.longest_list });
+    /// Encodes this frame. Returns an error if a peer would refuse it as too long.
+    pub fn encode(mut self) -> Result<EncodedFrame, WireError> {
+        let payloads: SmallVec<_> = self.payloads().into_iter().map(std::mem::take).collect();
+        let mut head = Vec::with_capacity(256);
+        ([0_u8; FRAME_HEAD_LEN], WIRE_VERSION, GROUP, &self).serialize(&mut head)?;
+        payloads.iter().for_each(|payload: &Bytes| head.put_u32_le(payload.len() as u32));
+        let is_handshake = variant_number(&self) >= HANDSHAKE_KIND_MIN;
+        let frame = EncodedFrame { head, payloads, is_handshake };
+        match frame.len_bytes() {
+            ..=FRAME_BYTES_MAX => Ok(frame),
+            length => Err(WireError::TooLong { length, limit: FRAME_BYTES_MAX }),
         }
-        if length > FRAME_BYTES_MAX {
-            return Err(WireError::TooLong { length, limit: FRAME_BYTES_MAX });
+    }
+
+    /// Returns this frame in one piece. It must not be too long.
+    pub fn into_bytes(self, version: u8) -> Vec<u8> {
+        let (mut bytes, payloads) =
+            self.encode().expect("the frame is not too long").finish(version);
+        payloads.iter().for_each(|payload| bytes.put_slice(payload));
+        bytes
+    }
+
+    /// Returns the payloads in this frame. A field that is missing here still arrives, as a copy.
+    fn payloads(&mut self) -> SmallVec<[&mut Bytes; 1]> {
+        fn of(value: &mut Value) -> Option<&mut Bytes> {
+            if let Value::Batch { payload, .. } = value { Some(payload) } else { None }
         }
-        Ok(length)
-    }
-
-    /// Appends this frame. It must not be too long: see [`Frame::encoded_len`].
-    pub fn encode(&self, version: u8, out: &mut impl Out) {
-        let length = u32::try_from(self.count().bytes).expect("the frame is not too long");
-        let mut checksum = Checksum::default();
-        checksum.u32(length);
-        self.put_body(version, &mut checksum);
-        out.u32(length);
-        out.u32(checksum.0.finalize());
-        self.put_body(version, out);
-    }
-
-    fn count(&self) -> Count {
-        let mut count = Count::default();
-        self.put_body(WIRE_VERSION, &mut count);
-        count
-    }
-
-    fn put_body(&self, version: u8, out: &mut impl Out) {
-        let kind = self.number();
-        out.u8(if kind < HANDSHAKE_KIND_MIN { version } else { HANDSHAKE_VERSION });
-        out.u8(kind);
-        out.u32(GROUP);
-        self.put_fields(out);
+        match self {
+            Frame::Paxos(Message::Accept { value, .. }) => of(value).into_iter().collect(),
+            Frame::Paxos(Message::Chosen { values, .. }) => {
+                values.iter_mut().filter_map(of).collect()
+            }
+            Frame::Paxos(Message::Promise { entries, .. }) => {
+                entries.iter_mut().filter_map(|entry| of(entry.value.as_mut()?)).collect()
+            }
+            Frame::Paxos(Message::Forward { batch, .. }) => smallvec![batch],
+            Frame::Snapshot(TransferMessage::Part { bytes, .. }) => smallvec![bytes],
+            _ => SmallVec::new(),
+        }
     }
 }
 
-fn checksum(length: u32, body: &[u8]) -> u32 {
+impl EncodedFrame {
+    pub fn len_bytes(&self) -> usize {
+        self.head.len() + self.payloads.iter().map(Bytes::len).sum::<usize>()
+    }
+
+    /// Fills in the header. Returns the bytes to send first, and the payloads that follow them.
+    pub fn finish(mut self, version: u8) -> (Vec<u8>, SmallVec<[Bytes; 1]>) {
+        let length = (self.len_bytes() - FRAME_HEAD_LEN) as u32;
+        let (mut header, body) = self.head.split_at_mut(FRAME_HEAD_LEN);
+        body[0] = if self.is_handshake { HANDSHAKE_VERSION } else { version };
+        header.put_u32_le(length);
+        header.put_u32_le(checksum(length, body, &self.payloads));
+        (self.head, self.payloads)
+    }
+}
+
+fn checksum(length: u32, body: &[u8], payloads: &[Bytes]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&length.to_le_bytes());
     hasher.update(body);
+    payloads.iter().for_each(|payload| hasher.update(payload));
     hasher.finalize()
 }
 
-/// Encodes a configuration for a snapshot.
-pub fn put_configuration(out: &mut impl Out, configuration: &Configuration) {
-    out.u8(CONFIGURATION_VERSION);
-    configuration.put(out);
+/// Returns the first byte of an encoded enum.
+fn variant_number(value: &impl BorshSerialize) -> u8 {
+    let mut number = [0];
+    // The encoding ends with an error as soon as this one byte is written.
+    let _ = value.serialize(&mut &mut number[..]);
+    number[0]
 }
 
-pub fn decode_configuration(bytes: Bytes) -> Result<Configuration, WireError> {
-    let input = &mut Input::new(bytes);
-    let found = input.u8("configuration version")?;
-    check_version("configuration", found, (CONFIGURATION_VERSION, CONFIGURATION_VERSION))?;
-    let configuration = Field::take(input, "configuration")?;
-    input.end()?;
-    Ok(configuration)
+/// Returns the position of the message's kind in [`Message::KINDS`].
+pub fn kind_index(message: &Message) -> usize {
+    variant_number(message).into()
 }
 
 /// Splits the bytes that arrive on a connection into frames. The caller appends the bytes to the
@@ -269,37 +282,48 @@ impl FrameDecoder {
         if self.buffer.is_empty() && self.buffer.capacity() > KEEP_BYTES_MAX {
             self.buffer = BytesMut::new();
         }
-        let computed = checksum(length, &body);
+        let computed = checksum(length, &body, &[]);
         if computed != stated {
             return Err(WireError::Checksum { stated, computed });
         }
         // The frame is a slice that keeps the whole receive buffer in memory. If the buffer is much
         // larger than the frame, copy the frame.
         let wasted_bytes = buffer_bytes - frame_len;
-        if frame_len > self::bytes::COPY_BYTES_MAX && wasted_bytes > frame_len / 8 {
+        if frame_len > COPY_BYTES_MAX && wasted_bytes > frame_len / 8 {
             body = Bytes::copy_from_slice(&body);
         }
-        decode_body(body, self.versions).map(Some)
+        decode_body(&body, self.versions).map(Some)
     }
 }
 
-fn decode_body(body: Bytes, versions: Versions) -> Result<Frame, WireError> {
-    let input = &mut Input::new(body);
-    let version = input.u8("frame version")?;
-    let kind = input.u8("frame kind")?;
-    let is_handshake = kind >= HANDSHAKE_KIND_MIN;
+fn decode_body(body: &Bytes, versions: Versions) -> Result<Frame, WireError> {
+    let rest = &mut &body[..];
+    let (version, group) = BorshDeserialize::deserialize(rest)?;
+    let is_handshake = rest.first().is_some_and(|kind| *kind >= HANDSHAKE_KIND_MIN);
     let versions = match is_handshake {
         true => (HANDSHAKE_VERSION, HANDSHAKE_VERSION),
         false => (versions.oldest, versions.newest),
     };
     check_version("frame", version, versions)?;
-    check_group(input)?;
-    let frame = Frame::take_fields(kind, input, "frame")?;
+    check_group(group)?;
+    let mut frame = Frame::deserialize(rest)?;
+    let payloads = frame.payloads();
+    let mut lengths = take(rest, 4 * payloads.len())?;
+    for payload in payloads {
+        *payload = match take(rest, lengths.get_u32_le() as usize)? {
+            short if short.len() <= COPY_BYTES_MAX => Bytes::copy_from_slice(short),
+            long => body.slice_ref(long),
+        };
+    }
     // A handshake frame may have more fields at its end, which later releases have added.
-    if !is_handshake {
-        input.end()?;
+    if !is_handshake && !rest.is_empty() {
+        return Err(WireError::Fields(format!("{} bytes follow the last one", rest.len())));
     }
     Ok(frame)
+}
+
+fn take<'a>(rest: &mut &'a [u8], len: usize) -> Result<&'a [u8], WireError> {
+    rest.split_off(..len).ok_or_else(|| WireError::Fields("a payload is cut off".to_owned()))
 }
 
 pub(crate) fn check_version(
@@ -316,8 +340,8 @@ pub(crate) fn check_version(
     Ok(())
 }
 
-fn check_group(input: &mut Input) -> Result<(), WireError> {
-    match input.u32("group")? {
+fn check_group(group: u32) -> Result<(), WireError> {
+    match group {
         GROUP => Ok(()),
         found => Err(WireError::UnknownGroup { found }),
     }

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use crate::exactly_once::cluster::Cluster;
 use crate::snapshot_driver::SnapshotDriver;
-use bytes::Bytes;
 use config::Behaviour;
 use journal::{Disk, RealDisk};
 use node::consensus::{Effects, RestoredState};
@@ -17,6 +16,7 @@ use node::order::ProcessId;
 use node::settings;
 use node::snapshot::{Done, Files, Job, load_newest};
 use node::store::{Applying, Store};
+use node::wire::TransferMessage;
 use paxos::{Configuration, Envelope, Member, Message, NodeId, Now, OnDisk, Output, Replica, Slot};
 
 // ---- between two stores
@@ -148,7 +148,7 @@ impl Machine {
         Machine { id, node, driver: SnapshotDriver::new(disk, 1 << 40, found.files) }
     }
 
-    fn step(&mut self, now: Now, from: NodeId, parts: VecDeque<Bytes>) {
+    fn step(&mut self, now: Now, from: NodeId, parts: VecDeque<TransferMessage>) {
         for part in parts {
             self.driver.receive(now, from, part, &self.node);
         }

@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use crate::processes::{Process, Site, until};
-use bytes::BytesMut;
 use config::NodeConfig;
 use journal::{Group, Journal, Options, RealDisk};
 use node::batch::BatchBuilder;
@@ -98,8 +97,7 @@ fn write_log(config: &NodeConfig, node: NodeId, value: &[u8]) {
     let last = Value::Batch { id, payload: Entry::encode(head, &[batch.finish(name)]) };
     for slot in 1..=SLOTS {
         let value = if slot < SLOTS { Value::Noop } else { last.clone() };
-        let mut bytes = BytesMut::new();
-        wire::encode_record(&Record::Chosen { slot: Slot(slot), value }, &mut bytes);
+        let bytes = wire::encode_records(&[Record::Chosen { slot: Slot(slot), value }], &[]);
         journal.append(Group { records: &[(slot, &bytes)], checkpoint: &checkpoint }).unwrap();
     }
     journal.sync().unwrap();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::processes::{self, Process, SOON, format, open_node, own_address, until};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use config::{Listen, NodeConfig};
 use journal::{Group, Journal, Options, RealDisk};
 use monitoring::status::{Configuration, Member, MemberRole, NodeStatus, Peer};
@@ -312,11 +312,9 @@ fn fill_journal(config: &NodeConfig, records: u64) {
     for first in (1..=records).step_by(1_000) {
         let encoded: Vec<(u64, Bytes)> = (first..first + 1_000)
             .map(|slot| {
-                let mut bytes = BytesMut::new();
                 let record =
                     Record::Accepted { slot: Slot(slot), ballot, value: paxos::Value::Noop };
-                wire::encode_record(&record, &mut bytes);
-                (slot, bytes.freeze())
+                (slot, wire::encode_records(&[record], &[]))
             })
             .collect();
         let records: Vec<(u64, &[u8])> =

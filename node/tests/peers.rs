@@ -291,8 +291,12 @@ async fn welcomed(disk: &Disk, hello: Hello) -> TcpStream {
     }
 }
 
+/// Returns a part of a snapshot with this length.
+fn part_of(len: usize) -> wire::TransferMessage {
+    let file = wire::FileId { below: Slot(9), bytes: 1 << 30, sum: 7 };
+    wire::TransferMessage::Part { file, offset: 0, bytes: Bytes::from(vec![0; len]) }
+}
+
 fn bytes_of(frame: &Frame) -> BytesMut {
-    let mut bytes = BytesMut::new();
-    frame.encode(WIRE_VERSION, &mut bytes);
-    bytes
+    BytesMut::from(&frame.clone().into_bytes(WIRE_VERSION)[..])
 }

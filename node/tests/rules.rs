@@ -14,9 +14,9 @@ use journal::{Disk, Journal};
 use node::consensus::RestoredState;
 use node::log_writer::{Append, Appender};
 use node::peers::{DiskHistory, for_journal};
-use node::snapshot::{Done, FileId, Files, Job, load_newest};
+use node::snapshot::{Done, Files, Job, load_newest};
 use node::store::{Applying, Store};
-use node::wire::{Hello, Lane};
+use node::wire::{FileId, Hello, JournalRecord, Lane};
 use paxos::{Ballot, Configuration, NodeId, Position, Slot};
 
 /// PITFALLS 7: the log is trimmed only below the second newest snapshot. If the newest snapshot is
@@ -184,7 +184,7 @@ pub(crate) fn data_of_a_failed_sync_is_never_reported_as_durable() {
         let mut appender = Appender::new(journal);
         let mut write = |position| {
             appender.take(Append {
-                records: vec![(position, b"a record".to_vec().into())],
+                records: vec![JournalRecord::Log(paxos::Record::TrimmedBelow(Slot(position)))],
                 checkpoint: Bytes::new(),
                 position: Position(position),
                 must_write: false,

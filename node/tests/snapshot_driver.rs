@@ -5,20 +5,20 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use journal::Disk;
 use node::engine::Engine;
 use node::metrics::Metrics;
 use node::snapshot::{Files, Jobs, PartSender, Snapshots};
+use node::wire::TransferMessage;
 use paxos::{NodeId, Now, Slot};
 
 /// Messages that were sent and not delivered yet.
 #[derive(Default)]
-pub(crate) struct Outbox(pub(crate) RefCell<VecDeque<Bytes>>);
+pub(crate) struct Outbox(pub(crate) RefCell<VecDeque<TransferMessage>>);
 
 impl PartSender for Outbox {
-    fn send_part(&self, _to: NodeId, part: &Bytes) {
-        self.0.borrow_mut().push_back(part.clone());
+    fn send(&self, _to: NodeId, message: TransferMessage) {
+        self.0.borrow_mut().push_back(message);
     }
 
     fn queued_bytes(&self, _to: NodeId) -> usize {
@@ -48,7 +48,7 @@ impl SnapshotDriver {
         self.snapshots.wanted(now, peer, &node.replica, &self.outbox);
     }
 
-    pub(crate) fn receive(&mut self, now: Now, from: NodeId, part: Bytes, node: &Engine) {
+    pub(crate) fn receive(&mut self, now: Now, from: NodeId, part: TransferMessage, node: &Engine) {
         self.snapshots.received(now, from, part, &node.replica, &self.outbox);
     }
 

@@ -23,8 +23,8 @@ fn journal_of_a_disk_with_damaged_snapshots_is_saved() {
     let (mut journal, _) = Journal::open(disk, options, &mut |_| Ok(())).unwrap();
     for slot in [Slot(1), Slot(2)] {
         let ballot = Ballot { round: 1, node: NodeId(1), ..Ballot::ZERO };
-        let mut record = Vec::new();
-        wire::encode_record(&Record::Accepted { slot, ballot, value: Value::Noop }, &mut record);
+        let record =
+            wire::encode_records(&[Record::Accepted { slot, ballot, value: Value::Noop }], &[]);
         journal.append(Group { records: &[(slot.0, &record)], checkpoint: &[] }).unwrap();
     }
     journal.sync().unwrap();

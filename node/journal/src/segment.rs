@@ -18,7 +18,7 @@ use crate::frame::{Place, u32_at, u64_at};
 pub(crate) const SEGMENT_HEADER_BYTES: u64 = 4096;
 const HEADER_FIELDS_BYTES: usize = 60;
 const MAGIC: &[u8; 8] = b"JOURNAL\0";
-pub(crate) const VERSION: u32 = 1;
+pub(crate) const VERSION: u32 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {

@@ -3,10 +3,12 @@
 use std::cmp::Ordering;
 use std::fmt;
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use rules::rule;
 
 /// The id of one node, from the inventory file. It is never used again for another node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub struct NodeId(pub u32);
 
 impl fmt::Display for NodeId {
@@ -20,6 +22,7 @@ impl fmt::Display for NodeId {
 /// configuration never outranks a leader of a newer one.
 /// `Ballot::ZERO` means "nothing promised yet".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub struct Ballot {
     pub configuration: u32,
     pub round: u64,
@@ -67,6 +70,7 @@ impl fmt::Display for Ballot {
 
 /// A position in the replicated log, from 1 on. Slot 0 holds the initial configuration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub struct Slot(pub u64);
 
 impl Slot {

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use rules::rule;
 
 use crate::ballot::{NodeId, Slot};
@@ -30,6 +31,7 @@ use crate::ballot::{NodeId, Slot};
 /// **Why it is safe to change `store_version`.** It is only raised, and only to a version that
 /// every member reports to support. The log says from which slot on all nodes use the new version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub struct Configuration {
     pub number: u32,
     /// The slot that holds this configuration. It is in effect for the higher slots.
@@ -45,6 +47,7 @@ pub struct Configuration {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub struct LeaseTerms {
     /// L: the length of a lease grant in microseconds, by the acceptor's clock.
     pub lease_us: u64,
@@ -68,6 +71,7 @@ pub struct ClusterSettings {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub struct Member {
     /// The name that operators see and use for this member.
     pub name: String,
@@ -99,6 +103,7 @@ impl Member {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub enum Role {
     #[default]
     Voter,

@@ -1,9 +1,13 @@
-//! The messages between nodes. `node/src/wire.rs` defines the byte format.
+//! The messages between nodes. The order of their variants and fields is a part of the byte format
+//! (`node/src/wire.rs`).
 //!
 //! The message names follow *Paxos Made Simple* (phase 1a/1b, 2a/2b) and the lecture *Implementing
 //! Replicated Logs with Paxos* (Ousterhout & Ongaro, 2013). The Success message of the lecture is
 //! called [`Message::Chosen`] here.
 
+use std::io::{self, ErrorKind, Read};
+
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 
 use crate::ballot::{Ballot, NodeId, Slot};
@@ -19,6 +23,7 @@ pub struct Envelope {
 /// Identifies one batch of commands: a random number of the proposing process, and a counter. A
 /// batch keeps its id when another leader proposes it again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub struct BatchId {
     pub incarnation: u64,
     pub counter: u64,
@@ -26,6 +31,7 @@ pub struct BatchId {
 
 /// The content of a slot. The papers call it "value v".
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub enum Value {
     /// An entry without effect. A new leader fills gaps with no-ops, and adds one at the end.
     Noop,
@@ -62,6 +68,7 @@ impl Value {
 /// is greater than every ballot, because a chosen entry never changes again. Ousterhout & Ongaro
 /// write this as acceptedProposal = ∞.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub enum Accepted {
     Under(Ballot),
     Chosen,
@@ -70,6 +77,7 @@ pub enum Accepted {
 /// A log entry that an acceptor reports in a [`Message::Promise`]. `value` is `None` if the Prepare
 /// lists the same slot and ballot, because the candidate then has the value already.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub struct PromisedEntry {
     pub slot: Slot,
     pub accepted: Accepted,
@@ -78,6 +86,7 @@ pub struct PromisedEntry {
 
 /// The state that a node reports about itself. The election decides mainly from these reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub struct Heartbeat {
     /// Number of this heartbeat, counted from the start of the sending process.
     pub sequence: u64,
@@ -122,6 +131,7 @@ pub struct Heartbeat {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub enum Message {
     /// Phase 1a: a candidate asks for a promise of `ballot` for all slots from `from_slot` on.
     /// Acceptors leave out the values of the entries in `holds`, because the candidate has them.
@@ -140,6 +150,7 @@ pub enum Message {
         ballot: Ballot,
         from_slot: Slot,
         to_slot: Option<Slot>,
+        #[borsh(deserialize_with = "read_list")]
         entries: Vec<PromisedEntry>,
         first_unchosen: Slot,
         /// Wall-clock time of the acceptor. A new leader uses the times in the promises to set the
@@ -163,7 +174,11 @@ pub enum Message {
     /// find out quickly which nodes are reachable.
     Ping,
     /// Chosen values of the slots from `first` on. Any node that knows these values may send them.
-    Chosen { first: Slot, values: Vec<Value> },
+    Chosen {
+        first: Slot,
+        #[borsh(deserialize_with = "read_list")]
+        values: Vec<Value>,
+    },
     /// The answer to `Chosen`: the sender has every slot below `first_unchosen` on disk, and knows
     /// that it is chosen.
     Learned { first_unchosen: Slot },
@@ -198,7 +213,22 @@ pub enum Message {
     AcceptHeld { ballot: Ballot, slot: Slot, id: BatchId },
 }
 
+/// Decodes a list of log entries. An entry of 1 byte takes about 100 bytes in memory, so the limit
+/// for the length of a message is not enough.
+fn read_list<T: BorshDeserialize>(bytes: &mut impl Read) -> io::Result<Vec<T>> {
+    let count = u32::deserialize_reader(bytes)?;
+    if count > Message::ENTRIES_MAX {
+        let text =
+            format!("a list has {count} entries, but at most {} are allowed", Message::ENTRIES_MAX);
+        return Err(io::Error::new(ErrorKind::InvalidData, text));
+    }
+    (0..count).map(|_| T::deserialize_reader(bytes)).collect()
+}
+
 impl Message {
+    /// A message with more log entries is refused. `Limits::chunk_bytes` keeps them far shorter.
+    pub const ENTRIES_MAX: u32 = 1 << 16;
+
     pub fn kind(&self) -> &'static str {
         match self {
             Message::Prepare { .. } => "prepare",

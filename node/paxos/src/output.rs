@@ -5,6 +5,7 @@
 //! immediately. An answer that states something about this node's disk, such as a Promise, has the
 //! private type `Withheld`. Only `Replica::durable` turns it into an [`Envelope`], after the sync.
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 
 use crate::ballot::{Ballot, NodeId, Slot};
@@ -17,6 +18,7 @@ pub struct Position(pub u64);
 
 /// A record of the journal. `node/src/wire.rs` defines the byte format.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub enum Record {
     /// This node refuses all lower ballots. A candidate promises its own ballot too. It sends the
     /// first Prepare only when this record is on disk, so that no restart can use the ballot again.

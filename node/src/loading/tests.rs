@@ -98,8 +98,7 @@ fn journal_with(records: &[Record]) -> FaultyDisk {
     let disk = FaultyDisk::new(1);
     let mut journal = Journal::create(Arc::new(disk.clone()), OPTIONS, &[]).expect("create");
     for record in records {
-        let mut bytes = Vec::new();
-        wire::encode_record(record, &mut bytes);
+        let bytes = wire::encode_records(std::slice::from_ref(record), &[]);
         let label = record.slot().map_or(0, |slot| slot.0);
         let group = Group { records: &[(label, &bytes)], checkpoint: &[] };
         journal.append(group).expect("append");
@@ -232,22 +231,18 @@ fn what_a_newer_release_wrote_is_refused_and_left_alone() {
     let name = "snapshot-00000000000000000020";
     let mut file = older_and_newer.contents(name);
     let length = u32::from_le_bytes(file[1..5].try_into().expect("four bytes")) as usize;
-    for (at, what) in [(9, "file version"), (9 + 1 + 8, "state version")] {
-        let was = std::mem::replace(&mut file[at], 99);
-        let mut crc = crc32fast::Hasher::new();
-        crc.update(&0_u64.to_le_bytes());
-        crc.update(&file[..5]);
-        crc.update(&file[9..9 + length]);
-        let crc = crc.finalize();
-        file[5..9].copy_from_slice(&crc.to_le_bytes());
-        older_and_newer.overwrite(name, 0, &file);
-        let (text, error) = refused(&good, &older_and_newer);
-        says(&text, &words);
-        says(&text, &[name, what]);
-        let cause = error.downcast_ref::<SnapshotError>();
-        assert!(matches!(cause, Some(SnapshotError::OtherVersion { .. })), "{text}");
-        file[at] = was;
-    }
+    file[9] = 99;
+    let mut crc = crc32fast::Hasher::new();
+    crc.update(&0_u64.to_le_bytes());
+    crc.update(&file[..5]);
+    crc.update(&file[9..9 + length]);
+    file[5..9].copy_from_slice(&crc.finalize().to_le_bytes());
+    older_and_newer.overwrite(name, 0, &file);
+    let (text, error) = refused(&good, &older_and_newer);
+    says(&text, &words);
+    says(&text, &[name, "file version 99"]);
+    let cause = error.downcast_ref::<SnapshotError>();
+    assert!(matches!(cause, Some(SnapshotError::OtherVersion { .. })), "{text}");
 }
 
 const RAISED: u64 = 100;

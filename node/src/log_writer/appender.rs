@@ -6,19 +6,19 @@
 
 use std::collections::VecDeque;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use journal::{Error, Group, Journal};
 use paxos::{Position, Record};
 use rules::rule;
 
 use crate::consensus::Effects;
-use crate::wire::{self, PeerDisks};
+use crate::wire::{self, JournalRecord, PeerDisks};
 
 /// All records of one iteration of the event loop. They are written together.
 #[derive(Debug)]
 pub struct Append {
-    /// Each record comes with its log slot, or with 0 if it belongs to no slot.
-    pub records: Vec<(u64, Entry)>,
+    /// The sync thread encodes them, because this takes long for a long value.
+    pub records: Vec<JournalRecord>,
     pub checkpoint: Bytes,
     /// The replica's journal position after the last record.
     pub position: Position,
@@ -31,41 +31,22 @@ pub struct Append {
     pub trim_below: Option<u64>,
 }
 
-#[derive(Debug)]
-pub enum Entry {
-    Bytes(Bytes),
-    /// A record that is not encoded yet. The thread that writes the record also encodes it, because
-    /// this takes long for a long value.
-    Log(Record),
-}
-
-impl From<Vec<u8>> for Entry {
-    fn from(bytes: Vec<u8>) -> Entry {
-        Entry::Bytes(bytes.into())
+/// Returns the approximate size of a record, in memory and in the journal.
+fn len_bytes(record: &JournalRecord) -> usize {
+    match record {
+        JournalRecord::Log(Record::Accepted { value, .. } | Record::Chosen { value, .. }) => {
+            64 + value.len_bytes()
+        }
+        _ => 64,
     }
 }
 
-impl Entry {
-    fn len_bytes(&self) -> usize {
-        match self {
-            Entry::Bytes(bytes) => bytes.len(),
-            Entry::Log(Record::Accepted { value, .. } | Record::Chosen { value, .. }) => {
-                value.len_bytes()
-            }
-            Entry::Log(_) => 0,
-        }
-    }
-
-    fn bytes(&self) -> Bytes {
-        match self {
-            Entry::Bytes(bytes) => bytes.clone(),
-            Entry::Log(record) => {
-                let mut bytes = BytesMut::with_capacity(self.len_bytes() + 64);
-                wire::encode_record(record, &mut bytes);
-                bytes.freeze()
-            }
-        }
-    }
+/// Returns the bytes of a record with its label: its log slot, or 0 if it belongs to no slot.
+fn encode(record: &JournalRecord) -> (u64, Vec<u8>) {
+    let mut bytes = Vec::with_capacity(len_bytes(record));
+    record.encode(&mut bytes);
+    let slot = if let JournalRecord::Log(record) = record { record.slot() } else { None };
+    (slot.map_or(0, |slot| slot.0), bytes)
 }
 
 impl Append {
@@ -86,19 +67,15 @@ impl Append {
         let promises = |record: &Record| matches!(record, Record::Promised(_));
         let must_write = trim_below.is_some() || effects.records.iter().any(promises);
         let checkpoint = wire::encode_records(&effects.checkpoint, &disks.all);
-        let records = effects.records.drain(..).map(|record| {
-            let label = record.slot().map_or(0, |slot| slot.0);
-            (label, Entry::Log(record))
-        });
-        let disks = disks.news.iter().map(|disk| (0, Entry::Bytes(disk.encode())));
-        let records = records.chain(disks).collect();
+        let records = effects.records.drain(..).map(JournalRecord::Log);
+        let records =
+            records.chain(disks.news.iter().copied().map(JournalRecord::PeerDisk)).collect();
         Some(Append { records, checkpoint, position: effects.position, must_write, trim_below })
     }
 
     /// Approximate memory that these records take.
     pub fn len_bytes(&self) -> u64 {
-        let records = self.records.iter().map(|(_, entry)| 64 + entry.len_bytes() as u64);
-        records.sum::<u64>() + self.checkpoint.len() as u64
+        (self.records.iter().map(len_bytes).sum::<usize>() + self.checkpoint.len()) as u64
     }
 }
 
@@ -227,8 +204,7 @@ impl Appender {
     }
 
     fn append(&mut self, append: &Append) -> Result<(), Error> {
-        let records: Vec<(u64, Bytes)> =
-            append.records.iter().map(|(label, entry)| (*label, entry.bytes())).collect();
+        let records: Vec<(u64, Vec<u8>)> = append.records.iter().map(encode).collect();
         let records: Vec<(u64, &[u8])> =
             records.iter().map(|(label, bytes)| (*label, &bytes[..])).collect();
         let group = Group { records: &records, checkpoint: &append.checkpoint };

@@ -1,10 +1,11 @@
 use bytes::Bytes;
 use faulty_disk::{FailedSync, FaultyDisk};
 use journal::Options;
-use paxos::{Ballot, Configuration, NodeId, Now, OnDisk, Output, Settings, Slot};
+use paxos::{Ballot, Configuration, NodeId, Now, OnDisk, Output, Record, Settings, Slot, Value};
 
 use super::*;
 use crate::engine::tests::write;
+use crate::wire::JournalRecord;
 
 const OPTIONS: Options = Options {
     segment_bytes: 16 << 10,
@@ -46,9 +47,14 @@ fn failed_sync_is_reported_and_ends_the_sync_thread() {
     }
 }
 
+fn record(slot: u64, payload_bytes: usize) -> JournalRecord {
+    let value = Value::Batch { id: Default::default(), payload: vec![7; payload_bytes].into() };
+    JournalRecord::Log(Record::Chosen { slot: Slot(slot), value })
+}
+
 fn append(syncer: &LogWriter, position: u64) {
     syncer.append(Append {
-        records: vec![(position, b"a record".to_vec().into())],
+        records: vec![record(position, 8)],
         checkpoint: Bytes::new(),
         position: Position(position),
         must_write: false,
@@ -71,7 +77,7 @@ fn a_full_disk_keeps_nobody_from_stopping() {
         let began = Instant::now();
         for position in 1.. {
             syncer.append(Append {
-                records: vec![(position, vec![7; 900].into())],
+                records: vec![record(position, 900)],
                 checkpoint: Bytes::new(),
                 position: Position(position),
                 must_write: false,

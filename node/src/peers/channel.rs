@@ -4,7 +4,6 @@ use std::io;
 use std::pin::Pin;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use rustls::{AlertDescription, CertificateError};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -88,9 +87,8 @@ impl Channel {
         }
     }
 
-    pub(super) async fn write_frame(&mut self, frame: &Frame) -> Result<(), LinkError> {
-        let mut out = BytesMut::new();
-        frame.encode(WIRE_VERSION, &mut out);
+    pub(super) async fn write_frame(&mut self, frame: Frame) -> Result<(), LinkError> {
+        let out = frame.into_bytes(WIRE_VERSION);
         self.stream.write_all(&out).await.map_err(io_error("send the hello"))?;
         self.stream.flush().await.map_err(io_error("send the hello"))
     }
@@ -98,7 +96,7 @@ impl Channel {
     /// Tells the peer why it is refused. Then reads until the peer closes the connection, because
     /// closing a socket with unread bytes would reset it, and the peer would lose the reason.
     pub(super) async fn refuse(&mut self, refusal: &Refusal) {
-        if self.write_frame(&Frame::Refused(refusal.clone())).await.is_ok() {
+        if self.write_frame(Frame::Refused(refusal.clone())).await.is_ok() {
             let _ = self.stream.shutdown().await;
             let mut rest = self.stream.as_mut().take(GOODBYE_BYTES_MAX);
             let _ = timeout(GOODBYE_MAX, tokio::io::copy(&mut rest, &mut tokio::io::sink())).await;

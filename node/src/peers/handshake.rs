@@ -40,7 +40,7 @@ impl Shared {
                 return Err(LinkError::Unexpected("a connection to itself"));
             }
             let mut channel = self.channel(socket, true).await?;
-            channel.write_frame(&Frame::Hello(self.hello(peer.id, lane))).await?;
+            channel.write_frame(Frame::Hello(self.hello(peer.id, lane))).await?;
             let welcome = match channel.read_frame().await? {
                 Frame::Welcome(welcome) => welcome,
                 Frame::Refused(refusal) => return Err(LinkError::RefusedByPeer(refusal)),
@@ -64,7 +64,7 @@ impl Shared {
             return Err(LinkError::Unexpected("a message other than Hello"));
         };
         let (peer, _) = self.check(&mut channel, &hello, None, &from.to_string()).await?;
-        channel.write_frame(&Frame::Welcome(self.hello(hello.id, hello.lane))).await?;
+        channel.write_frame(Frame::Welcome(self.hello(hello.id, hello.lane))).await?;
         (channel.decoder.limit, channel.decoder.versions) = (FRAME_BYTES_MAX, self.me.versions());
         Ok(Arrival { peer, hello, from, channel })
     }

@@ -12,7 +12,7 @@ use super::Sent;
 use super::channel::Stream;
 use super::error::LinkError;
 use crate::clock::{self, LogTimeSample};
-use crate::wire::{Frame, Hello, Led, Out};
+use crate::wire::{EncodedFrame, Frame, Hello, Led};
 
 /// Approximate maximum size of one write. A larger write would delay heartbeats.
 const WRITE_BYTES_MAX: usize = 256 << 10;
@@ -97,24 +97,24 @@ impl OutLane {
         self.get(|connection| connection.out.len_bytes).unwrap_or(0)
     }
 
-    /// Appends a frame of `len` bytes. An empty buffer accepts a frame above the limit, because it
+    /// Appends a frame. An empty buffer accepts a frame above the limit, because it
     /// could never be sent otherwise.
-    pub(super) fn push(&self, frame: &Frame, len: usize) -> Sent {
+    pub(super) fn push(&self, frame: EncodedFrame) -> Sent {
         let mut connection = self.connection.borrow_mut();
         let Some(Connection { out, version, .. }) = connection.as_mut() else {
             return Sent::Unconnected;
         };
-        if out.len_bytes > 0 && out.len_bytes + len > self.bytes_max {
+        if out.len_bytes > 0 && out.len_bytes + frame.len_bytes() > self.bytes_max {
             return Sent::Full;
         }
-        frame.encode(*version, out);
+        out.push(frame, *version);
         self.active.set(true);
         Sent::Queued
     }
 
     /// Appends a short frame. Drops it if the buffer is full.
-    pub(super) fn push_short(&self, frame: &Frame) {
-        self.push(frame, 0);
+    pub(super) fn push_short(&self, frame: Frame) {
+        self.push(frame.encode().expect("the frame is short"));
     }
 
     /// Writes what the socket takes now, and leaves the rest to the task of this connection. After
@@ -153,33 +153,32 @@ struct OutBuffer {
     len_bytes: usize,
 }
 
-impl Out for OutBuffer {
-    fn bytes(&mut self, bytes: &[u8]) {
-        self.last.extend_from_slice(bytes);
-        self.len_bytes += bytes.len();
-    }
-
-    fn payload(&mut self, payload: &Bytes) {
-        if payload.len() <= COPY_BYTES_MAX {
-            return self.blob(payload);
-        }
-        self.count(payload.len());
-        self.end_piece();
-        self.pieces.push_back(payload.clone());
-        self.len_bytes += payload.len();
-    }
-}
-
 impl OutBuffer {
-    /// Moves `last` to `pieces`. Its memory is used again only if it is small.
+    fn push(&mut self, frame: EncodedFrame, version: u8) {
+        self.len_bytes += frame.len_bytes();
+        let (head, payloads) = frame.finish(version);
+        self.last.extend_from_slice(&head);
+        for payload in payloads {
+            if payload.len() <= COPY_BYTES_MAX {
+                self.last.extend_from_slice(&payload);
+            } else {
+                self.end_piece();
+                self.pieces.push_back(payload);
+            }
+        }
+    }
+
+    /// Moves `last` to `pieces`, unless it is empty. Its memory is used again only if it is small.
     fn end_piece(&mut self) {
-        let is_small = self.last.capacity() <= WRITE_BYTES_MAX;
-        let piece = if is_small { self.last.split() } else { std::mem::take(&mut self.last) };
-        self.pieces.push_back(piece.freeze());
+        if !self.last.is_empty() {
+            let is_small = self.last.capacity() <= WRITE_BYTES_MAX;
+            let piece = if is_small { self.last.split() } else { std::mem::take(&mut self.last) };
+            self.pieces.push_back(piece.freeze());
+        }
     }
 
     fn front(&mut self) -> Option<&Bytes> {
-        if self.pieces.is_empty() && !self.last.is_empty() {
+        if self.pieces.is_empty() {
             self.end_piece();
         }
         self.pieces.front()
@@ -214,10 +213,9 @@ mod tests {
         for (message, count) in
             [(accept, 1), (forward, 1), (Message::Chosen { first: slot, values }, 2)]
         {
-            let (frame, mut whole, mut out) =
-                (Frame::Paxos(message), Vec::new(), OutBuffer::default());
-            frame.encode(1, &mut whole);
-            frame.encode(1, &mut out);
+            let (frame, mut out) = (Frame::Paxos(message), OutBuffer::default());
+            let whole = frame.clone().into_bytes(1);
+            out.push(frame.encode().expect("it is not too long"), 1);
             let mut pieces = Vec::new();
             while let Some(piece) = out.front().cloned() {
                 out.advance(piece.len());

@@ -105,24 +105,31 @@ impl Peer {
     }
 
     /// Queues a frame on `lane`, or on the bulk lane if it is long.
-    pub(super) fn send(&self, shared: &Shared, lane: Lane, frame: &Frame) -> Sent {
-        let (peer, len) = (self.id, frame.encoded_len());
-        let is_long = len.as_ref().is_ok_and(|len| *len > CONTROL_FRAME_LEN_MAX);
-        let lane = if is_long { Lane::Bulk } else { lane };
-        let sent = len.as_ref().map_or(Sent::TooLong, |len| self.lane(lane).push(frame, *len));
-        match len {
-            Ok(len) if sent == Sent::Queued => {
-                self.counters.sent_bytes.update(|bytes| bytes + len as u64);
-                return sent;
+    pub(super) fn send(&self, shared: &Shared, lane: Lane, frame: Frame) -> Sent {
+        let peer = self.id;
+        let sent = match frame.encode() {
+            Ok(frame) => {
+                let len = frame.len_bytes();
+                let lane = if len > CONTROL_FRAME_LEN_MAX { Lane::Bulk } else { lane };
+                let sent = self.lane(lane).push(frame);
+                if sent == Sent::Queued {
+                    self.counters.sent_bytes.update(|bytes| bytes + len as u64);
+                    return sent;
+                }
+                if sent == Sent::Full {
+                    shared.quiet.trace(format!("{peer} {lane} full"), |more| {
+                        tracing::warn!(%peer, %lane, "the send buffer is full; dropping messages{more}");
+                    });
+                }
+                sent
             }
-            Ok(_) if sent == Sent::Full => shared.quiet.trace(format!("{peer} {lane} full"), |more| {
-                tracing::warn!(%peer, %lane, "the send buffer is full; dropping messages{more}");
-            }),
-            Ok(_) => {}
-            Err(error) => shared.quiet.trace(format!("{peer} too long"), |more| {
-                tracing::error!(%peer, "dropped a message that is too long: {error}{more}");
-            }),
-        }
+            Err(error) => {
+                shared.quiet.trace(format!("{peer} too long"), |more| {
+                    tracing::error!(%peer, "dropped a message that is too long: {error}{more}");
+                });
+                Sent::TooLong
+            }
+        };
         self.counters.dropped.update(|count| count + 1);
         sent
     }

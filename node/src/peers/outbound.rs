@@ -58,7 +58,7 @@ async fn use_connection(shared: &Shared, peer: &Peer, lane: Lane, connection: Co
     let (id, address) = (peer.id, peer.address());
     peer.lane(lane).connection.replace(Some(connection));
     if let (Lane::Control, Some(state)) = (lane, shared.reports.state.get()) {
-        peer.lane(lane).push_short(&Frame::States(vec![state]));
+        peer.lane(lane).push_short(Frame::States(vec![state]));
     }
     peer.counters.set_trouble(None);
     shared.quiet.trace(format!("{id} {lane} connected"), |more| {
@@ -85,7 +85,7 @@ async fn watch(lane: &OutLane, idle: Duration) -> Result<Infallible, LinkError> 
             }
             _ = beat.tick() => {
                 if !lane.active.get() {
-                    lane.push_short(&Frame::KeepAlive);
+                    lane.push_short(Frame::KeepAlive);
                 }
                 lane.active.set(false);
             }

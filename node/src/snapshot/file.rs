@@ -19,9 +19,10 @@ use xxhash_rust::xxh3::Xxh3;
 use super::durable::{DiskPacing, Growing, sync_names};
 use crate::consensus::RestoredState;
 use crate::store::{Loader, SnapshotHead};
-use crate::wire::{self, Field, Input, WireError, check_version};
+use crate::wire::{FileId, WireError, check_version};
 
-const VERSION: u8 = 1;
+/// The version of the whole format, including the head and the pieces of `store/snapshot.rs`.
+const VERSION: u8 = 2;
 const HEAD: u8 = b'H';
 const CHUNK: u8 = b'C';
 const END: u8 = b'E';
@@ -55,16 +56,6 @@ pub struct Found {
     /// The newest readable file and all older ones: the first slot that the file does not cover,
     /// and its size in bytes.
     pub files: Vec<(Slot, u64)>,
-}
-
-/// The identity of a snapshot file. If two nodes have identical files, one node can continue a
-/// transfer that the other has begun.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FileId {
-    /// The first slot that the file does not cover.
-    pub below: Slot,
-    pub bytes: u64,
-    pub sum: u128,
 }
 
 pub(super) fn name_of(below: Slot) -> String {
@@ -214,15 +205,13 @@ pub(super) fn open(
         SnapshotError::Io { doing: "open", path, source }
     })?;
     let (kind, bytes) = frames.next()?;
-    if kind != HEAD {
+    let Some((version, fields)) = bytes.split_first().filter(|_| kind == HEAD) else {
         return Err(frames.corrupt("the header is missing"));
-    }
-    let (below, configuration, head) = decode_head(bytes).map_err(|error| match error {
-        WireError::NewerVersion { .. } | WireError::OlderVersion { .. } => {
-            SnapshotError::OtherVersion { path: disk.path(name), version: error }
-        }
-        error => frames.corrupt(&error.to_string()),
-    })?;
+    };
+    check_version("file", *version, (VERSION, VERSION))
+        .map_err(|version| SnapshotError::OtherVersion { path: disk.path(name), version })?;
+    let (below, configuration, head) =
+        borsh::from_slice(fields).map_err(|error| frames.corrupt(&error.to_string()))?;
     Ok((frames, below, configuration, head))
 }
 
@@ -340,7 +329,7 @@ impl Writer {
         // Sync the new name before the old content is overwritten. Otherwise, after a power cut,
         // the new data could be in a file with the old name.
         sync_names(&**disk)?;
-        writer.frame(HEAD, &encode_head(below, head, configuration))?;
+        writer.frame(HEAD, &borsh::to_vec(&(VERSION, below, configuration, head))?)?;
         Ok(writer)
     }
 
@@ -388,19 +377,4 @@ impl Drop for Writer {
             tracing::warn!(%error, name = %self.file.name, "cannot remove an unfinished snapshot");
         }
     }
-}
-
-fn encode_head(below: Slot, head: &SnapshotHead, configuration: &Configuration) -> Vec<u8> {
-    let mut out = vec![VERSION];
-    below.put(&mut out);
-    head.put(&mut out);
-    wire::put_configuration(&mut out, configuration);
-    out
-}
-
-fn decode_head(bytes: Bytes) -> Result<(Slot, Configuration, SnapshotHead), WireError> {
-    let input = &mut Input::new(bytes);
-    check_version("file", input.u8("file version")?, (VERSION, VERSION))?;
-    let (below, head) = (Field::take(input, "slot")?, Field::take(input, "header")?);
-    Ok((below, wire::decode_configuration(input.rest())?, head))
 }

@@ -12,9 +12,9 @@
 use paxos::{NodeId, Now, PeerView, Replica, Slot};
 use rules::rule;
 
-use super::file::FileId;
 use super::log_share::LogShare;
 use super::{PartSender, Snapshots};
+use crate::wire::FileId;
 
 /// At first, writers may add this many steps (see [`LogShare::step_bytes`]) to the lag.
 const STEPS_AHEAD: u64 = 5;

@@ -5,7 +5,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use faulty_disk::FaultyDisk;
 use paxos::{Envelope, Message, NodeId, Now};
 
@@ -17,8 +16,7 @@ use crate::consensus::Effects;
 use crate::data::clients::ClientId;
 use crate::engine::Engine;
 use crate::log_writer::Append;
-use crate::peers::CONTROL_PART_LEN_MAX;
-use crate::wire::PeerDisks;
+use crate::wire::{PeerDisks, TransferMessage};
 
 const TICK_US: u64 = 5_000;
 const SECOND: u64 = 1_000_000;
@@ -31,7 +29,7 @@ const C: NodeId = NodeId(3);
 
 enum Frame {
     Paxos(Message),
-    Part(Bytes),
+    Part(TransferMessage),
 }
 
 struct Machine {
@@ -106,8 +104,8 @@ impl World {
             return;
         }
         let bulk_bytes = match &frame {
-            Frame::Part(part) if part.len() <= CONTROL_PART_LEN_MAX => 0,
-            Frame::Part(part) => part.len() as u64,
+            Frame::Part(TransferMessage::Part { bytes, .. }) => bytes.len() as u64,
+            Frame::Part(_) => 0,
             Frame::Paxos(Message::Chosen { values, .. }) => {
                 values.iter().map(|value| value.len_bytes() as u64).sum()
             }

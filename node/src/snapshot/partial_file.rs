@@ -11,7 +11,8 @@ use paxos::{Configuration, Slot};
 use rules::rule;
 
 use super::durable::{Growing, sync_names};
-use super::file::{self, FileId, INCOMING, UNFINISHED, name_of};
+use super::file::{self, INCOMING, UNFINISHED, name_of};
+use crate::wire::FileId;
 
 pub(super) struct PartialFile {
     pub(super) file: FileId,

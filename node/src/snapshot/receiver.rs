@@ -12,10 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use paxos::{NodeId, Now, Replica, Slot};
 
-use super::file::FileId;
-use super::messages::{PART_BYTES_MAX, TransferMessage};
-use super::{Job, PartSender, Snapshots};
+use super::{Job, PART_BYTES_MAX, PartSender, Snapshots};
 use crate::metrics::SnapshotKind;
+use crate::wire::{FileId, TransferMessage};
 
 /// Length of the first part. The length then adapts, so that a part takes at most about a second.
 /// A longer part would delay other messages too much.
@@ -58,7 +57,7 @@ enum Stage {
 
 impl Incoming {
     fn fetch(&self, peer: NodeId, length: u64, links: &dyn PartSender) {
-        links.tell(peer, &TransferMessage::Fetch { file: self.file, offset: self.have, length });
+        links.send(peer, TransferMessage::Fetch { file: self.file, offset: self.have, length });
     }
 
     /// Handles an offer of the current file. If a part is overdue, asks this peer for it.
@@ -220,7 +219,7 @@ impl Snapshots {
         let Some(from) = self.end_incoming(now, file, false) else { return };
         self.paused_until_us.insert(from, now.mono_us + PAUSE_US);
         if bad {
-            links.tell(from, &TransferMessage::Unusable(file));
+            links.send(from, TransferMessage::Unusable(file));
         }
     }
 }

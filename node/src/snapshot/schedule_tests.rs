@@ -86,7 +86,7 @@ fn node_writes_no_snapshot_while_it_receives_one() {
     learn(&mut engine, 1..60, 10);
     engine.turn(NOW, &mut Effects::default());
     let offered = FileId { below: Slot(100), bytes: 8 << 20, sum: 1 };
-    let offer = super::TransferMessage::Offer { file: offered, first_kept: Slot(90) }.encode();
+    let offer = super::TransferMessage::Offer { file: offered, first_kept: Slot(90) };
     snapshots.received(NOW, NodeId(1), offer, &engine.replica, &Nowhere);
     jobs.results.send(Done::Received { file: offered, have: 0 }).expect("it listens");
     let mut orders_after = |us| {

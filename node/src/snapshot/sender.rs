@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use paxos::{NodeId, Now, Replica, Slot};
 
-use super::file::{FileId, name_of};
+use super::file::name_of;
 use super::lagging::LaggingPeer;
-use super::messages::{PART_BYTES_MAX, TransferMessage};
-use super::{Check, Job, PartSender, Snapshots};
+use super::{Check, Job, PART_BYTES_MAX, PartSender, Snapshots};
 use crate::metrics::SnapshotKind;
+use crate::wire::{FileId, TransferMessage};
 
 impl Snapshots {
     /// Offers a snapshot to `peer`, which needs trimmed log entries. The replica repeats this
@@ -36,8 +36,7 @@ impl Snapshots {
         let Some(kept) = self.kept.get_mut(&below) else { return };
         match kept.check {
             Check::Passed(file) => {
-                links
-                    .tell(peer, &TransferMessage::Offer { file, first_kept: replica.first_kept() });
+                links.send(peer, TransferMessage::Offer { file, first_kept: replica.first_kept() });
             }
             Check::Running(_) => {}
             Check::Missing => {
@@ -77,12 +76,12 @@ impl Snapshots {
             return self.offer(peer, file.below, replica, links);
         }
         if self.kept.get(&file.below).is_none_or(|kept| kept.check != Check::Passed(file)) {
-            return links.tell(peer, &TransferMessage::Unusable(file));
+            return links.send(peer, TransferMessage::Unusable(file));
         }
         let length = length.min(PART_BYTES_MAX).min(file.bytes.saturating_sub(offset));
         match self.read_part(file.below, offset.min(file.bytes), length) {
             Ok(bytes) => {
-                links.tell(peer, &TransferMessage::Part { file, offset, bytes: bytes.into() });
+                links.send(peer, TransferMessage::Part { file, offset, bytes: bytes.into() });
                 if offset + length == file.bytes {
                     self.metrics.observe_snapshot(SnapshotKind::Send, took, true);
                 }

@@ -5,17 +5,16 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use faulty_disk::FaultyDisk;
 use journal::Disk;
 use paxos::{Envelope, Message, NodeId, Now, Slot};
 
 use super::file::verify;
-use super::messages::{PART_BYTES_MAX, TransferMessage};
 use super::tests::{learn, node_with_snapshot, snapshots_found, write_snapshot};
-use super::{Done, FileId, Files, Jobs, PartSender, Snapshots};
+use super::{Done, FileId, Files, Jobs, PART_BYTES_MAX, PartSender, Snapshots};
 use crate::consensus::Effects;
 use crate::engine::Engine;
+use crate::wire::TransferMessage;
 
 const TICK_US: u64 = 50_000;
 const SECOND: u64 = 1_000_000;
@@ -25,11 +24,11 @@ const C: NodeId = NodeId(3);
 
 /// Parts that a node has sent, but that are not on the simulated link yet.
 #[derive(Default)]
-pub(super) struct Outbox(pub(super) RefCell<Vec<(NodeId, Bytes)>>);
+pub(super) struct Outbox(pub(super) RefCell<Vec<(NodeId, TransferMessage)>>);
 
 impl PartSender for Outbox {
-    fn send_part(&self, to: NodeId, part: &Bytes) {
-        self.0.borrow_mut().push((to, part.clone()));
+    fn send(&self, to: NodeId, message: TransferMessage) {
+        self.0.borrow_mut().push((to, message));
     }
 
     fn queued_bytes(&self, _to: NodeId) -> usize {
@@ -74,7 +73,7 @@ struct World {
     /// Capacity of each link between two nodes, in bytes per second in each direction.
     rate: u64,
     /// Parts on the link, ordered by their time of arrival: time, sender, receiver, content.
-    carried: VecDeque<(u64, NodeId, NodeId, Bytes)>,
+    carried: VecDeque<(u64, NodeId, NodeId, TransferMessage)>,
     busy_until_us: BTreeMap<(NodeId, NodeId), u64>,
     cut: bool,
     /// A node whose links are cut.
@@ -155,11 +154,12 @@ impl World {
         for from in [A, B, C] {
             let sent = self.at(from).outbox.0.take();
             for (to, part) in sent {
-                self.sent_bytes += part.len() as u64;
+                let len_bytes = borsh::object_length(&part).expect("a length") as u64;
+                self.sent_bytes += len_bytes;
                 let rate = self.rate;
                 let busy_until_us = self.busy_until_us.entry((from, to)).or_default();
                 let begins_us = (*busy_until_us).max(now.mono_us);
-                *busy_until_us = begins_us + part.len() as u64 * SECOND / rate;
+                *busy_until_us = begins_us + len_bytes * SECOND / rate;
                 let part = if self.damages == Some(from) { damaged(part) } else { part };
                 self.carried.push_back((*busy_until_us, from, to, part));
             }
@@ -200,13 +200,13 @@ impl World {
 }
 
 /// If the message contains file content, changes one bit of this content.
-fn damaged(part: Bytes) -> Bytes {
-    match TransferMessage::decode(part.clone()) {
-        Ok(TransferMessage::Part { file, offset, bytes }) => {
+fn damaged(part: TransferMessage) -> TransferMessage {
+    match part {
+        TransferMessage::Part { file, offset, bytes } => {
             let mut bytes = bytes.to_vec();
             let middle = bytes.len() / 2;
             bytes[middle] ^= 1;
-            TransferMessage::Part { file, offset, bytes: bytes.into() }.encode()
+            TransferMessage::Part { file, offset, bytes: bytes.into() }
         }
         _ => part,
     }
@@ -238,11 +238,9 @@ fn sender_reads_only_a_limited_part_at_once() {
     let (file, _) = verify(disk, "snapshot-00000000000000000050").expect("it is good");
     let read_ahead_bytes = disk.counts().read_ahead_bytes;
     let fetch = TransferMessage::Fetch { file, offset: 0, length: u64::MAX };
-    snapshots.received(now, B, fetch.encode(), &engine.replica, outbox);
+    snapshots.received(now, B, fetch, &engine.replica, outbox);
     let (_, answer) = outbox.0.take().pop().expect("an answer");
-    let Ok(TransferMessage::Part { bytes, .. }) = TransferMessage::decode(answer) else {
-        panic!("the answer is no part")
-    };
+    let TransferMessage::Part { bytes, .. } = answer else { panic!("the answer is no part") };
     assert_eq!(bytes.len() as u64, PART_BYTES_MAX);
     assert_eq!(disk.counts().read_ahead_bytes - read_ahead_bytes, PART_BYTES_MAX);
 }
@@ -258,7 +256,7 @@ fn late_offer_is_ignored_if_the_log_suffices() {
     let file = FileId { below: Slot(70), bytes: 1_000, sum: 1 };
     for (first_kept, fetches) in [(Slot(50), false), (Slot(51), true)] {
         let offer = TransferMessage::Offer { file, first_kept };
-        snapshots.received(now, A, offer.encode(), &engine.replica, outbox);
+        snapshots.received(now, A, offer, &engine.replica, outbox);
         assert_eq!(snapshots.is_installing(), fetches);
     }
 }

@@ -20,7 +20,7 @@ use crate::log_writer::{Append, Appender};
 use crate::metrics::Metrics;
 use crate::order::ProcessId;
 use crate::store::Store;
-use crate::wire::{self, JournalRecord, PeerDisks};
+use crate::wire::{self, JournalRecord, PeerDisks, TransferMessage};
 
 pub(super) const NOW: Now = Now { mono_us: 1_000_000, wall_ms: 1_000_000 };
 
@@ -356,7 +356,7 @@ pub(super) fn learn(engine: &mut Engine, slots: std::ops::Range<u64>, value_byte
 pub(super) struct Nowhere;
 
 impl PartSender for Nowhere {
-    fn send_part(&self, _to: NodeId, _part: &Bytes) {}
+    fn send(&self, _to: NodeId, _message: TransferMessage) {}
 
     fn queued_bytes(&self, _to: NodeId) -> usize {
         0
@@ -424,12 +424,8 @@ fn trim_is_recorded_before_journal_entries_are_deleted() {
 
         let (mut kept, mut trimmed_below) = (Vec::new(), 0);
         journal::read(&disk, &mut |entry| {
-            let records = match entry {
-                Entry::Checkpoint(bytes) => wire::decode_records(Bytes::copy_from_slice(bytes))?,
-                Entry::Record { bytes, .. } => {
-                    vec![wire::decode_record(Bytes::copy_from_slice(bytes))?]
-                }
-            };
+            let (Entry::Checkpoint(bytes) | Entry::Record { bytes, .. }) = entry;
+            let records = wire::decode_records(bytes)?;
             for record in records.into_iter().filter_map(JournalRecord::log) {
                 match record {
                     Record::Chosen { slot, .. } => kept.push(slot.0),

@@ -12,11 +12,12 @@ use paxos::{Configuration, Slot, Trimmed};
 use tokio::sync::Notify;
 
 use super::durable::{DiskPacing, is_failed_sync};
-use super::file::{self, FileId, Writer, name_of};
+use super::file::{self, Writer, name_of};
 use super::partial_file::{self, PartialFile};
 use crate::consensus::RestoredState;
 use crate::memory;
 use crate::thread_priority;
+use crate::wire::FileId;
 
 /// A snapshot that has to be written.
 pub struct NewSnapshot {

@@ -4,6 +4,7 @@
 //! A command does not compute in advance how much data it adds. It is executed, and its changes are
 //! undone if the data exceeds the limit.
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use std::sync::Arc;
 
 use super::Store;
@@ -14,6 +15,7 @@ pub(crate) const STRING_BYTES_MAX: usize = 512 << 20;
 
 /// In both fields, 0 means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub struct Limits {
     /// Maximum of [`Store::memory_bytes`].
     pub data_bytes_max: u64,

@@ -10,13 +10,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use bytes::Bytes;
+use borsh::{BorshDeserialize, BorshSerialize};
 use rules::{required, rule};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{MemoryIsFull, Store};
 use crate::resp::Reply;
-use crate::wire::{Field, Input, Out, WireError};
 
 const SESSIONS_MAX: usize = 4_096;
 const REPLIES_MAX: usize = 64;
@@ -232,23 +231,20 @@ impl OnceSession {
 
     pub(super) fn save(&self) -> Vec<u8> {
         let mut saved = Vec::with_capacity(32 + self.bytes() + 32 * self.replies.len());
-        (self.id, (self.used_ms, self.last)).put(&mut saved);
+        (self.id, self.used_ms, self.last).serialize(&mut saved).expect("a vector grows");
         for KeptReply { number, command, reply } in
             rule!(SnapshotContainsOnceReplies, self.replies.iter())
         {
-            (*number, *command).put(&mut saved);
-            saved.blob(reply);
+            (number, command, reply).serialize(&mut saved).expect("a reply is short");
         }
         saved
     }
 
-    fn load(saved: &[u8]) -> Result<OnceSession, WireError> {
-        let input = &mut Input::new(Bytes::copy_from_slice(saved));
-        let (id, (used_ms, last)) = Field::take(input, "session")?;
+    fn load(mut saved: &[u8]) -> std::io::Result<OnceSession> {
+        let (id, used_ms, last) = BorshDeserialize::deserialize(&mut saved)?;
         let mut replies = VecDeque::new();
-        while input.remaining() > 0 {
-            let (number, command) = Field::take(input, "command of a session")?;
-            let reply = input.blob("reply")?[..].into();
+        while !saved.is_empty() {
+            let (number, command, reply) = BorshDeserialize::deserialize(&mut saved)?;
             replies.push_back(KeptReply { number, command, reply });
         }
         Ok(OnceSession { id, used_ms, last, replies })

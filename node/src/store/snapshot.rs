@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::{Buf, BufMut};
 use rules::required;
 
@@ -16,7 +17,6 @@ use super::record::{Form, Parts, Record, Value, natural};
 use super::table::Secret;
 use super::{ExpiresAt, Store};
 use crate::order::Order;
-use crate::wire::{Field, Input, Out, WireError, check_version};
 
 /// A chunk ends after the piece with which it reaches this length.
 const CHUNK_BYTES: usize = 512 << 10;
@@ -33,6 +33,7 @@ const ONCE_SESSION: u8 = 17;
 const LAST_SESSION: u8 = 18;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub struct SnapshotHead {
     pub time_ms: u64,
     /// Wall time minus log time when the snapshot began.
@@ -43,34 +44,6 @@ pub struct SnapshotHead {
     pub state_hash: u128,
     /// The store does not need it: see [`RestoredState::head`](crate::consensus::RestoredState::head).
     pub order: Order,
-}
-
-impl SnapshotHead {
-    pub const VERSION: u8 = 6;
-}
-
-impl Field for SnapshotHead {
-    fn put(&self, out: &mut impl Out) {
-        (Self::VERSION, (self.time_ms, self.behind_ms as u64)).put(out);
-        (self.secret, (self.records, self.state_hash)).put(out);
-        self.order.put(out);
-    }
-
-    fn take(input: &mut Input, what: &'static str) -> Result<SnapshotHead, WireError> {
-        let version = input.u8(what)?;
-        check_version("state", version, (Self::VERSION, Self::VERSION))?;
-        let (time_ms, behind_ms): (u64, u64) = Field::take(input, what)?;
-        let (secret, (records, state_hash)) = Field::take(input, what)?;
-        let order = Field::take(input, what)?;
-        Ok(SnapshotHead {
-            time_ms,
-            behind_ms: behind_ms as i64,
-            secret,
-            records,
-            state_hash,
-            order,
-        })
-    }
 }
 
 impl Store {

@@ -1,14 +1,15 @@
 //! The frames with which a node identifies itself: the handshake and the pulse.
 
 use std::fmt;
+use std::io::{self, Read};
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use paxos::{Ballot, NodeId, Slot};
 
-use super::bytes::{Input, Out};
-use super::field::{Field, Numbered, fields, variants};
-use super::{Versions, WireError};
+use super::Versions;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub enum Lane {
     /// Heartbeats, votes and all other short messages.
     Control,
@@ -16,17 +17,12 @@ pub enum Lane {
     Bulk,
 }
 
-variants!(Lane { 0 => Control, 1 => Bulk, });
-
 impl Lane {
     /// The connections between two nodes.
     pub const ALL: [Lane; 2] = [Lane::Control, Lane::Bulk];
 
     pub fn index(self) -> usize {
-        match self {
-            Lane::Control => 0,
-            Lane::Bulk => 1,
-        }
+        self as usize
     }
 }
 
@@ -34,6 +30,7 @@ config::words!(Lane { Control = "control", Bulk = "bulk" });
 
 /// The last moment at which the cluster had an active leader, as far as the sender knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub struct Led {
     /// The log time (see `clock.rs`) when the cluster last had an active leader.
     pub log_ms: u64,
@@ -41,10 +38,9 @@ pub struct Led {
     pub ago_us: u64,
 }
 
-fields!(Led { log_ms: u64, ago_us: u64 });
-
 /// Describes the sender of a handshake frame, and says which node it wants to reach.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub struct Hello {
     pub version_oldest: u8,
     pub version_newest: u8,
@@ -81,25 +77,9 @@ impl Hello {
     }
 }
 
-fields!(Hello {
-    version_oldest: u8,
-    version_newest: u8,
-    cluster: [u8; 16],
-    id: NodeId,
-    incarnation: u64,
-    to: NodeId,
-    lane: Lane,
-    starts: u64,
-    process: u64,
-    former: [u64; 8],
-    promised: Ballot,
-    last_slot: Slot,
-    store_version_newest: Option<u32>,
-    led: Option<Led>,
-});
-
 /// A sign of life of one process, which it sends with its heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub struct Pulse {
     pub node: NodeId,
     /// These two fields are the same as in the process's [`Hello`].
@@ -111,9 +91,8 @@ pub struct Pulse {
     pub mark: u64,
 }
 
-fields!(Pulse { node: NodeId, starts: u64, process: u64, number: u64, mark: u64 });
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub enum RefusalCode {
     ForeignCluster,
     NotAMember,
@@ -124,24 +103,16 @@ pub enum RefusalCode {
     SecondProcess,
     /// The sender seems to run on an old copy of the data directory.
     OlderCopy,
-    /// A reason that this release does not know, because a newer release sent it.
+    /// A reason that this release does not know, because a newer release sent it. It is never sent,
+    /// so new reasons go before it.
     Other,
 }
 
-variants!(RefusalCode {
-    1 => ForeignCluster,
-    2 => NotAMember,
-    3 => WrongIncarnation,
-    4 => WrongKey,
-    5 => Misdirected,
-    6 => NoCommonVersion,
-    7 => SecondProcess,
-    8 => OlderCopy,
-    255 => Other,
-});
-
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(BorshSerialize, BorshDeserialize)]
+#[borsh(init = clean)]
 pub struct Refusal {
+    #[borsh(deserialize_with = "read_code")]
     pub code: RefusalCode,
     pub text: String,
 }
@@ -151,31 +122,23 @@ const TEXT_LEN_MAX: usize = 600;
 
 impl Refusal {
     pub fn new(code: RefusalCode, text: impl Into<String>) -> Refusal {
-        let mut text = text.into();
-        while text.len() > TEXT_LEN_MAX {
-            text.pop();
+        let mut refusal = Refusal { code, text: text.into() };
+        refusal.clean();
+        refusal
+    }
+
+    /// Shortens the text and replaces its control characters, because it may come from another
+    /// machine and is shown on terminals.
+    fn clean(&mut self) {
+        self.text = self.text.replace(char::is_control, " ");
+        while self.text.len() > TEXT_LEN_MAX {
+            self.text.pop();
         }
-        Refusal { code, text }
     }
 }
 
-impl Field for Refusal {
-    fn put(&self, out: &mut impl Out) {
-        self.code.put(out);
-        self.text.put(out);
-    }
-
-    fn take(input: &mut Input, _what: &'static str) -> Result<Refusal, WireError> {
-        let code = match Field::take(input, "refusal code") {
-            Err(WireError::UnknownKind { .. }) => RefusalCode::Other,
-            code => code?,
-        };
-        let text = String::take(input, "refusal text")?;
-        // Replace control characters, because the text comes from another machine and is shown on
-        // terminals.
-        let text = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect::<String>();
-        Ok(Refusal::new(code, text))
-    }
+fn read_code(bytes: &mut impl Read) -> io::Result<RefusalCode> {
+    Ok(borsh::from_slice(&[u8::deserialize_reader(bytes)?]).unwrap_or(RefusalCode::Other))
 }
 
 impl fmt::Display for Refusal {

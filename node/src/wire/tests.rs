@@ -1,7 +1,7 @@
 //! Tests that encoded frames can be decoded, that malicious bytes do no harm, and that limits are
 //! kept. `tests/formats` checks the exact bytes.
 
-use ::bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use paxos::{
     Accepted, Ballot, BatchId, Configuration, Heartbeat, LeaseTerms, Member, Message, NodeId,
     PromisedEntry, Record, Role, Slot, Value,
@@ -196,10 +196,9 @@ fn hello() -> Hello {
     }
 }
 
-fn encode(frame: &Frame) -> BytesMut {
-    let mut bytes = BytesMut::new();
-    frame.encode(WIRE_VERSION, &mut bytes);
-    assert_eq!(frame.encoded_len(), Ok(bytes.len()));
+fn encode(frame: &Frame) -> Vec<u8> {
+    let bytes = frame.clone().into_bytes(WIRE_VERSION);
+    assert_eq!(frame.clone().encode().map(|frame| frame.len_bytes()), Ok(bytes.len()));
     bytes
 }
 
@@ -216,14 +215,14 @@ fn decode_in_pieces(bytes: &[u8], piece: usize) -> Result<Vec<Frame>, WireError>
     Ok(frames)
 }
 
-const PAXOS: u8 = 1;
+const PAXOS: u8 = 0;
 
 /// Appends a frame with a valid header and any fields.
 fn put_frame(out: &mut BytesMut, version: u8, kind: u8, fields: impl FnOnce(&mut BytesMut)) {
-    let mut body = BytesMut::from(&[version, kind, 0, 0, 0, 0][..]);
+    let mut body = BytesMut::from(&[version, 0, 0, 0, 0, kind][..]);
     fields(&mut body);
     out.put_u32_le(body.len() as u32);
-    out.put_u32_le(checksum(body.len() as u32, &body));
+    out.put_u32_le(checksum(body.len() as u32, &body, &[]));
     out.put_slice(&body);
 }
 
@@ -243,16 +242,14 @@ proptest! {
 
     #[test]
     fn records_survive(record in records()) {
-        let mut bytes = Vec::new();
-        encode_record(&record, &mut bytes);
-        prop_assert_eq!(decode_record(Bytes::from(bytes)), Ok(JournalRecord::Log(record)));
+        let bytes = encode_records(std::slice::from_ref(&record), &[]);
+        prop_assert_eq!(decode_records(&bytes), Ok(vec![JournalRecord::Log(record)]));
     }
 
     #[test]
     fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..600), piece in 1..99_usize) {
         let _ = decode_in_pieces(&bytes, piece);
-        let _ = decode_record(Bytes::from(bytes.clone()));
-        let _ = decode_configuration(Bytes::from(bytes));
+        let _ = decode_records(&bytes);
     }
 
     /// The header and the checksum of the frame are valid, but its fields are random bytes.
@@ -263,17 +260,16 @@ proptest! {
         let version = if kind < HANDSHAKE_KIND_MIN { WIRE_VERSION } else { HANDSHAKE_VERSION };
         put_frame(&mut bytes, version, kind, |out| { out.put_u8(message_kind); out.put_slice(&fields) });
         let _ = decode_in_pieces(&bytes, 1 << 20);
-        let mut record = vec![RECORD_VERSION, 0, 0, 0, 0, message_kind];
+        let mut record = vec![RECORD_VERSION, 0, 0, 0, 0, 0, message_kind];
         record.extend_from_slice(&fields);
-        let _ = decode_record(Bytes::from(record));
+        let _ = decode_records(&record);
     }
 
     /// If the end of a message is missing, decoding it returns an error, and never another valid
     /// message.
     #[test]
     fn a_cut_message_is_refused(message in messages(), cut in any::<prop::sample::Index>()) {
-        let mut fields = BytesMut::new();
-        message.put(&mut fields);
+        let fields = encode(&Frame::Paxos(message)).split_off(FRAME_HEAD_LEN + 6);
         let cut = cut.index(fields.len());
         let mut bytes = BytesMut::new();
         put_frame(&mut bytes, WIRE_VERSION, PAXOS, |out| out.put_slice(&fields[..cut]));
@@ -327,17 +323,18 @@ fn a_stated_count_reserves_nothing() {
     let chosen = |count: u32, values: usize| {
         let mut bytes = BytesMut::new();
         put_frame(&mut bytes, WIRE_VERSION, PAXOS, |out| {
-            out.put_u8(9);
+            out.put_u8(8);
             out.put_u64_le(1);
             out.put_u32_le(count);
             out.put_bytes(0, values);
         });
         decode_in_pieces(&bytes, 1 << 20)
     };
-    assert!(matches!(chosen(u32::MAX, 10), Err(WireError::Truncated { .. })));
-    let many = LIST_COUNT_MAX + 1;
-    let refused = chosen(u32::try_from(many).expect("fits"), many);
-    assert_eq!(refused, Err(WireError::TooMany { what: "values", count: many }));
+    let most = Message::ENTRIES_MAX;
+    assert!(chosen(most, 10).is_err());
+    assert!(chosen(most, most as usize).is_ok());
+    let refused = chosen(most + 1, most as usize + 1).expect_err("too many").to_string();
+    assert!(refused.contains("a list has 65537 entries"), "{refused}");
 }
 
 /// PITFALLS 66: a value with the maximum size fits into every message. If a value is larger, the
@@ -362,11 +359,7 @@ fn values_at_the_limit_travel_and_above_it_are_refused() {
         assert_eq!(frames, [Frame::Paxos(message)]);
     }
     let too_long = Frame::Paxos(accept(FRAME_BYTES_MAX));
-    assert!(matches!(too_long.encoded_len(), Err(WireError::TooLong { .. })));
-    let states = |count| Frame::States(vec![(Slot(1), 2); count]).encoded_len();
-    assert!(states(LIST_COUNT_MAX).is_ok());
-    let (what, count) = ("message", LIST_COUNT_MAX + 1);
-    assert_eq!(states(count), Err(WireError::TooMany { what, count }));
+    assert!(matches!(too_long.encode(), Err(WireError::TooLong { .. })));
 }
 
 /// PITFALLS 96: a newer release has written a frame or a record. The error says that its version is
@@ -374,21 +367,21 @@ fn values_at_the_limit_travel_and_above_it_are_refused() {
 #[test]
 fn newer_versions_are_named() {
     let mut bytes = BytesMut::new();
-    put_frame(&mut bytes, WIRE_VERSION + 1, PAXOS, |out| out.put_u8(8));
+    put_frame(&mut bytes, WIRE_VERSION + 1, PAXOS, |out| out.put_u8(7));
     let error = decode_in_pieces(&bytes, 99).expect_err("newer");
     assert_eq!(
         error.to_string(),
-        "frame version 5 is newer than 4, the newest that this release reads"
+        "frame version 6 is newer than 5, the newest that this release reads"
     );
     let next = RECORD_VERSION + 1;
-    let error = decode_record(Bytes::copy_from_slice(&[next, 0, 0, 0, 0, 1])).expect_err("newer");
+    let error = decode_records(&[next, 0, 0, 0, 0, 1]).expect_err("newer");
     assert_eq!(
         error.to_string(),
         format!(
             "record version {next} is newer than {RECORD_VERSION}, the newest that this release reads"
         )
     );
-    let error = decode_record(Bytes::from_static(&[0, 0, 0, 0, 0, 1])).expect_err("older");
+    let error = decode_records(&[0, 0, 0, 0, 0, 1]).expect_err("older");
     assert!(matches!(error, WireError::OlderVersion { .. }));
 }
 
@@ -398,10 +391,20 @@ fn newer_versions_are_named() {
 fn a_longer_hello_is_read() {
     let mut bytes = BytesMut::new();
     put_frame(&mut bytes, HANDSHAKE_VERSION, 16, |out| {
-        hello().put(out);
+        out.put_slice(&borsh::to_vec(&hello()).expect("encode"));
         out.put_slice(b"fields of tomorrow");
     });
     assert_eq!(decode_in_pieces(&bytes, 99), Ok(vec![Frame::Hello(hello())]));
+}
+
+/// A later release refuses this node for a new reason. Its text is shown, without control characters.
+#[test]
+fn unknown_refusal_is_read() {
+    let mut bytes = BytesMut::new();
+    let fields = borsh::to_vec(&(77_u8, "go\x1baway")).expect("encode");
+    put_frame(&mut bytes, HANDSHAKE_VERSION, 18, |out| out.put_slice(&fields));
+    let refusal = Refusal { code: RefusalCode::Other, text: "go away".to_owned() };
+    assert_eq!(decode_in_pieces(&bytes, 99), Ok(vec![Frame::Refused(refusal)]));
 }
 
 /// Each side supports a range of versions. Both must choose the newest version that is in both
@@ -409,10 +412,10 @@ fn a_longer_hello_is_read() {
 #[test]
 fn versions_are_agreed_on() {
     let agree = |oldest, newest| Versions::OURS.agree(Versions { oldest, newest });
-    assert_eq!(agree(4, 4), Some(4));
-    assert_eq!(agree(4, 5), Some(4));
-    assert_eq!(agree(5, 6), None);
-    assert_eq!(agree(3, 3), None);
+    assert_eq!(agree(5, 5), Some(5));
+    assert_eq!(agree(5, 6), Some(5));
+    assert_eq!(agree(6, 7), None);
+    assert_eq!(agree(4, 4), None);
 }
 
 /// The decoder does not copy a long payload, but returns a slice of the receive buffer. A slice

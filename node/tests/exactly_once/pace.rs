@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use faulty_disk::FaultyDisk;
+use node::wire::TransferMessage;
 use paxos::NodeId;
 
 use super::cluster::Cluster;
@@ -33,7 +33,7 @@ impl Desk {
         self.driver.tick(now, &mut cluster.nodes[self.place], journal_bytes);
     }
 
-    fn receive(&mut self, cluster: &Cluster, from: usize, part: Bytes) {
+    fn receive(&mut self, cluster: &Cluster, from: usize, part: TransferMessage) {
         let (now, node) = (cluster.now(self.place), &cluster.nodes[self.place]);
         self.driver.receive(now, NodeId(from as u32 + 1), part, node);
     }
@@ -105,8 +105,10 @@ pub(crate) fn throttled_writers_let_a_peer_catch_up_with_one_snapshot() {
         slowed |= sender.driver.snapshots.slowed_for().next().is_some();
         carried += STEP_BYTES;
         let outbox = &sender.driver.outbox.0;
-        while let Some(part) = outbox.borrow_mut().pop_front_if(|part| part.len() <= carried) {
-            carried -= part.len();
+        while let Some(part) =
+            outbox.borrow_mut().pop_front_if(|part| borsh::object_length(part).unwrap() <= carried)
+        {
+            carried -= borsh::object_length(&part).unwrap();
             receiver.receive(&cluster, leader, part);
         }
         if outbox.borrow().is_empty() {

@@ -25,9 +25,7 @@ use super::golden;
 use super::samples::{a_configuration, ballot, one_of_each_record, without_terms};
 
 fn encode(record: &Record) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    wire::encode_record(record, &mut bytes);
-    bytes
+    wire::encode_records(std::slice::from_ref(record), &[]).to_vec()
 }
 
 #[test]
@@ -37,11 +35,11 @@ fn records_keep_their_format() {
     let today = expected.iter().map(|(name, record)| (*name, encode(record)));
     golden::check(&name, "RECORD_VERSION in node/src/wire/record.rs", &golden::lines(today));
     for ((name, mut bytes), (_, expected)) in golden::read_lines(&name).into_iter().zip(expected) {
-        let decoded = wire::decode_record(bytes.clone().into());
-        assert_eq!(decoded, Ok(JournalRecord::Log(expected)), "{name}");
+        let decoded = wire::decode_records(&bytes);
+        assert_eq!(decoded, Ok(vec![JournalRecord::Log(expected)]), "{name}");
         bytes[0] = RECORD_VERSION + 1;
-        let error = wire::decode_record(bytes.into()).expect_err("a newer version").to_string();
-        assert!(error.contains("record version 6 is newer than 5"), "{name}: {error}");
+        let error = wire::decode_records(&bytes).expect_err("a newer version").to_string();
+        assert!(error.contains("record version 7 is newer than 6"), "{name}: {error}");
     }
 }
 
@@ -90,12 +88,8 @@ fn a_journal() -> FaultyDisk {
     let large = (5..10).map(|slot| (vec![large(slot)], (slot == 9).then_some(7)));
     let groups = groups.map(|records| (records, None)).chain(large);
     for (index, (records, trim_below)) in groups.enumerate() {
-        let labelled = records.iter().map(|record| {
-            let label = record.slot().map_or(0, |slot| slot.0);
-            (label, encode(record).into())
-        });
         appender.take(Append {
-            records: labelled.collect(),
+            records: records.into_iter().map(JournalRecord::Log).collect(),
             checkpoint: wire::encode_records(&checkpoint(), &[PEER_DISK]),
             position: Position(index as u64 + 1),
             must_write: false,
@@ -143,14 +137,14 @@ fn journal_segments_keep_their_format() {
     let found = Journal::open(Arc::new(kept.clone()), OPTIONS, &mut |entry| {
         match entry {
             Entry::Checkpoint(bytes) => {
-                let mut checkpoint = wire::decode_records(Bytes::copy_from_slice(bytes))?;
+                let mut checkpoint = wire::decode_records(bytes)?;
                 assert_eq!(checkpoint.pop(), Some(JournalRecord::PeerDisk(PEER_DISK)));
                 checkpoints.push(
                     checkpoint.into_iter().filter_map(JournalRecord::log).collect::<Vec<_>>(),
                 );
             }
             Entry::Record { label, bytes } => {
-                let record = wire::decode_record(Bytes::copy_from_slice(bytes))?;
+                let record = wire::decode_records(bytes)?.remove(0);
                 let record = record.log().expect("a record of the log");
                 assert_eq!(record.slot(), Some(Slot(label)));
                 records.push(record);
@@ -217,10 +211,9 @@ fn snapshot_files_keep_their_format() {
     let (mut store, below, configuration) = (a_store(), Slot(5), a_configuration());
     store.set_version(configuration.store_version);
     let today = a_snapshot(&store, below, configuration.clone());
-    // The file begins with a frame header of 9 bytes. Then come the version of the file (1 byte),
-    // its slot (8 bytes) and the version of the state.
-    let name = format!("snapshot-{}-{}.hex", today[9], today[9 + 1 + 8]);
-    let place = "VERSION in node/src/snapshot/file.rs, or SnapshotHead::VERSION";
+    // The version of the file follows a frame header of 9 bytes.
+    let name = format!("snapshot-{}.hex", today[9]);
+    let place = "VERSION in node/src/snapshot/file.rs";
     golden::check(&name, place, &golden::files([(SNAPSHOT, today)]));
 
     let loaded = load_newest(&disk_with(&golden::read_files(&name))).unwrap().newest.unwrap();
@@ -241,8 +234,8 @@ fn snapshot_files_keep_their_format() {
 #[test]
 fn older_journal_and_snapshot_are_refused_and_not_changed() {
     for (journal, snapshots, words) in [
-        (golden::read_files("older-journal.hex"), vec![], "record version 3 is older than 5"),
-        (vec![], golden::read_files("older-snapshot.hex"), "state version 4 is older than 6"),
+        (golden::read_files("older-journal.hex"), vec![], "format version 1, but"),
+        (vec![], golden::read_files("older-snapshot.hex"), "file version 1 is older than 2"),
     ] {
         let disks = [disk_with(&journal), disk_with(&snapshots)];
         let origin = Origin {
@@ -258,7 +251,7 @@ fn older_journal_and_snapshot_are_refused_and_not_changed() {
         };
         let now = paxos::Now { mono_us: 1, wall_ms: 1 };
         let error = format!("{:#}", load(origin, now, &mut |_| {}).err().expect("a refusal"));
-        for words in [words, "othing was changed", "Start the release that wrote it"] {
+        for words in [words, "othing was changed", "tart the release that wrote it"] {
             assert!(error.contains(words), "`{words}` is missing: {error}");
         }
         for (disk, files) in disks.iter().zip([journal, snapshots]) {

@@ -1,21 +1,20 @@
 //! The formats that nodes exchange: frames, snapshot parts in frames, and log entries with
 //! batches of commands. Log entries are also stored in journals.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use node::batch::BatchBuilder;
 use node::entry::{Entry, Head};
 use node::order::BatchName;
 use node::order::ProcessId;
-use node::snapshot::{FileId, TransferMessage};
 use node::store::Limits;
 use node::wire::{
-    self, FRAME_BYTES_MAX, Frame, FrameDecoder, Hello, Lane, Led, Pulse, Refusal, RefusalCode,
-    Versions, WIRE_VERSION, WIRE_VERSION_OLDEST, WireError,
+    FRAME_BYTES_MAX, FileId, Frame, FrameDecoder, Hello, Lane, Led, Pulse, Refusal, RefusalCode,
+    TransferMessage, Versions, WIRE_VERSION, WIRE_VERSION_OLDEST, WireError,
 };
 use paxos::{NodeId, Slot};
 
 use super::golden;
-use super::samples::{a_configuration, ballot, one_of_each, without_terms};
+use super::samples::{ballot, one_of_each, without_terms};
 
 pub(crate) fn hello() -> Hello {
     Hello {
@@ -44,8 +43,15 @@ fn one_of_each_frame() -> Vec<(&'static str, Frame)> {
     let pulse = Pulse { node: NodeId(2), starts: 7, process: 0xcafe, number: 1_000, mark: 0xfeed };
     let heard = Pulse { node: NodeId(3), process: 0xbeef, ..pulse };
     let states = vec![(Slot(64), 1 << 100 | 7), (Slot(128), 9)];
+    let file = FileId { below: Slot(9), bytes: 16, sum: 0x0102_0304_0506_0708_090a };
+    let transfer = [
+        ("offer", TransferMessage::Offer { file, first_kept: Slot(5) }),
+        ("fetch", TransferMessage::Fetch { file, offset: 4, length: 12 }),
+        ("part", TransferMessage::Part { file, offset: 4, bytes: "file's bytes".into() }),
+        ("unusable", TransferMessage::Unusable(file)),
+    ];
+    frames.extend(transfer.map(|(name, message)| (name, Frame::Snapshot(message))));
     frames.extend([
-        ("snapshot", Frame::Snapshot(Bytes::from_static(b"opaque"))),
         ("states", Frame::States(states)),
         ("keep_alive", Frame::KeepAlive),
         ("durable", Frame::Durable { promised: ballot(7), last_slot: Slot(12) }),
@@ -57,12 +63,6 @@ fn one_of_each_frame() -> Vec<(&'static str, Frame)> {
     frames
 }
 
-fn encode(frame: &Frame) -> Vec<u8> {
-    let mut bytes = BytesMut::new();
-    frame.encode(WIRE_VERSION, &mut bytes);
-    bytes.to_vec()
-}
-
 fn decode(bytes: &[u8]) -> Result<Frame, WireError> {
     let mut decoder = FrameDecoder::new(FRAME_BYTES_MAX);
     decoder.spare().extend_from_slice(bytes);
@@ -72,7 +72,7 @@ fn decode(bytes: &[u8]) -> Result<Frame, WireError> {
 #[test]
 fn frames_keep_their_format() {
     let today = one_of_each_frame();
-    let today = today.iter().map(|(name, frame)| (*name, encode(frame)));
+    let today = today.iter().map(|(name, frame)| (*name, frame.clone().into_bytes(WIRE_VERSION)));
     let name = format!("wire-{WIRE_VERSION}.hex");
     golden::check(&name, "WIRE_VERSION in node/src/wire.rs", &golden::lines(today));
     for version in WIRE_VERSION_OLDEST..=WIRE_VERSION {
@@ -117,26 +117,6 @@ fn only_consecutive_releases_agree_on_a_version() {
     assert_eq!(agree(0, WIRE_VERSION_OLDEST - 1), None);
 }
 
-/// The messages of a snapshot transfer, in both directions. They have no version of their own, but
-/// use the version of the frame.
-#[test]
-fn messages_of_a_snapshot_transfer_keep_their_format() {
-    let file = FileId { below: Slot(9), bytes: 16, sum: 0x0102_0304_0506_0708_090a };
-    let named = [
-        ("offer", TransferMessage::Offer { file, first_kept: Slot(5) }),
-        ("fetch", TransferMessage::Fetch { file, offset: 4, length: 12 }),
-        ("part", TransferMessage::Part { file, offset: 4, bytes: "file's bytes".into() }),
-        ("unusable", TransferMessage::Unusable(file)),
-    ];
-    let (name, place) =
-        (format!("transfer-{WIRE_VERSION}.hex"), "WIRE_VERSION in node/src/wire.rs");
-    let encoded = named.iter().map(|(name, message)| (*name, message.encode().to_vec()));
-    golden::check(&name, place, &golden::lines(encoded));
-    for ((_, bytes), (_, message)) in golden::read_lines(&name).into_iter().zip(named) {
-        assert_eq!(TransferMessage::decode(bytes.into()), Ok(message));
-    }
-}
-
 #[test]
 fn log_entries_keep_their_format() {
     let limits = Limits { data_bytes_max: 1 << 30, value_bytes_max: 8 << 20 };
@@ -169,21 +149,5 @@ fn log_entries_keep_their_format() {
         let words =
             format!("format version {other}, but this release reads only version {version}");
         assert!(error.contains(&words), "{error}");
-    }
-}
-
-/// Tests the format of a configuration that is not in a log entry, but in the header of a snapshot.
-#[test]
-fn configurations_keep_their_format() {
-    let mut today = Vec::new();
-    wire::put_configuration(&mut today, &a_configuration());
-    let name = format!("configuration-{}.hex", today[0]);
-    let place = "CONFIGURATION_VERSION in node/src/wire.rs";
-    golden::check(&name, place, &golden::lines([("configuration", today)]));
-    let kept = golden::read_lines(&name).remove(0).1;
-    assert_eq!(wire::decode_configuration(kept.into()), Ok(a_configuration()));
-    for (version, words) in [(5, "version 5 is newer than 4"), (3, "version 3 is older than 4")] {
-        let error = wire::decode_configuration(vec![version, 0, 0].into()).unwrap_err().to_string();
-        assert!(error.contains(words), "{error}");
     }
 }

@@ -27,20 +27,24 @@ pub struct Parser {
     bytes_max_per_byte: usize,
 }
 
+/// `borsh` reserves up to this much for a string before it notices that the length is wrong.
+const STRING_BYTES_MAX: usize = 1 << 20;
+
 pub const PARSERS: &[Parser] = &[
     Parser { name: "resp", enter: resp, mend: |_| (), bytes_max: 8 << 10, bytes_max_per_byte: 48 },
     Parser {
         name: "wire",
         enter: wire,
         mend: |bytes| mend_wire(bytes),
-        bytes_max: 160 << 10,
-        bytes_max_per_byte: 128,
+        bytes_max: (160 << 10) + STRING_BYTES_MAX,
+        // A log entry of 1 byte takes 104, and a list that grows needs three times its size.
+        bytes_max_per_byte: 320,
     },
     Parser {
         name: "record",
         enter: record,
         mend: |_| (),
-        bytes_max: 4 << 10,
+        bytes_max: (4 << 10) + STRING_BYTES_MAX,
         bytes_max_per_byte: 64,
     },
     Parser {
@@ -64,7 +68,13 @@ pub const PARSERS: &[Parser] = &[
         bytes_max: 8 << 20,
         bytes_max_per_byte: 64,
     },
-    Parser { name: "part", enter: parts, mend: |_| (), bytes_max: 8 << 20, bytes_max_per_byte: 64 },
+    Parser {
+        name: "part",
+        enter: parts,
+        mend: |bytes| mend_wire(bytes),
+        bytes_max: 8 << 20,
+        bytes_max_per_byte: 64,
+    },
     Parser {
         name: "node_toml",
         enter: node_toml,
@@ -150,10 +160,7 @@ fn wire(bytes: &[u8]) -> bool {
 }
 
 fn record(bytes: &[u8]) -> bool {
-    let copy = Bytes::copy_from_slice(bytes);
-    let one = wire::decode_record(copy.clone()).is_ok();
-    let many = wire::decode_records(copy.clone()).is_ok();
-    one | many | wire::decode_configuration(copy).is_ok()
+    wire::decode_records(bytes).is_ok_and(|records| !records.is_empty())
 }
 
 /// Parses the payload of a log entry, with all its batches and their commands.
@@ -234,21 +241,14 @@ fn snapshot(bytes: &[u8]) -> bool {
     found.newest.is_some()
 }
 
-/// Appends a part of a snapshot: its length in two bytes, then the part itself.
-pub fn put_part(out: &mut Vec<u8>, part: &[u8]) {
-    out.extend_from_slice(&u16::try_from(part.len()).expect("a short one").to_le_bytes());
-    out.extend_from_slice(part);
-}
-
 /// Gives parts of a snapshot to a node that has no data yet. The node must continue, even if the
 /// parts are damaged.
 fn parts(bytes: &[u8]) -> bool {
     let mut follower = Follower::new();
-    let mut rest = bytes;
-    while let [one, two, behind @ ..] = rest {
-        let length = usize::from(u16::from_le_bytes([*one, *two])).min(behind.len());
-        follower.part(Bytes::copy_from_slice(&behind[..length]));
-        rest = &behind[length..];
+    let mut decoder = FrameDecoder::new(FRAME_BYTES_MAX);
+    decoder.spare().extend_from_slice(bytes);
+    while let Ok(Some(wire::Frame::Snapshot(part))) = decoder.next_frame() {
+        follower.part(part);
         // A part of a snapshot can cause several file operations, one after the other. Run them
         // all.
         for _ in 0..6 {

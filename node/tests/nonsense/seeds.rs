@@ -1,11 +1,10 @@
 //! Valid inputs for each parser, from the golden files of today's formats.
 
-use bytes::Bytes;
-use node::snapshot::{Done, Job, TransferMessage};
-use node::wire::{self, PeerDisk};
+use node::snapshot::{Done, Job};
+use node::wire::{self, PeerDisk, TransferMessage};
 use paxos::{Ballot, NodeId, Slot};
 
-use super::parsers::{joined, put_part};
+use super::parsers::joined;
 use crate::formats::golden;
 use crate::rules::follower::Follower;
 
@@ -15,7 +14,7 @@ pub fn of(parser: &str) -> Vec<Vec<u8>> {
         "wire" => frames(),
         "record" => records(),
         "batch" => bytes_of("entry-4.hex"),
-        "journal" => vec![joined(&golden::read_files("journal-1-5.hex"))],
+        "journal" => vec![joined(&golden::read_files("journal-2-6.hex"))],
         "snapshot" => snapshots(),
         "part" => vec![parts()],
         "node_toml" => vec![golden::read("node-1.toml").into_bytes()],
@@ -45,7 +44,7 @@ fn requests() -> Vec<Vec<u8>> {
 }
 
 fn frames() -> Vec<Vec<u8>> {
-    let mut frames = bytes_of("wire-4.hex");
+    let mut frames = bytes_of("wire-5.hex");
     frames.push(frames.concat());
     // A list of very small elements takes the most memory for each byte of input.
     for values in [100, 20_000] {
@@ -53,29 +52,26 @@ fn frames() -> Vec<Vec<u8>> {
             first: paxos::Slot(1),
             values: vec![paxos::Value::Noop; values],
         };
-        let mut frame = bytes::BytesMut::new();
-        wire::Frame::Paxos(message).encode(wire::WIRE_VERSION, &mut frame);
-        frames.push(frame.to_vec());
+        frames.push(wire::Frame::Paxos(message).into_bytes(wire::WIRE_VERSION));
     }
     frames
 }
 
 fn records() -> Vec<Vec<u8>> {
-    let mut records = bytes_of("record-5.hex");
-    let decoded = records.iter().map(|bytes| wire::decode_record(Bytes::from(bytes.clone())));
-    let decoded = decoded.filter_map(|record| record.expect("a sample").log());
+    let mut records = bytes_of("record-6.hex");
+    let decoded = wire::decode_records(&records.concat()).expect("samples");
+    let decoded = decoded.into_iter().filter_map(wire::JournalRecord::log);
     let decoded = decoded.collect::<Vec<_>>();
     let (promised, last_slot) = (Ballot::ZERO, Slot(9));
     let disk =
         PeerDisk { node: NodeId(2), incarnation: 7, starts: 2, process: 8, promised, last_slot };
-    records.push(disk.encode().to_vec());
+    records.push(wire::encode_records(&[], &[disk]).to_vec());
     records.push(wire::encode_records(&decoded, &[disk]).to_vec());
-    records.extend(bytes_of("configuration-4.hex"));
     records
 }
 
 fn snapshots() -> Vec<Vec<u8>> {
-    let newest = golden::read_files("snapshot-1-6.hex").remove(0);
+    let newest = golden::read_files("snapshot-2.hex").remove(0);
     let older = ("snapshot-00000000000000000003".to_owned(), newest.1.clone());
     vec![joined(std::slice::from_ref(&newest)), joined(&[older, newest])]
 }
@@ -90,12 +86,15 @@ fn parts() -> Vec<u8> {
     let checked = source.files.work(Job::Check { below });
     let Some(Done::Checked { result: Ok(id), .. }) = checked else { panic!("a sample is bad") };
     let mut parts = Vec::new();
-    put_part(&mut parts, &TransferMessage::Offer { file: id, first_kept: below }.encode());
+    parts.push(TransferMessage::Offer { file: id, first_kept: below });
     let (one, two) = file.split_at(file.len() / 2);
     for (offset, bytes) in [(0, one), (one.len() as u64, two)] {
         let part = TransferMessage::Part { file: id, offset, bytes: bytes.to_vec().into() };
-        put_part(&mut parts, &part.encode());
+        parts.push(part);
     }
-    put_part(&mut parts, &TransferMessage::Fetch { file: id, offset: 1, length: 9 }.encode());
+    parts.push(TransferMessage::Fetch { file: id, offset: 1, length: 9 });
     parts
+        .into_iter()
+        .flat_map(|part| wire::Frame::Snapshot(part).into_bytes(wire::WIRE_VERSION))
+        .collect()
 }

@@ -172,12 +172,12 @@ fn buffer_for_a_peer_that_never_reads_stays_bounded() {
         let (mut full, mut slot) = (0, 0);
         while full < 100 {
             slot += 1;
-            let part = Bytes::from(vec![0; 100_000]);
+            let part = part_of(100_000);
             let heartbeat =
                 Message::Heartbeat(Heartbeat { sequence: slot, ..Heartbeat::default() });
             let sent = [
                 end_one.links.send(NodeId(2), &accept(slot, 20_000)),
-                end_one.links.send_snapshot(NodeId(2), &part),
+                end_one.links.send_snapshot(NodeId(2), part),
             ];
             full += sent.iter().filter(|sent| **sent == Sent::Full).count();
             assert!(end_one.links.bulk_bytes_queued(NodeId(2)) <= limits.bulk_bytes_max);
@@ -208,11 +208,11 @@ fn buffer_for_a_peer_that_never_reads_stays_bounded() {
 #[test]
 fn heartbeats_do_not_queue_behind_bulk() {
     run(async {
-        let part = Bytes::from(vec![0; 1 << 20]);
+        let part = part_of(1 << 20);
         let values = (0..4).map(|counter| batch(counter, vec![0; 2_000])).collect();
         let chosen = Message::Chosen { first: Slot(1), values };
         let fill: [&dyn Fn(&Links) -> Sent; 2] =
-            [&|links| links.send_snapshot(NodeId(2), &part), &|links| {
+            [&|links| links.send_snapshot(NodeId(2), part.clone()), &|links| {
                 links.send(NodeId(2), &chosen)
             }];
         for fill in fill {
@@ -230,7 +230,7 @@ fn heartbeats_do_not_queue_behind_bulk() {
                 for frame in frames {
                     match frame {
                         Frame::Paxos(Message::Ping) => break 'received,
-                        Frame::Snapshot(part) => long_bytes += part.len(),
+                        Frame::Snapshot(_) => long_bytes += 1 << 20,
                         Frame::Paxos(_) => long_bytes += 4 * 2_000,
                         frame => panic!("nobody has sent {frame:?}"),
                     }

@@ -461,7 +461,7 @@ fn key_of_a_removed_member_only_shows_that_it_was_removed() {
         assert_eq!(introduced(), None, "what it says about itself, such as the time, is ignored");
         let long = accept(1, 100 << 10);
         end_two.links.send_states(NodeId(1), &[(Slot(1), 7)]);
-        end_two.links.send_snapshot(NodeId(1), &Bytes::from_static(b"other data"));
+        end_two.links.send_snapshot(NodeId(1), part_of(10));
         end_two.send(NodeId(1), &Message::Ping);
         end_two.send(NodeId(1), &long);
         let mut wanted = vec![Frame::Paxos(Message::Ping), Frame::Paxos(long)];
@@ -473,7 +473,7 @@ fn key_of_a_removed_member_only_shows_that_it_was_removed() {
                 }
             }
         }
-        let sent = end_one.links.send_snapshot(NodeId(2), &Bytes::from_static(b"all data"));
+        let sent = end_one.links.send_snapshot(NodeId(2), part_of(10));
         assert_eq!(sent, Sent::Unconnected);
     });
 }

@@ -32,8 +32,8 @@ fn newer_node_uses_the_version_of_an_older_peer() {
             sender.links.send_states(to, &[(Slot(64), 7)]);
             sender.links.flush();
             receiver.until_frame(from, &Frame::States(vec![(Slot(64), 7)])).await;
-            let part = Bytes::from_static(b"part");
-            while sender.links.send_snapshot(to, &part) != Sent::Queued {
+            let part = part_of(4);
+            while sender.links.send_snapshot(to, part.clone()) != Sent::Queued {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             sender.links.flush();

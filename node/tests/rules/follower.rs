@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Journal, Options};
 use node::consensus::Effects;
@@ -17,7 +16,7 @@ use node::metrics::Metrics;
 use node::order::ProcessId;
 use node::settings;
 use node::snapshot::{Files, Jobs, PartSender, Snapshots};
-use node::wire::PeerDisks;
+use node::wire::{PeerDisks, TransferMessage};
 use paxos::{Configuration, Envelope, Member, Message, NodeId, Now, Slot};
 
 use crate::exactly_once::order::{entry, name};
@@ -38,7 +37,7 @@ pub fn members() -> Configuration {
 struct Nowhere;
 
 impl PartSender for Nowhere {
-    fn send_part(&self, _to: NodeId, _part: &Bytes) {}
+    fn send(&self, _to: NodeId, _message: TransferMessage) {}
 
     fn queued_bytes(&self, _to: NodeId) -> usize {
         0
@@ -158,7 +157,7 @@ impl Follower {
     }
 
     /// Receives a part of a peer's snapshot. The part may hold any bytes.
-    pub fn part(&mut self, part: Bytes) {
+    pub fn part(&mut self, part: TransferMessage) {
         self.snapshots.received(NOW, NodeId(1), part, &self.node.replica, &Nowhere);
     }
 

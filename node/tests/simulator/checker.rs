@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::{Bytes, BytesMut};
 use faulty_disk::FaultyDisk;
 use journal::Entry;
 use node::data_dir::identity::Process;
@@ -264,15 +263,8 @@ impl Checker {
     pub fn check_journal(&mut self, node: NodeId, disk: &FaultyDisk) -> Vec<Record> {
         let mut records = Vec::new();
         let read = journal::read(disk, &mut |entry| {
-            match entry {
-                Entry::Checkpoint(bytes) => {
-                    let found = wire::decode_records(Bytes::copy_from_slice(bytes))?;
-                    records.extend(found.into_iter().filter_map(JournalRecord::log));
-                }
-                Entry::Record { bytes, .. } => {
-                    records.extend(wire::decode_record(Bytes::copy_from_slice(bytes))?.log());
-                }
-            }
+            let (Entry::Checkpoint(bytes) | Entry::Record { bytes, .. }) = entry;
+            records.extend(wire::decode_records(bytes)?.into_iter().filter_map(JournalRecord::log));
             Ok(())
         });
         // Do not report an unreadable journal here. Loading finds it too, and the node then
@@ -344,7 +336,6 @@ fn digest(record: &Record) -> Digest {
     let (Record::Accepted { slot, value, .. } | Record::Chosen { slot, value }) = record else {
         unreachable!("only these carry a value");
     };
-    let mut bytes = BytesMut::new();
-    wire::encode_record(&Record::Chosen { slot: *slot, value: value.clone() }, &mut bytes);
+    let bytes = wire::encode_records(&[Record::Chosen { slot: *slot, value: value.clone() }], &[]);
     xxhash_rust::xxh3::xxh3_128(&bytes)
 }

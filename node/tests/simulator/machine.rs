@@ -195,16 +195,16 @@ struct Outbox {
 }
 
 impl Outbox {
-    fn push(&self, to: NodeId, frame: BytesMut, is_bulk: bool) {
-        self.frames.borrow_mut().push(Sent { to, frame: frame.freeze(), is_bulk });
+    fn push(&self, to: NodeId, frame: Frame, is_bulk: bool) {
+        let frame = frame.into_bytes(wire::WIRE_VERSION).into();
+        self.frames.borrow_mut().push(Sent { to, frame, is_bulk });
     }
 }
 
 impl PartSender for Outbox {
-    fn send_part(&self, to: NodeId, part: &Bytes) {
-        let mut frame = BytesMut::new();
-        Frame::Snapshot(part.clone()).encode(wire::WIRE_VERSION, &mut frame);
-        self.push(to, frame, part.len() > node::peers::CONTROL_PART_LEN_MAX);
+    fn send(&self, to: NodeId, message: wire::TransferMessage) {
+        let is_bulk = matches!(message, wire::TransferMessage::Part { .. });
+        self.push(to, Frame::Snapshot(message), is_bulk);
     }
 
     fn queued_bytes(&self, _to: NodeId) -> usize {

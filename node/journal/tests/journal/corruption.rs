@@ -249,7 +249,7 @@ fn newer_format_is_refused_and_nothing_is_changed() {
     let before = everything(&disk);
     let message = refusal(&disk, "format 9").to_string();
     assert!(
-        message.contains("format version 9, but this release reads only version 1"),
+        message.contains("format version 9, but this release reads only version 2"),
         "{message}"
     );
     assert!(before == everything(&disk));

@@ -1,18 +1,11 @@
 //! Tests that a snapshot contains exactly the state from the moment when it began.
 
-use bytes::Bytes;
-
 use super::*;
-use crate::wire::{Field, Input, WireError};
-
-fn decode(head: &[u8]) -> Result<SnapshotHead, WireError> {
-    Field::take(&mut Input::new(Bytes::copy_from_slice(head)), "head")
-}
 
 fn check_encoding(head: &SnapshotHead) {
-    let mut bytes = Vec::new();
-    head.put(&mut bytes);
-    assert_eq!(decode(&bytes).as_ref(), Ok(head));
+    let bytes = borsh::to_vec(head).unwrap();
+    assert_eq!(&borsh::from_slice::<SnapshotHead>(&bytes).unwrap(), head);
+    assert!(borsh::from_slice::<SnapshotHead>(&bytes[..bytes.len() - 1]).is_err());
 }
 
 #[test]
@@ -61,8 +54,6 @@ fn a_damaged_snapshot_is_refused() {
         assert!(load(&head, &[damaged]).is_err(), "byte {index}");
         assert!(load(&head, &[bytes[..index].to_vec()]).is_err(), "cut at {index}");
     }
-    assert!(decode(&[9; 41]).is_err());
-    assert!(decode(&[SnapshotHead::VERSION; 40]).is_err());
 }
 
 #[test]

@@ -8,7 +8,7 @@ use node::log_writer::Append;
 use node::peers::Remembered;
 use node::resp::{RequestLimits, RequestParser};
 use node::snapshot::{Done, Job};
-use node::wire::{self, Frame, PeerDisks};
+use node::wire::{Frame, PeerDisks};
 use paxos::{Envelope, Message, NodeId, Now, Position};
 
 use crate::broken::Broken;
@@ -100,9 +100,7 @@ impl Process {
         self.snapshots.tick(now, &mut self.node, &self.outbox, journal_bytes);
         let Remembered { promised, last_slot } = self.links.durable;
         for peer in self.links.due(now) {
-            let mut frame = BytesMut::new();
-            Frame::Durable { promised, last_slot }.encode(wire::WIRE_VERSION, &mut frame);
-            self.outbox.push(peer, frame, false);
+            self.outbox.push(peer, Frame::Durable { promised, last_slot }, false);
         }
     }
 
@@ -166,9 +164,7 @@ impl Process {
         self.data_is_woken |= std::mem::take(&mut effects.wakes_data);
         for mut envelope in effects.sends.drain(..) {
             self.distort(&mut envelope.message);
-            let (message, mut frame) = (Frame::Paxos(envelope.message.clone()), BytesMut::new());
-            message.encoded_len().expect("what a node says fits a frame");
-            message.encode(wire::WIRE_VERSION, &mut frame);
+            let frame = Frame::Paxos(envelope.message.clone());
             let is_bulk =
                 matches!(envelope.message, Message::Chosen { .. } | Message::Forward { .. });
             self.outbox.push(envelope.to, frame, is_bulk);
