@@ -13,7 +13,6 @@ mod descriptors;
 pub mod engine;
 pub mod entry;
 pub mod exchange;
-mod hex;
 pub mod http;
 pub mod loading;
 pub mod log_writer;

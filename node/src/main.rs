@@ -11,7 +11,7 @@ use clap::{Parser, Subcommand};
 use config::NodeConfig;
 use node::consensus_thread::admin::{self, AdminCommand};
 use node::consensus_thread::{fault_injection, membership};
-use node::data_dir::identity::{self, IdentityError};
+use node::data_dir::identity;
 use node::data_dir::retired::RetiredError;
 use node::snapshot::{SnapshotError, backup};
 use node::trace::SetFilter;
@@ -128,7 +128,7 @@ fn exit_code(error: &anyhow::Error) -> u8 {
         if cause.is::<admin::Refused>() {
             return EXIT_REFUSED;
         }
-        if matches!(cause.downcast_ref(), Some(IdentityError::Unformatted { .. }))
+        if cause.is::<identity::Unformatted>()
             || matches!(cause.downcast_ref(), Some(RetiredError::Removed { .. }))
         {
             return EXIT_NO_NODE;

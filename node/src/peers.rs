@@ -36,11 +36,11 @@ mod reports;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use anyhow::{Context, Result};
 use config::PeerSecurity;
 use paxos::{Configuration, Message, NodeId, Slot};
 use rand::rngs::SmallRng;
@@ -54,7 +54,7 @@ use self::lane::OutLane;
 use self::members::Peer;
 use self::reports::Reports;
 use crate::data_dir::identity::{Identity, Process};
-use crate::tls::{KeyError, PeerTls};
+use crate::tls::PeerTls;
 use crate::trace::LogLimiter;
 use crate::wire::{self, Frame, Hello, Lane, PeerDisk, PeerDisks, TransferMessage, Versions};
 
@@ -130,28 +130,6 @@ impl Default for LinkLimits {
     }
 }
 
-#[derive(Debug, thiserror::Error)]
-pub enum LinksError {
-    #[error("cannot listen for peers on {address} (listen.peer in node.toml)")]
-    Listen { address: SocketAddr, source: io::Error },
-    #[error("cannot set up TLS between nodes")]
-    Tls(#[from] KeyError),
-    #[error(
-        "connections without TLS (peers = \"plain\") are allowed only on loopback, but {who} is at \
-         {address}: set peers = \"tls\""
-    )]
-    PlainBeyondLoopback { who: String, address: String },
-    #[error(
-        "the data directory of {id} does not match the list of members: the directory has \
-         incarnation {incarnation:016x} and key {public_key}, but the list has {listed}. If the \
-         directory was formatted again, replace this node under a new id with `paxosctl member \
-         replace`"
-    )]
-    NotListed { id: NodeId, incarnation: u64, public_key: String, listed: String },
-    #[error("member {id}: {what}")]
-    BadMember { id: NodeId, what: String },
-}
-
 /// The sending side of all links. It owns their tasks.
 pub struct Links {
     shared: Rc<Shared>,
@@ -159,12 +137,13 @@ pub struct Links {
 
 /// Reserves the port for connections from peers. Until [`Links::start`], the kernel refuses such
 /// connections, and the peers try again.
-pub fn reserve_port(address: SocketAddr, security: PeerSecurity) -> Result<TcpSocket, LinksError> {
-    if security == PeerSecurity::Plain && !address.ip().is_loopback() {
-        let (who, address) = ("this node's peer port".to_owned(), address.to_string());
-        return Err(LinksError::PlainBeyondLoopback { who, address });
-    }
-    crate::sockets::reserve(address).map_err(|source| LinksError::Listen { address, source })
+pub fn reserve_port(address: SocketAddr, security: PeerSecurity) -> Result<TcpSocket> {
+    members::refuse_plain_beyond_loopback(security, "this node's peer port", &address.to_string())?;
+    crate::sockets::reserve(address).with_context(|| cannot_listen(address))
+}
+
+fn cannot_listen(address: SocketAddr) -> String {
+    format!("cannot listen for peers on {address} (listen.peer in node.toml)")
 }
 
 /// Maximum time until a peer's report about its disk is written to the journal. The report is
@@ -200,7 +179,7 @@ impl Links {
         process: Process,
         configuration: &Configuration,
         settings: LinkSettings,
-    ) -> Result<(Links, LinkEvents), LinksError> {
+    ) -> Result<(Links, LinkEvents)> {
         let Identity { id, incarnation, key, .. } = identity;
         check_own(*id, *incarnation, key.public(), configuration, settings.security)?;
         let members = members::read(configuration, settings.security)?;
@@ -209,12 +188,13 @@ impl Links {
             disks.entry((disk.node, disk.incarnation)).or_default().recall(disk);
         }
         let tls = match settings.security {
-            PeerSecurity::Tls => Some(PeerTls::new(key)?),
+            PeerSecurity::Tls => {
+                Some(PeerTls::new(key).context("cannot set up TLS between nodes")?)
+            }
             PeerSecurity::Plain => None,
         };
-        let address = settings.listen;
-        let listener = port.listen(inbound::BACKLOG);
-        let listener = listener.map_err(|source| LinksError::Listen { address, source })?;
+        let listener =
+            port.listen(inbound::BACKLOG).with_context(|| cannot_listen(settings.listen))?;
         let (events, received) = events::channel();
         let shared = Rc::new(Shared {
             me: Hello {
@@ -313,7 +293,7 @@ impl Links {
     /// Connects to new members, and disconnects former ones. From now on, handshakes accept only
     /// the keys in `configuration`. If it also lists a member as removed, this member can only
     /// learn of its removal.
-    pub fn update_members(&self, configuration: &Configuration) -> Result<(), LinksError> {
+    pub fn update_members(&self, configuration: &Configuration) -> Result<()> {
         let members = members::read(configuration, self.shared.settings.security)?;
         self.shared.replace_members(members);
         Ok(())
@@ -327,7 +307,7 @@ impl Links {
         }
     }
 
-    pub fn check_members(&self, configuration: &Configuration) -> Result<(), LinksError> {
+    pub fn check_members(&self, configuration: &Configuration) -> Result<()> {
         members::read(configuration, self.shared.settings.security).map(drop)
     }
 

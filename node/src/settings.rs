@@ -7,7 +7,6 @@ use paxos::{
 };
 
 use crate::command::User;
-use crate::hex;
 use crate::store::STORE_VERSION_NEWEST;
 
 /// Decodes the hex digits of a key, a digest or a number in a settings file.

@@ -9,6 +9,9 @@ use std::fmt;
 use std::io;
 use std::sync::{Arc, RwLock};
 
+use anyhow::{Context, Result};
+use ring::rand::SystemRandom;
+use ring::signature::Ed25519KeyPair;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
 use rustls::crypto::{CryptoProvider, verify_tls13_signature_with_raw_key};
@@ -25,29 +28,15 @@ use rustls::{
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use crate::hex;
-
 /// The protocol name that both sides send in a TLS handshake (ALPN).
 pub const ALPN: &[u8] = b"paxos-peer/1";
 
 /// Start of a DER-encoded public key (SubjectPublicKeyInfo, RFC 8410). The 32 key bytes follow.
 const SPKI_HEAD: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0];
-/// Start of a DER-encoded Ed25519 private key (PKCS#8, RFC 8410). The 32 seed bytes follow.
-const PKCS8_HEAD: [u8; 16] = [
-    0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
-];
+
+const NO_RANDOMNESS: &str = "cannot get random bytes from the operating system";
 
 pub type PublicKey = [u8; 32];
-
-#[derive(Debug, thiserror::Error)]
-pub enum KeyError {
-    #[error("cannot get random bytes from the operating system")]
-    NoRandomness,
-    #[error("the private key of this node is not an Ed25519 key in PKCS#8 form")]
-    NotAKey,
-    #[error("the TLS library refuses the settings: {0}")]
-    Setup(#[from] Error),
-}
 
 pub struct NodeKey {
     pkcs8: Vec<u8>,
@@ -56,17 +45,17 @@ pub struct NodeKey {
 }
 
 impl NodeKey {
-    pub fn generate() -> Result<NodeKey, KeyError> {
-        let seed = NodeKey::random::<32>()?;
-        NodeKey::from_pkcs8([&PKCS8_HEAD[..], &seed].concat())
+    pub fn generate() -> Result<NodeKey> {
+        let pkcs8 =
+            Ed25519KeyPair::generate_pkcs8(&SystemRandom::new()).ok().context(NO_RANDOMNESS)?;
+        NodeKey::from_pkcs8(pkcs8.as_ref().to_vec())
     }
 
-    pub fn from_pkcs8(pkcs8: Vec<u8>) -> Result<NodeKey, KeyError> {
+    pub fn from_pkcs8(pkcs8: Vec<u8>) -> Result<NodeKey> {
         let der = PrivatePkcs8KeyDer::from(pkcs8.as_slice());
-        let signing = rustls::crypto::ring::sign::any_eddsa_type(&der);
-        let signing = signing.map_err(|_| KeyError::NotAKey)?;
-        let public = signing.public_key().and_then(|spki| raw_key(&spki));
-        let public = public.ok_or(KeyError::NotAKey)?;
+        let not_a_key = "the private key of this node is not an Ed25519 key in PKCS#8 form";
+        let signing = rustls::crypto::ring::sign::any_eddsa_type(&der).context(not_a_key)?;
+        let public = signing.public_key().and_then(|spki| raw_key(&spki)).context(not_a_key)?;
         Ok(NodeKey { pkcs8, signing, public })
     }
 
@@ -78,17 +67,15 @@ impl NodeKey {
         &self.pkcs8
     }
 
-    pub fn random<const N: usize>() -> Result<[u8; N], KeyError> {
-        let mut bytes = [0; N];
-        let random = rustls::crypto::ring::default_provider().secure_random;
-        random.fill(&mut bytes).map_err(|_| KeyError::NoRandomness)?;
-        Ok(bytes)
+    pub fn random_u64() -> Result<u64> {
+        let random = ring::rand::generate(&SystemRandom::new()).ok().context(NO_RANDOMNESS)?;
+        Ok(u64::from_le_bytes(random.expose()))
     }
 }
 
 impl fmt::Debug for NodeKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "NodeKey(public {})", hex::encode(&self.public))
+        write!(f, "NodeKey(public {})", hex::encode(self.public))
     }
 }
 
@@ -102,7 +89,7 @@ pub struct PeerTls {
 
 impl PeerTls {
     /// The new settings accept no key until [`PeerTls::replace_members`] is called.
-    pub fn new(key: &NodeKey) -> Result<PeerTls, KeyError> {
+    pub fn new(key: &NodeKey) -> Result<PeerTls> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let spki = CertificateDer::from([&SPKI_HEAD[..], &key.public].concat());
         let own = Arc::new(CertifiedKey::new(vec![spki], key.signing.clone()));
@@ -171,7 +158,7 @@ impl MemberVerifier {
         let refused = match raw_key(spki) {
             None => "the peer's key is not a raw Ed25519 key".to_owned(),
             Some(key) if members.contains(&key) => return Ok(()),
-            Some(key) => format!("key {} belongs to no current member", hex::encode(&key)),
+            Some(key) => format!("key {} belongs to no current member", hex::encode(key)),
         };
         let refused: Box<dyn std::error::Error + Send + Sync> = refused.into();
         Err(Error::InvalidCertificate(CertificateError::Other(OtherError(refused.into()))))

@@ -22,8 +22,7 @@ use config::{Listen, NodeConfig, PeerSecurity};
 use node::clock::LogTimeSample;
 use node::data_dir::identity::{self, Identity, Process};
 use node::peers::{
-    LinkEvent, LinkEvents, LinkLimits, LinkSettings, Links, LinksError, Remembered, Sent,
-    reserve_port,
+    LinkEvent, LinkEvents, LinkLimits, LinkSettings, Links, Remembered, Sent, reserve_port,
 };
 use node::wire::{self, Frame, Hello, Lane, Refusal, RefusalCode, Versions, WIRE_VERSION};
 use paxos::{Ballot, BatchId, Configuration, Heartbeat, Member, Message, NodeId, Slot, Value};
@@ -106,7 +105,7 @@ impl Disk {
         process: Process,
         configuration: &Configuration,
         settings: LinkSettings,
-    ) -> Result<(Links, LinkEvents), LinksError> {
+    ) -> anyhow::Result<(Links, LinkEvents)> {
         let port = reserve_port(settings.listen, settings.security)?;
         Links::start(port, &self.identity, process, configuration, settings)
     }

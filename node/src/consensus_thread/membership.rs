@@ -19,7 +19,7 @@ use super::admin::{AdminReply, try_again};
 use crate::command::split_address;
 use crate::consensus::ProposalOutcome;
 use crate::data_dir::longest_lease::longest_lease_us;
-use crate::{hex, settings};
+use crate::settings;
 
 pub use command::USAGE;
 

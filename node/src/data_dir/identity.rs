@@ -20,18 +20,19 @@
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use borsh::{BorshDeserialize, BorshSerialize};
 use config::NodeConfig;
 use paxos::NodeId;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use crate::hex;
 use crate::settings::store_version_newest;
-use crate::tls::{KeyError, NodeKey};
+use crate::tls::NodeKey;
 
 const SCHEMA: u32 = 1;
 pub(super) const IDENTITY: &str = "identity";
@@ -71,6 +72,7 @@ pub struct Public {
 
 /// One start of a node's program. Peers use these numbers to detect a copy of the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub struct Process {
     /// How many processes have started on this directory, including this process. The number is
     /// synced to the disk before this node sends it to a peer.
@@ -94,81 +96,35 @@ impl Process {
 
 /// The id of a cluster: 16 bytes, written as 32 hex digits, with or without dashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ClusterUuid(pub [u8; 16]);
-
-impl ClusterUuid {
-    pub fn parse(text: &str) -> Option<ClusterUuid> {
-        let digits = text.chars().filter(|c| *c != '-').collect::<String>();
-        Some(ClusterUuid(hex::decode(&digits)?.try_into().ok()?))
-    }
-}
+#[derive(Serialize, Deserialize)]
+pub struct ClusterUuid(#[serde(with = "hex")] pub [u8; 16]);
 
 impl fmt::Display for ClusterUuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex::encode(&self.0))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum IdentityError {
-    #[error("cannot {doing} {path}")]
-    Io { doing: &'static str, path: PathBuf, source: io::Error },
-    #[error(
-        "{path} has no identity: it was never formatted, or its disk is lost or not mounted. If \
-         the node is new, format it with `paxosctl up` (or `paxos-node format`). If it lost its \
-         disk, replace it under a new id with `paxosctl member replace`"
-    )]
-    Unformatted { path: PathBuf },
-    #[error(
-        "{path} already holds {entry}: a data directory can be formatted only once. If this node \
-         lost its data, replace it under a new id; if it never ran, remove {path} by hand and \
-         format the directory again"
-    )]
-    AlreadyFormatted { path: PathBuf, entry: String },
-    #[error(
-        "{path} holds `{PARTIAL}`: formatting this directory was interrupted. No node has run \
-         here, so no data can be lost: remove `{PARTIAL}` by hand, then format the directory again"
-    )]
-    PartlyFormatted { path: PathBuf },
-    #[error(
-        "{path} is damaged: {what}. Nothing was changed. The content of this file never changes, \
-         so you can restore an exact copy of it. If you have no copy, replace the node under a new \
-         id with `paxosctl member replace`"
-    )]
-    Corrupt { path: PathBuf, what: String },
-    #[error(
-        "{path} is damaged: neither of its two entries has a valid checksum. Nothing was changed. \
-         Do not use an old copy of this file, because its numbers are outdated. Replace the node \
-         under a new id with `paxosctl member replace`"
-    )]
-    CorruptStarts { path: PathBuf },
-    #[error(
-        "{path} was written by a newer release ({what} {found}, this release reads up to {newest}). \
-         Nothing was changed: start that release, or a newer one"
-    )]
-    Newer { path: PathBuf, what: &'static str, found: u32, newest: u32 },
-    #[error("{path} belongs to {found}, but the settings are for {wanted}: check data_dir")]
-    Foreign { path: PathBuf, found: String, wanted: String },
-    #[error("{path} can be read by other users (mode {mode:04o}): run `chmod 600 {path}`")]
-    Exposed { path: PathBuf, mode: u32 },
-    #[error("cluster_uuid = \"{found}\" in the settings is not valid: write 32 hex digits")]
-    BadClusterUuid { found: String },
-    #[error("cannot create a key")]
-    Key(#[from] KeyError),
-}
+#[error(
+    "{0} has no identity: it was never formatted, or its disk is lost or not mounted. If the node is \
+     new, format it with `paxosctl up` (or `paxos-node format`). If it lost its disk, replace it \
+     under a new id with `paxosctl member replace`"
+)]
+pub struct Unformatted(PathBuf);
 
 /// Writes a new identity durably into the data directory of `config`, which must be unused.
-pub fn format(config: &NodeConfig) -> Result<Public, IdentityError> {
+pub fn format(config: &NodeConfig) -> Result<Public> {
     let dir = &config.data_dir;
     let cluster = cluster_of(config)?;
-    fs::create_dir_all(dir).map_err(io_error("create", dir))?;
+    fs::create_dir_all(dir).with_context(cannot("create", dir))?;
     let private = fs::Permissions::from_mode(0o700);
-    fs::set_permissions(dir, private).map_err(io_error("set the mode 0700 of", dir))?;
+    fs::set_permissions(dir, private).with_context(cannot("set the mode 0700 of", dir))?;
     refuse_used(dir)?;
     let identity = Identity {
         cluster,
         id: NodeId(config.id),
-        incarnation: u64::from_le_bytes(NodeKey::random()?),
+        incarnation: NodeKey::random_u64()?,
         key: NodeKey::generate()?,
     };
     let starts = encode_starts(&Process { starts: 0, nonce: 0, former: [0; FORMER_COUNT] });
@@ -176,7 +132,7 @@ pub fn format(config: &NodeConfig) -> Result<Public, IdentityError> {
     let partial = dir.join(PARTIAL);
     write_new(&partial, identity.to_file().as_bytes()).inspect_err(|_| undo_format(dir))?;
     let path = dir.join(IDENTITY);
-    fs::rename(&partial, &path).map_err(io_error("rename the new identity file to", &path))?;
+    fs::rename(&partial, &path).with_context(cannot("rename the new identity file to", &path))?;
     sync_dir(dir)?;
     if let Some(parent) = dir.parent() {
         // Without this sync, a power cut could undo the creation of the directory (PITFALLS 5).
@@ -193,10 +149,24 @@ pub(crate) fn undo_format(dir: &Path) {
 }
 
 /// Reads the identity of this node, and checks that it matches the settings.
-pub fn load(config: &NodeConfig) -> Result<Identity, IdentityError> {
+pub fn load(config: &NodeConfig) -> Result<Identity> {
     let wanted = cluster_of(config)?;
-    let path = config.data_dir.join(IDENTITY);
-    let identity = read(&config.data_dir)?;
+    let (dir, path) = (&config.data_dir, config.data_dir.join(IDENTITY));
+    let file = match File::open(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            refuse_partly_formatted(dir)?;
+            bail!(Unformatted(dir.clone()));
+        }
+        file => file.with_context(cannot("open", &path))?,
+    };
+    let mode = file.metadata().with_context(cannot("read the mode of", &path))?.mode() & 0o7777;
+    if mode & 0o077 != 0 {
+        let path = path.display();
+        bail!("{path} can be read by other users (mode {mode:04o}): run `chmod 600 {path}`");
+    }
+    let mut text = Vec::new();
+    file.take(IDENTITY_LEN_MAX).read_to_end(&mut text).with_context(cannot("read", &path))?;
+    let identity = decode(&path, &text)?;
     check_place(&path, (identity.cluster, identity.id), (wanted, NodeId(config.id)))?;
     Ok(identity)
 }
@@ -205,49 +175,49 @@ pub fn check_place(
     path: &Path,
     found: (ClusterUuid, NodeId),
     wanted: (ClusterUuid, NodeId),
-) -> Result<(), IdentityError> {
-    if found == wanted {
-        return Ok(());
-    }
+) -> Result<()> {
     let place = |(cluster, id): (ClusterUuid, NodeId)| format!("node {id} of cluster {cluster}");
-    let (found, wanted) = (place(found), place(wanted));
-    Err(IdentityError::Foreign { path: path.to_owned(), found, wanted })
+    let (path, found, wanted) = (path.display(), place(found), place(wanted));
+    ensure!(
+        found == wanted,
+        "{path} belongs to {found}, but the settings are for {wanted}: check data_dir"
+    );
+    Ok(())
 }
 
 /// Returns the identity of the process that starts now. [`count_process`] writes it to disk later.
 /// Call this function once per process, while holding the lock of the journal.
-pub fn next_process(data_dir: &Path) -> Result<Process, IdentityError> {
+pub fn next_process(data_dir: &Path) -> Result<Process> {
     let path = data_dir.join(STARTS);
-    let file = File::open(&path).map_err(io_error("open", &path))?;
+    let file = File::open(&path).with_context(cannot("open", &path))?;
     let mut entries = [0; 2 * ENTRY_LEN as usize];
-    file.read_exact_at(&mut entries, 0).map_err(io_error("read", &path))?;
+    file.read_exact_at(&mut entries, 0).with_context(cannot("read", &path))?;
     let (first, second) = entries.split_at(ENTRY_LEN as usize);
-    // This release cannot read an entry that a newer release has written. Return an error instead
-    // of using the other entry, because its count is older and must not be used again.
-    let newer = |found: u8| {
-        let (found, newest) = (found.into(), STARTS_VERSION.into());
-        IdentityError::Newer { path: path.clone(), what: "entry version", found, newest }
-    };
-    let entries = [decode_starts(first).map_err(newer)?, decode_starts(second).map_err(newer)?];
+    let entries = [decode_starts(&path, first)?, decode_starts(&path, second)?];
     let Some(last) = entries.into_iter().flatten().max_by_key(|process| process.starts) else {
-        return Err(IdentityError::CorruptStarts { path });
+        bail!(
+            "{} is damaged: neither of its two entries has a valid checksum. Nothing was changed. \
+             Do not use an old copy of this file, because its numbers are outdated. Replace the \
+             node under a new id with `paxosctl member replace`",
+            path.display()
+        );
     };
     let mut former = [0; FORMER_COUNT];
     former[0] = last.nonce;
     former[1..].copy_from_slice(&last.former[..FORMER_COUNT - 1]);
-    let nonce = u64::from_le_bytes(NodeKey::random()?);
+    let nonce = NodeKey::random_u64()?;
     Ok(Process { starts: last.starts + 1, nonce, former })
 }
 
 /// Stores the new number of starts on the disk. Call this function after loading, so that a
 /// failed start is not counted, and before the first connection to a peer.
-pub fn count_process(data_dir: &Path, process: &Process) -> Result<(), IdentityError> {
+pub fn count_process(data_dir: &Path, process: &Process) -> Result<()> {
     let path = data_dir.join(STARTS);
-    let file = OpenOptions::new().write(true).open(&path).map_err(io_error("open", &path))?;
+    let file = OpenOptions::new().write(true).open(&path).with_context(cannot("open", &path))?;
     // Overwrite the entry with the older count. If this is interrupted, the other one is valid.
     let offset = (process.starts % 2) * ENTRY_LEN;
-    file.write_all_at(&encode_starts(process), offset).map_err(io_error("write", &path))?;
-    file.sync_data().map_err(io_error("sync", &path))
+    file.write_all_at(&encode_starts(process), offset).with_context(cannot("write", &path))?;
+    file.sync_data().with_context(cannot("sync", &path))
 }
 
 impl Identity {
@@ -256,23 +226,22 @@ impl Identity {
             id: self.id.0,
             cluster_uuid: self.cluster.to_string(),
             incarnation: format!("{:016x}", self.incarnation),
-            public_key: hex::encode(&self.key.public()),
+            public_key: hex::encode(self.key.public()),
             store_version_newest: store_version_newest(),
         }
     }
 
     fn to_file(&self) -> String {
-        let public = self.public();
         let stored = Stored {
             schema: SCHEMA,
-            cluster_uuid: public.cluster_uuid,
-            id: public.id,
-            incarnation: public.incarnation,
-            public_key: public.public_key,
-            private_key: hex::encode(self.key.pkcs8()),
+            cluster_uuid: self.cluster,
+            id: self.id.0,
+            incarnation: self.incarnation.to_be_bytes(),
+            public_key: self.key.public(),
+            private_key: self.key.pkcs8().to_vec(),
         };
         let line = serde_json::to_string(&stored).expect("an identity can be written as JSON");
-        format!("{line}\n{}\n", hex::encode(digest(&SHA256, line.as_bytes()).as_ref()))
+        with_checksum(&line)
     }
 }
 
@@ -280,102 +249,104 @@ impl Identity {
 #[derive(Serialize, Deserialize)]
 struct Stored {
     schema: u32,
-    cluster_uuid: String,
+    cluster_uuid: ClusterUuid,
     id: u32,
-    incarnation: String,
-    public_key: String,
-    private_key: String,
+    #[serde(with = "hex")]
+    incarnation: [u8; 8],
+    #[serde(with = "hex")]
+    public_key: [u8; 32],
+    #[serde(with = "hex")]
+    private_key: Vec<u8>,
 }
 
-fn read(data_dir: &Path) -> Result<Identity, IdentityError> {
-    let path = data_dir.join(IDENTITY);
-    let file = File::open(&path).map_err(|source| match source.kind() {
-        ErrorKind::NotFound if data_dir.join(PARTIAL).exists() => {
-            IdentityError::PartlyFormatted { path: data_dir.to_owned() }
-        }
-        ErrorKind::NotFound => IdentityError::Unformatted { path: data_dir.to_owned() },
-        _ => IdentityError::Io { doing: "open", path: path.clone(), source },
-    })?;
-    let metadata = file.metadata().map_err(io_error("read the mode of", &path))?;
-    if metadata.mode() & 0o077 != 0 {
-        return Err(IdentityError::Exposed { path, mode: metadata.mode() & 0o7777 });
-    }
-    let mut text = Vec::new();
-    file.take(IDENTITY_LEN_MAX).read_to_end(&mut text).map_err(io_error("read", &path))?;
-    decode(&path, &text)
+fn with_checksum(line: &str) -> String {
+    format!("{line}\n{}\n", hex::encode(digest(&SHA256, line.as_bytes())))
 }
 
-fn decode(path: &Path, text: &[u8]) -> Result<Identity, IdentityError> {
-    let damaged =
-        |what: &str| IdentityError::Corrupt { path: path.to_owned(), what: what.to_owned() };
-    let text = std::str::from_utf8(text).map_err(|_| damaged("it is not text"))?;
-    let (line, rest) = text.split_once('\n').ok_or_else(|| damaged("its first line is cut off"))?;
-    if rest != format!("{}\n", hex::encode(digest(&SHA256, line.as_bytes()).as_ref())) {
-        return Err(damaged("its checksum does not match"));
-    }
-    // A newer schema may have other fields, so read the schema number first.
-    let value = serde_json::from_str::<serde_json::Value>(line);
-    let value = value.map_err(|error| damaged(&format!("its first line is not JSON: {error}")))?;
-    let schema = value.get("schema").and_then(serde_json::Value::as_u64).unwrap_or(0);
-    if schema > u64::from(SCHEMA) {
-        let (path, found) = (path.to_owned(), u32::try_from(schema).unwrap_or(u32::MAX));
-        return Err(IdentityError::Newer { path, what: "schema", found, newest: SCHEMA });
-    }
-    let stored =
-        serde_json::from_value::<Stored>(value).map_err(|error| damaged(&error.to_string()))?;
-    let cluster = ClusterUuid::parse(&stored.cluster_uuid);
-    let key = hex::decode(&stored.private_key).and_then(|der| NodeKey::from_pkcs8(der).ok());
-    let identity = Identity {
-        cluster: cluster.ok_or_else(|| damaged("its cluster UUID is not valid"))?,
-        id: NodeId(stored.id),
-        incarnation: u64::from_str_radix(&stored.incarnation, 16)
-            .map_err(|_| damaged("its incarnation is not a number"))?,
-        key: key.ok_or_else(|| damaged("its private key is not an Ed25519 key"))?,
+fn decode(path: &Path, text: &[u8]) -> Result<Identity> {
+    let damaged = |what: &dyn fmt::Display| {
+        anyhow!(
+            "{} is damaged: {what}. Nothing was changed. The content of this file never changes, so \
+             you can restore an exact copy of it. If you have no copy, replace the node under a \
+             new id with `paxosctl member replace`",
+            path.display()
+        )
     };
-    if hex::encode(&identity.key.public()) != stored.public_key {
-        return Err(damaged("its private and public keys do not belong together"));
-    }
-    Ok(identity)
+    let text = String::from_utf8_lossy(text);
+    let line = text.lines().next().unwrap_or_default();
+    ensure!(text == with_checksum(line), damaged(&"its checksum does not match"));
+    // A newer schema may have other fields, so read the schema number first.
+    let value: serde_json::Value = serde_json::from_str(line).map_err(|error| damaged(&error))?;
+    refuse_newer(path, "schema", value["schema"].as_u64().unwrap_or(0), SCHEMA.into())?;
+    let stored = serde_json::from_value::<Stored>(value).map_err(|error| damaged(&error))?;
+    let key = NodeKey::from_pkcs8(stored.private_key).map_err(|error| damaged(&error))?;
+    ensure!(key.public() == stored.public_key, damaged(&"its two keys do not belong together"));
+    let incarnation = u64::from_be_bytes(stored.incarnation);
+    Ok(Identity { cluster: stored.cluster_uuid, id: NodeId(stored.id), incarnation, key })
 }
 
-fn cluster_of(config: &NodeConfig) -> Result<ClusterUuid, IdentityError> {
-    ClusterUuid::parse(&config.cluster_uuid)
-        .ok_or_else(|| IdentityError::BadClusterUuid { found: config.cluster_uuid.clone() })
+fn refuse_newer(path: &Path, what: &str, found: u64, newest: u64) -> Result<()> {
+    ensure!(
+        found <= newest,
+        "{} was written by a newer release ({what} {found}, this release reads up to {newest}). \
+         Nothing was changed: start that release, or a newer one",
+        path.display()
+    );
+    Ok(())
+}
+
+fn cluster_of(config: &NodeConfig) -> Result<ClusterUuid> {
+    let found = &config.cluster_uuid;
+    hex::FromHex::from_hex(found.replace('-', "")).map(ClusterUuid).map_err(|_| {
+        anyhow!("cluster_uuid = \"{found}\" in the settings is not valid: write 32 hex digits")
+    })
+}
+
+fn refuse_partly_formatted(dir: &Path) -> Result<()> {
+    ensure!(
+        !dir.join(PARTIAL).exists(),
+        "{} holds `{PARTIAL}`: formatting this directory was interrupted. No node has run here, so \
+         no data can be lost: remove `{PARTIAL}` by hand, then format the directory again",
+        dir.display()
+    );
+    Ok(())
 }
 
 /// Returns an error if the directory holds any file that may be data of an earlier node.
-fn refuse_used(dir: &Path) -> Result<(), IdentityError> {
-    for entry in fs::read_dir(dir).map_err(io_error("list", dir))? {
-        let name = entry.map_err(io_error("list", dir))?.file_name().to_string_lossy().into_owned();
+fn refuse_used(dir: &Path) -> Result<()> {
+    refuse_partly_formatted(dir)?;
+    for entry in fs::read_dir(dir).with_context(cannot("list", dir))? {
+        let name =
+            entry.with_context(cannot("list", dir))?.file_name().to_string_lossy().into_owned();
         let harmless = HARMLESS_NAMES.contains(&name.as_str())
             || config::is_name_of_disk(&name)
             || HARMLESS_BEGINNINGS.iter().any(|beginning| name.starts_with(beginning))
             || HARMLESS_ENDINGS.iter().any(|ending| name.ends_with(ending));
-        if name == PARTIAL {
-            return Err(IdentityError::PartlyFormatted { path: dir.to_owned() });
-        }
-        if !harmless {
-            let entry = format!("`{name}`");
-            return Err(IdentityError::AlreadyFormatted { path: dir.to_owned(), entry });
-        }
+        ensure!(
+            harmless,
+            "{dir} already holds `{name}`: a data directory can be formatted only once. If this \
+             node lost its data, replace it under a new id; if it never ran, remove {dir} by hand \
+             and format the directory again",
+            dir = dir.display()
+        );
     }
     Ok(())
 }
 
 /// Creates a file, or leaves none behind.
-fn write_new(path: &Path, bytes: &[u8]) -> Result<(), IdentityError> {
+fn write_new(path: &Path, bytes: &[u8]) -> Result<()> {
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-    let mut file = file.map_err(io_error("create", path))?;
+    let mut file = file.with_context(cannot("create", path))?;
     let written = file.write_all(bytes).and_then(|()| file.sync_all());
-    written.inspect_err(|_| drop(fs::remove_file(path))).map_err(io_error("write", path))
+    written.inspect_err(|_| drop(fs::remove_file(path))).with_context(cannot("write", path))
 }
 
-fn sync_dir(dir: &Path) -> Result<(), IdentityError> {
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(io_error("sync", dir))
+fn sync_dir(dir: &Path) -> Result<()> {
+    File::open(dir).and_then(|dir| dir.sync_all()).with_context(cannot("sync", dir))
 }
 
-fn io_error(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> IdentityError {
-    move |source| IdentityError::Io { doing, path: path.to_owned(), source }
+fn cannot(doing: &str, path: &Path) -> impl FnOnce() -> String {
+    move || format!("cannot {doing} {}", path.display())
 }
 
 /// Size of an entry in the file `starts`. The two entries are in different disk sectors, so an
@@ -390,8 +361,7 @@ const STARTS_LEN: usize = 8 * (2 + FORMER_COUNT) + 4;
 const STARTS_VERSION: u8 = 2;
 
 fn encode_starts(process: &Process) -> Vec<u8> {
-    let numbers = [process.starts, process.nonce].into_iter().chain(process.former);
-    let mut entry: Vec<u8> = numbers.flat_map(u64::to_le_bytes).collect();
+    let mut entry = borsh::to_vec(process).expect("numbers can be encoded");
     entry.extend(crc32fast::hash(&entry).to_le_bytes());
     entry.extend([STARTS_VERSION, !STARTS_VERSION]);
     entry.resize(ENTRY_LEN as usize, 0);
@@ -399,23 +369,17 @@ fn encode_starts(process: &Process) -> Vec<u8> {
 }
 
 /// Decodes an entry of the file `starts`. Returns `None` if it was never written, or if its last
-/// write was interrupted. Returns the format version as an error if a newer release has written it.
-fn decode_starts(entry: &[u8]) -> Result<Option<Process>, u8> {
-    let (numbers, rest) = entry.split_at(STARTS_LEN - 4);
-    match rest[4..6] {
-        [version, turned] if version != !turned => return Ok(None),
-        [version, _] if version > STARTS_VERSION => return Err(version),
-        _ => {}
-    }
-    if rest[..4] != crc32fast::hash(numbers).to_le_bytes() {
+/// write was interrupted. An entry of a newer release is an error. The caller must not use the other
+/// entry then, because its count is older and must not be used again.
+fn decode_starts(path: &Path, mut entry: &[u8]) -> Result<Option<Process>> {
+    let computed = crc32fast::hash(&entry[..STARTS_LEN - 4]);
+    let (process, stated, version, inverted) =
+        <(Process, u32, u8, u8)>::deserialize_reader(&mut entry)?;
+    if version != !inverted {
         return Ok(None);
     }
-    let number = |index: usize| {
-        let bytes = &numbers[8 * index..8 * (index + 1)];
-        u64::from_le_bytes(bytes.try_into().expect("the slice has eight bytes"))
-    };
-    let former = std::array::from_fn(|index| number(2 + index));
-    Ok(Some(Process { starts: number(0), nonce: number(1), former }))
+    refuse_newer(path, "entry version", version.into(), STARTS_VERSION.into())?;
+    Ok((stated == computed).then_some(process))
 }
 
 #[cfg(test)]

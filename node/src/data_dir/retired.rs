@@ -4,7 +4,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::small_file::{SmallFile, SmallFileError};
+use anyhow::{Result, bail};
+
+use super::small_file::SmallFile;
 
 const TOMBSTONE: SmallFile = SmallFile { name: "tombstone", version: 2 };
 const OUTVOTED: SmallFile = SmallFile { name: "outvoted", version: 1 };
@@ -37,19 +39,17 @@ pub enum RetiredError {
          other members under a new id: paxosctl member replace {name} NEW"
     )]
     Divided { name: String, data_dir: PathBuf, contradiction: String },
-    #[error(transparent)]
-    Unreadable(#[from] SmallFileError),
 }
 
 /// Returns an error if a file says that this node must not start again. A file that this release
 /// cannot read is an error too.
-pub fn refuse(data_dir: &Path, name: &str) -> Result<(), RetiredError> {
+pub fn refuse(data_dir: &Path, name: &str) -> Result<()> {
     if let Some(text) = TOMBSTONE.read(data_dir)? {
-        return Err(RetiredError::Removed { path: TOMBSTONE.path(data_dir), text });
+        bail!(RetiredError::Removed { path: TOMBSTONE.path(data_dir), text });
     }
     if let Some(contradiction) = OUTVOTED.read(data_dir)? {
         let (name, data_dir) = (name.to_owned(), data_dir.to_owned());
-        return Err(RetiredError::Outvoted { name, data_dir, contradiction });
+        bail!(RetiredError::Outvoted { name, data_dir, contradiction });
     }
     Ok(())
 }

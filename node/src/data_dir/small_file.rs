@@ -1,8 +1,10 @@
 //! The small text files of a data directory. Each has one line of content and one line with its
 //! format version.
 
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail};
 
 pub(crate) struct SmallFile {
     pub(crate) name: &'static str,
@@ -12,44 +14,31 @@ pub(crate) struct SmallFile {
 
 const VERSION_LINE: &str = "version ";
 
-#[derive(Debug, thiserror::Error)]
-pub enum SmallFileError {
-    #[error("cannot read {path}")]
-    Unreadable { path: PathBuf, source: io::Error },
-    #[error(
-        "{path} has version {found}, but this release reads only version {ours}; nothing was \
-         changed. Start the release that wrote it"
-    )]
-    OtherVersion { path: PathBuf, found: u32, ours: u32 },
-    #[error(
-        "{path} is damaged: it ends with `{line}` instead of a version; nothing was changed. \
-         Replace the node under a new id with `paxosctl member replace`"
-    )]
-    NoVersion { path: PathBuf, line: String },
-}
-
 impl SmallFile {
     pub(crate) fn path(&self, data_dir: &Path) -> PathBuf {
         data_dir.join(self.name)
     }
 
     /// Returns `None` if the file does not exist.
-    pub(crate) fn read(&self, data_dir: &Path) -> Result<Option<String>, SmallFileError> {
+    pub(crate) fn read(&self, data_dir: &Path) -> Result<Option<String>> {
         let path = self.path(data_dir);
         let text = match std::fs::read_to_string(&path) {
-            Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(source) => return Err(SmallFileError::Unreadable { path, source }),
+            text => text.with_context(|| format!("cannot read {}", path.display()))?,
         };
         let text = text.trim_end();
         let (content, line) = text.rsplit_once('\n').unwrap_or(("", text));
-        let found = line.strip_prefix(VERSION_LINE).and_then(|version| version.parse::<u32>().ok());
-        match found {
-            Some(found) if found != self.version => {
-                Err(SmallFileError::OtherVersion { path, found, ours: self.version })
-            }
-            Some(_) => Ok(Some(content.trim_end().into())),
-            None => Err(SmallFileError::NoVersion { path, line: line.into() }),
+        let (path, ours) = (path.display(), self.version);
+        match line.strip_prefix(VERSION_LINE).and_then(|version| version.parse::<u32>().ok()) {
+            Some(found) if found == ours => Ok(Some(content.trim_end().into())),
+            Some(found) => bail!(
+                "{path} has version {found}, but this release reads only version {ours}; nothing \
+                 was changed. Start the release that wrote it"
+            ),
+            None => bail!(
+                "{path} is damaged: it ends with `{line}` instead of a version; nothing was \
+                 changed. Replace the node under a new id with `paxosctl member replace`"
+            ),
         }
     }
 
@@ -63,7 +52,6 @@ impl SmallFile {
 
 /// Writes a file durably. After a crash, the file has either its old content or the new content.
 pub(crate) fn write_durably(path: &Path, text: &str) -> std::io::Result<()> {
-    use std::io::Write;
     let part = PathBuf::from(format!("{}.part", path.display()));
     let mut file = std::fs::File::create(&part)?;
     file.write_all(text.as_bytes())?;

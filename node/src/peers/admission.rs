@@ -2,7 +2,6 @@
 
 use super::DiskHistory;
 use crate::data_dir::identity::ClusterUuid;
-use crate::hex;
 use crate::tls::PublicKey;
 use crate::wire::{Hello, Refusal, RefusalCode};
 
@@ -63,7 +62,7 @@ pub fn admit(
         return refuse(RefusalCode::WrongIncarnation, text);
     }
     if key != known.key {
-        let theirs = key.map_or("no key".to_owned(), |key| format!("key {}", hex::encode(&key)));
+        let theirs = key.map_or("no key".to_owned(), |key| format!("key {}", hex::encode(key)));
         let text = format!(
             "{id} at {at} presented {theirs}, but the member list has another key for {id}"
         );

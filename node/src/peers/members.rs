@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
+use anyhow::{Context, Result, bail, ensure};
 use config::PeerSecurity;
 use paxos::{Configuration, NodeId};
 use tokio::sync::{Notify, watch};
 
 use super::disk_history::DiskHistory;
 use super::lane::OutLane;
-use super::{LinkEvent, LinksError, PeerCounters, Sent, Shared, outbound};
-use crate::hex;
+use super::{LinkEvent, PeerCounters, Sent, Shared, outbound};
 use crate::tls::PublicKey;
 use crate::wire::{Frame, Lane};
 
@@ -204,29 +204,27 @@ impl Shared {
 pub(super) fn read(
     configuration: &Configuration,
     security: PeerSecurity,
-) -> Result<BTreeMap<NodeId, Member>, LinksError> {
+) -> Result<BTreeMap<NodeId, Member>> {
     let mut members = BTreeMap::new();
     let mut owners = BTreeMap::new();
     for (id, member) in &configuration.members {
-        let id = *id;
-        let bad_member = |what| LinksError::BadMember { id, what };
+        let (id, key_bytes) = (*id, member.public_key.len());
         let key = match security {
             PeerSecurity::Plain => None,
-            PeerSecurity::Tls => Some(member.public_key.as_slice().try_into().map_err(|_| {
-                bad_member(format!("its public key has {} bytes, not 32", member.public_key.len()))
-            })?),
+            PeerSecurity::Tls => {
+                Some(member.public_key[..].try_into().ok().with_context(|| {
+                    format!("member {id}: its public key has {key_bytes} bytes, not 32")
+                })?)
+            }
         };
         if let Some(other) = key.and_then(|key: PublicKey| owners.insert(key, id)) {
-            return Err(bad_member(format!("it has the same public key as {other}")));
+            bail!("member {id}: it has the same public key as {other}");
         }
         let address = member.peer_address.clone();
-        let parts = address.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
-        let Some((host, _)) = parts else {
-            return Err(bad_member(format!("its peer address `{address}` is not host:port")));
-        };
-        if security == PeerSecurity::Plain && !is_loopback(host) {
-            return Err(LinksError::PlainBeyondLoopback { who: format!("member {id}"), address });
-        }
+        let has_port =
+            address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        ensure!(has_port, "member {id}: its peer address `{address}` is not host:port");
+        refuse_plain_beyond_loopback(security, &format!("member {id}"), &address)?;
         let is_removed = configuration.removed.contains(&id);
         let (incarnation, address) = (member.incarnation, RefCell::new(address));
         members.insert(id, Member { incarnation, key, address, is_removed });
@@ -242,7 +240,7 @@ pub fn check_own(
     public_key: PublicKey,
     configuration: &Configuration,
     security: PeerSecurity,
-) -> Result<(), LinksError> {
+) -> Result<()> {
     let listed = match configuration.members.get(&id) {
         None => return Ok(()),
         Some(member) if member.incarnation != incarnation => {
@@ -253,12 +251,27 @@ pub fn check_own(
         }
         Some(_) => return Ok(()),
     };
-    Err(LinksError::NotListed { id, incarnation, public_key: hex::encode(&public_key), listed })
+    bail!(
+        "the data directory of {id} does not match the list of members: the directory has \
+         incarnation {incarnation:016x} and key {}, but the list has {listed}. If the directory was \
+         formatted again, replace this node under a new id with `paxosctl member replace`",
+        hex::encode(public_key)
+    )
 }
 
-/// Returns true for `localhost` and for loopback IP addresses. Other host names are not looked up,
-/// because their addresses may change later.
-fn is_loopback(host: &str) -> bool {
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+/// Without TLS, `address` must be on `localhost` or on a loopback IP address. Other host names are
+/// not looked up, because their addresses may change later.
+pub(super) fn refuse_plain_beyond_loopback(
+    security: PeerSecurity,
+    who: &str,
+    address: &str,
+) -> Result<()> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    ensure!(
+        security == PeerSecurity::Tls || is_loopback,
+        "connections without TLS (peers = \"plain\") are allowed only on loopback, but {who} is at \
+         {address}: set peers = \"tls\""
+    );
+    Ok(())
 }

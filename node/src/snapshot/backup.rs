@@ -22,7 +22,6 @@ use super::Snapshots;
 use super::file::{self, Writer, name_of};
 use crate::data_dir::BACKUP_PREFIX;
 use crate::engine::Engine;
-use crate::hex;
 use crate::order::Order;
 
 const COPY_BYTES: usize = 256 << 10;

@@ -251,7 +251,7 @@ fn older_journal_and_snapshot_are_refused_and_not_changed() {
         };
         let now = paxos::Now { mono_us: 1, wall_ms: 1 };
         let error = format!("{:#}", load(origin, now, &mut |_| {}).err().expect("a refusal"));
-        for words in [words, "othing was changed", "tart the release that wrote it"] {
+        for words in [words, "othing was changed", "Start the release that wrote it"] {
             assert!(error.contains(words), "`{words}` is missing: {error}");
         }
         for (disk, files) in disks.iter().zip([journal, snapshots]) {

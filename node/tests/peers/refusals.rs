@@ -410,7 +410,7 @@ fn plain_links_are_refused_beyond_loopback() {
         let own = one.config.listen.peer.to_string();
         let listed = configuration([&one, &two]);
         let error = start(&listed, "0.0.0.0:7380").err().expect("refused");
-        assert!(matches!(error, LinksError::PlainBeyondLoopback { .. }), "{error}");
+        assert!(error.to_string().contains("but this node's peer port is at"), "{error}");
         for address in ["10.0.0.2:7380", "n2.example.org:7380", "[2001:db8::2]:7380"] {
             let mut listed = listed.clone();
             listed.members.get_mut(&NodeId(2)).expect("n2").peer_address = address.to_owned();

@@ -6,7 +6,6 @@ use serde_json::json;
 
 use super::{ConsensusThread, Exported};
 use crate::consensus_thread::admin::{Answer, number, try_again};
-use crate::hex;
 
 pub const USAGE: [&str; 11] = [
     "list",
@@ -145,6 +144,7 @@ fn parse_node(words: &[&str]) -> Result<(NodeId, Member)> {
         public_key: match *key {
             "-" => Vec::new(),
             key => hex::decode(key)
+                .ok()
                 .filter(|key| key.len() == 32)
                 .with_context(|| format!("the public key `{key}` is not 64 hex digits (or -)"))?,
         },

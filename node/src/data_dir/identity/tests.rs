@@ -21,7 +21,7 @@ fn fresh() -> (tempfile::TempDir, NodeConfig) {
 }
 
 /// Increments the counter of starts on the disk, like a real node after loading its data.
-fn begin_process(data_dir: &Path) -> Result<Process, IdentityError> {
+fn begin_process(data_dir: &Path) -> Result<Process> {
     let process = next_process(data_dir)?;
     count_process(data_dir, &process)?;
     Ok(process)
@@ -53,7 +53,7 @@ fn the_private_key_is_not_shown() {
     let (_dir, config) = fresh();
     let public = format(&config).expect("format");
     let identity = load(&config).expect("load");
-    let secret = hex::encode(&identity.key.pkcs8()[16..]);
+    let secret = hex::encode(&identity.key.pkcs8()[16..48]);
     for shown in [format!("{identity:?}"), format!("{public:?}"), format!("{:?}", identity.key)] {
         assert!(!shown.contains(&secret), "{shown}");
     }
@@ -88,8 +88,7 @@ fn directory_with_files_of_an_earlier_node_is_refused() {
         fs::create_dir_all(&config.data_dir).expect("create");
         fs::write(config.data_dir.join(name), "").expect("write");
         let error = format(&config).expect_err("refused");
-        assert!(matches!(error, IdentityError::AlreadyFormatted { .. }), "{name}: {error}");
-        assert!(error.to_string().contains(&format!("`{name}`")), "{error}");
+        assert!(error.to_string().contains(&format!("already holds `{name}`")), "{error}");
     }
     let (_dir, config) = fresh();
     fs::create_dir_all(config.data_dir.join("trace")).expect("create");
@@ -107,7 +106,7 @@ fn interrupted_format_and_lost_disk_have_different_errors() {
     fs::write(config.data_dir.join(PARTIAL), "{").expect("write");
     for error in [load(&config).err(), format(&config).err()] {
         let error = error.expect("half a format");
-        assert!(matches!(error, IdentityError::PartlyFormatted { .. }), "{error}");
+        assert!(error.to_string().contains("was interrupted"), "{error}");
     }
 }
 
@@ -126,7 +125,7 @@ fn a_damaged_identity_is_refused_and_kept() {
         file.write_all_at(bytes, 0).expect("write");
         file.set_len(bytes.len() as u64).expect("cut");
         let error = load(&config).err().unwrap_or_else(|| panic!("{what} was accepted"));
-        assert!(matches!(error, IdentityError::Corrupt { .. }), "{what}: {error}");
+        assert!(error.to_string().contains("is damaged"), "{what}: {error}");
         assert!(error.to_string().contains("restore an exact copy"), "{error}");
         assert_eq!(fs::read(&path).expect("read"), bytes, "the damaged file was touched");
     };
@@ -155,8 +154,10 @@ fn another_nodes_data_is_refused() {
     let error = load(&other).expect_err("another id").to_string();
     assert!(error.contains("belongs to node n3 of") && error.contains("for node n4 of"), "{error}");
     let nonsense = NodeConfig { cluster_uuid: "demo".to_owned(), ..config };
-    assert!(matches!(load(&nonsense), Err(IdentityError::BadClusterUuid { .. })));
-    assert!(matches!(format(&nonsense), Err(IdentityError::BadClusterUuid { .. })));
+    assert!(load(&nonsense).is_err_and(|error| error.to_string().contains("write 32 hex digits")));
+    assert!(
+        format(&nonsense).is_err_and(|error| error.to_string().contains("write 32 hex digits"))
+    );
 }
 
 #[test]
@@ -175,11 +176,7 @@ fn an_identity_of_a_newer_release_is_named() {
     format(&config).expect("format");
     let path = config.data_dir.join(IDENTITY);
     let line = r#"{"schema":2,"something":"else"}"#;
-    fs::write(
-        &path,
-        format!("{line}\n{}\n", hex::encode(digest(&SHA256, line.as_bytes()).as_ref())),
-    )
-    .expect("write");
+    fs::write(&path, with_checksum(line)).expect("write");
     let error = load(&config).expect_err("refused").to_string();
     for words in
         [&path.display().to_string(), "schema 2, this release reads up to 1", "start that release"]
@@ -268,5 +265,5 @@ fn starts_are_counted() {
         assert_eq!(third.former[..2], [second.nonce, first.nonce], "torn at {torn}");
     }
     fs::write(&path, vec![0; good.len()]).expect("write");
-    assert!(matches!(begin(), Err(IdentityError::CorruptStarts { .. })));
+    assert!(begin().is_err_and(|error| error.to_string().contains("neither of its two entries")));
 }
