@@ -71,7 +71,7 @@ fn run<T>(
     let settings = LinkSettings {
         listen: config.listen.peer,
         security,
-        limits: LinkLimits::default(),
+        limits: LinkLimits::for_window(16 << 20),
         remembered: Remembered::default(),
         peer_disks: Vec::new(),
         store_version_newest: 1,

@@ -10,6 +10,7 @@ use paxos::{Ballot, Value};
 
 use crate::batch::Batch;
 use crate::store::Limits;
+use crate::wire::{Versions, WireError};
 
 const VERSION: u8 = 4;
 pub const HEAD_LEN: usize = 1 + 16 + 5 * 8;
@@ -36,22 +37,11 @@ pub struct Entry {
     batches: Bytes,
 }
 
-#[derive(Debug, thiserror::Error, PartialEq, Eq)]
-pub enum EntryError {
-    #[error("the log entry has format version {0}, but this release reads only version {VERSION}")]
-    Version(u8),
-    #[error("the log entry ends in the middle of its head")]
-    Truncated,
-}
-
 impl Entry {
-    pub fn read(payload: &Bytes) -> Result<Entry, EntryError> {
-        let (version, head) =
-            BorshDeserialize::deserialize(&mut &payload[..]).map_err(|_| EntryError::Truncated)?;
-        if version != VERSION {
-            return Err(EntryError::Version(version));
-        }
-        Ok(Entry { head, batches: payload.slice(HEAD_LEN..) })
+    pub fn read(payload: &Bytes) -> Result<Entry, WireError> {
+        let rest = &mut &payload[..];
+        Versions::only(VERSION).check("log entry", u8::deserialize(rest)?)?;
+        Ok(Entry { head: Head::deserialize(rest)?, batches: payload.slice(HEAD_LEN..) })
     }
 
     /// Returns the payload of an entry with these batches.

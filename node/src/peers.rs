@@ -49,7 +49,6 @@ use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
 
 use self::duplicates::DuplicateCheck;
-use self::events::EventSender;
 use self::lane::OutLane;
 use self::members::Peer;
 use self::reports::Reports;
@@ -123,13 +122,6 @@ impl LinkLimits {
     }
 }
 
-/// The limits for the default value of `window_bytes`.
-impl Default for LinkLimits {
-    fn default() -> LinkLimits {
-        LinkLimits::for_window(16 << 20)
-    }
-}
-
 /// The sending side of all links. It owns their tasks.
 pub struct Links {
     shared: Rc<Shared>,
@@ -161,7 +153,8 @@ struct Shared {
     /// The disks of current and former members, by node id and incarnation.
     disks: RefCell<BTreeMap<(NodeId, u64), Rc<DiskHistory>>>,
     twins: RefCell<DuplicateCheck>,
-    events: EventSender,
+    /// The queues to the event loop, one for each lane. A sender waits while its queue is full.
+    events: [tokio::sync::mpsc::Sender<LinkEvent>; 2],
     tasks: RefCell<JoinSet<()>>,
     quiet: LogLimiter,
     /// Limits log lines about connections from unknown senders. It is separate from `quiet`, so
@@ -198,8 +191,7 @@ impl Links {
         let (events, received) = events::channel();
         let shared = Rc::new(Shared {
             me: Hello {
-                version_oldest: settings.versions.oldest,
-                version_newest: settings.versions.newest,
+                versions: settings.versions,
                 cluster: identity.cluster.0,
                 id: identity.id,
                 incarnation: identity.incarnation,

@@ -42,6 +42,7 @@ pub const WIRE_VERSION: u8 = 5;
 pub const WIRE_VERSION_OLDEST: u8 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(BorshSerialize, BorshDeserialize)]
 pub struct Versions {
     pub oldest: u8,
     pub newest: u8,
@@ -49,6 +50,24 @@ pub struct Versions {
 
 impl Versions {
     pub const OURS: Versions = Versions { oldest: WIRE_VERSION_OLDEST, newest: WIRE_VERSION };
+
+    /// The range of a format that has only one version.
+    pub(crate) const fn only(version: u8) -> Versions {
+        Versions { oldest: version, newest: version }
+    }
+
+    /// Returns an error if the format `what` has a version outside this range.
+    pub(crate) fn check(self, what: &'static str, found: u8) -> Result<(), WireError> {
+        match self {
+            Versions { newest, .. } if found > newest => {
+                Err(WireError::NewerVersion { what, found, newest })
+            }
+            Versions { oldest, .. } if found < oldest => {
+                Err(WireError::OlderVersion { what, found, oldest })
+            }
+            _ => Ok(()),
+        }
+    }
 
     pub fn agree(self, theirs: Versions) -> Option<u8> {
         let version = self.newest.min(theirs.newest);
@@ -300,11 +319,8 @@ fn decode_body(body: &Bytes, versions: Versions) -> Result<Frame, WireError> {
     let rest = &mut &body[..];
     let (version, group) = BorshDeserialize::deserialize(rest)?;
     let is_handshake = rest.first().is_some_and(|kind| *kind >= HANDSHAKE_KIND_MIN);
-    let versions = match is_handshake {
-        true => (HANDSHAKE_VERSION, HANDSHAKE_VERSION),
-        false => (versions.oldest, versions.newest),
-    };
-    check_version("frame", version, versions)?;
+    let versions = if is_handshake { Versions::only(HANDSHAKE_VERSION) } else { versions };
+    versions.check("frame", version)?;
     check_group(group)?;
     let mut frame = Frame::deserialize(rest)?;
     let payloads = frame.payloads();
@@ -324,20 +340,6 @@ fn decode_body(body: &Bytes, versions: Versions) -> Result<Frame, WireError> {
 
 fn take<'a>(rest: &mut &'a [u8], len: usize) -> Result<&'a [u8], WireError> {
     rest.split_off(..len).ok_or_else(|| WireError::Fields("a payload is cut off".to_owned()))
-}
-
-pub(crate) fn check_version(
-    what: &'static str,
-    found: u8,
-    (oldest, newest): (u8, u8),
-) -> Result<(), WireError> {
-    if found > newest {
-        return Err(WireError::NewerVersion { what, found, newest });
-    }
-    if found < oldest {
-        return Err(WireError::OlderVersion { what, found, oldest });
-    }
-    Ok(())
 }
 
 fn check_group(group: u32) -> Result<(), WireError> {

@@ -77,7 +77,7 @@ impl Disk {
         LinkSettings {
             listen: self.config.listen.peer,
             security,
-            limits: LinkLimits::default(),
+            limits: LinkLimits::for_window(16 << 20),
             remembered: Remembered::default(),
             peer_disks: Vec::new(),
             store_version_newest: 1,
@@ -228,8 +228,7 @@ fn accept(slot: u64, len: usize) -> Message {
 
 fn hello_of(disk: &Disk, to: NodeId, process: u64) -> Hello {
     Hello {
-        version_oldest: node::wire::WIRE_VERSION_OLDEST,
-        version_newest: node::wire::WIRE_VERSION,
+        versions: Versions::OURS,
         cluster: disk.identity.cluster.0,
         id: disk.id(),
         incarnation: disk.identity.incarnation,

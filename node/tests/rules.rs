@@ -282,8 +282,7 @@ pub(crate) fn failed_sync_of_an_own_snapshot_is_reported() {
 #[test]
 pub(crate) fn older_copy_is_recognized_after_a_restart() {
     let hello = |starts| Hello {
-        version_oldest: node::wire::WIRE_VERSION_OLDEST,
-        version_newest: node::wire::WIRE_VERSION,
+        versions: node::wire::Versions::OURS,
         cluster: [0; 16],
         id: NodeId(2),
         incarnation: 7,

@@ -91,7 +91,7 @@ impl Alone {
             peer_disks: Vec::new(),
             listen: address,
             security: PeerSecurity::Plain,
-            limits: LinkLimits::default(),
+            limits: LinkLimits::for_window(16 << 20),
             remembered: Remembered::of(&engine.replica),
             store_version_newest: 1,
             versions: Versions::OURS,

@@ -8,7 +8,7 @@ use crate::engine::tests::entry;
 use crate::entry::Head;
 use crate::peers::{DiskHistory, Remembered};
 use crate::snapshot::{Files, Job, SnapshotError};
-use crate::wire::{Hello, Lane, WIRE_VERSION, WIRE_VERSION_OLDEST};
+use crate::wire::{Hello, Lane, Versions};
 
 fn accepted(slot: u64, round: u64) -> Record {
     let ballot = Ballot { configuration: 0, round, node: NodeId(1) };
@@ -116,8 +116,7 @@ fn hello(starts: u64, remembered: Remembered) -> Hello {
     let mut former = [0; FORMER_COUNT];
     former[0] = starts - 1;
     Hello {
-        version_oldest: WIRE_VERSION_OLDEST,
-        version_newest: WIRE_VERSION,
+        versions: Versions::OURS,
         cluster: [0; 16],
         id: NodeId(1),
         incarnation: 0,

@@ -68,7 +68,7 @@ pub fn admit(
         );
         return refuse(RefusalCode::WrongKey, text);
     }
-    let (ours, theirs) = (me.versions(), hello.versions());
+    let (ours, theirs) = (me.versions, hello.versions);
     let Some(version) = ours.agree(theirs) else {
         let text = format!(
             "{id} at {at} supports wire versions {} to {}, but {} supports {} to {}: upgrade one \

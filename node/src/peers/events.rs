@@ -1,7 +1,7 @@
 use paxos::NodeId;
 use tokio::sync::mpsc;
 
-use crate::wire::{Frame, Lane};
+use crate::wire::Frame;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum LinkEvent {
@@ -27,24 +27,11 @@ const BULK_EVENTS_MAX: usize = 4;
 /// After this many events with short messages, an event with long messages is next, if one waits.
 const CONTROL_IN_A_ROW_MAX: u32 = 32;
 
-pub(super) struct EventSender {
-    /// One sender for each lane, in the order of [`Lane::ALL`].
-    lanes: [mpsc::Sender<LinkEvent>; 2],
-}
-
-pub(super) fn channel() -> (EventSender, LinkEvents) {
+/// Returns the queues of the lanes, in the order of `Lane::ALL`, and the event loop's end of them.
+pub(super) fn channel() -> ([mpsc::Sender<LinkEvent>; 2], LinkEvents) {
     let (control_sender, control) = mpsc::channel(CONTROL_EVENTS_MAX);
     let (bulk_sender, bulk) = mpsc::channel(BULK_EVENTS_MAX);
-    let events = LinkEvents { control, bulk, control_in_a_row: 0 };
-    (EventSender { lanes: [control_sender, bulk_sender] }, events)
-}
-
-impl EventSender {
-    /// Adds an event to the queue of this lane, and waits while the queue is full. Returns false if
-    /// the event loop has ended.
-    pub(super) async fn send(&self, lane: Lane, event: LinkEvent) -> bool {
-        self.lanes[lane.index()].send(event).await.is_ok()
-    }
+    ([control_sender, bulk_sender], LinkEvents { control, bulk, control_in_a_row: 0 })
 }
 
 impl LinkEvents {

@@ -65,7 +65,7 @@ impl Shared {
         };
         let (peer, _) = self.check(&mut channel, &hello, None, &from.to_string()).await?;
         channel.write_frame(Frame::Welcome(self.hello(hello.id, hello.lane))).await?;
-        (channel.decoder.limit, channel.decoder.versions) = (FRAME_BYTES_MAX, self.me.versions());
+        (channel.decoder.limit, channel.decoder.versions) = (FRAME_BYTES_MAX, self.me.versions);
         Ok(Arrival { peer, hello, from, channel })
     }
 

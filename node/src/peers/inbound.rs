@@ -132,7 +132,7 @@ impl Arrival {
             // does not wait while a long value arrives.
             if has_frames || is_burst {
                 let event = LinkEvent::Received { from: self.peer.id, frames };
-                if !shared.events.send(self.hello.lane, event).await {
+                if shared.events[self.hello.lane.index()].send(event).await.is_err() {
                     return Ok(());
                 }
             }

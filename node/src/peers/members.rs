@@ -26,7 +26,10 @@ pub(super) struct Member {
     pub(super) key: Option<PublicKey>,
     /// The address for new connections to this member, as host:port.
     pub(super) address: RefCell<String>,
-    pub(super) is_removed: bool,
+    /// Set to true when the cluster has removed the peer. Its connections stay open for a while, so
+    /// that it learns of its removal, but they can no longer be used for anything else. The key of
+    /// a removed member may have been stolen.
+    is_removed: Cell<bool>,
 }
 
 pub(super) struct Peer {
@@ -36,10 +39,6 @@ pub(super) struct Peer {
     pub(super) inbound: RefCell<[Option<Inbound>; 2]>,
     pub(super) counters: Rc<PeerCounters>,
     pub(super) disk: Rc<DiskHistory>,
-    /// Set to true when the cluster has removed the peer. Its connections stay open for a while, so
-    /// that it learns of its removal, but they can no longer be used for anything else. The key of
-    /// a removed member may have been stolen.
-    removed: Cell<bool>,
     /// Set to true when the peer must have no connections any more.
     pub(super) gone: watch::Sender<bool>,
     /// Notified when the peer has connected to this node, which then connects to the peer too.
@@ -82,16 +81,16 @@ impl Peer {
     }
 
     pub(super) fn is_removed(&self) -> bool {
-        self.removed.get()
+        self.member.is_removed.get()
     }
 
     /// Returns true if this is still the same node with the same key. If its address has changed,
     /// new connections use the new address. Existing ones stay open, because the peer may still run
     /// with its old address.
     fn goes_on_as(&self, now: &Member) -> bool {
-        let Member { incarnation, key, address, .. } = &self.member;
+        let Member { incarnation, key, address, is_removed } = &self.member;
         let is_same = (*incarnation, *key) == (now.incarnation, now.key);
-        self.removed.set(now.is_removed || !is_same);
+        is_removed.set(now.is_removed.get() || !is_same);
         if is_same && *address != now.address {
             tracing::info!(
                 peer = %self.id,
@@ -138,7 +137,7 @@ impl Peer {
     pub(super) async fn connected(&self, shared: &Shared) {
         if self.lanes.iter().all(OutLane::is_connected) {
             self.announced.set(true);
-            shared.events.send(Lane::Control, LinkEvent::Connected(self.id)).await;
+            let _ = shared.events[Lane::Control.index()].send(LinkEvent::Connected(self.id)).await;
         }
     }
 
@@ -149,7 +148,8 @@ impl Peer {
         }
         self.counters.disconnects.update(|count| count + 1);
         if lane == Lane::Control && self.announced.replace(false) {
-            shared.events.send(Lane::Control, LinkEvent::Disconnected(self.id)).await;
+            let _ =
+                shared.events[Lane::Control.index()].send(LinkEvent::Disconnected(self.id)).await;
         }
     }
 }
@@ -167,7 +167,7 @@ impl Shared {
                     address = peer.address(),
                     "the peer is no longer a member of the cluster; closing its connections"
                 );
-                peer.removed.set(true);
+                peer.member.is_removed.set(true);
                 peer.gone.send_replace(true);
             }
             stays
@@ -178,7 +178,6 @@ impl Shared {
                 continue;
             }
             let disk = self.disks.borrow_mut().entry((id, member.incarnation)).or_default().clone();
-            let removed = Cell::new(member.is_removed);
             let lanes = [limits.control_bytes_max, limits.bulk_bytes_max].map(OutLane::new);
             let peer = Rc::new(Peer {
                 id,
@@ -187,7 +186,6 @@ impl Shared {
                 inbound: RefCell::default(),
                 counters: self.counters.borrow_mut().entry(id).or_default().clone(),
                 disk,
-                removed,
                 gone: watch::Sender::new(false),
                 alive: Notify::new(),
                 announced: Cell::new(false),
@@ -225,7 +223,7 @@ pub(super) fn read(
             address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
         ensure!(has_port, "member {id}: its peer address `{address}` is not host:port");
         refuse_plain_beyond_loopback(security, &format!("member {id}"), &address)?;
-        let is_removed = configuration.removed.contains(&id);
+        let is_removed = Cell::new(configuration.removed.contains(&id));
         let (incarnation, address) = (member.incarnation, RefCell::new(address));
         members.insert(id, Member { incarnation, key, address, is_removed });
     }

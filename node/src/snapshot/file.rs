@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::durable::{DiskPacing, Growing, sync_names};
 use crate::consensus::RestoredState;
 use crate::store::{Loader, SnapshotHead};
-use crate::wire::{FileId, WireError, check_version};
+use crate::wire::{FileId, Versions, WireError};
 
 /// The version of the whole format, including the head and the pieces of `store/snapshot.rs`.
 const VERSION: u8 = 2;
@@ -208,7 +208,8 @@ pub(super) fn open(
     let Some((version, fields)) = bytes.split_first().filter(|_| kind == HEAD) else {
         return Err(frames.corrupt("the header is missing"));
     };
-    check_version("file", *version, (VERSION, VERSION))
+    Versions::only(VERSION)
+        .check("file", *version)
         .map_err(|version| SnapshotError::OtherVersion { path: disk.path(name), version })?;
     let (below, configuration, head) =
         borsh::from_slice(fields).map_err(|error| frames.corrupt(&error.to_string()))?;

@@ -42,8 +42,7 @@ pub struct Led {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct Hello {
-    pub version_oldest: u8,
-    pub version_newest: u8,
+    pub versions: Versions,
     pub cluster: [u8; 16],
     pub id: NodeId,
     pub incarnation: u64,
@@ -69,12 +68,6 @@ pub struct Hello {
     /// The last log time that the sender knows. A node that has just started sets its log clock
     /// from it.
     pub led: Option<Led>,
-}
-
-impl Hello {
-    pub fn versions(&self) -> Versions {
-        Versions { oldest: self.version_oldest, newest: self.version_newest }
-    }
 }
 
 /// A sign of life of one process, which it sends with its heartbeats.

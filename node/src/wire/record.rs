@@ -5,7 +5,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use paxos::{Ballot, NodeId, Record, Slot};
 
-use super::{GROUP, WireError, check_group, check_version};
+use super::{GROUP, Versions, WireError, check_group};
 
 pub const RECORD_VERSION: u8 = 6;
 
@@ -66,7 +66,7 @@ pub fn encode_records(records: &[Record], disks: &[PeerDisk]) -> Bytes {
 pub fn decode_records(mut bytes: &[u8]) -> Result<Vec<JournalRecord>, WireError> {
     let mut records = Vec::new();
     while !bytes.is_empty() {
-        check_version("record", u8::deserialize(&mut bytes)?, (RECORD_VERSION, RECORD_VERSION))?;
+        Versions::only(RECORD_VERSION).check("record", u8::deserialize(&mut bytes)?)?;
         check_group(u32::deserialize(&mut bytes)?)?;
         records.push(JournalRecord::deserialize(&mut bytes)?);
     }

@@ -179,8 +179,7 @@ fn records() -> impl Strategy<Value = Record> {
 
 fn hello() -> Hello {
     Hello {
-        version_oldest: 1,
-        version_newest: 1,
+        versions: Versions { oldest: 1, newest: 1 },
         cluster: *b"\x00\x11\x22\x33\x44\x55\x66\x77\x88\x99\xaa\xbb\xcc\xdd\xee\xff",
         id: NodeId(2),
         incarnation: 0x0123_4567_89ab_cdef,

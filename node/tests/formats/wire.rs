@@ -18,8 +18,7 @@ use super::samples::{ballot, one_of_each, without_terms};
 
 pub(crate) fn hello() -> Hello {
     Hello {
-        version_oldest: 3,
-        version_newest: 3,
+        versions: Versions { oldest: 3, newest: 3 },
         cluster: *b"\x00\x11\x22\x33\x44\x55\x66\x77\x88\x99\xaa\xbb\xcc\xdd\xee\xff",
         id: NodeId(2),
         incarnation: 0x0123_4567_89ab_cdef,
@@ -146,8 +145,7 @@ fn log_entries_keep_their_format() {
     for other in [version - 1, version + 1] {
         let payload = [&[other], &kept[1..]].concat().into();
         let error = Entry::read(&payload).expect_err("another version").to_string();
-        let words =
-            format!("format version {other}, but this release reads only version {version}");
+        let words = format!("log entry version {other} is");
         assert!(error.contains(&words), "{error}");
     }
 }

@@ -362,7 +362,7 @@ fn answering_node_is_checked_too() {
             (|hello| hello.incarnation += 1, "formatted again"),
             (|hello| hello.to = NodeId(3), "tried to connect to n3, but reached n1"),
             (|hello| hello.id = NodeId(1), "n1 answered at the address of n2"),
-            (|hello| (hello.version_oldest, hello.version_newest) = (7, 9), "versions 7 to 9"),
+            (|hello| hello.versions = Versions { oldest: 7, newest: 9 }, "versions 7 to 9"),
         ];
         for (lie, words) in lies {
             let ([one, two, _three], listed) = format_cluster();

@@ -40,7 +40,7 @@ fn newer_node_uses_the_version_of_an_older_peer() {
             receiver.until_frame(from, &Frame::Snapshot(part)).await;
         }
         // Wait until the nodes have also exchanged keep-alive frames.
-        tokio::time::sleep(LinkLimits::default().idle).await;
+        tokio::time::sleep(LinkLimits::for_window(16 << 20).idle).await;
         for end in &ends {
             let counters = end.links.counters();
             let lost: u64 = counters.iter().map(|(_, peer)| peer.disconnects.get()).sum();

@@ -229,8 +229,7 @@ impl Checker {
     /// for an older copy.
     pub fn introduced(&mut self, node: NodeId, process: Process, remembered: Remembered) {
         let hello = Hello {
-            version_oldest: wire::WIRE_VERSION_OLDEST,
-            version_newest: wire::WIRE_VERSION,
+            versions: wire::Versions::OURS,
             cluster: [0; 16],
             id: node,
             incarnation: 0,

@@ -308,8 +308,7 @@ impl Machine {
         } = loading::load(origin, now, &mut |_| ())?;
         let remembered = Remembered::of(&node.replica);
         let own = Hello {
-            version_oldest: wire::WIRE_VERSION_OLDEST,
-            version_newest: wire::WIRE_VERSION,
+            versions: wire::Versions::OURS,
             cluster: CLUSTER.0,
             id: self.id,
             incarnation: self.identity.map_or(0, |identity| identity.incarnation),
