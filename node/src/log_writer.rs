@@ -33,8 +33,8 @@ pub struct SyncState {
     unsynced_bytes: AtomicU64,
     /// Size of the records that waited at the time `unsynced_since_us`.
     measured_bytes: AtomicU64,
-    /// Maximum for `unsynced_bytes`. 0 means [`UNSYNCED_BYTES_MAX`].
-    unsynced_bytes_max: AtomicU64,
+    /// Maximum for `unsynced_bytes`. [`UNSYNCED_BYTES_MAX`] until it is set.
+    unsynced_bytes_max: OnceLock<u64>,
     /// Whether the disk is full, or nearly full. The node then refuses writes that add data.
     full: AtomicBool,
     /// While the disk is full: how many bytes may still be written for `Accept` messages whose
@@ -133,16 +133,12 @@ impl SyncState {
     }
 
     fn is_behind(&self) -> bool {
-        let bytes_max = match self.unsynced_bytes_max.load(Relaxed) {
-            0 => UNSYNCED_BYTES_MAX,
-            bytes_max => bytes_max,
-        };
-        self.unsynced_bytes.load(Relaxed) >= bytes_max
+        self.unsynced_bytes() >= *self.unsynced_bytes_max.get().unwrap_or(&UNSYNCED_BYTES_MAX)
     }
 
     /// Sets how many bytes of records may wait for the disk, at most [`UNSYNCED_BYTES_MAX`].
     pub fn limit_unsynced(&self, bytes_max: u64) {
-        self.unsynced_bytes_max.store(bytes_max.min(UNSYNCED_BYTES_MAX), Relaxed);
+        self.unsynced_bytes_max.set(bytes_max.min(UNSYNCED_BYTES_MAX)).expect("it is set once");
     }
 
     /// Adds new records to the counter of unsynced bytes.
@@ -230,13 +226,12 @@ pub struct LogWriter {
     /// `None` after [`LogWriter::finish`].
     appends: Option<Sender<Append>>,
     pub state: Arc<SyncState>,
-    /// Notified when the sync thread has changed the state.
-    pub wake: Arc<Notify>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl LogWriter {
-    /// Starts the sync thread. It calls `observe` with the duration of each sync.
+    /// Starts the sync thread. It notifies `wake` when it has changed the state, and calls `observe`
+    /// with the duration of each sync.
     pub fn start(
         journal: Journal,
         wake: Arc<Notify>,
@@ -245,18 +240,14 @@ impl LogWriter {
         let (appends, received) = channel();
         let (appender, state) = (Appender::new(journal), Arc::new(SyncState::default()));
         state.publish(&appender);
-        let mut writer = Writer {
-            appender,
-            state: Arc::clone(&state),
-            wake: Arc::clone(&wake),
-            observe: Box::new(observe),
-        };
+        let observe = Box::new(observe);
+        let mut writer = Writer { appender, state: Arc::clone(&state), wake, observe };
         let thread = std::thread::Builder::new().name("sync".into()).spawn(move || {
             if let Err(error) = write_received(&mut writer, &received) {
                 writer.report_failure(error);
             }
         })?;
-        Ok(LogWriter { appends: Some(appends), state, wake, thread: Some(thread) })
+        Ok(LogWriter { appends: Some(appends), state, thread: Some(thread) })
     }
 
     /// Writes the records of one iteration. They are durable when [`SyncState::synced`] reaches

@@ -20,6 +20,7 @@ mod worker;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use journal::Disk;
@@ -29,7 +30,6 @@ use rules::rule;
 use self::lagging::LaggingPeer;
 use self::log_share::{LogShare, Pace};
 use self::receiver::Incoming;
-use self::worker::Worker;
 use crate::consensus::Consensus;
 use crate::metrics::{Metrics, SnapshotKind};
 use crate::peers::Links;
@@ -66,7 +66,9 @@ impl PartSender for Links {
 
 pub struct Snapshots {
     disk: Arc<dyn Disk>,
-    worker: Worker,
+    /// The queues to and from the snapshot thread.
+    jobs: Sender<Job>,
+    done: Receiver<Done>,
     metrics: Arc<Metrics>,
     /// The complete snapshot files. The key is the first slot that the file does not cover.
     kept: BTreeMap<Slot, CompleteFile>,
@@ -143,7 +145,7 @@ impl Snapshots {
         found: Vec<(Slot, u64)>,
         metrics: Arc<Metrics>,
     ) -> (Snapshots, Jobs) {
-        let (worker, jobs) = Worker::new();
+        let ((jobs, received), (results, done)) = (channel(), channel());
         let file = |(below, bytes)| (below, CompleteFile { bytes, check: Check::Missing });
         let kept: BTreeMap<_, _> = found.into_iter().map(file).collect();
         let newest = kept.last_key_value().map_or(Slot::ZERO, |(below, _)| *below);
@@ -153,7 +155,8 @@ impl Snapshots {
             Schedule { every_bytes, journal_bytes: 0, due_bytes, retry_us: None, full_again_us: 0 };
         let snapshots = Snapshots {
             disk,
-            worker,
+            jobs,
+            done,
             metrics,
             kept,
             unreadable,
@@ -168,7 +171,12 @@ impl Snapshots {
             paused_until_us: BTreeMap::new(),
             failure: None,
         };
-        (snapshots, jobs)
+        (snapshots, Jobs { received, results })
+    }
+
+    fn order(&self, job: Job) {
+        // Sending fails only if the node is stopping.
+        let _ = self.jobs.send(job);
     }
 
     /// `found_bytes` is the size of the journal that no snapshot covered at the start. These bytes
@@ -207,9 +215,9 @@ impl Snapshots {
         self.schedule.journal_bytes = journal_bytes;
         let was_full = std::mem::replace(&mut self.is_full, consensus.is_full());
         if self.is_full && !was_full {
-            self.worker.order(Job::Remove { below: None });
+            self.order(Job::Remove { below: None });
         }
-        while let Some(done) = self.worker.next_done() {
+        while let Ok(done) = self.done.try_recv() {
             self.on_done(now, done, consensus, links);
         }
         self.follow_data_thread(now, consensus);
@@ -327,7 +335,7 @@ impl Snapshots {
                 }
             }
             Done::RestoredState { file, loaded } => {
-                self.worker.order(Job::Free(consensus.install(now, *loaded)));
+                self.order(Job::Free(consensus.install(now, *loaded)));
                 self.has_arrived(now, file);
             }
         }
@@ -341,13 +349,13 @@ impl Snapshots {
             writing.copy = state.store.figures();
             let (started_us, written_bytes) = (now.mono_us, Arc::clone(&writing.written_bytes));
             let snapshot = NewSnapshot { state, started_us, written_bytes };
-            self.worker.order(Job::Write(Box::new(snapshot)));
+            self.order(Job::Write(Box::new(snapshot)));
         }
         // The memory may be too small for both stores.
         if let Some(file) = self.to_load.take_if(|_| consensus.has_dropped_store()) {
             // This job also ends this node's own snapshot, which is older than the received one.
             self.writing = None;
-            self.worker.order(Job::Load(file));
+            self.order(Job::Load(file));
         }
     }
 
@@ -368,17 +376,17 @@ impl Snapshots {
         self.kept.insert(below, CompleteFile { bytes, check: Check::Missing });
         // If an unreadable file had the same name, the new file has replaced it.
         self.unreadable.retain(|bad| !self.kept.contains_key(bad));
-        for below in self.unreadable.drain(..) {
+        for below in std::mem::take(&mut self.unreadable) {
             tracing::info!(%below, "removing a damaged snapshot, because a new one is complete");
-            self.worker.order(Job::Remove { below: Some(below) });
+            self.order(Job::Remove { below: Some(below) });
         }
-        self.worker.order(Job::Forget { below });
+        self.order(Job::Forget { below });
         self.forget_old();
         let second = self.kept.keys().rev().nth(rule!(TrimStopsAtSecondSnapshot, 1));
         let Some(second) = second.copied() else { return };
         let first_kept = self.first_needed().map_or(second, |needed| needed.min(second));
         let (replica, output) = consensus.replica_mut();
-        self.worker.order(Job::Free(replica.trim(first_kept, output)));
+        self.order(Job::Free(replica.trim(first_kept, output)));
     }
 
     /// Removes all snapshot files except the two newest ones and files that are being sent.
@@ -389,7 +397,7 @@ impl Snapshots {
             self.kept.keys().rev().skip(2).filter(|below| !is_sent(below)).copied().collect();
         for below in old {
             self.kept.remove(&below);
-            self.worker.order(match self.is_full {
+            self.order(match self.is_full {
                 true => Job::Remove { below: Some(below) },
                 false => Job::Retire { below, newest_bytes },
             });

@@ -33,7 +33,6 @@ pub(super) const UNFINISHED: &str = ".part";
 /// An old snapshot file whose disk space the next snapshot reuses. Freeing and allocating that much
 /// space would delay syncs of the journal by tens of milliseconds.
 pub(super) const SPARE: &str = "spare.part";
-const BUFFER_BYTES: usize = 1 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
@@ -246,9 +245,8 @@ impl Frames {
     fn next(&mut self) -> Result<(u8, Bytes), SnapshotError> {
         let mut header = [0; 9];
         self.read(self.offset, &mut header)?;
-        let kind = header[0];
-        let length = u32::from_le_bytes(header[1..5].try_into().expect("4 bytes")) as usize;
-        let crc = u32::from_le_bytes(header[5..9].try_into().expect("4 bytes"));
+        let (kind, length, crc): (u8, u32, u32) = borsh::from_slice(&header).expect("9 bytes");
+        let length = length as usize;
         if length as u64 > self.length.saturating_sub(self.offset) {
             return Err(self.corrupt(&format!("invalid frame length of {length} bytes")));
         }
@@ -300,8 +298,6 @@ fn checksum(number: u64, kind: u8, bytes: &[u8]) -> u32 {
 pub(super) struct Writer {
     pub(super) below: Slot,
     file: Growing,
-    /// Frames that are not written to the file yet.
-    buffer: Vec<u8>,
     number: u64,
     is_finished: bool,
 }
@@ -326,7 +322,7 @@ impl Writer {
             }
         };
         let file = Growing::new(disk, name, file, 0, pace);
-        let mut writer = Writer { below, file, buffer: Vec::new(), number: 0, is_finished: false };
+        let mut writer = Writer { below, file, number: 0, is_finished: false };
         // Sync the new name before the old content is overwritten. Otherwise, after a power cut,
         // the new data could be in a file with the old name.
         sync_names(&**disk)?;
@@ -342,7 +338,6 @@ impl Writer {
     /// Completes and syncs the file, checks it, and gives it its final name. Returns its length.
     pub(super) fn finish(mut self) -> io::Result<u64> {
         self.frame(END, &[])?;
-        self.write_buffer()?;
         self.file.end()?;
         verify(&*self.file.disk, &self.file.name).map_err(io::Error::other)?;
         self.file.publish(&name_of(self.below))?;
@@ -352,21 +347,10 @@ impl Writer {
 
     fn frame(&mut self, kind: u8, bytes: &[u8]) -> io::Result<()> {
         let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
-        self.buffer.push(kind);
-        self.buffer.extend_from_slice(&length.to_le_bytes());
-        self.buffer.extend_from_slice(&checksum(self.number, kind, bytes).to_le_bytes());
-        self.buffer.extend_from_slice(bytes);
+        let header = borsh::to_vec(&(kind, length, checksum(self.number, kind, bytes)))?;
         self.number += 1;
-        if self.buffer.len() < BUFFER_BYTES {
-            return Ok(());
-        }
-        self.write_buffer()
-    }
-
-    fn write_buffer(&mut self) -> io::Result<()> {
-        self.file.append(&self.buffer)?;
-        self.buffer.clear();
-        Ok(())
+        self.file.append(&header)?;
+        self.file.append(bytes)
     }
 }
 

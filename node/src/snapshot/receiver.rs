@@ -128,7 +128,7 @@ impl Snapshots {
             started_us: now_us,
             reported_us: 0,
         });
-        self.worker.order(Job::Receive { file, offset: 0, bytes: Bytes::new() });
+        self.order(Job::Receive { file, offset: 0, bytes: Bytes::new() });
     }
 
     pub(super) fn on_part(&mut self, now: Now, file: FileId, offset: u64, bytes: Bytes) {
@@ -146,7 +146,7 @@ impl Snapshots {
         incoming.part_bytes = part_bytes.clamp(PART_BYTES_MIN, PART_BYTES_MAX);
         incoming.patience_us = (4 * took_us).clamp(PATIENCE_US_MIN, PATIENCE_US_MAX);
         (incoming.stage, incoming.other_since_us) = (Stage::Writing, None);
-        self.worker.order(Job::Receive { file, offset, bytes });
+        self.order(Job::Receive { file, offset, bytes });
     }
 
     /// Ends the transfer if its sender no longer has the file. The partial file stays on disk.
@@ -177,7 +177,7 @@ impl Snapshots {
         incoming.have = have;
         if have == file.bytes {
             incoming.stage = Stage::Loading;
-            return self.worker.order(Job::Verify(file));
+            return self.order(Job::Verify(file));
         }
         incoming.stage = Stage::Asked { first_us: now.mono_us, last_us: now.mono_us };
         incoming.fetch(incoming.from, incoming.part_bytes, links);
@@ -187,7 +187,8 @@ impl Snapshots {
     pub(super) fn tick_incoming(&mut self, now: Now, replica: &Replica, links: &dyn PartSender) {
         let Some(incoming) = &mut self.incoming else { return };
         if incoming.file.below <= replica.first_unchosen() {
-            self.worker.order(Job::Forget { below: incoming.file.below });
+            let below = incoming.file.below;
+            self.order(Job::Forget { below });
             self.incoming = None;
         } else if now.mono_us >= incoming.reported_us + REPORT_US {
             incoming.reported_us = now.mono_us;

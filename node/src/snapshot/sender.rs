@@ -41,7 +41,7 @@ impl Snapshots {
             Check::Running(_) => {}
             Check::Missing => {
                 kept.check = Check::Running(peer);
-                self.worker.order(Job::Check { below });
+                self.order(Job::Check { below });
             }
         }
     }

@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{Receiver, Sender};
 
 use bytes::Bytes;
 use journal::Disk;
@@ -82,33 +82,10 @@ pub enum Done {
     SyncFailed { error: String },
 }
 
-/// The event loop's end of the two queues between it and the snapshot thread: jobs and results.
-pub(super) struct Worker {
-    jobs: Sender<Job>,
-    done: Receiver<Done>,
-}
-
 /// The snapshot thread's end of the two queues: it receives jobs and sends results.
 pub struct Jobs {
     pub received: Receiver<Job>,
     pub results: Sender<Done>,
-}
-
-impl Worker {
-    pub(super) fn new() -> (Worker, Jobs) {
-        let (jobs, received) = channel();
-        let (results, done) = channel();
-        (Worker { jobs, done }, Jobs { received, results })
-    }
-
-    pub(super) fn next_done(&mut self) -> Option<Done> {
-        self.done.try_recv().ok()
-    }
-
-    pub(super) fn order(&mut self, job: Job) {
-        // Sending fails only if the node is stopping.
-        let _ = self.jobs.send(job);
-    }
 }
 
 impl Jobs {
