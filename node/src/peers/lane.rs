@@ -199,6 +199,7 @@ mod tests {
     use paxos::{Ballot, BatchId, Message, Slot, Value};
 
     use super::*;
+    use crate::wire::{FileId, TransferMessage};
 
     /// A frame has the same bytes in the buffer as in one piece. Its long payloads are not copied.
     #[test]
@@ -210,10 +211,15 @@ mod tests {
         let accept = Message::Accept { ballot, slot, value: long.clone(), chosen_below: slot };
         let forward = Message::Forward { ballot, batch: payload.clone() };
         let values = vec![short.clone(), long.clone(), long, short];
-        for (message, count) in
-            [(accept, 1), (forward, 1), (Message::Chosen { first: slot, values }, 2)]
-        {
-            let (frame, mut out) = (Frame::Paxos(message), OutBuffer::default());
+        let file = FileId { below: slot, bytes: 1 << 20, sum: 7 };
+        let part = TransferMessage::Part { file, offset: 0, bytes: payload.clone() };
+        for (frame, count) in [
+            (Frame::Paxos(accept), 1),
+            (Frame::Paxos(forward), 1),
+            (Frame::Paxos(Message::Chosen { first: slot, values }), 2),
+            (Frame::Snapshot(part), 1),
+        ] {
+            let mut out = OutBuffer::default();
             let whole = frame.clone().into_bytes(1);
             out.push(frame.encode().expect("it is not too long"), 1);
             let mut pieces = Vec::new();
