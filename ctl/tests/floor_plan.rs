@@ -96,7 +96,7 @@ fn the_protocol_has_no_io_no_clock_and_no_threads() {
 
 /// The files with the state machine and everything that it calls. This code computes the effect of
 /// a log entry.
-const APPLY: [&str; 15] = [
+const APPLY: [&str; 14] = [
     "node/src/store",
     "node/src/store.rs",
     "node/src/spec",
@@ -109,8 +109,7 @@ const APPLY: [&str; 15] = [
     "node/src/entry.rs",
     "node/src/order.rs",
     "node/src/resp/reply.rs",
-    "node/src/wire/bytes.rs",
-    "node/src/wire/field.rs",
+    "node/src/wire.rs",
     "node/src/data/apply.rs",
 ];
 

@@ -5,8 +5,7 @@
 //! Replicated Logs with Paxos* (Ousterhout & Ongaro, 2013). The Success message of the lecture is
 //! called [`Message::Chosen`] here.
 
-use std::io::{self, ErrorKind, Read};
-
+use borsh::io::{self, ErrorKind, Read};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 
