@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand};
 use config::NodeConfig;
 use node::consensus_thread::admin::{self, Refusal};
-use node::data_dir::identity::{self, IdentityError};
+use node::data_dir::identity;
 use node::data_dir::retired::RetiredError;
 use node::snapshot::{SnapshotError, backup};
 use node::{startup, survivor};
@@ -120,7 +120,7 @@ fn exit_code(error: &anyhow::Error) -> u8 {
         if matches!(cause.downcast_ref(), Some(Refusal::Final(_))) {
             return EXIT_REFUSED;
         }
-        if matches!(cause.downcast_ref(), Some(IdentityError::Unformatted { .. }))
+        if cause.is::<identity::Unformatted>()
             || matches!(cause.downcast_ref(), Some(RetiredError::Removed { .. }))
         {
             return EXIT_NO_NODE;

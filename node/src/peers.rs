@@ -36,12 +36,11 @@ mod reports;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use anyhow::{Context, Result};
 use config::PeerSecurity;
 use paxos::{Configuration, Message, NodeId, Slot};
 use rand::rngs::SmallRng;
@@ -50,14 +49,13 @@ use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
 
 use self::duplicates::DuplicateCheck;
-use self::events::EventSender;
 use self::lane::OutLane;
 use self::members::Peer;
 use self::reports::Reports;
 use crate::data_dir::identity::{Identity, Process};
-use crate::tls::{KeyError, PeerTls};
+use crate::tls::PeerTls;
 use crate::trace::LogLimiter;
-use crate::wire::{self, Frame, Hello, Lane, PeerDisk, PeerDisks, Versions};
+use crate::wire::{self, Frame, Hello, Lane, PeerDisk, PeerDisks, TransferMessage, Versions};
 
 pub use self::admission::{KnownPeer, admit};
 pub use self::counters::PeerCounters;
@@ -124,35 +122,6 @@ impl LinkLimits {
     }
 }
 
-/// The limits for the default value of `window_bytes`.
-impl Default for LinkLimits {
-    fn default() -> LinkLimits {
-        LinkLimits::for_window(16 << 20)
-    }
-}
-
-#[derive(Debug, thiserror::Error)]
-pub enum LinksError {
-    #[error("cannot listen for peers on {address} (listen.peer in node.toml)")]
-    Listen { address: SocketAddr, source: io::Error },
-    #[error("cannot set up TLS between nodes")]
-    Tls(#[from] KeyError),
-    #[error(
-        "connections without TLS (peers = \"plain\") are allowed only on loopback, but {who} is at \
-         {address}: set peers = \"tls\""
-    )]
-    PlainBeyondLoopback { who: String, address: String },
-    #[error(
-        "the data directory of {id} does not match the list of members: the directory has \
-         incarnation {incarnation:016x} and key {public_key}, but the list has {listed}. If the \
-         directory was formatted again, replace this node under a new id with `paxosctl member \
-         replace`"
-    )]
-    NotListed { id: NodeId, incarnation: u64, public_key: String, listed: String },
-    #[error("member {id}: {what}")]
-    BadMember { id: NodeId, what: String },
-}
-
 /// The sending side of all links. It owns their tasks.
 pub struct Links {
     shared: Rc<Shared>,
@@ -160,16 +129,14 @@ pub struct Links {
 
 /// Reserves the port for connections from peers. Until [`Links::start`], the kernel refuses such
 /// connections, and the peers try again.
-pub fn reserve_port(address: SocketAddr, security: PeerSecurity) -> Result<TcpSocket, LinksError> {
-    if security == PeerSecurity::Plain && !address.ip().is_loopback() {
-        let (who, address) = ("this node's peer port".to_owned(), address.to_string());
-        return Err(LinksError::PlainBeyondLoopback { who, address });
-    }
-    crate::sockets::reserve(address).map_err(|source| LinksError::Listen { address, source })
+pub fn reserve_port(address: SocketAddr, security: PeerSecurity) -> Result<TcpSocket> {
+    members::refuse_plain_beyond_loopback(security, "this node's peer port", &address.to_string())?;
+    crate::sockets::reserve(address).with_context(|| cannot_listen(address))
 }
 
-/// Messages of a snapshot transfer with more bytes than this are sent on the bulk lane.
-pub const CONTROL_PART_LEN_MAX: usize = 1 << 10;
+fn cannot_listen(address: SocketAddr) -> String {
+    format!("cannot listen for peers on {address} (listen.peer in node.toml)")
+}
 
 /// Maximum time until a peer's report about its disk is written to the journal. The report is
 /// written earlier if there are other records.
@@ -186,7 +153,8 @@ struct Shared {
     /// The disks of current and former members, by node id and incarnation.
     disks: RefCell<BTreeMap<(NodeId, u64), Rc<DiskHistory>>>,
     twins: RefCell<DuplicateCheck>,
-    events: EventSender,
+    /// The queues to the event loop, one for each lane. A sender waits while its queue is full.
+    events: [tokio::sync::mpsc::Sender<LinkEvent>; 2],
     tasks: RefCell<JoinSet<()>>,
     quiet: LogLimiter,
     /// Limits log lines about connections from unknown senders. It is separate from `quiet`, so
@@ -204,7 +172,7 @@ impl Links {
         process: Process,
         configuration: &Configuration,
         settings: LinkSettings,
-    ) -> Result<(Links, LinkEvents), LinksError> {
+    ) -> Result<(Links, LinkEvents)> {
         let Identity { id, incarnation, key, .. } = identity;
         check_own(*id, *incarnation, key.public(), configuration, settings.security)?;
         let members = members::read(configuration, settings.security)?;
@@ -213,17 +181,17 @@ impl Links {
             disks.entry((disk.node, disk.incarnation)).or_default().recall(disk);
         }
         let tls = match settings.security {
-            PeerSecurity::Tls => Some(PeerTls::new(key)?),
+            PeerSecurity::Tls => {
+                Some(PeerTls::new(key).context("cannot set up TLS between nodes")?)
+            }
             PeerSecurity::Plain => None,
         };
-        let address = settings.listen;
-        let listener = port.listen(inbound::BACKLOG);
-        let listener = listener.map_err(|source| LinksError::Listen { address, source })?;
+        let listener =
+            port.listen(inbound::BACKLOG).with_context(|| cannot_listen(settings.listen))?;
         let (events, received) = events::channel();
         let shared = Rc::new(Shared {
             me: Hello {
-                version_oldest: settings.versions.oldest,
-                version_newest: settings.versions.newest,
+                versions: settings.versions,
                 cluster: identity.cluster.0,
                 id: identity.id,
                 incarnation: identity.incarnation,
@@ -260,13 +228,13 @@ impl Links {
         let Some(peer) = peers.get(&to) else { return Sent::Unconnected };
         if let Message::Heartbeat(_) = message {
             let Remembered { promised, last_slot } = self.shared.reports.durable.get();
-            peer.lane(Lane::Control).push_short(&Frame::Durable { promised, last_slot });
-            peer.lane(Lane::Control).push_short(&self.shared.pulse(to));
+            peer.lane(Lane::Control).push_short(Frame::Durable { promised, last_slot });
+            peer.lane(Lane::Control).push_short(self.shared.pulse(to));
         }
         // Forwarded batches must arrive in order, so short and long ones use the same lane.
         let is_bulk = matches!(message, Message::Chosen { .. } | Message::Forward { .. });
         let lane = if is_bulk { Lane::Bulk } else { Lane::Control };
-        let sent = peer.send(&self.shared, lane, &Frame::Paxos(message.clone()));
+        let sent = peer.send(&self.shared, lane, Frame::Paxos(message.clone()));
         if sent == Sent::Queued {
             peer.counters.sent[wire::kind_index(message)].update(|count| count + 1);
         }
@@ -274,16 +242,17 @@ impl Links {
     }
 
     /// Sends a message of a snapshot transfer. Requests and offers do not wait behind parts.
-    pub fn send_snapshot(&self, to: NodeId, part: &Bytes) -> Sent {
-        let lane = if part.len() > CONTROL_PART_LEN_MAX { Lane::Bulk } else { Lane::Control };
-        self.send_frame(to, lane, &Frame::Snapshot(part.clone()))
+    pub fn send_snapshot(&self, to: NodeId, message: TransferMessage) -> Sent {
+        let is_part = matches!(message, TransferMessage::Part { .. });
+        let lane = if is_part { Lane::Bulk } else { Lane::Control };
+        self.send_frame(to, lane, Frame::Snapshot(message))
     }
 
     pub fn send_states(&self, to: NodeId, states: &[(Slot, u128)]) -> Sent {
-        self.send_frame(to, Lane::Control, &Frame::States(states.to_vec()))
+        self.send_frame(to, Lane::Control, Frame::States(states.to_vec()))
     }
 
-    fn send_frame(&self, to: NodeId, lane: Lane, frame: &Frame) -> Sent {
+    fn send_frame(&self, to: NodeId, lane: Lane, frame: Frame) -> Sent {
         let peer = self.shared.peer(to).filter(|peer| !peer.is_removed());
         peer.map_or(Sent::Unconnected, |peer| peer.send(&self.shared, lane, frame))
     }
@@ -316,7 +285,7 @@ impl Links {
     /// Connects to new members, and disconnects former ones. From now on, handshakes accept only
     /// the keys in `configuration`. If it also lists a member as removed, this member can only
     /// learn of its removal.
-    pub fn update_members(&self, configuration: &Configuration) -> Result<(), LinksError> {
+    pub fn update_members(&self, configuration: &Configuration) -> Result<()> {
         let members = members::read(configuration, self.shared.settings.security)?;
         self.shared.replace_members(members);
         Ok(())
@@ -330,7 +299,7 @@ impl Links {
         }
     }
 
-    pub fn check_members(&self, configuration: &Configuration) -> Result<(), LinksError> {
+    pub fn check_members(&self, configuration: &Configuration) -> Result<()> {
         members::read(configuration, self.shared.settings.security).map(drop)
     }
 

@@ -12,7 +12,6 @@ mod durable;
 mod file;
 mod lagging;
 mod log_share;
-mod messages;
 mod partial_file;
 mod receiver;
 mod sender;
@@ -21,9 +20,9 @@ mod worker;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use bytes::Bytes;
 use journal::Disk;
 use paxos::{Message, NodeId, Now, Replica, Slot};
 use rules::rule;
@@ -31,14 +30,13 @@ use rules::rule;
 use self::lagging::LaggingPeer;
 use self::log_share::{LogShare, Pace};
 use self::receiver::Incoming;
-use self::worker::Worker;
 use crate::consensus::Consensus;
 use crate::metrics::{Metrics, SnapshotKind};
 use crate::peers::Links;
 use crate::store::StoreFigures;
+use crate::wire::{FileId, TransferMessage};
 
-pub use self::file::{FileId, Found, SnapshotError, load_newest};
-pub use self::messages::TransferMessage;
+pub use self::file::{Found, SnapshotError, load_newest};
 pub use self::worker::{Done, Files, Job, Jobs, NewSnapshot};
 
 /// If the disk is full, the node writes a snapshot only if the log has at least this many bytes.
@@ -46,23 +44,19 @@ pub use self::worker::{Done, Files, Job, Jobs, NewSnapshot};
 const FREED_BYTES_MIN: u64 = 1 << 20;
 /// Time between a failed snapshot and the next attempt.
 const RETRY_US: u64 = 5_000_000;
+/// Maximum length of a part of a file. The event loop of the sender reads it in one step.
+const PART_BYTES_MAX: u64 = 2 << 20;
 
 pub trait PartSender {
     /// Sends a message of a snapshot transfer. The message may be lost.
-    fn send_part(&self, to: NodeId, part: &Bytes);
+    fn send(&self, to: NodeId, message: TransferMessage);
     /// Returns how many bytes of earlier messages to this peer still wait to be sent.
     fn queued_bytes(&self, to: NodeId) -> usize;
 }
 
-impl dyn PartSender + '_ {
-    fn tell(&self, to: NodeId, message: &TransferMessage) {
-        self.send_part(to, &message.encode());
-    }
-}
-
 impl PartSender for Links {
-    fn send_part(&self, to: NodeId, part: &Bytes) {
-        self.send_snapshot(to, part);
+    fn send(&self, to: NodeId, message: TransferMessage) {
+        self.send_snapshot(to, message);
     }
 
     fn queued_bytes(&self, to: NodeId) -> usize {
@@ -72,7 +66,9 @@ impl PartSender for Links {
 
 pub struct Snapshots {
     disk: Arc<dyn Disk>,
-    worker: Worker,
+    /// The queues to and from the snapshot thread.
+    jobs: Sender<Job>,
+    done: Receiver<Done>,
     metrics: Arc<Metrics>,
     /// The complete snapshot files. The key is the first slot that the file does not cover.
     kept: BTreeMap<Slot, CompleteFile>,
@@ -149,7 +145,7 @@ impl Snapshots {
         found: Vec<(Slot, u64)>,
         metrics: Arc<Metrics>,
     ) -> (Snapshots, Jobs) {
-        let (worker, jobs) = Worker::new();
+        let ((jobs, received), (results, done)) = (channel(), channel());
         let file = |(below, bytes)| (below, CompleteFile { bytes, check: Check::Missing });
         let kept: BTreeMap<_, _> = found.into_iter().map(file).collect();
         let newest = kept.last_key_value().map_or(Slot::ZERO, |(below, _)| *below);
@@ -159,7 +155,8 @@ impl Snapshots {
             Schedule { every_bytes, journal_bytes: 0, due_bytes, retry_us: None, full_again_us: 0 };
         let snapshots = Snapshots {
             disk,
-            worker,
+            jobs,
+            done,
             metrics,
             kept,
             unreadable,
@@ -174,7 +171,12 @@ impl Snapshots {
             paused_until_us: BTreeMap::new(),
             failure: None,
         };
-        (snapshots, jobs)
+        (snapshots, Jobs { received, results })
+    }
+
+    fn order(&self, job: Job) {
+        // Sending fails only if the node is stopping.
+        let _ = self.jobs.send(job);
     }
 
     /// `found_bytes` is the size of the journal that no snapshot covered at the start. These bytes
@@ -213,9 +215,9 @@ impl Snapshots {
         self.schedule.journal_bytes = journal_bytes;
         let was_full = std::mem::replace(&mut self.is_full, consensus.is_full());
         if self.is_full && !was_full {
-            self.worker.order(Job::Remove { below: None });
+            self.order(Job::Remove { below: None });
         }
-        while let Some(done) = self.worker.next_done() {
+        while let Ok(done) = self.done.try_recv() {
             self.on_done(now, done, consensus, links);
         }
         self.follow_data_thread(now, consensus);
@@ -234,27 +236,24 @@ impl Snapshots {
         &mut self,
         now: Now,
         from: NodeId,
-        message: Bytes,
+        message: TransferMessage,
         replica: &Replica,
         links: &dyn PartSender,
     ) {
-        match TransferMessage::decode(message) {
-            Ok(TransferMessage::Offer { file, first_kept }) => {
+        match message {
+            TransferMessage::Offer { file, first_kept } => {
                 self.on_offer(now, from, (file, first_kept), replica, links);
             }
-            Ok(TransferMessage::Fetch { file, offset, length }) => {
+            TransferMessage::Fetch { file, offset, length } => {
                 self.on_fetch(now, from, (file, offset, length), replica, links);
             }
-            Ok(TransferMessage::Part { file, offset, bytes }) => {
+            TransferMessage::Part { file, offset, bytes } => {
                 self.on_part(now, file, offset, bytes);
             }
-            Ok(TransferMessage::Unusable(file)) if self.kept.contains_key(&file.below) => {
+            TransferMessage::Unusable(file) if self.kept.contains_key(&file.below) => {
                 self.on_damaged(from, file);
             }
-            Ok(TransferMessage::Unusable(file)) => self.on_gone(from, file),
-            Err(error) => {
-                tracing::warn!(peer = %from, %error, "ignoring a malformed snapshot message");
-            }
+            TransferMessage::Unusable(file) => self.on_gone(from, file),
         }
     }
 
@@ -336,7 +335,7 @@ impl Snapshots {
                 }
             }
             Done::RestoredState { file, loaded } => {
-                self.worker.order(Job::Free(consensus.install(now, *loaded)));
+                self.order(Job::Free(consensus.install(now, *loaded)));
                 self.has_arrived(now, file);
             }
         }
@@ -350,13 +349,13 @@ impl Snapshots {
             writing.copy = state.store.figures();
             let (started_us, written_bytes) = (now.mono_us, Arc::clone(&writing.written_bytes));
             let snapshot = NewSnapshot { state, started_us, written_bytes };
-            self.worker.order(Job::Write(Box::new(snapshot)));
+            self.order(Job::Write(Box::new(snapshot)));
         }
         // The memory may be too small for both stores.
         if let Some(file) = self.to_load.take_if(|_| consensus.has_dropped_store()) {
             // This job also ends this node's own snapshot, which is older than the received one.
             self.writing = None;
-            self.worker.order(Job::Load(file));
+            self.order(Job::Load(file));
         }
     }
 
@@ -377,17 +376,17 @@ impl Snapshots {
         self.kept.insert(below, CompleteFile { bytes, check: Check::Missing });
         // If an unreadable file had the same name, the new file has replaced it.
         self.unreadable.retain(|bad| !self.kept.contains_key(bad));
-        for below in self.unreadable.drain(..) {
+        for below in std::mem::take(&mut self.unreadable) {
             tracing::info!(%below, "removing a damaged snapshot, because a new one is complete");
-            self.worker.order(Job::Remove { below: Some(below) });
+            self.order(Job::Remove { below: Some(below) });
         }
-        self.worker.order(Job::Forget { below });
+        self.order(Job::Forget { below });
         self.forget_old();
         let second = self.kept.keys().rev().nth(rule!(TrimStopsAtSecondSnapshot, 1));
         let Some(second) = second.copied() else { return };
         let first_kept = self.first_needed().map_or(second, |needed| needed.min(second));
         let (replica, output) = consensus.replica_mut();
-        self.worker.order(Job::Free(replica.trim(first_kept, output)));
+        self.order(Job::Free(replica.trim(first_kept, output)));
     }
 
     /// Removes all snapshot files except the two newest ones and files that are being sent.
@@ -398,7 +397,7 @@ impl Snapshots {
             self.kept.keys().rev().skip(2).filter(|below| !is_sent(below)).copied().collect();
         for below in old {
             self.kept.remove(&below);
-            self.worker.order(match self.is_full {
+            self.order(match self.is_full {
                 true => Job::Remove { below: Some(below) },
                 false => Job::Retire { below, newest_bytes },
             });

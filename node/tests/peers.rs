@@ -22,8 +22,7 @@ use config::{Listen, NodeConfig, PeerSecurity};
 use node::clock::LogTimeSample;
 use node::data_dir::identity::{self, Identity, Process};
 use node::peers::{
-    LinkEvent, LinkEvents, LinkLimits, LinkSettings, Links, LinksError, Remembered, Sent,
-    reserve_port,
+    LinkEvent, LinkEvents, LinkLimits, LinkSettings, Links, Remembered, Sent, reserve_port,
 };
 use node::wire::{self, Frame, Hello, Lane, Refusal, RefusalCode, Versions, WIRE_VERSION};
 use paxos::{Ballot, BatchId, Configuration, Heartbeat, Member, Message, NodeId, Slot, Value};
@@ -78,7 +77,7 @@ impl Disk {
         LinkSettings {
             listen: self.config.listen.peer,
             security,
-            limits: LinkLimits::default(),
+            limits: LinkLimits::for_window(16 << 20),
             remembered: Remembered::default(),
             peer_disks: Vec::new(),
             store_version_newest: 1,
@@ -106,7 +105,7 @@ impl Disk {
         process: Process,
         configuration: &Configuration,
         settings: LinkSettings,
-    ) -> Result<(Links, LinkEvents), LinksError> {
+    ) -> anyhow::Result<(Links, LinkEvents)> {
         let port = reserve_port(settings.listen, settings.security)?;
         Links::start(port, &self.identity, process, configuration, settings)
     }
@@ -229,8 +228,7 @@ fn accept(slot: u64, len: usize) -> Message {
 
 fn hello_of(disk: &Disk, to: NodeId, process: u64) -> Hello {
     Hello {
-        version_oldest: node::wire::WIRE_VERSION_OLDEST,
-        version_newest: node::wire::WIRE_VERSION,
+        versions: Versions::OURS,
         cluster: disk.identity.cluster.0,
         id: disk.id(),
         incarnation: disk.identity.incarnation,
@@ -291,8 +289,12 @@ async fn welcomed(disk: &Disk, hello: Hello) -> TcpStream {
     }
 }
 
+/// Returns a part of a snapshot with this length.
+fn part_of(len: usize) -> wire::TransferMessage {
+    let file = wire::FileId { below: Slot(9), bytes: 1 << 30, sum: 7 };
+    wire::TransferMessage::Part { file, offset: 0, bytes: Bytes::from(vec![0; len]) }
+}
+
 fn bytes_of(frame: &Frame) -> BytesMut {
-    let mut bytes = BytesMut::new();
-    frame.encode(WIRE_VERSION, &mut bytes);
-    bytes
+    BytesMut::from(&frame.clone().into_bytes(WIRE_VERSION)[..])
 }

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
+use anyhow::{Context, Result, bail, ensure};
 use config::PeerSecurity;
 use paxos::{Configuration, NodeId};
 use tokio::sync::{Notify, watch};
 
 use super::disk_history::DiskHistory;
 use super::lane::OutLane;
-use super::{LinkEvent, LinksError, PeerCounters, Sent, Shared, outbound};
-use crate::hex;
+use super::{LinkEvent, PeerCounters, Sent, Shared, outbound};
 use crate::tls::PublicKey;
 use crate::wire::{Frame, Lane};
 
@@ -26,7 +26,10 @@ pub(super) struct Member {
     pub(super) key: Option<PublicKey>,
     /// The address for new connections to this member, as host:port.
     pub(super) address: RefCell<String>,
-    pub(super) is_removed: bool,
+    /// Set to true when the cluster has removed the peer. Its connections stay open for a while, so
+    /// that it learns of its removal, but they can no longer be used for anything else. The key of
+    /// a removed member may have been stolen.
+    is_removed: Cell<bool>,
 }
 
 pub(super) struct Peer {
@@ -36,10 +39,6 @@ pub(super) struct Peer {
     pub(super) inbound: RefCell<[Option<Inbound>; 2]>,
     pub(super) counters: Rc<PeerCounters>,
     pub(super) disk: Rc<DiskHistory>,
-    /// Set to true when the cluster has removed the peer. Its connections stay open for a while, so
-    /// that it learns of its removal, but they can no longer be used for anything else. The key of
-    /// a removed member may have been stolen.
-    removed: Cell<bool>,
     /// Set to true when the peer must have no connections any more.
     pub(super) gone: watch::Sender<bool>,
     /// Notified when the peer has connected to this node, which then connects to the peer too.
@@ -82,16 +81,16 @@ impl Peer {
     }
 
     pub(super) fn is_removed(&self) -> bool {
-        self.removed.get()
+        self.member.is_removed.get()
     }
 
     /// Returns true if this is still the same node with the same key. If its address has changed,
     /// new connections use the new address. Existing ones stay open, because the peer may still run
     /// with its old address.
     fn goes_on_as(&self, now: &Member) -> bool {
-        let Member { incarnation, key, address, .. } = &self.member;
+        let Member { incarnation, key, address, is_removed } = &self.member;
         let is_same = (*incarnation, *key) == (now.incarnation, now.key);
-        self.removed.set(now.is_removed || !is_same);
+        is_removed.set(now.is_removed.get() || !is_same);
         if is_same && *address != now.address {
             tracing::info!(
                 peer = %self.id,
@@ -105,24 +104,31 @@ impl Peer {
     }
 
     /// Queues a frame on `lane`, or on the bulk lane if it is long.
-    pub(super) fn send(&self, shared: &Shared, lane: Lane, frame: &Frame) -> Sent {
-        let (peer, len) = (self.id, frame.encoded_len());
-        let is_long = len.as_ref().is_ok_and(|len| *len > CONTROL_FRAME_LEN_MAX);
-        let lane = if is_long { Lane::Bulk } else { lane };
-        let sent = len.as_ref().map_or(Sent::TooLong, |len| self.lane(lane).push(frame, *len));
-        match len {
-            Ok(len) if sent == Sent::Queued => {
-                self.counters.sent_bytes.update(|bytes| bytes + len as u64);
-                return sent;
+    pub(super) fn send(&self, shared: &Shared, lane: Lane, frame: Frame) -> Sent {
+        let peer = self.id;
+        let sent = match frame.encode() {
+            Ok(frame) => {
+                let len = frame.len_bytes();
+                let lane = if len > CONTROL_FRAME_LEN_MAX { Lane::Bulk } else { lane };
+                let sent = self.lane(lane).push(frame);
+                if sent == Sent::Queued {
+                    self.counters.sent_bytes.update(|bytes| bytes + len as u64);
+                    return sent;
+                }
+                if sent == Sent::Full {
+                    shared.quiet.trace(format!("{peer} {lane} full"), |more| {
+                        tracing::warn!(%peer, %lane, "the send buffer is full; dropping messages{more}");
+                    });
+                }
+                sent
             }
-            Ok(_) if sent == Sent::Full => shared.quiet.trace(format!("{peer} {lane} full"), |more| {
-                tracing::warn!(%peer, %lane, "the send buffer is full; dropping messages{more}");
-            }),
-            Ok(_) => {}
-            Err(error) => shared.quiet.trace(format!("{peer} too long"), |more| {
-                tracing::error!(%peer, "dropped a message that is too long: {error}{more}");
-            }),
-        }
+            Err(error) => {
+                shared.quiet.trace(format!("{peer} too long"), |more| {
+                    tracing::error!(%peer, "dropped a message that is too long: {error}{more}");
+                });
+                Sent::TooLong
+            }
+        };
         self.counters.dropped.update(|count| count + 1);
         sent
     }
@@ -131,7 +137,7 @@ impl Peer {
     pub(super) async fn connected(&self, shared: &Shared) {
         if self.lanes.iter().all(OutLane::is_connected) {
             self.announced.set(true);
-            shared.events.send(Lane::Control, LinkEvent::Connected(self.id)).await;
+            let _ = shared.events[Lane::Control.index()].send(LinkEvent::Connected(self.id)).await;
         }
     }
 
@@ -142,7 +148,8 @@ impl Peer {
         }
         self.counters.disconnects.update(|count| count + 1);
         if lane == Lane::Control && self.announced.replace(false) {
-            shared.events.send(Lane::Control, LinkEvent::Disconnected(self.id)).await;
+            let _ =
+                shared.events[Lane::Control.index()].send(LinkEvent::Disconnected(self.id)).await;
         }
     }
 }
@@ -160,7 +167,7 @@ impl Shared {
                     address = peer.address(),
                     "the peer is no longer a member of the cluster; closing its connections"
                 );
-                peer.removed.set(true);
+                peer.member.is_removed.set(true);
                 peer.gone.send_replace(true);
             }
             stays
@@ -171,7 +178,6 @@ impl Shared {
                 continue;
             }
             let disk = self.disks.borrow_mut().entry((id, member.incarnation)).or_default().clone();
-            let removed = Cell::new(member.is_removed);
             let lanes = [limits.control_bytes_max, limits.bulk_bytes_max].map(OutLane::new);
             let peer = Rc::new(Peer {
                 id,
@@ -180,7 +186,6 @@ impl Shared {
                 inbound: RefCell::default(),
                 counters: self.counters.borrow_mut().entry(id).or_default().clone(),
                 disk,
-                removed,
                 gone: watch::Sender::new(false),
                 alive: Notify::new(),
                 announced: Cell::new(false),
@@ -197,30 +202,28 @@ impl Shared {
 pub(super) fn read(
     configuration: &Configuration,
     security: PeerSecurity,
-) -> Result<BTreeMap<NodeId, Member>, LinksError> {
+) -> Result<BTreeMap<NodeId, Member>> {
     let mut members = BTreeMap::new();
     let mut owners = BTreeMap::new();
     for (id, member) in &configuration.members {
-        let id = *id;
-        let bad_member = |what| LinksError::BadMember { id, what };
+        let (id, key_bytes) = (*id, member.public_key.len());
         let key = match security {
             PeerSecurity::Plain => None,
-            PeerSecurity::Tls => Some(member.public_key.as_slice().try_into().map_err(|_| {
-                bad_member(format!("its public key has {} bytes, not 32", member.public_key.len()))
-            })?),
+            PeerSecurity::Tls => {
+                Some(member.public_key[..].try_into().ok().with_context(|| {
+                    format!("member {id}: its public key has {key_bytes} bytes, not 32")
+                })?)
+            }
         };
         if let Some(other) = key.and_then(|key: PublicKey| owners.insert(key, id)) {
-            return Err(bad_member(format!("it has the same public key as {other}")));
+            bail!("member {id}: it has the same public key as {other}");
         }
         let address = member.peer_address.clone();
-        let parts = address.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
-        let Some((host, _)) = parts else {
-            return Err(bad_member(format!("its peer address `{address}` is not host:port")));
-        };
-        if security == PeerSecurity::Plain && !is_loopback(host) {
-            return Err(LinksError::PlainBeyondLoopback { who: format!("member {id}"), address });
-        }
-        let is_removed = configuration.removed.contains(&id);
+        let has_port =
+            address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        ensure!(has_port, "member {id}: its peer address `{address}` is not host:port");
+        refuse_plain_beyond_loopback(security, &format!("member {id}"), &address)?;
+        let is_removed = Cell::new(configuration.removed.contains(&id));
         let (incarnation, address) = (member.incarnation, RefCell::new(address));
         members.insert(id, Member { incarnation, key, address, is_removed });
     }
@@ -235,7 +238,7 @@ pub fn check_own(
     public_key: PublicKey,
     configuration: &Configuration,
     security: PeerSecurity,
-) -> Result<(), LinksError> {
+) -> Result<()> {
     let listed = match configuration.members.get(&id) {
         None => return Ok(()),
         Some(member) if member.incarnation != incarnation => {
@@ -246,12 +249,27 @@ pub fn check_own(
         }
         Some(_) => return Ok(()),
     };
-    Err(LinksError::NotListed { id, incarnation, public_key: hex::encode(&public_key), listed })
+    bail!(
+        "the data directory of {id} does not match the list of members: the directory has \
+         incarnation {incarnation:016x} and key {}, but the list has {listed}. If the directory was \
+         formatted again, replace this node under a new id with `paxosctl member replace`",
+        hex::encode(public_key)
+    )
 }
 
-/// Returns true for `localhost` and for loopback IP addresses. Other host names are not looked up,
-/// because their addresses may change later.
-fn is_loopback(host: &str) -> bool {
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+/// Without TLS, `address` must be on `localhost` or on a loopback IP address. Other host names are
+/// not looked up, because their addresses may change later.
+pub(super) fn refuse_plain_beyond_loopback(
+    security: PeerSecurity,
+    who: &str,
+    address: &str,
+) -> Result<()> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    ensure!(
+        security == PeerSecurity::Tls || is_loopback,
+        "connections without TLS (peers = \"plain\") are allowed only on loopback, but {who} is at \
+         {address}: set peers = \"tls\""
+    );
+    Ok(())
 }

@@ -19,9 +19,10 @@ use xxhash_rust::xxh3::Xxh3;
 use super::durable::{DiskPacing, Growing, sync_names};
 use crate::consensus::RestoredState;
 use crate::store::{Loader, SnapshotHead};
-use crate::wire::{self, Field, Input, WireError, check_version};
+use crate::wire::{FileId, Versions, WireError};
 
-const VERSION: u8 = 1;
+/// The version of the whole format, including the head and the pieces of `store/snapshot.rs`.
+const VERSION: u8 = 2;
 const HEAD: u8 = b'H';
 const CHUNK: u8 = b'C';
 const END: u8 = b'E';
@@ -32,7 +33,6 @@ pub(super) const UNFINISHED: &str = ".part";
 /// An old snapshot file whose disk space the next snapshot reuses. Freeing and allocating that much
 /// space would delay syncs of the journal by tens of milliseconds.
 pub(super) const SPARE: &str = "spare.part";
-const BUFFER_BYTES: usize = 1 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
@@ -55,16 +55,6 @@ pub struct Found {
     /// The newest readable file and all older ones: the first slot that the file does not cover,
     /// and its size in bytes.
     pub files: Vec<(Slot, u64)>,
-}
-
-/// The identity of a snapshot file. If two nodes have identical files, one node can continue a
-/// transfer that the other has begun.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FileId {
-    /// The first slot that the file does not cover.
-    pub below: Slot,
-    pub bytes: u64,
-    pub sum: u128,
 }
 
 pub(super) fn name_of(below: Slot) -> String {
@@ -214,15 +204,14 @@ pub(super) fn open(
         SnapshotError::Io { doing: "open", path, source }
     })?;
     let (kind, bytes) = frames.next()?;
-    if kind != HEAD {
+    let Some((version, fields)) = bytes.split_first().filter(|_| kind == HEAD) else {
         return Err(frames.corrupt("the header is missing"));
-    }
-    let (below, configuration, head) = decode_head(bytes).map_err(|error| match error {
-        WireError::NewerVersion { .. } | WireError::OlderVersion { .. } => {
-            SnapshotError::OtherVersion { path: disk.path(name), version: error }
-        }
-        error => frames.corrupt(&error.to_string()),
-    })?;
+    };
+    Versions::only(VERSION)
+        .check("file", *version)
+        .map_err(|version| SnapshotError::OtherVersion { path: disk.path(name), version })?;
+    let (below, configuration, head) =
+        borsh::from_slice(fields).map_err(|error| frames.corrupt(&error.to_string()))?;
     Ok((frames, below, configuration, head))
 }
 
@@ -256,9 +245,8 @@ impl Frames {
     fn next(&mut self) -> Result<(u8, Bytes), SnapshotError> {
         let mut header = [0; 9];
         self.read(self.offset, &mut header)?;
-        let kind = header[0];
-        let length = u32::from_le_bytes(header[1..5].try_into().expect("4 bytes")) as usize;
-        let crc = u32::from_le_bytes(header[5..9].try_into().expect("4 bytes"));
+        let (kind, length, crc): (u8, u32, u32) = borsh::from_slice(&header).expect("9 bytes");
+        let length = length as usize;
         if length as u64 > self.length.saturating_sub(self.offset) {
             return Err(self.corrupt(&format!("invalid frame length of {length} bytes")));
         }
@@ -310,8 +298,6 @@ fn checksum(number: u64, kind: u8, bytes: &[u8]) -> u32 {
 pub(super) struct Writer {
     pub(super) below: Slot,
     file: Growing,
-    /// Frames that are not written to the file yet.
-    buffer: Vec<u8>,
     number: u64,
     is_finished: bool,
 }
@@ -336,11 +322,11 @@ impl Writer {
             }
         };
         let file = Growing::new(disk, name, file, 0, pace);
-        let mut writer = Writer { below, file, buffer: Vec::new(), number: 0, is_finished: false };
+        let mut writer = Writer { below, file, number: 0, is_finished: false };
         // Sync the new name before the old content is overwritten. Otherwise, after a power cut,
         // the new data could be in a file with the old name.
         sync_names(&**disk)?;
-        writer.frame(HEAD, &encode_head(below, head, configuration))?;
+        writer.frame(HEAD, &borsh::to_vec(&(VERSION, below, configuration, head))?)?;
         Ok(writer)
     }
 
@@ -352,7 +338,6 @@ impl Writer {
     /// Completes and syncs the file, checks it, and gives it its final name. Returns its length.
     pub(super) fn finish(mut self) -> io::Result<u64> {
         self.frame(END, &[])?;
-        self.write_buffer()?;
         self.file.end()?;
         verify(&*self.file.disk, &self.file.name).map_err(io::Error::other)?;
         self.file.publish(&name_of(self.below))?;
@@ -362,21 +347,10 @@ impl Writer {
 
     fn frame(&mut self, kind: u8, bytes: &[u8]) -> io::Result<()> {
         let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
-        self.buffer.push(kind);
-        self.buffer.extend_from_slice(&length.to_le_bytes());
-        self.buffer.extend_from_slice(&checksum(self.number, kind, bytes).to_le_bytes());
-        self.buffer.extend_from_slice(bytes);
+        let header = borsh::to_vec(&(kind, length, checksum(self.number, kind, bytes)))?;
         self.number += 1;
-        if self.buffer.len() < BUFFER_BYTES {
-            return Ok(());
-        }
-        self.write_buffer()
-    }
-
-    fn write_buffer(&mut self) -> io::Result<()> {
-        self.file.append(&self.buffer)?;
-        self.buffer.clear();
-        Ok(())
+        self.file.append(&header)?;
+        self.file.append(bytes)
     }
 }
 
@@ -388,19 +362,4 @@ impl Drop for Writer {
             tracing::warn!(%error, name = %self.file.name, "cannot remove an unfinished snapshot");
         }
     }
-}
-
-fn encode_head(below: Slot, head: &SnapshotHead, configuration: &Configuration) -> Vec<u8> {
-    let mut out = vec![VERSION];
-    below.put(&mut out);
-    head.put(&mut out);
-    wire::put_configuration(&mut out, configuration);
-    out
-}
-
-fn decode_head(bytes: Bytes) -> Result<(Slot, Configuration, SnapshotHead), WireError> {
-    let input = &mut Input::new(bytes);
-    check_version("file", input.u8("file version")?, (VERSION, VERSION))?;
-    let (below, head) = (Field::take(input, "slot")?, Field::take(input, "header")?);
-    Ok((below, wire::decode_configuration(input.rest())?, head))
 }

@@ -12,10 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use paxos::{NodeId, Now, Replica, Slot};
 
-use super::file::FileId;
-use super::messages::{PART_BYTES_MAX, TransferMessage};
-use super::{Job, PartSender, Snapshots};
+use super::{Job, PART_BYTES_MAX, PartSender, Snapshots};
 use crate::metrics::SnapshotKind;
+use crate::wire::{FileId, TransferMessage};
 
 /// Length of the first part. The length then adapts, so that a part takes at most about a second.
 /// A longer part would delay other messages too much.
@@ -58,7 +57,7 @@ enum Stage {
 
 impl Incoming {
     fn fetch(&self, peer: NodeId, length: u64, links: &dyn PartSender) {
-        links.tell(peer, &TransferMessage::Fetch { file: self.file, offset: self.have, length });
+        links.send(peer, TransferMessage::Fetch { file: self.file, offset: self.have, length });
     }
 
     /// Handles an offer of the current file. If a part is overdue, asks this peer for it.
@@ -129,7 +128,7 @@ impl Snapshots {
             started_us: now_us,
             reported_us: 0,
         });
-        self.worker.order(Job::Receive { file, offset: 0, bytes: Bytes::new() });
+        self.order(Job::Receive { file, offset: 0, bytes: Bytes::new() });
     }
 
     pub(super) fn on_part(&mut self, now: Now, file: FileId, offset: u64, bytes: Bytes) {
@@ -147,7 +146,7 @@ impl Snapshots {
         incoming.part_bytes = part_bytes.clamp(PART_BYTES_MIN, PART_BYTES_MAX);
         incoming.patience_us = (4 * took_us).clamp(PATIENCE_US_MIN, PATIENCE_US_MAX);
         (incoming.stage, incoming.other_since_us) = (Stage::Writing, None);
-        self.worker.order(Job::Receive { file, offset, bytes });
+        self.order(Job::Receive { file, offset, bytes });
     }
 
     /// Ends the transfer if its sender no longer has the file. The partial file stays on disk.
@@ -178,7 +177,7 @@ impl Snapshots {
         incoming.have = have;
         if have == file.bytes {
             incoming.stage = Stage::Loading;
-            return self.worker.order(Job::Verify(file));
+            return self.order(Job::Verify(file));
         }
         incoming.stage = Stage::Asked { first_us: now.mono_us, last_us: now.mono_us };
         incoming.fetch(incoming.from, incoming.part_bytes, links);
@@ -188,7 +187,8 @@ impl Snapshots {
     pub(super) fn tick_incoming(&mut self, now: Now, replica: &Replica, links: &dyn PartSender) {
         let Some(incoming) = &mut self.incoming else { return };
         if incoming.file.below <= replica.first_unchosen() {
-            self.worker.order(Job::Forget { below: incoming.file.below });
+            let below = incoming.file.below;
+            self.order(Job::Forget { below });
             self.incoming = None;
         } else if now.mono_us >= incoming.reported_us + REPORT_US {
             incoming.reported_us = now.mono_us;
@@ -220,7 +220,7 @@ impl Snapshots {
         let Some(from) = self.end_incoming(now, file, false) else { return };
         self.paused_until_us.insert(from, now.mono_us + PAUSE_US);
         if bad {
-            links.tell(from, &TransferMessage::Unusable(file));
+            links.send(from, TransferMessage::Unusable(file));
         }
     }
 }

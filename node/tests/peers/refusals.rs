@@ -362,7 +362,7 @@ fn answering_node_is_checked_too() {
             (|hello| hello.incarnation += 1, "formatted again"),
             (|hello| hello.to = NodeId(3), "tried to connect to n3, but reached n1"),
             (|hello| hello.id = NodeId(1), "n1 answered at the address of n2"),
-            (|hello| (hello.version_oldest, hello.version_newest) = (7, 9), "versions 7 to 9"),
+            (|hello| hello.versions = Versions { oldest: 7, newest: 9 }, "versions 7 to 9"),
         ];
         for (lie, words) in lies {
             let ([one, two, _three], listed) = format_cluster();
@@ -410,7 +410,7 @@ fn plain_links_are_refused_beyond_loopback() {
         let own = one.config.listen.peer.to_string();
         let listed = configuration([&one, &two]);
         let error = start(&listed, "0.0.0.0:7380").err().expect("refused");
-        assert!(matches!(error, LinksError::PlainBeyondLoopback { .. }), "{error}");
+        assert!(error.to_string().contains("but this node's peer port is at"), "{error}");
         for address in ["10.0.0.2:7380", "n2.example.org:7380", "[2001:db8::2]:7380"] {
             let mut listed = listed.clone();
             listed.members.get_mut(&NodeId(2)).expect("n2").peer_address = address.to_owned();
@@ -461,7 +461,7 @@ fn key_of_a_removed_member_only_shows_that_it_was_removed() {
         assert_eq!(introduced(), None, "what it says about itself, such as the time, is ignored");
         let long = accept(1, 100 << 10);
         end_two.links.send_states(NodeId(1), &[(Slot(1), 7)]);
-        end_two.links.send_snapshot(NodeId(1), &Bytes::from_static(b"other data"));
+        end_two.links.send_snapshot(NodeId(1), part_of(10));
         end_two.send(NodeId(1), &Message::Ping);
         end_two.send(NodeId(1), &long);
         let mut wanted = vec![Frame::Paxos(Message::Ping), Frame::Paxos(long)];
@@ -473,7 +473,7 @@ fn key_of_a_removed_member_only_shows_that_it_was_removed() {
                 }
             }
         }
-        let sent = end_one.links.send_snapshot(NodeId(2), &Bytes::from_static(b"all data"));
+        let sent = end_one.links.send_snapshot(NodeId(2), part_of(10));
         assert_eq!(sent, Sent::Unconnected);
     });
 }

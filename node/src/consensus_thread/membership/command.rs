@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 
 use super::ConsensusThread;
 use crate::consensus_thread::admin::{Reply, invalid, number, try_again};
-use crate::hex;
 
 impl ConsensusThread {
     /// Connects to a node, which need not be a member, and asks it for missing log entries.
@@ -104,6 +103,7 @@ fn parse_node(words: &[&str]) -> Result<(NodeId, Member)> {
         public_key: match key {
             "-" => Vec::new(),
             key => hex::decode(key)
+                .ok()
                 .filter(|key| key.len() == 32)
                 .with_context(|| format!("the public key `{key}` is not 64 hex digits (or -)"))?,
         },
