@@ -38,6 +38,11 @@ const ARGUMENTS_MAX: usize = 1_024;
 /// Maximum length of a key. Each command computes the hash slots of its keys, which takes long for
 /// a key of several MB.
 const KEY_BYTES_MAX: usize = 64 << 10;
+/// Maximum length of all arguments of a command that needs no store. The event loop executes such a
+/// command at once, so its work must be small.
+const ANSWERED_BYTES_MAX: usize = 16 << 10;
+/// Maximum number of comparisons for the patterns of such a command. They take about a millisecond.
+const PATTERN_STEPS: usize = 1 << 19;
 
 /// Finds the command that `argv` calls, and checks the number of arguments.
 pub fn check(argv: &[&[u8]]) -> Result<&'static Spec, Reply> {
@@ -48,15 +53,24 @@ pub fn check(argv: &[&[u8]]) -> Result<&'static Spec, Reply> {
     Ok(spec)
 }
 
-/// Refuses very long keys, and very many arguments unless they are a list. Otherwise the event loop
-/// would parse a million options, or create replies that are a thousand times longer than the
-/// request, as for `COMMAND INFO client client …`.
+/// Refuses very long keys and options, and very many arguments unless they are a list. Otherwise the
+/// event loop would parse a million options, or create replies that are a thousand times longer
+/// than the request, as for `COMMAND INFO client client …`.
 pub fn check_size(spec: &'static Spec, argv: &[&[u8]]) -> Result<(), Reply> {
     let (spec, argv) = carried(spec, argv);
     if argv.len() > ARGUMENTS_MAX && !spec.takes_list && !spec.keys.iter().any(|keys| keys.last < 0)
     {
         return Err(Reply::error(format!(
             "ERR too many arguments for '{}' command: at most {ARGUMENTS_MAX} are allowed",
+            spec.name
+        )));
+    }
+    if matches!(spec.handler, Handler::Answer(_))
+        && !spec.takes_values
+        && argv.iter().map(|argument| argument.len()).sum::<usize>() > ANSWERED_BYTES_MAX
+    {
+        return Err(Reply::error(format!(
+            "ERR the arguments of '{}' can have at most {ANSWERED_BYTES_MAX} bytes",
             spec.name
         )));
     }

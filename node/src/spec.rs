@@ -137,6 +137,8 @@ pub struct Spec {
     pub carries_command: bool,
     /// Whether the last arguments are a list of any length, although they are no keys.
     pub takes_list: bool,
+    /// Whether a command that needs no store accepts long arguments. It may only copy or hash them.
+    pub takes_values: bool,
     /// Whether a read may take long. It is then the last read of its iteration of the event loop,
     /// and it is refused in a transaction.
     pub is_slow: bool,
@@ -251,6 +253,7 @@ impl Spec {
             may_grow: false,
             carries_command: false,
             takes_list: false,
+            takes_values: false,
             is_slow: false,
             is_long: |_, _| false,
             returns_value: |_| false,
@@ -282,6 +285,10 @@ impl Spec {
 
     pub const fn with_list(self) -> Spec {
         Spec { takes_list: true, ..self }
+    }
+
+    pub(crate) const fn with_values(self) -> Spec {
+        Spec { takes_values: true, ..self }
     }
 
     pub(crate) const fn slow(self) -> Spec {

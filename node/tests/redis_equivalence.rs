@@ -341,6 +341,24 @@ fn command_sequences_get_the_replies_of_redis() {
     }
 }
 
+/// A harmful pattern must not stop the event loop, although these commands need no store.
+#[test]
+fn harmful_patterns_for_names_are_refused() {
+    let mut ours = Ours::new();
+    let mut reply = |line: String| String::from_utf8(ours.run(&words(&line))).unwrap();
+    for command in ["CONFIG GET", "COMMAND LIST FILTERBY PATTERN"] {
+        for (length, words) in [(3 << 20, "at most 16384 bytes"), (16_000, "takes too long")] {
+            let reply = reply(format!("{command} *[{}]", "#".repeat(length)));
+            assert!(reply.starts_with("-ERR") && reply.contains(words), "{command}: {reply}");
+        }
+        assert!(reply(format!("{command} *[#m]e*")).contains("time"), "{command}");
+    }
+    let long = "x".repeat(60_000);
+    for command in ["ECHO", "PING", "CLUSTER KEYSLOT", "COMMAND GETKEYS SET k"] {
+        assert!(!reply(format!("{command} {long}")).starts_with('-'), "{command}");
+    }
+}
+
 /// Commands that the installed version of Redis does not have. Some of them are newer, the others
 /// exist only in our server.
 const YOUNGER: &[&str] = &["client|setinfo", "delex", "delifeq", "once", "setnext"];

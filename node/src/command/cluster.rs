@@ -32,7 +32,7 @@ const SUBCOMMANDS: &[Spec] = &[
         .slow()
         .long_if(|_, _| true),
     answer("cluster|info", 2, "stale", info).tips(VARIES),
-    answer("cluster|keyslot", 3, "stale", keyslot),
+    answer("cluster|keyslot", 3, "stale", keyslot).with_values(),
     answer("cluster|myid", 2, "stale", myid),
     answer("cluster|nodes", 2, "stale", nodes).tips(VARIES),
     answer("cluster|shards", 2, "stale", shards).tips(VARIES),

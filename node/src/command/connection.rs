@@ -13,10 +13,12 @@ const NO_AUTH: &str = "noscript loading stale fast no_auth allow_busy @connectio
 pub(super) const COMMANDS: &[Spec] = &[
     container("acl", ACL),
     answer("auth", -2, NO_AUTH, auth).for_strangers().with_effect(ConnectionEffect::Changes),
-    answer("echo", 2, "loading stale fast @connection", |_, argv| Ok(Reply::bulk(argv[1]))),
+    answer("echo", 2, "loading stale fast @connection", |_, argv| Ok(Reply::bulk(argv[1])))
+        .with_values(),
     answer("hello", -1, NO_AUTH, hello).for_strangers().with_effect(ConnectionEffect::Changes),
     answer("ping", -1, "fast @connection", ping)
         .tips("request_policy:all_shards response_policy:all_succeeded")
+        .with_values()
         .for_strangers(),
     answer("quit", -1, NO_AUTH, quit).for_strangers().with_effect(ConnectionEffect::Closes),
     answer("reset", 1, NO_AUTH, reset).for_strangers().with_effect(ConnectionEffect::Resets),

@@ -2,7 +2,7 @@
 //!
 //! There is no `COMMAND DOCS`. If `redis-cli` gets an error for it, it shows its own help texts.
 
-use super::{carried, find, table};
+use super::{PATTERN_STEPS, carried, find, table};
 use crate::resp::Reply;
 use crate::spec::{CommandContext, Keys, Spec, answer, help, syntax_error};
 use crate::store::glob;
@@ -15,8 +15,8 @@ pub(super) const COMMANDS: &[Spec] =
 
 const SUBCOMMANDS: &[Spec] = &[
     answer("command|count", 2, FLAGS, |_, _| Ok(Reply::Integer(table::COMMANDS.len() as i64))),
-    answer("command|getkeys", -4, FLAGS, getkeys),
-    answer("command|getkeysandflags", -4, FLAGS, getkeysandflags),
+    answer("command|getkeys", -4, FLAGS, getkeys).with_values(),
+    answer("command|getkeysandflags", -4, FLAGS, getkeysandflags).with_values(),
     answer("command|info", -2, FLAGS, info).tips(ANY_ORDER),
     answer("command|list", -2, FLAGS, list).tips(ANY_ORDER),
     help("command|help", FLAGS),
@@ -35,21 +35,20 @@ fn info(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
 fn list(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let words: Vec<_> = argv[2..].iter().map(|word| word.to_ascii_lowercase()).collect();
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-    let is_wanted: fn(&Spec, &[u8]) -> bool = match words[..] {
-        [] => |_, _| true,
-        [b"filterby", b"module", _] => |_, _| false,
-        [b"filterby", b"aclcat", _] => {
-            |spec, name| categories(spec).iter().any(|mine| mine.as_bytes() == name)
-        }
-        [b"filterby", b"pattern", _] => {
-            |spec, pattern| glob::matches(pattern, spec.name.as_bytes())
-        }
-        _ => return Err(syntax_error()),
-    };
-    let filter = words.last().copied().unwrap_or_default();
-    let all = table::COMMANDS.iter().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
-    let wanted = all.filter(|spec| is_wanted(spec, filter));
-    Ok(Reply::Array(Reply::bulks(wanted.map(|spec| spec.name))))
+    let (mut steps, mut names) = (PATTERN_STEPS, Vec::new());
+    for spec in table::COMMANDS.iter().flat_map(|spec| [spec].into_iter().chain(spec.subcommands)) {
+        let is_wanted = match words[..] {
+            [] => true,
+            [b"filterby", b"module", _] => false,
+            [b"filterby", b"aclcat", name] => categories(spec).any(|own| own.as_bytes() == name),
+            [b"filterby", b"pattern", pattern] => {
+                glob::matches(pattern, spec.name.as_bytes(), &mut steps)?
+            }
+            _ => return Err(syntax_error()),
+        };
+        names.extend(is_wanted.then_some(spec.name));
+    }
+    Ok(Reply::Array(Reply::bulks(names)))
 }
 
 fn getkeys(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
@@ -94,9 +93,7 @@ fn info_of(spec: &Spec) -> Reply {
         Reply::Integer(first),
         Reply::Integer(last),
         Reply::Integer(step),
-        Reply::Set(
-            categories(spec).iter().map(|name| Reply::Simple(format!("@{name}").into())).collect(),
-        ),
+        Reply::Set(categories(spec).map(|name| Reply::Simple(format!("@{name}").into())).collect()),
         Reply::Set(Reply::bulks(words(spec.tips))),
         Reply::Set(spec.keys.iter().map(key_specification).collect()),
         Reply::Set(spec.subcommands.iter().map(info_of).collect()),
@@ -121,17 +118,16 @@ fn key_specification(keys: &Keys) -> Reply {
 }
 
 /// Returns all ACL categories of a command, in the order of Redis.
-fn categories(spec: &Spec) -> Vec<&'static str> {
+fn categories(spec: &Spec) -> impl Iterator<Item = &'static str> {
     const ORDER: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo \
         stream pubsub admin fast slow blocking dangerous connection transaction scripting";
-    let has = |name: &str| match name {
+    words(ORDER).filter(|name| match *name {
         "read" => spec.has_flag("readonly"),
         "write" | "fast" => spec.has_flag(name),
         "slow" => !spec.has_flag("fast"),
         "admin" | "dangerous" if spec.has_flag("admin") => true,
         _ => words(spec.flags).any(|flag| flag.strip_prefix('@') == Some(name)),
-    };
-    words(ORDER).filter(|name| has(name)).collect()
+    })
 }
 
 fn words(text: &'static str) -> impl Iterator<Item = &'static str> {

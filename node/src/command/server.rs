@@ -5,6 +5,7 @@
 
 use std::fmt::Display;
 
+use super::PATTERN_STEPS;
 use super::cluster::node_name;
 use super::connection::REDIS_VERSION;
 use crate::resp::Reply;
@@ -87,9 +88,16 @@ fn parameters(context: &CommandContext<'_>) -> Vec<(&'static str, String)> {
 
 fn config_get(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let patterns: Vec<_> = argv[2..].iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
-    let fits = |name: &str| patterns.iter().any(|pattern| glob::matches(pattern, name.as_bytes()));
-    let found = parameters(context).into_iter().filter(|(name, _)| fits(name));
-    Ok(Reply::map(found.map(|(name, value)| (name, Reply::bulk(value)))))
+    let (mut steps, mut found) = (PATTERN_STEPS, Vec::new());
+    for (name, value) in parameters(context) {
+        for pattern in &patterns {
+            if glob::matches(pattern, name.as_bytes(), &mut steps)? {
+                found.push((name, Reply::bulk(value)));
+                break;
+            }
+        }
+    }
+    Ok(Reply::map(found))
 }
 
 /// `CONFIG SET` cannot change parameters. But it succeeds if every parameter already has the given

@@ -2,16 +2,15 @@
 //! results as Redis. The time is at most proportional to the length of the pattern multiplied by
 //! the length of the text.
 
-pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
-    matches_within(pattern, text, &mut { u64::MAX }).unwrap_or(false)
-}
+use crate::resp::Reply;
 
-/// Like [`matches()`], but with a limit: each comparison uses up one of `steps`. Returns `None` if
-/// no steps are left.
-pub fn matches_within(pattern: &[u8], text: &[u8], steps: &mut u64) -> Option<bool> {
-    // As in Redis, even the pattern `*` does not match an empty text.
+/// Whether `pattern` matches `text`. Each comparison of two bytes uses up one of `steps`. Returns
+/// the error for the client if no steps are left.
+pub fn matches(pattern: &[u8], text: &[u8], steps: &mut usize) -> Result<bool, Reply> {
+    const TOO_LONG: &str = "ERR the pattern takes too long: use fewer `*`, or a longer prefix";
+    // As in Redis, a pattern such as `**` does not match an empty text.
     if text.is_empty() {
-        return Some(pattern.is_empty());
+        return Ok(matches!(pattern, b"" | b"*"));
     }
     let (mut pattern_rest, mut text_rest) = (pattern, text);
     // Where to continue after a mismatch: the pattern after the last star, and the text after the
@@ -19,23 +18,19 @@ pub fn matches_within(pattern: &[u8], text: &[u8], steps: &mut u64) -> Option<bo
     // Earlier stars need not be tried again, because the last star can match the same bytes.
     let mut retry: Option<(&[u8], &[u8])> = None;
     loop {
-        *steps = steps.checked_sub(1)?;
-        if let [b'*', tail @ ..] = pattern_rest {
-            if tail.iter().all(|byte| *byte == b'*') {
-                return Some(true);
+        *steps = steps.checked_sub(1).ok_or_else(|| Reply::error(TOO_LONG))?;
+        let step = match (pattern_rest, text_rest) {
+            ([b'*'], _) => return Ok(true),
+            ([b'*', tail @ ..], _) => {
+                retry = Some((tail, text_rest));
+                retry
             }
-            pattern_rest = tail;
-            retry = Some((tail, text_rest));
-            continue;
-        }
-        let step = match text_rest {
-            [byte, tail @ ..] => {
+            (_, []) => return Ok(pattern_rest.is_empty()),
+            (_, [byte, tail @ ..]) => {
                 let (is_one, pattern) = one(pattern_rest, *byte);
-                *steps = steps.checked_sub((pattern_rest.len() - pattern.len()) as u64)?;
+                *steps = steps.saturating_sub(pattern_rest.len() - pattern.len());
                 is_one.then_some((pattern, tail))
             }
-            [] if pattern_rest.is_empty() => return Some(true),
-            [] => return Some(false),
         };
         match (step, retry) {
             (Some((pattern, text)), _) => (pattern_rest, text_rest) = (pattern, text),
@@ -43,7 +38,7 @@ pub fn matches_within(pattern: &[u8], text: &[u8], steps: &mut u64) -> Option<bo
                 (pattern_rest, text_rest) = (pattern, text);
                 retry = Some((pattern, text));
             }
-            (None, _) => return Some(false),
+            (None, _) => return Ok(false),
         }
     }
 }
@@ -96,10 +91,12 @@ mod tests {
     #[test]
     fn patterns() {
         let check = |pattern: &str, text: &str, expect: bool| {
-            assert_eq!(matches(pattern.as_bytes(), text.as_bytes()), expect, "{pattern} {text}");
+            let found = matches(pattern.as_bytes(), text.as_bytes(), &mut 100);
+            assert_eq!(found, Ok(expect), "{pattern} {text}");
         };
         check("", "", true);
-        check("*", "", false);
+        check("*", "", true);
+        check("**", "", false);
         check("*", "a", true);
         check("a*", "a", true);
         check("a**", "a", true);
@@ -126,25 +123,34 @@ mod tests {
     #[test]
     fn many_stars_end() {
         let pattern = b"a*".repeat(50);
-        assert!(!matches(&[&pattern[..], b"b"].concat(), &[b'a'; 500]));
+        assert_eq!(matches(&[&pattern[..], b"b"].concat(), &[b'a'; 500], &mut 10_000), Ok(false));
+    }
+
+    /// A step for a star must not look at the following stars. It would take minutes here.
+    #[test]
+    fn long_row_of_stars_is_fast() {
+        let pattern = [&b"*".repeat(500_000)[..], b"b"].concat();
+        let began = std::time::Instant::now();
+        assert_eq!(matches(&pattern, b"a", &mut 1_000_000), Ok(false));
+        assert!(began.elapsed().as_secs() < 5);
     }
 
     /// The number of comparisons is at most the product of the two lengths. If the caller allows
-    /// fewer comparisons than the function needs, the result is `None`.
+    /// fewer comparisons than the function needs, the result is an error.
     #[test]
     fn comparisons_are_counted_and_limited() {
         let text = [b'a'; 1_000];
         let cost = |pattern: &[u8]| {
             let mut steps = 1 << 40;
-            matches_within(pattern, &text, &mut steps);
-            (1u64 << 40) - steps
+            matches(pattern, &text, &mut steps).expect("enough steps");
+            (1 << 40) - steps
         };
         assert!(cost(b"a*") < 10);
         let late = [&b"*"[..], &[b'a'; 500], b"b"].concat();
         assert!((250_000..2_000_000).contains(&cost(&late)), "{}", cost(&late));
         let class = [&b"*["[..], &[b'x'; 500], b"]b"].concat();
         assert!((500_000..2_000_000).contains(&cost(&class)), "{}", cost(&class));
-        assert_eq!(matches_within(&late, &text, &mut 100_000), None);
-        assert_eq!(matches_within(b"a*a", &text, &mut 100_000), Some(true));
+        assert!(matches(&late, &text, &mut 100_000).is_err());
+        assert_eq!(matches(b"a*a", &text, &mut 100_000), Ok(true));
     }
 }

@@ -1,13 +1,13 @@
 //! The commands that work on keys with values of any type.
 
-use super::listing::{Scan, is_wanted, list};
+use super::listing::{Scan, list};
 use crate::resp::Reply;
 use crate::resp::number::{integer, parse_i64};
 use crate::spec::{
     Access, OUT_OF_INT, Outcome, Since, Spec, container, help, key, keys, read, shown,
     syntax_error, write,
 };
-use crate::store::{Form, Parts, Record, Store, Value, View};
+use crate::store::{Form, Parts, Record, Store, Value, View, glob};
 
 const SUM_OF_SHARDS: &str = "request_policy:multi_shard response_policy:agg_sum";
 
@@ -166,12 +166,12 @@ fn copy(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
 fn matching_keys(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
     /// The search may compare bytes this often, and `BYTE_STEPS` times more for each byte of a key.
     /// Only a harmful pattern needs more.
-    const STEPS: u64 = 1 << 22;
-    const BYTE_STEPS: u64 = 32;
+    const STEPS: usize = 1 << 22;
+    const BYTE_STEPS: usize = 32;
     let (mut steps, mut error) = (STEPS, None);
     let wanted = view.open()?.keys(None)?.map_while(|key| {
-        steps += BYTE_STEPS * (1 + key.len() as u64);
-        let wanted = is_wanted(argv[1], key, &mut steps);
+        steps += BYTE_STEPS * (1 + key.len());
+        let wanted = glob::matches(argv[1], key, &mut steps);
         wanted.map(|is_wanted| is_wanted.then_some(key)).map_err(|reply| error = Some(reply)).ok()
     });
     let reply = list(wanted.flatten(), false)?;

@@ -10,7 +10,7 @@ use crate::store::{REPLY_BYTES_MAX, glob};
 /// clients.
 const SCAN_COUNT_MAX: usize = 10_000;
 /// Maximum number of comparisons of bytes in one call of a scan.
-const SCAN_STEPS: u64 = 1 << 24;
+const SCAN_STEPS: usize = 1 << 24;
 
 /// Returns a reply with all `strings`, or an error if it would be too long. With `is_map`, the
 /// strings are keys and values in turn.
@@ -35,16 +35,6 @@ pub(super) fn check_reply_bytes(bytes: usize) -> Result<(), Reply> {
         )));
     }
     Ok(())
-}
-
-/// Whether `pattern` matches `text`. Returns an error if this needs more comparisons than `steps`.
-pub(super) fn is_wanted(pattern: &[u8], text: &[u8], steps: &mut u64) -> Result<bool, Reply> {
-    if pattern == b"*" {
-        return Ok(true);
-    }
-    glob::matches_within(pattern, text, steps).ok_or(Reply::error(
-        "ERR the pattern takes too long on these keys: use fewer `*`, or a longer prefix",
-    ))
 }
 
 /// The options of `SCAN` and its relatives.
@@ -94,7 +84,7 @@ impl<'a> Scan<'a> {
     ) -> Result<Reply, Reply> {
         let (mut steps, mut wanted) = (SCAN_STEPS, Vec::new());
         for item in items {
-            if is_wanted(self.pattern, item[0], &mut steps)? {
+            if glob::matches(self.pattern, item[0], &mut steps)? {
                 wanted.extend(item.map(Reply::bulk));
             }
         }
