@@ -187,13 +187,15 @@ impl Store {
         Some(first.log_ms(self.behind_ms))
     }
 
-    /// Returns a string for an estimate. It is empty if the key has no string in memory. The key may
-    /// have expired.
+    /// Returns the record of a key for an estimate. The key may have expired.
+    pub(crate) fn peek_record(&self, key: &[u8]) -> Option<&Record> {
+        self.keyspace.find(key)
+    }
+
+    /// Like `peek_record`, but returns a string. It is empty if the key has no string in memory.
     pub fn peek(&self, key: &[u8]) -> &[u8] {
-        self.keyspace
-            .find(key)
-            .and_then(|record| record.string().ok())
-            .map_or(b"", |parts| parts.value)
+        let string = self.peek_record(key).and_then(|record| record.string().ok());
+        string.map_or(b"", |parts| parts.value)
     }
 
     pub fn value_len(&self, key: &[u8]) -> usize {

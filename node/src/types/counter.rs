@@ -15,7 +15,9 @@ pub(super) const COMMANDS: &[Spec] = &[
     write("incr", 2, Since(1), FLAGS, |argv, store| add(store, argv[1], 1)).keys_at(KEY),
     write("incrby", 3, Since(1), FLAGS, |argv, store| add(store, argv[1], integer(argv[2])?))
         .keys_at(KEY),
-    write("incrbyfloat", 3, Since(1), FLAGS, incrbyfloat).keys_at(KEY).estimated_by(estimate_float),
+    write("incrbyfloat", 3, Since(1), FLAGS, incrbyfloat)
+        .keys_at(KEY)
+        .estimated_by(|argv, store, _| estimate_float(store.peek(argv[1]), argv[2])),
 ];
 
 /// A key that does not exist counts as 0.
@@ -58,17 +60,17 @@ pub(super) fn float_sum(value: LongDouble, by: LongDouble) -> Result<String, Rep
     Ok(sum.to_text())
 }
 
-/// The work grows with the square of the number of digits: up to 400 steps for 4 900 digits. This
+/// The work grows with the square of the number of digits: up to 700 steps for 4 900 digits. This
 /// function does not parse the numbers, because this takes as long. A number with a letter, such as
 /// `1e4900`, counts as the longest possible one.
-fn estimate_float(argv: &[&[u8]], store: &Store, _ahead: usize) -> Estimate {
-    const DIGITS_SQUARED_PER_STEP: usize = 1 << 16;
+pub(super) fn estimate_float(old: &[u8], by: &[u8]) -> Estimate {
+    const DIGITS_SQUARED_PER_STEP: usize = 1 << 15;
     let digits = |text: &[u8]| {
         let is_short =
             text.len() < LongDouble::LENGTH_MAX && !text.iter().any(u8::is_ascii_alphabetic);
         if is_short { text.len() } else { LongDouble::LENGTH_MAX }
     };
-    let digits = digits(store.peek(argv[1])).max(digits(argv[2]));
+    let digits = digits(old).max(digits(by));
     let steps = digits * digits / DIGITS_SQUARED_PER_STEP;
     Estimate { steps, longest_bytes: LongDouble::LENGTH_MAX }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::counter::{float, float_sum, integer_sum};
+use super::counter::{estimate_float, float, float_sum, integer_sum};
 use super::listing::{Scan, check_reply_bytes, list};
 use crate::resp::Reply;
 use crate::resp::number::{integer, parse_i64};
@@ -35,7 +35,12 @@ pub(super) const COMMANDS: &[Spec] = &[
         .tips(ANY_ORDER)
         .long_if(is_large),
     write("hincrby", 4, SINCE, GROWS, hincrby).keys_at(&[key(1, "RW access update")]),
-    write("hincrbyfloat", 4, SINCE, GROWS, hincrbyfloat).keys_at(&[key(1, "RW access update")]),
+    write("hincrbyfloat", 4, SINCE, GROWS, hincrbyfloat)
+        .keys_at(&[key(1, "RW access update")])
+        .estimated_by(|argv, store, _| {
+            let hash = store.peek_record(argv[1]).and_then(|record| record.collection(TYPE).ok());
+            estimate_float(hash.and_then(|hash| hash.get(argv[2])).unwrap_or(b""), argv[3])
+        }),
     read("hkeys", 2, SINCE, SLOW, |argv, view| {
         Ok(list(fields(argv, view)?.map(|[name, _]| name), false)?)
     })

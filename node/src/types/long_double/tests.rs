@@ -38,7 +38,56 @@ fn texts_that_are_no_floats() {
 /// The former implementation. It works on one digit after the other, so it is easier to check. The
 /// results are part of the replicated state, so they must never change.
 mod digit_by_digit {
-    use super::super::{LongDouble, exponent, shift_and_round, split_sign};
+    use super::super::{EXPONENT_MIN, EXPONENT_TOP, exponent, split_sign};
+
+    /// The number `mantissa` × 2^`exponent`, with its sign.
+    pub(super) struct LongDouble {
+        pub(super) negative: bool,
+        pub(super) mantissa: u64,
+        pub(super) exponent: i32,
+    }
+
+    impl LongDouble {
+        const ZERO: LongDouble = LongDouble { negative: false, mantissa: 0, exponent: 0 };
+
+        /// Rounds `bits` × 2^`exponent` to the nearest number. If `lost` is true, the exact value is a
+        /// little larger than `bits`, by less than 1. Returns `None` if the result is infinite.
+        fn round(negative: bool, bits: u128, exponent: i32, lost: bool) -> Option<LongDouble> {
+            if bits == 0 {
+                return Some(LongDouble::ZERO);
+            }
+            let length = 128 - bits.leading_zeros() as i32;
+            // Number of low bits to remove, so that the mantissa has at most 64 bits and the exponent
+            // is at least `EXPONENT_MIN`.
+            let drop = (length - 64).max(EXPONENT_MIN - exponent);
+            let rounded = match drop {
+                ..=0 => bits << -drop,
+                _ => shift_and_round(bits, drop as u32, lost),
+            };
+            // Rounding up can give 2^64, which has one bit too many.
+            let carry = i32::from(rounded >> 64 != 0);
+            let (mantissa, exponent) = ((rounded >> carry) as u64, exponent + drop + carry);
+            (exponent + 64 <= EXPONENT_TOP).then_some(LongDouble { negative, mantissa, exponent })
+        }
+    }
+
+    /// Shifts `bits` to the right. Returns also whether any of the removed bits was set.
+    fn shift_right(bits: u128, by: u32) -> (u128, bool) {
+        match by {
+            0 => (bits, false),
+            1..=127 => (bits >> by, bits << (128 - by) != 0),
+            _ => (0, bits != 0),
+        }
+    }
+
+    /// Divides `bits` by 2^`by` and rounds to the nearest integer, or to the even one if two are
+    /// equally near. `by` is at least 1. If `lost` is true, the exact value is a little larger than
+    /// `bits`.
+    fn shift_and_round(bits: u128, by: u32, lost: bool) -> u128 {
+        let (doubled, rest) = shift_right(bits, by - 1);
+        let rounds_up = doubled & 1 == 1 && (rest || lost || doubled & 2 == 2);
+        (doubled >> 1) + u128::from(rounds_up)
+    }
 
     /// 32-bit digits, the lowest first, without leading zeros.
     pub(super) struct Big(pub(super) Vec<u32>);
@@ -180,9 +229,14 @@ fn text_between(mantissa: u64, exponent: i32) -> String {
 
 fn same_as_digit_by_digit(text: &str) -> Result<(), TestCaseError> {
     let parsed = LongDouble::parse(text.as_bytes());
-    prop_assert_eq!(parsed, digit_by_digit::parse(text), "{}", text);
-    if let Some(number) = parsed {
-        prop_assert_eq!(number.to_text(), digit_by_digit::to_text(&number), "{}", text);
+    let expected = digit_by_digit::parse(text);
+    prop_assert_eq!(parsed.is_some(), expected.is_some(), "{}", text);
+    if let (Some(number), Some(expected)) = (parsed, expected) {
+        prop_assert_eq!(number.to_text(), digit_by_digit::to_text(&expected), "{}", text);
+        let mantissa = i128::from(expected.mantissa) * if expected.negative { -1 } else { 1 };
+        let exact = |mantissa, exponent| BigInt::from(mantissa) << (exponent - EXPONENT_MIN);
+        let is_same = exact(number.mantissa, number.exponent) == exact(mantissa, expected.exponent);
+        prop_assert!(is_same, "{}", text);
     }
     Ok(())
 }
@@ -240,6 +294,9 @@ proptest! {
         for text in [text.clone(), below, above] {
             if text.len() <= TEXT_BYTES_MAX {
                 same_as_digit_by_digit(&text)?;
+            }
+            if text.len() < TEXT_BYTES_MAX {
+                same_as_digit_by_digit(&format!("-{text}"))?;
             }
         }
     }
