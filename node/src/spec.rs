@@ -3,14 +3,16 @@
 //! module asks for the name of a command.
 
 mod access;
+mod arguments;
 mod context;
-mod errors;
 
 pub(crate) use access::{Access, Outcome, Stop};
+pub(crate) use arguments::{
+    check_database, has_option, keyword, shown, syntax_error, wrong_number_of_arguments,
+};
 pub use context::{
     AuthenticatedUser, CommandContext, ConnectionState, MemberView, ServerFigures, ServerView, User,
 };
-pub(crate) use errors::{OUT_OF_INT, shown, syntax_error, wrong_number_of_arguments};
 
 use crate::resp::Reply;
 use crate::store::{Store, View};

@@ -3,8 +3,8 @@
 use crate::resp::Reply;
 use crate::resp::number::parse_i64;
 use crate::spec::{
-    CommandContext, ConnectionEffect, ConnectionState, Spec, answer, container, help, shown,
-    syntax_error,
+    CommandContext, ConnectionEffect, ConnectionState, Spec, answer, container, help, keyword,
+    shown, syntax_error,
 };
 
 pub(super) const COMMANDS: &[Spec] = &[container("client", SUBCOMMANDS)];
@@ -45,13 +45,10 @@ fn setname(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Re
 
 /// `CLIENT SETINFO LIB-NAME|LIB-VER text`
 fn setinfo(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
-    if argv[2].eq_ignore_ascii_case(b"lib-name") {
-        context.connection.library_name = printable("lib-name", argv[3])?;
-    } else if argv[2].eq_ignore_ascii_case(b"lib-ver") {
-        context.connection.library_version = printable("lib-ver", argv[3])?;
-    } else {
-        let option = shown(argv[2]);
-        return Err(Reply::error(format!("ERR Unrecognized option '{option}'")));
+    match &keyword(argv[2])[..] {
+        b"lib-name" => context.connection.library_name = printable("lib-name", argv[3])?,
+        b"lib-ver" => context.connection.library_version = printable("lib-ver", argv[3])?,
+        _ => return Err(Reply::error(format!("ERR Unrecognized option '{}'", shown(argv[2])))),
     }
     Ok(Reply::OK)
 }
@@ -72,11 +69,11 @@ pub(super) fn printable(what: &str, text: &[u8]) -> Result<String, Reply> {
 
 /// `CLIENT NO-EVICT` only sets a flag that `CLIENT LIST` shows. It has no other effect.
 fn no_evict(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
-    let on = argv[2].eq_ignore_ascii_case(b"on");
-    if !on && !argv[2].eq_ignore_ascii_case(b"off") {
-        return Err(syntax_error());
-    }
-    context.connection.no_evict = on;
+    context.connection.no_evict = match &keyword(argv[2])[..] {
+        b"on" => true,
+        b"off" => false,
+        _ => return Err(syntax_error()),
+    };
     Ok(Reply::OK)
 }
 
@@ -90,15 +87,11 @@ fn list(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
     let mut connections = context.server.connections();
     match &argv[2..] {
         [] => {}
-        [option, kind] if option.eq_ignore_ascii_case(b"type") => {
-            let is = |name: &str| kind.eq_ignore_ascii_case(name.as_bytes());
-            if ["master", "replica", "slave", "pubsub"].iter().any(|name| is(name)) {
-                connections.clear();
-            } else if !is("normal") {
-                let shown = shown(kind);
-                return Err(Reply::error(format!("ERR Unknown client type '{shown}'")));
-            }
-        }
+        [option, kind] if option.eq_ignore_ascii_case(b"type") => match &keyword(kind)[..] {
+            b"normal" => {}
+            b"master" | b"replica" | b"slave" | b"pubsub" => connections.clear(),
+            _ => return Err(Reply::error(format!("ERR Unknown client type '{}'", shown(kind)))),
+        },
         [option, ids @ ..] if option.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
             let ids: Option<Vec<_>> = ids.iter().map(|id| parse_i64(id)).collect();
             let ids = ids.ok_or(Reply::error("ERR Invalid client ID"))?;

@@ -1,20 +1,20 @@
 //! Commands that change or show the state of a connection, such as `HELLO` and `AUTH`.
 
 use super::{access, client};
-use crate::resp::number::{integer, parse_i64};
+use crate::resp::number::parse_i64;
 use crate::resp::{Protocol, Reply};
 use crate::spec::{
-    CommandContext, ConnectionEffect, ConnectionState, OUT_OF_INT, Spec, answer, container, help,
-    shown, syntax_error, wrong_number_of_arguments,
+    CommandContext, ConnectionEffect, ConnectionState, Spec, answer, check_database, container,
+    help, keyword, shown, syntax_error, wrong_number_of_arguments,
 };
 
+const FAST: &str = "loading stale fast @connection";
 const NO_AUTH: &str = "noscript loading stale fast no_auth allow_busy @connection";
 
 pub(super) const COMMANDS: &[Spec] = &[
     container("acl", ACL),
     answer("auth", -2, NO_AUTH, auth).for_strangers().with_effect(ConnectionEffect::Changes),
-    answer("echo", 2, "loading stale fast @connection", |_, argv| Ok(Reply::bulk(argv[1])))
-        .with_values(),
+    answer("echo", 2, FAST, |_, argv| Ok(Reply::bulk(argv[1]))).with_values(),
     answer("hello", -1, NO_AUTH, hello).for_strangers().with_effect(ConnectionEffect::Changes),
     answer("ping", -1, "fast @connection", ping)
         .tips("request_policy:all_shards response_policy:all_succeeded")
@@ -22,7 +22,7 @@ pub(super) const COMMANDS: &[Spec] = &[
         .for_strangers(),
     answer("quit", -1, NO_AUTH, quit).for_strangers().with_effect(ConnectionEffect::Closes),
     answer("reset", 1, NO_AUTH, reset).for_strangers().with_effect(ConnectionEffect::Resets),
-    answer("select", 2, "loading stale fast @connection", select),
+    answer("select", 2, FAST, |_, argv| check_database(argv[1]).map(|()| Reply::OK)),
 ];
 
 const ACL: &[Spec] =
@@ -36,14 +36,6 @@ fn ping(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
         [_] => Ok(Reply::status("PONG")),
         [_, message] => Ok(Reply::bulk(message)),
         _ => Err(wrong_number_of_arguments("ping")),
-    }
-}
-
-fn select(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
-    let index = i32::try_from(integer(argv[1])?);
-    match index.map_err(|_| Reply::error(OUT_OF_INT))? {
-        0 => Ok(Reply::OK),
-        _ => Err(Reply::error("ERR DB index is out of range")),
     }
 }
 
@@ -80,21 +72,21 @@ fn hello(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
     };
     let mut options = argv.get(2..).unwrap_or_default();
     while let [option, rest @ ..] = options {
-        if option.eq_ignore_ascii_case(b"auth")
-            && let [user, password, rest @ ..] = rest
-        {
-            let identity = access::authenticate(context.server.users(), user, password)?;
-            context.connection.identity = Some(identity);
-            options = rest;
-        } else if option.eq_ignore_ascii_case(b"setname")
-            && let [name, rest @ ..] = rest
-        {
-            context.connection.name = client::printable("Client names", name)?;
-            options = rest;
-        } else {
-            let shown = shown(option);
-            return Err(Reply::error(format!("ERR Syntax error in HELLO option '{shown}'")));
-        }
+        options = match (&keyword(option)[..], rest) {
+            (b"auth", [user, password, rest @ ..]) => {
+                let identity = access::authenticate(context.server.users(), user, password)?;
+                context.connection.identity = Some(identity);
+                rest
+            }
+            (b"setname", [name, rest @ ..]) => {
+                context.connection.name = client::printable("Client names", name)?;
+                rest
+            }
+            _ => {
+                let shown = shown(option);
+                return Err(Reply::error(format!("ERR Syntax error in HELLO option '{shown}'")));
+            }
+        };
     }
     context.connection.protocol = protocol;
     Ok(Reply::map([

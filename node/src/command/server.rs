@@ -10,7 +10,7 @@ use super::cluster::node_name;
 use super::connection::REDIS_VERSION;
 use crate::resp::Reply;
 use crate::resp::number::{integer, parse_i64};
-use crate::spec::{CommandContext, Spec, answer, container, help, shown, syntax_error};
+use crate::spec::{CommandContext, Spec, answer, container, has_option, help, shown, syntax_error};
 use crate::store::glob;
 
 pub(super) const COMMANDS: &[Spec] = &[
@@ -125,8 +125,7 @@ fn config_set(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply,
 
 fn info(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     const TITLES: &str = "Server Clients Memory Persistence Stats Replication Cluster Keyspace";
-    let asked =
-        |name: &str| argv[1..].iter().any(|asked| asked.eq_ignore_ascii_case(name.as_bytes()));
+    let asked = |name| has_option(&argv[1..], name);
     let all = argv.len() == 1 || ["all", "default", "everything"].into_iter().any(asked);
     let titles = TITLES.split(' ').filter(|title| all || asked(title));
     let sections = titles.map(|title| format!("# {title}\r\n{}", section(title, context)));

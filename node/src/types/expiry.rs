@@ -2,7 +2,9 @@
 
 use crate::resp::Reply;
 use crate::resp::number::integer;
-use crate::spec::{Access, Keys, Outcome, Since, Spec, key, read, shown, write};
+use crate::spec::{
+    Access, Keys, Outcome, Since, Spec, has_option, key, keyword, read, shown, write,
+};
 use crate::store::{ExpiresAt, Store, View};
 
 const WRITES: &str = "write fast @keyspace";
@@ -34,105 +36,65 @@ pub(super) const COMMANDS: &[Spec] = &[
         .keys_at(READ),
 ];
 
+/// How a command writes a time: as a duration, or as the time since 1970.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) struct TimeForm {
-    seconds: bool,
+    unit_ms: i64,
     absolute: bool,
 }
 
 impl TimeForm {
-    pub(super) const SECONDS: TimeForm = TimeForm { seconds: true, absolute: false };
-    pub(super) const MS: TimeForm = TimeForm { seconds: false, absolute: false };
-    pub(super) const UNIX_SECONDS: TimeForm = TimeForm { seconds: true, absolute: true };
-    pub(super) const UNIX_MS: TimeForm = TimeForm { seconds: false, absolute: true };
-}
+    pub(super) const SECONDS: TimeForm = TimeForm { unit_ms: 1000, absolute: false };
+    pub(super) const MS: TimeForm = TimeForm { unit_ms: 1, absolute: false };
+    pub(super) const UNIX_SECONDS: TimeForm = TimeForm { unit_ms: 1000, absolute: true };
+    pub(super) const UNIX_MS: TimeForm = TimeForm { unit_ms: 1, absolute: true };
 
-/// The time when a key expires, as the client has sent it. If `value` is a duration, it begins at
-/// the time stamp of the log entry.
-#[derive(Clone, Copy)]
-pub(super) struct Deadline<'a> {
-    value: i64,
-    form: TimeForm,
-    /// The name of the command, for the error text.
-    command: &'a [u8],
-}
-
-impl<'a> Deadline<'a> {
-    /// Parses an option such as `EX 10`. The number must be positive and fit into an `i64` in ms.
-    pub(super) fn parse(form: TimeForm, text: &[u8], command: &'a [u8]) -> Result<Self, Reply> {
-        let deadline = Deadline { value: integer(text)?, form, command };
-        let max = if form.seconds { i64::MAX / 1000 } else { i64::MAX };
-        if (1..=max).contains(&deadline.value) { Ok(deadline) } else { Err(deadline.invalid()) }
-    }
-
-    /// Converts the deadline, which may be in the past. A time before 1970 becomes the first
-    /// millisecond of 1970. Returns an error if the number is too large.
-    pub(super) fn expires(self, store: &Store) -> Result<ExpiresAt, Reply> {
-        let unit_ms = if self.form.seconds { 1000 } else { 1 };
-        let base_ms = if self.form.absolute { 0 } else { store.time_ms() as i64 };
-        let moment_ms = self.value.checked_mul(unit_ms).and_then(|ms| ms.checked_add(base_ms));
-        let at = if self.form.absolute { ExpiresAt::at_wall_ms } else { ExpiresAt::at_log_ms };
-        Ok(at(moment_ms.ok_or_else(|| self.invalid())?.max(1) as u64))
-    }
-
-    fn invalid(self) -> Reply {
-        let command = shown(self.command).to_ascii_lowercase();
-        Reply::error(format!("ERR invalid expire time in '{command}' command"))
+    /// Converts a time to a deadline, which may be in the past. A duration begins at the log time
+    /// `now_ms`. Returns `None` if the number is too large.
+    pub(super) fn deadline(self, time: i64, now_ms: u64) -> Option<ExpiresAt> {
+        let base_ms = if self.absolute { 0 } else { now_ms as i64 };
+        let ms = time.checked_mul(self.unit_ms)?.checked_add(base_ms)?.max(1) as u64;
+        Some(if self.absolute { ExpiresAt::at_wall_ms(ms) } else { ExpiresAt::at_log_ms(ms) })
     }
 }
 
+pub(super) fn invalid_time(command: &[u8]) -> Reply {
+    let command = shown(command).to_ascii_lowercase();
+    Reply::error(format!("ERR invalid expire time in '{command}' command"))
+}
+
+/// `EXPIRE key time [NX | XX | GT | LT] …`. If there are several conditions, all must be met.
 fn expire(argv: &[&[u8]], store: Access<&mut Store>, form: TimeForm) -> Outcome {
-    let condition = condition(&argv[3..])?;
-    let deadline = Deadline { value: integer(argv[2])?, form, command: argv[0] };
-    let store = store.open()?;
-    let (expires, behind_ms) = (deadline.expires(store)?, store.behind_ms());
+    let [if_none, if_some, if_later, if_sooner] = conditions(&argv[3..])?;
+    let (time, store) = (integer(argv[2])?, store.open()?);
+    let expires = form.deadline(time, store.time_ms()).ok_or_else(|| invalid_time(argv[0]))?;
+    let behind_ms = store.behind_ms();
     let Some(old) = store.live(argv[1]) else { return Ok(Reply::Integer(0)) };
     let new_ms = expires.log_ms(behind_ms);
     let old_ms = (!old.expires().is_never()).then(|| old.expires().log_ms(behind_ms));
-    let holds = (!condition.if_none || old_ms.is_none())
-        && (!condition.if_some || old_ms.is_some())
+    let holds = (!if_none || old_ms.is_none())
+        && (!if_some || old_ms.is_some())
         // For `GT`, a key without a deadline expires later than any other key.
-        && (!condition.if_later || old_ms.is_some_and(|old_ms| new_ms > old_ms))
-        && (!condition.if_sooner || old_ms.is_none_or(|old_ms| new_ms < old_ms));
+        && (!if_later || old_ms.is_some_and(|old_ms| new_ms > old_ms))
+        && (!if_sooner || old_ms.is_none_or(|old_ms| new_ms < old_ms));
     if holds {
         store.set_expires(argv[1], expires);
     }
     Ok(Reply::Integer(holds.into()))
 }
 
-/// The options `NX`, `XX`, `GT` and `LT` of `EXPIRE`. If several are set, all must be met.
-#[derive(Default)]
-struct Condition {
-    if_none: bool,
-    if_some: bool,
-    if_later: bool,
-    if_sooner: bool,
-}
-
-fn condition(options: &[&[u8]]) -> Result<Condition, Reply> {
-    let mut condition = Condition::default();
-    for option in options {
-        if option.eq_ignore_ascii_case(b"nx") {
-            condition.if_none = true;
-        } else if option.eq_ignore_ascii_case(b"xx") {
-            condition.if_some = true;
-        } else if option.eq_ignore_ascii_case(b"gt") {
-            condition.if_later = true;
-        } else if option.eq_ignore_ascii_case(b"lt") {
-            condition.if_sooner = true;
-        } else {
-            return Err(Reply::error(format!("ERR Unsupported option {}", shown(option))));
-        }
+/// Returns which of the options `NX`, `XX`, `GT` and `LT` are set.
+fn conditions(options: &[&[u8]]) -> Result<[bool; 4], Reply> {
+    let is_known = |option: &[u8]| matches!(&keyword(option)[..], b"nx" | b"xx" | b"gt" | b"lt");
+    if let Some(option) = options.iter().find(|option| !is_known(option)) {
+        return Err(Reply::error(format!("ERR Unsupported option {}", shown(option))));
     }
-    if condition.if_none && (condition.if_some || condition.if_later || condition.if_sooner) {
-        return Err(Reply::error(
-            "ERR NX and XX, GT or LT options at the same time are not compatible",
-        ));
-    }
-    if condition.if_later && condition.if_sooner {
-        return Err(Reply::error("ERR GT and LT options at the same time are not compatible"));
-    }
-    Ok(condition)
+    let conflict = match ["nx", "xx", "gt", "lt"].map(|name| has_option(options, name)) {
+        [true, others @ ..] if others.contains(&true) => "NX and XX, GT or LT",
+        [_, _, true, true] => "GT and LT",
+        conditions => return Ok(conditions),
+    };
+    Err(Reply::error(format!("ERR {conflict} options at the same time are not compatible")))
 }
 
 fn persist(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
@@ -156,5 +118,6 @@ fn ttl(argv: &[&[u8]], view: Access<View<'_>>, form: TimeForm) -> Outcome {
         // clock.
         false => record.expires().log_ms(view.behind_ms()) - view.now_ms,
     };
-    Ok(Reply::Integer(if form.seconds { (ms + 500) / 1000 } else { ms } as i64))
+    let unit_ms = form.unit_ms as u64;
+    Ok(Reply::Integer(((ms + unit_ms / 2) / unit_ms) as i64))
 }

@@ -2,9 +2,9 @@
 
 use super::listing::{Scan, list};
 use crate::resp::Reply;
-use crate::resp::number::{integer, parse_i64};
+use crate::resp::number::parse_i64;
 use crate::spec::{
-    Access, OUT_OF_INT, Outcome, Since, Spec, container, help, key, keys, read, shown,
+    Access, Outcome, Since, Spec, check_database, container, help, key, keys, keyword, read, shown,
     syntax_error, write,
 };
 use crate::store::{Form, Parts, Record, Store, Value, View, glob};
@@ -139,17 +139,10 @@ fn copy(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
     let mut replace = false;
     let mut options = argv[3..].iter();
     while let Some(option) = options.next() {
-        if option.eq_ignore_ascii_case(b"replace") {
-            replace = true;
-        } else if option.eq_ignore_ascii_case(b"db")
-            && let Some(text) = options.next()
-        {
-            let index = i32::try_from(integer(text)?);
-            if index.map_err(|_| Reply::error(OUT_OF_INT))? != 0 {
-                return Err(Reply::error("ERR DB index is out of range").into());
-            }
-        } else {
-            return Err(syntax_error().into());
+        match &keyword(option)[..] {
+            b"replace" => replace = true,
+            b"db" => check_database(options.next().ok_or_else(syntax_error)?)?,
+            _ => return Err(syntax_error().into()),
         }
     }
     if argv[1] == argv[2] {

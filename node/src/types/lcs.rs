@@ -4,7 +4,7 @@
 use super::string::string_or_empty;
 use crate::resp::Reply;
 use crate::resp::number::integer;
-use crate::spec::{Access, Outcome, Since, Spec, keys, read, syntax_error};
+use crate::spec::{Access, Outcome, Since, Spec, keys, keyword, read, syntax_error};
 use crate::store::View;
 
 pub(super) const COMMANDS: &[Spec] = &[read("lcs", -3, Since(1), "readonly @string", lcs)
@@ -25,7 +25,7 @@ const CELLS_MAX: usize = 16 << 20;
 struct Query {
     with_length: bool,
     with_ranges: bool,
-    match_length_min: i64,
+    length_min: i64,
     with_match_length: bool,
 }
 
@@ -39,14 +39,11 @@ fn lcs(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
     let mut query = Query::default();
     let mut options = argv[3..].iter();
     while let Some(option) = options.next() {
-        match option.to_ascii_lowercase().as_slice() {
+        match &keyword(option)[..] {
             b"idx" => query.with_ranges = true,
             b"len" => query.with_length = true,
             b"withmatchlen" => query.with_match_length = true,
-            b"minmatchlen" => {
-                let text = options.next().ok_or(syntax_error())?;
-                query.match_length_min = integer(text)?.max(0);
-            }
+            b"minmatchlen" => query.length_min = integer(options.next().ok_or_else(syntax_error)?)?,
             _ => return Err(syntax_error().into()),
         }
     }
@@ -100,19 +97,10 @@ fn reply(one: &[u8], other: &[u8], query: &Query) -> Reply {
     if !query.with_ranges {
         return Reply::bulk(steps.iter().rev().map(|[i, _]| one[*i]).collect::<Vec<u8>>());
     }
-    // Parts that are consecutive in both values: the start in each value, and the length.
-    let mut parts: Vec<([usize; 2], usize)> = Vec::new();
-    for step in &steps {
-        match parts.last_mut() {
-            Some((starts, length)) if *starts == step.map(|place| place + 1) => {
-                *starts = *step;
-                *length += 1;
-            }
-            _ => parts.push((*step, 1)),
-        }
-    }
-    parts.retain(|(_, length)| *length as i64 >= query.match_length_min);
-    let matches = parts.into_iter().map(|(starts, length)| {
+    // A part is consecutive in both values. Its last step is its start.
+    let parts = steps.chunk_by(|later, earlier| *later == earlier.map(|place| place + 1));
+    let matches = parts.filter(|part| part.len() as i64 >= query.length_min).map(|part| {
+        let (starts, length) = (part[part.len() - 1], part.len());
         let range = |start| Reply::Array([start, start + length - 1].map(integer).into());
         let mut reply = starts.map(range).to_vec();
         if query.with_match_length {

@@ -1,12 +1,12 @@
 //! The commands on strings. `counter.rs` has those that treat a string as a number.
 
-use super::expiry::{Deadline, TimeForm};
+use super::expiry::{TimeForm, invalid_time};
 use super::listing::check_reply_bytes;
 use crate::resp::Reply;
 use crate::resp::number::{integer, parse_u64};
 use crate::spec::{
-    Access, Estimate, Keys, Outcome, Since, Spec, key, keys, read, syntax_error, write,
-    wrong_number_of_arguments,
+    Access, Estimate, Keys, Outcome, Since, Spec, has_option, key, keys, keyword, read,
+    syntax_error, write, wrong_number_of_arguments,
 };
 use crate::store::{
     ExpiresAt, Form, Parts, Record, STRING_BYTES_MAX, Store, View, WrongType, natural,
@@ -58,12 +58,12 @@ pub(super) const COMMANDS: &[Spec] = &[
         .keys_at(&[Keys {
             notes: "RW and ACCESS due to the optional `GET` argument",
             access_of: Some(|argv| {
-                let reads = has_option(argv, &[b"get", b"ifeq", b"ifne"]);
+                let reads = ["get", "ifeq", "ifne"].iter().any(|name| has_option(&argv[3..], name));
                 if reads { "RW access update" } else { "OW update" }
             }),
             ..key(1, "RW access update variable_flags")
         }])
-        .returns_value_if(|argv| has_option(argv, &[b"get"])),
+        .returns_value_if(|argv| has_option(&argv[3..], "get")),
     write("setex", 4, Since(1), "write denyoom @string", |argv, store| {
         setex(argv, store, TimeForm::SECONDS)
     })
@@ -139,8 +139,9 @@ fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
 
 // ---- SET and its relatives --------------------------------------------------------------------
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Default, PartialEq)]
 enum Condition<'a> {
+    #[default]
     Always,
     IfAbsent,
     IfPresent,
@@ -164,162 +165,108 @@ impl Condition<'_> {
     }
 }
 
-/// How a write changes the deadline of its key (the time when the key expires).
-#[derive(Clone, Copy)]
-enum Expiry<'a> {
-    Never,
-    /// The deadline stays the same (option `KEEPTTL`).
-    Keep,
-    Set(Deadline<'a>),
-}
-
-impl Expiry<'_> {
-    /// Returns the new deadline of the key. `None` if the key keeps its deadline.
-    fn expires(self, store: &Store) -> Result<Option<ExpiresAt>, Reply> {
-        match self {
-            Expiry::Set(deadline) => deadline.expires(store).map(Some),
-            Expiry::Never => Ok(Some(ExpiresAt::NEVER)),
-            Expiry::Keep => Ok(None),
-        }
-    }
-}
-
 /// The options of `SET` or `GETEX`.
+#[derive(Default)]
 struct Options<'a> {
     condition: Condition<'a>,
+    /// Whether the reply is the old value.
     get: bool,
-    expiry: Result<Expiry<'a>, Reply>,
+    keep_ttl: bool,
+    persist: bool,
+    /// An option such as `EX 10`, whose number is not checked yet.
+    time: Option<(TimeForm, &'a [u8])>,
 }
 
 impl<'a> Options<'a> {
-    /// Parses the options of `SET` or `GETEX`. Without an option for the expiry, the result has the
-    /// expiry `default`. With the option `keyword` (`KEEPTTL` or `PERSIST`), it has the expiry
-    /// `other`.
-    fn parse(
-        options: &[&'a [u8]],
-        command: &'a [u8],
-        default: Expiry<'a>,
-        (keyword, other): (&[u8], Expiry<'a>),
-    ) -> Result<Options<'a>, Reply> {
-        let (condition, expiry) = (Condition::Always, Ok(default));
-        let mut parsed = Options { condition, get: false, expiry };
-        let mut has_keyword = false;
-        let mut deadline: Option<(TimeForm, &[u8])> = None;
-        let mut options = options.iter();
+    /// `IFEQ` is from Valkey 8.1 and Redis 8.4, and `IFNE` is from Redis 8.4.
+    fn parse(options: &[&'a [u8]]) -> Result<Options<'a>, Reply> {
+        use Condition::{Always, IfAbsent, IfDifferent, IfEqual, IfPresent};
+        let mut parsed = Options::default();
+        let mut options = options.iter().copied();
         while let Some(option) = options.next() {
-            if option.eq_ignore_ascii_case(b"nx")
-                && matches!(parsed.condition, Condition::Always | Condition::IfAbsent)
-            {
-                parsed.condition = Condition::IfAbsent;
-            } else if option.eq_ignore_ascii_case(b"xx")
-                && matches!(parsed.condition, Condition::Always | Condition::IfPresent)
-            {
-                parsed.condition = Condition::IfPresent;
-            } else if let Some(compare) = comparison(option)
-                && parsed.condition == Condition::Always
-                && let Some(value) = options.next()
-            {
-                parsed.condition = compare(value);
-            } else if option.eq_ignore_ascii_case(b"get") {
-                parsed.get = true;
-            } else if option.eq_ignore_ascii_case(keyword) && deadline.is_none() {
-                has_keyword = true;
-                parsed.expiry = Ok(other);
-            } else if let Some(form) = time_form(option)
-                && !has_keyword
-                && deadline.is_none_or(|(earlier, _)| earlier == form)
-                && let Some(text) = options.next()
-            {
-                deadline = Some((form, text));
-            } else {
-                return Err(syntax_error());
+            let mut value = || options.next().ok_or_else(syntax_error);
+            match (&keyword(option)[..], parsed.condition) {
+                (b"nx", Always | IfAbsent) => parsed.condition = IfAbsent,
+                (b"xx", Always | IfPresent) => parsed.condition = IfPresent,
+                (b"ifeq", Always) => parsed.condition = IfEqual(value()?),
+                (b"ifne", Always) => parsed.condition = IfDifferent(value()?),
+                (b"get", _) => parsed.get = true,
+                (b"keepttl", _) => parsed.keep_ttl = true,
+                (b"persist", _) => parsed.persist = true,
+                (b"ex", _) => parsed.set_time(TimeForm::SECONDS, value()?)?,
+                (b"px", _) => parsed.set_time(TimeForm::MS, value()?)?,
+                (b"exat", _) => parsed.set_time(TimeForm::UNIX_SECONDS, value()?)?,
+                (b"pxat", _) => parsed.set_time(TimeForm::UNIX_MS, value()?)?,
+                _ => return Err(syntax_error()),
             }
         }
-        if let Some((form, text)) = deadline {
-            parsed.expiry = Deadline::parse(form, text, command).map(Expiry::Set);
-        }
-        Ok(parsed)
+        let has_conflict = parsed.time.is_some() && (parsed.keep_ttl || parsed.persist);
+        if has_conflict { Err(syntax_error()) } else { Ok(parsed) }
     }
-}
 
-/// Returns the condition for the option `IFEQ` (Valkey 8.1, Redis 8.4) or `IFNE` (Redis 8.4). Its
-/// argument is the value that follows the option.
-fn comparison<'a>(option: &[u8]) -> Option<fn(&'a [u8]) -> Condition<'a>> {
-    if option.eq_ignore_ascii_case(b"ifeq") {
-        Some(Condition::IfEqual)
-    } else if option.eq_ignore_ascii_case(b"ifne") {
-        Some(Condition::IfDifferent)
-    } else {
-        None
+    /// As in Redis, a client may repeat an option for the time, but not combine two of them.
+    fn set_time(&mut self, form: TimeForm, text: &'a [u8]) -> Result<(), Reply> {
+        let earlier = self.time.replace((form, text));
+        if earlier.is_none_or(|earlier| earlier.0 == form) { Ok(()) } else { Err(syntax_error()) }
     }
-}
 
-/// Returns the time format of an option such as `EX` or `PXAT`, or `None` for other options.
-fn time_form(option: &[u8]) -> Option<TimeForm> {
-    let forms: [(&[u8], TimeForm); 4] = [
-        (b"ex", TimeForm::SECONDS),
-        (b"px", TimeForm::MS),
-        (b"exat", TimeForm::UNIX_SECONDS),
-        (b"pxat", TimeForm::UNIX_MS),
-    ];
-    forms.into_iter().find(|(name, _)| option.eq_ignore_ascii_case(name)).map(|(_, form)| form)
-}
-
-/// Whether a call of `SET` may have one of these options.
-fn has_option(argv: &[&[u8]], names: &[&[u8]]) -> bool {
-    argv[3..].iter().any(|option| names.iter().any(|name| option.eq_ignore_ascii_case(name)))
+    /// Returns the deadline if an option sets one. `command` is the name for the error text.
+    fn deadline(&self, command: &[u8], now_ms: u64) -> Result<Option<ExpiresAt>, Reply> {
+        let Some((form, text)) = self.time else { return Ok(None) };
+        let time = integer(text)?;
+        let deadline = form.deadline(time, now_ms).filter(|_| time > 0);
+        deadline.map(Some).ok_or_else(|| invalid_time(command))
+    }
 }
 
 fn set(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
-    let keyword = (&b"keepttl"[..], Expiry::Keep);
-    let Options { condition, get, expiry } =
-        Options::parse(&argv[3..], argv[0], Expiry::Never, keyword)?;
-    let expiry = expiry?;
-    set_if(store.open()?, (argv[1], argv[2]), condition, expiry, get)
+    match Options::parse(&argv[3..])? {
+        Options { persist: true, .. } => Err(syntax_error().into()),
+        options => set_with(store, [argv[0], argv[1], argv[2]], options),
+    }
 }
 
 fn getset(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
-    set_if(store.open()?, (argv[1], argv[2]), Condition::Always, Expiry::Never, true)
+    set_with(store, [argv[0], argv[1], argv[2]], Options { get: true, ..Options::default() })
 }
 
 fn setex(argv: &[&[u8]], store: Access<&mut Store>, form: TimeForm) -> Outcome {
-    let expiry = Expiry::Set(Deadline::parse(form, argv[2], argv[0])?);
-    set_if(store.open()?, (argv[1], argv[3]), Condition::Always, expiry, false)
+    let options = Options { time: Some((form, argv[2])), ..Options::default() };
+    set_with(store, [argv[0], argv[1], argv[3]], options)
 }
 
-/// With `get`, the reply is the old value.
-fn set_if(
-    store: &mut Store,
-    (key, value): (&[u8], &[u8]),
-    condition: Condition<'_>,
-    expiry: Expiry<'_>,
-    get: bool,
-) -> Outcome {
-    let expires = expiry.expires(store)?;
-    let plain = condition == Condition::Always && expires.is_some() && !get;
-    let old = if plain { None } else { store.live(key) };
+fn set_with(store: Access<&mut Store>, words: [&[u8]; 3], options: Options<'_>) -> Outcome {
+    let ([command, key, value], Options { condition, get, keep_ttl, .. }) = (words, &options);
+    // An invalid time must not get into the log.
+    options.deadline(command, 0)?;
+    let store = store.open()?;
+    let deadline = options.deadline(command, store.time_ms())?;
+    let needs_old = *condition != Condition::Always || *keep_ttl || *get;
+    let old = if needs_old { store.live(key) } else { None };
     let holds = condition.holds(old)?;
-    let expires = expires.unwrap_or_else(|| old.map_or(ExpiresAt::NEVER, Record::expires));
-    let old_value =
-        if get { Some(value_or_null(old.map(Record::string).transpose()?)) } else { None };
+    let kept = old.filter(|_| *keep_ttl).map_or(ExpiresAt::NEVER, Record::expires);
+    let reply = match get {
+        true => value_or_null(old.map(Record::string).transpose()?),
+        false if holds => Reply::OK,
+        false => Reply::Null,
+    };
     if holds {
-        store.put(natural(key, value, expires));
+        store.put(natural(key, value, deadline.unwrap_or(kept)));
     }
-    Ok(old_value.unwrap_or(if holds { Reply::OK } else { Reply::Null }))
+    Ok(reply)
 }
 
 fn getex(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
-    let keyword = (&b"persist"[..], Expiry::Never);
-    let Options { condition: Condition::Always, get: false, expiry } =
-        Options::parse(&argv[2..], argv[0], Expiry::Keep, keyword)?
-    else {
+    let options = Options::parse(&argv[2..])?;
+    if options.condition != Condition::Always || options.get || options.keep_ttl {
         return Err(syntax_error().into());
-    };
+    }
     let store = store.open()?;
     let Some(old) = store.string(argv[1])? else { return Ok(Reply::Null) };
     let reply = Reply::bulk(old.value);
     // As in Redis, the client gets an error about the time only if the key exists.
-    if let Some(expires) = expiry?.expires(store)? {
+    let deadline = options.deadline(argv[0], store.time_ms())?;
+    if let Some(expires) = deadline.or(options.persist.then_some(ExpiresAt::NEVER)) {
         store.set_expires(argv[1], expires);
     }
     Ok(reply)
@@ -406,7 +353,11 @@ fn delifeq(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
 fn delex(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
     let condition = match argv {
         [_, _] => Condition::Always,
-        [_, _, option, value] => comparison(option).ok_or_else(syntax_error)?(value),
+        [_, _, option, value] if option.eq_ignore_ascii_case(b"ifeq") => Condition::IfEqual(value),
+        [_, _, option, value] if option.eq_ignore_ascii_case(b"ifne") => {
+            Condition::IfDifferent(value)
+        }
+        [_, _, _, _] => return Err(syntax_error().into()),
         _ => return Err(wrong_number_of_arguments(argv[0]).into()),
     };
     delete_if(store.open()?, argv[1], condition)
