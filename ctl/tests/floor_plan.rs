@@ -141,8 +141,7 @@ const NOT_THE_SAME_EVERYWHERE: [(&str, &[&str]); 6] = [
 
 /// Uses of forbidden words that are allowed. Each entry has the file, the word, and the reason why
 /// this use does not affect the state.
-const ALLOWED: [(&str, &str, &str); 7] = [
-    ("node/src/command/table.rs", "hashbrown", "only finds commands by name, in no order"),
+const ALLOWED: [(&str, &str, &str); 6] = [
     ("node/src/store/table.rs", "thread", "only frees memory"),
     ("node/src/store/table.rs", "spawn", "only frees memory"),
     ("node/src/spec/context.rs", "std::time", "how long a connection waits"),

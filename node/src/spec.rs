@@ -66,7 +66,7 @@ pub enum ConnectionEffect {
     Changes,
     /// The command is never queued. It ends a transaction.
     Resets,
-    /// The command is never queued.
+    /// The command is never queued. The connection is closed after the reply.
     Closes,
 }
 
@@ -155,22 +155,6 @@ pub struct Spec {
 }
 
 impl Spec {
-    pub const fn has_flag(&self, flag: &str) -> bool {
-        // This loop replaces `str::split`, which is not available in constants.
-        let (flags, flag) = (self.flags.as_bytes(), flag.as_bytes());
-        let (mut start, mut end) = (0, 0);
-        while end <= flags.len() {
-            if end == flags.len() || flags[end] == b' ' {
-                if flags.split_at(end).0.split_at(start).1.eq_ignore_ascii_case(flag) {
-                    return true;
-                }
-                start = end + 1;
-            }
-            end += 1;
-        }
-        false
-    }
-
     /// Whether the command is executed by the store.
     pub fn is_data(&self) -> bool {
         self.is_read() || self.is_write()
@@ -241,7 +225,7 @@ pub(crate) const fn key(position: usize, access: Text) -> Keys {
 
 impl Spec {
     pub(crate) const fn new(name: Text, arity: i32, flags: Text, handler: Handler) -> Spec {
-        let spec = Spec {
+        Spec {
             name,
             arity,
             since: Since(0),
@@ -252,7 +236,7 @@ impl Spec {
             subcommands: &[],
             serves_strangers: false,
             connection_effect: ConnectionEffect::None,
-            may_grow: false,
+            may_grow: matches!(flags.as_bytes().first_chunk(), Some(b"write denyoom")),
             carries_command: false,
             takes_list: false,
             takes_values: false,
@@ -261,8 +245,7 @@ impl Spec {
             returns_value: |_| false,
             repeats: |_| 1,
             estimate: None,
-        };
-        Spec { may_grow: spec.has_flag("denyoom"), ..spec }
+        }
     }
 
     pub(crate) const fn keys_at(self, keys: &'static [Keys]) -> Spec {

@@ -20,7 +20,9 @@ pub(super) const COMMANDS: &[Spec] = &[
         .tips("request_policy:all_shards response_policy:all_succeeded")
         .with_values()
         .for_strangers(),
-    answer("quit", -1, NO_AUTH, quit).for_strangers().with_effect(ConnectionEffect::Closes),
+    answer("quit", -1, NO_AUTH, |_, _| Ok(Reply::OK))
+        .for_strangers()
+        .with_effect(ConnectionEffect::Closes),
     answer("reset", 1, NO_AUTH, reset).for_strangers().with_effect(ConnectionEffect::Resets),
     answer("select", 2, FAST, |_, argv| check_database(argv[1]).map(|()| Reply::OK)),
 ];
@@ -37,11 +39,6 @@ fn ping(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
         [_, message] => Ok(Reply::bulk(message)),
         _ => Err(wrong_number_of_arguments("ping")),
     }
-}
-
-fn quit(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
-    context.close = true;
-    Ok(Reply::OK)
 }
 
 fn reset(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {

@@ -121,11 +121,12 @@ fn key_specification(keys: &Keys) -> Reply {
 fn categories(spec: &Spec) -> impl Iterator<Item = &'static str> {
     const ORDER: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo \
         stream pubsub admin fast slow blocking dangerous connection transaction scripting";
-    words(ORDER).filter(|name| match *name {
-        "read" => spec.has_flag("readonly"),
-        "write" | "fast" => spec.has_flag(name),
-        "slow" => !spec.has_flag("fast"),
-        "admin" | "dangerous" if spec.has_flag("admin") => true,
+    let has_flag = |flag| words(spec.flags).any(|own| own == flag);
+    words(ORDER).filter(move |name| match *name {
+        "read" => has_flag("readonly"),
+        "write" | "fast" => has_flag(name),
+        "slow" => !has_flag("fast"),
+        "admin" | "dangerous" if has_flag("admin") => true,
         _ => words(spec.flags).any(|flag| flag.strip_prefix('@') == Some(name)),
     })
 }

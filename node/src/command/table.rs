@@ -2,9 +2,6 @@
 
 use std::sync::LazyLock;
 
-use hashbrown::HashTable;
-use xxhash_rust::xxh3::xxh3_64;
-
 use super::{client, cluster, connection, introspect, once, sentinel, server, transaction};
 use crate::spec::Spec;
 use crate::types;
@@ -27,24 +24,10 @@ pub static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
 });
 
 pub fn lookup(name: &[u8]) -> Option<&'static Spec> {
-    let mut lower = [0u8; NAME_BYTES_MAX];
-    let lower = lower.get_mut(..name.len())?;
-    lower.copy_from_slice(name);
-    lower.make_ascii_lowercase();
-    INDEX.find(xxh3_64(lower), |spec| spec.name.as_bytes() == lower).copied()
+    let lower = || name.iter().map(u8::to_ascii_lowercase);
+    let place = COMMANDS.binary_search_by(|spec| spec.name.bytes().cmp(lower())).ok()?;
+    Some(&COMMANDS[place])
 }
-
-const NAME_BYTES_MAX: usize = 16;
-
-static INDEX: LazyLock<HashTable<&'static Spec>> = LazyLock::new(|| {
-    let mut index = HashTable::new();
-    for spec in COMMANDS.iter() {
-        assert!(spec.name.len() <= NAME_BYTES_MAX, "{} is too long for lookup", spec.name);
-        let hash = |spec: &&Spec| xxh3_64(spec.name.as_bytes());
-        index.insert_unique(hash(&spec), spec, hash);
-    }
-    index
-});
 
 #[cfg(test)]
 mod tests;

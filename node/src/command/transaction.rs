@@ -60,16 +60,6 @@ impl<'a> Transaction<'a> {
         argv
     }
 
-    #[cfg(test)]
-    pub fn write(watches: &[Watch<Vec<u8>>], commands: &[Vec<Vec<u8>>]) -> Vec<Vec<u8>> {
-        let mut argv = Transaction::head(watches);
-        for command in commands {
-            argv.push(command.len().to_string().into_bytes());
-            argv.extend_from_slice(command);
-        }
-        argv
-    }
-
     /// Decodes a transaction. Returns `None` if `argv` is not a valid transaction.
     pub fn read(argv: &'a [&'a [u8]]) -> Option<Transaction<'a>> {
         let (name, rest) = argv.split_first()?;
@@ -156,6 +146,18 @@ fn execute_all(
 mod tests {
     use super::*;
     use crate::store::Applying;
+
+    impl Transaction<'_> {
+        /// Encodes a whole log command.
+        pub fn write(watches: &[Watch<Vec<u8>>], commands: &[Vec<Vec<u8>>]) -> Vec<Vec<u8>> {
+            let mut argv = Transaction::head(watches);
+            for command in commands {
+                argv.push(command.len().to_string().into_bytes());
+                argv.extend_from_slice(command);
+            }
+            argv
+        }
+    }
 
     fn apply(store: &mut Store, slot: u64, time_ms: u64, argv: &[Vec<u8>]) -> Reply {
         let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();

@@ -294,10 +294,8 @@ impl DataThread {
         let Some(client) = self.data.clients.get(id) else { return };
         let mut connection = client.connection.clone();
         let view = NodeView::new(self, id, now);
-        let mut context =
-            CommandContext { connection: &mut connection, server: &view, close: false };
+        let mut context = CommandContext { connection: &mut connection, server: &view };
         let reply: Reply = command::answer(spec, &mut context, argv);
-        let close = context.close;
         if let Some(client) = self.data.clients.get_mut(id) {
             let is_stranger = connection.is_stranger();
             let was_stranger = std::mem::replace(&mut client.connection, connection).is_stranger();
@@ -306,7 +304,7 @@ impl DataThread {
             }
         }
         self.data.answered(now, id, spec, reply);
-        if close {
+        if spec.connection_effect == command::ConnectionEffect::Closes {
             self.data.clients.close_after_replies(id);
         }
     }

@@ -137,6 +137,4 @@ pub trait ServerView {
 pub struct CommandContext<'a> {
     pub connection: &'a mut ConnectionState,
     pub server: &'a dyn ServerView,
-    /// Set by `QUIT`: the connection is closed after the reply was sent.
-    pub close: bool,
 }

@@ -168,10 +168,9 @@ impl Ours {
         let now = self.now();
         let Some(spec) = self.node.data.command(now, self.id, argv) else { return };
         let session = self.node.data.clients.get_mut(self.id).expect("it is open");
-        let mut door =
-            CommandContext { connection: &mut session.connection, server: &Alone, close: false };
+        let mut door = CommandContext { connection: &mut session.connection, server: &Alone };
         let reply = command::answer(spec, &mut door, argv);
-        self.close = door.close;
+        self.close = spec.connection_effect == command::ConnectionEffect::Closes;
         self.node.data.answered(now, self.id, spec, reply);
     }
 

@@ -23,6 +23,13 @@ fn names_are_unique_and_found() {
     assert!(lookup(&[b'g'; 300]).is_none());
 }
 
+#[test]
+fn flag_denyoom_puts_a_command_under_the_memory_limit() {
+    for spec in with_subcommands() {
+        assert_eq!(spec.may_grow, spec.flags.contains("denyoom"), "{}", spec.name);
+    }
+}
+
 /// Validates each command with the smallest number of arguments that it allows. No function may
 /// panic, or reply without a store.
 #[test]
