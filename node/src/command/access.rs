@@ -2,6 +2,7 @@
 
 use config::UserRole;
 use ring::digest::{SHA256, digest};
+use subtle::ConstantTimeEq;
 
 use crate::resp::Reply;
 use crate::spec::{AuthenticatedUser, ConnectionState, Spec, User};
@@ -45,19 +46,13 @@ pub fn authenticate(
     for user in users {
         let named = is_any || user.name.as_bytes() == name;
         for known in &user.password_sha256 {
-            if same(known, &digest) & named {
+            if bool::from(known.ct_eq(&digest)) & named {
                 found = found.or(Some(user));
             }
         }
     }
     let user = found.ok_or(Reply::error(WRONG_PASS))?;
     Ok(AuthenticatedUser { name: user.name.clone(), role: user.role })
-}
-
-/// Compares two digests. The time does not depend on how many bytes are equal.
-fn same(one: &[u8; 32], other: &[u8; 32]) -> bool {
-    let difference = one.iter().zip(other).fold(0u8, |bits, (one, other)| bits | (one ^ other));
-    std::hint::black_box(difference) == 0
 }
 
 /// Returns an error if the user of this connection is not allowed to run this command.

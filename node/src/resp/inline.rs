@@ -8,19 +8,17 @@ use std::ops::Range;
 pub(super) fn split(line: &[u8], scratch: &mut Vec<u8>) -> Option<Vec<Range<usize>>> {
     let mut words = Vec::new();
     let mut rest = line;
-    loop {
-        rest = rest.trim_ascii_start();
-        // In C, and so in Redis, the vertical tab (0x0b) counts as a space. In Rust it does not.
-        while let [0x0b, tail @ ..] = rest {
-            rest = tail.trim_ascii_start();
-        }
-        if rest.is_empty() {
-            return Some(words);
-        }
+    while let Some(first) = rest.iter().position(|byte| !is_space(byte)) {
         let start = scratch.len();
-        rest = word(rest, scratch)?;
+        rest = word(&rest[first..], scratch)?;
         words.push(start..scratch.len());
     }
+    Some(words)
+}
+
+/// In C, and so in Redis, the vertical tab (0x0b) counts as a space. In Rust it does not.
+fn is_space(byte: &u8) -> bool {
+    byte.is_ascii_whitespace() || *byte == 0x0b
 }
 
 /// Appends the first word of the line to `scratch`, and returns the text after this word.
@@ -49,20 +47,16 @@ fn quoted<'a>(mut rest: &'a [u8], quote: u8, scratch: &mut Vec<u8>) -> Option<&'
             {
                 (hex(*high)? * 16 + hex(*low)?, tail)
             }
-            [b'\\', escaped, tail @ ..] if has_escapes => {
-                let byte = match escaped {
-                    b'n' => b'\n',
-                    b'r' => b'\r',
-                    b't' => b'\t',
-                    b'b' => 0x08,
-                    b'a' => 0x07,
-                    other => *other,
-                };
-                (byte, tail)
-            }
+            [b'\\', escaped, tail @ ..] if has_escapes => match escaped {
+                b'n' => (b'\n', tail),
+                b'r' => (b'\r', tail),
+                b't' => (b'\t', tail),
+                b'b' => (0x08, tail),
+                b'a' => (0x07, tail),
+                other => (*other, tail),
+            },
             [b'\\', b'\'', tail @ ..] => (b'\'', tail),
             [byte, tail @ ..] if *byte == quote => {
-                let is_space = |byte: &u8| byte.is_ascii_whitespace() || *byte == 0x0b;
                 return tail.first().is_none_or(is_space).then_some(tail);
             }
             [byte, tail @ ..] => (*byte, tail),

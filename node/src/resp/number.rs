@@ -18,10 +18,8 @@ pub fn parse_u64(text: &[u8]) -> Option<u64> {
 
 /// Parses an argument that must be an integer. If it is not, returns the error of Redis.
 pub fn integer(argument: &[u8]) -> Result<i64, Reply> {
-    parse_i64(argument).ok_or(Reply::error(NOT_AN_INTEGER))
+    parse_i64(argument).ok_or(Reply::error("ERR value is not an integer or out of range"))
 }
-
-pub const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 
 #[cfg(test)]
 mod tests {

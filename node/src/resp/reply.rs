@@ -21,9 +21,10 @@ pub enum Reply {
     Null,
     NullArray,
     Array(Vec<Reply>),
-    Map(Vec<(Reply, Reply)>),
-    /// An array of pairs in RESP3, and a flat array in RESP2.
-    Pairs(Vec<(Reply, Reply)>),
+    /// Keys and values in turn.
+    Map(Vec<Reply>),
+    /// A flat array in RESP2. In RESP3, each two items form an array of their own.
+    Pairs(Vec<Reply>),
     Set(Vec<Reply>),
     /// Very many strings, which are already encoded, because this needs less memory. With `is_map`,
     /// they are keys and values in turn.
@@ -61,7 +62,9 @@ impl Reply {
     }
 
     pub fn map<K: AsRef<[u8]>>(fields: impl IntoIterator<Item = (K, Reply)>) -> Reply {
-        Reply::Map(fields.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect())
+        Reply::Map(
+            fields.into_iter().flat_map(|(name, value)| [Reply::bulk(name), value]).collect(),
+        )
     }
 
     pub fn is_error(&self) -> bool {
@@ -79,9 +82,8 @@ impl Reply {
     pub fn value_bytes(&self) -> usize {
         match self {
             Reply::Bulk(bytes) => bytes.len(),
-            Reply::Array(replies) => replies.iter().map(Reply::value_bytes).sum(),
-            Reply::Map(pairs) | Reply::Pairs(pairs) => {
-                pairs.iter().map(|(key, value)| key.value_bytes() + value.value_bytes()).sum()
+            Reply::Array(items) | Reply::Map(items) | Reply::Pairs(items) => {
+                items.iter().map(Reply::value_bytes).sum()
             }
             Reply::Strings { encoded, .. } => encoded.len(),
             _ => 0,
@@ -90,6 +92,10 @@ impl Reply {
 
     pub fn encode(&self, protocol: Protocol, out: &mut Vec<u8>) {
         let resp3 = protocol == Protocol::Resp3;
+        let write_items = |out: &mut Vec<u8>, marker, count: usize, items: &[Reply]| {
+            write_integer(out, marker, count as i64);
+            items.iter().for_each(|item| item.encode(protocol, out));
+        };
         match self {
             Reply::Simple(text) => write_line(out, b'+', text),
             Reply::Error(text) => write_line(out, b'-', text),
@@ -98,23 +104,14 @@ impl Reply {
             Reply::Null | Reply::NullArray if resp3 => out.extend_from_slice(b"_\r\n"),
             Reply::Null => out.extend_from_slice(b"$-1\r\n"),
             Reply::NullArray => out.extend_from_slice(b"*-1\r\n"),
-            Reply::Array(items) => write_items(out, b'*', items, protocol),
-            Reply::Set(items) => write_items(out, if resp3 { b'~' } else { b'*' }, items, protocol),
-            Reply::Map(pairs) | Reply::Pairs(pairs) => {
-                let is_map = matches!(self, Reply::Map(_));
-                let (marker, count) = if resp3 {
-                    (if is_map { b'%' } else { b'*' }, pairs.len())
-                } else {
-                    (b'*', 2 * pairs.len())
-                };
-                write_integer(out, marker, count as i64);
-                for (key, value) in pairs {
-                    if resp3 && !is_map {
-                        write_integer(out, b'*', 2);
-                    }
-                    key.encode(protocol, out);
-                    value.encode(protocol, out);
-                }
+            Reply::Set(items) if resp3 => write_items(out, b'~', items.len(), items),
+            Reply::Map(items) if resp3 => write_items(out, b'%', items.len() / 2, items),
+            Reply::Pairs(items) if resp3 => {
+                write_integer(out, b'*', items.len() as i64 / 2);
+                items.chunks(2).for_each(|pair| write_items(out, b'*', 2, pair));
+            }
+            Reply::Array(items) | Reply::Set(items) | Reply::Map(items) | Reply::Pairs(items) => {
+                write_items(out, b'*', items.len(), items);
             }
             Reply::Strings { encoded, count, is_map } => {
                 let (marker, count) =
@@ -149,33 +146,9 @@ pub fn write_bulk(out: &mut Vec<u8>, bytes: &[u8]) {
 
 /// Appends a line with a type marker (such as `:`) and a number.
 fn write_integer(out: &mut Vec<u8>, marker: u8, value: i64) {
-    // The number has at most 19 digits and a sign. Write them from the end of the buffer to the
-    // front.
-    let mut digits = [0u8; 21];
-    let mut start = digits.len();
-    let mut rest = value.unsigned_abs();
-    loop {
-        start -= 1;
-        digits[start] = b'0' + (rest % 10) as u8;
-        rest /= 10;
-        if rest == 0 {
-            break;
-        }
-    }
-    if value < 0 {
-        start -= 1;
-        digits[start] = b'-';
-    }
     out.push(marker);
-    out.extend_from_slice(&digits[start..]);
+    out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
     out.extend_from_slice(b"\r\n");
-}
-
-fn write_items(out: &mut Vec<u8>, marker: u8, items: &[Reply], protocol: Protocol) {
-    write_integer(out, marker, items.len() as i64);
-    for item in items {
-        item.encode(protocol, out);
-    }
 }
 
 /// Appends a line. Line ends in `text` become spaces, because a client may have sent a part of it.
@@ -203,9 +176,9 @@ mod tests {
         check(Reply::Null, "$-1\r\n", "_\r\n");
         check(Reply::NullArray, "*-1\r\n", "_\r\n");
         check(Reply::Array(vec![Reply::Integer(0)]), "*1\r\n:0\r\n", "*1\r\n:0\r\n");
-        let map = Reply::Map(vec![(Reply::bulk("a"), Reply::Integer(1))]);
+        let map = Reply::Map(vec![Reply::bulk("a"), Reply::Integer(1)]);
         check(map, "*2\r\n$1\r\na\r\n:1\r\n", "%1\r\n$1\r\na\r\n:1\r\n");
-        let pairs = Reply::Pairs(vec![(Reply::Integer(1), Reply::Integer(2))]);
+        let pairs = Reply::Pairs(vec![Reply::Integer(1), Reply::Integer(2)]);
         check(pairs, "*2\r\n:1\r\n:2\r\n", "*1\r\n*2\r\n:1\r\n:2\r\n");
         check(Reply::Set(vec![Reply::status("x")]), "*1\r\n+x\r\n", "~1\r\n+x\r\n");
         let text = Reply::Verbatim("hi".to_owned());

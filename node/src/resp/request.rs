@@ -51,7 +51,7 @@ impl RequestLimits {
     /// fixed.
     fn passed(&self, early: String, text: String) -> ProtocolError {
         let early = format!("{early} before AUTH");
-        ProtocolError::Oversized(if self.authenticated { text } else { early })
+        invalid(if self.authenticated { text } else { early })
     }
 }
 
@@ -64,14 +64,12 @@ pub fn longer_than(command_bytes_max: usize) -> String {
 pub enum ProtocolError {
     #[error("{0}")]
     Invalid(Cow<'static, str>),
-    #[error("{0}")]
-    Oversized(String),
     /// The request comes from a browser or an HTTP proxy. The connection is closed without a reply.
     #[error("this is not an HTTP server")]
     Http,
 }
 
-fn invalid(text: &'static str) -> ProtocolError {
+fn invalid(text: impl Into<Cow<'static, str>>) -> ProtocolError {
     ProtocolError::Invalid(text.into())
 }
 
@@ -121,7 +119,7 @@ impl RequestParser {
         &'a mut self,
         buffer: &'a [u8],
         limits: &RequestLimits,
-    ) -> Result<Option<ParsedRequest<'a>>, ProtocolError> {
+    ) -> Parsed<ParsedRequest<'a>> {
         if self.missing.is_none() {
             match buffer.first() {
                 None => return Ok(None),
@@ -195,23 +193,16 @@ impl RequestParser {
         if buffer[start] != b'$' {
             let got = char::from(buffer[start]);
             let got = if matches!(got, '\r' | '\n') { ' ' } else { got };
-            return Err(ProtocolError::Invalid(format!("expected '$', got '{got}'").into()));
+            return Err(invalid(format!("expected '$', got '{got}'")));
         }
         let length = parse_i64(&buffer[number]).and_then(|length| length.try_into().ok());
         let length: usize = length.ok_or(invalid("invalid bulk length"))?;
-        let bytes_max = limits.command_bytes_max;
-        if length > bytes_max {
+        let argument = self.position..self.position + length;
+        let (end, bytes_max) = (argument.end + 2, limits.command_bytes_max);
+        if length > bytes_max || end > bytes_max.saturating_add(64) {
             return Err(limits.passed(
                 format!("unauthenticated bulk length: at most {bytes_max} bytes"),
-                format!("invalid bulk length: an argument {}", longer_than(bytes_max)),
-            ));
-        }
-        let argument = self.position..self.position + length;
-        let end = argument.end + 2;
-        if end > bytes_max.saturating_add(64) {
-            return Err(limits.passed(
-                format!("unauthenticated command: at most {bytes_max} bytes"),
-                format!("a command {}", longer_than(bytes_max)),
+                format!("invalid bulk length: a command {}", longer_than(bytes_max)),
             ));
         }
         if buffer.len() < end {
@@ -233,12 +224,8 @@ impl RequestParser {
         let from = self.scanned.max(self.position);
         let Some(offset) = buffer[from..].iter().position(|byte| *byte == b'\r') else {
             self.scanned = buffer.len();
-            let waiting = buffer.len() - self.position;
-            return if waiting > limits.line_bytes_max() {
-                Err(invalid(too_long))
-            } else {
-                Ok(None)
-            };
+            let may_wait = buffer.len() - self.position <= limits.line_bytes_max();
+            return if may_wait { Ok(None) } else { Err(invalid(too_long)) };
         };
         let end = from + offset;
         if buffer.len() < end + 2 {
@@ -255,7 +242,7 @@ impl RequestParser {
         &'a mut self,
         buffer: &'a [u8],
         limits: &RequestLimits,
-    ) -> Result<Option<ParsedRequest<'a>>, ProtocolError> {
+    ) -> Parsed<ParsedRequest<'a>> {
         let line_bytes_max = limits.line_bytes_max();
         let newline = buffer[self.scanned..].iter().position(|byte| *byte == b'\n');
         let end = newline.map_or(buffer.len(), |offset| self.scanned + offset);

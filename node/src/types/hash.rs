@@ -160,8 +160,7 @@ fn hrandfield(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
         return Ok(list(chosen.into_iter().map(|[name, _]| name), false)?);
     }
     check_reply_bytes(chosen.iter().flatten().map(|string| string.len()).sum())?;
-    let pairs = chosen.into_iter().map(|[name, value]| (Reply::bulk(name), Reply::bulk(value)));
-    Ok(Reply::Pairs(pairs.collect()))
+    Ok(Reply::Pairs(Reply::bulks(chosen.into_iter().flatten())))
 }
 
 /// Chooses fields for `HRANDFIELD`. Each field has the same chance.

@@ -91,7 +91,7 @@ fn random_fields_are_fair_and_their_number_is_limited() {
         for seed in 0..1_000 {
             let reply = ask(&store, seed << 32, &format!("HRANDFIELD h {count} WITHVALUES"));
             let Reply::Pairs(pairs) = reply else { panic!("{reply:?}") };
-            let names: Vec<String> = pairs.iter().map(|pair| format!("{pair:?}")).collect();
+            let names: Vec<String> = pairs.chunks(2).map(|pair| format!("{pair:?}")).collect();
             repeats |= BTreeSet::from_iter(&names).len() != 3;
             names.into_iter().for_each(|name| *times.entry(name).or_default() += 1);
         }
