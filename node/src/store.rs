@@ -80,11 +80,9 @@ pub struct Reading {
 }
 
 /// A key has expired by the leader's clock, but not by log time. The leader must propose a time
-/// mark (an entry without commands). Read again when log time has reached `deadline_ms`.
+/// mark (an entry without commands). Read again when log time has passed the deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PastDeadline {
-    pub deadline_ms: u64,
-}
+pub struct PastDeadline;
 
 /// Maximum number of expired keys that each command removes from memory.
 const DUE_PER_COMMAND: usize = 64;
@@ -136,7 +134,8 @@ impl Store {
     pub fn figures(&self) -> StoreFigures {
         let Keyspace { change_count, left_to_copies_bytes, .. } = self.keyspace;
         let (keys, expiring) = (self.len(), self.keyspace.deadlines.len());
-        let tree_bytes = ((self.keyspace.table.entry_count() + expiring) * ENTRY_BYTES) as u64;
+        let tree_bytes =
+            ((self.keyspace.table.totals().entry_count + expiring) * ENTRY_BYTES) as u64;
         let memory_bytes = self.memory_bytes();
         StoreFigures {
             keys,
@@ -222,7 +221,8 @@ impl Store {
     /// Returns a hash of the whole state. This is fast, because it uses sums that every write
     /// updates.
     pub fn state_hash(&self) -> u128 {
-        let sum = self.keyspace.table.sum().wrapping_add(self.keyspace.key_versions.sum());
+        let sum =
+            self.keyspace.table.totals().state_hash.wrapping_add(self.keyspace.key_versions.sum());
         let sum = sum.wrapping_add(self.sessions.sum);
         let numbers =
             [self.keyspace.secret.0, self.time_ms, self.behind_ms as u64].map(u64::to_le_bytes);

@@ -66,10 +66,10 @@ impl Collection {
     }
 
     pub(super) fn state_hash(&self) -> u128 {
-        self.table.sum().wrapping_add(xxh3_128(&self.type_name))
+        self.table.totals().state_hash.wrapping_add(xxh3_128(&self.type_name))
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        self.table.memory_bytes()
+        self.table.totals().memory_bytes
     }
 }

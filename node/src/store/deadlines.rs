@@ -48,14 +48,14 @@ impl Deadlines {
         firsts.map(|(first, ())| *first).min_by_key(|(expires, _)| expires.log_ms(behind_ms))
     }
 
-    /// Returns the number of deadlines that have passed at the log time `time_ms`, and the log time
-    /// of the next one.
-    pub(super) fn split_at(&self, time_ms: u64, behind_ms: i64) -> (usize, Option<u64>) {
+    /// Returns the log time of the first deadline that has not passed at the log time `time_ms`.
+    pub(super) fn next_ms(&self, time_ms: u64, behind_ms: i64) -> Option<u64> {
         let after_ms = time_ms.saturating_add(1);
         let wall_after_ms = after_ms.saturating_add_signed(behind_ms);
         let afters = [ExpiresAt::at_log_ms(after_ms), ExpiresAt::at_wall_ms(wall_after_ms)];
-        let passed = [0, 1].map(|clock| self.0[clock].rank((afters[clock], Place(0))));
-        let next = self.0.iter().zip(passed).filter_map(|(tree, rank)| tree.iter_from(rank).next());
-        (passed.iter().sum(), next.map(|((expires, _), ())| expires.log_ms(behind_ms)).min())
+        let trees = self.0.iter().zip(afters);
+        let next =
+            trees.filter_map(|(tree, after)| tree.iter_from(tree.rank((after, Place(0)))).next());
+        next.map(|((expires, _), ())| expires.log_ms(behind_ms)).min()
     }
 }

@@ -33,7 +33,7 @@ impl Keyspace {
     pub(super) fn memory_bytes(&self) -> usize {
         /// The table for `WATCH`, and its copy for a snapshot.
         const KEY_VERSIONS: usize = 1 << 20;
-        self.table.memory_bytes() + self.deadlines.memory_bytes() + KEY_VERSIONS
+        self.table.totals().memory_bytes + self.deadlines.memory_bytes() + KEY_VERSIONS
     }
 
     pub(super) fn find(&self, key: &[u8]) -> Option<&Record> {
@@ -172,7 +172,7 @@ impl Keyspace {
             Change::Elements { old, .. } => old.into_iter().for_each(|old| self.discard(old)),
             Change::Cleared(old) => {
                 self.key_versions.touch_all(&old.0);
-                let bytes = old.0.memory_bytes() + old.1.memory_bytes();
+                let bytes = old.0.totals().memory_bytes + old.1.memory_bytes();
                 self.left_to_copies_bytes += bytes as u64;
                 return free(bytes, old);
             }

@@ -42,16 +42,13 @@ impl<'a> View<'a> {
     /// Returns the record of a key, or `None` if the key does not exist or has expired by log time.
     /// Returns an error if the key has expired only by the leader's clock.
     pub(crate) fn find(&self, key: &[u8]) -> Result<Option<&'a Record>, PastDeadline> {
-        let Some(record) = self.store.keyspace.find(key) else { return Ok(None) };
-        if record.expires().is_never() {
-            return Ok(Some(record));
-        }
-        match record.expires().log_ms(self.store.behind_ms) {
-            deadline_ms if deadline_ms <= self.store.time_ms => Ok(None),
-            deadline_ms if rule!(ReadWaitsForTimeMark, deadline_ms <= self.now_ms) => {
-                Err(PastDeadline { deadline_ms })
-            }
-            _ => Ok(Some(record)),
+        let record = self.store.keyspace.find(key);
+        let live = record.filter(|record| !self.store.has_expired(record.expires()));
+        let is_past = |record: &Record| record.expires().has_passed(self.now_ms, self.behind_ms());
+        if rule!(ReadWaitsForTimeMark, live.is_some_and(is_past)) {
+            Err(PastDeadline)
+        } else {
+            Ok(live)
         }
     }
 
@@ -103,11 +100,7 @@ impl<'a> View<'a> {
 
     /// Returns an error if any key has expired by the leader's clock, but not by log time.
     fn nothing_past(&self) -> Result<(), PastDeadline> {
-        match self.store.keyspace.deadlines.split_at(self.store.time_ms, self.store.behind_ms) {
-            (_, Some(deadline_ms)) if deadline_ms <= self.now_ms => {
-                Err(PastDeadline { deadline_ms })
-            }
-            _ => Ok(()),
-        }
+        let next_ms = self.store.keyspace.deadlines.next_ms(self.store.time_ms, self.behind_ms());
+        if next_ms.is_some_and(|ms| ms <= self.now_ms) { Err(PastDeadline) } else { Ok(()) }
     }
 }

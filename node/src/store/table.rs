@@ -59,31 +59,43 @@ pub(super) const ENTRY_BYTES: usize = 24;
 #[derive(Clone, Default)]
 pub(super) struct Table {
     tree: Tree<Place, Record>,
-    /// Sum of the state hashes of all records. It may wrap around.
-    sum: u128,
-    memory_bytes: usize,
-    /// The number of records, and of the elements in their collections.
-    entry_count: usize,
+    totals: Totals,
 }
 
-/// The state hash, the memory and the number of entries that one record adds to its table.
-type Totals = (u128, usize, usize);
+/// Sums over all records of a table.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Totals {
+    /// This sum may wrap around.
+    pub(super) state_hash: u128,
+    pub(super) memory_bytes: usize,
+    /// The number of records, and of the elements in their collections.
+    pub(super) entry_count: usize,
+}
+
+impl Totals {
+    fn of(record: &Record) -> Totals {
+        let entry_count = match record.value() {
+            Value::String(_) => 1,
+            Value::Collection(collection) => 1 + collection.count(),
+        };
+        let memory_bytes = record.memory_bytes() + ENTRY_BYTES;
+        Totals { state_hash: record.state_hash(), memory_bytes, entry_count }
+    }
+
+    fn replace(&mut self, old: Totals, new: Totals) {
+        self.state_hash = self.state_hash.wrapping_add(new.state_hash).wrapping_sub(old.state_hash);
+        self.memory_bytes = self.memory_bytes + new.memory_bytes - old.memory_bytes;
+        self.entry_count = self.entry_count + new.entry_count - old.entry_count;
+    }
+}
 
 impl Table {
     pub(super) fn len(&self) -> usize {
         self.tree.len()
     }
 
-    pub(super) fn sum(&self) -> u128 {
-        self.sum
-    }
-
-    pub(super) fn memory_bytes(&self) -> usize {
-        self.memory_bytes
-    }
-
-    pub(super) fn entry_count(&self) -> usize {
-        self.entry_count
+    pub(super) fn totals(&self) -> Totals {
+        self.totals
     }
 
     pub(super) fn get(&self, place: Place, key: &[u8]) -> Option<&Record> {
@@ -104,13 +116,13 @@ impl Table {
     pub(super) fn put(&mut self, place: Place, record: Record) -> Option<Record> {
         self.add_to_sums(&record);
         let old = self.tree.insert(place, record, |old, new| old.key().cmp(new.key()))?;
-        self.subtract(totals(&old));
+        self.totals.replace(Totals::of(&old), Totals::default());
         Some(old)
     }
 
     pub(super) fn remove(&mut self, place: Place, key: &[u8]) -> Option<Record> {
         let old = self.tree.remove(place, |record| record.key().cmp(key))?;
-        self.subtract(totals(&old));
+        self.totals.replace(Totals::of(&old), Totals::default());
         Some(old)
     }
 
@@ -123,9 +135,8 @@ impl Table {
     ) -> T {
         let record = self.tree.get_mut(place, |record| record.key().cmp(key));
         let record = record.expect("the caller has checked that the key exists");
-        let (before, result, after) = (totals(record), change(record), totals(record));
-        self.subtract(before);
-        self.add(after);
+        let (before, result, after) = (Totals::of(record), change(record), Totals::of(record));
+        self.totals.replace(before, after);
         result
     }
 
@@ -135,19 +146,7 @@ impl Table {
     }
 
     pub(super) fn add_to_sums(&mut self, record: &Record) {
-        self.add(totals(record));
-    }
-
-    fn add(&mut self, (state_hash, memory_bytes, entry_count): Totals) {
-        self.sum = self.sum.wrapping_add(state_hash);
-        self.memory_bytes += memory_bytes;
-        self.entry_count += entry_count;
-    }
-
-    fn subtract(&mut self, (state_hash, memory_bytes, entry_count): Totals) {
-        self.sum = self.sum.wrapping_sub(state_hash);
-        self.memory_bytes -= memory_bytes;
-        self.entry_count -= entry_count;
+        self.totals.replace(Totals::default(), Totals::of(record));
     }
 
     /// Returns about `count` records from the place `cursor` on, and the cursor for the next call,
@@ -172,14 +171,6 @@ impl Table {
         }
         (0, found)
     }
-}
-
-fn totals(record: &Record) -> Totals {
-    let elements = match record.value() {
-        Value::String(_) => 0,
-        Value::Collection(collection) => collection.count(),
-    };
-    (record.state_hash(), record.memory_bytes() + ENTRY_BYTES, 1 + elements)
 }
 
 /// Drops large tables on another thread, because this takes 0.1 s for a million records.

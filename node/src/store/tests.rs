@@ -86,11 +86,7 @@ fn time_of_the_log_expires_and_the_clock_only_asks() {
     let hash = store.state_hash();
     for command in [&["GET", "k"][..], &["DBSIZE"], &["KEYS", "*"], &["SCAN", "0"], &["RANDOMKEY"]]
     {
-        assert_eq!(
-            read(&store, 150, command),
-            Err(PastDeadline { deadline_ms: 150 }),
-            "{command:?}"
-        );
+        assert_eq!(read(&store, 150, command), Err(PastDeadline), "{command:?}");
     }
     // PITFALLS 84: the reads of the expired key have not changed the store.
     assert_eq!(store.state_hash(), hash);

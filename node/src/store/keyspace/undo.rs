@@ -50,7 +50,7 @@ impl Change {
             Change::Replaced(old) => old.memory_bytes(),
             Change::Written { bytes, .. } => bytes.len(),
             Change::Elements { old, .. } => old.iter().map(Record::memory_bytes).sum(),
-            Change::Cleared(old) => old.0.memory_bytes(),
+            Change::Cleared(old) => old.0.totals().memory_bytes,
         }
     }
 }
