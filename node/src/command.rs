@@ -19,14 +19,13 @@ pub mod table;
 mod transaction;
 
 pub use access::{authenticate, authorize};
-pub use cluster::{moved, node_name, split_address};
-pub use connection::REDIS_VERSION;
+pub use cluster::{moved, split_address};
 pub use once::{carried, once_number};
 pub use transaction::{Transaction, Watch};
 
 pub use crate::spec::{
-    AuthenticatedUser, CommandContext, ConnectionEffect, ConnectionState, Estimate, Handler,
-    MemberView, ServerFigures, ServerView, Spec, TransactionStep, User,
+    AuthenticatedUser, ClusterView, CommandContext, ConnectionEffect, ConnectionState, Estimate,
+    Handler, MemberView, ServerFigures, ServerView, Spec, TransactionStep, User,
 };
 pub use crate::store::hash_slot;
 

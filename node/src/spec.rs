@@ -11,7 +11,8 @@ pub(crate) use arguments::{
     check_database, has_option, keyword, shown, syntax_error, wrong_number_of_arguments,
 };
 pub use context::{
-    AuthenticatedUser, CommandContext, ConnectionState, MemberView, ServerFigures, ServerView, User,
+    AuthenticatedUser, ClusterView, CommandContext, ConnectionState, MemberView, ServerFigures,
+    ServerView, User,
 };
 
 use crate::resp::Reply;

@@ -6,7 +6,7 @@ use super::access::sha256;
 use crate::resp::Reply;
 use crate::resp::number::integer;
 use crate::spec::{
-    Access, CommandContext, MemberView, Outcome, ServerView, Since, Spec, answer, container, help,
+    Access, ClusterView, CommandContext, MemberView, Outcome, Since, Spec, answer, container, help,
     read,
 };
 use crate::store::{HASH_SLOTS, View, hash_slot};
@@ -41,8 +41,8 @@ const SUBCOMMANDS: &[Spec] = &[
 ];
 
 /// Returns the id of a node as Redis clients see it: 40 hex digits that never change.
-pub fn node_name(cluster_uuid: &str, id: u32) -> String {
-    let digest = sha256(format!("{cluster_uuid}/{id}").as_bytes());
+pub(super) fn node_name(cluster: &ClusterView, id: u32) -> String {
+    let digest = sha256(format!("{}/{id}", cluster.uuid).as_bytes());
     digest[..20].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -57,25 +57,18 @@ pub fn moved(hash_slot: u16, address: &str) -> Reply {
     Reply::error(format!("MOVED {hash_slot} {host}:{port}"))
 }
 
-/// Returns all members: first the leader, if there is one, then the others, sorted by id.
-fn members(server: &dyn ServerView) -> Vec<MemberView> {
-    let mut members = server.members();
-    members.sort_by_key(|member| (Some(member.id) != server.leader(), member.id));
-    members
-}
-
 fn all_hash_slots() -> [Reply; 2] {
     [0, HASH_SLOTS - 1].map(|hash_slot| Reply::Integer(hash_slot.into()))
 }
 
 fn slots(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
-    let uuid = &context.server.cluster_uuid();
+    let cluster = &context.server.cluster();
     let mut range = Vec::from(all_hash_slots());
-    range.extend(members(context.server).into_iter().map(|member| {
+    range.extend(cluster.members.iter().map(|member| {
         Reply::Array(vec![
             Reply::bulk(&member.host),
             Reply::Integer(i64::from(member.port)),
-            Reply::bulk(node_name(uuid, member.id)),
+            Reply::bulk(node_name(cluster, member.id)),
             Reply::Map(Vec::new()),
         ])
     }));
@@ -83,17 +76,16 @@ fn slots(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Rep
 }
 
 fn shards(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
-    let server = context.server;
-    let uuid = &server.cluster_uuid();
-    let nodes = members(server).into_iter().enumerate().map(|(index, member)| {
+    let cluster = &context.server.cluster();
+    let nodes = cluster.members.iter().enumerate().map(|(index, member)| {
         let health = if member.reachable { "online" } else { "fail" };
         Reply::map([
-            ("id", Reply::bulk(node_name(uuid, member.id))),
+            ("id", Reply::bulk(node_name(cluster, member.id))),
             ("port", Reply::Integer(i64::from(member.port))),
             ("ip", Reply::bulk(&member.host)),
             ("endpoint", Reply::bulk(&member.host)),
             ("role", Reply::bulk(if index == 0 { "master" } else { "replica" })),
-            ("replication-offset", Reply::Integer(server.chosen_slots() as i64)),
+            ("replication-offset", Reply::Integer(cluster.chosen_slots as i64)),
             ("health", Reply::bulk(health)),
         ])
     });
@@ -104,21 +96,20 @@ fn shards(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Re
 
 /// One line for each node: `id host:port@bus flags master ping pong epoch link slots`.
 fn nodes(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
-    let server = context.server;
-    let uuid = &server.cluster_uuid();
-    let members = members(server);
-    let primary = members.first().map(|member| node_name(uuid, member.id)).unwrap_or_default();
-    let now_ms = server.wall_clock().as_millis();
+    let cluster = &context.server.cluster();
+    let primary =
+        cluster.members.first().map(|member| node_name(cluster, member.id)).unwrap_or_default();
+    let now_ms = context.server.wall_clock().as_millis();
     let mut text = String::new();
-    for (index, member) in members.iter().enumerate() {
+    for (index, member) in cluster.members.iter().enumerate() {
         let MemberView { id, host, port, peer_port, reachable, .. } = member;
-        let myself = *id == server.node_id();
+        let myself = *id == cluster.own_id;
         let (own, pong_ms) = if myself { ("myself,", 0) } else { ("", now_ms) };
         let (role, master, hash_slots) =
             if index == 0 { ("master", "-", " 0-16383") } else { ("slave", &*primary, "") };
         let (failure, link) =
-            if *reachable || myself { ("", "connected") } else { (",fail?", "disconnected") };
-        let (name, round) = (node_name(uuid, *id), server.round());
+            if *reachable { ("", "connected") } else { (",fail?", "disconnected") };
+        let (name, round) = (node_name(cluster, *id), cluster.round);
         text.push_str(&format!(
             "{name} {host}:{port}@{peer_port} {own}{role}{failure} {master} 0 {pong_ms} {round} \
              {link}{hash_slots}\n"
@@ -128,18 +119,18 @@ fn nodes(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Rep
 }
 
 fn myid(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
-    Ok(Reply::bulk(node_name(&context.server.cluster_uuid(), context.server.node_id())))
+    let cluster = &context.server.cluster();
+    Ok(Reply::bulk(node_name(cluster, cluster.own_id)))
 }
 
 fn info(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
-    let server = context.server;
-    let state = if server.has_leader() { "ok" } else { "fail" };
-    let known = server.members().len();
-    let round = server.round();
-    let hash_slots = HASH_SLOTS;
+    let cluster = context.server.cluster();
+    let state = if cluster.leader.is_some() { "ok" } else { "fail" };
+    let known = cluster.members.len();
+    let round = cluster.round;
     Ok(Reply::Verbatim(format!(
-        "cluster_state:{state}\r\ncluster_slots_assigned:{hash_slots}\r\n\
-             cluster_slots_ok:{hash_slots}\r\ncluster_slots_pfail:0\r\ncluster_slots_fail:0\r\n\
+        "cluster_state:{state}\r\ncluster_slots_assigned:{HASH_SLOTS}\r\n\
+             cluster_slots_ok:{HASH_SLOTS}\r\ncluster_slots_pfail:0\r\ncluster_slots_fail:0\r\n\
              cluster_known_nodes:{known}\r\ncluster_size:1\r\ncluster_current_epoch:{round}\r\n\
              cluster_my_epoch:{round}\r\ncluster_stats_messages_sent:0\r\n\
              cluster_stats_messages_received:0\r\ntotal_cluster_links_buffer_limit_exceeded:0\r\n"

@@ -31,7 +31,7 @@ const ACL: &[Spec] =
     &[answer("acl|whoami", 2, "noscript loading stale", whoami), help("acl|help", "loading stale")];
 
 /// The Redis version that this node reports to clients.
-pub const REDIS_VERSION: &str = "7.0.15";
+pub(super) const REDIS_VERSION: &str = "7.0.15";
 
 fn ping(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     match argv {

@@ -10,7 +10,9 @@ use super::cluster::node_name;
 use super::connection::REDIS_VERSION;
 use crate::resp::Reply;
 use crate::resp::number::{integer, parse_i64};
-use crate::spec::{CommandContext, Spec, answer, container, has_option, help, shown, syntax_error};
+use crate::spec::{
+    ClusterView, CommandContext, Spec, answer, container, has_option, help, shown, syntax_error,
+};
 use crate::store::glob;
 
 pub(super) const COMMANDS: &[Spec] = &[
@@ -36,7 +38,7 @@ fn time(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Repl
 }
 
 fn role(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
-    let offset = Reply::Integer(context.server.chosen_slots() as i64);
+    let offset = Reply::Integer(context.server.cluster().chosen_slots as i64);
     Ok(Reply::Array(vec![Reply::bulk("master"), offset, Reply::Array(Vec::new())]))
 }
 
@@ -51,10 +53,8 @@ fn wait(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
     }
 }
 
-fn own_port(context: &CommandContext<'_>) -> u16 {
-    let server = context.server;
-    let own = server.members().into_iter().find(|member| member.id == server.node_id());
-    own.map_or(0, |own| own.port)
+fn own_port(cluster: &ClusterView) -> u16 {
+    cluster.member(cluster.own_id).map_or(0, |own| own.port)
 }
 
 /// Returns the parameters that `CONFIG GET` supports, sorted by name.
@@ -75,7 +75,7 @@ fn parameters(context: &CommandContext<'_>) -> Vec<(&'static str, String)> {
         ("maxmemory-policy", "noeviction"),
         ("min-replicas-to-write", "0"),
         ("notify-keyspace-events", ""),
-        ("port", &*own_port(context).to_string()),
+        ("port", &*own_port(&context.server.cluster()).to_string()),
         ("proto-max-bulk-len", &*figures.command_bytes_max.to_string()),
         ("replica-read-only", "yes"),
         ("replica-serve-stale-data", "no"),
@@ -138,7 +138,7 @@ fn lines(fields: &[(&str, &dyn Display)]) -> String {
 
 fn section(title: &str, context: &CommandContext<'_>) -> String {
     let server = context.server;
-    let figures = server.figures();
+    let (figures, cluster) = (server.figures(), &server.cluster());
     match title {
         "Server" => lines(&[
             ("redis_version", &REDIS_VERSION),
@@ -147,8 +147,8 @@ fn section(title: &str, context: &CommandContext<'_>) -> String {
             ("os", &format!("{} {}", std::env::consts::OS, std::env::consts::ARCH)),
             ("arch_bits", &usize::BITS),
             ("process_id", &std::process::id()),
-            ("run_id", &node_name(&server.cluster_uuid(), server.node_id())),
-            ("tcp_port", &own_port(context)),
+            ("run_id", &node_name(cluster, cluster.own_id)),
+            ("tcp_port", &own_port(cluster)),
             ("server_time_usec", &server.wall_clock().as_micros()),
             ("uptime_in_seconds", &figures.uptime.as_secs()),
             ("uptime_in_days", &(figures.uptime.as_secs() / 86_400)),
@@ -183,8 +183,8 @@ fn section(title: &str, context: &CommandContext<'_>) -> String {
             ("role", &"master"),
             ("connected_slaves", &0),
             ("master_failover_state", &"no-failover"),
-            ("master_replid", &node_name(&server.cluster_uuid(), 0)),
-            ("master_repl_offset", &server.chosen_slots()),
+            ("master_replid", &node_name(cluster, 0)),
+            ("master_repl_offset", &cluster.chosen_slots),
             ("repl_backlog_active", &0),
         ]),
         "Cluster" => lines(&[("cluster_enabled", &1)]),

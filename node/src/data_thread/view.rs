@@ -1,7 +1,6 @@
 //! What a client's command can read about the node and the cluster, for example for `INFO`. The
 //! facts about the cluster come from the status that the consensus thread has published last.
 
-use std::cell::OnceCell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,66 +9,50 @@ use monitoring::status::{MemberRole, NodeStatus};
 use paxos::Now;
 
 use super::DataThread;
-use crate::command::{ConnectionState, MemberView, ServerFigures, ServerView, User, split_address};
+use crate::command::{
+    ClusterView, ConnectionState, MemberView, ServerFigures, ServerView, User, split_address,
+};
 use crate::data::clients::ClientId;
 
 pub(super) struct NodeView<'a> {
     thread: &'a DataThread,
     client_id: ClientId,
     now: Now,
-    status: OnceCell<Arc<NodeStatus>>,
 }
 
 impl NodeView<'_> {
     pub(super) fn new(thread: &DataThread, client_id: ClientId, now: Now) -> NodeView<'_> {
-        NodeView { thread, client_id, now, status: OnceCell::new() }
+        NodeView { thread, client_id, now }
     }
 
-    fn status(&self) -> &NodeStatus {
-        let published = || self.thread.latest_status.published();
-        self.status
-            .get_or_init(|| published().expect("the data thread starts after the first status"))
+    fn status(&self) -> Arc<NodeStatus> {
+        let status = self.thread.latest_status.published();
+        status.expect("the data thread starts after the first status")
     }
 }
 
 impl ServerView for NodeView<'_> {
-    fn cluster_uuid(&self) -> String {
-        self.status().cluster_uuid.clone()
-    }
-
-    fn node_id(&self) -> u32 {
-        self.status().id
-    }
-
-    fn cluster_name(&self) -> &str {
-        &self.status().cluster
-    }
-
-    fn members(&self) -> Vec<MemberView> {
-        let NodeStatus { id: own, configuration, peers, .. } = self.status();
-        let members = configuration.members.iter().map(|member| {
+    fn cluster(&self) -> ClusterView {
+        let status = self.status();
+        let members = status.configuration.members.iter().map(|member| {
             let (id, (host, port)) = (member.id, split_address(&member.client));
-            let reachable = id == *own || peers.iter().any(|peer| peer.id == id && peer.connected);
+            let is_connected = status.peers.iter().any(|peer| peer.id == id && peer.connected);
+            let reachable = id == status.id || is_connected;
             let peer_port = split_address(&member.peer).1;
             MemberView { id, host: host.to_owned(), port, peer_port, reachable }
         });
-        members.collect()
-    }
-
-    fn leader(&self) -> Option<u32> {
-        self.thread.data.standing.leader.map(|id| id.0)
-    }
-
-    fn has_leader(&self) -> bool {
-        self.status().leader.is_some()
-    }
-
-    fn round(&self) -> u64 {
-        self.status().ballot.round
-    }
-
-    fn chosen_slots(&self) -> u64 {
-        self.thread.data.first_unapplied().previous().0
+        let mut members: Vec<_> = members.collect();
+        let last_leader = self.thread.data.standing.leader.map(|id| id.0);
+        members.sort_by_key(|member| (Some(member.id) != last_leader, member.id));
+        ClusterView {
+            uuid: status.cluster_uuid.clone(),
+            name: status.cluster.clone(),
+            own_id: status.id,
+            members,
+            leader: last_leader.filter(|_| status.leader.is_some()),
+            round: status.ballot.round,
+            chosen_slots: self.thread.data.first_unapplied().previous().0,
+        }
     }
 
     fn users(&self) -> &[User] {
@@ -110,7 +93,7 @@ impl ServerView for NodeView<'_> {
 
     fn followers_with_last_write(&self) -> usize {
         let Some(client) = self.thread.data.clients.get(self.client_id) else { return 0 };
-        let NodeStatus { configuration, peers, .. } = self.status();
+        let NodeStatus { configuration, peers, .. } = &*self.status();
         // The client gets the reply to its last write only when a quorum has this write on disk. So
         // at least `certain` other nodes have it.
         let voters = configuration.members.iter().filter(|member| member.role == MemberRole::Voter);

@@ -78,8 +78,31 @@ pub struct MemberView {
     /// Port for clients.
     pub port: u16,
     pub peer_port: u16,
-    /// Whether this node currently receives messages from the member.
+    /// Whether this node currently receives messages from the member, or is the member.
     pub reachable: bool,
+}
+
+/// The cluster, as far as this node knows.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterView {
+    /// The id of the cluster, as hexadecimal digits.
+    pub uuid: String,
+    pub name: String,
+    pub own_id: u32,
+    /// The leader or the last known leader is the first one. The others are sorted by id.
+    pub members: Vec<MemberView>,
+    /// `None` if there is no leader now.
+    pub leader: Option<u32>,
+    /// Round of the highest ballot. It increases with every election.
+    pub round: u64,
+    /// Number of slots chosen so far, which is shown as the replication offset.
+    pub chosen_slots: u64,
+}
+
+impl ClusterView {
+    pub fn member(&self, id: u32) -> Option<&MemberView> {
+        self.members.iter().find(|member| member.id == id)
+    }
 }
 
 /// The values that `INFO` and `CONFIG` show.
@@ -106,23 +129,7 @@ pub struct ServerFigures {
 
 /// The information about the node and the cluster that commands need for their replies.
 pub trait ServerView {
-    /// Id of the cluster, as hexadecimal digits.
-    fn cluster_uuid(&self) -> String;
-    fn node_id(&self) -> u32;
-    /// Name of the cluster. Sentinel clients can ask for the master by this name.
-    fn cluster_name(&self) -> &str;
-    fn members(&self) -> Vec<MemberView>;
-    fn other_members(&self) -> Vec<MemberView> {
-        self.members().into_iter().filter(|member| member.id != self.node_id()).collect()
-    }
-    /// The leader, or the last known leader if there is none now.
-    fn leader(&self) -> Option<u32>;
-    /// Whether the cluster has a leader now, as far as this node knows.
-    fn has_leader(&self) -> bool;
-    /// Round of the highest ballot that this node knows. It increases with every election.
-    fn round(&self) -> u64;
-    /// Number of slots chosen so far, which is shown as the replication offset.
-    fn chosen_slots(&self) -> u64;
+    fn cluster(&self) -> ClusterView;
     /// The configured users. If there are none, every client may run every command.
     fn users(&self) -> &[User];
     /// All client connections, in the order of their ids.

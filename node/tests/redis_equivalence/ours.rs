@@ -18,30 +18,10 @@ use paxos::{Configuration, Member, NodeId, Now, OnDisk, Output, Replica, Setting
 struct Alone;
 
 impl ServerView for Alone {
-    fn cluster_uuid(&self) -> String {
-        "00112233445566778899aabbccddeeff".to_owned()
-    }
-    fn node_id(&self) -> u32 {
-        1
-    }
-    fn cluster_name(&self) -> &str {
-        "test"
-    }
-    fn members(&self) -> Vec<command::MemberView> {
+    fn cluster(&self) -> command::ClusterView {
         let host = "127.0.0.1".to_owned();
-        vec![command::MemberView { id: 1, host, port: 6379, peer_port: 7380, reachable: true }]
-    }
-    fn leader(&self) -> Option<u32> {
-        Some(1)
-    }
-    fn has_leader(&self) -> bool {
-        true
-    }
-    fn round(&self) -> u64 {
-        1
-    }
-    fn chosen_slots(&self) -> u64 {
-        0
+        let own = command::MemberView { id: 1, host, port: 6379, peer_port: 7380, reachable: true };
+        command::ClusterView { own_id: 1, members: vec![own], ..Default::default() }
     }
     fn users(&self) -> &[User] {
         &[]
