@@ -63,25 +63,15 @@ fn class(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
         tail => (false, tail),
     };
     let mut found = false;
-    let rest = loop {
-        match rest {
-            [b'\\', escaped, tail @ ..] => {
-                found |= *escaped == byte;
-                rest = tail;
-            }
-            [b']', tail @ ..] => break tail,
-            [] => break rest,
-            [from, b'-', to, tail @ ..] => {
-                found |= (*from.min(to)..=*from.max(to)).contains(&byte);
-                rest = tail;
-            }
-            [first, tail @ ..] => {
-                found |= *first == byte;
-                rest = tail;
-            }
-        }
-    };
-    (found != negated, rest)
+    loop {
+        let (is_listed, tail) = match rest {
+            [b'\\', escaped, tail @ ..] => (*escaped == byte, tail),
+            [b']', tail @ ..] | tail @ [] => return (found != negated, tail),
+            [from, b'-', to, tail @ ..] => ((*from.min(to)..=*from.max(to)).contains(&byte), tail),
+            [first, tail @ ..] => (*first == byte, tail),
+        };
+        (found, rest) = (found || is_listed, tail);
+    }
 }
 
 #[cfg(test)]

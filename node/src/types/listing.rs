@@ -1,6 +1,5 @@
 //! The parts that all commands share which list keys or the elements of a collection.
 
-use super::long_double::split_sign;
 use crate::resp::number::integer;
 use crate::resp::{Reply, write_bulk};
 use crate::spec::syntax_error;
@@ -47,15 +46,11 @@ pub(super) struct Scan<'a> {
 impl<'a> Scan<'a> {
     /// Parses a cursor like C's `strtoul`, which Redis uses: `-1` is 2^64 − 1.
     pub(super) fn cursor(text: &[u8]) -> Result<u64, Reply> {
-        let (negative, digits) = split_sign(text);
-        let value = match digits {
-            // `strtoul` returns zero for an empty text.
-            [] if text.is_empty() => Some(0),
-            [b'0'..=b'9', ..] => str::from_utf8(digits).ok().and_then(|text| text.parse().ok()),
-            _ => None,
-        };
-        let value: u64 = value.ok_or(Reply::error("ERR invalid cursor"))?;
-        Ok(if negative { value.wrapping_neg() } else { value })
+        // `strtoul` returns zero for an empty text.
+        let text = str::from_utf8(if text.is_empty() { b"0" } else { text });
+        let number = text.ok().and_then(|text| text.parse::<i128>().ok());
+        let number = number.filter(|number| number.unsigned_abs() <= u64::MAX.into());
+        Ok(number.ok_or(Reply::error("ERR invalid cursor"))? as u64)
     }
 
     pub(super) fn parse(options: &[&'a [u8]], allows_type: bool) -> Result<Scan<'a>, Reply> {
