@@ -13,7 +13,7 @@ rules::names! {
     ApplyUsesLogTime,
     HeartbeatIsStampedBeforeSending,
     ReadWaitsForEarlierWrites,
-    SnapshotContainsOnceReplies,
+    SnapshotContainsOnceSessions,
     OnlyNextNumberIsExecuted,
     ExpiredSessionExecutesNothing,
     ExpiryTouchesKey,

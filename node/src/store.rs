@@ -221,16 +221,14 @@ impl Store {
     /// Returns a hash of the whole state. This is fast, because it uses sums that every write
     /// updates.
     pub fn state_hash(&self) -> u128 {
-        let sum =
-            self.keyspace.table.totals().state_hash.wrapping_add(self.keyspace.key_versions.sum());
-        let sum = sum.wrapping_add(self.sessions.sum);
-        let numbers =
-            [self.keyspace.secret.0, self.time_ms, self.behind_ms as u64].map(u64::to_le_bytes);
-        let mut bytes = [0; 44];
-        bytes[..16].copy_from_slice(&sum.to_le_bytes());
-        bytes[16..40].copy_from_slice(numbers.as_flattened());
-        bytes[40..].copy_from_slice(&self.version().to_le_bytes());
-        xxh3_128(&bytes)
+        let Store { keyspace, sessions, .. } = self;
+        let sums = [
+            keyspace.table.totals().state_hash,
+            keyspace.key_versions.sum(),
+            rule!(SnapshotContainsOnceSessions, sessions.keyspace.table.totals().state_hash),
+        ];
+        let numbers = (keyspace.secret.0, sessions.last_id, self.time_ms, self.behind_ms);
+        xxh3_128(&borsh::to_vec(&(sums, numbers, self.version())).expect("these are only numbers"))
     }
 
     /// Applies a time mark (an entry without commands).
@@ -251,7 +249,7 @@ impl Store {
         }
         self.time_ms = applying.time_ms.max(rule!(LogTimeNeverGoesBack, self.time_ms));
         self.keyspace.key_versions.slot = applying.slot;
-        self.sessions.expire(self.time_ms);
+        self.remove_expired_sessions();
         self.keyspace.remove_due(self.time_ms, self.behind_ms, due_max);
     }
 }

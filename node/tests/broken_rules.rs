@@ -27,7 +27,8 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     ApplyUsesLogTime: time::keys_and_sessions_expire_only_by_log_time,
     HeartbeatIsStampedBeforeSending: time::heartbeat_gets_its_timestamp_before_it_is_sent,
     ReadWaitsForEarlierWrites: exactly_once::pipeline_sees_its_own_writes_and_gets_replies_in_order,
-    SnapshotContainsOnceReplies: exactly_once::retry_with_once_gets_the_first_reply_from_a_snapshot,
+    SnapshotContainsOnceSessions:
+        exactly_once::retry_with_once_gets_the_first_reply_from_a_snapshot,
     OnlyNextNumberIsExecuted: exactly_once::retry_with_once_gets_the_first_reply_from_every_leader,
     ExpiredSessionExecutesNothing: exactly_once::retry_in_an_expired_session_is_not_executed,
     ExpiryTouchesKey: exactly_once::write_or_expiry_of_a_watched_key_aborts_the_transaction,

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -11,7 +12,8 @@ pub enum Protocol {
     Resp3 = 3,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+/// The sessions of `ONCE` store replies with the numbers of these variants. Add new ones at the end.
+#[derive(Clone, Debug, PartialEq, BorshSerialize, BorshDeserialize)]
 pub enum Reply {
     Simple(Cow<'static, str>),
     /// The text begins with the error code, as in `ERR syntax error`.

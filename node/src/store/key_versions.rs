@@ -14,8 +14,6 @@ const BUCKETS: usize = 1 << 16;
 const ALL_KEYS: usize = BUCKETS;
 /// The buckets are allocated in pages of this size, so that a small store needs little memory.
 const PAGE: usize = 256;
-/// A bucket in a snapshot consists of its number and the log slot of the last change.
-const SAVED_BYTES: usize = 12;
 
 #[derive(Clone, Default)]
 pub(super) struct KeyVersions {
@@ -64,26 +62,20 @@ impl KeyVersions {
         }
     }
 
-    pub(super) fn save(&self) -> Vec<u8> {
-        let mut saved = Vec::new();
-        let is_touched = |slot: u64| rule!(SnapshotContainsKeyVersions, slot != 0);
-        let pages = self.pages.iter().enumerate();
-        let pages = pages.filter_map(|(at, page)| Some((at * PAGE..).zip(page.as_deref()?)));
-        for (bucket, slot) in pages.flatten().filter(|(_, slot)| is_touched(**slot)) {
-            saved.extend_from_slice(&(bucket as u32).to_le_bytes());
-            saved.extend_from_slice(&slot.to_le_bytes());
-        }
-        saved
+    /// Returns each bucket with a change, and the log slot of this change.
+    pub(super) fn save(&self) -> Vec<(u32, u64)> {
+        let pages = (0..).step_by(PAGE).zip(&self.pages);
+        let buckets = pages.filter_map(|(first, page)| Some((first..).zip(**page.as_ref()?)));
+        buckets
+            .flatten()
+            .filter(|(_, slot)| rule!(SnapshotContainsKeyVersions, *slot != 0))
+            .collect()
     }
 
-    pub(super) fn load(&mut self, saved: &[u8]) -> Option<()> {
-        let entries = saved.chunks_exact(SAVED_BYTES);
-        entries.remainder().is_empty().then_some(())?;
-        for entry in entries {
-            let (bucket, slot) = entry.split_first_chunk::<4>()?;
-            let bucket = u32::from_le_bytes(*bucket) as usize;
-            (bucket <= ALL_KEYS).then_some(())?;
-            self.set(bucket, u64::from_le_bytes(slot.try_into().ok()?));
+    /// Returns `None` if a bucket does not exist.
+    pub(super) fn load(&mut self, saved: Vec<(u32, u64)>) -> Option<()> {
+        for (bucket, slot) in saved {
+            self.set(Some(bucket as usize).filter(|bucket| *bucket <= ALL_KEYS)?, slot);
         }
         Some(())
     }
@@ -95,13 +87,8 @@ fn bucket_of(key: Place) -> usize {
 
 /// Returns the hash of one bucket. A bucket without changes has the hash 0.
 fn weight(bucket: usize, slot: u64) -> u128 {
-    if slot == 0 {
-        return 0;
-    }
-    let mut bytes = [0; SAVED_BYTES];
-    bytes[..4].copy_from_slice(&(bucket as u32).to_le_bytes());
-    bytes[4..].copy_from_slice(&slot.to_le_bytes());
-    xxh3_128(&bytes)
+    let both = (bucket as u128) << 64 | u128::from(slot);
+    if slot == 0 { 0 } else { xxh3_128(&both.to_le_bytes()) }
 }
 
 #[cfg(test)]
@@ -118,15 +105,13 @@ mod tests {
         assert_eq!(key_versions.last(Place(6_900)), 489);
         key_versions.set(ALL_KEYS, 500);
         let mut loaded = KeyVersions::default();
-        loaded.load(&key_versions.save()).expect("its own bytes");
+        loaded.load(key_versions.save()).expect("its own bytes");
         assert_eq!(loaded.sum(), key_versions.sum());
         assert_eq!(loaded.save(), key_versions.save());
     }
 
     #[test]
-    fn bytes_that_are_no_table_are_refused() {
-        assert!(KeyVersions::default().load(&[0; 13]).is_none());
-        let beyond = [&(ALL_KEYS as u32 + 1).to_le_bytes()[..], &[1; 8]].concat();
-        assert!(KeyVersions::default().load(&beyond).is_none());
+    fn bucket_outside_of_the_table_is_refused() {
+        assert!(KeyVersions::default().load(vec![(ALL_KEYS as u32 + 1, 1)]).is_none());
     }
 }

@@ -1,4 +1,4 @@
-//! All keys of the store.
+//! All keys of the store. A second keyspace holds the sessions of `ONCE`.
 //!
 //! Only this file changes records. Each change also updates the index of deadlines and the table
 //! for `WATCH`, and can be undone for the memory limit (`undo.rs`).
@@ -56,7 +56,11 @@ impl Keyspace {
     }
 
     /// Like `put`, but the change cannot be undone, and `WATCH` does not see it.
-    pub(super) fn put_at(&mut self, place: Place, record: Record) -> Option<Record> {
+    pub(super) fn load(&mut self, record: Record) {
+        self.put_at(self.secret.place_of_key(record.key()), record);
+    }
+
+    fn put_at(&mut self, place: Place, record: Record) -> Option<Record> {
         let expires = record.expires();
         let old = self.table.put(place, record);
         self.deadlines.replace(place, old.as_ref().map(Record::expires), Some(expires));

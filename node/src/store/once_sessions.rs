@@ -6,21 +6,24 @@
 //!
 //! If there are too many sessions, a new one replaces the session that was not used for the longest
 //! time. If all sessions were used within the last minute, the new one is refused.
+//!
+//! The sessions are the records of a second [`Keyspace`], so they are hashed, copied and removed in
+//! the same way as keys. The key of such a record is the id, and its value is a [`Session`].
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use borsh::{BorshDeserialize, BorshSerialize};
 use rules::{required, rule};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{MemoryIsFull, Store};
+use super::keyspace::Keyspace;
+use super::{ExpiresAt, MemoryIsFull, Record, Store, natural};
 use crate::resp::Reply;
-use crate::wire::{Field, Input, Out, WireError};
 
 const SESSIONS_MAX: usize = 4_096;
-const REPLIES_MAX: usize = 64;
-/// Maximum size of the replies that a session keeps. A single larger reply is not kept at all.
+const REPLIES_MAX: u64 = 64;
+/// Maximum size of the replies that a session keeps. A larger reply is not kept.
 const REPLY_BYTES_MAX: usize = 16 << 10;
 /// A session expires if it is not used for this long.
 const IDLE_MS_MAX: u64 = 3_600_000;
@@ -28,46 +31,53 @@ const IDLE_MS_MAX: u64 = 3_600_000;
 const IDLE_MS_EVICTED: u64 = 60_000;
 const EXPIRED_PER_ENTRY: usize = 16;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct KeptReply {
-    number: u64,
-    /// Hash of the command with its arguments. A retry must have the same hash.
-    command: u128,
-    reply: Box<[u8]>,
+#[derive(Clone, Default)]
+pub(super) struct OnceSessions {
+    pub(super) keyspace: Keyspace,
+    /// The highest session id that was ever used.
+    pub(super) last_id: u64,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct OnceSession {
-    id: u64,
-    used_ms: u64,
+#[derive(Default, BorshSerialize, BorshDeserialize)]
+struct Session {
     /// Number of the last command that was executed in this session.
     last: u64,
     replies: VecDeque<KeptReply>,
 }
 
-#[derive(Clone, Default)]
-pub(super) struct OnceSessions {
-    by_id: BTreeMap<u64, Arc<OnceSession>>,
-    /// For each session, the time of its last use and its id.
-    by_use: BTreeSet<(u64, u64)>,
-    /// The highest session id that was ever used.
-    pub(super) last_id: u64,
-    /// The part of the state hash that comes from the sessions.
-    pub(super) sum: u128,
+#[derive(BorshSerialize, BorshDeserialize)]
+struct KeptReply {
+    number: u64,
+    /// Hash of the command with its arguments. A retry must have the same hash.
+    command: u128,
+    reply: Reply,
 }
 
 impl Store {
+    /// The id of a new session is the slot of the log entry, or `last_id + 1` if that is higher.
     pub(crate) fn open_session(&mut self) -> Reply {
-        let slot = self.keyspace.key_versions.slot;
-        Arc::make_mut(&mut self.sessions).open(slot, self.time_ms)
+        let OnceSessions { keyspace, last_id } = Arc::make_mut(&mut self.sessions);
+        if keyspace.table.len() >= SESSIONS_MAX {
+            // The session with the first deadline was not used for the longest time.
+            keyspace.remove_due(self.time_ms + IDLE_MS_MAX - IDLE_MS_EVICTED, 0, 1);
+        }
+        if keyspace.table.len() >= SESSIONS_MAX {
+            return Reply::error(format!(
+                "ONCEFULL no session was opened, because all {SESSIONS_MAX} sessions were used \
+                 within the last minute: use one session for several clients, or try again later"
+            ));
+        }
+        let id = self.keyspace.key_versions.slot.max(*last_id + 1);
+        *last_id = id;
+        self.save_session(id, &Session::default());
+        Reply::Integer(id as i64)
     }
 
     /// Returns the reply to the retry of a `ONCE` command that was executed. A node can send it
     /// without a log entry, even if its store lags behind. Returns `None` if the command may still
     /// be executed.
-    pub fn settled_once(&self, session: u64, number: u64, argv: &[&[u8]]) -> Option<Reply> {
-        let last = self.sessions.by_id.get(&session)?.last;
-        self.sessions.judge(session, number, digest(argv), self.time_ms).filter(|_| number <= last)
+    pub fn settled_once(&self, id: u64, number: u64, argv: &[&[u8]]) -> Option<Reply> {
+        self.session(id).filter(|session| number <= session.last)?.judge(id, number, digest(argv))
     }
 
     /// Calls `execute` for a command in a session if it has the next number. For a retry, returns
@@ -75,221 +85,92 @@ impl Store {
     /// refused because the memory is full does not use its number.
     pub(crate) fn once(
         &mut self,
-        (session, number): (u64, u64),
+        (id, number): (u64, u64),
         argv: &[&[u8]],
         execute: impl FnOnce(&mut Store) -> Result<Reply, MemoryIsFull>,
     ) -> Result<Reply, MemoryIsFull> {
-        let command = digest(argv);
-        let sessions = Arc::make_mut(&mut self.sessions);
-        if let Some(known) = sessions.use_session(session, number, command, self.time_ms) {
-            return Ok(known);
-        }
-        let reply = execute(self)?;
-        Arc::make_mut(&mut self.sessions).keep(session, number, command, &reply);
-        Ok(reply)
-    }
-}
-
-impl OnceSessions {
-    pub(super) fn expire(self: &mut Arc<Self>, time_ms: u64) {
-        for _ in 0..EXPIRED_PER_ENTRY {
-            let Some(&(used_ms, id)) = self.by_use.first() else { return };
-            if used_ms + IDLE_MS_MAX > time_ms {
-                return;
-            }
-            Arc::make_mut(self).remove(id);
-        }
-    }
-
-    fn remove(&mut self, id: u64) -> Option<Arc<OnceSession>> {
-        let session = self.by_id.remove(&id)?;
-        self.by_use.remove(&(session.used_ms, id));
-        self.sum = self.sum.wrapping_sub(session.weight());
-        Some(session)
-    }
-
-    fn insert(&mut self, session: Arc<OnceSession>) {
-        self.sum = self.sum.wrapping_add(session.weight());
-        self.by_use.insert((session.used_ms, session.id));
-        self.by_id.insert(session.id, session);
-    }
-
-    fn change(&mut self, id: u64, change: impl FnOnce(&mut OnceSession)) {
-        if let Some(mut session) = self.remove(id) {
-            change(Arc::make_mut(&mut session));
-            self.insert(session);
-        }
-    }
-
-    /// The id of a new session is the slot of the log entry, or `last_id + 1` if that is higher.
-    fn open(&mut self, slot: u64, time_ms: u64) -> Reply {
-        if self.by_id.len() >= SESSIONS_MAX {
-            let is_idle = |(used_ms, _): &&(u64, u64)| used_ms + IDLE_MS_EVICTED <= time_ms;
-            let Some(&(_, id)) = self.by_use.first().filter(is_idle) else {
-                return Reply::error(format!(
-                    "ONCEFULL no session was opened, because all {SESSIONS_MAX} sessions were used \
-                     within the last minute: use one session for several clients, or try again \
-                     later"
-                ));
-            };
-            self.remove(id);
-        }
-        let id = slot.max(self.last_id + 1);
-        self.set_last_id(id);
-        let session = OnceSession { id, used_ms: time_ms, last: 0, replies: VecDeque::new() };
-        self.insert(Arc::new(session));
-        Reply::Integer(id as i64)
-    }
-
-    fn set_last_id(&mut self, id: u64) {
-        let change = weight_of_last_id(id).wrapping_sub(weight_of_last_id(self.last_id));
-        self.sum = self.sum.wrapping_add(change);
-        self.last_id = id;
-    }
-
-    fn use_session(&mut self, id: u64, number: u64, command: u128, time_ms: u64) -> Option<Reply> {
-        let known = self.judge(id, number, command, time_ms);
-        self.change(id, |session| {
-            if session.used_ms + IDLE_MS_MAX > time_ms {
-                session.used_ms = time_ms;
-            }
-        });
-        known
-    }
-
-    /// Returns the reply to a command that must not be executed, and `None` for any other command.
-    fn judge(&self, id: u64, number: u64, command: u128, time_ms: u64) -> Option<Reply> {
-        let is_alive = |session: &&Arc<OnceSession>| session.used_ms + IDLE_MS_MAX > time_ms;
-        let Some(session) = self.by_id.get(&id).filter(is_alive) else {
+        let Some(mut session) = self.session(id) else {
             let error = Reply::error(format!(
                 "ONCEEXPIRED session {id} does not exist or has expired: it is unknown whether \
                  this command was executed before"
             ));
-            return rule!(ExpiredSessionExecutesNothing, Some(error));
+            return rule!(ExpiredSessionExecutesNothing, Ok(error), instead_of = execute(self));
         };
-        let last = session.last;
-        let error = match session.replies.iter().find(|kept| kept.number == number) {
+        let command = digest(argv);
+        let result = match session.judge(id, number, command) {
+            Some(known) => Ok(known),
+            None => execute(self).inspect(|reply| session.keep(number, command, reply)),
+        };
+        self.save_session(id, &session);
+        result
+    }
+
+    pub(super) fn remove_expired_sessions(&mut self) {
+        Arc::make_mut(&mut self.sessions).keyspace.remove_due(self.time_ms, 0, EXPIRED_PER_ENTRY);
+    }
+
+    /// Returns `None` if the session does not exist or has expired.
+    fn session(&self, id: u64) -> Option<Session> {
+        let saved = self.sessions.keyspace.find(&id.to_le_bytes())?.string().ok()?;
+        borsh::from_slice(saved.value).ok().filter(|_| !self.has_expired(saved.expires))
+    }
+
+    /// Stores a session that was used just now.
+    fn save_session(&mut self, id: u64, session: &Session) {
+        let (key, value) = (id.to_le_bytes(), borsh::to_vec(session).expect("a session is short"));
+        let expires = ExpiresAt::at_log_ms(self.time_ms + IDLE_MS_MAX);
+        let record = Record::new(natural(&key, &value, expires));
+        Arc::make_mut(&mut self.sessions).keyspace.put(&key, record);
+    }
+}
+
+impl Session {
+    /// Returns the reply to a command that must not be executed, and `None` for any other command.
+    fn judge(&self, id: u64, number: u64, command: u128) -> Option<Reply> {
+        let error = match self.replies.iter().find(|kept| kept.number == number) {
             Some(kept) if required!(OnceNumberNamesOneCommand, kept.command == command) => {
-                return Some(load_reply(&kept.reply));
+                return Some(kept.reply.clone());
             }
             Some(_) => format!(
                 "ONCEOTHER number {number} of session {id} was used for another command, so this \
                  command was not executed"
             ),
-            None if required!(OnlyNextNumberIsExecuted, number == last + 1) => return None,
-            None if number <= last => format!(
+            None if required!(OnlyNextNumberIsExecuted, number == self.last + 1) => return None,
+            None if number <= self.last => format!(
                 "ONCEDONE number {number} of session {id} was executed, but its reply is no longer \
                  stored"
             ),
             None => format!(
                 "ONCEGAP number {number} of session {id} was not executed: send number {} first",
-                last + 1
+                self.last + 1
             ),
         };
         Some(Reply::error(error))
     }
 
-    fn keep(&mut self, id: u64, number: u64, command: u128, reply: &Reply) {
-        self.change(id, |session| {
-            session.last = number;
-            if let Some(reply) = save_reply(reply).filter(|reply| reply.len() <= REPLY_BYTES_MAX) {
-                session.replies.push_back(KeptReply { number, command, reply });
-            }
-            while let Some(oldest) = session.replies.front()
-                && (session.replies.len() > REPLIES_MAX
-                    || session.bytes() > REPLY_BYTES_MAX
-                    || oldest.number + REPLIES_MAX as u64 <= number)
-            {
-                session.replies.pop_front();
-            }
-        });
-    }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = &OnceSession> {
-        self.by_id.values().map(Arc::as_ref)
-    }
-
-    pub(super) fn load_last_id(&mut self, saved: &[u8]) -> Option<()> {
-        self.set_last_id(u64::from_le_bytes(saved.try_into().ok()?));
-        Some(())
-    }
-
-    pub(super) fn load(&mut self, saved: &[u8]) -> Option<()> {
-        let session = OnceSession::load(saved).ok()?;
-        let is_new = !self.by_id.contains_key(&session.id) && self.by_id.len() < SESSIONS_MAX;
-        is_new.then(|| self.insert(Arc::new(session)))
-    }
-}
-
-impl OnceSession {
-    fn bytes(&self) -> usize {
-        self.replies.iter().map(|kept| kept.reply.len()).sum()
-    }
-
-    fn weight(&self) -> u128 {
-        xxh3_128(&self.save())
-    }
-
-    pub(super) fn save(&self) -> Vec<u8> {
-        let mut saved = Vec::with_capacity(32 + self.bytes() + 32 * self.replies.len());
-        (self.id, (self.used_ms, self.last)).put(&mut saved);
-        for KeptReply { number, command, reply } in
-            rule!(SnapshotContainsOnceReplies, self.replies.iter())
+    fn keep(&mut self, number: u64, command: u128, reply: &Reply) {
+        self.last = number;
+        if saved_bytes(reply) <= REPLY_BYTES_MAX {
+            self.replies.push_back(KeptReply { number, command, reply: reply.clone() });
+        }
+        while let Some(oldest) = self.replies.front()
+            && (oldest.number + REPLIES_MAX <= number || self.bytes() > REPLY_BYTES_MAX)
         {
-            (*number, *command).put(&mut saved);
-            saved.blob(reply);
+            self.replies.pop_front();
         }
-        saved
     }
 
-    fn load(saved: &[u8]) -> Result<OnceSession, WireError> {
-        let input = &mut Input::new(Bytes::copy_from_slice(saved));
-        let (id, (used_ms, last)) = Field::take(input, "session")?;
-        let mut replies = VecDeque::new();
-        while input.remaining() > 0 {
-            let (number, command) = Field::take(input, "command of a session")?;
-            let reply = input.blob("reply")?[..].into();
-            replies.push_back(KeptReply { number, command, reply });
-        }
-        Ok(OnceSession { id, used_ms, last, replies })
+    fn bytes(&self) -> usize {
+        self.replies.iter().map(|kept| saved_bytes(&kept.reply)).sum()
     }
 }
 
-fn weight_of_last_id(id: u64) -> u128 {
-    if id == 0 { 0 } else { xxh3_128(&id.to_le_bytes()) }
+fn saved_bytes(reply: &Reply) -> usize {
+    borsh::object_length(reply).unwrap_or(usize::MAX)
 }
 
 fn digest(argv: &[&[u8]]) -> u128 {
-    let mut bytes = Vec::new();
-    for argument in argv {
-        bytes.extend_from_slice(&(argument.len() as u64).to_le_bytes());
-        bytes.extend_from_slice(argument);
-    }
-    xxh3_128(&bytes)
-}
-
-/// Encodes a reply that a session keeps. Returns `None` for kinds of replies that no write returns.
-fn save_reply(reply: &Reply) -> Option<Box<[u8]>> {
-    let tagged = |tag: u8, bytes: &[u8]| Some([&[tag], bytes].concat().into_boxed_slice());
-    match reply {
-        Reply::Simple(text) => tagged(b'+', text.as_bytes()),
-        Reply::Error(text) => tagged(b'-', text.as_bytes()),
-        Reply::Integer(value) => tagged(b':', &value.to_le_bytes()),
-        Reply::Bulk(bytes) => tagged(b'$', bytes),
-        Reply::Null => tagged(b'_', &[]),
-        _ => None,
-    }
-}
-
-fn load_reply(saved: &[u8]) -> Reply {
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned().into();
-    match saved {
-        [b'+', bytes @ ..] => Reply::Simple(text(bytes)),
-        [b'-', bytes @ ..] => Reply::Error(text(bytes)),
-        [b':', bytes @ ..] => Reply::Integer(bytes.try_into().map_or(0, i64::from_le_bytes)),
-        [b'$', bytes @ ..] => Reply::bulk(bytes),
-        _ => Reply::Null,
-    }
+    xxh3_128(&borsh::to_vec(argv).expect("a command is shorter than 2 GiB"))
 }
 
 #[cfg(test)]

@@ -3,34 +3,32 @@
 //!
 //! A piece has these fields, with little-endian numbers:
 //! ```text
-//! kind u8, key length u32, value length u32, deadline u64, key, value
+//! kind u8, deadline u64, key length u32, key, value length u32, value
 //! ```
 
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
-use rules::required;
+use rules::{required, rule};
 
 use super::collection::Collection;
 use super::record::{Form, Parts, Record, Value, natural};
 use super::table::Secret;
 use super::{ExpiresAt, Store};
+use crate::batch::{put_arguments, take_argument};
 use crate::order::Order;
 use crate::wire::{Field, Input, Out, WireError, check_version};
 
 /// A chunk ends after the piece with which it reaches this length.
 const CHUNK_BYTES: usize = 512 << 10;
-const PIECE_HEAD_BYTES: usize = 17;
 
 // The kind of a string is its `Form`. These are the other kinds.
 /// A key with a collection. The value is the name of its type.
 const COLLECTION: u8 = 8;
 const ELEMENT: u8 = 9;
-/// The table with the log slot of each key's last change, for `WATCH`.
-const KEY_VERSIONS: u8 = 16;
+/// The table for `WATCH`, and the highest id that a session of `ONCE` has ever had.
+const NUMBERS: u8 = 16;
 const ONCE_SESSION: u8 = 17;
-/// The highest id that a session of `ONCE` has ever had.
-const LAST_SESSION: u8 = 18;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotHead {
@@ -46,7 +44,7 @@ pub struct SnapshotHead {
 }
 
 impl SnapshotHead {
-    pub const VERSION: u8 = 6;
+    pub const VERSION: u8 = 7;
 }
 
 impl Field for SnapshotHead {
@@ -98,26 +96,22 @@ impl Store {
                 chunk.clear();
             }
             chunk.put_u8(kind);
-            chunk.put_u32_le(key.len() as u32);
-            chunk.put_u32_le(value.len() as u32);
             chunk.put_u64_le(expires.0);
-            chunk.extend_from_slice(key);
-            chunk.extend_from_slice(value);
+            put_arguments(&mut chunk, &[key, value]);
             Ok(())
         };
-        add(KEY_VERSIONS, natural(b"", &self.keyspace.key_versions.save(), ExpiresAt::NEVER))?;
-        add(LAST_SESSION, natural(b"", &self.sessions.last_id.to_le_bytes(), ExpiresAt::NEVER))?;
-        for session in self.sessions.iter() {
-            add(ONCE_SESSION, natural(b"", &session.save(), ExpiresAt::NEVER))?;
+        let numbers = borsh::to_vec(&(self.keyspace.key_versions.save(), self.sessions.last_id));
+        add(NUMBERS, natural(b"", &numbers.expect("the table is short"), ExpiresAt::NEVER))?;
+        let sessions = self.sessions.keyspace.table.iter_from(0);
+        for (_, session) in sessions.filter(|_| rule!(SnapshotContainsOnceSessions, true)) {
+            add(ONCE_SESSION, session.string().expect("a session is a string"))?;
         }
         for (_, record) in self.keyspace.table.iter_from(0) {
             match record.value() {
                 Value::String(parts) => add(parts.form as u8, parts)?,
                 Value::Collection(collection) => {
-                    add(
-                        COLLECTION,
-                        natural(record.key(), collection.type_name(), record.expires()),
-                    )?;
+                    let head = natural(record.key(), collection.type_name(), record.expires());
+                    add(COLLECTION, head)?;
                     for [name, value] in collection.iter_from(0) {
                         add(ELEMENT, natural(name, value, ExpiresAt::NEVER))?;
                     }
@@ -170,7 +164,7 @@ impl Loader {
         let mut rest = chunk;
         while !rest.is_empty() {
             let byte = chunk.len() - rest.len();
-            rest = self.add_piece(rest).ok_or(LoadError::Chunk { byte })?;
+            self.add_piece(&mut rest).ok_or(LoadError::Chunk { byte })?;
         }
         if self.only_checks
             && let Some(collection) = self.incomplete.as_mut().and_then(Record::collection_mut)
@@ -180,14 +174,10 @@ impl Loader {
         Ok(())
     }
 
-    /// Loads the piece at the beginning of `bytes`. Returns the remaining bytes, or `None` if the
-    /// piece is invalid.
-    fn add_piece<'a>(&mut self, bytes: &'a [u8]) -> Option<&'a [u8]> {
-        let (mut head, rest) = bytes.split_at_checked(PIECE_HEAD_BYTES)?;
-        let kind = head.get_u8();
-        let (key, rest) = rest.split_at_checked(head.get_u32_le() as usize)?;
-        let (value, rest) = rest.split_at_checked(head.get_u32_le() as usize)?;
-        let expires = ExpiresAt(head.get_u64_le());
+    /// Removes the first piece from `bytes`, and loads it. Returns `None` if it is invalid.
+    fn add_piece(&mut self, bytes: &mut &[u8]) -> Option<()> {
+        let (kind, expires) = (bytes.try_get_u8().ok()?, ExpiresAt(bytes.try_get_u64_le().ok()?));
+        let (key, value) = (take_argument(bytes)?, take_argument(bytes)?);
         if kind != ELEMENT {
             self.complete_collection();
         }
@@ -200,15 +190,20 @@ impl Loader {
             (ELEMENT, _, ExpiresAt::NEVER) => {
                 self.incomplete.as_mut()?.collection_mut()?.set(key, Some(value));
             }
-            (KEY_VERSIONS, b"", ExpiresAt::NEVER) => keyspace.key_versions.load(value)?,
-            (ONCE_SESSION, b"", ExpiresAt::NEVER) => Arc::make_mut(sessions).load(value)?,
-            (LAST_SESSION, b"", ExpiresAt::NEVER) => Arc::make_mut(sessions).load_last_id(value)?,
+            (NUMBERS, b"", ExpiresAt::NEVER) => {
+                let (key_versions, last_id) = borsh::from_slice(value).ok()?;
+                keyspace.key_versions.load(key_versions)?;
+                Arc::make_mut(sessions).last_id = last_id;
+            }
+            (ONCE_SESSION, ..) => {
+                Arc::make_mut(sessions).keyspace.load(Record::new(natural(key, value, expires)));
+            }
             _ => {
                 let form = *Form::ALL.get(usize::from(kind))?;
                 self.add_record(Record::new(Parts { key, value, form, expires }));
             }
         }
-        Some(rest)
+        Some(())
     }
 
     fn complete_collection(&mut self) {
@@ -219,10 +214,9 @@ impl Loader {
 
     fn add_record(&mut self, record: Record) {
         self.record_count += 1;
-        let keyspace = &mut self.store.keyspace;
         match self.only_checks {
-            true => keyspace.table.add_to_sums(&record),
-            false => drop(keyspace.put_at(keyspace.secret.place_of_key(record.key()), record)),
+            true => self.store.keyspace.table.add_to_sums(&record),
+            false => self.store.keyspace.load(record),
         }
     }
 

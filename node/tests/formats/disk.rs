@@ -242,7 +242,7 @@ fn snapshot_files_keep_their_format() {
 fn older_journal_and_snapshot_are_refused_and_not_changed() {
     for (journal, snapshots, words) in [
         (golden::read_files("older-journal.hex"), vec![], "record version 3 is older than 5"),
-        (vec![], golden::read_files("older-snapshot.hex"), "state version 4 is older than 6"),
+        (vec![], golden::read_files("older-snapshot.hex"), "state version 4 is older than 7"),
     ] {
         let disks = [disk_with(&journal), disk_with(&snapshots)];
         let origin = Origin {

@@ -92,7 +92,7 @@ fn ids_are_slots_and_never_used_again() {
     // All sessions have expired. A new session still gets a new id, even after a snapshot was
     // loaded.
     store.mark_time(Applying { slot: 6, time_ms: 1 + IDLE_MS_MAX, seed: 0 });
-    assert_eq!(store.sessions.by_id.len(), 0);
+    assert_eq!(store.sessions.keyspace.table.len(), 0);
     assert_eq!(at(&mut reloaded(&store), 6, 1, "ONCE OPEN"), Reply::Integer(8));
 }
 
@@ -120,13 +120,13 @@ fn sessions_and_replies_are_bounded() {
     let later_ms = 1 + IDLE_MS_EVICTED;
     assert_eq!(at(&mut store, 5_001, later_ms, "ONCE OPEN"), Reply::Integer(5_001));
     assert_eq!(code(&at(&mut store, 5_002, later_ms, "ONCE 1 1 INCR n")), "ONCEEXPIRED");
-    assert_eq!(store.sessions.by_id.len(), SESSIONS_MAX);
+    assert_eq!(store.sessions.keyspace.table.len(), SESSIONS_MAX);
 
     let long = "x".repeat(REPLY_BYTES_MAX / 3);
     at(&mut store, 5_003, later_ms, &format!("SET k {long}"));
     for number in 1..=10 {
         at(&mut store, 5_004, later_ms, &format!("ONCE 9 {number} SET k {long} GET"));
-        assert!(store.sessions.by_id[&9].bytes() <= REPLY_BYTES_MAX);
+        assert!(store.session(9).expect("it is open").bytes() <= REPLY_BYTES_MAX);
     }
     assert_eq!(
         at(&mut store, 5_004, later_ms, &format!("ONCE 9 10 SET k {long} GET")),
