@@ -147,10 +147,9 @@ pub struct Spec {
     pub is_slow: bool,
     /// Returns true if a read takes long. Another thread serves it, on a copy of the store.
     pub is_long: IsLong,
-    /// Returns true if the reply to a write can contain the value that the key had before.
-    pub returns_value: fn(&[&[u8]]) -> bool,
-    /// Returns how often the reply to a read can contain the same value of one key.
-    pub repeats: fn(&[&[u8]]) -> usize,
+    /// Returns how often the reply can contain the value of one key. Unless an entry sets this, it
+    /// is 1 for a read and 0 for a write.
+    pub returned_values: fn(&[&[u8]]) -> usize,
     /// Set for a write that does more than to store its arguments and to free old values.
     pub estimate: Option<Estimator>,
 }
@@ -200,7 +199,7 @@ pub(crate) const fn write(name: Text, arity: i32, since: Since, flags: Text, run
 }
 
 pub(crate) const fn read(name: Text, arity: i32, since: Since, flags: Text, run: Read) -> Spec {
-    Spec { since, ..Spec::new(name, arity, flags, Handler::Read(run)) }
+    Spec { since, ..Spec::new(name, arity, flags, Handler::Read(run)) }.returns_values(|_| 1)
 }
 
 pub(crate) const fn answer(name: Text, arity: i32, flags: Text, run: Answer) -> Spec {
@@ -243,8 +242,7 @@ impl Spec {
             takes_values: false,
             is_slow: false,
             is_long: |_, _| false,
-            returns_value: |_| false,
-            repeats: |_| 1,
+            returned_values: |_| 0,
             estimate: None,
         }
     }
@@ -285,12 +283,8 @@ impl Spec {
         Spec { is_long, ..self }
     }
 
-    pub(crate) const fn repeats(self, repeats: fn(&[&[u8]]) -> usize) -> Spec {
-        Spec { repeats, ..self }
-    }
-
-    pub(crate) const fn returns_value_if(self, returns_value: fn(&[&[u8]]) -> bool) -> Spec {
-        Spec { returns_value, ..self }
+    pub(crate) const fn returns_values(self, returned_values: fn(&[&[u8]]) -> usize) -> Spec {
+        Spec { returned_values, ..self }
     }
 
     pub(crate) const fn estimated_by(self, estimate: Estimator) -> Spec {

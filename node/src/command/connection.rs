@@ -4,7 +4,7 @@ use super::{access, client};
 use crate::resp::number::parse_i64;
 use crate::resp::{Protocol, Reply};
 use crate::spec::{
-    CommandContext, ConnectionEffect, ConnectionState, Spec, answer, check_database, container,
+    AuthenticatedUser, CommandContext, ConnectionEffect, Spec, answer, check_database, container,
     help, keyword, shown, syntax_error, wrong_number_of_arguments,
 };
 
@@ -42,16 +42,10 @@ fn ping(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
 }
 
 fn reset(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
-    let open = context.server.users().is_empty();
-    let old = std::mem::take(context.connection);
-    let fresh = ConnectionState::new(old.id, old.address, old.local_address, open, old.opened_ms);
-    *context.connection = ConnectionState {
-        last_command: old.last_command,
-        last_command_ms: old.last_command_ms,
-        library_name: old.library_name,
-        library_version: old.library_version,
-        ..fresh
-    };
+    let connection = &mut *context.connection;
+    connection.identity = context.server.users().is_empty().then(AuthenticatedUser::default_user);
+    (connection.protocol, connection.no_evict) = (Protocol::Resp2, false);
+    connection.name.clear();
     Ok(Reply::status("RESET"))
 }
 

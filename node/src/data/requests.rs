@@ -195,15 +195,15 @@ impl Data {
     /// writes can create, because the command may return this value.
     pub(super) fn reply_bytes_now(&self, call: Call<'_>, longest_ahead: usize) -> Option<usize> {
         let call = call.carried();
-        let has_value = !call.spec.is_write() || (call.spec.returns_value)(call.argv);
-        has_value.then(|| {
+        let count = (call.spec.returned_values)(call.argv);
+        (count > 0).then(|| {
             // Look up only some of the keys, because this takes time. The step is odd, because
             // every second key may have a short value.
             let step = call.argv.len() / MEASURED_KEYS_MAX * 2 + 1;
             let keys = call.keys().step_by(step);
             let bytes: usize =
                 keys.map(|key| self.store.key_memory_bytes(key).max(longest_ahead)).sum();
-            (step * bytes).saturating_mul((call.spec.repeats)(call.argv)).min(REPLY_BYTES_MAX)
+            (step * bytes).saturating_mul(count).min(REPLY_BYTES_MAX)
         })
     }
 
@@ -220,7 +220,7 @@ impl Data {
         }
         let keys = call.keys().take(MEASURED_KEYS_MAX);
         let freed: usize = keys.map(|key| self.store.value_len(key)).sum();
-        let returned = if (spec.returns_value)(argv) { longest_ahead } else { 0 };
+        let returned = if (spec.returned_values)(argv) > 0 { longest_ahead } else { 0 };
         let stored = argv.iter().filter(|_| spec.may_grow).map(|argument| argument.len());
         let steps = own_steps + freed.max(returned) / Estimate::STEP_BYTES;
         Estimate { steps, longest_bytes: stored.max().unwrap_or(0) }

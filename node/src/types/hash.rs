@@ -51,14 +51,17 @@ pub(super) const COMMANDS: &[Spec] = &[
         Ok(Reply::Integer(find(&view.open()?, argv[1])?.map_or(0, Collection::count) as i64))
     })
     .keys_at(&[key(1, "RO")]),
-    read("hmget", -3, SINCE, FAST, hmget).keys_at(READ).with_list().repeats(|argv| argv.len() - 2),
+    read("hmget", -3, SINCE, FAST, hmget)
+        .keys_at(READ)
+        .with_list()
+        .returns_values(|argv| argv.len() - 2),
     write("hmset", -4, SINCE, GROWS, |argv, store| hset(argv, store).map(|_| Reply::OK))
         .keys_at(&[key(1, "RW update")])
         .with_list(),
     read("hrandfield", -2, SINCE, SLOW, hrandfield)
         .keys_at(READ)
         .tips("nondeterministic_output")
-        .repeats(|argv| {
+        .returns_values(|argv| {
             argv.get(2)
                 .and_then(|count| parse_i64(count))
                 .map_or(1, |count| count.min(-1).unsigned_abs() as usize)

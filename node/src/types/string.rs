@@ -27,19 +27,19 @@ pub(super) const COMMANDS: &[Spec] = &[
         .long_if(first_value_is_long),
     write("getdel", 2, Since(1), "write fast @string", getdel)
         .keys_at(&[key(1, "RW access delete")])
-        .returns_value_if(|_| true),
+        .returns_values(|_| 1),
     write("getex", -2, Since(1), "write fast @string", getex)
         .keys_at(&[Keys {
             notes: "RW and UPDATE because it changes the TTL",
             ..key(1, "RW access update")
         }])
-        .returns_value_if(|_| true),
+        .returns_values(|_| 1),
     read("getrange", 4, Since(1), "readonly @string", getrange)
         .keys_at(&[key(1, "RO access")])
         .long_if(first_value_is_long),
     write("getset", 3, Since(1), "write denyoom fast @string", getset)
         .keys_at(&[key(1, "RW access update")])
-        .returns_value_if(|_| true),
+        .returns_values(|_| 1),
     read("mget", -2, Since(1), "readonly fast @string", mget)
         .keys_at(&[keys(1, -1, 1, "RO access")])
         .tips("request_policy:multi_shard")
@@ -63,7 +63,7 @@ pub(super) const COMMANDS: &[Spec] = &[
             }),
             ..key(1, "RW access update variable_flags")
         }])
-        .returns_value_if(|argv| has_option(&argv[3..], "get")),
+        .returns_values(|argv| has_option(&argv[3..], "get").into()),
     write("setex", 4, Since(1), "write denyoom @string", |argv, store| {
         setex(argv, store, TimeForm::SECONDS)
     })
