@@ -128,13 +128,10 @@ pub fn put_arguments(out: &mut Vec<u8>, argv: &[impl AsRef<[u8]>]) {
 
 /// Returns the arguments that [`put_arguments`] has written. Ends at an incomplete argument.
 pub fn arguments(mut encoded: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || take_argument(&mut encoded))
-}
-
-/// Removes the first argument from `encoded`. Returns `None` if it is incomplete.
-pub fn take_argument<'a>(encoded: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let length = encoded.try_get_u32_le().ok()? as usize;
-    encoded.split_off(..length)
+    std::iter::from_fn(move || {
+        let length = encoded.try_get_u32_le().ok()? as usize;
+        encoded.split_off(..length)
+    })
 }
 
 fn length(length: usize) -> u32 {

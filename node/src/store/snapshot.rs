@@ -8,14 +8,13 @@
 
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut};
+use bytes::Buf;
 use rules::{required, rule};
 
 use super::collection::Collection;
 use super::record::{Form, Parts, Record, Value, natural};
 use super::table::Secret;
 use super::{ExpiresAt, Store};
-use crate::batch::{put_arguments, take_argument};
 use crate::order::Order;
 use crate::wire::{Field, Input, Out, WireError, check_version};
 
@@ -95,9 +94,8 @@ impl Store {
                 write(&chunk)?;
                 chunk.clear();
             }
-            chunk.put_u8(kind);
-            chunk.put_u64_le(expires.0);
-            put_arguments(&mut chunk, &[key, value]);
+            borsh::to_writer(&mut chunk, &(kind, expires.0, key, value))
+                .expect("a value is shorter than 4 GiB");
             Ok(())
         };
         let numbers = borsh::to_vec(&(self.keyspace.key_versions.save(), self.sessions.last_id));
@@ -177,7 +175,7 @@ impl Loader {
     /// Removes the first piece from `bytes`, and loads it. Returns `None` if it is invalid.
     fn add_piece(&mut self, bytes: &mut &[u8]) -> Option<()> {
         let (kind, expires) = (bytes.try_get_u8().ok()?, ExpiresAt(bytes.try_get_u64_le().ok()?));
-        let (key, value) = (take_argument(bytes)?, take_argument(bytes)?);
+        let (key, value) = (take_string(bytes)?, take_string(bytes)?);
         if kind != ELEMENT {
             self.complete_collection();
         }
@@ -233,4 +231,10 @@ impl Loader {
             false => Err(LoadError::StateHash { found, promised }),
         }
     }
+}
+
+/// Removes a length and this many bytes from `bytes`. Unlike `borsh`, it does not copy them.
+fn take_string<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = bytes.try_get_u32_le().ok()? as usize;
+    bytes.split_off(..length)
 }
