@@ -3,14 +3,17 @@
 //! module asks for the name of a command.
 
 mod access;
+mod arguments;
 mod context;
-mod errors;
 
 pub(crate) use access::{Access, Outcome, Stop};
-pub use context::{
-    AuthenticatedUser, CommandContext, ConnectionState, MemberView, ServerFigures, ServerView, User,
+pub(crate) use arguments::{
+    check_database, has_option, keyword, shown, syntax_error, wrong_number_of_arguments,
 };
-pub(crate) use errors::{OUT_OF_INT, shown, syntax_error, wrong_number_of_arguments};
+pub use context::{
+    AuthenticatedUser, ClusterView, CommandContext, ConnectionState, MemberView, ServerFigures,
+    ServerView, User,
+};
 
 use crate::resp::Reply;
 use crate::store::{Store, View};
@@ -64,7 +67,7 @@ pub enum ConnectionEffect {
     Changes,
     /// The command is never queued. It ends a transaction.
     Resets,
-    /// The command is never queued.
+    /// The command is never queued. The connection is closed after the reply.
     Closes,
 }
 
@@ -137,36 +140,21 @@ pub struct Spec {
     pub carries_command: bool,
     /// Whether the last arguments are a list of any length, although they are no keys.
     pub takes_list: bool,
+    /// Whether a command that needs no store accepts long arguments. It may only copy or hash them.
+    pub takes_values: bool,
     /// Whether a read may take long. It is then the last read of its iteration of the event loop,
     /// and it is refused in a transaction.
     pub is_slow: bool,
     /// Returns true if a read takes long. Another thread serves it, on a copy of the store.
     pub is_long: IsLong,
-    /// Returns true if the reply to a write can contain the value that the key had before.
-    pub returns_value: fn(&[&[u8]]) -> bool,
-    /// Returns how often the reply to a read can contain the same value of one key.
-    pub repeats: fn(&[&[u8]]) -> usize,
+    /// Returns how often the reply can contain the value of one key. Unless an entry sets this, it
+    /// is 1 for a read and 0 for a write.
+    pub returned_values: fn(&[&[u8]]) -> usize,
     /// Set for a write that does more than to store its arguments and to free old values.
     pub estimate: Option<Estimator>,
 }
 
 impl Spec {
-    pub const fn has_flag(&self, flag: &str) -> bool {
-        // This loop replaces `str::split`, which is not available in constants.
-        let (flags, flag) = (self.flags.as_bytes(), flag.as_bytes());
-        let (mut start, mut end) = (0, 0);
-        while end <= flags.len() {
-            if end == flags.len() || flags[end] == b' ' {
-                if flags.split_at(end).0.split_at(start).1.eq_ignore_ascii_case(flag) {
-                    return true;
-                }
-                start = end + 1;
-            }
-            end += 1;
-        }
-        false
-    }
-
     /// Whether the command is executed by the store.
     pub fn is_data(&self) -> bool {
         self.is_read() || self.is_write()
@@ -211,7 +199,7 @@ pub(crate) const fn write(name: Text, arity: i32, since: Since, flags: Text, run
 }
 
 pub(crate) const fn read(name: Text, arity: i32, since: Since, flags: Text, run: Read) -> Spec {
-    Spec { since, ..Spec::new(name, arity, flags, Handler::Read(run)) }
+    Spec { since, ..Spec::new(name, arity, flags, Handler::Read(run)) }.returns_values(|_| 1)
 }
 
 pub(crate) const fn answer(name: Text, arity: i32, flags: Text, run: Answer) -> Spec {
@@ -237,7 +225,7 @@ pub(crate) const fn key(position: usize, access: Text) -> Keys {
 
 impl Spec {
     pub(crate) const fn new(name: Text, arity: i32, flags: Text, handler: Handler) -> Spec {
-        let spec = Spec {
+        Spec {
             name,
             arity,
             since: Since(0),
@@ -248,16 +236,15 @@ impl Spec {
             subcommands: &[],
             serves_strangers: false,
             connection_effect: ConnectionEffect::None,
-            may_grow: false,
+            may_grow: matches!(flags.as_bytes().first_chunk(), Some(b"write denyoom")),
             carries_command: false,
             takes_list: false,
+            takes_values: false,
             is_slow: false,
             is_long: |_, _| false,
-            returns_value: |_| false,
-            repeats: |_| 1,
+            returned_values: |_| 0,
             estimate: None,
-        };
-        Spec { may_grow: spec.has_flag("denyoom"), ..spec }
+        }
     }
 
     pub(crate) const fn keys_at(self, keys: &'static [Keys]) -> Spec {
@@ -284,6 +271,10 @@ impl Spec {
         Spec { takes_list: true, ..self }
     }
 
+    pub(crate) const fn with_values(self) -> Spec {
+        Spec { takes_values: true, ..self }
+    }
+
     pub(crate) const fn slow(self) -> Spec {
         Spec { is_slow: true, ..self }
     }
@@ -292,12 +283,8 @@ impl Spec {
         Spec { is_long, ..self }
     }
 
-    pub(crate) const fn repeats(self, repeats: fn(&[&[u8]]) -> usize) -> Spec {
-        Spec { repeats, ..self }
-    }
-
-    pub(crate) const fn returns_value_if(self, returns_value: fn(&[&[u8]]) -> bool) -> Spec {
-        Spec { returns_value, ..self }
+    pub(crate) const fn returns_values(self, returned_values: fn(&[&[u8]]) -> usize) -> Spec {
+        Spec { returned_values, ..self }
     }
 
     pub(crate) const fn estimated_by(self, estimate: Estimator) -> Spec {

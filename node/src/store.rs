@@ -80,11 +80,9 @@ pub struct Reading {
 }
 
 /// A key has expired by the leader's clock, but not by log time. The leader must propose a time
-/// mark (an entry without commands). Read again when log time has reached `deadline_ms`.
+/// mark (an entry without commands). Read again when log time has passed the deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PastDeadline {
-    pub deadline_ms: u64,
-}
+pub struct PastDeadline;
 
 /// Maximum number of expired keys that each command removes from memory.
 const DUE_PER_COMMAND: usize = 64;
@@ -136,7 +134,8 @@ impl Store {
     pub fn figures(&self) -> StoreFigures {
         let Keyspace { change_count, left_to_copies_bytes, .. } = self.keyspace;
         let (keys, expiring) = (self.len(), self.keyspace.deadlines.len());
-        let tree_bytes = ((self.keyspace.table.entry_count() + expiring) * ENTRY_BYTES) as u64;
+        let tree_bytes =
+            ((self.keyspace.table.totals().entry_count + expiring) * ENTRY_BYTES) as u64;
         let memory_bytes = self.memory_bytes();
         StoreFigures {
             keys,
@@ -187,13 +186,15 @@ impl Store {
         Some(first.log_ms(self.behind_ms))
     }
 
-    /// Returns a string for an estimate. It is empty if the key has no string in memory. The key may
-    /// have expired.
+    /// Returns the record of a key for an estimate. The key may have expired.
+    pub(crate) fn peek_record(&self, key: &[u8]) -> Option<&Record> {
+        self.keyspace.find(key)
+    }
+
+    /// Like `peek_record`, but returns a string. It is empty if the key has no string in memory.
     pub fn peek(&self, key: &[u8]) -> &[u8] {
-        self.keyspace
-            .find(key)
-            .and_then(|record| record.string().ok())
-            .map_or(b"", |parts| parts.value)
+        let string = self.peek_record(key).and_then(|record| record.string().ok());
+        string.map_or(b"", |parts| parts.value)
     }
 
     pub fn value_len(&self, key: &[u8]) -> usize {
@@ -220,15 +221,14 @@ impl Store {
     /// Returns a hash of the whole state. This is fast, because it uses sums that every write
     /// updates.
     pub fn state_hash(&self) -> u128 {
-        let sum = self.keyspace.table.sum().wrapping_add(self.keyspace.key_versions.sum());
-        let sum = sum.wrapping_add(self.sessions.sum);
-        let numbers =
-            [self.keyspace.secret.0, self.time_ms, self.behind_ms as u64].map(u64::to_le_bytes);
-        let mut bytes = [0; 44];
-        bytes[..16].copy_from_slice(&sum.to_le_bytes());
-        bytes[16..40].copy_from_slice(numbers.as_flattened());
-        bytes[40..].copy_from_slice(&self.version().to_le_bytes());
-        xxh3_128(&bytes)
+        let Store { keyspace, sessions, .. } = self;
+        let sums = [
+            keyspace.table.totals().state_hash,
+            keyspace.key_versions.sum(),
+            rule!(SnapshotContainsOnceSessions, sessions.keyspace.table.totals().state_hash),
+        ];
+        let numbers = (keyspace.secret.0, sessions.last_id, self.time_ms, self.behind_ms);
+        xxh3_128(&borsh::to_vec(&(sums, numbers, self.version())).expect("these are only numbers"))
     }
 
     /// Applies a time mark (an entry without commands).
@@ -249,7 +249,7 @@ impl Store {
         }
         self.time_ms = applying.time_ms.max(rule!(LogTimeNeverGoesBack, self.time_ms));
         self.keyspace.key_versions.slot = applying.slot;
-        self.sessions.expire(self.time_ms);
+        self.remove_expired_sessions();
         self.keyspace.remove_due(self.time_ms, self.behind_ms, due_max);
     }
 }

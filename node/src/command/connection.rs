@@ -1,33 +1,37 @@
 //! Commands that change or show the state of a connection, such as `HELLO` and `AUTH`.
 
 use super::{access, client};
-use crate::resp::number::{integer, parse_i64};
+use crate::resp::number::parse_i64;
 use crate::resp::{Protocol, Reply};
 use crate::spec::{
-    CommandContext, ConnectionEffect, ConnectionState, OUT_OF_INT, Spec, answer, container, help,
-    shown, syntax_error, wrong_number_of_arguments,
+    AuthenticatedUser, CommandContext, ConnectionEffect, Spec, answer, check_database, container,
+    help, keyword, shown, syntax_error, wrong_number_of_arguments,
 };
 
+const FAST: &str = "loading stale fast @connection";
 const NO_AUTH: &str = "noscript loading stale fast no_auth allow_busy @connection";
 
 pub(super) const COMMANDS: &[Spec] = &[
     container("acl", ACL),
     answer("auth", -2, NO_AUTH, auth).for_strangers().with_effect(ConnectionEffect::Changes),
-    answer("echo", 2, "loading stale fast @connection", |_, argv| Ok(Reply::bulk(argv[1]))),
+    answer("echo", 2, FAST, |_, argv| Ok(Reply::bulk(argv[1]))).with_values(),
     answer("hello", -1, NO_AUTH, hello).for_strangers().with_effect(ConnectionEffect::Changes),
     answer("ping", -1, "fast @connection", ping)
         .tips("request_policy:all_shards response_policy:all_succeeded")
+        .with_values()
         .for_strangers(),
-    answer("quit", -1, NO_AUTH, quit).for_strangers().with_effect(ConnectionEffect::Closes),
+    answer("quit", -1, NO_AUTH, |_, _| Ok(Reply::OK))
+        .for_strangers()
+        .with_effect(ConnectionEffect::Closes),
     answer("reset", 1, NO_AUTH, reset).for_strangers().with_effect(ConnectionEffect::Resets),
-    answer("select", 2, "loading stale fast @connection", select),
+    answer("select", 2, FAST, |_, argv| check_database(argv[1]).map(|()| Reply::OK)),
 ];
 
 const ACL: &[Spec] =
     &[answer("acl|whoami", 2, "noscript loading stale", whoami), help("acl|help", "loading stale")];
 
 /// The Redis version that this node reports to clients.
-pub const REDIS_VERSION: &str = "7.0.15";
+pub(super) const REDIS_VERSION: &str = "7.0.15";
 
 fn ping(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     match argv {
@@ -37,30 +41,11 @@ fn ping(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
     }
 }
 
-fn select(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
-    let index = i32::try_from(integer(argv[1])?);
-    match index.map_err(|_| Reply::error(OUT_OF_INT))? {
-        0 => Ok(Reply::OK),
-        _ => Err(Reply::error("ERR DB index is out of range")),
-    }
-}
-
-fn quit(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
-    context.close = true;
-    Ok(Reply::OK)
-}
-
 fn reset(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
-    let open = context.server.users().is_empty();
-    let old = std::mem::take(context.connection);
-    let fresh = ConnectionState::new(old.id, old.address, old.local_address, open, old.opened_ms);
-    *context.connection = ConnectionState {
-        last_command: old.last_command,
-        last_command_ms: old.last_command_ms,
-        library_name: old.library_name,
-        library_version: old.library_version,
-        ..fresh
-    };
+    let connection = &mut *context.connection;
+    connection.identity = context.server.users().is_empty().then(AuthenticatedUser::default_user);
+    (connection.protocol, connection.no_evict) = (Protocol::Resp2, false);
+    connection.name.clear();
     Ok(Reply::status("RESET"))
 }
 
@@ -78,21 +63,21 @@ fn hello(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
     };
     let mut options = argv.get(2..).unwrap_or_default();
     while let [option, rest @ ..] = options {
-        if option.eq_ignore_ascii_case(b"auth")
-            && let [user, password, rest @ ..] = rest
-        {
-            let identity = access::authenticate(context.server.users(), user, password)?;
-            context.connection.identity = Some(identity);
-            options = rest;
-        } else if option.eq_ignore_ascii_case(b"setname")
-            && let [name, rest @ ..] = rest
-        {
-            context.connection.name = client::printable("Client names", name)?;
-            options = rest;
-        } else {
-            let shown = shown(option);
-            return Err(Reply::error(format!("ERR Syntax error in HELLO option '{shown}'")));
-        }
+        options = match (&keyword(option)[..], rest) {
+            (b"auth", [user, password, rest @ ..]) => {
+                let identity = access::authenticate(context.server.users(), user, password)?;
+                context.connection.identity = Some(identity);
+                rest
+            }
+            (b"setname", [name, rest @ ..]) => {
+                context.connection.name = client::printable("Client names", name)?;
+                rest
+            }
+            _ => {
+                let shown = shown(option);
+                return Err(Reply::error(format!("ERR Syntax error in HELLO option '{shown}'")));
+            }
+        };
     }
     context.connection.protocol = protocol;
     Ok(Reply::map([

@@ -1,4 +1,4 @@
-//! All keys of the store.
+//! All keys of the store. A second keyspace holds the sessions of `ONCE`.
 //!
 //! Only this file changes records. Each change also updates the index of deadlines and the table
 //! for `WATCH`, and can be undone for the memory limit (`undo.rs`).
@@ -33,7 +33,7 @@ impl Keyspace {
     pub(super) fn memory_bytes(&self) -> usize {
         /// The table for `WATCH`, and its copy for a snapshot.
         const KEY_VERSIONS: usize = 1 << 20;
-        self.table.memory_bytes() + self.deadlines.memory_bytes() + KEY_VERSIONS
+        self.table.totals().memory_bytes + self.deadlines.memory_bytes() + KEY_VERSIONS
     }
 
     pub(super) fn find(&self, key: &[u8]) -> Option<&Record> {
@@ -56,7 +56,11 @@ impl Keyspace {
     }
 
     /// Like `put`, but the change cannot be undone, and `WATCH` does not see it.
-    pub(super) fn put_at(&mut self, place: Place, record: Record) -> Option<Record> {
+    pub(super) fn load(&mut self, record: Record) {
+        self.put_at(self.secret.place_of_key(record.key()), record);
+    }
+
+    fn put_at(&mut self, place: Place, record: Record) -> Option<Record> {
         let expires = record.expires();
         let old = self.table.put(place, record);
         self.deadlines.replace(place, old.as_ref().map(Record::expires), Some(expires));
@@ -172,7 +176,7 @@ impl Keyspace {
             Change::Elements { old, .. } => old.into_iter().for_each(|old| self.discard(old)),
             Change::Cleared(old) => {
                 self.key_versions.touch_all(&old.0);
-                let bytes = old.0.memory_bytes() + old.1.memory_bytes();
+                let bytes = old.0.totals().memory_bytes + old.1.memory_bytes();
                 self.left_to_copies_bytes += bytes as u64;
                 return free(bytes, old);
             }

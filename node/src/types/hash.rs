@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::counter::{float, float_sum, integer_sum};
+use super::counter::{estimate_float, float, float_sum, integer_sum};
 use super::listing::{Scan, check_reply_bytes, list};
 use crate::resp::Reply;
 use crate::resp::number::{integer, parse_i64};
@@ -35,7 +35,12 @@ pub(super) const COMMANDS: &[Spec] = &[
         .tips(ANY_ORDER)
         .long_if(is_large),
     write("hincrby", 4, SINCE, GROWS, hincrby).keys_at(&[key(1, "RW access update")]),
-    write("hincrbyfloat", 4, SINCE, GROWS, hincrbyfloat).keys_at(&[key(1, "RW access update")]),
+    write("hincrbyfloat", 4, SINCE, GROWS, hincrbyfloat)
+        .keys_at(&[key(1, "RW access update")])
+        .estimated_by(|argv, store, _| {
+            let hash = store.peek_record(argv[1]).and_then(|record| record.collection(TYPE).ok());
+            estimate_float(hash.and_then(|hash| hash.get(argv[2])).unwrap_or(b""), argv[3])
+        }),
     read("hkeys", 2, SINCE, SLOW, |argv, view| {
         Ok(list(fields(argv, view)?.map(|[name, _]| name), false)?)
     })
@@ -46,14 +51,17 @@ pub(super) const COMMANDS: &[Spec] = &[
         Ok(Reply::Integer(find(&view.open()?, argv[1])?.map_or(0, Collection::count) as i64))
     })
     .keys_at(&[key(1, "RO")]),
-    read("hmget", -3, SINCE, FAST, hmget).keys_at(READ).with_list().repeats(|argv| argv.len() - 2),
+    read("hmget", -3, SINCE, FAST, hmget)
+        .keys_at(READ)
+        .with_list()
+        .returns_values(|argv| argv.len() - 2),
     write("hmset", -4, SINCE, GROWS, |argv, store| hset(argv, store).map(|_| Reply::OK))
         .keys_at(&[key(1, "RW update")])
         .with_list(),
     read("hrandfield", -2, SINCE, SLOW, hrandfield)
         .keys_at(READ)
         .tips("nondeterministic_output")
-        .repeats(|argv| {
+        .returns_values(|argv| {
             argv.get(2)
                 .and_then(|count| parse_i64(count))
                 .map_or(1, |count| count.min(-1).unsigned_abs() as usize)
@@ -155,8 +163,7 @@ fn hrandfield(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
         return Ok(list(chosen.into_iter().map(|[name, _]| name), false)?);
     }
     check_reply_bytes(chosen.iter().flatten().map(|string| string.len()).sum())?;
-    let pairs = chosen.into_iter().map(|[name, value]| (Reply::bulk(name), Reply::bulk(value)));
-    Ok(Reply::Pairs(pairs.collect()))
+    Ok(Reply::Pairs(Reply::bulks(chosen.into_iter().flatten())))
 }
 
 /// Chooses fields for `HRANDFIELD`. Each field has the same chance.

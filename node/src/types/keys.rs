@@ -1,13 +1,13 @@
 //! The commands that work on keys with values of any type.
 
-use super::listing::{Scan, is_wanted, list};
+use super::listing::{Scan, list};
 use crate::resp::Reply;
-use crate::resp::number::{integer, parse_i64};
+use crate::resp::number::parse_i64;
 use crate::spec::{
-    Access, OUT_OF_INT, Outcome, Since, Spec, container, help, key, keys, read, shown,
+    Access, Outcome, Since, Spec, check_database, container, help, key, keys, keyword, read, shown,
     syntax_error, write,
 };
-use crate::store::{Form, Parts, Record, Store, Value, View};
+use crate::store::{Form, Parts, Record, Store, Value, View, glob};
 
 const SUM_OF_SHARDS: &str = "request_policy:multi_shard response_policy:agg_sum";
 
@@ -139,17 +139,10 @@ fn copy(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
     let mut replace = false;
     let mut options = argv[3..].iter();
     while let Some(option) = options.next() {
-        if option.eq_ignore_ascii_case(b"replace") {
-            replace = true;
-        } else if option.eq_ignore_ascii_case(b"db")
-            && let Some(text) = options.next()
-        {
-            let index = i32::try_from(integer(text)?);
-            if index.map_err(|_| Reply::error(OUT_OF_INT))? != 0 {
-                return Err(Reply::error("ERR DB index is out of range").into());
-            }
-        } else {
-            return Err(syntax_error().into());
+        match &keyword(option)[..] {
+            b"replace" => replace = true,
+            b"db" => check_database(options.next().ok_or_else(syntax_error)?)?,
+            _ => return Err(syntax_error().into()),
         }
     }
     if argv[1] == argv[2] {
@@ -166,12 +159,12 @@ fn copy(argv: &[&[u8]], store: Access<&mut Store>) -> Outcome {
 fn matching_keys(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
     /// The search may compare bytes this often, and `BYTE_STEPS` times more for each byte of a key.
     /// Only a harmful pattern needs more.
-    const STEPS: u64 = 1 << 22;
-    const BYTE_STEPS: u64 = 32;
+    const STEPS: usize = 1 << 22;
+    const BYTE_STEPS: usize = 32;
     let (mut steps, mut error) = (STEPS, None);
     let wanted = view.open()?.keys(None)?.map_while(|key| {
-        steps += BYTE_STEPS * (1 + key.len() as u64);
-        let wanted = is_wanted(argv[1], key, &mut steps);
+        steps += BYTE_STEPS * (1 + key.len());
+        let wanted = glob::matches(argv[1], key, &mut steps);
         wanted.map(|is_wanted| is_wanted.then_some(key)).map_err(|reply| error = Some(reply)).ok()
     });
     let reply = list(wanted.flatten(), false)?;

@@ -1,6 +1,5 @@
 //! The parts that all commands share which list keys or the elements of a collection.
 
-use super::long_double::split_sign;
 use crate::resp::number::integer;
 use crate::resp::{Reply, write_bulk};
 use crate::spec::syntax_error;
@@ -10,7 +9,7 @@ use crate::store::{REPLY_BYTES_MAX, glob};
 /// clients.
 const SCAN_COUNT_MAX: usize = 10_000;
 /// Maximum number of comparisons of bytes in one call of a scan.
-const SCAN_STEPS: u64 = 1 << 24;
+const SCAN_STEPS: usize = 1 << 24;
 
 /// Returns a reply with all `strings`, or an error if it would be too long. With `is_map`, the
 /// strings are keys and values in turn.
@@ -37,16 +36,6 @@ pub(super) fn check_reply_bytes(bytes: usize) -> Result<(), Reply> {
     Ok(())
 }
 
-/// Whether `pattern` matches `text`. Returns an error if this needs more comparisons than `steps`.
-pub(super) fn is_wanted(pattern: &[u8], text: &[u8], steps: &mut u64) -> Result<bool, Reply> {
-    if pattern == b"*" {
-        return Ok(true);
-    }
-    glob::matches_within(pattern, text, steps).ok_or(Reply::error(
-        "ERR the pattern takes too long on these keys: use fewer `*`, or a longer prefix",
-    ))
-}
-
 /// The options of `SCAN` and its relatives.
 pub(super) struct Scan<'a> {
     pub(super) count: usize,
@@ -57,15 +46,11 @@ pub(super) struct Scan<'a> {
 impl<'a> Scan<'a> {
     /// Parses a cursor like C's `strtoul`, which Redis uses: `-1` is 2^64 − 1.
     pub(super) fn cursor(text: &[u8]) -> Result<u64, Reply> {
-        let (negative, digits) = split_sign(text);
-        let value = match digits {
-            // `strtoul` returns zero for an empty text.
-            [] if text.is_empty() => Some(0),
-            [b'0'..=b'9', ..] => str::from_utf8(digits).ok().and_then(|text| text.parse().ok()),
-            _ => None,
-        };
-        let value: u64 = value.ok_or(Reply::error("ERR invalid cursor"))?;
-        Ok(if negative { value.wrapping_neg() } else { value })
+        // `strtoul` returns zero for an empty text.
+        let text = str::from_utf8(if text.is_empty() { b"0" } else { text });
+        let number = text.ok().and_then(|text| text.parse::<i128>().ok());
+        let number = number.filter(|number| number.unsigned_abs() <= u64::MAX.into());
+        Ok(number.ok_or(Reply::error("ERR invalid cursor"))? as u64)
     }
 
     pub(super) fn parse(options: &[&'a [u8]], allows_type: bool) -> Result<Scan<'a>, Reply> {
@@ -94,7 +79,7 @@ impl<'a> Scan<'a> {
     ) -> Result<Reply, Reply> {
         let (mut steps, mut wanted) = (SCAN_STEPS, Vec::new());
         for item in items {
-            if is_wanted(self.pattern, item[0], &mut steps)? {
+            if glob::matches(self.pattern, item[0], &mut steps)? {
                 wanted.extend(item.map(Reply::bulk));
             }
         }

@@ -18,30 +18,10 @@ use paxos::{Configuration, Member, NodeId, Now, OnDisk, Output, Replica, Setting
 struct Alone;
 
 impl ServerView for Alone {
-    fn cluster_uuid(&self) -> String {
-        "00112233445566778899aabbccddeeff".to_owned()
-    }
-    fn node_id(&self) -> u32 {
-        1
-    }
-    fn cluster_name(&self) -> &str {
-        "test"
-    }
-    fn members(&self) -> Vec<command::MemberView> {
+    fn cluster(&self) -> command::ClusterView {
         let host = "127.0.0.1".to_owned();
-        vec![command::MemberView { id: 1, host, port: 6379, peer_port: 7380, reachable: true }]
-    }
-    fn leader(&self) -> Option<u32> {
-        Some(1)
-    }
-    fn has_leader(&self) -> bool {
-        true
-    }
-    fn round(&self) -> u64 {
-        1
-    }
-    fn chosen_slots(&self) -> u64 {
-        0
+        let own = command::MemberView { id: 1, host, port: 6379, peer_port: 7380, reachable: true };
+        command::ClusterView { own_id: 1, members: vec![own], ..Default::default() }
     }
     fn users(&self) -> &[User] {
         &[]
@@ -168,10 +148,9 @@ impl Ours {
         let now = self.now();
         let Some(spec) = self.node.data.command(now, self.id, argv) else { return };
         let session = self.node.data.clients.get_mut(self.id).expect("it is open");
-        let mut door =
-            CommandContext { connection: &mut session.connection, server: &Alone, close: false };
+        let mut door = CommandContext { connection: &mut session.connection, server: &Alone };
         let reply = command::answer(spec, &mut door, argv);
-        self.close = door.close;
+        self.close = spec.connection_effect == command::ConnectionEffect::Closes;
         self.node.data.answered(now, self.id, spec, reply);
     }
 
