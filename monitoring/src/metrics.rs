@@ -164,8 +164,6 @@ table! {
     TICK_LATEST = gauge("paxos_loop_latest_tick_seconds",
         "Longest delay of a timer of the consensus thread since the node started. A heartbeat was \
          late by at most this time.");
-    LOOP_LONGEST = gauge("paxos_loop_longest_iteration_seconds",
-        "Duration of the longest iteration of the consensus thread since the node started.");
     LOOP_MOST_WORK = gauge("paxos_loop_most_processor_seconds",
         "Longest processor time of one iteration of the consensus thread since the node started. It does \
          not include the time in which the thread waited for a free processor.");

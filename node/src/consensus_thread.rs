@@ -26,7 +26,7 @@ use tokio::sync::mpsc;
 
 use self::admin::AdminRequest;
 use self::append::SyncedJournal;
-use self::fault_injection::FaultInjection;
+use self::fault_injection::Faults;
 use self::leadership_transfer::RequestedTransfer;
 use self::membership::Membership;
 pub use self::metrics::woke_up;
@@ -75,7 +75,7 @@ pub struct ConsensusThread {
     shutdown: NodeShutdown,
     pub memory_guard: MemoryGuard,
     pub restarts: Restarts,
-    fault_injection: FaultInjection,
+    faults: Faults,
     watchdog: Watchdog,
 }
 
@@ -109,7 +109,7 @@ impl ConsensusThread {
             shutdown: NodeShutdown::default(),
             memory_guard: MemoryGuard::default(),
             restarts: Restarts::default(),
-            fault_injection: FaultInjection::default(),
+            faults: Faults::new(),
             watchdog: Watchdog::default(),
             consensus,
             log_writer,

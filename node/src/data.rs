@@ -49,7 +49,7 @@ pub struct Effects {
     pub more: bool,
 }
 
-/// Counters and durations for the metrics. A read is counted when it is answered.
+/// Counters for the metrics. A read is counted when it is answered.
 #[derive(Debug, Default)]
 pub struct Counts {
     /// Reads that were confirmed by a quorum round or executed in a batch.
@@ -58,12 +58,6 @@ pub struct Counts {
     /// Reads that this node served as a follower.
     pub reads_followed: u64,
     pub held_refused: u64,
-    /// For each batch of this node: microseconds until it was applied, and request count.
-    pub committed: Vec<(u64, u32)>,
-    /// For each applied entry, how long this took. Filled only if `stopwatch` is set.
-    pub applied_us: Vec<u64>,
-    /// A clock in microseconds.
-    pub stopwatch: Option<fn() -> u64>,
 }
 
 impl Counts {

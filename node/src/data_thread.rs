@@ -27,12 +27,9 @@ use crate::data::{Data, Effects, LongRead, ServedRead};
 use crate::exchange::ToData;
 use crate::http::latest_status::LatestStatus;
 use crate::mailboxes::{Mailboxes, Order};
-use crate::metrics::{Metrics, seconds};
 use crate::tick_timer::TickTimer;
-use crate::{clock, memory, thread_priority};
+use crate::{clock, memory, threads};
 
-/// Stack size in bytes: the usual size for a main thread.
-const STACK_BYTES: usize = 8 << 20;
 /// Minimum time between two updates of the metrics that no iteration needs to update.
 const PUBLISH_US: u64 = 100_000;
 
@@ -55,7 +52,6 @@ pub struct DataThread {
     users: Vec<User>,
     connections: Connections,
     latest_status: Arc<LatestStatus>,
-    metrics: Arc<Metrics>,
     /// When the metrics are updated next. `None` if nothing has happened since the last update.
     publish_us: Option<u64>,
     /// When the node began to close the connections, because it stops.
@@ -89,14 +85,13 @@ pub fn start(
             ended.expect("a panic ends the process");
         });
     };
-    let thread = std::thread::Builder::new().name("data".to_owned()).stack_size(STACK_BYTES);
-    thread.spawn(work).map(drop).context("cannot start the data thread")
+    threads::start("data", work).map(drop).context("cannot start the data thread")
 }
 
 impl Handle {
     pub fn new(setup: Setup) -> Rc<Handle> {
         let Setup { mut data, behaviour, users, latest_status, mailboxes } = setup;
-        data.counts.stopwatch = Some(|| clock::now().mono_us);
+        data.clients.metrics = Some(Arc::clone(&latest_status.metrics));
         mailboxes.data_thread_id.store(rustix::thread::gettid().as_raw_pid(), Relaxed);
         let thread = DataThread {
             data,
@@ -105,7 +100,6 @@ impl Handle {
             behaviour,
             users,
             connections: Connections::default(),
-            metrics: Arc::clone(&latest_status.metrics),
             latest_status,
             publish_us: None,
             stopping_since_us: None,
@@ -157,12 +151,8 @@ pub async fn run(
 /// Serves the read in a new thread. The memory that it frees is available to other threads only
 /// when this thread ends. Starting a thread costs little: 1 % of the time of the shortest long read.
 fn start_long_read(read: LongRead, served: mpsc::UnboundedSender<ServedRead>) {
-    let work = move || {
-        thread_priority::lower();
-        // Ignore an error: sending fails only if the node is stopping.
-        let _ = served.send(read.run());
-    };
-    let started = std::thread::Builder::new().name("long read".into()).spawn(work);
+    // Ignore an error: sending fails only if the node is stopping.
+    let started = threads::start_behind("long read", move || drop(served.send(read.run())));
     started.expect("the thread for a long read cannot be started");
 }
 
@@ -187,7 +177,6 @@ impl DataThread {
         let mut dirty = std::mem::take(&mut self.effects.dirty);
         dirty.drain(..).for_each(|id| self.flush_replies(id));
         self.effects.dirty = dirty;
-        self.count_requests();
         let publish_us = *self.publish_us.get_or_insert(now.mono_us + PUBLISH_US);
         if now.mono_us >= publish_us {
             self.publish();
@@ -197,24 +186,9 @@ impl DataThread {
             .min(self.publish_us.unwrap_or(u64::MAX))
     }
 
-    fn count_requests(&mut self) {
-        let (metrics, counts) = (&self.metrics, &mut self.data.counts);
-        for (us, commands) in counts.committed.drain(..) {
-            metrics.proposals_chosen.inc();
-            metrics.commit_seconds.observe(seconds(us));
-            metrics.batch_commands.observe(f64::from(commands));
-        }
-        for us in counts.applied_us.drain(..) {
-            metrics.apply_seconds.observe(seconds(us));
-        }
-        for finished in self.data.clients.finished.drain(..) {
-            metrics.observe_request(finished.op, finished.code, finished.took_us);
-        }
-    }
-
     fn publish(&mut self) {
         self.publish_us = None;
-        let (e, clients) = (&self.metrics.exposition, &self.data.clients);
+        let (e, clients) = (&self.latest_status.metrics.exposition, &self.data.clients);
         for (metric, value) in [
             (&table::CLIENT_CONNECTIONS, self.connections.sockets.len()),
             (&table::CLIENT_MEMORY, clients.bytes()),

@@ -55,7 +55,7 @@ pub fn start(
         let listener = TcpListener::from_std(listener).expect("the listener does not block");
         serve(listener, header_timeout, pages).await;
     };
-    std::thread::Builder::new().name("http".to_owned()).spawn(move || runtime.block_on(serve))?;
+    crate::threads::start("http", move || runtime.block_on(serve))?;
     Ok(local_address)
 }
 
@@ -73,13 +73,14 @@ struct Pages {
 async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Pages>) {
     tokio::spawn(follow_members(Arc::clone(&pages)));
     tokio::spawn(Arc::clone(&pages).remember_events());
-    let mut readers = Places::new(CONNECTIONS_MAX);
-    let mut strangers = Places::new(STRANGERS_MAX);
+    let (mut readers, mut strangers) = (Places::default(), Places::default());
     loop {
         let failure = "cannot accept connections to the HTTP pages";
         let (stream, from) = sockets::accept(|| listener.accept(), failure).await;
-        let places = if pages.allows(from.ip()) { &mut readers } else { &mut strangers };
-        let place = places.take(from.ip());
+        let place = match pages.allows(from.ip()) {
+            true => readers.take(from.ip(), CONNECTIONS_MAX),
+            false => strangers.take(from.ip(), STRANGERS_MAX),
+        };
         sockets::limit_stranger(&stream);
         let pages = Arc::clone(&pages);
         tokio::spawn(async move {

@@ -31,7 +31,7 @@ mod spec;
 pub mod startup;
 pub mod store;
 pub mod survivor;
-mod thread_priority;
+mod threads;
 pub mod tick_timer;
 pub mod tls;
 pub mod trace;

@@ -34,15 +34,10 @@ pub struct Start {
     pub engine: Engine,
     /// For each snapshot on disk: the first slot that it does not cover, and its size in bytes.
     pub snapshots: Vec<(Slot, u64)>,
-    /// The first slot that the loaded snapshot does not cover, or `Slot::FIRST`.
-    pub snapshot_below: Slot,
-    /// The store version in effect at the slot `snapshot_below`.
-    pub snapshot_version: u32,
     /// Bytes of journal records that no snapshot covers.
     pub uncovered_bytes: u64,
     /// For each peer: the durable promise and last slot, as recorded in this node's journal.
     pub peer_disks: Vec<PeerDisk>,
-    pub found: journal::ReplaySummary,
 }
 
 /// Loads a node from its disk. Calls `watch` with the size of each journal record in bytes. An
@@ -70,17 +65,15 @@ pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<St
     }
     let loaded = loaded.unwrap_or_else(|| RestoredState::nothing(origin.initial));
     let (snapshot_below, snapshot_version) = (loaded.below, loaded.configuration.store_version);
+    tracing::info!(%snapshot_below, snapshot_version, found.records, found.bytes, "read the disk");
     let Origin { settings, granted_us, behaviour, process, .. } = origin;
     let on_disk = OnDisk { snapshot_below, records: kept.records, granted_us };
     Ok(Start {
         journal,
         engine: start_engine(settings, behaviour, process, loaded, on_disk, now)?,
         snapshots,
-        snapshot_below,
-        snapshot_version,
         uncovered_bytes: kept.uncovered_bytes,
         peer_disks: kept.peer_disks.into_values().collect(),
-        found,
     })
 }
 

@@ -18,8 +18,7 @@ use journal::{Error, Journal, Leeway};
 use paxos::{Message, Position, Replica};
 use tokio::sync::Notify;
 
-use crate::clock;
-use crate::entry;
+use crate::{clock, entry, threads};
 
 pub use self::appender::{Append, Appender, Settled};
 pub use self::disk_full::DiskFullPolicy;
@@ -242,7 +241,7 @@ impl LogWriter {
         state.publish(&appender);
         let observe = Box::new(observe);
         let mut writer = Writer { appender, state: Arc::clone(&state), wake, observe };
-        let thread = std::thread::Builder::new().name("sync".into()).spawn(move || {
+        let thread = threads::start("sync", move || {
             if let Err(error) = write_received(&mut writer, &received) {
                 writer.report_failure(error);
             }

@@ -29,7 +29,6 @@ pub struct Metrics {
     pub apply_seconds: Histogram,
     pub batch_commands: Histogram,
     pub loop_seconds: Histogram,
-    pub loop_longest: Gauge,
     pub tick_latest: Gauge,
     pub loop_most_work: Gauge,
     pub loading_records: IntCounter,
@@ -107,7 +106,6 @@ impl Metrics {
             batch_commands: e.histogram(&table::BATCH_SIZE),
             loop_seconds: e.histogram(&table::LOOP_DURATION),
             tick_latest: e.gauge(&table::TICK_LATEST),
-            loop_longest: e.gauge(&table::LOOP_LONGEST),
             loop_most_work: e.gauge(&table::LOOP_MOST_WORK),
             loading_records: e.counter(&table::LOADING_RECORDS),
             loading_bytes: e.counter(&table::LOADING_BYTES),
@@ -115,10 +113,17 @@ impl Metrics {
         }
     }
 
-    /// `took_us` is the time from reading a command until its reply is written to the socket.
+    /// `took_us` is the time from reading a command until its reply is ready.
     pub fn observe_request(&self, op: Op, code: Code, took_us: u64) {
         self.requests[op as usize * table::CODES.len() + code as usize].inc();
         self.request_seconds[op as usize].observe(seconds(took_us));
+    }
+
+    /// Counts a batch of this node, which the store executes `took_us` after it was sent.
+    pub fn observe_batch(&self, took_us: u64, request_count: usize) {
+        self.proposals_chosen.inc();
+        self.commit_seconds.observe(seconds(took_us));
+        self.batch_commands.observe(request_count as f64);
     }
 
     pub fn observe_sync(&self, took: Duration) {

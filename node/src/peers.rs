@@ -148,7 +148,6 @@ struct Shared {
     settings: LinkSettings,
     tls: Option<PeerTls>,
     peers: RefCell<BTreeMap<NodeId, Rc<Peer>>>,
-    counters: RefCell<BTreeMap<NodeId, Rc<PeerCounters>>>,
     reports: Reports,
     /// The disks of current and former members, by node id and incarnation.
     disks: RefCell<BTreeMap<(NodeId, u64), Rc<DiskHistory>>>,
@@ -209,7 +208,6 @@ impl Links {
             settings,
             tls,
             peers: RefCell::default(),
-            counters: RefCell::default(),
             disks: RefCell::new(disks),
             twins: RefCell::new(DuplicateCheck::new(identity.id, process.starts, process.nonce)),
             events,
@@ -303,10 +301,8 @@ impl Links {
         members::read(configuration, self.shared.settings.security).map(drop)
     }
 
-    /// Returns the counters of all peers, including former members.
-    pub fn counters(&self) -> Vec<(NodeId, Rc<PeerCounters>)> {
-        let counters = self.shared.counters.borrow();
-        counters.iter().map(|(id, counters)| (*id, counters.clone())).collect()
+    pub fn counters(&self, peer: NodeId) -> Option<Rc<PeerCounters>> {
+        self.shared.peer(peer).map(|peer| Rc::clone(&peer.counters))
     }
 
     pub fn introduction(&self, peer: NodeId) -> Introduction {

@@ -84,8 +84,8 @@ pub(crate) fn first_to_close(from: &[IpAddr]) -> Option<usize> {
 
 /// A limited number of connections from senders that have not identified themselves. If all places
 /// are taken, a new connection replaces an older one. So idle connections cannot block a port.
+#[derive(Default)]
 pub(crate) struct Places {
-    count_max: usize,
     /// The connections with a place, oldest first. Dropping the sender takes the place away.
     taken: VecDeque<(IpAddr, oneshot::Sender<Infallible>)>,
 }
@@ -94,15 +94,11 @@ pub(crate) struct Places {
 pub(crate) struct Place(oneshot::Receiver<Infallible>);
 
 impl Places {
-    pub(crate) fn new(count_max: usize) -> Places {
-        Places { count_max, taken: VecDeque::new() }
-    }
-
-    /// Returns a place for a new connection. If none is free, takes the place of the oldest
+    /// Returns a place for a new connection. If `count_max` places are taken, takes the place of the oldest
     /// connection of the IP address that has the most of them.
-    pub(crate) fn take(&mut self, from: IpAddr) -> Place {
+    pub(crate) fn take(&mut self, from: IpAddr, count_max: usize) -> Place {
         self.taken.retain(|(_, place)| !place.is_closed());
-        if self.taken.len() >= self.count_max {
+        if self.taken.len() >= count_max {
             let from: Vec<IpAddr> = self.taken.iter().map(|(from, _)| *from).collect();
             first_to_close(&from).and_then(|at| self.taken.remove(at));
         }
@@ -165,11 +161,11 @@ mod tests {
 
     #[test]
     fn new_connection_replaces_the_oldest_one_of_the_busiest_address() {
-        let mut places = Places::new(4);
+        let mut places = Places::default();
         let mut held = Vec::new();
         // The last numbers of the IP addresses, in the order in which they connect.
         for from in [1, 2, 2, 3, 3, 3, 4] {
-            held.push((from, places.take([10, 0, 0, from].into())));
+            held.push((from, places.take([10, 0, 0, from].into(), 4)));
         }
         let lost = |(_, place): &mut (u8, Place)| {
             place.0.try_recv() == Err(oneshot::error::TryRecvError::Closed)
@@ -177,7 +173,7 @@ mod tests {
         let lost: Vec<bool> = held.iter_mut().map(lost).collect();
         assert_eq!(lost, [false, true, false, true, true, false, false]);
         held.remove(0);
-        held.push((5, places.take([10, 0, 0, 5].into())));
+        held.push((5, places.take([10, 0, 0, 5].into(), 4)));
         assert_eq!(places.taken.len(), 4);
     }
 }

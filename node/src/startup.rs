@@ -11,18 +11,14 @@ use journal::{Disk, Journal, Options, RealDisk};
 use paxos::{Configuration, NodeId};
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use crate::clock;
 use crate::command::split_address;
 use crate::consensus_thread::membership::Membership;
 use crate::consensus_thread::{self, ConsensusThread, Setup, admin};
 use crate::data_dir::identity::{self, Process};
 use crate::data_dir::longest_lease::longest_lease_us;
 use crate::data_dir::recent_starts::Restarts;
-use crate::data_dir::retired;
 use crate::data_dir::small_file::write_durably;
-use crate::data_dir::{JOURNAL_DIR, SNAPSHOT_DIR};
-use crate::data_thread;
-use crate::descriptors;
+use crate::data_dir::{JOURNAL_DIR, SNAPSHOT_DIR, retired};
 use crate::engine::Engine;
 use crate::http::{self, latest_status::LatestStatus};
 use crate::loading::{self, Origin, Start};
@@ -34,14 +30,12 @@ use crate::order::ProcessId;
 use crate::peers::{self, LinkSettings, Links};
 use crate::settings::{configuration, refuse_unprotected_ports, settings, users};
 use crate::snapshot::{Snapshots, backup};
-use crate::sockets;
 use crate::wire::Versions;
+use crate::{clock, data_thread, descriptors, sockets, threads};
 
 /// Name of the file with this node's copy of the initial configuration.
 const MEMBERS_COPY: &str = "members.toml";
 
-/// Stack size of the loading thread in bytes: the usual size for a main thread.
-const LOADING_STACK_BYTES: usize = 8 << 20;
 /// Maximum number of connections to the client port that the node has not accepted yet.
 const CLIENT_BACKLOG: u32 = 1_024;
 
@@ -141,9 +135,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     };
     // Do not load on a thread of the async runtime: such a thread may stay alive afterwards, and
     // the allocator would then keep the memory that the thread has freed.
-    let thread = std::thread::Builder::new().name("loading".to_owned());
-    let thread = thread.stack_size(LOADING_STACK_BYTES).spawn(work);
-    thread.context("cannot start a loading thread")?;
+    threads::start("loading", work).context("cannot start a loading thread")?;
     let start = loop {
         tokio::select! {
             start = &mut loaded => break start,
@@ -154,7 +146,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
             }
         }
     };
-    let Start { journal, engine, snapshots, uncovered_bytes, peer_disks, .. } =
+    let Start { journal, engine, snapshots, uncovered_bytes, peer_disks } =
         start.context("the thread that reads the data from disk ended unexpectedly")??;
     identity::count_process(&config.data_dir, &process)?;
     let restarts = Restarts::note_start(&config.data_dir, clock::now().wall_ms);
@@ -276,18 +268,13 @@ fn load(
         metrics.loading_records.inc();
         metrics.loading_bytes.inc_by(bytes as u64);
     })?;
-    let (engine, found) = (&start.engine, &start.found);
+    let engine = &start.engine;
     // Store the lease length before the node grants leases, because it must respect them after a
     // restart.
     let in_effect_us = if takes_part { engine.replica.lease_terms().lease_us } else { 0 };
     longest_lease_us(&config.data_dir, in_effect_us)?;
     tracing::info!(
-        snapshot_below = %start.snapshot_below,
-        snapshot_version = start.snapshot_version,
         store_version = engine.data.store.version(),
-        groups = found.groups,
-        records = found.records,
-        bytes = found.bytes,
         first_unchosen = %engine.replica.first_unchosen(),
         promised = %engine.replica.promised(),
         keys = engine.data.store.len(),

@@ -4,12 +4,12 @@ mod log_limiter;
 mod rolling;
 
 use std::io::{self, Write};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result, anyhow};
 use config::NodeConfig;
-use tracing_appender::non_blocking::{NonBlocking, NonBlockingBuilder, WorkerGuard};
+use tracing_appender::non_blocking::{ErrorCounter, NonBlocking, NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt};
 
@@ -21,6 +21,7 @@ const LINES_MAX: usize = 16_384;
 
 /// Changes the filter of the trace, which exists once in the process.
 static SET_FILTER: OnceLock<Box<dyn Fn(Targets) + Send + Sync>> = OnceLock::new();
+static LOST_LINES: OnceLock<ErrorCounter> = OnceLock::new();
 
 /// Starts the text output of the node. Dropping the returned guard waits until all lines are
 /// written, but only about one second.
@@ -31,11 +32,11 @@ pub fn start(config: &NodeConfig) -> Result<WorkerGuard> {
     let filter = &config.trace.filter;
     let filter = monitoring::trace::filter(filter)
         .map_err(|error| anyhow!("trace.filter = \"{filter}\" is not valid: {error}"))?;
-    let (queue, guard) = Queue::start(files);
-    let files = move || queue.clone();
+    let (queue, guard) = start_queue(files);
+    LOST_LINES.get_or_init(|| queue.error_counter());
     let output = match config.trace.stderr {
-        true => BoxMakeWriter::new(files.and(io::stderr)),
-        false => BoxMakeWriter::new(files),
+        true => BoxMakeWriter::new(queue.and(io::stderr)),
+        false => BoxMakeWriter::new(queue),
     };
     SET_FILTER.get_or_init(|| Box::new(monitoring::trace::start(filter, output)));
     Ok(guard)
@@ -48,46 +49,24 @@ pub(crate) fn set_filter(text: &str) -> Result<()> {
     Ok(())
 }
 
-/// The lines that a separate thread writes to the disk, so that a slow disk does not block the
-/// node.
-#[derive(Clone)]
-struct Queue {
-    lines: NonBlocking,
-    /// The number of lost lines that the trace has reported.
-    reported: Arc<AtomicUsize>,
+/// Starts a thread that writes the lines to the disk, so that a slow disk does not block the node.
+fn start_queue(files: impl Write + Send + 'static) -> (NonBlocking, WorkerGuard) {
+    let queue = NonBlockingBuilder::default().buffered_lines_limit(LINES_MAX);
+    queue.thread_name("trace").finish(files)
 }
 
-impl Queue {
-    fn start(files: impl Write + Send + 'static) -> (Queue, WorkerGuard) {
-        let queue = NonBlockingBuilder::default().buffered_lines_limit(LINES_MAX);
-        let (lines, guard) = queue.thread_name("trace").finish(files);
-        (Queue { lines, reported: Arc::default() }, guard)
-    }
-
-    fn lost(&self) -> usize {
-        self.lines.error_counter().dropped_lines()
-    }
-}
-
-impl Write for Queue {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let lost = self.lost();
-        self.lines.write_all(line)?;
-        // Report lost lines as soon as the queue has room again.
-        if self.lost() == lost && self.reported.fetch_max(lost, Relaxed) < lost {
-            tracing::warn!(lost, "the disk was too slow, so this trace lacks some lines");
-        }
-        Ok(line.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+/// Call this regularly. If the queue is still full, the warning is lost too, and comes again.
+pub(crate) fn report_lost_lines() {
+    static REPORTED: AtomicUsize = AtomicUsize::new(0);
+    let lost = LOST_LINES.get().map_or(0, ErrorCounter::dropped_lines);
+    if REPORTED.swap(lost, Relaxed) < lost {
+        tracing::warn!(lost, "the disk was too slow, so this trace lacks some lines");
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
+    use std::sync::{Arc, Mutex};
 
     use super::*;
 
@@ -108,7 +87,7 @@ mod tests {
     #[test]
     fn hanging_disk_delays_only_the_end_of_the_process() {
         let disk = Disk::default();
-        let (mut queue, guard) = Queue::start(disk.clone());
+        let (mut queue, guard) = start_queue(disk.clone());
         let hanging = disk.0.lock().unwrap();
         for _ in 0..2 * LINES_MAX {
             queue.write_all(b"a line\n").unwrap();
@@ -120,16 +99,17 @@ mod tests {
     #[test]
     fn lost_lines_are_counted_and_the_last_line_is_written() {
         let disk = Disk::default();
-        let (queue, guard) = Queue::start(disk.clone());
+        let (queue, guard) = start_queue(disk.clone());
         let filter = monitoring::trace::filter("off,node::trace=info").unwrap();
-        let _ = monitoring::trace::start(filter, move || queue.clone());
+        LOST_LINES.get_or_init(|| queue.error_counter());
+        let _ = monitoring::trace::start(filter, queue);
         let hanging = disk.0.lock().unwrap();
         for line in 0..2 * LINES_MAX {
             tracing::info!(line);
         }
         drop(hanging);
         while !String::from_utf8_lossy(&disk.0.lock().unwrap()).contains("lacks some lines lost=") {
-            tracing::info!("the disk works again");
+            report_lost_lines();
         }
         tracing::info!("the last line");
         drop(guard);

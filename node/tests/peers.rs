@@ -167,9 +167,7 @@ impl End {
     async fn until_trouble(&self, peer: NodeId, words: &[&str]) {
         let mut trouble = None;
         for _ in 0..12_000 {
-            let counters = self.links.counters();
-            let (_, counters) = counters.iter().find(|(id, _)| *id == peer).expect("a peer");
-            trouble = counters.trouble();
+            trouble = self.links.counters(peer).expect("a peer").trouble();
             if trouble.as_ref().is_some_and(|text| words.iter().all(|word| text.contains(word))) {
                 return;
             }
@@ -179,8 +177,7 @@ impl End {
     }
 
     fn disconnects(&self, peer: NodeId) -> u64 {
-        let counters = self.links.counters();
-        counters.iter().find(|(id, _)| *id == peer).expect("a peer").1.disconnects.get()
+        self.links.counters(peer).expect("a peer").disconnects.get()
     }
 }
 

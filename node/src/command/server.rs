@@ -69,14 +69,14 @@ fn parameters(context: &CommandContext<'_>) -> Vec<(&'static str, String)> {
         ("databases", "1"),
         ("hash-max-listpack-entries", "0"),
         ("lazyfree-lazy-user-del", "yes"),
-        ("maxclients", &*figures.connections_max.to_string()),
-        ("maxmemory", &*figures.memory_bytes_max.to_string()),
-        ("maxmemory-clients", &*figures.clients_bytes_max.to_string()),
+        ("maxclients", &*figures.settings.connections_max.to_string()),
+        ("maxmemory", &*figures.settings.store_bytes_max.to_string()),
+        ("maxmemory-clients", &*figures.settings.clients_bytes_max.to_string()),
         ("maxmemory-policy", "noeviction"),
         ("min-replicas-to-write", "0"),
         ("notify-keyspace-events", ""),
         ("port", &*own_port(&context.server.cluster()).to_string()),
-        ("proto-max-bulk-len", &*figures.command_bytes_max.to_string()),
+        ("proto-max-bulk-len", &*figures.settings.command_bytes_max.to_string()),
         ("replica-read-only", "yes"),
         ("replica-serve-stale-data", "no"),
         ("save", ""),
@@ -155,14 +155,14 @@ fn section(title: &str, context: &CommandContext<'_>) -> String {
         ]),
         "Clients" => lines(&[
             ("connected_clients", &figures.connection_count),
-            ("maxclients", &figures.connections_max),
+            ("maxclients", &figures.settings.connections_max),
             ("blocked_clients", &0),
         ]),
         "Memory" => lines(&[
-            ("used_memory", &figures.memory_bytes),
-            ("used_memory_dataset", &figures.memory_bytes),
+            ("used_memory", &figures.store.memory_bytes),
+            ("used_memory_dataset", &figures.store.memory_bytes),
             ("mem_clients_normal", &figures.clients_bytes),
-            ("maxmemory", &figures.memory_bytes_max),
+            ("maxmemory", &figures.settings.store_bytes_max),
             ("maxmemory_policy", &"noeviction"),
         ]),
         "Persistence" => lines(&[
@@ -188,8 +188,8 @@ fn section(title: &str, context: &CommandContext<'_>) -> String {
             ("repl_backlog_active", &0),
         ]),
         "Cluster" => lines(&[("cluster_enabled", &1)]),
-        "Keyspace" if figures.key_count > 0 => {
-            let (keys, expires) = (figures.key_count, figures.expiring_count);
+        "Keyspace" if figures.store.keys > 0 => {
+            let (keys, expires) = (figures.store.keys, figures.store.expiring);
             lines(&[("db0", &format!("keys={keys},expires={expires},avg_ttl=0"))])
         }
         _ => String::new(),

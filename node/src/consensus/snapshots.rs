@@ -24,12 +24,8 @@ pub struct RestoredState {
 
 impl RestoredState {
     pub fn nothing(configuration: Configuration) -> RestoredState {
-        RestoredState {
-            below: Slot::FIRST,
-            configuration,
-            order: Order::default(),
-            store: Store::new(),
-        }
+        let (order, store) = Default::default();
+        RestoredState { below: Slot::FIRST, configuration, order, store }
     }
 
     pub fn head(&self) -> SnapshotHead {

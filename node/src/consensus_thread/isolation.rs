@@ -30,10 +30,8 @@ impl ConsensusThread {
     }
 
     fn isolation_reason(&self, others: &[PeerView]) -> String {
-        let counters = self.links.counters();
         let troubles = others.iter().map(|PeerView { node, .. }| {
-            let trouble = counters.iter().find(|(peer, _)| peer == node);
-            let trouble = trouble.and_then(|(_, counters)| counters.trouble());
+            let trouble = self.links.counters(*node).and_then(|counters| counters.trouble());
             let trouble = trouble.unwrap_or_else(|| "no connection".to_owned());
             format!("{}: {trouble}", self.member_name(*node))
         });

@@ -46,8 +46,7 @@ impl ConsensusThread {
         let due_us = ended_us.0.max(WOKE_US.get().min(tick_due_us));
         self.tracker.load_meter.note(ends_us.0, ends_us.0.saturating_sub(due_us), worked_us);
         self.metrics.loop_seconds.observe(seconds(took_us));
-        let (longest, most_work) = (&self.metrics.loop_longest, &self.metrics.loop_most_work);
-        longest.set(longest.get().max(seconds(took_us)));
+        let most_work = &self.metrics.loop_most_work;
         most_work.set(most_work.get().max(seconds(worked_us)));
         if took_us >= SLOW_ITERATION_US {
             let because = match worked_us < took_us / 2 {
@@ -66,6 +65,7 @@ impl ConsensusThread {
 
     pub(super) fn publish_metrics(&self, now: Now) {
         let e = &self.metrics.exposition;
+        crate::trace::report_lost_lines();
         let first_slot = self.tracker.first_slot;
         for (metric, total) in [
             (&table::SLOTS_CHOSEN, self.consensus.replica.first_unchosen().0 - first_slot),
@@ -78,10 +78,9 @@ impl ConsensusThread {
         let counts = &self.consensus.counts;
         raise(&e.counter_with(&table::PROPOSALS, &["resent"]), counts.batches_resent);
         raise(&e.counter_with(&table::PROPOSALS, &["unknown"]), counts.batches_unknown);
-        let members = &self.consensus.configuration().members;
-        let views = self.consensus.replica.peer_views(now);
-        for (id, counters) in self.links.counters() {
-            let Some(name) = members.get(&id).map(|member| member.name.as_str()) else { continue };
+        for view in self.consensus.replica.peer_views(now) {
+            let Some(counters) = self.links.counters(view.node) else { continue };
+            let name = &*self.member_name(view.node);
             raise(&e.counter_with(&table::PEER_SEND_FAILURES, &[name]), counters.dropped.get());
             for (direction, bytes, messages) in [
                 ("in", &counters.received_bytes, &counters.received),
@@ -94,8 +93,7 @@ impl ConsensusThread {
                 }
             }
             let round_trips = e.histogram_with(&table::PEER_ROUND_TRIP, &[name]);
-            let view = views.iter().find(|view| view.node == id);
-            if let Some(us) = view.and_then(|view| view.round_trip_us) {
+            if let Some(us) = view.round_trip_us {
                 round_trips.observe(seconds(us));
             }
         }

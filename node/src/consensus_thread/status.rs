@@ -92,7 +92,7 @@ impl ConsensusThread {
             restarts_ago_ms: self.restarts.ago_ms(now.wall_ms),
             loop_load: self.tracker.load_meter.load(),
             insecure: self.insecure(),
-            chaos: self.fault_injection.kinds(),
+            chaos: self.faults.keys().map(ToString::to_string).collect(),
             store_version_newest: replica.store_version_newest(),
             file_differs: self.file_differs(),
             listens_elsewhere: self.listens_elsewhere(),
@@ -184,9 +184,9 @@ impl ConsensusThread {
 
     fn refused(&self) -> Vec<status::Refused> {
         let members = &self.consensus.configuration().members;
-        let refused = self.links.counters().into_iter().filter_map(|(id, counters)| {
-            let name = members.get(&id)?.name.clone();
-            let (why, older_copy) = counters.refused()?;
+        let refused = members.iter().filter_map(|(id, member)| {
+            let (name, (why, older_copy)) =
+                (member.name.clone(), self.links.counters(*id)?.refused()?);
             let older_copy = older_copy.map(|copy| match copy {
                 OlderCopy::OfThisNode => self.setup.config.name.clone(),
                 OlderCopy::OfPeer => name.clone(),

@@ -256,7 +256,8 @@ fn import_stops_a_node_that_already_knows_of_its_removal() {
         assert_eq!(import(&exported).await["news"], json!(true));
         ended.await.expect("it does not panic").expect("a removal is no failure");
         let next_start = retired::refuse(&alone.dir.path().join("data"), "n1");
-        assert!(matches!(next_start, Err(RetiredError::Removed { .. })), "{next_start:?}");
+        let error = next_start.expect_err("it was removed");
+        assert!(matches!(error.downcast_ref(), Some(RetiredError::Removed { .. })), "{error}");
     });
 }
 

@@ -21,7 +21,7 @@ impl Data {
     pub(super) fn apply(&mut self, now: Now, slot: Slot, entry: Option<ValidEntry>) {
         assert_eq!(slot, self.first_unapplied, "slots must be applied in order");
         if let Some(ValidEntry { head, batches }) = entry {
-            let began_us = self.counts.stopwatch.map(|now_us| now_us());
+            let _timer = self.clients.metrics.as_ref().map(|it| it.apply_seconds.start_timer());
             let log_time_ms = head.stamp_ms.max(rule!(LogTimeNeverGoesBack, self.store.time_ms()));
             let time_ms = rule!(ApplyUsesLogTime, log_time_ms, instead_of = now.wall_ms);
             let applying = Applying { slot: slot.0, time_ms, seed: head.seed };
@@ -31,9 +31,6 @@ impl Data {
             for (batch, is_awaited) in batches {
                 let requests = if is_awaited { self.take_executed(now) } else { Vec::new() };
                 self.apply_batch(applying, &batch, requests);
-            }
-            if let (Some(began_us), Some(now_us)) = (began_us, self.counts.stopwatch) {
-                self.counts.applied_us.push(now_us().saturating_sub(began_us));
             }
         }
         self.first_unapplied = slot.next();

@@ -157,7 +157,9 @@ impl Data {
                 false => 0,
             };
         }
-        self.counts.committed.push((took_us, sent.requests.len() as u32));
+        if let Some(metrics) = &self.clients.metrics {
+            metrics.observe_batch(took_us, sent.requests.len());
+        }
         sent.requests
     }
 
@@ -165,7 +167,7 @@ impl Data {
     pub(super) fn close_oldest_batch(&mut self) {
         let sent = self.batches.sent.pop_front().expect("a lost batch of this node was sent");
         for request in sent.requests {
-            self.clients.close_with_unknown_outcome(request.id.client_id);
+            self.clients.close_with_unknown_outcome(request.id);
         }
     }
 

@@ -12,10 +12,11 @@ mod memory_limit;
 mod replies;
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 
 use super::transactions::{Exec, Queue, Watches};
 use crate::command::ConnectionState;
-use crate::metrics::{Code, Op};
+use crate::metrics::{Code, Metrics, Op};
 use crate::resp::Reply;
 
 pub use call::{Call, OwnedCommand};
@@ -66,13 +67,6 @@ impl ClientRequest {
             ClientRequest::Exec(exec) => exec.queue.bytes + ARGUMENT_BYTES,
         }
     }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Finished {
-    pub op: Op,
-    pub code: Code,
-    pub took_us: u64,
 }
 
 #[derive(Debug, Default)]
@@ -154,7 +148,7 @@ impl Client {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Clients {
     by_id: HashMap<ClientId, Client>,
     next_id: u64,
@@ -162,8 +156,8 @@ pub struct Clients {
     dirty: Vec<ClientId>,
     /// Connections with waiting requests, each once, in the order in which they are retried.
     holding: VecDeque<ClientId>,
-    /// Requests that were answered since the caller last took this list.
-    pub finished: Vec<Finished>,
+    /// `None` while the node loads its data, and in simulations.
+    pub metrics: Option<Arc<Metrics>>,
     pub(super) budget: MemoryLimit,
     /// When the data half was last called.
     pub(super) now_us: u64,
@@ -216,13 +210,12 @@ impl Clients {
     }
 
     fn finish(&mut self, id: RequestId, code: Code, complete: impl FnOnce(&mut Client)) {
-        let now_us = self.now_us;
-        let finished = self.change(id.client_id, |client| {
+        let (now_us, client) = (self.now_us, self.by_id.get(&id.client_id));
+        if let (Some(metrics), Some(client)) = (&self.metrics, client) {
             let &Pending { op, arrived_us, .. } = client.unanswered(id.sequence);
-            complete(client);
-            Finished { op, code, took_us: now_us.saturating_sub(arrived_us) }
-        });
-        self.finished.extend(finished);
+            metrics.observe_request(op, code, now_us.saturating_sub(arrived_us));
+        }
+        self.change(id.client_id, complete);
         self.budget.since_us = self.budget.since_us.map(|_| now_us);
     }
 
@@ -239,10 +232,10 @@ impl Clients {
         self.progressed(id);
     }
 
-    /// Closes a connection because the outcome of its oldest unanswered request is unknown.
-    pub fn close_with_unknown_outcome(&mut self, id: ClientId) {
-        self.change(id, |client| client.closing = true);
-        self.progressed(id);
+    /// Closes a connection because the outcome of this request is unknown.
+    pub fn close_with_unknown_outcome(&mut self, id: RequestId) {
+        self.finish(id, Code::Unknown, |client| client.closing = true);
+        self.progressed(id.client_id);
     }
 
     /// Stores what happens to a request now (its `stage`), and the expected size of values in its

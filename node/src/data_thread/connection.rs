@@ -31,6 +31,9 @@ const STRANGER_READ_BYTES: usize = 1 << 10;
 /// A stranger is disconnected if more of its bytes wait in the kernel. They take memory there, up to
 /// megabytes for each connection.
 const STRANGER_UNREAD_BYTES_MAX: u64 = 8 << 10;
+/// A client that has not logged in is disconnected after this time without a complete request. A
+/// client of Redis Sentinel, which never logs in, stays connected as long as it asks often enough.
+const STRANGER_IDLE_MAX: Duration = Duration::from_secs(60);
 /// Time between two checks of a stranger, or of a client that leaves replies unread.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -136,13 +139,11 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
             (thread.data.clients.has_room(id), is_stranger, is_stranger || !client.has_room())
         };
         if needs_checks && check_at <= Instant::now() {
-            let mut thread = handle.thread.borrow_mut();
-            let is_idle =
-                connection.last_request_at.get().elapsed() >= thread.connections.stranger_idle_max;
+            let is_idle = connection.last_request_at.get().elapsed() >= STRANGER_IDLE_MAX;
             if is_stranger && (is_idle || connection.unread_bytes() > STRANGER_UNREAD_BYTES_MAX) {
                 return false;
             }
-            thread.data.clients.close_if_unread(id, clock::now().mono_us);
+            handle.thread.borrow_mut().data.clients.close_if_unread(id, clock::now().mono_us);
             check_at = Instant::now() + CHECK_INTERVAL;
             continue;
         }

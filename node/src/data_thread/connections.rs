@@ -18,9 +18,6 @@ use crate::trace::LogLimiter;
 /// Maximum number of clients that have not logged in. If one more connects, it gets the place of an
 /// older one.
 const STRANGERS_MAX: usize = 1_000;
-/// A client that has not logged in is disconnected after this time without a complete request. A
-/// client of Redis Sentinel, which never logs in, stays connected as long as it asks often enough.
-const STRANGER_IDLE_MAX: Duration = Duration::from_secs(60);
 /// A connection is *new* for this long, and does not lose its place to other new ones. Otherwise a
 /// program that opens many connections at once would displace its own ones before their login.
 const LOGIN_WITHIN: Duration = Duration::from_secs(1);
@@ -62,12 +59,11 @@ impl ClientSocket {
     }
 }
 
+#[derive(Default)]
 pub(super) struct Connections {
     pub(super) sockets: HashMap<ClientId, Rc<ClientSocket>>,
     /// The clients that have not logged in. Ids increase, so the oldest client comes first.
     strangers: BTreeMap<ClientId, Rc<ClientSocket>>,
-    /// Always [`STRANGER_IDLE_MAX`], except in tests.
-    pub(super) stranger_idle_max: Duration,
     quiet: LogLimiter,
     refused: Places,
     /// Set to true when the node must stop accepting clients.
@@ -75,21 +71,6 @@ pub(super) struct Connections {
     /// Number of client connections since the start of the process.
     pub(super) received: u64,
     pub(super) commands: u64,
-}
-
-impl Default for Connections {
-    fn default() -> Connections {
-        Connections {
-            sockets: HashMap::new(),
-            strangers: BTreeMap::new(),
-            stranger_idle_max: STRANGER_IDLE_MAX,
-            quiet: LogLimiter::default(),
-            refused: Places::new(REFUSED_MAX),
-            stop_accepting: watch::Sender::new(false),
-            received: 0,
-            commands: 0,
-        }
-    }
 }
 
 impl Connections {
@@ -118,7 +99,7 @@ impl Connections {
         self.quiet.trace(limit.clone(), |more| {
             tracing::warn!(%from, "refused a client, because the limit is {limit}{more}");
         });
-        tokio::task::spawn_local(self.refused.take(from.ip()).keep(async move {
+        tokio::task::spawn_local(self.refused.take(from.ip(), REFUSED_MAX).keep(async move {
             let _ = stream.try_write(text.as_bytes());
             say_goodbye(&stream, REFUSED_READS_WITHIN, REFUSED_BYTES_MAX).await;
         }));

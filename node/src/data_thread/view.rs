@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use monitoring::metrics as table;
 use monitoring::status::{MemberRole, NodeStatus};
 use paxos::Now;
 
@@ -68,19 +67,13 @@ impl ServerView for NodeView<'_> {
     }
 
     fn figures(&self) -> ServerFigures {
-        let DataThread { data, behaviour, connections, metrics, latest_status, .. } = self.thread;
-        let store = data.store.figures();
+        let DataThread { data, behaviour, connections, latest_status, .. } = self.thread;
         ServerFigures {
+            settings: behaviour.clone(),
+            store: data.store.figures(),
             connection_count: data.clients.iter().count(),
-            connections_max: behaviour.connections_max as usize,
-            command_bytes_max: behaviour.command_bytes_max as usize,
-            key_count: store.keys,
-            expiring_count: store.expiring,
-            memory_bytes: store.memory_bytes,
-            memory_bytes_max: behaviour.store_bytes_max,
             clients_bytes: data.clients.bytes(),
-            clients_bytes_max: behaviour.clients_bytes_max,
-            clients_evicted: metrics.exposition.counter(&table::CLIENT_EVICTIONS).get(),
+            clients_evicted: data.clients.evictions(),
             commands_processed: connections.commands,
             connections_received: connections.received,
             uptime: latest_status.started.elapsed(),

@@ -150,7 +150,7 @@ fn a_node_that_falls_back_to_the_older_snapshot_is_no_older_copy() {
         write_snapshot(&snapshots, 10);
         write_snapshot(&snapshots, 20);
         let whole = start(&journal, &snapshots);
-        assert_eq!(whole.snapshot_below, Slot(20));
+        assert_eq!(whole.snapshots.last().map(|(below, _)| *below), Some(Slot(20)));
         // `memory` is what a peer remembers about this node's disk. The peer uses it to check the
         // first message of each new process of this node.
         let memory = DiskHistory::default();
@@ -164,7 +164,7 @@ fn a_node_that_falls_back_to_the_older_snapshot_is_no_older_copy() {
         let length = snapshots.contents("snapshot-00000000000000000020").len() as u64;
         snapshots.flip("snapshot-00000000000000000020", length / 2, 1);
         let fallen_back = start(&journal, &snapshots);
-        assert_eq!(fallen_back.snapshot_below, Slot(10));
+        assert_eq!(fallen_back.snapshots.last().map(|(below, _)| *below), Some(Slot(10)));
         let again = hello(2, Remembered::of(&fallen_back.engine.replica));
         memory.check(&again, "here").unwrap_or_else(|refusal| panic!("{refusal}"));
         // The node no longer has the entries below slot 10. Its log must begin at this slot or

@@ -1,3 +1,5 @@
+//! Counts the messages of a peer, and remembers why it is not connected.
+
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
@@ -5,7 +7,7 @@ use paxos::Message;
 
 use super::error::{LinkError, OlderCopy};
 
-/// All counters of one peer. They are kept after the peer is removed from the cluster.
+/// All counters of one peer.
 #[derive(Debug, Default)]
 pub struct PeerCounters {
     /// Protocol messages put into the send buffer, in the order of [`Message::KINDS`].

@@ -29,14 +29,15 @@ pub(super) const BACKLOG: u32 = 128;
 
 pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
     // Members finish their handshake within about a round trip, so they keep their places.
-    let mut half_open = Places::new(shared.settings.limits.half_open_max);
+    let mut half_open = Places::default();
     loop {
         let failure = "cannot accept a peer's connection";
         let (socket, from) = sockets::accept(|| listener.accept(), failure).await;
         if shared.settings.security == PeerSecurity::Plain && !from.ip().is_loopback() {
             continue;
         }
-        shared.spawn(serve(shared.clone(), half_open.take(from.ip()), socket, from));
+        let place = half_open.take(from.ip(), shared.settings.limits.half_open_max);
+        shared.spawn(serve(shared.clone(), place, socket, from));
     }
 }
 

@@ -184,7 +184,7 @@ impl Shared {
                 member,
                 lanes,
                 inbound: RefCell::default(),
-                counters: self.counters.borrow_mut().entry(id).or_default().clone(),
+                counters: Rc::default(),
                 disk,
                 gone: watch::Sender::new(false),
                 alive: Notify::new(),

@@ -15,9 +15,8 @@ use super::durable::{DiskPacing, is_failed_sync};
 use super::file::{self, Writer, name_of};
 use super::partial_file::{self, PartialFile};
 use crate::consensus::RestoredState;
-use crate::memory;
-use crate::thread_priority;
 use crate::wire::FileId;
+use crate::{memory, threads};
 
 /// A snapshot that has to be written.
 pub struct NewSnapshot {
@@ -92,8 +91,7 @@ impl Jobs {
     /// Starts the snapshot thread. It notifies `wake` after every result.
     pub fn start_thread(self, disk: Arc<dyn Disk>, wake: Arc<Notify>) -> io::Result<()> {
         let mut files = Files { is_paced: true, ..Files::new(disk) };
-        let run = move || {
-            thread_priority::lower();
+        threads::start_behind("snapshot", move || {
             let mut report = |done| {
                 let _ = self.results.send(done);
                 wake.notify_one();
@@ -101,8 +99,7 @@ impl Jobs {
             while let Ok(job) = self.received.recv() {
                 files.work_and_serve(job, &self.received, &mut report);
             }
-        };
-        std::thread::Builder::new().name("snapshot".into()).spawn(run).map(drop)
+        })
     }
 }
 

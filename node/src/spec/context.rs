@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use config::UserRole;
+use config::{Behaviour, UserRole};
 
 use crate::resp::Protocol;
+use crate::store::StoreFigures;
 
 /// A user from `node.toml`.
 #[derive(Clone, Debug)]
@@ -108,17 +109,10 @@ impl ClusterView {
 /// The values that `INFO` and `CONFIG` show.
 #[derive(Debug, Default)]
 pub struct ServerFigures {
+    pub settings: Behaviour,
+    pub store: StoreFigures,
     pub connection_count: usize,
-    pub connections_max: usize,
-    pub command_bytes_max: usize,
-    pub key_count: usize,
-    pub expiring_count: usize,
-    pub memory_bytes: usize,
-    /// If `memory_bytes` is above this limit, the leader refuses writes that add data. 0: no limit.
-    pub memory_bytes_max: u64,
     pub clients_bytes: usize,
-    /// If `clients_bytes` is above this limit, the node stops reading from clients.
-    pub clients_bytes_max: u64,
     /// Number of connections that were closed because all connections together took too much
     /// memory.
     pub clients_evicted: u64,

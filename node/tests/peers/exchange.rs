@@ -67,11 +67,12 @@ async fn exchange(security: PeerSecurity) {
     while let Some(end) = tasks.join_next().await {
         ends.push(end.expect("no end panics"));
     }
-    let counters = ends[0].links.counters();
+    let counters = Vec::from_iter((1..=3).filter_map(|id| ends[0].links.counters(NodeId(id))));
+    assert_eq!(counters.len(), 2);
     let learned = Message::KINDS.iter().position(|kind| *kind == "learned").expect("a kind");
-    assert!(counters.iter().all(|(_, counters)| counters.sent[learned].get() == ROUNDS));
-    assert!(counters.iter().all(|(_, counters)| counters.received[learned].get() == ROUNDS));
-    assert!(counters.iter().all(|(_, counters)| counters.dropped.get() == 0));
+    assert!(counters.iter().all(|counters| counters.sent[learned].get() == ROUNDS));
+    assert!(counters.iter().all(|counters| counters.received[learned].get() == ROUNDS));
+    assert!(counters.iter().all(|counters| counters.dropped.get() == 0));
 }
 
 #[test]
@@ -188,8 +189,7 @@ fn buffer_for_a_peer_that_never_reads_stays_bounded() {
             };
             assert_eq!(heartbeat.sequence, slot);
         }
-        let counters = end_one.links.counters();
-        let (_, of_two) = counters.iter().find(|(id, _)| *id == NodeId(2)).expect("a peer");
+        let of_two = end_one.links.counters(NodeId(2)).expect("a peer");
         assert!(of_two.dropped.get() >= 100);
         // The peer never reads, so its TCP window stays closed. The kernel gives up the connection,
         // and this node connects again.

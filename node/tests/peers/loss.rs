@@ -82,7 +82,6 @@ fn removed_member_is_disconnected_and_added_one_is_connected() {
         end_two.until(LinkEvent::Disconnected(NodeId(1))).await;
         end_two.until_trouble(NodeId(1), &["key belongs to no member"]).await;
         assert_eq!(end_one.send(NodeId(2), &Message::Ping), Sent::Unconnected);
-        assert_eq!(end_one.links.counters().len(), 2, "counters outlive membership");
 
         // Set the same member list again. This must not close any connection.
         let before = end_one.disconnects(NodeId(3));

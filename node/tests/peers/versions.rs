@@ -42,8 +42,8 @@ fn newer_node_uses_the_version_of_an_older_peer() {
         // Wait until the nodes have also exchanged keep-alive frames.
         tokio::time::sleep(LinkLimits::for_window(16 << 20).idle).await;
         for end in &ends {
-            let counters = end.links.counters();
-            let lost: u64 = counters.iter().map(|(_, peer)| peer.disconnects.get()).sum();
+            let counters = (1..=2).filter_map(|id| end.links.counters(NodeId(id)));
+            let lost: u64 = counters.map(|peer| peer.disconnects.get()).sum();
             assert_eq!(lost, 0, "a link was closed because of a message of another version");
         }
 

@@ -32,8 +32,11 @@ impl ServerView for Alone {
     fn figures(&self) -> ServerFigures {
         ServerFigures {
             connection_count: 1,
-            connections_max: 10_000,
-            command_bytes_max: 512 << 20,
+            settings: config::Behaviour {
+                connections_max: 10_000,
+                command_bytes_max: 512 << 20,
+                ..Default::default()
+            },
             ..ServerFigures::default()
         }
     }

@@ -208,13 +208,16 @@ fn stranger_without_a_complete_request_is_disconnected() {
     const IDLE_MAX: Duration = Duration::from_secs(2);
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
-        alone.handle.thread.borrow_mut().connections.stranger_idle_max = IDLE_MAX;
         let (mut user, mut asking) = (log_in(address).await, connect(address).await);
         let began = tokio::time::Instant::now();
         let mut silent = connect(address).await;
         let (mut trickling, mut blank) = (connect(address).await, connect(address).await);
         let count = || alone.handle.thread.borrow().connections.sockets.len();
         until(&alone.handle, |thread| thread.connections.received == 5).await;
+        // Let the time limit of a minute end after `IDLE_MAX`.
+        for socket in alone.handle.thread.borrow().connections.sockets.values() {
+            socket.last_request_at.update(|at| at + IDLE_MAX - Duration::from_secs(60));
+        }
         while count() > 2 {
             assert!(count() == 5 || began.elapsed() >= IDLE_MAX, "closed too early");
             assert!(began.elapsed() < 10 * IDLE_MAX, "{} connections are still open", count());

@@ -144,7 +144,6 @@ impl Process {
         turned.is_urgent = data.to_consensus.is_urgent();
         turned.counts = std::mem::take(&mut data.counts);
         turned.reads_without_lease = std::mem::take(&mut self.reads_without_lease);
-        data.clients.finished.clear();
         effects.dirty.into_iter().for_each(|session| self.write_out(session, &mut turned));
         turned
     }

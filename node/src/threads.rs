@@ -1,0 +1,26 @@
+//! Starts the threads of a node.
+
+use std::io;
+use std::thread::JoinHandle;
+
+/// Stack size in bytes: the usual size for a main thread. Only the used part takes memory.
+const STACK_BYTES: usize = 8 << 20;
+
+pub(crate) fn start(
+    name: &str,
+    work: impl FnOnce() + Send + 'static,
+) -> io::Result<JoinHandle<()>> {
+    std::thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES).spawn(work)
+}
+
+/// Starts a thread with a low priority, because other threads have more urgent work.
+pub(crate) fn start_behind(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    let lowered = move || {
+        if let Err(error) = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 10)
+        {
+            tracing::warn!(%error, "cannot lower the priority of a thread: it may slow clients down");
+        }
+        work();
+    };
+    start(name, lowered).map(drop)
+}
