@@ -23,9 +23,7 @@ mod hello;
 mod record;
 mod transfer;
 
-use std::io;
-
-use borsh::{BorshDeserialize, BorshSerialize};
+use borsh::{BorshDeserialize, BorshSerialize, io};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use paxos::{Ballot, Message, Slot, Value};
 use smallvec::{SmallVec, smallvec};

@@ -240,7 +240,7 @@ impl OnceSession {
         saved
     }
 
-    fn load(mut saved: &[u8]) -> std::io::Result<OnceSession> {
+    fn load(mut saved: &[u8]) -> borsh::io::Result<OnceSession> {
         let (id, used_ms, last) = BorshDeserialize::deserialize(&mut saved)?;
         let mut replies = VecDeque::new();
         while !saved.is_empty() {
