@@ -8,7 +8,8 @@
 //! On a host without a node, these folders are missing or belong to root. Then scripts run as root,
 //! and no other account can write the files that they use. But if a missing folder would be in a
 //! folder like `/tmp`, every account could create it while a script runs. So the script is refused.
-//! It is also refused if another account than `paxos` has created the folder there.
+//! It is also refused if another account than `paxos` has created the folder there, or in a folder of
+//! a group. A check under this account would be useless, because the account can trace its processes.
 //!
 //! Under every account, a script is also refused if a third account can write to one of the two
 //! folders, to a folder above them, or to a file in them. For example, the account of the node must
@@ -40,9 +41,9 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
     format!(
         "set -- sh; if [ \"$(id -u)\" = 0 ]; then \
          parts=$(namei -om {folders} 2>/dev/null); \
-         owner=$(echo \"$parts\" | awk '$2 == \"-\" {{ if (is_open) {{ print $2, $1; exit }} next }} \
-         $1 ~ /^[-dl]......../ && $2 != \"root\" {{ print (is_open && $2 != \"{DEFAULT_USER}\" ? \"+ \" : \"\") $2; exit }} \
-         {{ is_open = $1 ~ /^d.......(w|.[tT])/ }}'); \
+         owner=$(echo \"$parts\" | awk '$2 == \"-\" {{ if (above ~ /^d.......(w|.[tT])/) {{ print $2, $1; exit }} next }} \
+         $1 ~ /^[-dl]......../ && $2 != \"root\" {{ print (above ~ /^d....(w|...w)/ && $2 != \"{DEFAULT_USER}\" ? \"+ \" : \"\") $2; exit }} \
+         $1 ~ /^d/ {{ above = $1 }}'); \
          if [ -z \"$parts\" ] || ! command -v setpriv >/dev/null; then \
          echo 'install util-linux: a login as root needs its programs namei and setpriv' >&2; exit 1; fi; \
          case $owner in '- '*) echo \"{REFUSED} every account can create the missing folder ${{owner#- }}: create it as root\" >&2; exit 1;; \
@@ -77,6 +78,21 @@ const ADD_WAYS: &str = concat!(
     r#"case $t in /dev/null) ;; /*) set -- "$@" "$t";; *) set -- "$@" "${p%/*}/$t";; esac; done"#,
 );
 
+/// Shell text that prints each path in `$@` that is in a sticky folder like /tmp, unless root or the
+/// account `$u` owns it. It also prints a missing path, because another account can create and remove
+/// its own file there at any time.
+const PRINT_UNCLAIMED: &str = concat!(
+    r#"for p; do [ ! -k "${p%/*}/" ] || [ -n "$(find "$p" -prune '(' -user 0 -o -user "$u" ')')" ] || "#,
+    r#"echo "$p"; done"#,
+);
+
+/// Shell text that reads the output of `getfacl -d`. It prints each folder in which an access control
+/// list lets other accounts write to new files. The umask does not apply to these files.
+const PRINT_OPENING: &str = concat!(
+    r#"awk '/^# file: / { folder = substr($0, 9) } "#,
+    r#"/^(user:[^:]+|group:[^:]*|other:):.w/ && !/#effective:.-/ { print folder }'"#,
+);
+
 /// Returns shell text that fails if another account than root and the present one can write to one
 /// of the quoted `folders` or to a file in it, or can replace it or a folder above it. The data
 /// folder may be sticky, like a new tmpfs, because it must be empty when it gets its permissions.
@@ -85,7 +101,7 @@ fn refuse_foreign(folders: &[String]) -> String {
     // `$p` is the last part of the path that exists. In a sticky folder like /tmp, other accounts
     // cannot replace the next part, but they could create it. So create it first.
     let find_last = "next=; while [ ! -e \"$p\" ] && [ ! -L \"$p\" ]; do next=$p; p=${p%/*}; p=${p:-/}; done; \
-         if [ -n \"$next\" ] && [ -k \"$p\" ]; then mkdir -m 755 \"$next\"; [ ! -e \"$next\" ] && [ ! -L \"$next\" ] || p=$next; fi";
+         if [ -n \"$next\" ] && [ -k \"$p\" ]; then mkdir -m 755 \"$next\"; p=$next; fi";
     // Prints the foreign files. Only the owner counts for a file that `except` describes.
     // The node may remove a file while `find` runs. Such a file has no owner, and must not count as
     // foreign. So the first test is `-perm -000`, which is true for each file that still exists.
@@ -101,15 +117,16 @@ fn refuse_foreign(folders: &[String]) -> String {
     // `/.` marks the deploy folder. The deepest file that scripts use is `releases/NAME/paxos-node`. `-H` checks links, and `-L`
     // the files behind them. Everybody can write to /dev/null, so a `find` that works prints it.
     format!(
-        "foreign=$(exec 2>/dev/null; set -- /; mark=/.; private={}; u=$(id -u); \
+        "foreign=$(exec 2>/dev/null; set --; mark=/.; private={}; u=$(id -u); \
          for p in {folders}; do {find_last}; set -- \"$@\" \"$p$mark\"; mark=; done; \
+         getfacl -dp \"$@\" {deploy}/*/ {deploy}/*/*/ | {PRINT_OPENING}; \
          for p in {deploy}/* {deploy}/*/* {deploy}/*/*/*; do [ ! -L \"$p\" ] || set -- \"$@\" \"$p\"; done; \
-         {ADD_WAYS}; cd /; \
+         {ADD_WAYS}; cd /; {PRINT_UNCLAIMED}; \
          find -H {folders} -mindepth 1 -maxdepth 3 {inside}; find -L {deploy} -mindepth 1 -maxdepth 3 {inside}; \
-         exec find \"$@\" /dev/null -prune {above}); \
+         exec find / \"$@\" /dev/null -prune {above}); \
          case $foreign in /dev/null) ;; \
          */dev/null) echo {REFUSED} another account than \"$(id -un)\" can write to \"$(printf %s \"${{foreign%/dev/null}}\" | tail -n 1)\": \
-         log in as its owner, or correct this as root with chown or chmod go-w >&2; exit 1;; \
+         log in as its owner, or correct this as root with chown, chmod go-w or setfacl -b >&2; exit 1;; \
          *) echo {REFUSED} the program find cannot check the folders of the node: install findutils, and remove links that form a circle >&2; exit 1;; esac",
         quote(HAS_PRIVATE_GROUP)
     )
@@ -331,9 +348,48 @@ mod tests {
         create_dir(&folders[0]).unwrap();
         let Some(_) = as_root(&folders, "true") else { return };
         chown(&folders[0], NOBODY, None).unwrap();
-        for (mode, said) in [(0o755, "65534\n"), (0o1777, ""), (0o1775, "")] {
+        for (mode, said) in [(0o755, "65534\n"), (0o1777, ""), (0o1775, ""), (0o775, "")] {
             set_permissions(&shared, Permissions::from_mode(mode)).unwrap();
             assert_eq!(as_root(&folders, "id -u").unwrap(), said);
+        }
+        // A link of root on the way does not hide the shared folder.
+        std::os::unix::fs::symlink("paxos", shared.path().join("link")).unwrap();
+        assert_eq!(as_root(&[shared.path().join("link")], "id -u").unwrap(), "");
+    }
+
+    /// Another account moves its folder away during the check, and back before the script uses it.
+    #[test]
+    fn folder_that_comes_and_goes_in_a_shared_folder_is_refused() {
+        let [shared, own] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        set_permissions(&shared, Permissions::from_mode(0o1777)).unwrap();
+        let folder = shared.path().join("paxos");
+        let run = |deploy: &Path, during_the_check: &str| {
+            let check = refuse_foreign(&[deploy.display().to_string()]);
+            let script = format!("cd() {{ {during_the_check}; }}; {check}; echo ran");
+            Command::new("sh").args(["-c", &script]).output().unwrap().stdout
+        };
+        std::os::unix::fs::symlink(&folder, own.path().join("releases")).unwrap();
+        for deploy in [&folder, own.path()] {
+            create_dir(&folder).unwrap();
+            assert_eq!(run(deploy, ":"), b"ran\n");
+            assert_eq!(run(deploy, &format!("rmdir {}", folder.display())), b"", "{deploy:?}");
+        }
+    }
+
+    #[test]
+    fn access_list_that_opens_new_files_is_refused() {
+        let above = tempfile::tempdir().unwrap();
+        let runs = |deploy: &Path| {
+            let line = run_as_owner(&[deploy.to_owned()], "true");
+            Command::new("sh").args(["-c", &line]).output().unwrap().status.success()
+        };
+        for (list, expected) in [("u:54321:rx", true), ("u:54321:rwx", false)] {
+            let set = Command::new("setfacl").args(["-d", "-m", list]).arg(above.path()).status();
+            if !set.is_ok_and(|status| status.success()) {
+                return eprintln!("skipped: this test needs setfacl");
+            }
+            assert_eq!(runs(above.path()), expected, "{list}");
+            assert_eq!(runs(&above.path().join("missing")), expected, "{list}");
         }
     }
 
