@@ -7,6 +7,8 @@
 # Afterwards, paxosctl logs in as {{user}} and needs no root. Run the script again after a change of the
 # node's folders, limits or supervisor in the inventory.
 set -eu
+# No other account may write to the new folders and units, whatever umask the login has.
+umask 022
 
 # Because of these braces, the shell reads the whole script before it runs a command. Otherwise, the account of
 # the node would inherit stdin with the rest of the script, and could make root skip parts of it.
@@ -39,9 +41,9 @@ refuse() { echo "error: $1 $2, or choose another folder in the inventory" >&2; e
 # `root`, or `-` if a part is missing.
 owner_of() { namei -o "$1" | awk 'NR > 1 { owner = $2; if (owner != "root") exit } END { print owner }'; }
 
-# Prints the parts of the path $1 in which a group or all accounts can replace the files of root. With an access
-# control list, the permissions of the group stand for any accounts in the list.
-shared_part() { namei -m "$1" | awk '$1 ~ /^d........[-x]/ && $1 ~ /^d....(w|...w)/'; }
+# Prints the folders on the way to $1, also behind links, in which a group or all accounts can replace the files of
+# root. With an access control list, the permissions of the group stand for any accounts in the list.
+shared_part() { namei -m "$1" | sed '$d' | awk '$1 ~ /^d........[-x]/ && $1 ~ /^d....(w|...w)/'; }
 
 # Gives the folder $1 to {{user}}, with the permissions $2. Root may only change a folder if no other account
 # can put a link there. So look again after `mkdir`: in a folder like /tmp, another account may have come first.
@@ -53,7 +55,7 @@ give() {
         root) # An operator lock of root may be there, because `up` locks all hosts.
             [ -z "$(data_names "$1" | grep -vxE 'lock|lock\..+|audit\.ndjson')" ] ||
                 refuse "$1" "has files of root: if they belong to this node, run \`chown -R {{user}} $1\`"
-            [ -z "$(shared_part "${1%/*}/")" ] ||
+            [ -z "$(shared_part "$1")" ] ||
                 refuse "$1" "is below a folder that other accounts can write to: run \`chmod go-w\` on that folder"
             # Close the folder first: in a new tmpfs, every account can create a file that the node would load.
             chmod go-w "$1"

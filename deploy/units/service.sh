@@ -232,6 +232,14 @@ await_disk() {
   done
 }
 
+# Prints a command that succeeds if root or this account owns the deploy folder and each folder above it. If a
+# folder below /tmp was removed, another account can put its own script there. Upper folders are checked first.
+test_of_owners() {
+  way= folder=$d
+  while [ -n "$folder" ]; do way="$folder $way" folder=${folder%/*}; done
+  echo "[ -z \"\$(cd /; find $way-prune ! -user 0 ! -user $(id -u) 2>&1)\" ]"
+}
+
 run() {
   umask 077 # Other accounts could hold a lock on a file that they can read.
   # If the folder `service` was lost and written again, this watcher must lock the new file.
@@ -290,6 +298,7 @@ run() {
     delay=$((delay * 2)); [ $delay -le 100 ] || delay=100
   fi
   [ -z "$ended" ] || exit 0
+  sh -c "$(test_of_owners)" || { tell "$d is missing, or belongs to another account"; exit 1; }
   # Start this script again, because paxosctl may have replaced the file.
   exec sh "$d/service.sh" run
 }
@@ -393,7 +402,7 @@ node_install() {
       mkdir -p "$HOME/.config/systemd/user" && cp "$s/user_unit.part" "$HOME/.config/systemd/user/$unit" &&
         user_systemctl daemon-reload && user_systemctl enable "$unit" || return 1;;
     cron)
-      change_crontab "@reboot sh $d/service.sh run >$s/log 2>&1" || return 1;;
+      change_crontab "@reboot $(test_of_owners) && sh $d/service.sh run >$s/log 2>&1" || return 1;;
   esac
   printf 'boot=%s\nversion=%s\n' "$boot" "$1" >> "$s/settings.part" || return 1
   mv -f "$s/settings.part" "$s/settings"; rm -f "$s/unit.part" "$s/user_unit.part"

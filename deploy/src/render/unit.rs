@@ -1,5 +1,7 @@
 //! Generates the systemd unit of a node, and the script that prepares a machine for it.
 
+use std::path::Path;
+
 use hosts::{Host, Inventory, Supervisor};
 
 use super::template::fill;
@@ -46,6 +48,8 @@ pub fn unit(inventory: &Inventory, host: &Host) -> String {
     };
     let at_home = below(&["/home", "/root", "/run/user"]);
     let in_tmp = below(&["/tmp", "/var/tmp"]);
+    let mut way: Vec<_> = host.deploy_dir.ancestors().map(Path::to_string_lossy).collect();
+    way.reverse();
     fill(
         UNIT,
         &[
@@ -55,6 +59,7 @@ pub fn unit(inventory: &Inventory, host: &Host) -> String {
             ("user", service_user(host)),
             ("deploy_dir", &host.deploy_dir.display().to_string()),
             ("data_dir", &host.data_dir.display().to_string()),
+            ("way", &way.join(" ")),
             ("final_exits", FINAL_EXITS),
             // After this time, systemd kills the node. So the time must be longer than
             // `STOP_BOUND`.
@@ -168,26 +173,48 @@ mod tests {
 
     use super::*;
 
-    /// Another account creates a link in place of the new folder, just before root creates it.
-    #[test]
-    fn root_gives_no_folder_away_through_a_link_that_comes_late() {
+    /// Runs `script` in a new folder, after the functions of `bootstrap.sh`. Returns its stderr. The
+    /// folder `victim` must still belong to root afterwards. Returns `None` if root does not run this test.
+    fn attack(script: &str) -> Option<String> {
         let shared = tempfile::tempdir().unwrap();
         if shared.path().metadata().unwrap().uid() != 0 {
-            return eprintln!("skipped: this test needs root");
+            eprintln!("skipped: this test needs root");
+            return None;
         }
         let functions = &BOOTSTRAP[BOOTSTRAP.find("refuse() {").unwrap()..];
         let functions =
             functions[..functions.find("# Everybody").unwrap()].replace("{{user}}", "1");
         let script = format!(
-            "group=1; data_names() {{ :; }}; as_user() {{ :; }}; mkdir victim\n{functions}\n\
-             mkdir() {{ ln -s victim new; chown -h 65534 new; }}; give \"$PWD/new\" 0700"
+            "group=1; data_names() {{ :; }}; as_user() {{ :; }}; mkdir victim\n{functions}\n{script}"
         );
         let mut shell = std::process::Command::new("sh");
         let output = shell.args(["-c", &script]).current_dir(&shared).output().unwrap();
-        assert!(
-            String::from_utf8_lossy(&output.stderr).contains("is in a folder of"),
-            "{output:?}"
-        );
         assert_eq!(shared.path().join("victim").metadata().unwrap().uid(), 0);
+        String::from_utf8(output.stderr).ok()
+    }
+
+    /// Another account creates a link in place of the new folder, just before root creates it.
+    #[test]
+    fn root_gives_no_folder_away_through_a_link_that_comes_late() {
+        let script = r#"mkdir() { ln -s victim new; chown -h 65534 new; }; give "$PWD/new" 0700"#;
+        let Some(said) = attack(script) else { return };
+        assert!(said.contains("is in a folder of"), "{said}");
+    }
+
+    /// A link of root leads into the folder of a team. After the check, a member replaces the target.
+    #[test]
+    fn root_gives_no_folder_away_that_a_team_can_replace_behind_a_link() {
+        let script = r#"mkdir -m 775 team; mkdir team/paxos; ln -s team/paxos new
+chmod() { rmdir team/paxos; ln -s ../victim team/paxos; }; give "$PWD/new" 0700"#;
+        let Some(said) = attack(script) else { return };
+        assert!(said.contains("other accounts can write to"), "{said}");
+    }
+
+    #[test]
+    fn bootstrap_does_not_keep_an_open_umask() {
+        let (start, _) = BOOTSTRAP.split_once("\n{\n").unwrap();
+        let script = format!("umask 0\n{start}\numask");
+        let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
+        assert_eq!(output.stdout, b"0022\n");
     }
 }

@@ -469,3 +469,28 @@ fn change_of_a_stopped_node_can_be_rolled_back() {
     change("new", &first);
     assert_eq!(releases(place), [new, None]);
 }
+
+/// The deploy folder was below /tmp, and was removed. Another account has put its own script there.
+#[test]
+fn script_of_another_account_runs_neither_at_boot_nor_after_a_crash() {
+    let [home, shared] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (deploy, proof) = (shared.path().join("deploy"), home.path().join("ran"));
+    if std::os::unix::fs::chown(&home, Some(0), None).is_err() {
+        return eprintln!("skipped: this test needs root");
+    }
+    let settings = "supervisor=process".to_owned();
+    let setup = Setup { settings, unit: String::new(), user_unit: String::new() };
+    let with_cron = r#"find_boot() { echo cron; }; change_crontab() { echo "${1#@reboot }" >&2; }"#;
+    let [_, at_boot] = run(&deploy, &format!("{with_cron}\n{}", setup.install()));
+    // The node replaces the script, gives the folder away, and crashes.
+    let node = deploy.join("current/paxos-node");
+    let plant = format!("echo ': > {}' > new; mv new service.sh; chown 65534 .", proof.display());
+    fs::create_dir(deploy.join("current")).unwrap();
+    fs::write(&node, format!("#!/bin/sh\n{plant}; exit 1\n")).unwrap();
+    fs::set_permissions(&node, fs::Permissions::from_mode(0o755)).unwrap();
+    for (owner, expected) in [(0, false), (65_534, false), (0, true)] {
+        std::os::unix::fs::chown(&deploy, Some(owner), None).unwrap();
+        Command::new("sh").args(["-c", &at_boot]).output().unwrap();
+        assert_eq!(proof.exists(), expected, "{at_boot}");
+    }
+}
