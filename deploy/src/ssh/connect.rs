@@ -79,7 +79,8 @@ impl Session {
             return Ok(session);
         }
         let files = known_hosts_files(destination).await?;
-        let configuration = known_hosts_line(&files) + &configuration(destination);
+        let configuration =
+            known_hosts_line(&files, &destination.ssh)? + &configuration(destination);
         fs::rename(log_in(destination, &configuration).await?, &socket).map_err(no_folder)?;
         Session::resume(destination, &socket).ok_or_else(|| {
             connect_error(destination)
@@ -301,7 +302,7 @@ fn possible_paths(list: &str, current: &Path) -> Vec<PathBuf> {
 }
 
 fn is_usable(file: &Path) -> bool {
-    file.is_file() && fits_in_config(file) && refuse_planted_input(file).is_ok()
+    file.is_file() && refuse_planted_input(file).is_ok()
 }
 
 /// Returns the settings that plain `ssh` would use, one on each line. ssh does not connect for this.
@@ -324,7 +325,7 @@ pub async fn scan_host_keys(destination: &Destination) -> Result<Vec<String>> {
     probe.ssh.host_keys = HostKeys::AcceptNew;
     // ssh must not compare the key with other files, because it would refuse a changed key without
     // showing it. Nor may it keep the connection to an unchecked jump host for other logins.
-    let files = known_hosts_line(std::slice::from_ref(&probe.ssh.known_hosts))
+    let files = known_hosts_line(std::slice::from_ref(&probe.ssh.known_hosts), &probe.ssh)?
         + "GlobalKnownHostsFile /dev/null\nControlMaster no\n";
     let outcome = log_in(&probe, &(files + &configuration(&probe))).await;
     let seen = fs::read_to_string(&probe.ssh.known_hosts).unwrap_or_default();
@@ -405,10 +406,20 @@ fn no_folder(error: io::Error) -> Error {
         .because(error)
 }
 
-/// Returns the line of ssh's configuration that names the known_hosts files.
-fn known_hosts_line(files: &[PathBuf]) -> String {
-    let files: String = files.iter().map(|file| format!(" \"{}\"", in_config(file))).collect();
-    format!("UserKnownHostsFile{files}\n")
+/// Returns the line of ssh's configuration that names the known_hosts files. If ssh accepts new keys,
+/// it needs every file. Otherwise it would take a changed key for a new one.
+fn known_hosts_line(files: &[PathBuf], ssh: &Ssh) -> Result<String> {
+    let mut line = "UserKnownHostsFile".to_owned();
+    for file in files {
+        if fits_in_config(file) {
+            line += &format!(" \"{}\"", in_config(file));
+        } else if ssh.host_keys == HostKeys::AcceptNew {
+            return Err(Error::usage(format!("cannot compare host keys with the file {file:?}"))
+                .because("its path contains quotes, backslashes or control characters")
+                .hint("remove `host_keys` from the inventory, and run `paxosctl check --trust`"));
+        }
+    }
+    Ok(line + "\n")
 }
 
 /// Returns the text of the file for ssh's flag `-F`. This flag replaces the configuration of the
@@ -523,5 +534,17 @@ mod tests {
         assert!(possible_paths("none", current).is_empty());
         fs::set_permissions(current, fs::Permissions::from_mode(0o777)).unwrap();
         assert!(possible_paths("mine", current).is_empty(), "another account can replace it");
+    }
+
+    /// Accounts of a Windows domain have such home folders.
+    #[test]
+    fn known_hosts_file_with_a_backslash_is_not_ignored() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = [folder.path().join(r"CORP\ann")];
+        fs::write(&files[0], "").unwrap();
+        assert!(is_usable(&files[0]), "`check --trust` must read it");
+        let line = |host_keys| known_hosts_line(&files, &Ssh { host_keys, ..Ssh::new("".into()) });
+        assert!(!line(HostKeys::Strict).unwrap().contains("CORP"));
+        line(HostKeys::AcceptNew).unwrap_err();
     }
 }
