@@ -29,6 +29,14 @@ pub fn name(cluster: &str) -> String {
     format!("{cluster}-{stamp}{ENDING}")
 }
 
+/// Returns the path of an empty file beside the backup that `recover` has written. It exists from the
+/// confirmation of the user until the new cluster runs.
+pub fn unfinished_mark(backup: &Path) -> PathBuf {
+    let mut path = backup.as_os_str().to_owned();
+    path.push(".unfinished");
+    path.into()
+}
+
 /// Returns the backups of this cluster in a folder, oldest first. They have names like [`name`].
 /// Files of other accounts do not count. With names from the future, they would make `--keep` delete
 /// all real backups.

@@ -163,7 +163,9 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
         Error::usage(format!("the inventory {} has {errors}", path.display()))
     })?;
     if path == Path::new("-") {
-        check_current_folder(&inventory)?;
+        let here = std::env::current_dir().map_err(internal("find the current folder"))?;
+        let mut files = inventory.local_files().filter(|file| file.starts_with(&here));
+        files.try_for_each(check_current_folder)?;
     }
     for host in &inventory.hosts {
         foreign_files::create_if_shared(&host.ssh.known_hosts);
@@ -172,13 +174,10 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
     Ok(inventory)
 }
 
-/// Returns an error if an inventory from stdin uses files in the current folder, such as `known_hosts`,
-/// and another account can write there. The user has not named this folder.
-fn check_current_folder(inventory: &Inventory) -> Result<()> {
+/// Returns an error if another account can write to the current folder. `file` is in this folder,
+/// although the user has not named it. An example is `known_hosts` for an inventory from stdin.
+pub fn check_current_folder(file: &Path) -> Result<()> {
     let here = std::env::current_dir().map_err(internal("find the current folder"))?;
-    let Some(file) = inventory.local_files().find(|file| file.starts_with(&here)) else {
-        return Ok(());
-    };
     match foreign_files::writable_by_others(&here).map_err(file_error("check", &here))? {
         None => Ok(()),
         Some(part) => Err(Error::usage(format!("cannot use {}", file.display()))

@@ -97,9 +97,14 @@ impl Ui {
         self.write(&escape::lines(text.as_ref()));
     }
 
-    /// Prints a value that belongs to the user. A file or a pipe gets it unchanged.
+    /// Prints a value that belongs to the user. A file or a pipe gets it unchanged. On a terminal, a
+    /// value of several lines is quoted, so that none of them can pass for a message.
     pub fn value(&self, text: &str) {
-        if self.stdout_is_terminal { self.data(text) } else { self.write(text) }
+        if !self.stdout_is_terminal {
+            return self.write(text);
+        }
+        let quote = if text.lines().count() > 1 { "| " } else { "" };
+        self.data(text.lines().map(|line| format!("{quote}{line}\n")).collect::<String>());
     }
 
     pub fn json(&self, value: &impl serde::Serialize) {

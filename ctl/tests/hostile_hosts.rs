@@ -4,9 +4,12 @@
 use std::fs;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 
 use crate::inventory::paxosctl;
-use crate::lab_site::{HEALTHY, Site, eventually};
+use crate::lab_site::{HEALTHY, Said, Site, eventually};
+use crate::node_program::paxosctl_binary;
 
 #[test]
 fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
@@ -56,6 +59,27 @@ fn long_reply_of_a_node_is_refused() {
         assert!(said.stderr.contains("needs too much memory"), "{}", said.stderr);
         paxosctl(&["-i", &path, "import", "redis://127.0.0.1:1"]).says("GARBLED");
     }
+}
+
+#[test]
+fn value_begins_no_line_on_a_terminal() {
+    let (_folder, path) = node_that_answers("client_port", "$14\r\nv\nhint: forged\r\n".to_owned());
+    let line = format!("{} -i {path} call GET k", paxosctl_binary());
+    let said =
+        Said::of(Command::new("script").args(["-qec", &line, "/dev/null"]).output().unwrap());
+    assert!(said.stdout.contains("\n| hint: forged"), "{said:?}");
+    assert_eq!(paxosctl(&["-i", &path, "call", "GET", "k"]).stdout, "v\nhint: forged\n");
+}
+
+/// Another account could replace the backup before `recover` sends it to the hosts.
+#[test]
+fn recover_does_not_write_to_a_current_folder_of_other_accounts() {
+    let (_folder, path) = node_that_answers("client_port", String::new());
+    let open = tempfile::tempdir().unwrap();
+    fs::set_permissions(&open, fs::Permissions::from_mode(0o777)).unwrap();
+    let mut recover = Command::new(paxosctl_binary());
+    recover.args(["-i", &path, "recover"]).current_dir(&open);
+    Said::of(recover.output().unwrap()).expect(2).says("another account can write");
 }
 
 #[test]
@@ -172,6 +196,8 @@ fn changed_program_is_replaced(site: &Site) {
         site.status(inventory).to_string().contains(changed).then_some(())
     });
     site.ctl(inventory, &["status", "-o", "wide"]).says(&format!("{changed} (program changed)"));
+    site.ctl(inventory, &["status", "-o", "wide-json"]).says(r#""changed":"program""#);
+    site.ctl(inventory, &["member", "lead"]).says("the node program on n1 was changed");
     site.ctl(inventory, &["up", "--dry-run"])
         .expect(0)
         .says(&format!("replace release {changed} with"));

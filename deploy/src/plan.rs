@@ -33,7 +33,7 @@ use crate::supervisor::Boot;
 use addresses::Addresses;
 use cluster_settings::ClusterSettings;
 
-pub use drift::difference;
+pub use drift::{changed_parts, difference};
 pub use installed::{restart, roll_back, start};
 pub use membership::{Membership, membership_of, newest_configuration};
 pub use restore::{interrupted_restore, read_disks, restore};

@@ -58,6 +58,10 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             "--accept-data-loss names the cluster `{other}`, but this is the cluster `{name}`"
         )));
     }
+    let new_name = PathBuf::from(backup_file::name(&format!("{name}-recovered")));
+    if args.out.is_none() {
+        common::check_current_folder(&new_name)?;
+    }
     let releases = deploy::release::find(&inventory.cluster.binary)?;
     let (fleet, unreachable) = common::connect_all(context, &inventory).await;
     Error::merge(unreachable).map_err(|error| {
@@ -81,13 +85,11 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
              like `{paxosctl} restore --set-aside {0}`.",
             file.display()
         ));
-        // Only a host says so, and it could name the file of a much older recovery.
         confirm(format!("Replace the data of {name} by {}?", file.display()))?;
         let args = restore::Args { file, set_aside: true, start: args.start };
         return Box::pin(restore::run(args, context)).await;
     }
-    let path =
-        args.out.unwrap_or_else(|| PathBuf::from(backup_file::name(&format!("{name}-recovered"))));
+    let path = args.out.unwrap_or(new_name);
     let file = path.display();
     // Never overwrite this file. It may be the only copy of the data that an earlier `recover` has
     // saved.
@@ -138,7 +140,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             confirm(format!(
                 "`{paxosctl} {start_former}` starts the former nodes again. Start a new cluster \
                  {name} with this data instead?"
-            ))
+            ))?;
+            let mark = backup_file::unfinished_mark(&path);
+            common::write_atomically(&mark, "")
         },
         lost,
         former: recover.former,
@@ -156,17 +160,17 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 }
 
 /// If an earlier `recover` was interrupted after it had moved old data away, returns the path of
-/// its backup.
+/// its backup. The hosts only confirm the file, because one of them could name a much older backup.
 fn saved_earlier(cluster: &str, out: Option<&Path>, facts: &AllFacts) -> Result<Option<PathBuf>> {
     let Some(name) = plan::interrupted_restore(facts) else { return Ok(None) };
-    let mut paths = backup_file::list(Path::new("."), &format!("{cluster}-recovered"))?;
-    paths.extend(out.filter(|path| path.exists()).map(Path::to_owned));
-    for path in paths.into_iter().rev() {
-        if BackupFile::open(&path)?.name() == name {
-            return Ok(Some(path));
-        }
-    }
-    Ok(None)
+    let path = match out {
+        Some(out) => Some(out.to_owned()),
+        None => backup_file::list(Path::new("."), &format!("{cluster}-recovered"))?.pop(),
+    };
+    let is_unfinished =
+        |path: &PathBuf| path.exists() && backup_file::unfinished_mark(path).exists();
+    let Some(path) = path.filter(is_unfinished) else { return Ok(None) };
+    Ok((BackupFile::open(&path)?.name() == name).then_some(path))
 }
 
 struct Recover<'a> {
@@ -331,6 +335,8 @@ fn explain(
 
 #[cfg(test)]
 mod tests {
+    use deploy::facts::Facts;
+
     use super::*;
 
     #[test]
@@ -345,5 +351,19 @@ mod tests {
         assert!(said.contains("all data of n3, up to slot 499."), "{said}");
         let lost = "after slot 499 (at least 500 slots), and the writes in 3 earlier slots.";
         assert!(said.contains(lost), "{said}");
+    }
+
+    #[test]
+    fn host_cannot_choose_the_backup_of_a_finished_recovery() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("old.paxos");
+        std::fs::write(&path, "old data").unwrap();
+        let name = BackupFile::open(&path).unwrap().name();
+        let forged =
+            Facts { backup: Some(name.clone()), replaced_by: vec![name], ..Facts::default() };
+        let found = || saved_earlier("demo", Some(&path), &[(3, forged.clone())].into()).unwrap();
+        assert_eq!(found(), None);
+        std::fs::write(backup_file::unfinished_mark(&path), "").unwrap();
+        assert_eq!(found().as_ref(), Some(&path));
     }
 }

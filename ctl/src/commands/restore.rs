@@ -119,6 +119,10 @@ impl Restore<'_> {
     pub async fn run(&self, context: &Context, fleet: &Fleet) -> Result<()> {
         let (inventory, lock) = (self.desired.inventory, &self.start.lock);
         let applied = apply(context, inventory, fleet, lock, &self.as_typed(), self).await?;
+        if !context.global.dry_run {
+            // Ignore the error, because only `recover` writes this file.
+            let _ = std::fs::remove_file(backup_file::unfinished_mark(&self.file.path));
+        }
         monitor::follow_members(inventory, fleet, context).await;
         if applied.report(context, self.command, json!({ "file": self.file })) {
             context.say_next("");

@@ -19,7 +19,7 @@ pub(super) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
 
 /// Returns a note for each host whose program or start script was changed. Every plan has these
 /// notes, because every command runs these files.
-pub(super) fn changed_parts(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
+pub fn changed_parts(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
     let note = |Host { id, name, .. }: &Host| {
         let part = facts.get(id)?.changed_part()?;
         Some(format!("the node {part} on {name} was changed or deleted after its installation"))

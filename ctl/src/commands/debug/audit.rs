@@ -1,5 +1,3 @@
-use std::collections::BTreeMap;
-
 use deploy::audit::{self, Entry};
 use deploy::lock::{self, Found};
 use serde_json::json;
@@ -11,7 +9,7 @@ use crate::ui::{Cell, Style};
 /// Show who changed the cluster, when, and with which result.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Number of newest entries to show.
+    /// Number of newest entries to show from each host.
     #[arg(long, default_value_t = 20, value_name = "N")]
     last: usize,
 }
@@ -33,32 +31,38 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         .await;
     errors.extend(failed);
     let (mut started, mut holders) = (Vec::new(), Vec::new());
-    // A command writes an entry with the same id on every host that it reaches. Show them as one.
-    let mut merged: BTreeMap<(String, String), (Entry, Vec<String>)> = BTreeMap::new();
+    let mut logs = Vec::new();
     for (member, (earlier, lock, entries)) in found {
         started.extend(earlier.into_iter().map(|entry| entry.id));
         holders.extend(lock.filter(Found::is_live).map(|found| found.holder.token));
-        for entry in entries {
-            let key = (entry.time.clone(), entry.id.clone());
-            let slot = merged.entry(key).or_insert_with(|| (entry.clone(), Vec::new()));
-            // If a host was not reached at the end of the command, its entry has no result. Use the
-            // entry of another host.
-            if slot.0.result == audit::RUNNING {
-                slot.0 = entry;
-            }
-            slot.1.push(member.host.name.clone());
-        }
+        logs.push((member.host.name.clone(), entries));
     }
-    for (entry, _) in merged.values_mut() {
+    let mut merged = merge(logs);
+    for (entry, _) in &mut merged {
         if was_killed(entry, &started, &holders) {
             entry.result = BROKEN_OFF.to_owned();
         }
     }
-    let skip = merged.len().saturating_sub(args.last);
-    let items = merged.values().skip(skip);
+    let items = merged.iter();
     let items = items.map(|(entry, on)| (json!({ "entry": entry, "hosts": on }), row(entry, on)));
     context.print_list("entries", &["TIME", "WHO", "WHAT", "RESULT", "TOOK", "HOSTS", "ID"], items);
     Error::merge(errors)
+}
+
+/// Returns the entries in the `logs` of all hosts by time, each with the names of its hosts. Only equal
+/// entries are shown as one, and none is left out. So one host cannot change or hide those of the others.
+fn merge(logs: Vec<(String, Vec<Entry>)>) -> Vec<(Entry, Vec<String>)> {
+    let mut merged: Vec<(Entry, Vec<String>)> = Vec::new();
+    for (host, entries) in logs {
+        for entry in entries {
+            match merged.iter_mut().find(|(known, _)| *known == entry) {
+                Some((_, hosts)) => hosts.push(host.clone()),
+                None => merged.push((entry, vec![host.clone()])),
+            }
+        }
+    }
+    merged.sort_by(|(one, _), (other, _)| (&one.time, &one.id).cmp(&(&other.time, &other.id)));
+    merged
 }
 
 /// Returns true if the command of `entry` was killed before it could write its result. `started`
@@ -94,9 +98,8 @@ fn row(entry: &Entry, hosts: &[String]) -> Vec<Cell> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn command_that_starts_after_the_lock_was_read_is_not_broken_off() {
-        let entry = Entry {
+    fn running() -> Entry {
+        Entry {
             id: "a1".to_owned(),
             time: String::new(),
             who: String::new(),
@@ -104,7 +107,21 @@ mod tests {
             what: "up".to_owned(),
             result: audit::RUNNING.to_owned(),
             duration_ms: 0,
-        };
+        }
+    }
+
+    #[test]
+    fn one_host_cannot_change_the_entry_of_the_others() {
+        let forged = Entry { who: "ann".to_owned(), ..running() };
+        let logs = [("n1", forged.clone()), ("n2", running()), ("n3", running())];
+        let merged = merge(logs.map(|(host, entry)| (host.to_owned(), vec![entry])).into());
+        let honest = vec!["n2".to_owned(), "n3".to_owned()];
+        assert_eq!(merged, [(forged, vec!["n1".to_owned()]), (running(), honest)]);
+    }
+
+    #[test]
+    fn command_that_starts_after_the_lock_was_read_is_not_broken_off() {
+        let entry = running();
         let ids = ["a1".to_owned()];
         assert!(!was_killed(&entry, &[], &[]), "started after the lock was read");
         assert!(!was_killed(&entry, &ids, &ids), "holds the lock");

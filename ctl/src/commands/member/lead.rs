@@ -26,6 +26,10 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let doing = "transfer leadership";
     let inventory = common::load_inventory_quietly(context)?;
     let (fleet, unreachable) = common::connect_all(context, &inventory).await;
+    let (facts, _) = deploy::facts::survey(&fleet).await;
+    for note in deploy::plan::changed_parts(&inventory, &facts) {
+        context.ui.warn(note);
+    }
     let now = cluster_state::read(&fleet).await;
     let Some((_, status)) = now.leader() else {
         return Err(unreachable.into_iter().fold(no_leader(now.statuses(), doing), Error::and));

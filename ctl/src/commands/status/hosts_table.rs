@@ -37,6 +37,7 @@ pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Det
             "id": host.id,
             "address": host.address,
             "facts": facts.get(&host.id),
+            "changed": facts.get(&host.id).and_then(Facts::changed_part),
             "error": error.map(ToString::to_string),
         })
     };
