@@ -80,10 +80,11 @@ const ADD_WAYS: &str = concat!(
 
 /// Shell text that prints each path in `$@` that is in a sticky folder like /tmp, unless root or the
 /// account `$u` owns it. It also prints a missing path, because another account can create and remove
-/// its own file there at any time.
+/// its own file there at any time. The sticky folder must be a part of a path in `$named`. A link must
+/// not lead there, because the check at boot in `service.sh` follows no links.
 const PRINT_UNCLAIMED: &str = concat!(
-    r#"for p; do [ ! -k "${p%/*}/" ] || [ -n "$(find "$p" -prune '(' -user 0 -o -user "$u" ')')" ] || "#,
-    r#"echo "$p"; done"#,
+    r#"for p; do [ -k "${p%/*}/" ] || continue; case " $named" in *" ${p%/*}/"*) "#,
+    r#"[ -z "$(find "$p" -prune '(' -user 0 -o -user "$u" ')')" ] || continue;; esac; echo "$p"; done"#,
 );
 
 /// Shell text that reads the output of `getfacl -d`. It prints each folder in which an access control
@@ -117,7 +118,7 @@ fn refuse_foreign(folders: &[String]) -> String {
     // `/.` marks the deploy folder. The deepest file that scripts use is `releases/NAME/paxos-node`. `-H` checks links, and `-L`
     // the files behind them. Everybody can write to /dev/null, so a `find` that works prints it.
     format!(
-        "foreign=$(exec 2>/dev/null; set --; mark=/.; private={}; u=$(id -u); \
+        "foreign=$(exec 2>/dev/null; set --; mark=/.; private={}; named={}; u=$(id -u); \
          for p in {folders}; do {find_last}; set -- \"$@\" \"$p$mark\"; mark=; done; \
          getfacl -dp \"$@\" {deploy}/*/ {deploy}/*/*/ | {PRINT_OPENING}; \
          for p in {deploy}/* {deploy}/*/* {deploy}/*/*/*; do [ ! -L \"$p\" ] || set -- \"$@\" \"$p\"; done; \
@@ -128,7 +129,8 @@ fn refuse_foreign(folders: &[String]) -> String {
          */dev/null) echo {REFUSED} another account than \"$(id -un)\" can write to \"$(printf %s \"${{foreign%/dev/null}}\" | tail -n 1)\": \
          log in as its owner, or correct this as root with chown, chmod go-w or setfacl -b >&2; exit 1;; \
          *) echo {REFUSED} the program find cannot check the folders of the node: install findutils, and remove links that form a circle >&2; exit 1;; esac",
-        quote(HAS_PRIVATE_GROUP)
+        quote(HAS_PRIVATE_GROUP),
+        quote(&folders)
     )
 }
 
@@ -368,12 +370,12 @@ mod tests {
             let script = format!("cd() {{ {during_the_check}; }}; {check}; echo ran");
             Command::new("sh").args(["-c", &script]).output().unwrap().stdout
         };
+        create_dir(&folder).unwrap();
+        assert_eq!(run(&folder, ":"), b"ran\n");
+        // After a reboot, another account could create the target of this link.
         std::os::unix::fs::symlink(&folder, own.path().join("releases")).unwrap();
-        for deploy in [&folder, own.path()] {
-            create_dir(&folder).unwrap();
-            assert_eq!(run(deploy, ":"), b"ran\n");
-            assert_eq!(run(deploy, &format!("rmdir {}", folder.display())), b"", "{deploy:?}");
-        }
+        assert_eq!(run(own.path(), ":"), b"");
+        assert_eq!(run(&folder, &format!("rmdir {}", folder.display())), b"");
     }
 
     #[test]
