@@ -6,10 +6,10 @@
 //! [`MAY_GROW`]. Then each argument has its length u32 and its bytes. A command without arguments
 //! stands for a command that the leader has refused, because disks are full.
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::{Buf, BufMut, Bytes};
-use paxos::NodeId;
 
-use crate::order::{BatchName, ProcessId};
+use crate::order::BatchName;
 use crate::resp::Argv;
 
 /// A batch of this size takes no more requests.
@@ -55,12 +55,8 @@ impl BatchBuilder {
 
     pub fn finish(mut self, name: BatchName) -> Batch {
         let commands_bytes = length(self.bytes.len() - HEADER_LEN);
-        let mut header = &mut self.bytes[..HEADER_LEN];
-        header.put_u32_le(name.node.0);
-        header.put_u64_le(name.process.start);
-        header.put_u64_le(name.process.nonce);
-        header.put_u64_le(name.number);
-        header.put_u32_le(commands_bytes);
+        let header = &mut &mut self.bytes[..HEADER_LEN];
+        (name, commands_bytes).serialize(header).expect("the header has this length");
         Batch { name, bytes: self.bytes.into() }
     }
 }
@@ -75,13 +71,8 @@ pub struct Batch {
 impl Batch {
     /// Removes the first batch from `input`. Returns `None` if there is no complete one.
     pub fn take(input: &mut Bytes) -> Option<Batch> {
-        let mut header = input.get(..HEADER_LEN)?;
-        let name = BatchName {
-            node: NodeId(header.get_u32_le()),
-            process: ProcessId { start: header.get_u64_le(), nonce: header.get_u64_le() },
-            number: header.get_u64_le(),
-        };
-        let len_bytes = HEADER_LEN + header.get_u32_le() as usize;
+        let (name, commands_bytes) = <(BatchName, u32)>::deserialize(&mut &input[..]).ok()?;
+        let len_bytes = HEADER_LEN + commands_bytes as usize;
         let bytes = (len_bytes <= input.len()).then(|| input.split_to(len_bytes))?;
         Some(Batch { name, bytes })
     }

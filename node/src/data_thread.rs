@@ -27,6 +27,7 @@ use crate::data::{Data, Effects, LongRead, ServedRead};
 use crate::exchange::ToData;
 use crate::http::latest_status::LatestStatus;
 use crate::mailboxes::{Mailboxes, Order};
+use crate::metrics::raise;
 use crate::tick_timer::TickTimer;
 use crate::{clock, memory, threads};
 
@@ -197,17 +198,12 @@ impl DataThread {
         ] {
             e.gauge(metric).set(value as f64);
         }
-        let evictions = e.counter(&table::CLIENT_EVICTIONS);
-        evictions.inc_by(clients.evictions() - evictions.get());
-        let counts = &mut self.data.counts;
-        for (metric, label, count) in [
-            (&table::READS, "quorum", &mut counts.reads_served),
-            (&table::READS, "lease", &mut counts.reads_leased),
-            (&table::READS, "follower", &mut counts.reads_followed),
-            (&table::PROPOSALS, "refused", &mut counts.held_refused),
-        ] {
-            e.counter_with(metric, &[label]).inc_by(std::mem::take(count));
-        }
+        raise(&e.counter(&table::CLIENT_EVICTIONS), clients.evictions());
+        let counts = &self.data.counts;
+        raise(&e.counter_with(&table::READS, &["quorum"]), counts.reads_served);
+        raise(&e.counter_with(&table::READS, &["lease"]), counts.reads_leased);
+        raise(&e.counter_with(&table::READS, &["follower"]), counts.reads_followed);
+        raise(&e.counter_with(&table::PROPOSALS, &["refused"]), counts.held_refused);
     }
 }
 

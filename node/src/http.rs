@@ -15,6 +15,7 @@ mod pages;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::{Duration, Instant};
 
@@ -180,7 +181,7 @@ impl Pages {
     }
 
     fn readyz(&self) -> Answer {
-        if self.latest_status.is_stopping() {
+        if self.latest_status.is_stopping.load(Relaxed) {
             return Answer::plain(503, "not ready: this node is stopping\n");
         }
         match self.latest_status.newest().and_then(|status| status.readiness(LAG_SLOTS_MAX)) {
@@ -291,7 +292,7 @@ mod tests {
         let pages = pages(&[]);
         pages.latest_status.store(ready());
         assert_eq!(pages.readyz().status, 200);
-        pages.latest_status.note_stop();
+        pages.latest_status.is_stopping.store(true, Relaxed);
         assert_eq!((pages.healthz().status, pages.readyz().status), (200, 503));
     }
 

@@ -174,6 +174,11 @@ impl Metrics {
     }
 }
 
+/// Sets a counter to a total that is counted elsewhere.
+pub(crate) fn raise(counter: &IntCounter, total: u64) {
+    counter.inc_by(total.saturating_sub(counter.get()));
+}
+
 pub(crate) fn seconds(us: u64) -> f64 {
     us as f64 / 1e6
 }

@@ -5,11 +5,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use monitoring::metrics as table;
 use paxos::{Message, Now};
-use prometheus::IntCounter;
 
 use super::ConsensusThread;
 use crate::clock;
-use crate::metrics::seconds;
+use crate::metrics::{raise, seconds};
 
 /// Log a warning if one iteration takes this long. Followers start an election after twice this
 /// time without a heartbeat.
@@ -98,8 +97,4 @@ impl ConsensusThread {
             }
         }
     }
-}
-
-fn raise(counter: &IntCounter, total: u64) {
-    counter.inc_by(total.saturating_sub(counter.get()));
 }

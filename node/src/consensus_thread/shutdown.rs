@@ -122,7 +122,7 @@ fn others_are_enough(consensus: &Consensus, now: Now) -> bool {
 impl ConsensusThread {
     pub(super) fn begin_shutdown(&mut self, now: Now) {
         tracing::info!("stopping; if this node leads, it first transfers its leadership");
-        self.setup.latest_status.note_stop();
+        self.setup.latest_status.is_stopping.store(true, Relaxed);
         self.shutdown.begin(&self.consensus, now);
     }
 
@@ -149,7 +149,7 @@ impl ConsensusThread {
         }
         let since_us = *self.shutdown.closes_since_us.get_or_insert_with(|| {
             // A removed node stops without a call of `begin_shutdown`.
-            self.setup.latest_status.note_stop();
+            self.setup.latest_status.is_stopping.store(true, Relaxed);
             self.setup.mailboxes.order(Order::CloseConnections);
             now.mono_us
         });

@@ -68,21 +68,17 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    /// Adds a command to the open batch. `parts` are its encoded arguments.
-    pub(super) fn add_encoded(&mut self, parts: &[&[u8]], may_grow: bool) {
-        self.add(|commands| commands.push_encoded(parts, may_grow));
-    }
-
-    pub(super) fn add_command(&mut self, argv: &[&[u8]], may_grow: bool, once: Option<(u64, u64)>) {
-        self.open.once.extend(once);
-        self.add(|commands| commands.push(argv, may_grow));
-    }
-
-    fn add(&mut self, push: impl FnOnce(&mut BatchBuilder)) {
+    /// Adds a command to the open batch with `push`. `once` is its session and number, if it has any.
+    pub(super) fn add_command(
+        &mut self,
+        once: Option<(u64, u64)>,
+        push: impl FnOnce(&mut BatchBuilder),
+    ) {
         let bytes_before = self.commands.len_bytes();
         push(&mut self.commands);
         let bytes = self.commands.len_bytes() - bytes_before;
         self.open.large_bytes += if bytes > LARGE_BYTES { bytes } else { 0 };
+        self.open.once.extend(once);
     }
 
     /// Adds a request to the open batch. For a write or a transaction, add its command first.

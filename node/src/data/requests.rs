@@ -132,7 +132,7 @@ impl Data {
         if !self.enter_batch(id, self.reply_bytes_now(call, longest_ahead)) {
             return false;
         }
-        self.batches.add_command(argv, may_grow, once);
+        self.batches.add_command(once, |batch| batch.push(argv, may_grow));
         let estimate = self.estimate(call, longest_ahead);
         self.batches.add_request(BatchedRequest { id, kind: RequestKind::Write }, estimate);
         true

@@ -286,7 +286,7 @@ impl Data {
             self.clients.complete(id, &Transaction::discarded(&because));
             return true;
         }
-        self.batches.add_encoded(&parts, exec.queue.may_grow);
+        self.batches.add_command(None, |batch| batch.push_encoded(&parts, exec.queue.may_grow));
         let estimate = self.estimate_exec(exec);
         exec.queue.data = Vec::new();
         let kind = RequestKind::Exec(std::mem::take(exec));

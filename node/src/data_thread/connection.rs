@@ -288,7 +288,7 @@ impl DataThread {
         let Some(spec) = self.data.command(now, id, argv) else { return };
         let Some(client) = self.data.clients.get(id) else { return };
         let mut connection = client.connection.clone();
-        let view = NodeView::new(self, id, now);
+        let view = NodeView { thread: self, client_id: id, now };
         let mut context = CommandContext { connection: &mut connection, server: &view };
         let reply: Reply = command::answer(spec, &mut context, argv);
         if let Some(client) = self.data.clients.get_mut(id) {

@@ -14,16 +14,12 @@ use crate::command::{
 use crate::data::clients::ClientId;
 
 pub(super) struct NodeView<'a> {
-    thread: &'a DataThread,
-    client_id: ClientId,
-    now: Now,
+    pub(super) thread: &'a DataThread,
+    pub(super) client_id: ClientId,
+    pub(super) now: Now,
 }
 
 impl NodeView<'_> {
-    pub(super) fn new(thread: &DataThread, client_id: ClientId, now: Now) -> NodeView<'_> {
-        NodeView { thread, client_id, now }
-    }
-
     fn status(&self) -> Arc<NodeStatus> {
         let status = self.thread.latest_status.published();
         status.expect("the data thread starts after the first status")

@@ -1,7 +1,7 @@
 //! The newest status of the node. Other threads hold its lock only to copy one pointer.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use monitoring::status::NodeStatus;
@@ -13,22 +13,14 @@ pub struct LatestStatus {
     pub metrics: Arc<Metrics>,
     pub started: Instant,
     newest: watch::Sender<Option<(Instant, Arc<NodeStatus>)>>,
-    is_stopping: AtomicBool,
+    /// Set when the node begins a planned stop. From then on, the page `/readyz` fails.
+    pub is_stopping: AtomicBool,
 }
 
 impl LatestStatus {
     pub fn new(metrics: Arc<Metrics>) -> LatestStatus {
         let (newest, is_stopping) = Default::default();
         LatestStatus { metrics, started: Instant::now(), newest, is_stopping }
-    }
-
-    /// Notes that the node has begun a planned stop. From now on, the page `/readyz` fails.
-    pub fn note_stop(&self) {
-        self.is_stopping.store(true, Relaxed);
-    }
-
-    pub fn is_stopping(&self) -> bool {
-        self.is_stopping.load(Relaxed)
     }
 
     /// Stores a new status. The consensus thread calls this every 100 ms, and if the leader changes.
