@@ -31,7 +31,10 @@ pub struct Origin {
 
 pub struct Start {
     pub journal: Journal,
+    pub found: journal::ReplaySummary,
     pub engine: Engine,
+    /// The first slot that the loaded snapshot does not cover.
+    pub snapshot_below: Slot,
     /// For each snapshot on disk: the first slot that it does not cover, and its size in bytes.
     pub snapshots: Vec<(Slot, u64)>,
     /// Bytes of journal records that no snapshot covers.
@@ -70,7 +73,9 @@ pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<St
     let on_disk = OnDisk { snapshot_below, records: kept.records, granted_us };
     Ok(Start {
         journal,
+        found,
         engine: start_engine(settings, behaviour, process, loaded, on_disk, now)?,
+        snapshot_below,
         snapshots,
         uncovered_bytes: kept.uncovered_bytes,
         peer_disks: kept.peer_disks.into_values().collect(),

@@ -146,7 +146,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
             }
         }
     };
-    let Start { journal, engine, snapshots, uncovered_bytes, peer_disks } =
+    let Start { journal, engine, snapshots, uncovered_bytes, peer_disks, .. } =
         start.context("the thread that reads the data from disk ended unexpectedly")??;
     identity::count_process(&config.data_dir, &process)?;
     let restarts = Restarts::note_start(&config.data_dir, clock::now().wall_ms);
