@@ -16,6 +16,7 @@ use crate::resp::Reply;
 use crate::resp::number::parse_u64;
 use crate::spec::keys;
 use crate::store::{MemoryIsFull, REPLY_BYTES_MAX, Reading, Store};
+use crate::types::listing::cost_bytes;
 
 const FLAGS: &str = "noscript loading stale fast allow_busy @transaction";
 const EXEC_FLAGS: &str = "noscript loading stale skip_slowlog @transaction";
@@ -123,10 +124,10 @@ fn execute_all(
         store.check_memory()?;
         let continues = !reply.is_error() || rule!(TransactionContinuesAfterError, true);
         if reply_wanted {
-            bytes += reply.value_bytes();
-            replies.push(if is_skipped || bytes > REPLY_BYTES_MAX {
+            let is_left_out = is_skipped || bytes + reply.value_bytes() > REPLY_BYTES_MAX;
+            bytes = REPLY_BYTES_MAX.min(bytes + cost_bytes(&reply));
+            replies.push(if is_left_out {
                 let code = if is_read { "ERR" } else { "EXECDONE executed, but" };
-                bytes = REPLY_BYTES_MAX;
                 Reply::error(format!(
                     "{code} this reply is left out, because the replies of this transaction \
                          are longer than {REPLY_BYTES_MAX} bytes"

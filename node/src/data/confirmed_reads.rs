@@ -6,11 +6,12 @@ use std::collections::{HashMap, VecDeque};
 
 use rand::RngCore;
 
-use super::clients::{Client, ClientId, Encoded, OwnedCommand};
+use super::clients::{ClientId, Encoded, OwnedCommand};
 use super::transactions::is_watch;
 use super::{Data, WaitingRead};
 use crate::resp::{Protocol, Reply};
 use crate::store::{PastDeadline, Reading, Store};
+use crate::types::listing::cost_bytes;
 
 /// One iteration makes about this many bytes of replies to reads. The rest waits for the next
 /// iteration, so that new requests of other clients are not delayed.
@@ -118,8 +119,7 @@ impl Data {
         let mut turn_bytes = TURN_BYTES;
         while let Some(mut read) = reads.pop_front() {
             let Some(client) = self.clients.get(id) else { return };
-            let (before, takes_reply) =
-                (client.reply_bytes(), client.takes_reply_to(read.id.sequence));
+            let takes_reply = client.takes_reply_to(read.id.sequence);
             let confirmed = &mut self.reads.confirmed;
             let waits_in = if read.retry_after == Some(self.first_unapplied) {
                 self.to_consensus.wants_mark = true;
@@ -143,15 +143,16 @@ impl Data {
             }
             let is_slow = read.command.spec.is_slow;
             let argument_count = read.command.arguments().skip(1).count().max(1);
-            match self.serve_read(&read) {
+            let served = self.serve_read(&read);
+            let spent =
+                served.as_ref().map_or(0, cost_bytes) + ARGUMENT_READ_BYTES * argument_count;
+            match served {
                 Ok(reply) => self.clients.complete(read.id, &reply),
                 Err(PastDeadline { .. }) => {
                     read.retry_after = Some(self.first_unapplied);
                     reads.push_front(read);
                 }
             }
-            let after = self.clients.get(id).map_or(before, Client::reply_bytes);
-            let spent = after.saturating_sub(before) + ARGUMENT_READ_BYTES * argument_count;
             turn_bytes = turn_bytes.saturating_sub(spent);
             *bytes_left = if is_slow { 0 } else { bytes_left.saturating_sub(spent) };
         }

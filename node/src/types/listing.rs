@@ -10,6 +10,9 @@ use crate::store::{REPLY_BYTES_MAX, glob};
 const SCAN_COUNT_MAX: usize = 10_000;
 /// Maximum number of comparisons of bytes in one call of a scan.
 const SCAN_STEPS: usize = 1 << 24;
+/// Each item of a reply needs about this much memory, even if it is empty.
+const ITEM_BYTES: usize = 64;
+const TOO_LONG: &str = "ERR the reply would have more than";
 
 /// Returns a reply with all `strings`, or an error if it would be too long. With `is_map`, the
 /// strings are keys and values in turn.
@@ -28,12 +31,23 @@ pub(crate) fn list<'a>(
 
 pub(super) fn check_reply_bytes(bytes: usize) -> Result<(), Reply> {
     if bytes > REPLY_BYTES_MAX {
-        return Err(Reply::error(format!(
-            "ERR the reply would have more than {REPLY_BYTES_MAX} bytes: read less at once, for \
-             example with a scan"
-        )));
+        let advice = "read less at once, for example with a scan";
+        return Err(Reply::error(format!("{TOO_LONG} {REPLY_BYTES_MAX} bytes: {advice}")));
     }
     Ok(())
+}
+
+/// Returns the work for a reply, in bytes that were copied. Its length alone would hide the work for
+/// many short items, and for a reply that was given up.
+pub(crate) fn cost_bytes(reply: &Reply) -> usize {
+    match reply {
+        Reply::Error(text) if text.starts_with(TOO_LONG) => REPLY_BYTES_MAX,
+        Reply::Array(items) | Reply::Map(items) | Reply::Pairs(items) => {
+            items.iter().map(|item| ITEM_BYTES + cost_bytes(item)).sum()
+        }
+        Reply::Strings { encoded, count, .. } => encoded.len() + ITEM_BYTES * *count as usize,
+        _ => reply.value_bytes(),
+    }
 }
 
 /// The options of `SCAN` and its relatives.
@@ -80,9 +94,10 @@ impl<'a> Scan<'a> {
         let (mut steps, mut wanted) = (SCAN_STEPS, Vec::new());
         for item in items {
             if glob::matches(self.pattern, item[0], &mut steps)? {
-                wanted.extend(item.map(Reply::bulk));
+                wanted.extend(item);
             }
         }
-        Ok(Reply::Array(vec![Reply::bulk(cursor.to_string()), Reply::Array(wanted)]))
+        check_reply_bytes(wanted.iter().map(|string| string.len()).sum())?;
+        Ok(Reply::Array(vec![Reply::bulk(cursor.to_string()), Reply::Array(Reply::bulks(wanted))]))
     }
 }

@@ -126,3 +126,31 @@ fn writes_to_a_large_hash_are_fast() {
         assert!(began.elapsed().as_secs() < 20);
     }
 }
+
+/// A short transaction repeats a read with much work and few bytes of values: many empty strings,
+/// or a reply that is given up because it is too long. Only the first reads may be executed.
+#[test]
+fn transaction_executes_few_expensive_reads() {
+    for (name_bytes, read) in
+        [(0, "HRANDFIELD h -100000 WITHVALUES"), (700, "HRANDFIELD h -100000")]
+    {
+        let mut store = with_fields(1);
+        run(&mut store, &format!("HSET h {} ", "x".repeat(name_bytes)));
+        run(&mut store, "HDEL h f0");
+        let queued = format!(" {} {read}", read.split(' ').count()).repeat(10);
+        let Reply::Array(replies) = run(&mut store, &format!("MULTI 0{queued}")) else { panic!() };
+        let is_left_out =
+            |reply: &Reply| matches!(reply, Reply::Error(text) if text.contains("left out"));
+        assert!(!is_left_out(&replies[0]) && replies[6..].iter().all(is_left_out), "{read}");
+    }
+}
+
+#[test]
+fn scan_of_long_values_has_a_limit_and_works_in_smaller_steps() {
+    let mut store = with_fields(1);
+    for index in 0..9 {
+        apply(&mut store, 1, &["HSET", "h", &format!("long{index}"), &"v".repeat(8 << 20)]);
+    }
+    assert!(ask(&store, 0, "HSCAN h 0 COUNT 100").is_error());
+    assert!(!ask(&store, 0, "HSCAN h 0 COUNT 2").is_error());
+}
