@@ -295,6 +295,15 @@ async fn wrong_data_directory_is_refused() {
     let said = refuses_to_start(&mut cluster, victim).await;
     assert!(said.contains("format") && said.contains(data.to_str().unwrap()), "{said}");
 
+    // Below /tmp, another account can create such a directory, with a link in place of the trace.
+    let keys = data.with_file_name("authorized_keys");
+    fs::create_dir_all(data.join("trace")).unwrap();
+    fs::write(data.join("tombstone"), "\nssh-ed25519 AAAA attacker\nversion 2\n").unwrap();
+    std::os::unix::fs::symlink(&keys, data.join("trace/node.000001.log")).unwrap();
+    refuses_to_start(&mut cluster, victim).await;
+    assert!(!keys.exists(), "the node has followed the link");
+    fs::remove_dir_all(&data).unwrap();
+
     // Second case: the data of another node. The id on the disk differs from the id in node.toml.
     copy_dir(&cluster.node(other).data_dir(), &data);
     let said = refuses_to_start(&mut cluster, victim).await;
