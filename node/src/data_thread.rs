@@ -134,7 +134,8 @@ pub async fn run(
         }
         {
             let mut thread = handle.thread.borrow_mut();
-            timer.set(thread.iterate(mailboxes));
+            // Never postpone the timer: that would cost two system calls for each read at a follower.
+            timer.set(thread.iterate(mailboxes).min(timer.due_us()));
             more = thread.effects.more;
             if let Some(read) = thread.effects.long_read.take() {
                 start_long_read(read, send_served.clone());
