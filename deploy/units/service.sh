@@ -42,10 +42,11 @@ read_settings "$s/settings"
 
 # --- The processes of the node ---
 
-# Sets `state`, `parent` and `born` (the start time) of the process $1. They are empty if it has ended. This
-# function starts no program, because scripts call it often.
+# Sets `state`, `parent` and `born` (the start time) of the process $1. They are empty if it has ended, or if
+# it belongs to another account, which could forge them. This function starts no program, because scripts
+# call it often.
 read_stat() {
-  stat=; read -r stat 2>/dev/null < "/proc/$1/stat"
+  stat=; [ ! -O "/proc/$1" ] || read -r stat 2>/dev/null < "/proc/$1/stat"
   set -- ${stat##*") "}; state=${1-} parent=${2-} born=${20-}
 }
 
@@ -68,8 +69,7 @@ ours() {
 is_node() { case "$(tr '\0' ' ' < "/proc/$1/cmdline")" in *"paxos-node --config $d/node.toml ") ;; *) false;; esac; }
 
 # True if the process $1 with the start time $2 still runs. Pids are reused, so the pid is not enough.
-# The watcher in a unit of systemd has fewer rights than a node that root has started without systemd.
-# Then it may not read which program this node runs, only its command line.
+# If this account may not read which program its process runs, the command line decides.
 lives() {
   [ -n "$2" ] && read_stat "$1" && [ "$born" = "$2" ] || return 1
   if [ -e "/proc/$1/exe" ]; then ours "$1"; else is_node "$1" 2>/dev/null; fi

@@ -83,6 +83,26 @@ fn process_of_another_account_is_not_the_node() {
     }
 }
 
+/// After a power failure, the pidfile is stale. A process of another account has taken this pid, and
+/// shows the same start time and command line.
+#[test]
+fn stale_pidfile_leads_to_no_process_of_another_account() {
+    let folder = tempfile::tempdir().unwrap();
+    let line = format!("paxos-node --config {}/node.toml", folder.path().display());
+    let mut other = Command::new("/bin/sh").arg0(line).stdin(Stdio::piped()).spawn().unwrap();
+    let stat = fs::read_to_string(format!("/proc/{}/stat", other.id())).unwrap();
+    let lives = format!("lives {} {}", other.id(), stat.split(' ').nth(21).unwrap());
+    let found = shell(Path::new("/"), &format!("d={}; {lives}", folder.path().display()))
+        .uid(65_534)
+        .status();
+    drop(other.stdin.take());
+    other.wait().unwrap();
+    match found {
+        Ok(found) => assert!(!found.success(), "another account's process was taken for the node"),
+        Err(error) => eprintln!("skipped: a process of another account needs root: {error}"),
+    }
+}
+
 /// With a setuid program such as `newgrp`, any account can start a process that belongs to root
 /// during the check, and then runs a program of this account. So root must not search at all.
 #[test]
