@@ -459,7 +459,7 @@ fn key_of_a_removed_member_only_shows_that_it_was_removed() {
         listed.removed.insert(NodeId(2));
         end_one.links.update_members(&listed).expect("new members");
         assert_eq!(introduced(), None, "what it says about itself, such as the time, is ignored");
-        let long = accept(1, 100 << 10);
+        let (long, began) = (accept(1, 100 << 10), std::time::Instant::now());
         end_two.links.send_states(NodeId(1), &[(Slot(1), 7)]);
         end_two.links.send_snapshot(NodeId(1), part_of(10));
         end_two.send(NodeId(1), &Message::Ping);
@@ -473,6 +473,8 @@ fn key_of_a_removed_member_only_shows_that_it_was_removed() {
                 }
             }
         }
+        // A slow machine only makes this time longer.
+        assert!(began.elapsed().as_millis() >= 500, "a removed member must be read slowly");
         let sent = end_one.links.send_snapshot(NodeId(2), part_of(10));
         assert_eq!(sent, Sent::Unconnected);
     });
