@@ -18,13 +18,18 @@ const DEFAULT_LIST: &str = "system.posix_acl_default";
 /// absolute. A folder above `paxosctl` itself does not count, for example a checkout of another
 /// account: an account that can write there can replace the whole program.
 pub fn writable_by_others(path: &Path) -> io::Result<Option<PathBuf>> {
-    let program = std::env::current_exe()?;
     let target = fs::canonicalize(path)?;
     // Other accounts can create files in a sticky folder, so it may only be on the way.
     if is_shared(&target) || opens_new_files(&target) {
         return Ok(Some(target));
     }
-    for part in parts_on_the_way(path) {
+    foreign_part(parts_on_the_way(path))
+}
+
+/// Returns the first of `parts` to which another account can write.
+fn foreign_part(parts: Vec<PathBuf>) -> io::Result<Option<PathBuf>> {
+    let program = std::env::current_exe()?;
+    for part in parts {
         if !program.starts_with(&part) && !is_own(&part)? {
             return Ok(Some(part));
         }
@@ -91,8 +96,16 @@ pub fn create_if_shared(path: &Path) {
 pub fn make_own_folder(dir: &Path) -> Result<()> {
     let refusal = || Error::usage(format!("cannot use the folder {}", dir.display()));
     refuse_planted(dir)?;
-    let created = fs::DirBuilder::new().recursive(true).mode(0o755).create(dir);
-    let checked = created.and_then(|()| writable_by_others(&std::path::absolute(dir)?));
+    let checked = std::path::absolute(dir).and_then(|dir| {
+        // Check the way first, so that no folder is created behind a link of another account.
+        let mut present = parts_on_the_way(&dir);
+        present.retain(|part| part.symlink_metadata().is_ok());
+        if let Some(part) = foreign_part(present)? {
+            return Ok(Some(part));
+        }
+        fs::DirBuilder::new().recursive(true).mode(0o755).create(&dir)?;
+        writable_by_others(&dir)
+    });
     match checked.map_err(|cause| refusal().because(cause))? {
         None => Ok(()),
         Some(part) => Err(refusal()
@@ -325,5 +338,17 @@ mod tests {
         fs::set_permissions(&folder, mode).unwrap();
         refuse_planted_input(&folder.path().join("known_hosts")).unwrap_err();
         assert!(writable_by_others(folder.path()).unwrap().is_some());
+    }
+
+    #[test]
+    fn no_folder_is_created_behind_a_link_in_an_open_folder() {
+        let top = tempfile::tempdir().unwrap();
+        let (open, victim) = (top.path().join("open"), top.path().join("victim"));
+        fs::create_dir(&open).unwrap();
+        fs::create_dir(&victim).unwrap();
+        std::os::unix::fs::symlink(&victim, open.join(".run")).unwrap();
+        fs::set_permissions(&open, std::os::unix::fs::PermissionsExt::from_mode(0o777)).unwrap();
+        assert!(make_own_folder(&open.join(".run/7379")).is_err());
+        assert!(!victim.join("7379").exists());
     }
 }
