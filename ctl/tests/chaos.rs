@@ -240,7 +240,7 @@ async fn faults_are_refused_without_permission_and_end_by_themselves() {
         admin(&broken, 1, "chaos clock -31536000000 1").unwrap();
         admin(&broken, 1, "chaos disk 200 1").unwrap();
         admin(&broken, 1, "chaos partition 2,3 1").unwrap();
-        status_of(&broken, 1).await.chaos == ["partition", "disk", "clock"]
+        status_of(&broken, 1).await.chaos == ["clock", "disk", "partition"]
     })
     .await;
     until("the end of all", async || status_of(&broken, 1).await.chaos.is_empty()).await;
