@@ -204,4 +204,10 @@ fn changed_program_is_replaced(site: &Site) {
     site.ctl(inventory, &["up", "--yes"]).expect(0);
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
     assert!(!site.status(inventory).to_string().contains(changed));
+
+    // The node is down, and its changed program cannot read the data folder.
+    site.ctl(inventory, &["stop", "-n", "n1", "--yes"]).expect(0);
+    on("cat /bin/false > /opt/paxos/current/paxos-node");
+    site.ctl(inventory, &["up", "--yes"]).expect(0).says("the node program on n1 was changed");
+    site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
 }

@@ -38,12 +38,12 @@ name_of() { sha256sum < "$1" | cut -c1-12; }
 # Prints the state of the node and its files. $1: `supervisor` of the inventory. The variables $tombstone,
 # $unfinished and $replaced_by are names of files in the data folder.
 read_facts() {
-  node_find; runs= current=
+  node_find; runs= current= intact=
   for release in $(ls -1tr "$d/releases" 2>/dev/null); do
     program=$d/releases/$release/paxos-node
     # Leave out a program that was changed after its installation: its digest no longer begins with its name.
     [ -x "$program" ] && [ "$(name_of "$program")" = "$release" ] || continue
-    say release "$release"
+    say release "$release"; intact="$intact $release"
     [ ! "$program" -ef "$d/current/paxos-node" ] || current=$release
     [ ! "$program" -ef "/proc/$pid/exe" ] || runs=$release
   done
@@ -101,7 +101,10 @@ read_facts() {
   if [ "$files" != 0 ] && [ -f "$d/node.toml" ]; then
     # Use the data folder of the inventory instead of the one in node.toml, because the data may have been moved.
     ask() { sed "s|^data_dir = .*|data_dir = \"$data\"|" "$d/node.toml" | timeout 5 "$program" identity --config /dev/stdin; }
-    for program in "/proc/$pid/exe" "$d/current/paxos-node" "$d"/releases/*/paxos-node; do
+    # A changed program is not started. Its failure would look like damaged data.
+    for release in running $current $intact; do
+      program=$d/releases/$release/paxos-node
+      case " $intact " in *" $release "*) ;; *) program=/proc/$pid/exe;; esac
       [ -x "$program" ] || continue
       said=$(ask 2>/dev/null); status=$?
       if [ $status != 0 ] && [ $status != 4 ]; then said=$(ask 2>&1); status=$?; fi
