@@ -69,7 +69,7 @@ impl Collection {
         self.table.totals().state_hash.wrapping_add(xxh3_128(&self.type_name))
     }
 
-    pub fn memory_bytes(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         self.table.totals().memory_bytes
     }
 }

@@ -19,7 +19,6 @@ const FAST: &str = "readonly fast @hash";
 const SLOW: &str = "readonly @hash";
 const READ: &[Keys] = &[key(1, "RO access")];
 const ANY_ORDER: &str = "nondeterministic_output_order";
-const LARGE_BYTES: usize = 256 << 10;
 
 pub(super) const COMMANDS: &[Spec] = &[
     write("hdel", -3, SINCE, "write fast @hash", hdel).keys_at(&[key(1, "RW delete")]).with_list(),
@@ -86,6 +85,7 @@ pub(super) const COMMANDS: &[Spec] = &[
 // ---- reads ------------------------------------------------------------------------------------
 
 fn is_large(arguments: &mut dyn Iterator<Item = &[u8]>, store: &Store) -> bool {
+    const LARGE_BYTES: usize = 256 << 10;
     arguments.next().is_some_and(|key| store.key_memory_bytes(key) > LARGE_BYTES)
 }
 
@@ -115,15 +115,14 @@ fn hmget(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
 
 /// As in Redis, the options are checked only if the key exists.
 fn hscan(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
-    /// Redis returns a hash with up to this many short fields in one call, and programs rely on that.
+    /// Redis returns a hash with up to this many fields in one call, and programs rely on that.
     const SMALL: usize = 128;
     let cursor = Scan::cursor(argv[2])?;
     let Some(hash) = find(&view.open()?, argv[1])? else {
         return Ok(Reply::Array(vec![Reply::bulk("0"), Reply::Array(Vec::new())]));
     };
     let scan = Scan::parse(&argv[3..], false)?;
-    let is_small = hash.count() <= SMALL && hash.memory_bytes() <= LARGE_BYTES;
-    let count = if is_small { SMALL } else { scan.count };
+    let count = if hash.count() <= SMALL { SMALL } else { scan.count };
     let (cursor, fields) = hash.scan(cursor, count);
     Ok(scan.reply(cursor, fields)?)
 }

@@ -94,10 +94,9 @@ impl<'a> Scan<'a> {
         let (mut steps, mut wanted) = (SCAN_STEPS, Vec::new());
         for item in items {
             if glob::matches(self.pattern, item[0], &mut steps)? {
-                wanted.extend(item);
+                wanted.extend(item.map(Reply::bulk));
             }
         }
-        check_reply_bytes(wanted.iter().map(|string| string.len()).sum())?;
-        Ok(Reply::Array(vec![Reply::bulk(cursor.to_string()), Reply::Array(Reply::bulks(wanted))]))
+        Ok(Reply::Array(vec![Reply::bulk(cursor.to_string()), Reply::Array(wanted)]))
     }
 }

@@ -144,13 +144,3 @@ fn transaction_executes_few_expensive_reads() {
         assert!(!is_left_out(&replies[0]) && replies[6..].iter().all(is_left_out), "{read}");
     }
 }
-
-#[test]
-fn scan_of_long_values_has_a_limit_and_works_in_smaller_steps() {
-    let mut store = with_fields(1);
-    for index in 0..9 {
-        apply(&mut store, 1, &["HSET", "h", &format!("long{index}"), &"v".repeat(8 << 20)]);
-    }
-    assert!(ask(&store, 0, "HSCAN h 0 COUNT 100").is_error());
-    assert!(!ask(&store, 0, "HSCAN h 0 COUNT 2").is_error());
-}
