@@ -4,7 +4,7 @@
 
 mod arrivals;
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
@@ -57,6 +57,25 @@ async fn the_data_stays_within_its_limit_on_all_nodes() {
     call(&mut client, &[b"COPY", b"long", b"again"]).await;
     assert!(matches!(call(&mut client, &[b"GET", b"again"]).await, Reply::Bulk(_)));
     cluster.wait_until_caught_up(SOON).await.unwrap();
+}
+
+/// Each client sends one long inline command and the first byte of another one. Then it is idle.
+#[tokio::test]
+async fn idle_connections_keep_no_buffer_of_their_last_request() {
+    const CLIENTS: usize = 800;
+    let mut cluster = start(1, |_| ()).await;
+    let (address, pid) = (cluster.node(1).listen.client, cluster.node(1).pid().unwrap());
+    let request = format!("EXISTS {}\r\n*", "a".repeat(65_000));
+    let connect = |_| {
+        let mut socket = TcpStream::connect(address).unwrap();
+        socket.write_all(request.as_bytes()).unwrap();
+        socket.read_exact(&mut [0; 4]).unwrap();
+        socket
+    };
+    let before = resident_bytes(pid);
+    let _idle: Vec<TcpStream> = (0..CLIENTS).map(connect).collect();
+    let growth = resident_bytes(pid).saturating_sub(before) as usize;
+    assert!(growth < CLIENTS * request.len() / 2, "{growth} bytes");
 }
 
 /// PITFALLS 42: many clients begin a command and do not finish it. Each client stays within its own

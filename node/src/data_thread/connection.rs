@@ -124,7 +124,7 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
 async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> bool {
     // The received bytes of an incomplete request.
     let mut rest = BytesMut::new();
-    let mut parser = RequestParser::new();
+    let mut parser = RequestParser::default();
     // True if `parse_requests` has stopped early, so that `rest` may hold complete requests.
     let mut has_requests = false;
     let mut check_at = Instant::now() + CHECK_INTERVAL;
@@ -253,13 +253,17 @@ fn parse_requests(
     if consumed > 0 || !had_rest {
         *rest = buffer[consumed..].into();
     }
+    // An idle connection must not keep the buffers of its last request. Nothing would count them.
+    if consumed > 0 {
+        *parser = RequestParser::default();
+    }
     // Reserve memory for the whole request, so that its bytes are not copied to larger buffers
     // again and again. The kernel provides this memory only when bytes are written to it.
     if rest.len() >= READ_BYTES && rest.capacity() - rest.len() < READ_BYTES {
         let expected = parser.bytes_expected(&thread.request_limits(id));
         rest.reserve(expected.saturating_sub(rest.len()) + READ_BYTES);
     }
-    thread.data.clients.received(id, rest.len());
+    thread.data.clients.received(id, rest.len() + parser.memory_bytes());
     if thread.connections.commands > commands_before {
         connection.last_request_at.set(Instant::now());
         if thread.stopping_since_us.is_some() {

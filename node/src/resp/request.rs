@@ -109,8 +109,9 @@ pub struct RequestParser {
 type Parsed<T> = Result<Option<T>, ProtocolError>;
 
 impl RequestParser {
-    pub fn new() -> RequestParser {
-        RequestParser::default()
+    /// Returns the memory for the arguments that were found so far.
+    pub fn memory_bytes(&self) -> usize {
+        size_of_val(&self.arguments[..])
     }
 
     /// Parses the request at the start of `buffer`. Returns `None` if more bytes are needed. The

@@ -128,7 +128,7 @@ impl Parser {
 fn resp(bytes: &[u8]) -> bool {
     let mut good = false;
     for limits in [RequestLimits::unauthenticated(), RequestLimits::authenticated(1 << 20)] {
-        let mut parser = RequestParser::new();
+        let mut parser = RequestParser::default();
         let mut rest = bytes;
         while let Ok(Some(request)) = parser.parse(rest, &limits) {
             let length: usize = request.arguments.iter().map(|argument| argument.len()).sum();

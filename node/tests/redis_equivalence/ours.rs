@@ -78,7 +78,8 @@ impl Ours {
             .data
             .clients
             .open(|id| ConnectionState::new(id, String::new(), String::new(), true, 0));
-        let mut ours = Ours { node, id, parser: RequestParser::new(), mono_us: 1, close: false };
+        let mut ours =
+            Ours { node, id, parser: RequestParser::default(), mono_us: 1, close: false };
         for _ in 0..1_000 {
             if ours.node.log_time_ms(ours.now()).is_some() {
                 return ours;

@@ -9,6 +9,7 @@ use crate::command::{self, Transaction, Watch};
 use crate::data::clients::{ARGUMENT_BYTES, Call, request_bytes};
 use crate::resp::number::parse_u64;
 use crate::resp::{Argv, Protocol, Reply};
+use crate::types::listing::cost_bytes;
 
 #[derive(Clone, Debug)]
 enum Queued {
@@ -49,7 +50,7 @@ impl Queue {
     /// Queues the reply to a command that was executed immediately. Returns false if the queue
     /// would become larger than `bytes_max`.
     pub fn push_answered(&mut self, reply: Reply, bytes_max: usize) -> bool {
-        let bytes = ARGUMENT_BYTES + reply.to_bytes(Protocol::Resp3).len();
+        let bytes = ARGUMENT_BYTES + reply.to_bytes(Protocol::Resp3).len().max(cost_bytes(&reply));
         let has_room = self.add_bytes(bytes, bytes_max);
         if has_room {
             self.commands.push(Queued::Answered(reply));
@@ -174,6 +175,7 @@ mod tests {
         assert!(queue.push(ping, 60));
         assert!(!queue.push(ping, 60));
         assert!(!queue.push_answered(Reply::bulk([b'x'; 99]), 200));
+        assert!(!queue.push_answered(Reply::Array(vec![Reply::Null; 100]), 1_000));
         assert_eq!(queue.commands.len(), 1);
     }
 }

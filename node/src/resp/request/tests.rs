@@ -4,7 +4,7 @@ const LIMITS: RequestLimits =
     RequestLimits { command_bytes_max: 1024, arguments_max: 64, authenticated: true };
 
 fn parse(bytes: &[u8], limits: &RequestLimits) -> Result<Option<Vec<Vec<u8>>>, ProtocolError> {
-    let mut parser = RequestParser::new();
+    let mut parser = RequestParser::default();
     parser.parse(bytes, limits).map(|request| {
         request.map(|request| request.arguments.iter().map(|argument| argument.to_vec()).collect())
     })
@@ -109,7 +109,7 @@ fn any_cut_gives_the_same_requests() {
 /// Feeds the stream to the parser in pieces of `piece` bytes. Returns all requests that the parser
 /// finds, its error if there is one, and the number of bytes that are left.
 fn outcome(stream: &[u8], piece: usize) -> (Vec<Vec<Vec<u8>>>, Option<ProtocolError>, usize) {
-    let mut parser = RequestParser::new();
+    let mut parser = RequestParser::default();
     let mut buffer = Vec::new();
     let mut requests = Vec::new();
     for bytes in stream.chunks(piece) {
@@ -143,7 +143,7 @@ fn held(parser: &RequestParser) -> usize {
 fn headers_reserve_nothing() {
     let limits = RequestLimits::authenticated(8 << 20);
     for bytes in ["*1048576\r\n", "*1048576\r\n$8388000\r\n", "*2\r\n$8388000\r\nabc"] {
-        let mut parser = RequestParser::new();
+        let mut parser = RequestParser::default();
         assert_eq!(parser.parse(bytes.as_bytes(), &limits), Ok(None), "{bytes:?}");
         assert_eq!(held(&parser), 0, "{bytes:?}");
         assert!(parser.bytes_expected(&limits) <= (8 << 20) + 64);
@@ -154,7 +154,7 @@ fn headers_reserve_nothing() {
 /// stopped.
 #[test]
 fn half_a_request_is_not_scanned_again() {
-    let mut parser = RequestParser::new();
+    let mut parser = RequestParser::default();
     let limits = RequestLimits::authenticated(1 << 20);
     let mut buffer = b"*2\r\n$3\r\nSET\r\n$1000000\r\n".to_vec();
     let header = buffer.len();
@@ -169,7 +169,7 @@ fn half_a_request_is_not_scanned_again() {
     assert_eq!(request.consumed, buffer.len());
     // Send a long line without its end. The parser must remember that it has already searched these
     // bytes for the end of the line.
-    let mut parser = RequestParser::new();
+    let mut parser = RequestParser::default();
     assert_eq!(parser.parse(&[b'x'; 5000], &limits), Ok(None));
     assert_eq!(parser.scanned, 5000);
 }
@@ -215,7 +215,7 @@ fn memory_for_many_arguments_is_estimated() {
         let argument = format!("key:{number}");
         request.extend_from_slice(format!("${}\r\n{argument}\r\n", argument.len()).as_bytes());
     }
-    let mut parser = RequestParser::new();
+    let mut parser = RequestParser::default();
     assert_eq!(parser.parse(&request[..64 << 10], &limits), Ok(None));
     let expected = parser.bytes_expected(&limits);
     assert!((request.len()..2 * request.len()).contains(&expected), "{expected}");

@@ -50,7 +50,7 @@ impl Process {
             };
             let session = node.data.clients.open(state);
             self.sessions.insert(session, connection);
-            Client { session, parser: RequestParser::new(), unread: BytesMut::new() }
+            Client { session, parser: RequestParser::default(), unread: BytesMut::new() }
         });
         client.unread.extend_from_slice(bytes);
         let unread = client.unread.split().freeze();
