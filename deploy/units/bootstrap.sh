@@ -45,10 +45,17 @@ owner_of() { namei -o "$1" | awk 'NR > 1 { owner = $2; if (owner != "root") exit
 # root. With an access control list, the permissions of the group stand for any accounts in the list.
 shared_part() { namei -m "$1" | sed '$d' | awk '$1 ~ /^d........[-x]/ && $1 ~ /^d....(w|...w)/'; }
 
+# Creates the missing parts of the path $1 in folders of root. `mkdir -p` would follow a link that comes late.
+create() {
+    [ "$(owner_of "$1")" = - ] || return 0
+    create "$(dirname "$1")"
+    [ "$(owner_of "$(dirname "$1")")" != root ] || mkdir "$1"
+}
+
 # Gives the folder $1 to {{user}}, with the permissions $2. Root may only change a folder if no other account
 # can put a link there. So look again after `mkdir`: in a folder like /tmp, another account may have come first.
 give() {
-    [ "$(owner_of "$1")" != - ] || mkdir -p "$1"
+    create "$1"
     owner=$(owner_of "$1")
     case $owner in
         -|'') refuse "$1" "was not created: check that namei of util-linux is installed" ;;

@@ -201,6 +201,14 @@ mod tests {
         assert!(said.contains("is in a folder of"), "{said}");
     }
 
+    #[test]
+    fn root_creates_no_folder_behind_a_link_that_comes_late() {
+        let script = r#"mkdir() { ln -s victim new; chown -h 65534 new; command mkdir "$@"; }
+(give "$PWD/new/deploy" 0700) || ls victim/deploy"#;
+        let Some(said) = attack(script) else { return };
+        assert!(said.contains("No such file"), "{said}");
+    }
+
     /// A link of root leads into the folder of a team. After the check, a member replaces the target.
     #[test]
     fn root_gives_no_folder_away_that_a_team_can_replace_behind_a_link() {
