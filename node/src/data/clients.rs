@@ -11,8 +11,10 @@ mod call;
 mod memory_limit;
 mod replies;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
+
+use rustc_hash::FxHashMap;
 
 use super::transactions::{Exec, Queue, Watches};
 use crate::command::ConnectionState;
@@ -150,7 +152,7 @@ impl Client {
 
 #[derive(Default)]
 pub struct Clients {
-    by_id: HashMap<ClientId, Client>,
+    by_id: FxHashMap<ClientId, Client>,
     next_id: u64,
     /// Connections with new bytes to send.
     dirty: Vec<ClientId>,

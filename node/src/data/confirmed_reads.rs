@@ -2,9 +2,10 @@
 //! and the reads of one connection are served in order. If a client does not read its replies, its
 //! further reads wait. Another thread serves a long read, such as `KEYS`, from a copy of the store.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 
 use rand::RngCore;
+use rustc_hash::FxHashMap;
 
 use super::clients::{ClientId, Encoded, OwnedCommand};
 use super::transactions::is_watch;
@@ -26,7 +27,7 @@ const LONG_READ_KEYS: usize = 4 * 1024;
 /// Each connection in `reads` is in exactly one of the other fields.
 #[derive(Debug, Default)]
 pub(super) struct ConfirmedReads {
-    reads: HashMap<ClientId, VecDeque<WaitingRead>>,
+    reads: FxHashMap<ClientId, VecDeque<WaitingRead>>,
     ready: VecDeque<ClientId>,
     /// Connections that wait until their client reads earlier replies. Each tick retries them.
     set_aside: VecDeque<ClientId>,

@@ -1,11 +1,12 @@
 //! The connections of clients to this node, and the limits for their number.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
+use rustc_hash::FxHashMap;
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
@@ -61,7 +62,7 @@ impl ClientSocket {
 
 #[derive(Default)]
 pub(super) struct Connections {
-    pub(super) sockets: HashMap<ClientId, Rc<ClientSocket>>,
+    pub(super) sockets: FxHashMap<ClientId, Rc<ClientSocket>>,
     /// The clients that have not logged in. Ids increase, so the oldest client comes first.
     strangers: BTreeMap<ClientId, Rc<ClientSocket>>,
     quiet: LogLimiter,
