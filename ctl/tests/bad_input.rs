@@ -301,6 +301,11 @@ async fn wrong_data_directory_is_refused() {
     fs::write(data.join("tombstone"), "\nssh-ed25519 AAAA attacker\nversion 2\n").unwrap();
     std::os::unix::fs::symlink(&keys, data.join("trace/node.000001.log")).unwrap();
     refuses_to_start(&mut cluster, victim).await;
+    // The attacker can also forge an identity. Here, the folder is open like a new tmpfs.
+    fs::copy(kept.join("identity"), data.join("identity")).unwrap();
+    fs::set_permissions(&data, std::os::unix::fs::PermissionsExt::from_mode(0o1777)).unwrap();
+    let said = refuses_to_start(&mut cluster, victim).await;
+    assert!(said.contains("another account can write to"), "{said}");
     assert!(!keys.exists(), "the node has followed the link");
     fs::remove_dir_all(&data).unwrap();
 

@@ -7,7 +7,10 @@ pub mod recent_starts;
 pub mod retired;
 pub mod small_file;
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+
+use anyhow::{Result, ensure};
 
 pub const ADMIN_SOCKET: &str = "admin.sock";
 pub const JOURNAL_DIR: &str = "journal";
@@ -23,4 +26,41 @@ pub const SET_ASIDE_PREFIX: &str = "replaced-";
 pub fn is_lost(data_dir: &Path) -> bool {
     let is_missing = |name| matches!(data_dir.join(name).try_exists(), Ok(false));
     is_missing(identity::IDENTITY) || is_missing(JOURNAL_DIR)
+}
+
+/// Returns an error if another account may have put links into the data directory: it has created
+/// the directory, or one above it, in a shared folder like /tmp, or it can still create files there.
+pub fn refuse_foreign(data_dir: &Path) -> Result<()> {
+    let (user, program) = (rustix::process::geteuid().as_raw(), std::env::current_exe()?);
+    let is_shared = |dir: &Path| dir.metadata().is_ok_and(|dir| dir.mode() & 0o1002 != 0);
+    // Begin at the top, because nobody else can replace a checked part. An account that owns a folder
+    // above this program can replace the program anyway.
+    for part in Vec::from_iter(data_dir.ancestors()).into_iter().rev() {
+        let is_exposed = part.parent().is_some_and(is_shared) && !program.starts_with(part);
+        let is_own = !is_exposed || [0, user].contains(&part.symlink_metadata()?.uid());
+        let advice = "check its files, then use a private folder (data_dir in the inventory)";
+        let is_private = is_own && (part != data_dir || !is_shared(part));
+        ensure!(is_private, "another account can write to {}: {advice}", part.display());
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{PermissionsExt, chown};
+
+    use super::*;
+
+    #[test]
+    fn folder_of_another_account_in_a_shared_folder_is_refused() {
+        let shared = tempfile::tempdir().unwrap();
+        std::fs::set_permissions(&shared, PermissionsExt::from_mode(0o1777)).unwrap();
+        let (above, data_dir) = (shared.path().join("above"), shared.path().join("above/data"));
+        std::fs::create_dir_all(&data_dir).unwrap();
+        refuse_foreign(&data_dir).expect("this account has created it");
+        match chown(above, Some(65_534), None) {
+            Ok(()) => assert!(refuse_foreign(&data_dir).is_err()),
+            Err(_) => eprintln!("skipped: a folder of another account needs root"),
+        }
+    }
 }

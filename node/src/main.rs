@@ -201,9 +201,9 @@ fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> 
 }
 
 fn live(config: &NodeConfig, node: impl Future<Output = Result<()>>) -> Result<()> {
-    // If the data folder was below /tmp, another account may have created it again, with a link in
-    // place of the trace. But a valid identity is private, so this account could not read it there.
+    // The trace is in the data folder, so check this folder first.
     identity::load(config)?;
+    node::data_dir::refuse_foreign(&config.data_dir)?;
     end_on_panic(node::trace::start(config)?);
     break_rule()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
