@@ -34,7 +34,7 @@ pub fn now() -> Now {
     Now { mono_us: mono_us(), wall_ms: wall_ms.saturating_add_signed(WALL_OFF_MS.load(Relaxed)) }
 }
 
-fn mono_us() -> u64 {
+pub fn mono_us() -> u64 {
     micros(clock_gettime(ClockId::Boottime))
 }
 

@@ -297,12 +297,12 @@ impl ConsensusThread {
         for peer in effects.snapshot_for.drain(..) {
             self.snapshots.wanted(now, peer, &self.consensus.replica, &self.links);
         }
-        let leadership = effects.notes.iter().any(|note| {
-            matches!(note, Note::Elected { .. } | Note::Deposed { .. } | Note::Following { .. })
-        });
-        let members =
-            effects.notes.iter().any(|note| matches!(note, Note::ConfigurationKnown { .. }));
+        let mut status_is_old = false;
         for note in effects.notes.drain(..) {
+            if let Note::Elected { .. } | Note::Deposed { .. } | Note::Following { .. } = note {
+                (self.tracker.chosen_history, status_is_old) = (Default::default(), true);
+            }
+            status_is_old |= matches!(note, Note::ConfigurationKnown { .. });
             self.shutdown.on_note(&self.consensus, now, &note);
             self.on_transfer_note(now, &note);
             self.metrics.observe_note(&note);
@@ -314,10 +314,7 @@ impl ConsensusThread {
         self.follow_configuration(now);
         self.links
             .note_state(self.consensus.measured_time(now), self.consensus.divergence.newest_own());
-        if leadership {
-            self.tracker.chosen_history = Default::default();
-        }
-        if leadership || members {
+        if status_is_old {
             self.publish(now);
         }
         std::mem::take(&mut effects.more)
@@ -343,7 +340,7 @@ pub async fn run(
     let mut tick_timer = TickTimer::new().context("cannot create the timer of the event loop")?;
     let (mut effects, mut more) = (Effects::default(), false);
     let wake = Arc::clone(&thread.setup.mailboxes.wake_consensus);
-    thread.tracker.iteration_ended_us = (clock::now().mono_us, clock::processor_us());
+    thread.tracker.iteration_ended_us = (clock::mono_us(), clock::processor_us());
     let ended = loop {
         let tick_due_us = tick_timer.due_us();
         tokio::select! {

@@ -127,7 +127,7 @@ pub async fn run(
             },
             Some(read) = served.recv() => handle.thread.borrow_mut().data.finish_long_read(read),
             () = mailboxes.wake_data.notified() => {}
-            () = handle.scheduler.closed() => {}
+            () = handle.scheduler.closed.notified() => {}
             () = timer.expired() => {}
             // This must stay the last branch of `select!`, so that new events come first.
             () = std::future::ready(()), if more => {}

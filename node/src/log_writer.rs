@@ -252,7 +252,7 @@ impl LogWriter {
     /// Writes the records of one iteration. They are durable when [`SyncState::synced`] reaches
     /// their position.
     pub fn append(&self, append: Append) {
-        self.state.hand_over(append.len_bytes(), clock::now().mono_us);
+        self.state.hand_over(append.len_bytes(), clock::mono_us());
         if let Some(appends) = &self.appends {
             // Sending fails only if the sync thread has ended. Then it has stored the reason in
             // `state`, and the event loop stops the node.
@@ -293,7 +293,7 @@ impl Writer {
         // are counted twice for a moment. In the opposite order they would not be counted at all,
         // and this node would accept too many messages.
         self.state.publish(&self.appender);
-        self.state.settle(&settled, waiting, clock::now().mono_us);
+        self.state.settle(&settled, waiting, clock::mono_us());
         Ok(())
     }
 
@@ -373,7 +373,7 @@ fn write_received(writer: &mut Writer, appends: &Receiver<Append>) -> Result<(),
             writer.appender.take(append);
         }
         // Measure how long these records wait. An earlier sync may have stopped the measurement.
-        writer.state.begin(clock::now().mono_us);
+        writer.state.begin(clock::mono_us());
         writer.write()?;
         writer.wake.notify_one();
         pause = if writer.is_idle() { IDLE } else { FULL_PAUSE };

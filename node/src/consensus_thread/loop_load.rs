@@ -4,8 +4,7 @@ use std::collections::VecDeque;
 
 use monitoring::status::LoopLoad;
 
-/// Shorter waits do not count. They also occur on an idle machine: a thread needs time to wake up,
-/// and on a fast disk the event loop syncs the journal itself.
+/// Shorter waits do not count. They also occur on an idle machine: a thread needs time to wake up.
 const WAIT_US_MIN: u64 = 1_000;
 const SAMPLE_US: u64 = 1_000_000;
 /// The load is the average of about this many seconds. It is unknown during the first half of them.

@@ -20,14 +20,14 @@ thread_local! {
 
 /// The runtime calls this whenever its thread wakes up after it was idle.
 pub fn woke_up() {
-    WOKE_US.set(clock::now().mono_us);
+    WOKE_US.set(clock::mono_us());
 }
 
 impl ConsensusThread {
     /// Measures how late the event loop begins the tick that is due at `tick_due_us`. A heartbeat is
     /// late by this time.
     pub(super) fn note_wake_up(&self, tick_due_us: u64) {
-        let late = seconds(clock::now().mono_us.saturating_sub(tick_due_us));
+        let late = seconds(clock::mono_us().saturating_sub(tick_due_us));
         if late > self.metrics.tick_latest.get() {
             self.metrics.tick_latest.set(late);
         }
@@ -37,7 +37,7 @@ impl ConsensusThread {
     /// peer may have to wait this long, because the tasks of the links also work between two
     /// iterations. `tick_due_us` is the time at which the timer was set to wake the event loop.
     pub(super) fn note_iteration(&mut self, tick_due_us: u64) {
-        let ends_us = (clock::now().mono_us, clock::processor_us());
+        let ends_us = (clock::mono_us(), clock::processor_us());
         let ended_us = std::mem::replace(&mut self.tracker.iteration_ended_us, ends_us);
         let took_us = ends_us.0.saturating_sub(ended_us.0.max(WOKE_US.get()));
         let worked_us = ends_us.1.saturating_sub(ended_us.1).min(took_us);

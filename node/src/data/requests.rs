@@ -141,9 +141,9 @@ impl Data {
     /// Adds a read to the open batch. Returns false if it has to wait until the earlier writes of
     /// its connection are applied. A long read does, because it would delay all other clients.
     fn take_read_in_batch(&mut self, id: RequestId, call: Call<'_>) -> bool {
-        let is_long = call.spec.is_slow || call.argv.len() > LONG_READ_ARGUMENTS;
-        let is_long =
-            is_long || (call.spec.is_long)(&mut call.argv[1..].iter().copied(), &self.store);
+        let is_long = call.spec.is_slow
+            || call.argv.len() > LONG_READ_ARGUMENTS
+            || (call.spec.is_long)(&mut call.argv[1..].iter().copied(), &self.store);
         if is_long || is_watch(call.spec) || self.waits_for_batch(id, 0) {
             return false;
         }

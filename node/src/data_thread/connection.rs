@@ -143,7 +143,7 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
             if is_stranger && (is_idle || connection.unread_bytes() > STRANGER_UNREAD_BYTES_MAX) {
                 return false;
             }
-            handle.thread.borrow_mut().data.clients.close_if_unread(id, clock::now().mono_us);
+            handle.thread.borrow_mut().data.clients.close_if_unread(id, clock::mono_us());
             check_at = Instant::now() + CHECK_INTERVAL;
             continue;
         }

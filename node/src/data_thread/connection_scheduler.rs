@@ -31,7 +31,8 @@ pub(super) struct ConnectionScheduler {
     /// True while no task gets the permit, because the event loop must run first.
     is_closed: Cell<bool>,
     began_us: Cell<Option<u64>>,
-    wake: Notify,
+    /// Notified when `is_closed` becomes true.
+    pub(super) closed: Notify,
 }
 
 /// The permission of a task to work. The task must not wait while it holds this permit.
@@ -49,7 +50,7 @@ impl Default for ConnectionScheduler {
             strangers_due_us: Cell::new(0),
             is_closed: Cell::new(false),
             began_us: Cell::new(None),
-            wake: Notify::new(),
+            closed: Notify::new(),
         }
     }
 }
@@ -58,7 +59,7 @@ impl ConnectionScheduler {
     /// Waits in a queue until this task may work.
     pub(super) async fn enter(&self) -> WorkPermit<'_> {
         self.permits.acquire().await.expect("the semaphore is never closed").forget();
-        self.began_us.set(self.began_us.get().or_else(|| Some(clock::now().mono_us)));
+        self.began_us.set(self.began_us.get().or_else(|| Some(clock::mono_us())));
         WorkPermit { scheduler: self, stranger: None }
     }
 
@@ -67,27 +68,23 @@ impl ConnectionScheduler {
     pub(super) async fn enter_as_stranger(&self, turn_of_address: &Mutex<()>) -> WorkPermit<'_> {
         let _turn = turn_of_address.lock().await;
         let place = self.strangers.lock().await;
-        let ahead_us = self.strangers_due_us.get().saturating_sub(clock::now().mono_us);
+        let ahead_us = self.strangers_due_us.get().saturating_sub(clock::mono_us());
         if ahead_us > INTERVAL_US {
             tokio::time::sleep(Duration::from_micros(ahead_us)).await;
         }
         let mut permit = self.enter().await;
-        permit.stranger = Some((place, clock::now().mono_us));
+        permit.stranger = Some((place, clock::mono_us()));
         permit
     }
 
     /// Returns true if connections have worked for `INTERVAL_US` since the event loop last ran. The
     /// task should then stop after its current request.
     pub(super) fn is_over(&self) -> bool {
-        self.began_us.get().is_some_and(|began_us| clock::now().mono_us >= began_us + INTERVAL_US)
+        self.began_us.get().is_some_and(|began_us| clock::mono_us() >= began_us + INTERVAL_US)
     }
 
     pub(super) fn is_closed(&self) -> bool {
         self.is_closed.get()
-    }
-
-    pub(super) async fn closed(&self) {
-        self.wake.notified().await;
     }
 
     /// Lets the tasks of connections work again, after an iteration of the event loop.
@@ -103,13 +100,13 @@ impl Drop for WorkPermit<'_> {
     fn drop(&mut self) {
         if let Some((_, began_us)) = self.stranger {
             // A longer time means that the process was paused, which is not the stranger's fault.
-            let worked_us = (clock::now().mono_us - began_us).min(2 * INTERVAL_US);
+            let worked_us = (clock::mono_us() - began_us).min(2 * INTERVAL_US);
             let due_us = &self.scheduler.strangers_due_us;
             due_us.set(due_us.get().max(began_us) + STRANGER_SHARE * worked_us);
         }
         if self.scheduler.is_over() {
             self.scheduler.is_closed.set(true);
-            self.scheduler.wake.notify_one();
+            self.scheduler.closed.notify_one();
         } else {
             self.scheduler.permits.add_permits(1);
         }
@@ -182,14 +179,14 @@ mod tests {
     /// only makes the test take longer.
     #[tokio::test]
     async fn strangers_get_only_a_share_of_the_time() {
-        let (scheduler, began_us) = (ConnectionScheduler::default(), clock::now().mono_us);
+        let (scheduler, began_us) = (ConnectionScheduler::default(), clock::mono_us());
         for _ in 0..11 {
             let pass = scheduler.enter_as_stranger(&Mutex::new(())).await;
             std::thread::sleep(Duration::from_micros(INTERVAL_US));
             drop(pass);
             scheduler.reopen();
         }
-        assert!(clock::now().mono_us - began_us >= 10 * STRANGER_SHARE * INTERVAL_US);
+        assert!(clock::mono_us() - began_us >= 10 * STRANGER_SHARE * INTERVAL_US);
     }
 
     /// Five connections have work for a whole interval each. The scheduler must let one of them
@@ -212,7 +209,7 @@ mod tests {
                 });
             }
             for interval in 1..=TASKS {
-                scheduler.closed().await;
+                scheduler.closed.notified().await;
                 tokio::task::yield_now().await;
                 assert_eq!(done.get(), interval, "one task in each interval");
                 scheduler.reopen();

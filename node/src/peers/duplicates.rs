@@ -142,7 +142,7 @@ impl Shared {
         // clones.
         let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let chance = since_1970.unwrap_or_default().as_nanos() as u64;
-        let (own, heard) = self.twins.borrow_mut().report(clock::now().mono_us, to, chance);
+        let (own, heard) = self.twins.borrow_mut().report(clock::mono_us(), to, chance);
         Frame::Pulse { own, heard }
     }
 
@@ -154,7 +154,7 @@ impl Shared {
         heard: &[Pulse],
     ) -> Result<(), LinkError> {
         let mut twins = self.twins.borrow_mut();
-        twins.hear(clock::now().mono_us, from, own, heard);
+        twins.hear(clock::mono_us(), from, own, heard);
         let Some(refusal) = twins.refusal() else { return Ok(()) };
         tracing::error!(heard_from = %from, "{refusal}");
         for peer in self.peers.borrow().values() {

@@ -70,11 +70,12 @@ impl Shared {
     }
 
     fn hello(&self, to: NodeId, lane: Lane) -> Hello {
-        let led =
-            self.reports.log_time.get().filter(|stamp| stamp.log_ms > 0).map(|stamp| Led {
-                log_ms: stamp.log_ms,
-                ago_us: stamp.ago_us(clock::now().mono_us),
-            });
+        let led = self
+            .reports
+            .log_time
+            .get()
+            .filter(|stamp| stamp.log_ms > 0)
+            .map(|stamp| Led { log_ms: stamp.log_ms, ago_us: stamp.ago_us(clock::mono_us()) });
         Hello { to, lane, led, ..self.me.clone() }
     }
 
@@ -99,7 +100,7 @@ impl Shared {
                 return Err(Refusal::new(RefusalCode::Misdirected, text));
             }
             let peer = self.peer(hello.id);
-            let now_us = clock::now().mono_us;
+            let now_us = clock::mono_us();
             let known = peer.as_ref().map(|peer| KnownPeer {
                 incarnation: peer.member.incarnation,
                 key: peer.member.key,

@@ -49,7 +49,7 @@ pub struct Introduction {
 impl Connection {
     /// `welcome` is the answer of the peer in the handshake.
     pub(super) fn new(stream: Pin<Box<dyn Stream>>, welcome: &Hello, version: u8) -> Connection {
-        let now_us = clock::now().mono_us as i64;
+        let now_us = clock::mono_us() as i64;
         let introduction = Introduction {
             store_version_newest: welcome.store_version_newest,
             log_time: welcome.led.map(|Led { log_ms, ago_us }| LogTimeSample {

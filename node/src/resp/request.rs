@@ -18,9 +18,6 @@ use super::number::parse_i64;
 pub type Argv<'a> = SmallVec<[&'a [u8]; 8]>;
 
 const LINE_BYTES_MAX: usize = 64 * 1024;
-/// Maximum length of an argument list whose memory the parser keeps for the next request. A longer
-/// list is handed over to its request.
-const ARGUMENTS_KEPT: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestLimits {
@@ -100,7 +97,7 @@ pub struct RequestParser {
     scanned: usize,
     /// Where the current value ends, if its header has arrived but not the whole value.
     wanted: usize,
-    arguments: Vec<Range<usize>>,
+    arguments: SmallVec<[Range<usize>; 8]>,
     /// The words of an inline command, after the quotes and escapes were resolved.
     scratch: Vec<u8>,
 }
@@ -129,29 +126,15 @@ impl RequestParser {
             }
             let Some(count) = self.multibulk_header(buffer, limits)? else { return Ok(None) };
             self.missing = Some(count);
-            self.arguments.clear();
         }
         while let Some(missing @ 1..) = self.missing {
             let Some(argument) = self.bulk(buffer, limits)? else { return Ok(None) };
-            if self.arguments.len() == ARGUMENTS_KEPT {
-                // Reserve space for all missing arguments, so that the growing list is not copied.
-                // A false large count is harmless, because the kernel provides memory only when it
-                // is written.
-                self.arguments.reserve_exact(missing);
-            }
             self.arguments.push(argument);
             self.missing = Some(missing - 1);
         }
         let consumed = self.position;
         self.forget();
-        let arguments = if self.arguments.len() > ARGUMENTS_KEPT {
-            // `collect` reuses the memory of the vector. New memory for 400 000 arguments would
-            // take several milliseconds.
-            let ranges = std::mem::take(&mut self.arguments);
-            ranges.into_iter().map(|range| &buffer[range]).collect::<Vec<_>>().into()
-        } else {
-            self.arguments.iter().map(|range| &buffer[range.clone()]).collect()
-        };
+        let arguments = self.arguments.drain(..).map(|range| &buffer[range]).collect();
         Ok(Some(ParsedRequest { consumed, arguments }))
     }
 
@@ -277,7 +260,7 @@ impl RequestParser {
         Ok(Some(ParsedRequest { consumed: end + 1, arguments }))
     }
 
-    /// Resets the state. Keeps `arguments`, because the caller still uses the completed request.
+    /// Resets the position, for the next request.
     fn forget(&mut self) {
         self.missing = None;
         (self.position, self.scanned, self.wanted) = (0, 0, 0);

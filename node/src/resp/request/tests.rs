@@ -134,7 +134,8 @@ fn outcome(stream: &[u8], piece: usize) -> (Vec<Vec<Vec<u8>>>, Option<ProtocolEr
 /// Returns how many bytes of memory the parser has reserved for itself. This does not include the
 /// received bytes, which are in a buffer of the caller.
 fn held(parser: &RequestParser) -> usize {
-    parser.arguments.capacity() * size_of::<Range<usize>>() + parser.scratch.capacity()
+    let ranges = if parser.arguments.spilled() { parser.arguments.capacity() } else { 0 };
+    ranges * size_of::<Range<usize>>() + parser.scratch.capacity()
 }
 
 /// PITFALLS 42: a header announces a long request, but only a few bytes have arrived. The parser
