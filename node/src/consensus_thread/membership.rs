@@ -86,17 +86,26 @@ impl Membership {
         });
         // Compare with the members at the last call, because several changes may have been applied
         // since then.
-        let mut former = std::mem::replace(&mut self.followed, configuration.clone()).members;
+        let former = std::mem::replace(&mut self.followed, configuration.clone());
+        let mut former = self.trusted(former).members;
         former.retain(|id, _| !configuration.contains(*id));
         let until_us = now.mono_us + DEPARTING_US;
         self.departing.extend(former.into_iter().map(|(id, member)| (id, (member, until_us))));
         true
     }
 
+    /// A joining node applies old configurations. Their members may have been removed long ago, and
+    /// their keys stolen. So it leaves out all members that were not introduced to it.
+    fn trusted(&self, mut configuration: Configuration) -> Configuration {
+        let is_old = is_before_joining(self.own, &configuration);
+        configuration.members.retain(|id, _| !is_old || self.introduced.contains_key(id));
+        configuration
+    }
+
     /// Returns the nodes to which this node may connect: members, recently removed members, and the
     /// `introduced` nodes, from which it can learn the current members (PITFALLS 113).
     pub fn reachable(&self, configuration: &Configuration) -> Configuration {
-        let mut reachable = configuration.clone();
+        let mut reachable = self.trusted(configuration.clone());
         let introduced =
             self.introduced.iter().filter(|(id, _)| !configuration.removed.contains(id));
         let departing = self.departing.iter().map(|(id, (member, _))| (id, member));
@@ -372,23 +381,19 @@ mod tests {
     }
 
     /// A new node starts with the current members in its members file. Then it applies the log from
-    /// the beginning, with old configurations. Their members may no longer run, or may have another
-    /// address now. The addresses of the file are used until a configuration that contains the new
-    /// node changes them.
+    /// the beginning, with old configurations. It must never accept their other members, n2 and n3.
+    /// The addresses of the file are used until a configuration that contains the new node changes
+    /// them.
     #[test]
-    fn joining_node_stays_connected_to_current_members_while_it_applies_old_configurations() {
+    fn joining_node_is_connected_only_to_current_members_while_it_applies_old_configurations() {
         let file = configuration(1, [(1, "new"), (4, "d"), (5, "e"), (6, "own")]);
         let mut membership = Membership::new(NodeId(6), &file, file.clone());
-        let mut now = Now::default();
         for (old, expected) in [
-            (configuration(2, [(2, "b"), (3, "c")]), "1=new 2=b 3=c 4=d 5=e"),
-            (configuration(3, [(1, "old"), (2, "b"), (4, "d")]), "1=new 2=b 4=d 5=e"),
+            (configuration(2, [(2, "b"), (3, "c")]), "1=new 4=d 5=e"),
+            (configuration(3, [(1, "old"), (2, "b"), (4, "d")]), "1=new 4=d 5=e"),
             (configuration(4, [(1, "newest"), (4, "d"), (6, "own")]), "1=newest 4=d 5=e 6=own"),
         ] {
-            assert!(membership.follow(now, &old));
-            // Connections to former members are closed after some time.
-            now.mono_us += DEPARTING_US;
-            membership.follow(now, &old);
+            assert!(membership.follow(Now::default(), &old));
             let reachable = membership.reachable(&old).members;
             let text =
                 |(id, member): (&NodeId, &Member)| format!("{}={}", id.0, member.peer_address);
