@@ -131,7 +131,8 @@ impl Arrival {
                 continue;
             }
             if self.peer.is_removed() {
-                paused_until.set(Some(Instant::now() + REMOVED_PAUSE * count as u32));
+                // With padding, TLS can make a single byte expensive.
+                paused_until.set(Some(Instant::now() + REMOVED_PAUSE * count.max(256) as u32));
             }
             silent_looks = 0;
             read_bytes += count;
