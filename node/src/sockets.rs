@@ -7,6 +7,7 @@ use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
+use libc::{SO_MEMINFO, SOL_SOCKET, getsockopt};
 use tokio::io::Interest;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::oneshot;
@@ -35,6 +36,16 @@ pub(crate) fn limit_unsent(stream: &TcpStream, bytes_max: u32, time_max: Option<
     // These calls fail only if the connection has ended.
     let _ = socket.set_tcp_notsent_lowat(bytes_max);
     let _ = socket.set_tcp_user_timeout(time_max);
+}
+
+/// Returns the memory in which the kernel keeps received bytes. Unlike `FIONREAD`, this includes the
+/// bytes behind a missing segment or an urgent byte.
+#[expect(unsafe_code, reason = "no socket library has a function for `SO_MEMINFO`")]
+pub(crate) fn received_memory_bytes(stream: &TcpStream) -> u32 {
+    let (fd, mut bytes, mut size) = (stream.as_raw_fd(), 0_u32, 4);
+    // SAFETY: the kernel writes at most `size` bytes: the first number of its list, `rmem_alloc`.
+    unsafe { getsockopt(fd, SOL_SOCKET, SO_MEMINFO, (&raw mut bytes).cast(), &mut size) };
+    bytes
 }
 
 /// Reserves a port. The kernel refuses connections to it until `listen` is called.

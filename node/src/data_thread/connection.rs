@@ -28,9 +28,9 @@ const READ_BYTES: usize = 64 << 10;
 /// Like `READ_BYTES`, for a client that has not logged in. It is enough for `HELLO 3 AUTH …`, and
 /// other strangers need not wait for long.
 const STRANGER_READ_BYTES: usize = 1 << 10;
-/// A stranger is disconnected if more of its bytes wait in the kernel. They take memory there, up to
-/// megabytes for each connection.
-const STRANGER_UNREAD_BYTES_MAX: u64 = 8 << 10;
+/// A stranger is disconnected if its unread bytes take more memory in the kernel. Otherwise they could
+/// take megabytes for each connection.
+const STRANGER_UNREAD_BYTES_MAX: u32 = 24 << 10;
 /// A client that has not logged in is disconnected after this time without a complete request. A
 /// client of Redis Sentinel, which never logs in, stays connected as long as it asks often enough.
 const STRANGER_IDLE_MAX: Duration = Duration::from_secs(60);
@@ -140,7 +140,8 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
         };
         if needs_checks && check_at <= Instant::now() {
             let is_idle = connection.last_request_at.get().elapsed() >= STRANGER_IDLE_MAX;
-            if is_stranger && (is_idle || connection.unread_bytes() > STRANGER_UNREAD_BYTES_MAX) {
+            let unread_bytes = sockets::received_memory_bytes(&connection.stream);
+            if is_stranger && (is_idle || unread_bytes > STRANGER_UNREAD_BYTES_MAX) {
                 return false;
             }
             handle.thread.borrow_mut().data.clients.close_if_unread(id, clock::mono_us());
@@ -257,11 +258,10 @@ fn parse_requests(
     if consumed > 0 {
         *parser = RequestParser::default();
     }
-    // Reserve memory for the whole request, so that its bytes are not copied to larger buffers
+    // Reserve memory for a whole value, so that its bytes are not copied to larger buffers
     // again and again. The kernel provides this memory only when bytes are written to it.
     if rest.len() >= READ_BYTES && rest.capacity() - rest.len() < READ_BYTES {
-        let expected = parser.bytes_expected(&thread.request_limits(id));
-        rest.reserve(expected.saturating_sub(rest.len()) + READ_BYTES);
+        rest.reserve(parser.bytes_expected().saturating_sub(rest.len()) + READ_BYTES);
     }
     thread.data.clients.received(id, rest.len() + parser.memory_bytes());
     if thread.connections.commands > commands_before {

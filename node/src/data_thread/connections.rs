@@ -53,13 +53,6 @@ pub(super) struct ClientSocket {
     pub(super) displaced: Notify,
 }
 
-impl ClientSocket {
-    /// Returns the number of received bytes that wait in the kernel.
-    pub(super) fn unread_bytes(&self) -> u64 {
-        rustix::io::ioctl_fionread(&self.stream).unwrap_or(0)
-    }
-}
-
 #[derive(Default)]
 pub(super) struct Connections {
     pub(super) sockets: FxHashMap<ClientId, Rc<ClientSocket>>,

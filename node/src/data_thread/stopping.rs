@@ -48,7 +48,8 @@ impl DataThread {
 pub(super) fn close_if_all_is_read(clients: &mut Clients, id: ClientId, socket: &ClientSocket) {
     let is_between_requests =
         |client: &Client| !client.is_ending() && !client.has_partial_request();
-    if clients.get(id).is_some_and(is_between_requests) && socket.unread_bytes() == 0 {
+    let has_read_all = rustix::io::ioctl_fionread(&socket.stream).unwrap_or(0) == 0;
+    if clients.get(id).is_some_and(is_between_requests) && has_read_all {
         clients.close_after_replies(id);
     }
 }

@@ -138,14 +138,10 @@ impl RequestParser {
         Ok(Some(ParsedRequest { consumed, arguments }))
     }
 
-    /// Estimates the length of the whole request from the arguments that have arrived, so that the
+    /// Returns the length of the request up to the end of the value that is arriving, so that the
     /// caller can reserve memory for it. The result never exceeds the limits.
-    pub fn bytes_expected(&self, limits: &RequestLimits) -> usize {
-        // Later keys can be longer, such as `k10` after `k9`, so add a few bytes to the mean.
-        let argument_bytes = self.position / self.arguments.len().max(1) + 8;
-        let missing_bytes = argument_bytes.saturating_mul(self.missing.unwrap_or(0));
-        let expected = self.wanted.max(self.position.saturating_add(missing_bytes));
-        expected.min(limits.command_bytes_max.saturating_add(64))
+    pub fn bytes_expected(&self) -> usize {
+        self.wanted
     }
 
     fn multibulk_header(&mut self, buffer: &[u8], limits: &RequestLimits) -> Parsed<usize> {
@@ -231,16 +227,10 @@ impl RequestParser {
         let newline = buffer[self.scanned..].iter().position(|byte| *byte == b'\n');
         let end = newline.map_or(buffer.len(), |offset| self.scanned + offset);
         if end > line_bytes_max {
-            let longer = match line_bytes_max {
-                LINE_BYTES_MAX => {
-                    format!("longer than {LINE_BYTES_MAX} bytes; send long commands as arrays")
-                }
-                _ => longer_than(line_bytes_max),
-            };
-            return Err(limits.passed(
-                format!("too big inline request: at most {line_bytes_max} bytes"),
-                format!("too big inline request: {longer}"),
-            ));
+            let text = format!("too big inline request: at most {line_bytes_max} bytes");
+            return Err(
+                limits.passed(text.clone(), format!("{text}; send long commands as arrays"))
+            );
         }
         if newline.is_none() {
             self.scanned = end;

@@ -42,7 +42,7 @@ pub(super) fn check_reply_bytes(bytes: usize) -> Result<(), Reply> {
 pub(crate) fn cost_bytes(reply: &Reply) -> usize {
     match reply {
         Reply::Error(text) if text.starts_with(TOO_LONG) => REPLY_BYTES_MAX,
-        Reply::Array(items) | Reply::Map(items) | Reply::Pairs(items) => {
+        Reply::Array(items) | Reply::Map(items) | Reply::Pairs(items) | Reply::Set(items) => {
             items.iter().map(|item| ITEM_BYTES + cost_bytes(item)).sum()
         }
         Reply::Strings { encoded, count, .. } => encoded.len() + ITEM_BYTES * *count as usize,

@@ -175,7 +175,7 @@ mod tests {
         assert!(queue.push(ping, 60));
         assert!(!queue.push(ping, 60));
         assert!(!queue.push_answered(Reply::bulk([b'x'; 99]), 200));
-        assert!(!queue.push_answered(Reply::Array(vec![Reply::Null; 100]), 1_000));
+        assert!(!queue.push_answered(Reply::Set(vec![Reply::Null; 100]), 1_000));
         assert_eq!(queue.commands.len(), 1);
     }
 }

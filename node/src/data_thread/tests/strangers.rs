@@ -85,6 +85,22 @@ fn stranger_that_fills_the_kernel_with_requests_is_disconnected() {
     });
 }
 
+/// The bytes behind an urgent byte take memory too, although the kernel does not report them as
+/// readable.
+#[test]
+fn stranger_that_hides_bytes_in_the_kernel_is_disconnected() {
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let mut stranger = TcpStream::connect(listen_with_user(alone).await).await.expect("open");
+        let socket = socket2::SockRef::from(&stranger);
+        socket.send_out_of_band(b"PING\r\n!").expect("it is open");
+        socket.send(&[b'\n'; 40 << 10]).expect("it is open");
+        let closed =
+            async { while stranger.read(&mut [0; 64]).await.is_ok_and(|count| count > 0) {} };
+        // An idle stranger would be disconnected only after 60 s.
+        tokio::time::timeout(Duration::from_secs(30), closed).await.expect("it is disconnected");
+    });
+}
+
 /// Before the first user, every connection acts as the user `default`, but without a password.
 #[test]
 fn first_user_closes_open_connections_even_if_its_name_is_default() {

@@ -67,10 +67,14 @@ fn a_passed_limit_is_named_with_its_setting() {
     check("*1\r\n$536870913\r\n", &LIMITS, &format!("invalid bulk length: a command {setting}"));
     let many = format!("*3\r\n$900\r\n{}\r\n$900\r\n", "v".repeat(900));
     check(&many, &LIMITS, &format!("invalid bulk length: a command {setting}"));
-    check(&"x".repeat(1025), &LIMITS, &format!("too big inline request: {setting}"));
+    check(
+        &"x".repeat(1025),
+        &LIMITS,
+        "too big inline request: at most 1024 bytes; send long commands as arrays",
+    );
     let count = "invalid multibulk length: more than 64 arguments; send several commands";
     check("*65\r\n", &LIMITS, count);
-    let line = "too big inline request: longer than 65536 bytes; send long commands as arrays";
+    let line = "too big inline request: at most 65536 bytes; send long commands as arrays";
     check(&"x".repeat(70_000), &RequestLimits::authenticated(8 << 20), line);
 
     let early = RequestLimits::unauthenticated();
@@ -147,7 +151,7 @@ fn headers_reserve_nothing() {
         let mut parser = RequestParser::default();
         assert_eq!(parser.parse(bytes.as_bytes(), &limits), Ok(None), "{bytes:?}");
         assert_eq!(held(&parser), 0, "{bytes:?}");
-        assert!(parser.bytes_expected(&limits) <= (8 << 20) + 64);
+        assert!(parser.bytes_expected() <= (8 << 20) + 64);
     }
 }
 
@@ -162,7 +166,7 @@ fn half_a_request_is_not_scanned_again() {
     while buffer.len() < header + 1_000_000 {
         assert_eq!(parser.parse(&buffer, &limits), Ok(None));
         assert_eq!(parser.arguments.len(), 1);
-        assert_eq!(parser.bytes_expected(&limits), header + 1_000_002);
+        assert_eq!(parser.bytes_expected(), header + 1_000_002);
         buffer.extend_from_slice(&[b'v'; 1000]);
     }
     buffer.extend_from_slice(b"\r\n");
@@ -204,20 +208,4 @@ mod any_bytes {
             prop_assert_eq!(outcome(&stream, piece), outcome(&stream, stream.len().max(1)));
         }
     }
-}
-
-/// After a part of a long `MSET` has arrived, the parser estimates the length of the whole request.
-/// If the estimate were too low, the received bytes would be copied to a larger buffer.
-#[test]
-fn memory_for_many_arguments_is_estimated() {
-    let limits = RequestLimits::authenticated(1 << 30);
-    let mut request = b"*200001\r\n$4\r\nMSET\r\n".to_vec();
-    for number in 0..200_000 {
-        let argument = format!("key:{number}");
-        request.extend_from_slice(format!("${}\r\n{argument}\r\n", argument.len()).as_bytes());
-    }
-    let mut parser = RequestParser::default();
-    assert_eq!(parser.parse(&request[..64 << 10], &limits), Ok(None));
-    let expected = parser.bytes_expected(&limits);
-    assert!((request.len()..2 * request.len()).contains(&expected), "{expected}");
 }
