@@ -68,27 +68,27 @@ impl Membership {
     }
 
     /// Remembers the configuration in effect. Returns true if the connections have to change.
-    pub fn follow(&mut self, now: Now, configuration: &Configuration) -> bool {
+    pub fn follow(&mut self, now: Now, current: &Configuration) -> bool {
         let count = self.departing.len();
-        self.departing.retain(|_, (_, until_us)| now.mono_us < *until_us);
+        self.departing.retain(|id, (_, end_us)| now.mono_us < *end_us && !current.contains(*id));
         let departed = self.departing.len() < count;
-        if configuration.number == self.followed.number {
+        if current.number == self.followed.number {
             return departed;
         }
         // Keep nodes that are not in this configuration: a joining node first applies old
         // configurations, which lack the current members. Forget the address of a member when the
         // configuration changes it.
         self.introduced.retain(|id, _| {
-            let Some(member) = configuration.members.get(id) else { return true };
+            let Some(member) = current.members.get(id) else { return true };
             let known = self.followed.members.get(id);
-            is_before_joining(self.own, configuration)
+            is_before_joining(self.own, current)
                 || known.is_some_and(|known| known.peer_address == member.peer_address)
         });
         // Compare with the members at the last call, because several changes may have been applied
         // since then.
-        let former = std::mem::replace(&mut self.followed, configuration.clone());
+        let former = std::mem::replace(&mut self.followed, current.clone());
         let mut former = self.trusted(former).members;
-        former.retain(|id, _| !configuration.contains(*id));
+        former.retain(|id, _| !current.contains(*id));
         let until_us = now.mono_us + DEPARTING_US;
         self.departing.extend(former.into_iter().map(|(id, member)| (id, (member, until_us))));
         true
