@@ -266,6 +266,7 @@ pub async fn known_hosts_files(destination: &Destination) -> Result<Vec<PathBuf>
         let Some(hop) = hops.get(at).cloned() else { break };
         for (name, value) in settings_of(&hop).await?.lines().filter_map(|it| it.split_once(' ')) {
             if name.ends_with("knownhostsfile") {
+                refuse_unclear_paths(name, value)?;
                 for file in possible_paths(value, &current) {
                     if !files.contains(&file) && is_usable(&file) {
                         files.push(file);
@@ -281,6 +282,20 @@ pub async fn known_hosts_files(destination: &Destination) -> Result<Vec<PathBuf>
         }
     }
     Ok(files)
+}
+
+/// Returns an error if only ssh can tell which files the setting `name` means. Without their keys, a
+/// changed key would look like a new one. Old releases of ssh print the files of the user with `~/`.
+fn refuse_unclear_paths(name: &str, list: &str) -> Result<()> {
+    let is_of_user = |path: &str| name == "userknownhostsfile" && path.starts_with("~/");
+    let has_tilde = list.split(' ').any(|path| path.starts_with('~') && !is_of_user(path));
+    if has_tilde || list.contains(char::REPLACEMENT_CHARACTER) {
+        return Err(Error::usage(format!(
+            "cannot find the files of the ssh setting `{name} {list}`"
+        ))
+        .hint("in your ssh configuration, use absolute paths in UTF-8 for this setting"));
+    }
+    Ok(())
 }
 
 /// Returns each file that a list of paths in the output of `ssh -G` may mean. ssh does not quote the
@@ -534,6 +549,14 @@ mod tests {
         assert!(possible_paths("none", current).is_empty());
         fs::set_permissions(current, fs::Permissions::from_mode(0o777)).unwrap();
         assert!(possible_paths("mine", current).is_empty(), "another account can replace it");
+    }
+
+    #[test]
+    fn known_hosts_file_that_only_ssh_can_find_is_an_error() {
+        refuse_unclear_paths("userknownhostsfile", "~/.ssh/known_hosts /a/b~").unwrap();
+        refuse_unclear_paths("userknownhostsfile", "/a ~ann/keys").unwrap_err();
+        refuse_unclear_paths("userknownhostsfile", "/home/ren\u{fffd}/keys").unwrap_err();
+        refuse_unclear_paths("globalknownhostsfile", "~/keys").unwrap_err();
     }
 
     /// Accounts of a Windows domain have such home folders.

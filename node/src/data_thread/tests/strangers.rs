@@ -86,19 +86,22 @@ fn stranger_that_fills_the_kernel_with_requests_is_disconnected() {
 }
 
 /// The bytes behind an urgent byte take memory too, although the kernel does not report them as
-/// readable.
-#[test]
-fn stranger_that_hides_bytes_in_the_kernel_is_disconnected() {
-    live(&FaultyDisk::new(1), async |alone, _ended| {
-        let mut stranger = TcpStream::connect(listen_with_user(alone).await).await.expect("open");
-        let socket = socket2::SockRef::from(&stranger);
-        socket.send_out_of_band(b"PING\r\n!").expect("it is open");
-        socket.send(&[b'\n'; 40 << 10]).expect("it is open");
-        let closed =
-            async { while stranger.read(&mut [0; 64]).await.is_ok_and(|count| count > 0) {} };
-        // An idle stranger would be disconnected only after 60 s.
-        tokio::time::timeout(Duration::from_secs(30), closed).await.expect("it is disconnected");
-    });
+/// readable. The limit for strangers must see them.
+#[tokio::test]
+async fn bytes_that_a_stranger_hides_in_the_kernel_are_counted() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("an address");
+    let mut stranger = TcpStream::connect(address).await.expect("it listens");
+    let (accepted, _) = listener.accept().await.expect("a connection");
+    socket2::SockRef::from(&stranger).send_out_of_band(b"PING!").expect("it is open");
+    stranger.write_all(&[b'x'; 30_000]).await.expect("it is open");
+    let counted = async {
+        while crate::sockets::received_memory_bytes(&accepted) < 30_000 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), counted).await.expect("all bytes are counted");
+    assert_eq!(rustix::io::ioctl_fionread(&accepted), Ok(4));
 }
 
 /// Before the first user, every connection acts as the user `default`, but without a password.
