@@ -31,11 +31,16 @@ fn nothing_that_a_removed_member_says_is_believed() {
         Message::Heartbeat(heartbeat),
         Message::Nack { ballot, promised: newer },
         Message::Release { ballot, first_unchosen: Slot::FIRST },
+        // The node must not count the slots up to this number.
+        Message::Release { ballot: Ballot { round: 0, ..ballot }, first_unchosen: Slot(1 << 62) },
     ] {
         let (settings, on_disk) = (Settings::new(NodeId(1), 7, 7), OnDisk::default());
         let (mut now, mut output) = (Now { mono_us: 0, wall_ms: 0 }, Output::default());
         let mut replica =
             Replica::start(settings, configuration.clone(), on_disk, now, &mut output);
+        let seen =
+            Message::Nack { ballot, promised: Ballot { round: 1, node: NodeId(3), ..ballot } };
+        replica.step(now, Envelope { from: NodeId(3), to: NodeId(1), message: seen }, &mut output);
         let kind = message.kind();
         replica.step(now, Envelope { from: NodeId(2), to: NodeId(1), message }, &mut output);
         assert!(output.applicable.is_empty(), "{kind}: {:?}", output.applicable);

@@ -282,10 +282,10 @@ impl Replica {
         // be chosen. Phase 1 will show this.
         let is_missing = |slot: &Slot| self.acceptor.entry(*slot).is_none();
         let slots = self.learner.first_unchosen.until(first_unchosen);
-        let missing = slots.filter(is_missing).count() as u64;
-        let could_lead = self.is_voter()
-            && self.election.health.can_accept
-            && missing <= self.settings.limits.window_slots;
+        // Stop counting at the limit, because a removed member can send any number.
+        let lacks_few =
+            slots.filter(is_missing).nth(self.settings.limits.window_slots as usize).is_none();
+        let could_lead = self.is_voter() && self.election.health.can_accept && lacks_few;
         let has_ballot = self.proposer.ballot().is_some();
         if could_lead && self.acceptor.promised <= ballot && !has_ballot {
             self.begin_candidacy(Some(ballot));
