@@ -58,7 +58,9 @@ impl Shared {
         let mut stream =
             tls.secure(tokio::io::join(read, write), dials).await.map_err(read_error)?;
         let (socket, session) = stream.get_mut();
-        socket.reader_mut().get_mut().set_limit(u64::MAX);
+        // On a connection that this node has opened, the peer sends only its `Welcome`.
+        let bytes_max = if dials { TLS_HANDSHAKE_BYTES_MAX } else { u64::MAX };
+        socket.reader_mut().get_mut().set_limit(bytes_max);
         if session.alpn_protocol() != Some(tls::ALPN) {
             return Err(LinkError::Unexpected("a TLS connection for another protocol"));
         }
