@@ -33,10 +33,21 @@ use ui::Interrupt;
 /// After the end of `--timeout`, the current step may continue for this long.
 const LAST_STEP_WITHIN: Duration = Duration::from_secs(5);
 
+/// An empty or relative entry of PATH means the current folder, where another account may have put
+/// programs. Call this function before any thread starts.
+fn remove_relative_folders_from_path() {
+    let Some(path) = std::env::var_os("PATH") else { return };
+    let folders = std::env::split_paths(&path).filter(|folder| folder.is_absolute());
+    let path = std::env::join_paths(folders).ok().filter(|path| !path.is_empty());
+    // SAFETY: no other thread exists yet.
+    unsafe { std::env::set_var("PATH", path.unwrap_or("/usr/bin:/bin".into())) };
+}
+
 fn main() -> ExitCode {
     // Other accounts must not write to new files, because many of them choose programs or host keys.
     let others_write = Mode::WGRP | Mode::WOTH;
     umask(umask(others_write) | others_write);
+    remove_relative_folders_from_path();
     let parsed = help::command()
         .try_get_matches()
         .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));

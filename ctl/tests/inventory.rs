@@ -24,6 +24,22 @@ fn initialised() -> (tempfile::TempDir, String) {
     (folder, path)
 }
 
+/// PATH begins with an empty entry, and another account has put programs into the current folder.
+#[test]
+fn no_program_is_taken_from_the_current_folder() {
+    let folder = tempfile::tempdir().unwrap();
+    let ssh = folder.path().join("ssh");
+    std::fs::write(&ssh, format!("#!/bin/sh\n: > {}.ran\n", ssh.display())).unwrap();
+    std::fs::set_permissions(&ssh, PermissionsExt::from_mode(0o755)).unwrap();
+    std::fs::write(folder.path().join("i.toml"), paxosctl(&["init", "127.0.0.1:1"]).stdout)
+        .unwrap();
+    let mut command = Command::new(paxosctl_binary());
+    command.args(["-i", "i.toml", "--timeout", "20s", "exec", "true"]).current_dir(&folder);
+    let said = Said::of(command.env("PATH", ":/usr/bin:/bin").output().unwrap());
+    assert!(!ssh.with_extension("ran").exists());
+    said.says("refused");
+}
+
 fn read(path: &str) -> hosts::Inventory {
     hosts::load(path).unwrap_or_else(|problems| panic!("{problems}"))
 }

@@ -100,8 +100,7 @@ pub(super) fn find_program(programs: &[&str]) -> Option<PathBuf> {
     let mut files = programs
         .iter()
         .flat_map(|program| std::env::split_paths(&path).map(move |folder| folder.join(program)));
-    // An empty or relative entry of PATH would mean the current folder, which may be shared.
-    files.find(|file| file.is_absolute() && file.is_file())
+    files.find(|file| file.is_file())
 }
 
 pub(super) fn log_file(dir: &Path, name: &str) -> PathBuf {
