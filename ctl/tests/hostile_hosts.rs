@@ -205,6 +205,17 @@ fn changed_program_is_replaced(site: &Site) {
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
     assert!(!site.status(inventory).to_string().contains(changed));
 
+    // `current` is a real folder, so the changed program runs outside of `releases`.
+    on(
+        "cd /opt/paxos && cp -rL current real && echo >> real/paxos-node && rm current && mv real current",
+    );
+    site.ctl(inventory, &["restart"]).expect(7).says("the node program was changed");
+    assert_eq!(site.lab.kill_processes("n1", "paxos-node").unwrap(), 1);
+    eventually("the changed program runs", || {
+        site.status(inventory).to_string().contains(changed).then_some(())
+    });
+    site.ctl(inventory, &["up", "--yes"]).expect(0).says(&format!("replace release {changed}"));
+
     // The node is down, and its changed program cannot read the data folder.
     site.ctl(inventory, &["stop", "-n", "n1", "--yes"]).expect(0);
     on("cat /bin/false > /opt/paxos/current/paxos-node");

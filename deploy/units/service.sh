@@ -69,10 +69,10 @@ ours() {
 is_node() { case "$(tr '\0' ' ' < "/proc/$1/cmdline")" in *"paxos-node --config $d/node.toml ") ;; *) false;; esac; }
 
 # True if the process $1 with the start time $2 still runs. Pids are reused, so the pid is not enough.
-# If this account may not read which program its process runs, the command line decides.
+# If the program cannot be read, or is no installed release, the command line decides.
 lives() {
   [ -n "$2" ] && read_stat "$1" && [ "$born" = "$2" ] || return 1
-  if [ -e "/proc/$1/exe" ]; then ours "$1"; else is_node "$1" 2>/dev/null; fi
+  ours "$1" || is_node "$1" 2>/dev/null
 }
 
 # Finds the running node. Sets `pid`, `start` (its start time), and `config` (the digest of the
@@ -94,13 +94,13 @@ node_find() {
 }
 
 # Prints the name of the release that the process $1 runs. Usually, this is the name of the program's folder.
-# If the program is not in `releases/`, or if its file was replaced or deleted after the start, this function
+# If the program has another path, or if its file was replaced or deleted after the start, this function
 # computes the name from the digest of the program. A program that cannot be read gets a name of zeros.
 release_of() {
   program=$(readlink "/proc/$1/exe"); program=${program#"$real/releases/"}
   case $program in
     '') echo 000000000000;;
-    */*/*|*" (deleted)"|/*) sha256sum < "/proc/$1/exe" | cut -c1-12;;
+    */*/*|/*|"${program%/paxos-node}") sha256sum < "/proc/$1/exe" | cut -c1-12;;
     *) echo "${program%/paxos-node}";;
   esac
 }
@@ -154,8 +154,11 @@ copy() {
   sync "$2.part" 2>/dev/null; mv -f "$2.part" "$2"
 }
 
-# Makes `current` point to the release $1.
-switch() { ln -sfn "releases/$1" "$d/current.part" && mv -Tf "$d/current.part" "$d/current"; }
+# Makes `current` point to the release $1. A copy of the deploy folder may have made it a real folder.
+switch() {
+  [ -L "$d/current" ] || rm -rf "$d/current"
+  ln -sfn "releases/$1" "$d/current.part" && mv -Tf "$d/current.part" "$d/current"
+}
 
 # Moves the former release and its settings from the folder $1 to the folder $2.
 move_former() {

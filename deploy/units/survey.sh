@@ -47,7 +47,7 @@ read_facts() {
     [ ! "$program" -ef "$d/current/paxos-node" ] || current=$release
     [ ! "$program" -ef "/proc/$pid/exe" ] || runs=$release
   done
-  if [ -L "$d/current" ]; then
+  if [ -L "$d/current" ] || [ -e "$d/current/paxos-node" ]; then
     # The name in the link does not prove which program is behind it. It is used only if the program is missing.
     [ -n "$current" ] || current=$(name_of "$d/current/paxos-node" 2>/dev/null)
     say current "${current:-$(basename "$(readlink "$d/current")")}"
