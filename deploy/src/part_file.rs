@@ -8,7 +8,7 @@ use std::path::Path;
 
 use tempfile::NamedTempFile;
 
-use crate::foreign_files::{folder_of, refuse_planted_input};
+use crate::foreign_files::{folder_of, has_own_owner, refuse_planted_input};
 
 /// The name of an incomplete file ends with `.paxosctl-`, random letters and digits, and `.part`.
 const MARK: &str = ".paxosctl-";
@@ -71,8 +71,8 @@ fn remove_abandoned(folder: &Path) {
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let mark = name.strip_suffix(ENDING).and_then(|name| name.rsplit_once(MARK));
-        // Skip links and pipes, which other users may have created in a shared folder.
-        let is_file = entry.file_type().is_ok_and(|kind| kind.is_file());
+        // In a shared folder, other users can replace their files by links or pipes at any time.
+        let is_file = entry.metadata().is_ok_and(|file| file.is_file() && has_own_owner(&file));
         if !is_file || mark.is_none_or(|(_, random)| random.len() != RANDOM_CHARS) {
             continue;
         }
@@ -100,8 +100,12 @@ mod tests {
         // To open a pipe without a reader would take forever.
         let pipe = path("old.paxosctl-a1B2c3D4.part");
         assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+        let foreign = path("old.paxosctl-a1B2c3D5.part");
+        fs::write(&foreign, "").unwrap();
+        let is_foreign = std::os::unix::fs::chown(&foreign, Some(65_534), None).is_ok();
         let (part, _) = PartFile::create(&path("new")).unwrap();
         part.finish(&path("new")).unwrap();
+        assert_eq!(foreign.exists(), is_foreign, "its owner could replace it before it is opened");
         assert_eq!(fs::read_to_string(path("victim")).unwrap(), "kept");
         assert!(pipe.exists());
     }
