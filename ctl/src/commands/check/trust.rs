@@ -229,6 +229,13 @@ fn fingerprint(line: &str) -> Option<String> {
 }
 
 fn save(key: &HostKey) -> Result<()> {
+    // Without such a line, a changed key of another host would look like a new one.
+    let is_shared = |line| mark(line).is_empty() && address(line).contains([',', '*', '?']);
+    if let Some(Recorded { file, line }) = key.former.iter().find(|old| is_shared(&old.line)) {
+        let (file, hosts) = (file.display(), address(line));
+        return Err(Error::usage(format!("one line in {file} names several hosts: {hosts}"))
+            .hint(format!("take {} out of this line, then run the command again", key.host)));
+    }
     let folder = key.known_hosts.parent().unwrap_or(Path::new("."));
     std::fs::create_dir_all(folder).map_err(common::file_error("create the folder", folder))?;
     let files = key.former.iter().map(|old| &old.file).chain([&key.known_hosts]);
@@ -274,9 +281,16 @@ mod tests {
     }
 
     #[test]
+    fn line_of_several_hosts_is_not_removed() {
+        for line in ["10.0.0.1,10.0.0.2 ssh-rsa AAAA", "10.0.0.* ssh-rsa AAAA"] {
+            assert!(save(&host_key("10.0.0.1 ssh-rsa CCCC", &[line])).is_err());
+        }
+    }
+
+    #[test]
     fn new_key_replaces_all_former_keys_of_the_host() {
         let revoked = "@revoked 10.0.0.1 ssh-rsa DDDD";
-        let recorded = ["10.0.0.1,db1 ssh-ed25519 AAAA", revoked, "10.0.0.1,db1 ssh-rsa BBBB"];
+        let recorded = ["10.0.0.1 ssh-ed25519 AAAA", revoked, "10.0.0.1 ssh-rsa BBBB"];
         let key = host_key("10.0.0.1 ssh-rsa CCCC", &recorded);
         let old = format!("other ssh-rsa BBBB\n{}\n", recorded.join("\n"));
         let new = format!("other ssh-rsa BBBB\n{revoked}\n10.0.0.1 ssh-rsa CCCC\n");
