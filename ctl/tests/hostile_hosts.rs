@@ -212,9 +212,10 @@ fn changed_program_is_replaced(site: &Site) {
     site.ctl(inventory, &["restart"]).expect(7).says("the node program was changed");
     assert_eq!(site.lab.kill_processes("n1", "paxos-node").unwrap(), 1);
     eventually("the changed program runs", || {
-        site.status(inventory).to_string().contains(changed).then_some(())
+        let plan = site.ctl(inventory, &["up", "--dry-run"]).stdout;
+        plan.contains(&format!("replace release {changed}")).then_some(())
     });
-    site.ctl(inventory, &["up", "--yes"]).expect(0).says(&format!("replace release {changed}"));
+    site.ctl(inventory, &["up", "--yes"]).expect(0);
 
     // The node is down, and its changed program cannot read the data folder.
     site.ctl(inventory, &["stop", "-n", "n1", "--yes"]).expect(0);

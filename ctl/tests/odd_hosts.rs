@@ -41,11 +41,6 @@ fn cluster_works_on_unusual_hosts() {
         .says("n2: it's 0022")
         .says("n3: it's 0022");
 
-    // The operator has set a command for all hosts, so ssh refuses the commands of `paxosctl`.
-    let mut refused = site.command(inventory, &["exec", "--", "true"]);
-    refused.env("PATH", site.path_with_ssh_option("RemoteCommand=tmux"));
-    Said::of(refused.output().unwrap()).expect(3).says("~/.ssh/config: with `RemoteCommand`");
-
     // Some folders cannot be used, and the inventory has two names for one machine. `check` must
     // report all of this, and `up` must be refused before its first step.
     on("n2", "mount -o remount,bind,noexec /opt");

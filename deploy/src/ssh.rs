@@ -1,10 +1,9 @@
 //! Runs commands on hosts. No other module of this crate runs commands there.
 //!
-//! A `Session` is one connection of the system's own `ssh` (ControlMaster), which the crate `openssh`
-//! runs. So agents, jump hosts, hardware keys and `~/.ssh/config` work as usual. For each command,
-//! ssh reads the settings for all hosts (`Host *`) again. It refuses our commands if `RemoteCommand`
-//! or `ControlMaster yes` is set there. The crate passes no options to these commands, but it calls
-//! the host `none`. So `Host * !none` helps.
+//! A `Session` is one connection of the system's own `ssh` (ControlMaster). So agents, jump hosts,
+//! hardware keys and `~/.ssh/config` work as usual. The crate `openssh` starts each command through the
+//! socket of this connection. A second `ssh` would open a connection without our options if a host
+//! had ended the first one.
 //!
 //! - *Strict host keys.* ssh compares the keys of hosts and jump hosts with the known_hosts file
 //!   beside the inventory, and with the user's own files ([`known_hosts_files`]).

@@ -208,7 +208,14 @@ impl Session {
     async fn spawn(&self, doing: &str, marks: &Marks, stderr: Stdio) -> Result<Child<'_>> {
         let mut ssh = self.connection.raw_command(marks.login_command());
         ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr);
-        ssh.spawn().await.map_err(|error| self.error(Kind::Ssh, doing).because(reason(&error)))
+        ssh.spawn().await.map_err(|error| self.not_begun(doing, reason(&error)))
+    }
+
+    fn not_begun(&self, doing: &str, cause: String) -> Error {
+        self.error(Kind::Ssh, doing)
+            .because("the ssh connection was lost before the command on the host had begun")
+            .because(cause)
+            .hint("check the host and the network, then run the command again")
     }
 
     /// Starts a POSIX shell script. The caller reads its output, which `marks` enclose.
@@ -303,7 +310,8 @@ impl Session {
             let _ = tokio::time::timeout(END_WITHIN, child.wait()).await;
             false
         } else {
-            matches!(child.wait().await, Err(openssh::Error::RemoteProcessTerminated))
+            // The error `Remote` stands for the exit code 127 of the login shell.
+            !matches!(child.wait().await, Ok(_) | Err(openssh::Error::Remote(_)))
         };
         Ok(Answer { stdout, stderr, ssh_failed })
     }
@@ -339,14 +347,7 @@ impl Session {
         }
         let said = super::last_lines(&format!("{}\n{}", stdout.trim(), stderr.trim()), 4);
         if *ssh_failed {
-            return error
-                .because("the ssh connection was lost before the command on the host had begun")
-                .because(said)
-                .hint(
-                    "check the host and the network, then run the command again. If the host is up, \
-                     look into ~/.ssh/config: with `RemoteCommand` or `ControlMaster yes` for all \
-                     hosts, ssh refuses these commands. Write `Host * !none` there instead of `Host *`",
-                );
+            return self.not_begun(doing, said);
         }
         error
             .because("the login shell of this account did not run the command")

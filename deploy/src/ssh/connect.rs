@@ -94,7 +94,7 @@ impl Session {
         let client = UnixStream::connect(socket).ok()?;
         Some(Session {
             destination: Arc::new(destination.clone()),
-            connection: Arc::new(openssh::Session::resume(socket.into(), None)),
+            connection: Arc::new(openssh::Session::resume_mux(socket.into(), None)),
             _client: Some(Arc::new(client)),
             condition: None,
             folders: destination.folders.clone().into(),
@@ -116,7 +116,7 @@ impl Session {
         let (ssh, folders) = (Ssh::new(PathBuf::new()), Vec::new());
         let (name, address) = ("n1".to_owned(), String::new());
         let destination = Arc::new(Destination { name, address, ssh, folders });
-        let connection = Arc::new(openssh::Session::resume(Path::new("").into(), None));
+        let connection = Arc::new(openssh::Session::resume_mux(Path::new("").into(), None));
         let (folders, output_use) = ([].into(), OutputUse::Parsed);
         Session { destination, connection, _client: None, condition: None, folders, output_use }
     }
@@ -126,9 +126,9 @@ impl Session {
     }
 
     /// Returns a session whose scripts run under the login account, which may be root. Such a script
-    /// must not run a program or read settings from the folders of the node.
+    /// must use no file in the folders of the node. So it has no condition: the operator lock is there.
     pub fn as_login(&self) -> Session {
-        Session { folders: [].into(), ..self.clone() }
+        Session { folders: [].into(), ..self.unconditional() }
     }
 
     /// Returns a session whose scripts run under the account that owns `folder`, and use no files in
@@ -162,7 +162,9 @@ async fn log_in(destination: &Destination, configuration: &str) -> Result<PathBu
     let (mut ssh, _config) = ssh_command(destination, configuration)?;
     ssh.args(["-M", "-N", "-f", "-o", "ControlPersist=60", "-E", "/dev/stdout"]);
     ssh.arg("-S").arg(in_config(&socket)).arg(&destination.address);
-    let cannot_run = |cause| explain(destination, &reason(&openssh::Error::Ssh(cause)));
+    let cannot_run = |cause: std::io::Error| {
+        explain(destination, &format!("cannot run `ssh` on this machine: {cause}"))
+    };
     let mut ssh = ssh.spawn().map_err(cannot_run)?;
     let bound = destination.ssh.connect_timeout + HANDSHAKE_GRACE;
     let Ok(status) = timeout(bound, ssh.wait()).await else {
@@ -216,14 +218,7 @@ async fn log_out(socket: PathBuf) {
 
 /// Returns what ssh has said, or why it did not run.
 pub(super) fn reason(error: &openssh::Error) -> String {
-    match error {
-        openssh::Error::Ssh(cause) if cause.raw_os_error().is_some() => {
-            format!("cannot run `ssh` on this machine: {cause}")
-        }
-        other => {
-            std::error::Error::source(other).map_or_else(|| other.to_string(), ToString::to_string)
-        }
-    }
+    std::error::Error::source(error).map_or_else(|| error.to_string(), ToString::to_string)
 }
 
 /// Returns a digest of all settings for login and trust, which becomes the name of the socket.
@@ -557,6 +552,13 @@ mod tests {
         refuse_unclear_paths("userknownhostsfile", "/a ~ann/keys").unwrap_err();
         refuse_unclear_paths("userknownhostsfile", "/home/ren\u{fffd}/keys").unwrap_err();
         refuse_unclear_paths("globalknownhostsfile", "~/keys").unwrap_err();
+    }
+
+    /// The condition opens a file in the folder of the node, which may be a link to a file of root.
+    #[test]
+    fn script_of_the_login_does_not_open_the_operator_lock() {
+        let condition = Condition { before: String::new(), after: "6>>lock.scripts".to_owned() };
+        assert!(Session::unconnected().only_if(condition).as_login().condition.is_none());
     }
 
     /// Accounts of a Windows domain have such home folders.
