@@ -22,7 +22,8 @@ const UNREAD_US_MAX: u64 = 60_000_000;
 /// Like `UNREAD_US_MAX`, for the last replies of a closing connection.
 const CLOSING_US_MAX: u64 = 10_000_000;
 /// The node closes no client that holds less memory than this, because that would free too little.
-const EVICTED_BYTES_MIN: usize = 16 << 10;
+/// With a higher value, thousands of such clients could keep the limit reached for ever.
+const EVICTED_BYTES_MIN: usize = 512;
 /// This much memory of a client that has not logged in does not count, so that strangers cannot use
 /// up the memory of users. The limits for requests and replies keep a stranger far below it. Only a
 /// user who has logged out with `RESET` can hold more.

@@ -14,8 +14,6 @@ const REQUEST_BYTES_MAX: usize = 32 << 20;
 const WRITE_BYTES_MAX: usize = 256 << 10;
 /// When a buffer has reached this length, the next reply is written to a new buffer.
 const PIECE_BYTES: usize = 256 << 10;
-/// An empty buffer is kept for later replies, unless it takes more memory than this.
-const KEEP_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug)]
 pub struct Encoded {
@@ -55,10 +53,10 @@ impl ReplyBuffer {
     }
 
     pub(super) fn push(&mut self, reply: Vec<u8>) {
-        if reply.len() < PIECE_BYTES {
-            self.tail().extend_from_slice(&reply);
-        } else if self.first.is_empty() {
+        if self.first.is_empty() {
             self.first = reply;
+        } else if reply.len() < PIECE_BYTES {
+            self.tail().extend_from_slice(&reply);
         } else {
             self.behind.push_back(reply);
         }
@@ -179,6 +177,10 @@ impl Client {
             pending.pop_front();
             front.0 += 1;
         }
+        // Idle connections keep no buffers. Otherwise they could use up the memory for clients.
+        if pending.is_empty() {
+            *pending = VecDeque::new();
+        }
     }
 
     pub fn is_first(&self, sequence: Sequence) -> bool {
@@ -243,11 +245,7 @@ impl Client {
             return;
         }
         *sent_bytes = 0;
-        match behind.pop_front() {
-            Some(next) => *first = next,
-            None if first.capacity() > KEEP_BYTES_MAX => *first = Vec::new(),
-            None => first.clear(),
-        }
+        *first = behind.pop_front().unwrap_or_default();
     }
 
     /// Removes and returns all unsent replies, for tests without a socket.

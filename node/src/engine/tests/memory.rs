@@ -48,6 +48,18 @@ impl TestNode {
     }
 }
 
+/// The node reads from no client while the limit is reached, so idle clients must not reach it.
+#[test]
+fn idle_client_keeps_no_memory_of_its_pipeline() {
+    let (mut node, client) = TestNode::single();
+    let before = node.engine.data.clients.bytes();
+    (0..500).for_each(|_| node.ask(client, &[b"EXISTS", b"a"]));
+    node.turn();
+    assert_eq!(node.read(client).len(), 500 * ":0\r\n".len());
+    node.engine.data.clients.recount(client);
+    assert!(node.engine.data.clients.bytes() <= before);
+}
+
 fn words(line: &str) -> Vec<Vec<u8>> {
     line.split(' ').map(|word| word.as_bytes().to_vec()).collect()
 }
