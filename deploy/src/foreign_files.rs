@@ -97,13 +97,18 @@ pub fn make_own_folder(dir: &Path) -> Result<()> {
     let refusal = || Error::usage(format!("cannot use the folder {}", dir.display()));
     refuse_planted(dir)?;
     let checked = std::path::absolute(dir).and_then(|dir| {
-        // Check the way first, so that no folder is created behind a link of another account.
-        let mut present = parts_on_the_way(&dir);
-        present.retain(|part| part.symlink_metadata().is_ok());
-        if let Some(part) = foreign_part(present)? {
-            return Ok(Some(part));
+        // Check each folder before it gets the next one, so that no link of another account is followed.
+        for folder in Vec::from_iter(dir.ancestors()).into_iter().rev() {
+            if folder.symlink_metadata().is_err()
+                && let Err(error) = fs::DirBuilder::new().mode(0o755).create(folder)
+                && error.kind() != io::ErrorKind::AlreadyExists
+            {
+                return Err(error);
+            }
+            if let Some(part) = foreign_part(parts_on_the_way(folder))? {
+                return Ok(Some(part));
+            }
         }
-        fs::DirBuilder::new().recursive(true).mode(0o755).create(&dir)?;
         writable_by_others(&dir)
     });
     match checked.map_err(|cause| refusal().because(cause))? {

@@ -156,7 +156,7 @@ copy() {
 
 # Makes `current` point to the release $1. A copy of the deploy folder may have made it a real folder.
 switch() {
-  [ -L "$d/current" ] || rm -rf "$d/current"
+  [ -L "$d/current" ] || [ ! -e "$d/current" ] || mv -T "$d/current" "$d/current.$(date +%s)"
   ln -sfn "releases/$1" "$d/current.part" && mv -Tf "$d/current.part" "$d/current"
 }
 
@@ -243,6 +243,9 @@ test_of_owners() {
   echo "[ -z \"\$(cd /; find $way-prune ! -user 0 ! -user $(id -u) 2>&1)\" ]"
 }
 
+# Ends the watcher if the deploy folder was replaced. Call this after each long wait.
+check_owners() { sh -c "$(test_of_owners)" || { tell "$d is missing, or belongs to another account"; exit 1; }; }
+
 run() {
   umask 077 # Other accounts could hold a lock on a file that they can read.
   # If the folder `service` was lost and written again, this watcher must lock the new file.
@@ -258,7 +261,7 @@ run() {
   if node_find; then
     tell "watching the node, which runs already as process $pid"
   else
-    await_disk 600
+    await_disk 600; check_owners
     [ -z "$ended" ] || exit 0
     if [ -f "$s/stopped" ]; then tell "an operator has stopped the node; \`paxosctl start\` starts it"; exit 0; fi
     prepare
@@ -301,7 +304,7 @@ run() {
     delay=$((delay * 2)); [ $delay -le 100 ] || delay=100
   fi
   [ -z "$ended" ] || exit 0
-  sh -c "$(test_of_owners)" || { tell "$d is missing, or belongs to another account"; exit 1; }
+  check_owners
   # Start this script again, because paxosctl may have replaced the file.
   exec sh "$d/service.sh" run
 }
