@@ -146,7 +146,12 @@ fn run(cli: Cli) -> Result<ExitCode> {
     let config = NodeConfig::load(&path).context("cannot load the settings of this node")?;
     match cli.verb {
         None if cli.check => say(&format!("{} is valid", path.display())),
-        None => live(&config, startup::run(config.clone(), &path))?,
+        None => {
+            // The trace is in the data folder, so check this folder first.
+            identity::load(&config)?;
+            node::data_dir::refuse_foreign(&config.data_dir)?;
+            live(&config, startup::run(config.clone(), &path))?;
+        }
         Some(Verb::Format) => say(&serde_json::to_string(&startup::format(&config)?)?),
         Some(Verb::Identity) => say(&serde_json::to_string(&identity::load(&config)?.public())?),
         Some(Verb::Admin { verb, args }) => {
@@ -201,9 +206,6 @@ fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> 
 }
 
 fn live(config: &NodeConfig, node: impl Future<Output = Result<()>>) -> Result<()> {
-    // The trace is in the data folder, so check this folder first.
-    identity::load(config)?;
-    node::data_dir::refuse_foreign(&config.data_dir)?;
     end_on_panic(node::trace::start(config)?);
     break_rule()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
