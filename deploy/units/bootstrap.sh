@@ -49,7 +49,7 @@ shared_part() { namei -m "$1" | sed '$d' | awk '$1 ~ /^d........[-x]/ && $1 ~ /^
 create() {
     [ "$(owner_of "$1")" = - ] || return 0
     create "$(dirname "$1")"
-    [ "$(owner_of "$(dirname "$1")")" != root ] || mkdir "$1"
+    [ "$(owner_of "$(dirname "$1")")" != root ] || mkdir "$1" || [ -d "$1" ]
 }
 
 # Gives the folder $1 to {{user}}, with the permissions $2. Root may only change a folder if no other account
