@@ -25,7 +25,7 @@ printf '%s\n' "$trap" "unit=\$($trap)" >> service/settings
 
 /// Replaces files that `paxosctl` writes by links to a file of root.
 const LINK: &str = "cd /opt/paxos
-for file in lock lock.guard lock.scripts audit.ndjson node.toml.new; do ln -sf /root/victim $file; done";
+for file in lock lock.guard lock.scripts audit.ndjson node.toml.new; do ln -sf /opt/victim $file; done";
 
 #[test]
 fn account_of_a_node_gets_no_root_rights_from_an_operator_who_logs_in_as_root() {
@@ -33,7 +33,7 @@ fn account_of_a_node_gets_no_root_rights_from_an_operator_who_logs_in_as_root() 
     let inventory = &site.open_inventory();
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     // Writing to this file needs root rights.
-    on("touch /root/victim");
+    on("touch /opt/victim");
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &HEALTHY).expect(0);
     assert_eq!(on("stat -c %U /proc/$(pidof paxos-node)"), "paxos\n", "the node runs as root");
@@ -72,7 +72,7 @@ fn account_of_a_node_gets_no_root_rights_from_an_operator_who_logs_in_as_root() 
     run_all();
     let ran = on("sort -u /tmp/runs_as");
     assert_eq!(ran, "4243\n", "the planted files must have run, but never as root");
-    assert_eq!(on("cat /root/victim"), "", "root has written through a link");
+    assert_eq!(on("cat /opt/victim"), "", "root has written through a link");
     site.ctl(inventory, &["exec", "pwd"]).says("n1: /root\n");
     site.ctl(inventory, &["exec", "--as-node", "pwd"]).says("n1: /opt/paxos\n");
 }

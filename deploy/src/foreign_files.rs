@@ -97,7 +97,7 @@ pub fn make_own_folder(dir: &Path) -> Result<()> {
     let refusal = || Error::usage(format!("cannot use the folder {}", dir.display()));
     refuse_planted(dir)?;
     let checked = std::path::absolute(dir).and_then(|dir| {
-        // Check each folder before it gets the next one, so that no link of another account is followed.
+        // Create and check one folder after the other, so that no link of another account is followed.
         for folder in Vec::from_iter(dir.ancestors()).into_iter().rev() {
             if folder.symlink_metadata().is_err()
                 && let Err(error) = fs::DirBuilder::new().mode(0o755).create(folder)

@@ -2,8 +2,8 @@
 //!
 //! A `Session` is one connection of the system's own `ssh` (ControlMaster). So agents, jump hosts,
 //! hardware keys and `~/.ssh/config` work as usual. The crate `openssh` starts each command through the
-//! socket of this connection. A second `ssh` would open a connection without our options if a host
-//! had ended the first one.
+//! socket of this connection. We start no `ssh` for a command: after a lost connection, that `ssh`
+//! would log in again without our options.
 //!
 //! - *Strict host keys.* ssh compares the keys of hosts and jump hosts with the known_hosts file
 //!   beside the inventory, and with the user's own files ([`known_hosts_files`]).

@@ -28,13 +28,14 @@ pub fn is_lost(data_dir: &Path) -> bool {
     is_missing(identity::IDENTITY) || is_missing(JOURNAL_DIR)
 }
 
-/// Returns an error if another account may have put links into the data directory: it has created
-/// the directory, or one above it, in a shared folder like /tmp, or it can still create files there.
+/// Returns an error if another account may have put links into the data directory. This is possible
+/// if the directory is open to all accounts. It is also possible if another account has created a
+/// part of the path in a shared folder like /tmp.
 pub fn refuse_foreign(data_dir: &Path) -> Result<()> {
     let (user, program) = (rustix::process::geteuid().as_raw(), std::env::current_exe()?);
     let is_shared = |dir: &Path| dir.metadata().is_ok_and(|dir| dir.mode() & 0o1002 != 0);
-    // Begin at the top, because nobody else can replace a checked part. An account that owns a folder
-    // above this program can replace the program anyway.
+    // Check the path from `/` downwards. Then no other account can replace a folder after its check.
+    // Skip the folders that contain this program, because their owner can replace the program.
     for part in Vec::from_iter(data_dir.ancestors()).into_iter().rev() {
         let is_exposed = part.parent().is_some_and(is_shared) && !program.starts_with(part);
         let is_own = !is_exposed || [0, user].contains(&part.symlink_metadata()?.uid());

@@ -28,8 +28,8 @@ const READ_BYTES: usize = 64 << 10;
 /// Like `READ_BYTES`, for a client that has not logged in. It is enough for `HELLO 3 AUTH …`, and
 /// other strangers need not wait for long.
 const STRANGER_READ_BYTES: usize = 1 << 10;
-/// A stranger is disconnected if its unread bytes take more memory in the kernel. Otherwise they could
-/// take megabytes for each connection.
+/// Maximum kernel memory for the unread bytes of a stranger. Above it, the node closes the connection.
+/// Without this limit, each connection could take megabytes.
 const STRANGER_UNREAD_BYTES_MAX: u32 = 24 << 10;
 /// A client that has not logged in is disconnected after this time without a complete request. A
 /// client of Redis Sentinel, which never logs in, stays connected as long as it asks often enough.
@@ -254,7 +254,7 @@ fn parse_requests(
     if consumed > 0 || !had_rest {
         *rest = buffer[consumed..].into();
     }
-    // An idle connection must not keep the buffers of its last request. Nothing would count them.
+    // An idle connection must not keep the buffers of its last request: no memory limit counts them.
     if consumed > 0 {
         *parser = RequestParser::default();
     }

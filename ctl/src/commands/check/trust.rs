@@ -229,7 +229,7 @@ fn fingerprint(line: &str) -> Option<String> {
 }
 
 fn save(key: &HostKey) -> Result<()> {
-    // Without such a line, a changed key of another host would look like a new one.
+    // Keep a line that names several hosts. Otherwise their changed keys would look like new ones.
     let is_shared = |line| mark(line).is_empty() && address(line).contains([',', '*', '?']);
     if let Some(Recorded { file, line }) = key.former.iter().find(|old| is_shared(&old.line)) {
         let (file, hosts) = (file.display(), address(line));
