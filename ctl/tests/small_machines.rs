@@ -268,6 +268,10 @@ async fn greedy_and_idle_clients_get_no_node_killed() {
         set(8_000_000)[..8_000_000].to_owned(),
         format!("MULTI\r\n{}", set(900_000).repeat(8)),
         set(900_000).repeat(8),
+        // The longest replies that this machine allows, and the longest that a large one allows.
+        format!("MGET{}\r\n", " large1".repeat(8)),
+        format!("MGET{}\r\n", " large1".repeat(33)),
+        format!("MULTI\r\n{}EXEC\r\n", "GET large1\r\n".repeat(33)),
     ];
     let seconds =
         std::env::var("GREEDY_SECONDS").map_or(15, |text| text.parse().expect("a number"));

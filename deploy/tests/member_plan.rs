@@ -180,6 +180,20 @@ fn interrupted_addition_continues_with_the_remaining_steps() {
     ");
 }
 
+/// A member that is down would believe a stolen key after its start. The operator has to know this.
+#[test]
+fn removal_names_the_members_that_will_miss_it() {
+    let mut world = serving();
+    let voter = MemberRole::Voter;
+    start_n4(&mut world);
+    members(&mut world, &[(1, voter), (2, voter), (3, voter), (4, voter)]);
+    let warning = "n4 may miss this change, and will trust the key of n3";
+    assert!(!text(&remove(&world, "n3").unwrap()).contains("may miss"));
+    stop(&mut world, 4);
+    let plan = text(&remove(&world, "n3").unwrap());
+    assert!(plan.contains(warning), "{plan}");
+}
+
 #[test]
 fn member_is_replaced_in_one_step() {
     let mut world = serving();

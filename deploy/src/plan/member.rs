@@ -399,6 +399,25 @@ impl<'a> MembershipPlanner<'a> {
         }
     }
 
+    /// Returns a warning if other members will not learn of the removal at once. For such a member,
+    /// the removed one still counts for a quorum, so it cannot tell forged entries from real ones.
+    fn missed_removal(&self, departing: &DepartingMember) -> Option<String> {
+        let follows = |id: u32| {
+            let status = self.facts.get(&id).and_then(|facts| facts.status.as_ref());
+            status.is_some_and(|status| status.leader == Some(self.leader.id))
+        };
+        let absent = self.live.members.iter().filter(|m| m.id != departing.id && !follows(m.id));
+        let names = absent.map(|member| member.name.as_str()).collect::<Vec<_>>().join(", ");
+        let name = &departing.name;
+        (!names.is_empty()).then(|| {
+            format!(
+                "{names} may miss this change, and will trust the key of {name} until it has caught \
+                 up: if this key may be stolen, first close the peer port of {names} to all hosts \
+                 but the remaining members"
+            )
+        })
+    }
+
     fn plan(&self, mut hosts: Vec<HostPlan>, leaves: Option<DepartingMember>) -> Plan {
         let inventory = self.desired.inventory;
         let mut voters: BTreeMap<u32, String> =
@@ -417,8 +436,9 @@ impl<'a> MembershipPlanner<'a> {
         let note = |DepartingMember { name, .. }: &_| {
             format!("{name} is the leader, so it first transfers its leadership")
         };
-        let notes =
-            leading.map(note).chain(super::drift::changed_parts(inventory, self.facts)).collect();
+        let missed = leaves.iter().filter_map(|departing| self.missed_removal(departing));
+        let changed = super::drift::changed_parts(inventory, self.facts);
+        let notes = leading.map(note).chain(missed).chain(changed).collect();
         // Copy the inventory to all members, so that it does not exist on one machine only.
         for host in &inventory.hosts {
             if let Some(facts) = self.facts.get(&host.id)

@@ -10,7 +10,6 @@ use crate::spec::{
     read,
 };
 use crate::store::{HASH_SLOTS, View, hash_slot};
-use crate::types::listing::list;
 
 const MODE_FLAGS: &str = "loading stale fast @connection";
 
@@ -152,7 +151,8 @@ fn getkeysinslot(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
     let (Some(hash_slot), Ok(count)) = (valid_hash_slot(number), usize::try_from(count)) else {
         return Err(Reply::error("ERR Invalid slot or number of keys").into());
     };
-    Ok(list(view.open()?.keys(Some(hash_slot))?.take(count), false)?)
+    let view = view.open()?;
+    view.list(view.keys(Some(hash_slot))?.take(count), false)
 }
 
 fn valid_hash_slot(number: i64) -> Option<u16> {

@@ -15,7 +15,7 @@ use super::{Handler, Spec, TransactionStep as Step, carried};
 use crate::resp::Reply;
 use crate::resp::number::parse_u64;
 use crate::spec::keys;
-use crate::store::{MemoryIsFull, REPLY_BYTES_MAX, Reading, Store};
+use crate::store::{MemoryIsFull, Reading, Store};
 use crate::types::listing::cost_bytes;
 
 const FLAGS: &str = "noscript loading stale fast allow_busy @transaction";
@@ -111,11 +111,11 @@ fn execute_all(
     reply_wanted: bool,
 ) -> Result<Reply, MemoryIsFull> {
     let reading = Reading { clock_ms: store.time_ms(), seed };
-    let (mut replies, mut bytes) = (Vec::new(), 0);
+    let (mut replies, mut bytes, bytes_max) = (Vec::new(), 0, store.reply_bytes_max());
     for argv in commands {
         let is_read = find(store, argv).is_ok_and(Spec::is_read);
         // A read changes nothing. Skip it if its reply is not needed or would be too long.
-        let is_skipped = is_read && (!reply_wanted || bytes >= REPLY_BYTES_MAX);
+        let is_skipped = is_read && (!reply_wanted || bytes >= bytes_max);
         let reply = match is_read {
             _ if is_skipped => Reply::Null,
             true => store.read(reading, argv).expect("log time has passed no deadline"),
@@ -124,13 +124,13 @@ fn execute_all(
         store.check_memory()?;
         let continues = !reply.is_error() || rule!(TransactionContinuesAfterError, true);
         if reply_wanted {
-            let is_left_out = is_skipped || bytes + reply.value_bytes() > REPLY_BYTES_MAX;
-            bytes = REPLY_BYTES_MAX.min(bytes + cost_bytes(&reply));
+            let is_left_out = is_skipped || bytes + reply.value_bytes() > bytes_max;
+            bytes = bytes_max.min(bytes + cost_bytes(&reply));
             replies.push(if is_left_out {
                 let code = if is_read { "ERR" } else { "EXECDONE executed, but" };
                 Reply::error(format!(
                     "{code} this reply is left out, because the replies of this transaction \
-                         are longer than {REPLY_BYTES_MAX} bytes"
+                         are longer than {bytes_max} bytes"
                 ))
             } else {
                 reply
@@ -231,7 +231,7 @@ mod tests {
         let Reply::Array(replies) = asked.apply_for(applying, &argv, true) else { panic!() };
         assert_eq!(replies.len(), commands.len(), "every command has its reply");
         let whole = replies.iter().filter(|reply| matches!(reply, Reply::Bulk(_))).count();
-        assert_eq!(whole, REPLY_BYTES_MAX >> 20);
+        assert_eq!(whole, 64);
         assert!(matches!(&replies[99], Reply::Error(text) if text.starts_with("ERR ")));
         assert!(matches!(&replies[100], Reply::Error(text) if text.starts_with("EXECDONE ")));
         assert_eq!(replies[101], Reply::Integer(1));

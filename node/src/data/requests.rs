@@ -14,7 +14,7 @@ use crate::command::{self, ConnectionEffect, Estimate, Handler, Spec};
 use crate::exchange::Service;
 use crate::metrics::Op;
 use crate::resp::Reply;
-use crate::store::{MemoryIsFull, REPLY_BYTES_MAX};
+use crate::store::MemoryIsFull;
 
 pub(super) const DISK_IS_FULL: &str = "OOM the disks of the leader or of too many followers are full: the \
      command was not executed. Delete keys, or free disk space on these nodes";
@@ -203,7 +203,7 @@ impl Data {
             let keys = call.keys().step_by(step);
             let bytes: usize =
                 keys.map(|key| self.store.key_memory_bytes(key).max(longest_ahead)).sum();
-            (step * bytes).saturating_mul(count).min(REPLY_BYTES_MAX)
+            (step * bytes).saturating_mul(count).min(self.store.reply_bytes_max())
         })
     }
 

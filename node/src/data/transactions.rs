@@ -18,7 +18,7 @@ use crate::command::{
 };
 use crate::metrics::Op;
 use crate::resp::{Reply, longer_than};
-use crate::store::{PastDeadline, REPLY_BYTES_MAX, Reading};
+use crate::store::{PastDeadline, Reading};
 
 /// Maximum number of watched keys of one client. Other clients wait while the node looks them up.
 const WATCHED_KEYS_MAX: usize = 1_000;
@@ -322,11 +322,11 @@ impl Data {
                 break;
             }
         }
-        // A transaction returns at most `REPLY_BYTES_MAX` of values, so expect no more memory. With
+        // A transaction returns at most `reply_bytes_max` of values, so expect no more memory. With
         // a higher estimate, the node could reach the memory limit and stop reading from all
         // clients.
         bytes
             .saturating_mul(exec.queue.argument_count.div_ceil(arguments.max(1)))
-            .min(REPLY_BYTES_MAX)
+            .min(self.store.reply_bytes_max())
     }
 }

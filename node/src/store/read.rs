@@ -7,21 +7,31 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::record::Record;
 use super::table::Place;
-use super::{PastDeadline, Reading, Store};
+use super::{Limits, PastDeadline, Reading, Store};
 
 /// Maximum size of the values in one reply, because a reply is built in memory (PITFALLS 42). All
 /// replies of a transaction count together: a short transaction can read a long value many times.
 pub const REPLY_BYTES_MAX: usize = 64 << 20;
 
 impl Store {
+    /// Like [`REPLY_BYTES_MAX`], but lower if a member has little memory: a quarter of the limit for
+    /// data, and at least 16 MiB. While a reply is built, it needs memory for two or three copies.
+    pub(crate) fn reply_bytes_max(&self) -> usize {
+        let Limits { data_bytes_max, value_bytes_max } = self.limits;
+        let share = if data_bytes_max == 0 { u64::MAX } else { data_bytes_max / 4 };
+        (share.max(value_bytes_max) as usize).clamp(16 << 20, REPLY_BYTES_MAX)
+    }
+
     pub(crate) fn view(&self, reading: Reading) -> View<'_> {
-        View { store: self, now_ms: reading.clock_ms.max(self.time_ms), seed: reading.seed }
+        let now_ms = reading.clock_ms.max(self.time_ms);
+        View { store: self, reply_bytes_max: self.reply_bytes_max(), now_ms, seed: reading.seed }
     }
 }
 
 /// The store during one read command.
 pub struct View<'a> {
     store: &'a Store,
+    pub(crate) reply_bytes_max: usize,
     /// The time of this command by the leader's clock.
     pub(crate) now_ms: u64,
     seed: u64,

@@ -1,9 +1,10 @@
 //! The commands on hashes. A hash is a [`Collection`] whose elements are its fields.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use super::counter::{estimate_float, float, float_sum, integer_sum};
-use super::listing::{Scan, check_reply_bytes, list};
+use super::listing::Scan;
 use crate::resp::Reply;
 use crate::resp::number::{integer, parse_i64};
 use crate::spec::{
@@ -30,7 +31,7 @@ pub(super) const COMMANDS: &[Spec] = &[
         Ok(field(argv, view)?.map_or(Reply::Null, Reply::bulk))
     })
     .keys_at(READ),
-    read("hgetall", 2, SINCE, SLOW, |argv, view| Ok(list(fields(argv, view)?.flatten(), true)?))
+    read("hgetall", 2, SINCE, SLOW, |argv, view| list_all(argv, view, 0..2))
         .keys_at(READ)
         .tips(ANY_ORDER)
         .long_if(is_large),
@@ -41,12 +42,10 @@ pub(super) const COMMANDS: &[Spec] = &[
             let hash = store.peek_record(argv[1]).and_then(|record| record.collection(TYPE).ok());
             estimate_float(hash.and_then(|hash| hash.get(argv[2])).unwrap_or(b""), argv[3])
         }),
-    read("hkeys", 2, SINCE, SLOW, |argv, view| {
-        Ok(list(fields(argv, view)?.map(|[name, _]| name), false)?)
-    })
-    .keys_at(READ)
-    .tips(ANY_ORDER)
-    .long_if(is_large),
+    read("hkeys", 2, SINCE, SLOW, |argv, view| list_all(argv, view, 0..1))
+        .keys_at(READ)
+        .tips(ANY_ORDER)
+        .long_if(is_large),
     read("hlen", 2, SINCE, FAST, |argv, view| {
         Ok(Reply::Integer(find(&view.open()?, argv[1])?.map_or(0, Collection::count) as i64))
     })
@@ -74,12 +73,10 @@ pub(super) const COMMANDS: &[Spec] = &[
         Ok(Reply::Integer(field(argv, view)?.map_or(0, <[u8]>::len) as i64))
     })
     .keys_at(&[key(1, "RO")]),
-    read("hvals", 2, SINCE, SLOW, |argv, view| {
-        Ok(list(fields(argv, view)?.map(|[_, value]| value), false)?)
-    })
-    .keys_at(READ)
-    .tips(ANY_ORDER)
-    .long_if(is_large),
+    read("hvals", 2, SINCE, SLOW, |argv, view| list_all(argv, view, 1..2))
+        .keys_at(READ)
+        .tips(ANY_ORDER)
+        .long_if(is_large),
 ];
 
 // ---- reads ------------------------------------------------------------------------------------
@@ -98,17 +95,18 @@ fn field<'a>(argv: &[&[u8]], view: Access<View<'a>>) -> Result<Option<&'a [u8]>,
     Ok(find(&view.open()?, argv[1])?.and_then(|hash| hash.get(argv[2])))
 }
 
-fn fields<'a>(
-    argv: &[&[u8]],
-    view: Access<View<'a>>,
-) -> Result<impl Iterator<Item = Element<'a>> + use<'a>, Stop> {
-    Ok(find(&view.open()?, argv[1])?.into_iter().flat_map(|hash| hash.iter_from(0)))
+/// Lists these `parts` of all fields. Part 0 is the name, and part 1 is the value.
+fn list_all(argv: &[&[u8]], view: Access<View<'_>>, parts: Range<usize>) -> Outcome {
+    let view = view.open()?;
+    let fields = find(&view, argv[1])?.into_iter().flat_map(|hash| hash.iter_from(0));
+    view.list(fields.flat_map(|field| parts.clone().map(move |part| field[part])), parts.len() == 2)
 }
 
 fn hmget(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
-    let hash = find(&view.open()?, argv[1])?;
+    let view = view.open()?;
+    let hash = find(&view, argv[1])?;
     let values: Vec<_> = argv[2..].iter().map(|name| hash?.get(name)).collect();
-    check_reply_bytes(values.iter().flatten().map(|value| value.len()).sum())?;
+    view.check_reply_bytes(values.iter().flatten().map(|value| value.len()).sum())?;
     let replies = values.into_iter().map(|value| value.map_or(Reply::Null, Reply::bulk));
     Ok(Reply::Array(replies.collect()))
 }
@@ -160,9 +158,9 @@ fn hrandfield(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
         return Ok(chosen.first().map_or(Reply::Null, |[name, _]| Reply::bulk(name)));
     }
     if !with_values {
-        return Ok(list(chosen.into_iter().map(|[name, _]| name), false)?);
+        return view.list(chosen.into_iter().map(|[name, _]| name), false);
     }
-    check_reply_bytes(chosen.iter().flatten().map(|string| string.len()).sum())?;
+    view.check_reply_bytes(chosen.iter().flatten().map(|string| string.len()).sum())?;
     Ok(Reply::Pairs(Reply::bulks(chosen.into_iter().flatten())))
 }
 

@@ -1,6 +1,6 @@
 //! The commands that work on keys with values of any type.
 
-use super::listing::{Scan, list};
+use super::listing::Scan;
 use crate::resp::Reply;
 use crate::resp::number::parse_i64;
 use crate::spec::{
@@ -162,12 +162,13 @@ fn matching_keys(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
     const STEPS: usize = 1 << 22;
     const BYTE_STEPS: usize = 32;
     let (mut steps, mut error) = (STEPS, None);
-    let wanted = view.open()?.keys(None)?.map_while(|key| {
+    let view = view.open()?;
+    let wanted = view.keys(None)?.map_while(|key| {
         steps += BYTE_STEPS * (1 + key.len());
         let wanted = glob::matches(argv[1], key, &mut steps);
         wanted.map(|is_wanted| is_wanted.then_some(key)).map_err(|reply| error = Some(reply)).ok()
     });
-    let reply = list(wanted.flatten(), false)?;
+    let reply = view.list(wanted.flatten(), false)?;
     Ok(error.unwrap_or(reply))
 }
 

@@ -2,8 +2,8 @@
 
 use crate::resp::number::integer;
 use crate::resp::{Reply, write_bulk};
-use crate::spec::syntax_error;
-use crate::store::{REPLY_BYTES_MAX, glob};
+use crate::spec::{Outcome, syntax_error};
+use crate::store::{REPLY_BYTES_MAX, View, glob};
 
 /// Maximum number of keys or elements that one call of a scan looks at. More would delay other
 /// clients.
@@ -14,27 +14,31 @@ const SCAN_STEPS: usize = 1 << 24;
 const ITEM_BYTES: usize = 64;
 const TOO_LONG: &str = "ERR the reply would have more than";
 
-/// Returns a reply with all `strings`, or an error if it would be too long. With `is_map`, the
-/// strings are keys and values in turn.
-pub(crate) fn list<'a>(
-    strings: impl IntoIterator<Item = &'a [u8]>,
-    is_map: bool,
-) -> Result<Reply, Reply> {
-    let (mut encoded, mut count) = (Vec::new(), 0);
-    for string in strings {
-        check_reply_bytes(encoded.len() + string.len())?;
-        write_bulk(&mut encoded, string);
-        count += 1;
+impl View<'_> {
+    /// Returns a reply with all `strings`, or an error if it would be too long. With `is_map`, the
+    /// strings are keys and values in turn.
+    pub(crate) fn list<'a>(
+        &self,
+        strings: impl Iterator<Item = &'a [u8]>,
+        is_map: bool,
+    ) -> Outcome {
+        let (mut encoded, mut count) = (Vec::new(), 0);
+        for string in strings {
+            self.check_reply_bytes(encoded.len() + string.len())?;
+            write_bulk(&mut encoded, string);
+            count += 1;
+        }
+        Ok(Reply::Strings { encoded, count, is_map })
     }
-    Ok(Reply::Strings { encoded, count, is_map })
-}
 
-pub(super) fn check_reply_bytes(bytes: usize) -> Result<(), Reply> {
-    if bytes > REPLY_BYTES_MAX {
-        let advice = "read less at once, for example with a scan";
-        return Err(Reply::error(format!("{TOO_LONG} {REPLY_BYTES_MAX} bytes: {advice}")));
+    pub(super) fn check_reply_bytes(&self, bytes: usize) -> Result<(), Reply> {
+        let (max, advice) = (self.reply_bytes_max, "read less at once, for example with a scan");
+        if bytes > max {
+            Err(Reply::error(format!("{TOO_LONG} {max} bytes: {advice}")))
+        } else {
+            Ok(())
+        }
     }
-    Ok(())
 }
 
 /// Returns the work for a reply, in bytes that were copied. Its length alone would hide the work for

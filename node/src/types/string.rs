@@ -1,7 +1,6 @@
 //! The commands on strings. `counter.rs` has those that treat a string as a number.
 
 use super::expiry::{TimeForm, invalid_time};
-use super::listing::check_reply_bytes;
 use crate::resp::Reply;
 use crate::resp::number::{integer, parse_u64};
 use crate::spec::{
@@ -112,7 +111,7 @@ fn mget(argv: &[&[u8]], view: Access<View<'_>>) -> Outcome {
         bytes += string.map_or(0, |string| string.value.len());
         values.push(string);
     }
-    check_reply_bytes(bytes)?;
+    view.check_reply_bytes(bytes)?;
     Ok(Reply::Array(values.into_iter().map(value_or_null).collect()))
 }
 

@@ -24,6 +24,22 @@ fn leave_room(store: &mut Store, bytes: usize) {
     store.set_limits(Limits { data_bytes_max, value_bytes_max: 0 });
 }
 
+/// The limit for data shows how much memory the members have. Replies must fit into it too.
+#[test]
+fn replies_are_shorter_if_a_member_has_little_memory() {
+    let mut store = Store::new();
+    run(&mut store, &format!("SET k {}", "v".repeat(1 << 20)));
+    for (data_mib, reply_mib) in [(0, 64), (1, 16), (64, 16), (160, 40), (4_096, 64)] {
+        store.set_limits(Limits { data_bytes_max: data_mib << 20, value_bytes_max: 8 << 20 });
+        let mget = |count| {
+            let argv = [vec![&b"MGET"[..]], vec![b"k"; count]].concat();
+            store.read(Reading { clock_ms: 1, seed: 0 }, &argv).expect("no key has a deadline")
+        };
+        assert!(!mget(reply_mib).is_error(), "{data_mib} MiB of data");
+        assert!(mget(reply_mib + 1).is_error(), "{data_mib} MiB of data");
+    }
+}
+
 /// PITFALLS 42 and 66: `APPEND` and `SETRANGE` must not make a value longer than the limit.
 #[test]
 fn values_grow_to_a_limit() {
