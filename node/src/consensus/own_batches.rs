@@ -103,7 +103,10 @@ impl Consensus {
                 self.send_batch(leader, self.own.sent[index].batch.clone());
             }
         }
-        while let Some((builder, awaited_since_us)) = self.own.unsent.pop_front() {
+        // If the leader does not hear this node, new batches stay here. Then they can still be
+        // refused, and their clients are not left in doubt.
+        while !self.own.unsent.is_empty() && self.replica.is_heard_by_leader(now) {
+            let (builder, awaited_since_us) = self.own.unsent.pop_front().expect("it is not empty");
             let own = &mut self.own;
             let batch = builder.finish(own.next);
             own.next.number += 1;

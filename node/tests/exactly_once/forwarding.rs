@@ -119,6 +119,21 @@ pub(crate) fn end_of_the_waiting_time_closes_clients_and_drops_writes() {
     cluster.assert_equal();
 }
 
+/// The leader no longer hears a follower, which still hears the leader. A write that arrives later
+/// must not share the doubt of an earlier one.
+#[test]
+fn write_is_refused_if_it_arrives_when_the_leader_no_longer_hears_its_node() {
+    let (mut cluster, _, follower) = Cluster::with_follower();
+    let [early, late] = [(); 2].map(|()| cluster.client(follower));
+    cluster.lose(move |sent| sent.from == id_of(follower));
+    cluster.send(follower, early, "INCR n");
+    cluster.wait(5_000);
+    cluster.send(follower, late, "INCR n");
+    cluster.wait(6_000);
+    assert!(cluster.is_closing(follower, early));
+    assert!(cluster.replies(follower, late).starts_with("-CLUSTERDOWN"));
+}
+
 /// A throttled leader may let a batch wait for a long time. The cluster works, so the client must
 /// get its answer.
 #[test]

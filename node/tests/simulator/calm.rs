@@ -109,10 +109,14 @@ impl Simulation {
         let end_us = self.time_us + bound_us;
         self.run_while(|simulation| simulation.time_us < end_us && !holds(simulation));
         if !self.is_broken() && !holds(self) {
-            let stand = self.stand();
             let seconds = bound_us / SECOND;
-            self.checker.fail(format!("{otherwise}, {seconds} s after the last fault: {stand}"));
+            self.fail_with_stand(&format!("{otherwise}, {seconds} s after the last fault"));
         }
+    }
+
+    /// Lets the run fail with this text and with the state of all nodes.
+    pub(super) fn fail_with_stand(&mut self, text: &str) {
+        self.checker.fail(format!("{text}: {}", self.stand()));
     }
 
     fn stand(&self) -> String {

@@ -284,8 +284,7 @@ impl Clients {
         if let Some(word) = reply.error_word() {
             let rare = match (word, &asked.what) {
                 ("MOVED", _) => Rare::Moved,
-                ("CLUSTERDOWN", _) => Rare::NoLeader,
-                ("TRYAGAIN", _) => Rare::TryAgain,
+                ("CLUSTERDOWN" | "TRYAGAIN", _) => Rare::Overdue,
                 ("OOM", _) => Rare::FullRefused,
                 ("EXECABORT", What::Exec { .. }) => Rare::TransactionRefused,
                 _ => {

@@ -106,7 +106,14 @@ impl Simulation {
 
     /// A client that has waited too long closes its connection.
     pub(super) fn impatient(&mut self, client: usize, replies: u64) {
-        if self.clients.all[client].replies != replies || !self.clients.waits(client) {
+        if self.clients.all[client].replies == replies {
+            self.give_up(client);
+        }
+    }
+
+    /// If the client waits for a reply, it closes its connection and turns to a random node.
+    pub(super) fn give_up(&mut self, client: usize) {
+        if !self.clients.waits(client) {
             return;
         }
         self.coverage.count(Rare::ClientGaveUp);

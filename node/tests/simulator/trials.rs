@@ -71,9 +71,10 @@ const LEADER_WITHIN_US: u64 = 5 * SECOND;
 const FULL_WITHIN_US: u64 = 3 * SECOND;
 /// The smallest size of a journal segment that the settings of a node allow.
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
-/// Maximum time until a client gets a reply. Some clients wait at an isolated node until their
-/// timeout.
+/// Maximum time until a client gets a reply.
 const ANSWERED_WITHIN_US: u64 = 20 * SECOND;
+/// Until the first reply of a trial, the clients try another node after this time.
+const PATIENCE_US: u64 = 300 * MS;
 /// Time for the elections after a fault. Two nodes may start an election at the same time, so there
 /// can be more than one. After this time, the leadership must not change.
 const SETTLED_WITHIN_US: u64 = 1_500 * MS;
@@ -225,13 +226,23 @@ impl Simulation {
     fn expect_answers(&mut self, trial: Trial) {
         let chosen = self.checker.first_unchosen();
         let acknowledged = self.clients.acknowledged_count;
-        let text = format!("{trial:?}: nothing is chosen");
-        self.expect_within(ANSWERED_WITHIN_US, &text, |simulation| {
+        let is_answered = |simulation: &Simulation| {
             simulation.checker.first_unchosen() > chosen
-                // If there is only one client, do not wait for a reply. The client may stay
-                // connected to the leader that receives no messages.
-                && (simulation.clients.acknowledged_count > acknowledged || simulation.plan.clients == 1)
-        });
+                && simulation.clients.acknowledged_count > acknowledged
+        };
+        // A node without a link to the leader may keep its clients waiting for longer than the trial
+        // lasts. So the clients try other nodes.
+        let end_us = self.time_us + ANSWERED_WITHIN_US;
+        while !self.is_broken() && !is_answered(self) {
+            if self.time_us > end_us {
+                return self.fail_with_stand(&format!("{trial:?}: no client gets a reply"));
+            }
+            let try_us = self.time_us + PATIENCE_US;
+            self.run_while(|simulation| simulation.time_us < try_us && !is_answered(simulation));
+            if !is_answered(self) {
+                (0..self.clients.all.len()).for_each(|client| self.give_up(client));
+            }
+        }
     }
 
     /// Expects that a deletion succeeds although all disks are full and other writes were in
