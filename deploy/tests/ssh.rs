@@ -56,6 +56,29 @@ async fn next_command_uses_the_open_connection() {
     assert!(Session::connect(&other).await.is_err(), "other settings need a new login");
 }
 
+/// The host does not answer on an open connection, so the next command logs in again. The old
+/// connection must end. Otherwise a host could keep one ssh process here for each command.
+#[tokio::test]
+async fn connection_that_is_replaced_ends() {
+    let Some(sshd) = Sshd::start() else { return };
+    let host = sshd.trusted();
+    let find = "p=$$; until grep -q ^sshd /proc/$p/comm; do p=$(cut -d' ' -f4 /proc/$p/stat); done";
+    let session = Session::connect(&host).await.unwrap();
+    let output = session.try_run("find sshd", &format!("{find}; echo $p"), Duration::from_secs(60));
+    let pid = output.await.unwrap().stdout.trim().to_owned();
+    drop(session);
+    let signal = |name| Command::new("kill").args([name, &*pid]).output().unwrap().status.success();
+    assert!(signal("-STOP"));
+    let replaced = Session::connect(&host).await;
+    assert!(signal("-CONT") && replaced.is_ok());
+    // An unused connection ends by itself only after a minute.
+    let deadline = Instant::now() + Duration::from_secs(40);
+    while signal("-0") {
+        assert!(Instant::now() < deadline, "the old connection is still open");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
 #[tokio::test]
 async fn endless_answer_of_a_host_is_refused() {
     let Some(sshd) = Sshd::start() else { return };

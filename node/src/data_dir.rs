@@ -29,18 +29,22 @@ pub fn is_lost(data_dir: &Path) -> bool {
 }
 
 /// Returns an error if another account may have put links into the data directory. This is possible
-/// if the directory is open to all accounts. It is also possible if another account has created a
-/// part of the path in a shared folder like /tmp.
+/// if it owns the directory or may write to it. It is also possible if it has created a part of the
+/// path in a shared folder like /tmp, because it can then replace the directory.
 pub fn refuse_foreign(data_dir: &Path) -> Result<()> {
     let (user, program) = (rustix::process::geteuid().as_raw(), std::env::current_exe()?);
     let is_shared = |dir: &Path| dir.metadata().is_ok_and(|dir| dir.mode() & 0o1002 != 0);
-    // Check the path from `/` downwards. Then no other account can replace a folder after its check.
+    let real = data_dir.canonicalize().unwrap_or_default();
+    // Check each path from `/` downwards. Then no other account can replace a folder after its check.
     // Skip the folders that contain this program, because their owner can replace the program.
-    for part in Vec::from_iter(data_dir.ancestors()).into_iter().rev() {
+    for part in Vec::from_iter(real.ancestors().chain(data_dir.ancestors())).into_iter().rev() {
         let is_exposed = part.parent().is_some_and(is_shared) && !program.starts_with(part);
-        let is_own = !is_exposed || [0, user].contains(&part.symlink_metadata()?.uid());
+        let owner = part.symlink_metadata().map_or(user, |part| part.uid());
+        let is_private = match part == real {
+            true => owner == user && !is_shared(part),
+            false => !is_exposed || [0, user].contains(&owner),
+        };
         let advice = "check its files, then use a private folder (data_dir in the inventory)";
-        let is_private = is_own && (part != data_dir || !is_shared(part));
         ensure!(is_private, "another account can write to {}: {advice}", part.display());
     }
     Ok(())
@@ -61,7 +65,15 @@ mod tests {
         refuse_foreign(&data_dir).expect("this account has created it");
         match chown(above, Some(65_534), None) {
             Ok(()) => assert!(refuse_foreign(&data_dir).is_err()),
-            Err(_) => eprintln!("skipped: a folder of another account needs root"),
+            Err(_) => return eprintln!("skipped: a folder of another account needs root"),
         }
+        let private = tempfile::tempdir().unwrap();
+        let (link, foreign) = (private.path().join("link"), private.path().join("foreign"));
+        std::os::unix::fs::symlink(&data_dir, &link).unwrap();
+        assert!(refuse_foreign(&link).is_err(), "the same folder, behind a link");
+        refuse_foreign(&foreign).expect("`format` will create it");
+        std::fs::create_dir(&foreign).unwrap();
+        chown(&foreign, Some(65_534), None).unwrap();
+        assert!(refuse_foreign(&foreign).is_err(), "its owner can write to it, wherever it is");
     }
 }

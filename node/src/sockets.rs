@@ -7,7 +7,6 @@ use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
-use libc::{SO_MEMINFO, SOL_SOCKET, getsockopt};
 use tokio::io::Interest;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::oneshot;
@@ -19,33 +18,43 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// A closing connection ends when the other side has sent nothing for this long.
 const HANG_UP_WITHIN: Duration = Duration::from_millis(200);
 
+/// Maximum kernel memory for the received bytes of a stranger. The kernel doubles the size that a
+/// program asks for.
+const STRANGER_RECEIVED_BYTES_MAX: usize = 32 << 10;
 /// Maximum number of unsent bytes that the kernel buffers for a stranger, and for how long.
 const STRANGER_UNSENT_BYTES_MAX: u32 = 16 << 10;
 const STRANGER_READS_WITHIN: Duration = Duration::from_secs(10);
+/// Like `STRANGER_UNSENT_BYTES_MAX`, after the login. The kernel's default is up to 4 MiB, which
+/// control groups (version 2) count as memory of the node.
+const UNSENT_BYTES_MAX: u32 = 256 << 10;
 
-/// Limits the replies that the kernel keeps for a stranger who does not read them. The kernel would
-/// keep them for minutes after the node has closed the connection.
+/// Limits the memory that the kernel spends on a stranger. Without a fixed size, the buffer for
+/// received bytes can grow to many megabytes, also with bytes that the node cannot read yet. Unread
+/// replies would stay for minutes after the node has closed the connection.
+///
+/// The calls here and in [`lift_limits`] fail only if the connection has ended.
 pub(crate) fn limit_stranger(stream: &TcpStream) {
-    limit_unsent(stream, STRANGER_UNSENT_BYTES_MAX, Some(STRANGER_READS_WITHIN));
-}
-
-/// Lets the kernel buffer about `bytes_max` unsent bytes. It resets the connection if the other
-/// side takes no bytes for `time_max`.
-pub(crate) fn limit_unsent(stream: &TcpStream, bytes_max: u32, time_max: Option<Duration>) {
     let socket = socket2::SockRef::from(stream);
-    // These calls fail only if the connection has ended.
-    let _ = socket.set_tcp_notsent_lowat(bytes_max);
-    let _ = socket.set_tcp_user_timeout(time_max);
+    let _ = socket.set_recv_buffer_size(STRANGER_RECEIVED_BYTES_MAX / 2);
+    let _ = socket.set_tcp_notsent_lowat(STRANGER_UNSENT_BYTES_MAX);
+    let _ = socket.set_tcp_user_timeout(Some(STRANGER_READS_WITHIN));
 }
 
-/// Returns the memory in which the kernel keeps received bytes. Unlike `FIONREAD`, this includes the
-/// bytes behind a missing segment or an urgent byte.
-#[expect(unsafe_code, reason = "no socket library has a function for `SO_MEMINFO`")]
-pub(crate) fn received_memory_bytes(stream: &TcpStream) -> u32 {
-    let (fd, mut bytes, mut size) = (stream.as_raw_fd(), 0_u32, 4);
-    // SAFETY: the kernel writes at most `size` bytes: the first number of its list, `rmem_alloc`.
-    unsafe { getsockopt(fd, SOL_SOCKET, SO_MEMINFO, (&raw mut bytes).cast(), &mut size) };
-    bytes
+/// Undoes [`limit_stranger`] after a login. The kernel resets the connection if the other side takes no
+/// bytes for `time_max`.
+#[expect(unsafe_code, reason = "no socket library has a function for `SO_BUF_LOCK`")]
+pub(crate) fn lift_limits(stream: &TcpStream, time_max: Option<Duration>) {
+    let (socket, no_locks) = (socket2::SockRef::from(stream), 0_i32);
+    let _ = socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+    let _ = socket.set_tcp_user_timeout(time_max);
+    // Go back to the kernel's default size, and let it grow again. Before Linux 5.14 it cannot grow
+    // any more, so ask for a large size there.
+    let _ = socket.set_recv_buffer_size(64 << 10);
+    let (fd, value) = (stream.as_raw_fd(), (&raw const no_locks).cast());
+    // SAFETY: the kernel reads the 4 bytes of `no_locks`.
+    if unsafe { libc::setsockopt(fd, libc::SOL_SOCKET, libc::SO_BUF_LOCK, value, 4) } != 0 {
+        let _ = socket.set_recv_buffer_size(4 << 20);
+    }
 }
 
 /// Reserves a port. The kernel refuses connections to it until `listen` is called.

@@ -59,8 +59,8 @@ pub struct Session {
     destination: Arc<Destination>,
     pub(super) connection: Arc<openssh::Session>,
     /// An idle client of ssh's background process. It keeps the connection open while no command
-    /// runs.
-    _client: Option<Arc<UnixStream>>,
+    /// runs. The file is locked, which tells other commands that the connection is in use.
+    _client: Option<Arc<(UnixStream, fs::File)>>,
     pub(super) condition: Option<Arc<Condition>>,
     /// [`Destination::folders`], or empty for scripts that run under the login account.
     pub(super) folders: Arc<[PathBuf]>,
@@ -81,7 +81,14 @@ impl Session {
         let files = known_hosts_files(destination).await?;
         let configuration =
             known_hosts_line(&files, &destination.ssh)? + &configuration(destination);
-        fs::rename(log_in(destination, &configuration).await?, &socket).map_err(no_folder)?;
+        let new = log_in(destination, &configuration).await?;
+        // A host can keep an old connection open for ever. So end it, unless another command uses it.
+        let users = socket.with_extension("users");
+        if fs::File::open(&users).is_ok_and(|file| file.try_lock().is_ok()) {
+            log_out(socket.clone()).await;
+        }
+        let _ = fs::remove_file(users);
+        fs::rename(new, &socket).map_err(no_folder)?;
         Session::resume(destination, &socket).ok_or_else(|| {
             connect_error(destination)
                 .because("the host closed the connection right after the login")
@@ -92,10 +99,12 @@ impl Session {
     /// Returns `None` if no background process of ssh listens at `socket`.
     fn resume(destination: &Destination, socket: &Path) -> Option<Session> {
         let client = UnixStream::connect(socket).ok()?;
+        let users = fs::File::create(socket.with_extension("users")).ok()?;
+        users.lock_shared().ok()?;
         Some(Session {
             destination: Arc::new(destination.clone()),
             connection: Arc::new(openssh::Session::resume_mux(socket.into(), None)),
-            _client: Some(Arc::new(client)),
+            _client: Some(Arc::new((client, users))),
             condition: None,
             folders: destination.folders.clone().into(),
             output_use: OutputUse::Parsed,

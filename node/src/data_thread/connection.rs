@@ -28,9 +28,6 @@ const READ_BYTES: usize = 64 << 10;
 /// Like `READ_BYTES`, for a client that has not logged in. It is enough for `HELLO 3 AUTH …`, and
 /// other strangers need not wait for long.
 const STRANGER_READ_BYTES: usize = 1 << 10;
-/// Maximum kernel memory for the unread bytes of a stranger. Above it, the node closes the connection.
-/// Without this limit, each connection could take megabytes.
-const STRANGER_UNREAD_BYTES_MAX: u32 = 24 << 10;
 /// A client that has not logged in is disconnected after this time without a complete request. A
 /// client of Redis Sentinel, which never logs in, stays connected as long as it asks often enough.
 const STRANGER_IDLE_MAX: Duration = Duration::from_secs(60);
@@ -139,9 +136,7 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
             (thread.data.clients.has_room(id), is_stranger, is_stranger || !client.has_room())
         };
         if needs_checks && check_at <= Instant::now() {
-            let is_idle = connection.last_request_at.get().elapsed() >= STRANGER_IDLE_MAX;
-            let unread_bytes = sockets::received_memory_bytes(&connection.stream);
-            if is_stranger && (is_idle || unread_bytes > STRANGER_UNREAD_BYTES_MAX) {
+            if is_stranger && connection.last_request_at.get().elapsed() >= STRANGER_IDLE_MAX {
                 return false;
             }
             handle.thread.borrow_mut().data.clients.close_if_unread(id, clock::mono_us());

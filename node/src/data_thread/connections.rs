@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::data::clients::ClientId;
 use crate::descriptors;
-use crate::sockets::{Places, first_to_close, limit_stranger, limit_unsent, say_goodbye};
+use crate::sockets::{Places, first_to_close, lift_limits, limit_stranger, say_goodbye};
 use crate::trace::LogLimiter;
 
 /// Maximum number of clients that have not logged in. If one more connects, it gets the place of an
@@ -24,9 +24,6 @@ const STRANGERS_MAX: usize = 1_000;
 const LOGIN_WITHIN: Duration = Duration::from_secs(1);
 /// If there are more new connections, they get no such protection, because they are an attack.
 const SPARED_MAX: usize = STRANGERS_MAX / 4;
-/// Maximum number of unsent bytes of replies that the kernel buffers for one client. The kernel's
-/// default is up to 4 MiB, which control groups (version 2) count as memory of the node.
-const UNSENT_BYTES_MAX: u32 = 256 << 10;
 /// Maximum number of refused clients that are still reading the error.
 const REFUSED_MAX: usize = 16;
 /// A refused client must read the error within this time.
@@ -94,6 +91,7 @@ impl Connections {
             tracing::warn!(%from, "refused a client, because the limit is {limit}{more}");
         });
         tokio::task::spawn_local(self.refused.take(from.ip(), REFUSED_MAX).keep(async move {
+            limit_stranger(&stream);
             let _ = stream.try_write(text.as_bytes());
             say_goodbye(&stream, REFUSED_READS_WITHIN, REFUSED_BYTES_MAX).await;
         }));
@@ -138,7 +136,7 @@ impl Connections {
             limit_stranger(&socket.stream);
         } else {
             self.strangers.remove(&id);
-            limit_unsent(&socket.stream, UNSENT_BYTES_MAX, None);
+            lift_limits(&socket.stream, None);
         }
     }
 

@@ -5,8 +5,9 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use rustls::{AlertDescription, CertificateError};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, Join, Take};
 use tokio::net::TcpStream;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::timeout;
 
 use super::Shared;
@@ -18,17 +19,32 @@ use crate::wire::{
 
 /// Size of the buffer for encrypted bytes. The TLS library alone would read only 4 KiB at once.
 const READ_BYTES: usize = 64 << 10;
-/// The node reads at most this many bytes before a peer has proven its key. A member needs less than
-/// 1 KiB. Longer handshakes of strangers would take time from the heartbeats.
-const TLS_HANDSHAKE_BYTES_MAX: u64 = 4 << 10;
+/// Only a member may send more bytes than this on a connection: no stranger, and no removed member,
+/// whose key may be stolen. Their bytes would take time from the heartbeats. The limit counts the
+/// encrypted bytes, because TLS can hide much work in bytes that carry no frame. A handshake needs
+/// less than 1 KiB.
+const UNTRUSTED_BYTES_MAX: u64 = 4 << 10;
 /// Time limit for a refused peer to receive the reason.
 const GOODBYE_MAX: Duration = Duration::from_millis(500);
-/// Maximum number of bytes that the node ignores after a refusal.
-const GOODBYE_BYTES_MAX: u64 = 64 << 10;
 
-pub(super) trait Stream: AsyncRead + AsyncWrite {}
+type Socket = Join<BufReader<Take<OwnedReadHalf>>, OwnedWriteHalf>;
 
-impl<S: AsyncRead + AsyncWrite> Stream for S {}
+pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {
+    /// Returns the receiving half of the socket, below TLS.
+    fn receiver(&mut self) -> &mut Take<OwnedReadHalf>;
+}
+
+impl Stream for Socket {
+    fn receiver(&mut self) -> &mut Take<OwnedReadHalf> {
+        self.reader_mut().get_mut()
+    }
+}
+
+impl Stream for tokio_rustls::TlsStream<Socket> {
+    fn receiver(&mut self) -> &mut Take<OwnedReadHalf> {
+        self.get_mut().0.receiver()
+    }
+}
 
 pub(super) struct Channel {
     pub(super) stream: Pin<Box<dyn Stream>>,
@@ -50,17 +66,14 @@ impl Shared {
         let idle = Some(self.settings.limits.idle);
         options.set_tcp_user_timeout(idle).map_err(io_error("set socket options"))?;
         let decoder = FrameDecoder::new(HANDSHAKE_FRAME_BYTES_MAX);
+        let (read, write) = socket.into_split();
+        let read = BufReader::with_capacity(READ_BYTES, read.take(UNTRUSTED_BYTES_MAX));
+        let socket: Socket = tokio::io::join(read, write);
         let Some(tls) = &self.tls else {
             return Ok(Channel { stream: Box::pin(socket), decoder, key: None });
         };
-        let (read, write) = socket.into_split();
-        let read = BufReader::with_capacity(READ_BYTES, read.take(TLS_HANDSHAKE_BYTES_MAX));
-        let mut stream =
-            tls.secure(tokio::io::join(read, write), dials).await.map_err(read_error)?;
-        let (socket, session) = stream.get_mut();
-        // On a connection that this node has opened, the peer sends only its `Welcome`.
-        let bytes_max = if dials { TLS_HANDSHAKE_BYTES_MAX } else { u64::MAX };
-        socket.reader_mut().get_mut().set_limit(bytes_max);
+        let stream = tls.secure(socket, dials).await.map_err(read_error)?;
+        let (_, session) = stream.get_ref();
         if session.alpn_protocol() != Some(tls::ALPN) {
             return Err(LinkError::Unexpected("a TLS connection for another protocol"));
         }
@@ -69,6 +82,20 @@ impl Shared {
 }
 
 impl Channel {
+    /// Lets a member send without a limit. Only incoming connections need this: on the others, the peer
+    /// sends only its `Welcome`.
+    pub(super) fn trust(&mut self, idle: Duration) {
+        let receiver = self.stream.receiver();
+        receiver.set_limit(u64::MAX);
+        crate::sockets::lift_limits(receiver.get_ref().as_ref(), Some(idle));
+    }
+
+    /// Ends the connection after a few more bytes.
+    pub(super) fn distrust(&mut self) {
+        let receiver = self.stream.receiver();
+        receiver.set_limit(receiver.limit().min(UNTRUSTED_BYTES_MAX));
+    }
+
     /// Adds received bytes to the decoder. Returns their number, or 0 at the end of the stream.
     pub(super) async fn read(&mut self) -> io::Result<usize> {
         match self.stream.read_buf(self.decoder.spare()).await {
@@ -100,8 +127,8 @@ impl Channel {
     pub(super) async fn refuse(&mut self, refusal: &Refusal) {
         if self.write_frame(Frame::Refused(refusal.clone())).await.is_ok() {
             let _ = self.stream.shutdown().await;
-            let mut rest = self.stream.as_mut().take(GOODBYE_BYTES_MAX);
-            let _ = timeout(GOODBYE_MAX, tokio::io::copy(&mut rest, &mut tokio::io::sink())).await;
+            let _ = timeout(GOODBYE_MAX, tokio::io::copy(&mut self.stream, &mut tokio::io::sink()))
+                .await;
         }
     }
 }

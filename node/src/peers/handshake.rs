@@ -65,6 +65,9 @@ impl Shared {
         };
         let (peer, _) = self.check(&mut channel, &hello, None, &from.to_string()).await?;
         channel.write_frame(Frame::Welcome(self.hello(hello.id, hello.lane))).await?;
+        if !peer.is_removed() {
+            channel.trust(self.settings.limits.idle);
+        }
         (channel.decoder.limit, channel.decoder.versions) = (FRAME_BYTES_MAX, self.me.versions);
         Ok(Arrival { peer, hello, from, channel })
     }

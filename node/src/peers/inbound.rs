@@ -7,7 +7,7 @@ use std::time::Duration;
 use config::PeerSecurity;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
-use tokio::time::{Instant, MissedTickBehavior, sleep, sleep_until, timeout};
+use tokio::time::{MissedTickBehavior, sleep, timeout};
 
 use super::channel::Channel;
 use super::error::LinkError;
@@ -22,9 +22,6 @@ use crate::wire::{Frame, Hello, Lane, kind_index};
 const LOOKS: u32 = 4;
 /// Other tasks run each time this many bytes were read.
 const BURST_BYTES_MAX: usize = 256 << 10;
-/// The pause for each byte of a removed member. Its key may be stolen, and many or long messages would
-/// delay the heartbeats.
-const REMOVED_PAUSE: Duration = Duration::from_micros(32);
 /// How often a connection checks whether an injected fault has ended.
 const DEAF_CHECK_EVERY: Duration = Duration::from_millis(20);
 /// Maximum number of connections that the kernel has established and this node has not accepted.
@@ -39,6 +36,7 @@ pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
         if shared.settings.security == PeerSecurity::Plain && !from.ip().is_loopback() {
             continue;
         }
+        sockets::limit_stranger(&socket);
         let place = half_open.take(from.ip(), shared.settings.limits.half_open_max);
         shared.spawn(serve(shared.clone(), place, socket, from));
     }
@@ -108,9 +106,8 @@ impl Arrival {
         let mut silent_looks = 0;
         let mut read_bytes = 0;
         loop {
-            let paused_until = &self.peer.paused_until[self.hello.lane.index()];
-            if let Some(end) = paused_until.get() {
-                sleep_until(end).await;
+            if self.peer.is_removed() {
+                self.channel.distrust();
             }
             let count = tokio::select! {
                 biased;
@@ -129,10 +126,6 @@ impl Arrival {
             }
             if self.peer.is_deaf.get() {
                 continue;
-            }
-            if self.peer.is_removed() {
-                // With padding, TLS can make a single byte expensive.
-                paused_until.set(Some(Instant::now() + REMOVED_PAUSE * count.max(256) as u32));
             }
             silent_looks = 0;
             read_bytes += count;

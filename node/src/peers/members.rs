@@ -37,8 +37,6 @@ pub(super) struct Peer {
     pub(super) member: Member,
     pub(super) lanes: [OutLane; 2],
     pub(super) inbound: RefCell<[Option<Inbound>; 2]>,
-    /// For each lane of a removed member: when the node reads from it again, also after a reconnect.
-    pub(super) paused_until: [Cell<Option<tokio::time::Instant>>; 2],
     pub(super) counters: Rc<PeerCounters>,
     pub(super) disk: Rc<DiskHistory>,
     /// Set to true when the peer must have no connections any more.
@@ -186,7 +184,6 @@ impl Shared {
                 member,
                 lanes,
                 inbound: RefCell::default(),
-                paused_until: Default::default(),
                 counters: Rc::default(),
                 disk,
                 gone: watch::Sender::new(false),

@@ -459,22 +459,20 @@ fn key_of_a_removed_member_only_shows_that_it_was_removed() {
         listed.removed.insert(NodeId(2));
         end_one.links.update_members(&listed).expect("new members");
         assert_eq!(introduced(), None, "what it says about itself, such as the time, is ignored");
-        let (long, began) = (accept(1, 100 << 10), std::time::Instant::now());
         end_two.links.send_states(NodeId(1), &[(Slot(1), 7)]);
         end_two.links.send_snapshot(NodeId(1), part_of(10));
+        let only_ping =
+            LinkEvent::Received { from: NodeId(2), frames: vec![Frame::Paxos(Message::Ping)] };
         end_two.send(NodeId(1), &Message::Ping);
-        end_two.send(NodeId(1), &long);
-        let mut wanted = vec![Frame::Paxos(Message::Ping), Frame::Paxos(long)];
-        while !wanted.is_empty() {
-            if let LinkEvent::Received { frames, .. } = end_one.next().await {
-                for frame in frames {
-                    let at = wanted.iter().position(|wanted| *wanted == frame);
-                    wanted.remove(at.unwrap_or_else(|| panic!("{frame:?} was accepted")));
-                }
-            }
+        assert_eq!(end_one.next().await, only_ping);
+        // A long frame ends its connection, also a new one. After that, the member is still heard.
+        for _ in 0..2 {
+            end_two.send(NodeId(1), &accept(1, 20 << 10));
+            end_two.until(LinkEvent::Disconnected(NodeId(1))).await;
+            end_two.until(LinkEvent::Connected(NodeId(1))).await;
         }
-        // A slow machine only makes this time longer.
-        assert!(began.elapsed().as_millis() >= 500, "a removed member must be read slowly");
+        end_two.send(NodeId(1), &Message::Ping);
+        assert_eq!(end_one.next().await, only_ping);
         let sent = end_one.links.send_snapshot(NodeId(2), part_of(10));
         assert_eq!(sent, Sent::Unconnected);
     });

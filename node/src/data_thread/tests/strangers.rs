@@ -70,38 +70,25 @@ fn strangers_that_never_read_get_few_replies() {
     });
 }
 
-/// A stranger reads its replies, but sends faster than the node reads. Its requests fill the memory of
-/// the kernel, so the node must close it.
+/// The kernel enlarges a receive buffer by itself, even for bytes behind a missing segment, which the
+/// node cannot read. So the buffer of a stranger must have a fixed size. After the login it must grow
+/// again, or long values would arrive slowly.
 #[test]
-fn stranger_that_fills_the_kernel_with_requests_is_disconnected() {
-    let requests = format!("PING{}", "\r\n".repeat(500)).repeat(64);
+fn kernel_keeps_few_bytes_of_a_stranger() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
-        let stranger = TcpStream::connect(listen_with_user(alone).await).await.expect("it listens");
-        let is_closed = |error: std::io::Error| error.kind() != ErrorKind::WouldBlock;
-        while !stranger.try_write(requests.as_bytes()).is_err_and(is_closed) {
-            let _ = stranger.try_read(&mut [0; 8 << 10]);
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
+        let mut client =
+            TcpStream::connect(listen_with_user(alone).await).await.expect("it listens");
+        let buffer_bytes = || {
+            let thread = alone.handle.thread.borrow();
+            let socket = thread.connections.sockets.values().next().expect("it is connected");
+            socket2::SockRef::from(&socket.stream).recv_buffer_size().expect("it is open")
+        };
+        let padded = format!("{}PING\r\n", "\r\n".repeat(100_000));
+        assert_eq!(ask(&mut client, &padded).await, "+PONG\r\n");
+        assert_eq!(buffer_bytes(), 32 << 10);
+        assert_eq!(ask(&mut client, &format!("AUTH app {PASSWORD}\r\n")).await, "+OK\r\n");
+        assert!(buffer_bytes() >= 128 << 10);
     });
-}
-
-/// The bytes behind an urgent byte take memory too, although the kernel does not report them as
-/// readable. The limit for strangers must see them.
-#[tokio::test]
-async fn bytes_that_a_stranger_hides_in_the_kernel_are_counted() {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let address = listener.local_addr().expect("an address");
-    let mut stranger = TcpStream::connect(address).await.expect("it listens");
-    let (accepted, _) = listener.accept().await.expect("a connection");
-    socket2::SockRef::from(&stranger).send_out_of_band(b"PING!").expect("it is open");
-    stranger.write_all(&[b'x'; 30_000]).await.expect("it is open");
-    let counted = async {
-        while crate::sockets::received_memory_bytes(&accepted) < 30_000 {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(30), counted).await.expect("all bytes are counted");
-    assert_eq!(rustix::io::ioctl_fionread(&accepted), Ok(4));
 }
 
 /// Before the first user, every connection acts as the user `default`, but without a password.
