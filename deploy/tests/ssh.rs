@@ -56,19 +56,35 @@ async fn next_command_uses_the_open_connection() {
     assert!(Session::connect(&other).await.is_err(), "other settings need a new login");
 }
 
+/// Stops the sshd process of this session. Returns a function that sends it a further signal.
+async fn freeze(session: &Session) -> impl Fn(&str) -> bool + use<> {
+    let find = "p=$$; until grep -q ^sshd /proc/$p/comm; do p=$(cut -d' ' -f4 /proc/$p/stat); done";
+    let pid = session.run("find sshd", &format!("{find}; echo $p")).await.unwrap();
+    let signal = move |name: &str| {
+        Command::new("kill").args([name, pid.trim()]).output().unwrap().status.success()
+    };
+    assert!(signal("-STOP"));
+    signal
+}
+
+#[tokio::test]
+async fn host_that_never_begins_a_script_has_a_time_limit() {
+    let Some(sshd) = Sshd::start() else { return };
+    let session = Session::connect(&sshd.trusted()).await.unwrap();
+    let signal = freeze(&session).await;
+    let followed = session.follow("follow", "echo", Duration::from_secs(1), |_| true).await;
+    assert!(signal("-CONT"));
+    let causes = followed.unwrap_err().causes;
+    assert!(causes.iter().any(|cause| cause.contains("has not answered within")), "{causes:?}");
+}
+
 /// The host does not answer on an open connection, so the next command logs in again. The old
 /// connection must end. Otherwise a host could keep one ssh process here for each command.
 #[tokio::test]
 async fn connection_that_is_replaced_ends() {
     let Some(sshd) = Sshd::start() else { return };
     let host = sshd.trusted();
-    let find = "p=$$; until grep -q ^sshd /proc/$p/comm; do p=$(cut -d' ' -f4 /proc/$p/stat); done";
-    let session = Session::connect(&host).await.unwrap();
-    let output = session.try_run("find sshd", &format!("{find}; echo $p"), Duration::from_secs(60));
-    let pid = output.await.unwrap().stdout.trim().to_owned();
-    drop(session);
-    let signal = |name| Command::new("kill").args([name, &*pid]).output().unwrap().status.success();
-    assert!(signal("-STOP"));
+    let signal = freeze(&Session::connect(&host).await.unwrap()).await;
     let replaced = Session::connect(&host).await;
     assert!(signal("-CONT") && replaced.is_ok());
     // An unused connection ends by itself only after a minute.

@@ -324,7 +324,7 @@ impl ConsensusThread {
         }
         self.follow_configuration(now);
         self.links
-            .note_state(self.consensus.measured_time(now), self.consensus.divergence.newest_own());
+            .note_state(self.consensus.measured_time(), self.consensus.divergence.newest_own());
         if status_is_old {
             self.publish(now);
         }

@@ -36,6 +36,8 @@ const LINE_BYTES_MAX: u64 = 256 << 10;
 /// Time to wait for ssh after the command has ended. Programs that a login profile has started may
 /// keep ssh open for longer.
 const END_WITHIN: Duration = Duration::from_millis(50);
+/// Time for a host to begin a script whose output may then take much longer.
+const STARTED_WITHIN: Duration = Duration::from_secs(60);
 
 pub(super) type OnSent<'a> = &'a (dyn Fn(u64) + Send + Sync);
 
@@ -227,12 +229,19 @@ impl Session {
         marks: &Marks,
         stderr: Stdio,
     ) -> Result<Child<'_>> {
-        let mut child = self.spawn(doing, marks, stderr).await?;
         let condition = self.condition.as_deref();
         let input = marks.first_lines("sh -s", bound, condition, &self.folders) + &compound(script);
-        let mut to_child = child.stdin().take().expect("stdin was piped");
-        to_child.write_all(input.as_bytes()).await.map_err(|error| self.lost(doing, &error))?;
-        Ok(child)
+        let started = async {
+            let mut child = self.spawn(doing, marks, stderr).await?;
+            let mut to_child = child.stdin().take().expect("stdin was piped");
+            to_child.write_all(input.as_bytes()).await.map_err(|error| self.lost(doing, &error))?;
+            Ok(child)
+        };
+        // Both steps wait for the host, which may never answer.
+        let limit = bound.min(STARTED_WITHIN);
+        let silent =
+            |_| self.not_begun(doing, format!("the host has not answered within {limit:?}"));
+        timeout(limit, started).await.map_err(silent)?
     }
 
     /// Runs `command`, which reads `input` on stdin. `on_sent` gets the number of bytes sent.

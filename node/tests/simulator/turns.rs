@@ -219,7 +219,7 @@ impl Simulation {
     /// Returns the log time that the node `from` reports to the node `to` when they connect.
     pub(super) fn told_time(&self, from: NodeId, to: NodeId) -> Option<LogTimeSample> {
         let (there, here) = (self.now(from), self.now(to));
-        let stamp = self.process(from)?.node.measured_time(there)?;
+        let stamp = self.process(from)?.node.measured_time()?;
         let mono_us = here.mono_us as i64 - stamp.ago_us(there.mono_us) as i64;
         Some(LogTimeSample { mono_us, ..stamp })
     }
