@@ -241,7 +241,7 @@ impl Session {
         let limit = bound.min(STARTED_WITHIN);
         let silent =
             |_| self.not_begun(doing, format!("the host has not answered within {limit:?}"));
-        timeout(limit, started).await.map_err(silent)?
+        tokio::time::timeout(limit, started).await.map_err(silent)?
     }
 
     /// Runs `command`, which reads `input` on stdin. `on_sent` gets the number of bytes sent.

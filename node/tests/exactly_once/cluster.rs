@@ -144,7 +144,7 @@ impl Cluster {
             for other in (0..self.nodes.len()).filter(|other| *other != one) {
                 let now = self.now(one);
                 if self.are_connected(one, other) {
-                    let told = self.nodes[other].measured_time(now);
+                    let told = self.nodes[other].measured_time();
                     self.nodes[one].told_time(told);
                     self.nodes[one].connected(now, id_of(other));
                 } else {
