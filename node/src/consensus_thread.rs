@@ -214,11 +214,8 @@ impl ConsensusThread {
         if self.consensus.replica.has_store() && !self.consensus.report.has_dropped_store {
             let data_bytes = self.consensus.report.store.memory_bytes as u64;
             let log_is_large = self.snapshots.log_share.is_half_used_up();
-            self.consensus.limit_data(self.memory_guard.look(
-                now.mono_us,
-                data_bytes,
-                log_is_large,
-            ));
+            let bytes_max = self.memory_guard.look(now.mono_us, data_bytes, log_is_large);
+            self.consensus.limit_data(bytes_max);
         }
         self.consensus.to_data.spare_bytes = Some(self.memory_guard.spare_bytes());
         let unsynced_bytes = self.log_writer.state.unsynced_bytes();

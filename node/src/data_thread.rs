@@ -183,9 +183,8 @@ impl DataThread {
         if now.mono_us >= publish_us {
             self.publish();
         }
-        self.data
-            .next_due_us(self.stopping_since_us.is_some())
-            .min(self.publish_us.unwrap_or(u64::MAX))
+        let due_us = self.data.next_due_us(self.stopping_since_us.is_some());
+        due_us.min(self.publish_us.unwrap_or(u64::MAX))
     }
 
     fn publish(&mut self) {

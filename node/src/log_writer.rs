@@ -264,11 +264,8 @@ impl LogWriter {
     /// for them, they may be lost: this node has not acknowledged them to any other node.
     pub fn finish(&mut self) {
         self.appends = None;
-        if let Some(thread) = self.thread.take()
-            && thread.join().is_err()
-        {
-            tracing::error!("the thread that syncs the journal panicked");
-        }
+        // A panic of that thread would have ended the process.
+        let _ = self.thread.take().map(JoinHandle::join);
     }
 }
 

@@ -82,10 +82,8 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     refuse_unprotected_ports(&config)?;
     descriptors::raise_limit()?;
     // The kernel needs up to 4 ms to provide a huge page of 2 MiB. The event loop would wait for
-    // it.
-    if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-        tracing::debug!("cannot disable transparent huge pages: {error}");
-    }
+    // it. If the call fails, the node is only slower.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
     let log_bytes_max = memory::share_out(&mut config.behaviour, memory::available_bytes());
     retired::refuse(&config.data_dir, &config.name)?;
     let identity = identity::load(&config)?;

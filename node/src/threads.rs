@@ -16,10 +16,8 @@ pub(crate) fn start(
 /// Starts a thread with a low priority, because other threads have more urgent work.
 pub(crate) fn start_behind(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let lowered = move || {
-        if let Err(error) = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 10)
-        {
-            tracing::warn!(%error, "cannot lower the priority of a thread: it may slow clients down");
-        }
+        // Every account may lower the priority of its own threads.
+        let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 10);
         work();
     };
     start(name, lowered).map(drop)

@@ -39,7 +39,7 @@ const NO_RANDOMNESS: &str = "cannot get random bytes from the operating system";
 pub type PublicKey = [u8; 32];
 
 pub struct NodeKey {
-    pkcs8: Vec<u8>,
+    pub pkcs8: Vec<u8>,
     signing: Arc<dyn SigningKey>,
     public: PublicKey,
 }
@@ -61,10 +61,6 @@ impl NodeKey {
 
     pub fn public(&self) -> PublicKey {
         self.public
-    }
-
-    pub fn pkcs8(&self) -> &[u8] {
-        &self.pkcs8
     }
 
     pub fn random_u64() -> Result<u64> {

@@ -19,24 +19,7 @@ pub(super) fn trace(note: &Note) {
         Note::Elected { ballot, adopted, noops, phase1_us } => {
             tracing::info!(%ballot, adopted, noops, phase1_us, "this node leads");
         }
-        Note::Deposed { ballot, led, reason } => {
-            tracing::debug!(%ballot, led, ?reason, "this node no longer leads or tries to lead");
-        }
-        Note::Following { leader: Some(leader), ballot } => {
-            tracing::debug!(%leader, %ballot, "this node follows a leader");
-        }
         Note::Following { leader: None, .. } => tracing::info!("this node knows no leader"),
-        Note::AnsweredBehind { to } => {
-            tracing::info!(
-                peer = %to,
-                "refused a message of the peer, because the peer lacks chosen log entries"
-            );
-        }
-        Note::Refused { ballot, promised } => {
-            tracing::debug!(%ballot, %promised, "refused a lower ballot");
-        }
-        Note::Queued { ballot } => tracing::debug!(%ballot, "this ballot waits until a lease ends"),
-        Note::Leased { ballot } => tracing::debug!(%ballot, "this node holds the lease"),
         Note::Released { ballot, to } => {
             tracing::info!(%ballot, %to, "gave up the leadership and asked another node to lead");
         }
@@ -49,18 +32,10 @@ pub(super) fn trace(note: &Note) {
         Note::ConfigurationAdopted { number, slot } => {
             tracing::info!(number, %slot, "finishing a configuration change of an earlier leader");
         }
-        Note::TallyVoided { ballot } => {
-            tracing::info!(
-                %ballot,
-                "ignoring the votes for this ballot: a new configuration is in effect"
-            );
-        }
-        Note::UnknownConfiguration { ballot } => {
-            tracing::debug!(%ballot, "ignored a ballot of an unknown configuration");
-        }
         Note::Removed { number } => {
             tracing::warn!(number, "this node was removed from the cluster: it stops");
         }
         Note::MarkedChosen { .. } | Note::Tallied { .. } => {}
+        _ => tracing::debug!(?note, "an event of the protocol"),
     }
 }

@@ -28,9 +28,7 @@ impl ConsensusThread {
     /// late by this time.
     pub(super) fn note_wake_up(&self, tick_due_us: u64) {
         let late = seconds(clock::mono_us().saturating_sub(tick_due_us));
-        if late > self.metrics.tick_latest.get() {
-            self.metrics.tick_latest.set(late);
-        }
+        self.metrics.tick_latest.set(self.metrics.tick_latest.get().max(late));
     }
 
     /// Measures the time since the end of the last iteration, without idle time. A message from a

@@ -88,11 +88,9 @@ pub(super) struct ChosenHistory {
 
 impl ChosenHistory {
     pub(super) fn record(&mut self, now_us: u64, chosen_slot: u64) {
-        if let Some((at_us, slot)) = self.samples.back() {
-            let too_soon = now_us.saturating_sub(*at_us) < SAMPLE_US;
-            if *slot == chosen_slot || too_soon {
-                return;
-            }
+        let newest = self.samples.back();
+        if newest.is_some_and(|&(at_us, slot)| slot == chosen_slot || now_us < at_us + SAMPLE_US) {
+            return;
         }
         if self.samples.len() == SAMPLES_MAX {
             self.samples.pop_front();

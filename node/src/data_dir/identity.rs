@@ -238,7 +238,7 @@ impl Identity {
             id: self.id.0,
             incarnation: self.incarnation.to_be_bytes(),
             public_key: self.key.public(),
-            private_key: self.key.pkcs8().to_vec(),
+            private_key: self.key.pkcs8.clone(),
         };
         let line = serde_json::to_string(&stored).expect("an identity can be written as JSON");
         with_checksum(&line)

@@ -73,12 +73,8 @@ impl Shared {
     }
 
     fn hello(&self, to: NodeId, lane: Lane) -> Hello {
-        let led = self
-            .reports
-            .log_time
-            .get()
-            .filter(|stamp| stamp.log_ms > 0)
-            .map(|stamp| Led { log_ms: stamp.log_ms, ago_us: stamp.ago_us(clock::mono_us()) });
+        let stamp = self.reports.log_time.get().filter(|stamp| stamp.log_ms > 0);
+        let led = stamp.map(|it| Led { log_ms: it.log_ms, ago_us: it.ago_us(clock::mono_us()) });
         Hello { to, lane, led, ..self.me.clone() }
     }
 

@@ -85,12 +85,7 @@ impl Arrival {
         };
         if let Err(error) = outcome {
             shared.quiet.trace(format!("{} in {error}", peer.id), |more| {
-                tracing::warn!(
-                    peer = %peer.id,
-                    %from,
-                    %lane,
-                    "lost the connection that the peer had opened: {error}{more}"
-                );
+                tracing::warn!(peer = %peer.id, %from, %lane, "lost an incoming connection: {error}{more}");
             });
         }
         let mut inbound = peer.inbound.borrow_mut();

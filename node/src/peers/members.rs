@@ -92,12 +92,8 @@ impl Peer {
         let is_same = (*incarnation, *key) == (now.incarnation, now.key);
         is_removed.set(now.is_removed.get() || !is_same);
         if is_same && *address != now.address {
-            tracing::info!(
-                peer = %self.id,
-                address = %now.address.borrow(),
-                "the peer has a new address, which new connections will use"
-            );
             address.replace(now.address.borrow().clone());
+            tracing::info!(peer = %self.id, address = self.address(), "the peer has a new address");
             self.alive.notify_waiters();
         }
         is_same

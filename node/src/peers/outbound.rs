@@ -57,9 +57,9 @@ async fn keep_connected(shared: &Shared, peer: &Peer, lane: Lane) {
 async fn use_connection(shared: &Shared, peer: &Peer, lane: Lane, connection: Connection) {
     let (id, address) = (peer.id, peer.address());
     peer.lane(lane).connection.replace(Some(connection));
-    if let (Lane::Control, false, Some(state)) =
-        (lane, peer.is_removed(), shared.reports.state.get())
-    {
+    // A removed member must learn nothing about newer data, not even its hash.
+    let state = shared.reports.state.get().filter(|_| !peer.is_removed());
+    if let (Lane::Control, Some(state)) = (lane, state) {
         peer.lane(lane).push_short(Frame::States(vec![state]));
     }
     peer.counters.set_trouble(None);

@@ -53,7 +53,7 @@ fn the_private_key_is_not_shown() {
     let (_dir, config) = fresh();
     let public = format(&config).expect("format");
     let identity = load(&config).expect("load");
-    let secret = hex::encode(&identity.key.pkcs8()[16..48]);
+    let secret = hex::encode(&identity.key.pkcs8[16..48]);
     for shown in [format!("{identity:?}"), format!("{public:?}"), format!("{:?}", identity.key)] {
         assert!(!shown.contains(&secret), "{shown}");
     }
