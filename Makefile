@@ -45,10 +45,6 @@ compile: ## build paxos-node and paxosctl (static, release) into target/release
 	@for b in paxos-node paxosctl; do cmp -s target/$(TARGET)/release/$$b $(BIN)/$$b || \
 	  { cp target/$(TARGET)/release/$$b $(BIN)/$$b.$$$$ && mv $(BIN)/$$b.$$$$ $(BIN)/$$b; }; done
 
-# Packages are optimised as a whole. This makes a single client about 6 % faster, but the build takes 50 %
-# longer, which is too slow for the first `make run`.
-dist: export CARGO_PROFILE_RELEASE_LTO := fat
-dist: export CARGO_PROFILE_RELEASE_CODEGEN_UNITS := 1
 dist: compile ## pack paxosctl for machines without Rust: one program, a tarball, a Debian package and a wheel
 	@.ci/dist '$(BIN)' '$(ARCH)' '$(DIST)'
 

@@ -8,7 +8,6 @@ mod snapshots;
 
 use super::*;
 use crate::resp::Reply;
-use crate::types::listing::list;
 
 fn apply(store: &mut Store, time_ms: u64, words: &[&str]) -> Reply {
     let argv: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
@@ -108,7 +107,10 @@ fn many_keys_that_expire_at_once_go_in_slices() {
     mark_time(&mut store, 1000);
     assert!(store.len() > 5_000, "one mark does not remove all");
     // These keys have expired. Commands do not see them, even if they are still in memory.
-    assert_eq!(read(&store, 1000, &["KEYS", "*"]), Ok(list([], false).expect("it is short")));
+    assert_eq!(
+        read(&store, 1000, &["KEYS", "*"]),
+        Ok(Reply::Strings { encoded: Vec::new(), count: 0, is_map: false })
+    );
     assert_eq!(read(&store, 1000, &["RANDOMKEY"]), Ok(Reply::Null));
     for index in 0..10_000 {
         assert_eq!(read(&store, 1000, &["EXISTS", &format!("k{index}")]), Ok(Reply::Integer(0)));

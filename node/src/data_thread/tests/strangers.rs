@@ -1,7 +1,6 @@
 //! Clients that have not logged in (strangers) attack the node. They must get only little of its
 //! memory, time and connections.
 
-use std::io::ErrorKind;
 use std::net::SocketAddr;
 
 use config::UserRole;
