@@ -7,6 +7,7 @@
 mod control_groups;
 mod guard;
 
+use std::ffi::{c_int, c_long};
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -24,6 +25,16 @@ const PROGRAM_BYTES: u64 = 32 << 20;
 /// since the second newest snapshot, and continues to grow while the next snapshot is written.
 const SNAPSHOTS_IN_LOG: u64 = 4;
 
+/// The number of the allocator's option `purge_delay`: how many milliseconds it keeps freed memory.
+const PURGE_DELAY: c_int = 15;
+
+#[expect(unsafe_code, reason = "the allocator's crate has no Rust functions for these calls")]
+// SAFETY: these functions may be called with any arguments, at any time, on any thread.
+unsafe extern "C" {
+    safe fn mi_collect(force: bool);
+    safe fn mi_option_set(option: c_int, value: c_long);
+}
+
 /// Sets the memory limits that the settings do not contain, and lowers some limits if there
 /// is too little memory. Returns the log's share, or `u64::MAX` if the memory is unknown.
 pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64 {
@@ -40,6 +51,9 @@ pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64
         );
         return u64::MAX;
     };
+    // Long replies can free more memory in a second than a small machine has to spare. So there the
+    // allocator returns it to the kernel at once, although this makes long values slower.
+    mi_option_set(PURGE_DELAY, if available < 1 << 30 { 0 } else { 1_000 });
     let log = available / 4;
     let every = behaviour.snapshot_every_bytes.min(log / SNAPSHOTS_IN_LOG);
     behaviour.snapshot_every_bytes = every;
@@ -69,11 +83,6 @@ pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64
 /// Lets this thread reuse memory that other threads have freed, and returns unused memory to the
 /// kernel. Without this call, a node with 256 MiB kept up to 50 MiB of unused memory.
 pub fn take_back_freed() {
-    #[expect(unsafe_code, reason = "the allocator's crate has no Rust function for this call")]
-    // SAFETY: this function may be called with any argument, at any time, on any thread.
-    unsafe extern "C" {
-        safe fn mi_collect(force: bool);
-    }
     mi_collect(true);
 }
 

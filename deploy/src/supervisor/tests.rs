@@ -203,7 +203,7 @@ fn changed_program_does_not_become_the_former_release() {
 #[test]
 fn former_release_never_gets_the_settings_of_another_one() {
     let mut states = Vec::new();
-    for commands in 0.. {
+    for commands in 0..100 {
         let folder = tempfile::tempdir().unwrap();
         let path = |name: &str| folder.path().join(name);
         fs::create_dir_all(path("releases/new")).unwrap();

@@ -95,6 +95,8 @@ impl Reply {
     pub fn encode(&self, protocol: Protocol, out: &mut Vec<u8>) {
         let resp3 = protocol == Protocol::Resp3;
         let write_items = |out: &mut Vec<u8>, marker, count: usize, items: &[Reply]| {
+            // Without this, the buffer would double for a long reply. The extra bytes are for the heads.
+            out.reserve(items.iter().map(Reply::value_bytes).sum::<usize>() / 64 * 65);
             write_integer(out, marker, count as i64);
             items.iter().for_each(|item| item.encode(protocol, out));
         };

@@ -23,9 +23,7 @@ pub struct Encoded {
 
 impl Encoded {
     pub fn of(reply: &Reply, protocol: Protocol) -> Encoded {
-        let mut bytes = Vec::with_capacity(reply.value_bytes() + 64);
-        reply.encode(protocol, &mut bytes);
-        Encoded { code: code_of(reply), bytes }
+        Encoded { code: code_of(reply), bytes: reply.to_bytes(protocol) }
     }
 }
 
