@@ -202,7 +202,8 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
 
     // Start a node with the old data of n2, on other ports. The cluster must not accept this node
     // as a member.
-    let old = "cd /opt && mkdir old && cp /opt/paxos/node.toml /opt/paxos/members.toml old/ && \
+    let old = "cd /opt && chown -R root found && mkdir old && \
+               cp /opt/paxos/node.toml /opt/paxos/members.toml old/ && \
                sed -i 's/^id = 6/id = 2/; s/^name = \"n6\"/name = \"n2\"/; \
                s|/var/lib/paxos|/opt/found|; s/:6379/:8379/; s/:7380/:8380/; s/:7381/:8381/' \
                old/node.toml && \

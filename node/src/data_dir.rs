@@ -44,7 +44,8 @@ pub fn refuse_foreign(data_dir: &Path) -> Result<()> {
             true => owner == user && !is_shared(part),
             false => !is_exposed || [0, user].contains(&owner),
         };
-        let advice = "check its files, then use a private folder (data_dir in the inventory)";
+        let advice =
+            "run the node as its owner, or use a private folder (data_dir in the inventory)";
         ensure!(is_private, "another account can write to {}: {advice}", part.display());
     }
     Ok(())
