@@ -44,8 +44,7 @@ pub fn refuse_foreign(data_dir: &Path) -> Result<()> {
             true => owner == user && !is_shared(part),
             false => !is_exposed || [0, user].contains(&owner),
         };
-        let advice =
-            "run the node as its owner, or use a private folder (data_dir in the inventory)";
+        let advice = "run the node as its owner, or set data_dir to a private folder";
         ensure!(is_private, "another account can write to {}: {advice}", part.display());
     }
     Ok(())
