@@ -84,9 +84,13 @@ async fn host_that_never_begins_a_script_has_a_time_limit() {
 async fn connection_that_is_replaced_ends() {
     let Some(sshd) = Sshd::start() else { return };
     let host = sshd.trusted();
-    let signal = freeze(&Session::connect(&host).await.unwrap()).await;
+    let first = Session::connect(&host).await.unwrap();
+    let signal = freeze(&first).await;
     let replaced = Session::connect(&host).await;
     assert!(signal("-CONT") && replaced.is_ok());
+    // The old connection was still in use. The next login ends it, also a login to another host.
+    drop(first);
+    Session::connect(&Destination { name: "n2".to_owned(), ..host }).await.unwrap();
     // An unused connection ends by itself only after a minute.
     let deadline = Instant::now() + Duration::from_secs(40);
     while signal("-0") {

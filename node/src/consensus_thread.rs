@@ -85,7 +85,7 @@ const TURNS_MAX: usize = 4;
 const PUBLISH_US: u64 = 100_000;
 /// The thread does not sleep for this long after an exchange with the data thread. Often the answer of
 /// the leader or the client's next request follows at once, and waking up takes 15 to 30 µs on a
-/// virtual machine. This makes the reads of a single client at a follower 1.5 times as fast.
+/// virtual machine. Without this, a single client reads slowly at a follower.
 const AWAKE_US: u64 = 80;
 
 impl ConsensusThread {

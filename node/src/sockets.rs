@@ -18,9 +18,10 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// A closing connection ends when the other side has sent nothing for this long.
 const HANG_UP_WITHIN: Duration = Duration::from_millis(200);
 
-/// Maximum kernel memory for the received bytes of a stranger. The kernel doubles the size that a
-/// program asks for.
-const STRANGER_RECEIVED_BYTES_MAX: usize = 32 << 10;
+/// Maximum kernel memory for the received bytes of a stranger. It is the kernel's initial size. With
+/// less, the kernel would drop bytes that a client sends right behind its login. The kernel doubles the
+/// size that a program asks for.
+const STRANGER_RECEIVED_BYTES_MAX: usize = 128 << 10;
 /// Maximum number of unsent bytes that the kernel buffers for a stranger, and for how long.
 const STRANGER_UNSENT_BYTES_MAX: u32 = 16 << 10;
 const STRANGER_READS_WITHIN: Duration = Duration::from_secs(10);
@@ -47,9 +48,8 @@ pub(crate) fn lift_limits(stream: &TcpStream, time_max: Option<Duration>) {
     let (socket, no_locks) = (socket2::SockRef::from(stream), 0_i32);
     let _ = socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
     let _ = socket.set_tcp_user_timeout(time_max);
-    // Go back to the kernel's default size, and let it grow again. Before Linux 5.14 it cannot grow
-    // any more, so ask for a large size there.
-    let _ = socket.set_recv_buffer_size(64 << 10);
+    // Let the receive buffer grow again. Before Linux 5.14 this is not possible, so ask for a large size
+    // there.
     let (fd, value) = (stream.as_raw_fd(), (&raw const no_locks).cast());
     // SAFETY: the kernel reads the 4 bytes of `no_locks`.
     if unsafe { libc::setsockopt(fd, libc::SOL_SOCKET, libc::SO_BUF_LOCK, value, 4) } != 0 {

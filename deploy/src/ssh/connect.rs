@@ -82,13 +82,7 @@ impl Session {
         let configuration =
             known_hosts_line(&files, &destination.ssh)? + &configuration(destination);
         let new = log_in(destination, &configuration).await?;
-        // A host can keep an old connection open for ever. So end it, unless another command uses it.
-        let users = socket.with_extension("users");
-        if fs::File::open(&users).is_ok_and(|file| file.try_lock().is_ok()) {
-            log_out(socket.clone()).await;
-        }
-        let _ = fs::remove_file(users);
-        fs::rename(new, &socket).map_err(no_folder)?;
+        replace_connection(&socket, &new).await.map_err(no_folder)?;
         Session::resume(destination, &socket).ok_or_else(|| {
             connect_error(destination)
                 .because("the host closed the connection right after the login")
@@ -216,6 +210,25 @@ fn ssh_command(destination: &Destination, configuration: &str) -> Result<(Comman
     }
     ssh.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
     Ok((ssh, config))
+}
+
+/// Gives the name `socket` to the connection `new`. A host can keep a replaced connection open for ever,
+/// so this function ends it. If another command still uses it, a later call ends it.
+async fn replace_connection(socket: &Path, new: &Path) -> io::Result<()> {
+    let old = socket.with_file_name(digest::random(6)? + ".old");
+    if fs::hard_link(socket, &old).is_ok() {
+        let _ = fs::rename(socket.with_extension("users"), old.with_extension("users"));
+    }
+    fs::rename(new, socket)?;
+    let paths = fs::read_dir(old.with_file_name(""))?.flatten().map(|entry| entry.path());
+    for old in paths.filter(|path| path.extension().is_some_and(|it| it == "old")) {
+        let users = old.with_extension("users");
+        if !fs::File::open(&users).is_ok_and(|file| file.try_lock().is_err()) {
+            log_out(old.clone()).await;
+            let _ = [old, users].map(fs::remove_file);
+        }
+    }
+    Ok(())
 }
 
 /// Ends a connection that no command will use. After an error, it ends by itself in a minute.
