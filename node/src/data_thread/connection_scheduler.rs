@@ -135,6 +135,7 @@ mod tests {
                 tokio::task::spawn_local(async move {
                     let _pass = scheduler.enter_as_stranger(&Mutex::new(())).await;
                     done.set(done.get() + 1);
+                    scheduler.reopen();
                 });
             }
             tokio::task::yield_now().await;
@@ -146,7 +147,10 @@ mod tests {
                 }
             });
             tokio::task::yield_now().await;
+            // Use up the interval, as on a busy machine. `reopen` takes the place of the event loop.
+            std::thread::sleep(Duration::from_micros(INTERVAL_US));
             drop(pass);
+            scheduler.reopen();
             assert_eq!(user.await.expect("it does not panic"), 1);
         });
     }

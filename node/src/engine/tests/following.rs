@@ -25,8 +25,13 @@ impl TestNode {
         let mark = Value::Batch { id: BatchId::default(), payload: Entry::encode(head(), &[]) };
         self.receive(2, Message::Chosen { first: Slot::FIRST, values: vec![mark] });
         for _ in 0..us / 10_000 {
+            let heard = self.effects.sends.iter().filter_map(|envelope| match &envelope.message {
+                Message::Heartbeat(own) => Some(own.sequence),
+                _ => None,
+            });
             let heartbeat = Heartbeat {
                 sequence: self.now.mono_us,
+                echo: heard.max().unwrap_or(0),
                 leading: Some(BALLOT),
                 happy_with: Some(NodeId(2)),
                 can_accept: true,
