@@ -72,24 +72,28 @@ fn strangers_that_never_read_get_few_replies() {
 /// The kernel enlarges a receive buffer by itself, even for bytes behind a missing segment, which the
 /// node cannot read. So the buffer of a stranger must have a fixed size. After the login it must grow
 /// again, or long values would arrive slowly.
+#[expect(unsafe_code, reason = "no socket library has a function for `SO_BUF_LOCK`")]
 #[test]
 fn kernel_keeps_few_bytes_of_a_stranger() {
+    use libc::{SO_BUF_LOCK, SOL_SOCKET, getsockopt};
+    use std::os::fd::AsRawFd;
+
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let mut client =
             TcpStream::connect(listen_with_user(alone).await).await.expect("it listens");
-        let buffer_bytes = || {
+        // Returns the size of the node's receive buffer, or `None` if the kernel may enlarge it.
+        let fixed_bytes = || {
             let thread = alone.handle.thread.borrow();
-            let socket = thread.connections.sockets.values().next().expect("it is connected");
-            socket2::SockRef::from(&socket.stream).recv_buffer_size().expect("it is open")
+            let stream = &thread.connections.sockets.values().next().expect("a client").stream;
+            let (fd, mut locks, mut size) = (stream.as_raw_fd(), 1_i32, 4);
+            // SAFETY: the kernel writes at most `size` bytes.
+            unsafe { getsockopt(fd, SOL_SOCKET, SO_BUF_LOCK, (&raw mut locks).cast(), &mut size) };
+            socket2::SockRef::from(stream).recv_buffer_size().ok().filter(|_| locks != 0)
         };
-        let padded = format!("{}PING\r\n", "\r\n".repeat(100_000));
-        assert_eq!(ask(&mut client, &padded).await, "+PONG\r\n");
-        assert_eq!(buffer_bytes(), 128 << 10);
+        assert_eq!(ask(&mut client, "PING\r\n").await, "+PONG\r\n");
+        assert_eq!(fixed_bytes(), Some(128 << 10));
         assert_eq!(ask(&mut client, &format!("AUTH app {PASSWORD}\r\n")).await, "+OK\r\n");
-        // The kernel decides when it enlarges the buffer.
-        while buffer_bytes() == 128 << 10 {
-            assert_eq!(ask(&mut client, &padded).await, "+PONG\r\n");
-        }
+        assert!(fixed_bytes().is_none_or(|bytes| bytes > 128 << 10));
     });
 }
 
