@@ -78,27 +78,6 @@ async fn host_that_never_begins_a_script_has_a_time_limit() {
     assert!(causes.iter().any(|cause| cause.contains("has not answered within")), "{causes:?}");
 }
 
-/// The host does not answer on an open connection, so the next command logs in again. The old
-/// connection must end. Otherwise a host could keep one ssh process here for each command.
-#[tokio::test]
-async fn connection_that_is_replaced_ends() {
-    let Some(sshd) = Sshd::start() else { return };
-    let host = sshd.trusted();
-    let first = Session::connect(&host).await.unwrap();
-    let signal = freeze(&first).await;
-    let replaced = Session::connect(&host).await;
-    assert!(signal("-CONT") && replaced.is_ok());
-    // The old connection was still in use. The next login ends it, also a login to another host.
-    drop(first);
-    Session::connect(&Destination { name: "n2".to_owned(), ..host }).await.unwrap();
-    // An unused connection ends by itself only after a minute.
-    let deadline = Instant::now() + Duration::from_secs(40);
-    while signal("-0") {
-        assert!(Instant::now() < deadline, "the old connection is still open");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-}
-
 #[tokio::test]
 async fn endless_answer_of_a_host_is_refused() {
     let Some(sshd) = Sshd::start() else { return };

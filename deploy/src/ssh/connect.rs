@@ -59,8 +59,8 @@ pub struct Session {
     destination: Arc<Destination>,
     pub(super) connection: Arc<openssh::Session>,
     /// An idle client of ssh's background process. It keeps the connection open while no command
-    /// runs. The file is locked, which tells other commands that the connection is in use.
-    _client: Option<Arc<(UnixStream, fs::File)>>,
+    /// runs.
+    _client: Option<Arc<UnixStream>>,
     pub(super) condition: Option<Arc<Condition>>,
     /// [`Destination::folders`], or empty for scripts that run under the login account.
     pub(super) folders: Arc<[PathBuf]>,
@@ -81,8 +81,7 @@ impl Session {
         let files = known_hosts_files(destination).await?;
         let configuration =
             known_hosts_line(&files, &destination.ssh)? + &configuration(destination);
-        let new = log_in(destination, &configuration).await?;
-        replace_connection(&socket, &new).await.map_err(no_folder)?;
+        fs::rename(log_in(destination, &configuration).await?, &socket).map_err(no_folder)?;
         Session::resume(destination, &socket).ok_or_else(|| {
             connect_error(destination)
                 .because("the host closed the connection right after the login")
@@ -93,12 +92,10 @@ impl Session {
     /// Returns `None` if no background process of ssh listens at `socket`.
     fn resume(destination: &Destination, socket: &Path) -> Option<Session> {
         let client = UnixStream::connect(socket).ok()?;
-        let users = fs::File::create(socket.with_extension("users")).ok()?;
-        users.lock_shared().ok()?;
         Some(Session {
             destination: Arc::new(destination.clone()),
             connection: Arc::new(openssh::Session::resume_mux(socket.into(), None)),
-            _client: Some(Arc::new((client, users))),
+            _client: Some(Arc::new(client)),
             condition: None,
             folders: destination.folders.clone().into(),
             output_use: OutputUse::Parsed,
@@ -210,25 +207,6 @@ fn ssh_command(destination: &Destination, configuration: &str) -> Result<(Comman
     }
     ssh.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
     Ok((ssh, config))
-}
-
-/// Gives the name `socket` to the connection `new`. A host can keep a replaced connection open for ever,
-/// so this function ends it. If another command still uses it, a later call ends it.
-async fn replace_connection(socket: &Path, new: &Path) -> io::Result<()> {
-    let old = socket.with_file_name(digest::random(6)? + ".old");
-    if fs::hard_link(socket, &old).is_ok() {
-        let _ = fs::rename(socket.with_extension("users"), old.with_extension("users"));
-    }
-    fs::rename(new, socket)?;
-    let paths = fs::read_dir(old.with_file_name(""))?.flatten().map(|entry| entry.path());
-    for old in paths.filter(|path| path.extension().is_some_and(|it| it == "old")) {
-        let users = old.with_extension("users");
-        if !fs::File::open(&users).is_ok_and(|file| file.try_lock().is_err()) {
-            log_out(old.clone()).await;
-            let _ = [old, users].map(fs::remove_file);
-        }
-    }
-    Ok(())
 }
 
 /// Ends a connection that no command will use. After an error, it ends by itself in a minute.

@@ -84,7 +84,7 @@ impl Arrival {
             () = close.notified() => Ok(()),
         };
         if let Err(error) = outcome {
-            shared.quiet.trace(format!("{} in {error}", peer.id), |more| {
+            shared.quiet.trace(format!("{} in {}", peer.id, error.kind()), |more| {
                 tracing::warn!(peer = %peer.id, %from, %lane, "lost an incoming connection: {error}{more}");
             });
         }
