@@ -29,8 +29,8 @@ pub fn is_lost(data_dir: &Path) -> bool {
 }
 
 /// Returns an error if another account may have put links into the data directory. This is possible
-/// if it owns the directory or may write to it. It is also possible if it has created a part of the
-/// path in a shared folder like /tmp, because it can then replace the directory.
+/// if it owns the directory, or if the directory is open to all accounts. It is also possible if it
+/// has created a part of the path in a shared folder like /tmp. Rights of groups are not checked.
 pub fn refuse_foreign(data_dir: &Path) -> Result<()> {
     let (user, program) = (rustix::process::geteuid().as_raw(), std::env::current_exe()?);
     let is_shared = |dir: &Path| dir.metadata().is_ok_and(|dir| dir.mode() & 0o1002 != 0);
