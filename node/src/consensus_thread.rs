@@ -33,6 +33,7 @@ pub use self::metrics::woke_up;
 use self::shutdown::NodeShutdown;
 use self::status_tracker::StatusTracker;
 use self::watchdog::Watchdog;
+use crate::clock;
 use crate::consensus::{Consensus, Effects};
 use crate::data_dir::ADMIN_SOCKET;
 use crate::data_dir::identity::Identity;
@@ -47,7 +48,6 @@ use crate::peers::{LinkEvent, LinkEvents, Links};
 use crate::snapshot::Snapshots;
 use crate::tick_timer::TickTimer;
 use crate::wire::Frame;
-use crate::{clock, threads};
 
 /// The settings and the identity of the node, as read at the start of the process. Only the list of
 /// users can change later.
@@ -63,8 +63,6 @@ pub struct ConsensusThread {
     consensus: Consensus,
     /// The message of the data thread. It is empty between two iterations: only its memory is reused.
     from_data: ToConsensus,
-    /// When one of the two threads last woke the other.
-    exchanged_us: u64,
     links: Links,
     log_writer: LogWriter,
     disk_full_policy: DiskFullPolicy,
@@ -83,10 +81,6 @@ pub struct ConsensusThread {
 
 const TURNS_MAX: usize = 4;
 const PUBLISH_US: u64 = 100_000;
-/// The thread does not sleep for this long after an exchange with the data thread. Often the answer of
-/// the leader or the client's next request follows at once, and waking up takes 15 to 30 µs on a
-/// virtual machine. Without this, a single client reads slowly at a follower.
-const AWAKE_US: u64 = 80;
 
 impl ConsensusThread {
     /// Also publishes the first status, which the data thread needs.
@@ -105,7 +99,6 @@ impl ConsensusThread {
             metrics: Arc::clone(&setup.latest_status.metrics),
             setup,
             from_data: ToConsensus::default(),
-            exchanged_us: 0,
             links,
             disk_full_policy: DiskFullPolicy::default(),
             snapshots,
@@ -248,9 +241,6 @@ impl ConsensusThread {
         }
         self.setup.mailboxes.to_consensus().move_to(&mut self.from_data);
         let now = clock::now();
-        if self.from_data.is_urgent() {
-            self.exchanged_us = now.mono_us;
-        }
         self.consensus.take_from_data(now, &mut self.from_data);
         // The tick may run earlier than necessary: it costs little, and the event loop can then
         // sleep longer.
@@ -294,7 +284,6 @@ impl ConsensusThread {
         self.consensus.to_data.move_to(&mut self.setup.mailboxes.to_data());
         if std::mem::take(&mut effects.wakes_data) {
             self.setup.mailboxes.wake_data.notify_one();
-            self.exchanged_us = clock::mono_us();
         }
         for envelope in effects.sends.drain(..) {
             self.links.send(envelope.to, &envelope.message);
@@ -357,10 +346,9 @@ pub async fn run(
             () = wake.notified() => {}
             () = tick_timer.expired() => {}
             Some(request) = admin.recv() => thread.administer(request),
-            // These must stay the last branches of `select!`, so that new events and due ticks come
+            // This must stay the last branch of `select!`, so that new events and due ticks come
             // first.
             () = std::future::ready(()), if more => {}
-            () = threads::stay_awake(thread.exchanged_us + AWAKE_US) => {}
         }
         thread.note_wake_up(tick_due_us);
         match thread.iterate(&mut link_events, &mut tick_timer, &mut effects) {

@@ -22,13 +22,3 @@ pub(crate) fn start_behind(name: &str, work: impl FnOnce() + Send + 'static) -> 
     };
     start(name, lowered).map(drop)
 }
-
-/// Keeps the event loop of this thread from sleeping until `end_us`. Other threads and tasks run first
-/// if they have work. The future never completes, so use it as the last branch of `select!`.
-pub(crate) async fn stay_awake(end_us: u64) {
-    while crate::clock::mono_us() < end_us {
-        std::thread::yield_now();
-        tokio::task::yield_now().await;
-    }
-    std::future::pending().await
-}
