@@ -12,6 +12,7 @@ mod error;
 mod former_names;
 mod help;
 mod local_setup;
+mod marks;
 mod run_cluster;
 mod ui;
 

@@ -1,8 +1,8 @@
 //! Lets commands in another terminal find and use the cluster of `paxosctl run`.
 //!
-//! Such a cluster has no inventory and no sshd, so `-i` names its folder. While it runs, `run` keeps
-//! a file in this folder open, and other commands find the file in `/proc`. So no list of clusters
-//! exists that a killed `run` could leave behind.
+//! Such a cluster has no inventory and no sshd, so `-i` names its folder. While it runs, `run` holds
+//! a mark in this folder (see [`marks`]), and other commands find the mark in `/proc`. So no list of
+//! clusters exists that a killed `run` could leave behind.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -17,9 +17,9 @@ use crate::cli::{Global, Source};
 use crate::common::{self, Context, file_error};
 use crate::error::{Error, Result};
 use crate::local::{LocalNode, SERVERS_MAX, Spec, highest_base_port};
+use crate::marks;
 use crate::ui::Ui;
 
-/// The file that `run` keeps open.
 const MARK: &str = "open-in-paxosctl-run";
 
 /// The cluster of a `paxosctl run`, as another process sees it.
@@ -30,26 +30,7 @@ pub struct RunCluster {
 /// Lets other commands find the cluster in `dir`, until the returned file is closed.
 pub fn announce(dir: &Path) -> Result<File> {
     let path = dir.join(MARK);
-    File::create(&path).map_err(file_error("write", &path))
-}
-
-/// Returns the folders of the clusters that this account runs now.
-fn running() -> Vec<PathBuf> {
-    let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten();
-    let is_run = |process: &PathBuf| {
-        let line = || fs::read(process.join("cmdline")).unwrap_or_default();
-        foreign_files::is_own_process(process)
-            && line().split(|byte| *byte == 0).any(|word| word == b"run")
-    };
-    let folder = |process: PathBuf| {
-        let mut files = entries(process.join("fd")).flat_map(|file| fs::read_link(file.path()));
-        Some(files.find(|file| file.ends_with(MARK))?.parent()?.to_owned())
-    };
-    let processes = entries("/proc".into()).map(|process| process.path());
-    let mut folders: Vec<PathBuf> = processes.filter(is_run).filter_map(folder).collect();
-    folders.sort();
-    folders.dedup();
-    folders
+    marks::hold(&path).map_err(file_error("write", &path))
 }
 
 /// If the user has named no inventory and a `paxosctl run` is running, selects its cluster.
@@ -57,7 +38,7 @@ pub fn prefer(global: &mut Global, ui: &Ui) -> Result<()> {
     if global.source != Source::Default {
         return Ok(());
     }
-    let mut folders = running();
+    let mut folders = Vec::from_iter(marks::folders(MARK, "\0run\0"));
     folders.retain(|dir| match foreign_files::writable_by_others(&dir.join("members.toml")) {
         Ok(Some(part)) => {
             let (dir, part) = (quote_path(dir), part.display());
@@ -155,7 +136,7 @@ impl RunCluster {
     /// Returns an error if the `paxosctl run` of this cluster has ended.
     pub fn check_running(&self) -> Result<()> {
         let Spec { dir, servers, base_port, .. } = &self.spec;
-        if running().contains(dir) {
+        if marks::open_held(&dir.join(MARK)).is_some() {
             return Ok(());
         }
         let parent = quote_path(dir.parent().unwrap_or(dir));

@@ -151,24 +151,10 @@ pub fn is_shared(folder: &Path) -> bool {
 
 /// Returns true if the file belongs to this account or to root.
 pub fn has_own_owner(file: &Metadata) -> bool {
-    is_own_account(file.uid())
-}
-
-/// Returns true if this account or root has started the process with this folder in `/proc`. The
-/// owner of the folder is no proof: for `su` it is root, although every account can start `su`.
-pub fn is_own_process(process: &Path) -> bool {
-    let status = fs::read(process.join("status")).unwrap_or_default();
-    let status = String::from_utf8_lossy(&status);
-    let uids = status.lines().find_map(|line| line.strip_prefix("Uid:"));
-    let real_uid = uids.and_then(|uids| uids.split_whitespace().next()?.parse().ok());
-    real_uid.is_some_and(is_own_account)
-}
-
-fn is_own_account(uid: u32) -> bool {
     let user = rustix::process::geteuid().as_raw();
     // With `sudo`, the files belong to the account that has started it.
     let before_sudo = || std::env::var("SUDO_UID").ok()?.parse().ok();
-    [0, user].contains(&uid) || (user == 0 && before_sudo() == Some(uid))
+    [0, user].contains(&file.uid()) || (user == 0 && before_sudo() == Some(file.uid()))
 }
 
 fn is_own(path: &Path) -> io::Result<bool> {
@@ -318,14 +304,6 @@ mod tests {
             return eprintln!("skipped: this test needs root");
         }
         assert!(refuse_planted(&own).is_err());
-    }
-
-    #[test]
-    fn process_belongs_to_the_account_that_has_started_it() {
-        assert!(is_own_process(Path::new("/proc/self")));
-        let su = tempfile::tempdir().unwrap();
-        fs::write(su.path().join("status"), "Name:\tsu\nUid:\t54321\t0\t0\t0\n").unwrap();
-        assert!(!is_own_process(su.path()));
     }
 
     #[test]

@@ -49,9 +49,15 @@ const REPLY_BYTES_MAX: usize = 16 << 20;
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     refuse_password(&args.command)?;
-    let (inventory, _) = run_cluster::load(context, common::load_inventory_quietly)?;
+    let (inventory, local) = run_cluster::load(context, common::load_inventory_quietly)?;
     let hosts = common::select(context, &inventory)?;
     let login = args.login.credentials()?;
+    if login.is_some() && local.is_some() {
+        // Every account can take the port of a node that is down, and would get the password.
+        return Err(Error::usage("cannot log in to a cluster of `paxosctl run`")
+            .because("it has no users, so the password must belong to another cluster")
+            .hint("name the inventory with -i, or leave out --user and PAXOS_USER"));
+    }
     // The addresses that were not tried yet, in reverse order.
     let mut addresses: Vec<String> =
         hosts.iter().rev().map(|host| host.client_endpoint()).collect();

@@ -150,8 +150,7 @@ fn targets(inventory: &Inventory, members: Option<&Configuration>) -> Vec<Scrape
 pub(super) async fn follow_members(inventory: &Inventory, fleet: &Fleet, context: &Context) {
     // Prometheus may have been started with any folder in the option `--dir`, so search all
     // processes.
-    let running = Detached::all().filter(|it| it.config.ends_with("prometheus/prometheus.yml"));
-    let folders = running.filter_map(|it| Some(it.config.ancestors().nth(2)?.to_owned()));
+    let folders = Detached::folders("prometheus");
     let folders: BTreeSet<PathBuf> = folders.chain(std::path::absolute(DIR)).collect();
     let path = monitor::targets_file(&inventory.cluster.name, &[]).path;
     if context.global.dry_run || !folders.iter().any(|folder| folder.join(&path).exists()) {
@@ -177,9 +176,8 @@ pub(super) async fn follow_members(inventory: &Inventory, fleet: &Fleet, context
     }
 }
 
-/// Replaces a list of nodes, unless another account can write to its folder. Any account can start a
-/// program whose command line names a folder with links to our files. Returns false if the list was
-/// up to date.
+/// Replaces a list of nodes, unless another account can write to its folder, and so could put links
+/// to our files there. Returns false if the list was up to date.
 fn replace_targets(folder: &Path, file: &monitor::File) -> io::Result<bool> {
     let path = folder.join(&file.path);
     match foreign_files::writable_by_others(&path)? {
@@ -300,7 +298,6 @@ mod tests {
         assert_eq!(targets.iter().map(|it| &*it.address).collect::<Vec<_>>(), ["10.0.0.1:7381"]);
     }
 
-    /// Another account runs a program with the option `--config.file=FOLDER/prometheus/prometheus.yml`.
     #[test]
     fn list_of_nodes_is_not_written_through_a_link_of_another_account() {
         let folder = tempfile::tempdir().unwrap();

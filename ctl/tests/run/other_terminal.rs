@@ -52,6 +52,9 @@ impl Terminal<'_> {
         let choice = format!("cluster of `paxosctl run`: {} (found on this machine)\n", self.dir());
         assert_eq!((said.stdout.as_str(), said.stderr.as_str()), ("hello\n", choice.as_str()));
         self.ctl(&format!("-i {} restart --yes", self.dir())).expect(2).says("only `status`");
+        let mut login = self.command("call --user app GET greeting");
+        let said = Said::of(login.env("PAXOS_PASSWORD", "of-another-cluster").output().unwrap());
+        said.expect(2).says("it has no users");
         self.reads_the_logs();
         self.prefers_a_named_inventory();
         self.ignores_a_cluster_that_others_can_change();
@@ -116,6 +119,19 @@ impl Terminal<'_> {
     pub(super) fn finds_the_run_ended(&self) {
         let dir = self.dir();
         self.ctl(&format!("-i {dir} start")).expect(2).says("has ended").says("run --keep");
+        // Another account starts `sudo run`, with the file of the ended run as its stdin.
+        let mark = fs::File::open(self.folder.join(&dir).join("open-in-paxosctl-run")).unwrap();
+        let mut sudo = Command::new("tail")
+            .args(["-F", "run"])
+            .stdin(mark)
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
+        let (named, found) = (self.ctl(&format!("-i {dir} start")), self.ctl("logs -n none"));
+        sudo.kill().unwrap();
+        sudo.wait().unwrap();
+        named.expect(2).says("has ended");
+        found.never_says(&format!("{dir} (found"));
         self.ctl(&format!("-i {dir} logs")).expect(0).says("n1 ");
     }
 }

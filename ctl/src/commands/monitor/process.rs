@@ -1,40 +1,33 @@
 //! Starts Prometheus and Grafana, which keep running after `paxosctl` has ended. A later command
-//! finds their processes by the configuration files in the command lines. It does not use saved
-//! pids, because the system reuses pids.
+//! finds each of them by its mark (see [`marks`]), which contains its pid.
 
-use std::fs::{self, File};
-use std::io;
+use std::fs::File;
+use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::marks;
+
 #[derive(Debug)]
 pub(super) struct Detached {
     pid: Pid,
-    pub(super) config: PathBuf,
+    mark: PathBuf,
 }
 
 impl Detached {
-    /// Returns the processes of this account and of root whose command lines name a configuration file.
-    pub(super) fn all() -> impl Iterator<Item = Detached> {
-        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-        entries.filter_map(|entry| {
-            // Any account can start a program whose command line names our files.
-            deploy::foreign_files::is_own_process(&entry.path()).then_some(())?;
-            let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
-            Some(Detached { pid, config: config_of(pid)? })
-        })
+    /// Returns the folders for which this account runs the program `name`.
+    pub(super) fn folders(name: &str) -> impl Iterator<Item = PathBuf> + use<> {
+        marks::folders(&mark_name(name), name).into_iter()
     }
 
-    /// Finds the program with the configuration file `dir/name/name.*`, such as `prometheus.yml`.
     pub(super) fn find(dir: &Path, name: &str) -> Option<Detached> {
-        // Compare canonical paths, because several paths can lead to the same folder.
-        let config = fs::canonicalize(dir.join(name)).ok()?.join(name);
-        let is_same = |file: PathBuf| file.with_extension("") == config;
-        Detached::all().find(|process| fs::canonicalize(&process.config).is_ok_and(is_same))
+        let mark = dir.join(mark_name(name));
+        let pid = io::read_to_string(marks::open_held(&mark)?).ok()?;
+        Some(Detached { pid: Pid::from_raw(pid.parse().ok()?)?, mark })
     }
 
     /// Starts the program in its own process group, so that Ctrl-C does not end it.
@@ -45,14 +38,17 @@ impl Detached {
         args: &[String],
     ) -> io::Result<Child> {
         let output = File::create(log_file(dir, name))?;
-        Command::new(program)
+        let mut mark = marks::hold(&dir.join(mark_name(name)))?;
+        let child = Command::new(program)
             .args(args)
             .current_dir(dir)
-            .stdin(Stdio::null())
+            .stdin(mark.try_clone()?)
             .stdout(output.try_clone()?)
             .stderr(output)
             .process_group(0)
-            .spawn()
+            .spawn()?;
+        write!(mark, "{}", child.id())?;
+        Ok(child)
     }
 
     pub(super) fn reload(&self) {
@@ -74,23 +70,12 @@ impl Detached {
     }
 
     fn runs(&self) -> bool {
-        config_of(self.pid).as_ref() == Some(&self.config)
+        marks::open_held(&self.mark).is_some()
     }
 }
 
-/// Returns the configuration file in the command line of a process. Returns `None` if there is
-/// none, or if the process has ended.
-fn config_of(pid: Pid) -> Option<PathBuf> {
-    let words = fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero())).ok()?;
-    String::from_utf8(words).ok()?.split('\0').find_map(config_in)
-}
-
-/// Returns the file in an option such as `--config=/x.ini`. Ignores relative paths, because the
-/// other process may have another working directory.
-fn config_in(word: &str) -> Option<PathBuf> {
-    let (option, file) = word.split_once('=')?;
-    let is_config = ["--config.file", "--config"].contains(&option) && file.starts_with('/');
-    is_config.then(|| file.into())
+fn mark_name(name: &str) -> String {
+    format!("{name}.running")
 }
 
 /// Returns the first program that exists. An entry is a path, or a name to search in PATH.
@@ -112,27 +97,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn process_is_found_and_stopped_by_its_configuration_file() {
+    async fn process_is_found_and_stopped_by_its_mark() {
         let dir = tempfile::tempdir().unwrap();
-        let config = dir.path().join("watcher/watcher.ini");
-        fs::create_dir(dir.path().join("watcher")).unwrap();
-        fs::write(&config, "").unwrap();
-        let link = dir.path().join("link");
-        std::os::unix::fs::symlink(dir.path(), &link).unwrap();
         assert!(Detached::find(dir.path(), "watcher").is_none());
-        // This test runs `tail -F` instead of Prometheus. `tail` treats `--config=…` as the name of
-        // a file. With `-F`, it waits for this file, which does not exist.
-        let args = ["-F", "--", &format!("--config={}", config.display())].map(str::to_owned);
-        let program = find_program(&["tail"]).expect("coreutils");
-        let mut child = Detached::start(dir.path(), "watcher", &program, &args).unwrap();
-        // The command line of the new process is empty until the process executes the program. So
-        // search until the process is found.
-        let found = loop {
-            assert_eq!(child.try_wait().unwrap(), None, "the program has ended");
-            if let Some(found) = Detached::find(&link, "watcher") {
-                break found;
-            }
-        };
+        let program = find_program(&["sleep"]).expect("coreutils");
+        let mut child = Detached::start(dir.path(), "watcher", &program, &["600".into()]).unwrap();
+        let found = Detached::find(dir.path(), "watcher").unwrap();
         assert!(Detached::find(dir.path(), "other").is_none());
         assert!(found.stop(Duration::from_secs(10)).await);
         assert!(child.wait().unwrap().code().is_none(), "a signal must end the program");
