@@ -1,10 +1,13 @@
 //! `paxosctl check --trust`: records the ssh keys of hosts.
 
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use deploy::ssh::{Destination, HostKeys, Session, Ssh, known_hosts_files, scan_host_keys};
+use rustix::fs::{MemfdFlags, memfd_create};
 use serde_json::json;
 
 use crate::common::{self, Context};
@@ -111,19 +114,36 @@ async fn scan(host: Destination) -> Result<Vec<HostKey>> {
     Ok(keys)
 }
 
-/// Returns the lines of all known_hosts files for a host. Only `ssh-keygen -F` can find hashed
-/// names.
+/// Returns the lines of all known_hosts files for a host.
 fn recorded(files: &[PathBuf], host: &str) -> Result<Vec<Recorded>> {
     let mut recorded = Vec::new();
     for file in files.iter().filter(|file| file.exists()) {
         // Without an answer, a changed key would look like a new one.
-        let found = Command::new("ssh-keygen").args(["-F", host, "-f"]).arg(file).output();
-        let found = found.map_err(common::file_error("run ssh-keygen for", file))?;
-        let text = String::from_utf8_lossy(&found.stdout);
-        let lines = text.lines().filter(|line| !line.starts_with('#'));
-        recorded.extend(lines.map(|line| Recorded { file: file.clone(), line: line.to_owned() }));
+        let lines =
+            lines_for(host, file).map_err(common::file_error("search the keys in", file))?;
+        recorded.extend(lines.into_iter().map(|line| Recorded { file: file.clone(), line }));
     }
     Ok(recorded)
+}
+
+/// Only `ssh-keygen -F` can find hashed names, but it skips a line with an unknown type of key. So it
+/// searches a copy of the file, in which each line has a known type, and its index as its key.
+fn lines_for(host: &str, file: &Path) -> io::Result<Vec<String>> {
+    let text = String::from_utf8_lossy(&std::fs::read(file)?).into_owned();
+    let lines: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();
+    let mut copy = File::from(memfd_create("known_hosts", MemfdFlags::CLOEXEC)?);
+    for (index, line) in lines.iter().enumerate() {
+        writeln!(copy, "{} ssh-ed25519 {index}", address(line))?;
+    }
+    let mut search = Command::new("ssh-keygen");
+    let found = search.args(["-q", "-F", host, "-f", "/dev/stdin"]).stdin(copy).output()?;
+    // The exit code is 1 if no line names the host.
+    if !matches!(found.status.code(), Some(0 | 1)) {
+        return Err(io::Error::other(String::from_utf8_lossy(&found.stderr)));
+    }
+    let found = String::from_utf8_lossy(&found.stdout);
+    let indexes = found.lines().flat_map(|line| key(line).1.parse::<usize>());
+    Ok(indexes.map(|index| lines[index].to_owned()).collect())
 }
 
 /// Returns the mark at the beginning of a known_hosts line: `@revoked`, `@cert-authority` or
@@ -134,12 +154,12 @@ fn mark(line: &str) -> &str {
 
 /// Returns the address in a known_hosts line: `name` or `[name]:port`.
 fn address(line: &str) -> &str {
-    line[mark(line).len()..].split_whitespace().next().unwrap_or("?")
+    line.trim_start()[mark(line).len()..].split_whitespace().next().unwrap_or("?")
 }
 
 /// Returns the type and the key of a known_hosts line, without the host and the comment.
 fn key(line: &str) -> (&str, &str) {
-    let mut words = line[mark(line).len()..].split_whitespace().skip(1);
+    let mut words = line.trim_start()[mark(line).len()..].split_whitespace().skip(1);
     (words.next().unwrap_or("?"), words.next().unwrap_or_default())
 }
 
