@@ -37,7 +37,7 @@ fn two_operators_cannot_stop_one_node_each() {
     site.ctl(inventory, &["stop", "-n", "n2", "--yes", "--accept-quorum-loss"]).expect(0);
 }
 
-/// ssh closes an unused connection after a while. The operator answers a question even later. The
+/// An unused ssh connection ends after a while. The operator answers a question even later. The
 /// command must still succeed.
 #[test]
 fn late_answer_finds_open_connections() {
@@ -45,8 +45,7 @@ fn late_answer_finds_open_connections() {
     let inventory = &site.open_inventory();
     site.leave_lock("n1", 0);
     let mut late = on_terminal(inventory, "debug lock release");
-    // ssh closes an unused connection after four seconds instead of one minute.
-    late.env("PATH", site.path_with_ssh_option("ControlPersist=4s"));
+    late.env("PATH", site.path_with_fast_sleep());
     let mut late = late.spawn().expect("script(1), of util-linux");
     let mut voice = late.stdout.take().unwrap();
     let mut said = read_until(&mut voice, "[y/N]");

@@ -92,14 +92,14 @@ impl Site {
         command
     }
 
-    /// Returns a value for `PATH`. With it, `ssh` is a script that adds an option to each call, as if
-    /// the option were set for all hosts in `~/.ssh/config`.
-    pub(crate) fn path_with_ssh_option(&self, option: &str) -> String {
+    /// Returns a value for `PATH` with a faster `sleep`. So an unused ssh connection ends after about
+    /// two seconds instead of one minute. This `sleep` waits while the file `sleep.paused` exists.
+    pub(crate) fn path_with_fast_sleep(&self) -> String {
         let path = std::env::var("PATH").unwrap();
-        let text = format!("#!/bin/sh\nPATH='{path}' exec ssh -o {option} \"$@\"\n");
-        let ssh = self.path("ssh");
-        fs::write(&ssh, text).unwrap();
-        fs::set_permissions(&ssh, fs::Permissions::from_mode(0o755)).unwrap();
+        let sleep = self.path("sleep");
+        let script = "while sleep 0.05 && [ -e \"$0.paused\" ]; do :; done";
+        fs::write(&sleep, format!("#!/bin/sh\nPATH='{path}'\n{script}\n")).unwrap();
+        fs::set_permissions(&sleep, fs::Permissions::from_mode(0o755)).unwrap();
         format!("{}:{path}", self.folder.path().display())
     }
 

@@ -2,9 +2,9 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 
-use crate::lab_site::{HEALTHY, Said, Site};
+use crate::lab_site::{HEALTHY, Said, Site, eventually};
 use crate::node_program::paxosctl_binary;
 
 /// Every command refuses a host whose key has changed.
@@ -48,6 +48,12 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     site.ctl(inventory, &["check", "--trust", "--yes", "--replace"]).expect(0);
     let saved = fs::read(&known_hosts).unwrap();
     assert!(saved.starts_with(comment) && !saved.contains(&0xfc), "{}", saved.escape_ascii());
+
+    // A newer release of ssh has recorded a key of a type that this release does not know.
+    fs::write(&known_hosts, [comment, subject.as_bytes(), b" ssh-future AAAA\n"].concat()).unwrap();
+    site.ctl(inventory, &["check", "--trust", "--yes"]).expect(3).says("CHANGED");
+    site.ctl(inventory, &["check", "--trust", "--yes", "--replace"]).expect(0);
+    assert_eq!(fs::read(&known_hosts).unwrap(), saved);
 
     // An attacker presents a key of another type than the recorded one.
     let host_key = site.lab.dir().join("hosts/n1/etc/ssh_host_ed25519_key");
@@ -130,10 +136,12 @@ fn commands_work_through_a_jump_host() {
 
     site.ctl(inventory, &["up", "--dry-run"]).expect(3);
     unchecked_hosts_get_nothing(&site, inventory);
-    let said = site.ctl(inventory, &["check", "--trust", "--yes"]).expect(0);
+    let mut trust = site.command(inventory, &["check", "--trust", "--yes"]);
+    let said = Said::of(trust.env("PATH", site.path_with_fast_sleep()).output().unwrap()).expect(0);
     for host in ["n1", "n2"] {
         assert!(said.stdout.contains(&site.address(host)), "{}", said.stdout);
     }
+    hosts_cannot_keep_or_fill_ssh(&site, inventory);
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &HEALTHY).expect(0);
     assert!(site.lab.processes("n1", "paxos-node").unwrap().is_empty());
@@ -156,4 +164,37 @@ fn unchecked_hosts_get_nothing(site: &Site, inventory: &Path) {
     Said::of(check.output().unwrap()).expect(0).says(&jump);
     assert!(!shared.exists(), "plain ssh would use the connection to the unchecked jump host");
     site.lab.output("n2", "test ! -e /tmp/forwarded").unwrap();
+}
+
+/// A hostile host can keep ssh busy for ever. Here, SIGSTOP keeps ssh from ending by itself.
+fn hosts_cannot_keep_or_fill_ssh(site: &Site, inventory: &Path) {
+    let path = site.path_with_fast_sleep();
+    let processes = || {
+        let is_ssh = |pid: &String| {
+            let read = |file| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
+            read("comm") == "ssh\n" && read("environ").contains(&path)
+        };
+        let names = fs::read_dir("/proc").unwrap().flatten().map(|it| it.file_name());
+        names.flat_map(|name| name.into_string()).filter(is_ssh).collect::<Vec<_>>()
+    };
+    // Parallel commands share connections, and some of them run longer than an unused one stays.
+    let start = |seconds| {
+        let mut exec = site.command(inventory, &["exec", "sleep", seconds]);
+        exec.env("PATH", &path).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    };
+    let finish = |exec: Child| drop(Said::of(exec.wait_with_output().unwrap()).expect(0));
+    ["0", "4", "0", "1"].map(start).into_iter().for_each(finish);
+
+    fs::write(site.path("sleep.paused"), "").unwrap();
+    finish(start("0"));
+    let pids = processes();
+    assert!(pids.len() >= 2, "the host and the jump host each have a process: {pids:?}");
+    for pid in &pids {
+        let Ok(limits) = fs::read_to_string(format!("/proc/{pid}/limits")) else { continue };
+        let data = limits.lines().find(|line| line.starts_with("Max data size"));
+        assert!(data.is_none_or(|data| data.contains(" 134217728 ")), "{limits}");
+    }
+    Command::new("kill").arg("-STOP").args(&pids).status().unwrap();
+    fs::remove_file(site.path("sleep.paused")).unwrap();
+    eventually("both processes end", || processes().is_empty().then_some(()));
 }

@@ -17,6 +17,7 @@
 //!   scripts nor their output are written to the trace.
 
 mod account;
+mod background;
 mod command;
 mod connect;
 mod transfer;
@@ -81,16 +82,20 @@ impl Session {
         let marks = Marks::new();
         let mut child = self.start(doing, script, bound, &marks, Stdio::null()).await?;
         let mut stdout = BufReader::new(child.stdout().take().expect("stdout was piped"));
-        marks.skip_profile(&mut stdout).await.map_err(lost)?;
-        let end = marks.end();
-        while let Some(line) = read_line(&mut stdout).await.map_err(lost)? {
-            if line.starts_with(&end) || !on_line(line.trim_end_matches('\n')) {
-                // This closes the connection to the remote command. If the command still runs, it
-                // ends when it writes its next line, or at its time limit.
-                break;
+        let read = async {
+            marks.skip_profile(&mut stdout).await?;
+            let end = marks.end();
+            while let Some(line) = read_line(&mut stdout).await? {
+                if line.starts_with(&end) || !on_line(line.trim_end_matches('\n')) {
+                    // This closes the connection to the remote command. If the command still runs,
+                    // it ends when it writes its next line, or at its time limit.
+                    break;
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        };
+        // A hostile host ignores its time limit.
+        tokio::time::timeout(bound + GRACE, read).await.unwrap_or(Ok(())).map_err(lost)
     }
 
     fn expect_success(&self, doing: &str, output: Output) -> Result<String> {

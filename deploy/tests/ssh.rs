@@ -6,7 +6,7 @@ use std::fs;
 use std::io::Write;
 use std::net::{Shutdown, TcpListener};
 use std::os::unix::fs::symlink;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -76,6 +76,38 @@ async fn host_that_never_begins_a_script_has_a_time_limit() {
     assert!(signal("-CONT"));
     let causes = followed.unwrap_err().causes;
     assert!(causes.iter().any(|cause| cause.contains("has not answered within")), "{causes:?}");
+}
+
+#[tokio::test]
+async fn host_that_never_ends_a_followed_script_has_a_time_limit() {
+    let Some(sshd) = Sshd::start() else { return };
+    let session = Session::connect(&sshd.trusted()).await.unwrap();
+    // The script stops the program `timeout`, and ends with the connection.
+    let script = "kill -STOP $PPID; trap '' PIPE; while echo; do sleep 1; done; kill -KILL $PPID";
+    let followed = session.follow("follow", script, Duration::from_secs(3), |_| true);
+    tokio::time::timeout(Duration::from_secs(30), followed).await.expect("it never ends").unwrap();
+}
+
+/// The host keeps a connection open, but runs no new commands there. So each command logs in again.
+#[tokio::test]
+async fn replaced_connection_ends_with_its_last_user() {
+    let Some(sshd) = Sshd::start() else { return };
+    let host = sshd.trusted();
+    let old = Session::connect(&host).await.unwrap();
+    let [process] = &sshd.clients()[..] else { panic!("{:?}", sshd.clients()) };
+    let signal = freeze(&old).await;
+    let _new = Session::connect(&host).await.unwrap();
+    assert!(signal("-CONT"));
+    old.run("use the old connection", "sleep 3").await.unwrap();
+    drop(old);
+    sshd.await_clients(|clients| !clients.contains(process)).await;
+}
+
+#[tokio::test]
+async fn scan_of_keys_leaves_no_connection() {
+    let Some(sshd) = Sshd::start() else { return };
+    scan_host_keys(&sshd.destination()).await.unwrap();
+    sshd.await_clients(|clients| clients.is_empty()).await;
 }
 
 #[tokio::test]
@@ -491,6 +523,24 @@ impl Sshd {
             std::thread::sleep(Duration::from_millis(20));
         }
         Some(sshd)
+    }
+
+    /// Returns the folders in `/proc` of the ssh processes for this sshd.
+    fn clients(&self) -> Vec<PathBuf> {
+        let port = format!("\0-p\0{}\0", self.port);
+        let is_client = |process: &PathBuf| {
+            let line = fs::read_to_string(process.join("cmdline")).unwrap_or_default();
+            line.starts_with("ssh\0") && line.contains(&port)
+        };
+        fs::read_dir("/proc").unwrap().flatten().map(|it| it.path()).filter(is_client).collect()
+    }
+
+    async fn await_clients(&self, is_expected: impl Fn(&[PathBuf]) -> bool) {
+        let deadline = Instant::now() + Duration::from_secs(30);
+        while !is_expected(&self.clients()) {
+            assert!(Instant::now() < deadline, "{:?}", self.clients());
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
     }
 
     fn destination(&self) -> Destination {

@@ -1,13 +1,12 @@
 //! Connects to a host, and explains the errors of ssh.
 //!
 //! A background process of `ssh` (a ControlMaster) holds the connection, and the crate `openssh` runs
-//! commands through it. This process ends one minute after its last client, so the next `paxosctl`
-//! command can use the connection too.
+//! commands through it. This process stays for at least a minute, so the next `paxosctl` command can
+//! use the connection too (see `background.rs`).
 
 use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
@@ -19,14 +18,15 @@ use tokio::io::AsyncReadExt;
 use tokio::process::Command;
 use tokio::time::timeout;
 
+use super::background::{InUse, NAME_BYTES, Started};
 use super::command::{Condition, OutputUse};
 use crate::digest;
 use crate::error::{Error, Kind, Result};
 use crate::foreign_files::{refuse_planted_input, writable_by_others};
 
 /// Maximum length of the path of the folder for ssh's sockets. The kernel allows 107 bytes for the
-/// path of a socket, and ssh temporarily appends 17 bytes. The name of a socket has 16 bytes.
-const CONTROL_FOLDER_BYTES_MAX: usize = 107 - 17 - "/".len() - 16;
+/// path of a socket, and ssh temporarily appends 17 bytes.
+const CONTROL_FOLDER_BYTES_MAX: usize = 107 - 17 - "/".len() - NAME_BYTES;
 /// Extra time for the login. Some hosts ask a slow directory service about the account.
 const HANDSHAKE_GRACE: Duration = Duration::from_secs(25);
 const RESUME_WITHIN: Duration = Duration::from_millis(1_500);
@@ -58,9 +58,7 @@ pub struct Destination {
 pub struct Session {
     destination: Arc<Destination>,
     pub(super) connection: Arc<openssh::Session>,
-    /// An idle client of ssh's background process. It keeps the connection open while no command
-    /// runs.
-    _client: Option<Arc<UnixStream>>,
+    _in_use: Option<Arc<InUse>>,
     pub(super) condition: Option<Arc<Condition>>,
     /// [`Destination::folders`], or empty for scripts that run under the login account.
     pub(super) folders: Arc<[PathBuf]>,
@@ -68,46 +66,40 @@ pub struct Session {
 }
 
 impl Session {
-    /// Connects to a host, or reuses an earlier connection. The name of its socket depends on all
+    /// Connects to a host, or reuses an earlier connection. The name of its file depends on all
     /// settings for login and trust, so new settings lead to a new connection.
     pub async fn connect(destination: &Destination) -> Result<Session> {
         refuse_option_like(destination)?;
-        let socket = control_folder()?.join(fingerprint(destination));
-        if let Some(session) = Session::resume(destination, &socket)
-            && session.is_alive().await
-        {
+        let reused = async {
+            let in_use = InUse::join(&newest_connection(destination).ok()?).await.ok()?;
+            let session = Session::new(destination, in_use);
+            session.is_alive().await.then_some(session)
+        };
+        if let Ok(Some(session)) = timeout(RESUME_WITHIN, reused).await {
             return Ok(session);
         }
         let files = known_hosts_files(destination).await?;
         let configuration =
             known_hosts_line(&files, &destination.ssh)? + &configuration(destination);
-        fs::rename(log_in(destination, &configuration).await?, &socket).map_err(no_folder)?;
-        Session::resume(destination, &socket).ok_or_else(|| {
-            connect_error(destination)
-                .because("the host closed the connection right after the login")
-                .hint(unreachable_hint(destination))
-        })
+        let in_use = log_in(destination, &configuration).await?.share().map_err(no_folder)?;
+        Ok(Session::new(destination, in_use))
     }
 
-    /// Returns `None` if no background process of ssh listens at `socket`.
-    fn resume(destination: &Destination, socket: &Path) -> Option<Session> {
-        let client = UnixStream::connect(socket).ok()?;
-        Some(Session {
+    fn new(destination: &Destination, in_use: InUse) -> Session {
+        Session {
             destination: Arc::new(destination.clone()),
-            connection: Arc::new(openssh::Session::resume_mux(socket.into(), None)),
-            _client: Some(Arc::new(client)),
+            connection: Arc::new(openssh::Session::resume_mux((*in_use.socket).into(), None)),
+            _in_use: Some(Arc::new(in_use)),
             condition: None,
             folders: destination.folders.clone().into(),
             output_use: OutputUse::Parsed,
-        })
+        }
     }
 
     /// Returns whether the connection still runs commands. It does not if the host is down, or if
     /// sshd still uses a former login shell that refuses commands.
     async fn is_alive(&self) -> bool {
-        let session = self.as_login();
-        let answer = session.try_run("reuse the ssh connection", ":", RESUME_WITHIN);
-        matches!(timeout(RESUME_WITHIN, answer).await, Ok(Ok(_)))
+        self.as_login().try_run("reuse the ssh connection", ":", RESUME_WITHIN).await.is_ok()
     }
 
     /// Returns a session without a connection, for tests that only need its error messages.
@@ -118,7 +110,7 @@ impl Session {
         let destination = Arc::new(Destination { name, address, ssh, folders });
         let connection = Arc::new(openssh::Session::resume_mux(Path::new("").into(), None));
         let (folders, output_use) = ([].into(), OutputUse::Parsed);
-        Session { destination, connection, _client: None, condition: None, folders, output_use }
+        Session { destination, connection, _in_use: None, condition: None, folders, output_use }
     }
 
     pub(crate) fn only_if(&self, condition: Condition) -> Session {
@@ -152,28 +144,26 @@ impl Session {
     }
 }
 
-/// Opens a new connection, and returns the path of its socket. `configuration` is the text of ssh's
-/// configuration file.
+/// Opens a new connection. `configuration` is the text of ssh's configuration file.
 ///
 /// The crate `openssh` could log in too, but it lets ssh write its log to a file. A hostile host can
 /// make this log endless. Here the log goes to a pipe, so ssh stops when the pipe is full.
-async fn log_in(destination: &Destination, configuration: &str) -> Result<PathBuf> {
-    let socket = control_folder()?.join(digest::random(8).map_err(no_folder)?);
+async fn log_in(destination: &Destination, configuration: &str) -> Result<Started> {
+    let started = Started::new(newest_connection(destination)?).map_err(no_folder)?;
     let (mut ssh, _config) = ssh_command(destination, configuration)?;
-    ssh.args(["-M", "-N", "-f", "-o", "ControlPersist=60", "-E", "/dev/stdout"]);
-    ssh.arg("-S").arg(in_config(&socket)).arg(&destination.address);
-    let cannot_run = |cause: std::io::Error| {
+    ssh.args(["-M", "-N", "-o", "ControlPersist=no", "-E", "/dev/stdout"]);
+    ssh.arg("-S").arg(in_config(&started.socket())).arg(&destination.address);
+    let mut ssh = started.spawn(&ssh).map_err(|cause| {
         explain(destination, &format!("cannot run `ssh` on this machine: {cause}"))
-    };
-    let mut ssh = ssh.spawn().map_err(cannot_run)?;
+    })?;
     let bound = destination.ssh.connect_timeout + HANDSHAKE_GRACE;
-    let Ok(status) = timeout(bound, ssh.wait()).await else {
+    let Ok(has_logged_in) = timeout(bound, started.logs_in(&mut ssh)).await else {
         return Err(connect_error(destination)
             .because(format!("the ssh login was not complete within {bound:?}"))
             .hint(unreachable_hint(destination)));
     };
-    if status.map_err(cannot_run)?.success() {
-        return Ok(socket);
+    if has_logged_in {
+        return Ok(started);
     }
     // Do not wait for the end of the log, because the ssh process for a jump host may keep it open.
     let (mut log, mut pipe) =
@@ -209,11 +199,9 @@ fn ssh_command(destination: &Destination, configuration: &str) -> Result<(Comman
     Ok((ssh, config))
 }
 
-/// Ends a connection that no command will use. After an error, it ends by itself in a minute.
-async fn log_out(socket: PathBuf) {
-    let mut ssh = Command::new("ssh");
-    ssh.args(["-F", "/dev/null", "-O", "exit", "-S", &in_config(&socket), "none"]);
-    let _ = ssh.stdin(Stdio::null()).output().await;
+/// Returns the path of the file of users for the newest connection to a host.
+fn newest_connection(destination: &Destination) -> Result<PathBuf> {
+    Ok(control_folder()?.join(fingerprint(destination)))
 }
 
 /// Returns what ssh has said, or why it did not run.
@@ -221,7 +209,7 @@ pub(super) fn reason(error: &openssh::Error) -> String {
     std::error::Error::source(error).map_or_else(|| error.to_string(), ToString::to_string)
 }
 
-/// Returns a digest of all settings for login and trust, which becomes the name of the socket.
+/// Returns a digest of all settings for login and trust, which becomes the name of the file of users.
 fn fingerprint(destination: &Destination) -> String {
     // Leave out the time limit, so that commands with different limits can share a connection.
     let ssh = Ssh { connect_timeout: Duration::ZERO, ..destination.ssh.clone() };
@@ -334,9 +322,9 @@ pub async fn scan_host_keys(destination: &Destination) -> Result<Vec<String>> {
     probe.ssh.known_hosts = scratch.path().join("known_hosts");
     probe.ssh.host_keys = HostKeys::AcceptNew;
     // ssh must not compare the key with other files, because it would refuse a changed key without
-    // showing it. Nor may it keep the connection to an unchecked jump host for other logins.
+    // showing it.
     let files = known_hosts_line(std::slice::from_ref(&probe.ssh.known_hosts), &probe.ssh)?
-        + "GlobalKnownHostsFile /dev/null\nControlMaster no\n";
+        + "GlobalKnownHostsFile /dev/null\n";
     let outcome = log_in(&probe, &(files + &configuration(&probe))).await;
     let seen = fs::read_to_string(&probe.ssh.known_hosts).unwrap_or_default();
     match outcome {
@@ -347,8 +335,7 @@ pub async fn scan_host_keys(destination: &Destination) -> Result<Vec<String>> {
             ));
         }
         Err(error) if seen.is_empty() => return Err(error),
-        Err(_) => {}
-        Ok(socket) => log_out(socket).await,
+        Err(_) | Ok(_) => {}
     }
     Ok(seen.lines().map(str::to_owned).collect())
 }
@@ -387,7 +374,7 @@ fn in_config(path: &Path) -> String {
 }
 
 /// Returns the folder for ssh's files. It has a short path, and only this user can enter it. The
-/// sockets of ended connections stay there until the system empties its folder for temporary files.
+/// files of ended connections stay there until the system empties its folder for temporary files.
 fn control_folder() -> Result<PathBuf> {
     let uid = fs::metadata("/proc/self").map_err(no_folder)?.uid();
     // After `su`, this variable may still name the folder of another account.
@@ -456,7 +443,9 @@ fn configuration(destination: &Destination) -> String {
          ServerAliveCountMax 3\n\
          ForwardAgent no\n\
          ForwardX11 no\n\
+         GSSAPIDelegateCredentials no\n\
          ClearAllForwardings yes\n\
+         ControlMaster no\n\
          PermitLocalCommand no\n\
          {}\n\
          Include ~/.ssh/config\n\
@@ -552,6 +541,23 @@ mod tests {
         refuse_unclear_paths("userknownhostsfile", "/a ~ann/keys").unwrap_err();
         refuse_unclear_paths("userknownhostsfile", "/home/ren\u{fffd}/keys").unwrap_err();
         refuse_unclear_paths("globalknownhostsfile", "~/keys").unwrap_err();
+    }
+
+    #[test]
+    fn configuration_of_the_user_forwards_nothing_to_a_host() {
+        let destination = Session::unconnected().destination;
+        let settings = ["forwardagent", "forwardx11", "gssapidelegatecredentials", "controlmaster"];
+        let of_user = settings.map(|name| format!("{name} yes\n")).concat() + "tunnel yes\n";
+        let (ssh, _config) =
+            ssh_command(&destination, &(configuration(&destination) + &of_user)).unwrap();
+        let Ok(output) = ssh.into_std().args(["-G", "host"]).output() else {
+            return eprintln!("skipped: ssh is not installed");
+        };
+        let said = String::from_utf8(output.stdout).unwrap();
+        for name in settings.into_iter().chain(["tunnel"]) {
+            let is_on = |value| said.contains(&format!("\n{name} {value}\n"));
+            assert!(is_on("no") || is_on("false"), "{name} in {said}");
+        }
     }
 
     /// The condition opens a file in the folder of the node, which may be a link to a file of root.
