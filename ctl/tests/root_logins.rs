@@ -125,3 +125,26 @@ fn second_bootstrap_follows_no_link_of_the_account() {
     site.ctl(inventory, &["up"]);
     assert_eq!(on("ls -A /root/folder; stat -c %U /root/folder"), "root\n");
 }
+
+#[test]
+fn systemd_follows_no_link_of_the_account() {
+    let Some(site) = Site::with_systemd("links", 1) else { return };
+    let inventory = &site.open_inventory();
+    let on = |script: &str| site.lab.output("n1", script).unwrap();
+    site.ctl(inventory, &["up"]).expect(0);
+    site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
+
+    // The account wants to learn when a file of root is written, and whether it exists.
+    on("touch /root/secret");
+    let units = on("cat /etc/systemd/system/paxos-*");
+    let is_used_by_root = |line: &&str| line.starts_with("Path") || line.starts_with("Condition");
+    for (_, file) in units.lines().filter(is_used_by_root).flat_map(|line| line.split_once('=')) {
+        as_account(&site, &format!("if ln -sfT /root/secret {file}; then exit 1; fi"));
+    }
+    site.ctl(inventory, &["start"]).expect(0);
+    assert_eq!(on("systemctl is-active 'paxos-*.service'"), "active\n");
+
+    // The folder of the node stays, but the units do not.
+    site.ctl(inventory, &["destroy", "--yes-destroy", site.lab.name()]).expect(0);
+    site.ctl(inventory, &["up"]).expect(0).says("with systemd");
+}

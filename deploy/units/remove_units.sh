@@ -9,7 +9,7 @@ remove_units() {
         [ "$unit.service" != "$1" ] || continue
         systemctl disable "$unit.service" "$unit.path"
         systemctl stop "$unit.path"
-        rm -f "/etc/systemd/system/$unit.service" "/etc/systemd/system/$unit.path"
+        rm -f "/etc/systemd/system/$unit.service" "/etc/systemd/system/$unit.path" "/var/lib/paxos-start/$unit.service"
         systemctl daemon-reload
     done
 }

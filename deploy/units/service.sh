@@ -319,8 +319,9 @@ find_boot() {
   # Before the settings exist, find the unit that `bootstrap.sh` has written. It names this script.
   [ -n "$unit" ] || unit=$(grep -lF " $d/service.sh run" /etc/systemd/system/paxos-*.service 2>/dev/null | head -n 1 | sed 's|.*/||')
   if [ "$supervisor" != process ] && [ -d /run/systemd/system ]; then
-    # Only on a host that was not prepared yet, scripts run as root. `up` prepares it.
-    if [ "$(id -u)" = 0 ] || { [ -n "$unit" ] && [ -f "/etc/systemd/system/$unit" ]; }; then echo system; return; fi
+    # With a root login, `up` prepares a host without a node. After `destroy`, scripts there do not run as root.
+    if [ "$(id -u)" = 0 ] || { [ -n "${ROOT_LOGIN-}" ] && [ ! -f "$d/service.sh" ]; }; then echo system; return; fi
+    if [ -n "$unit" ] && [ -f "/etc/systemd/system/$unit" ]; then echo system; return; fi
     if [ -e "/var/lib/systemd/linger/$(id -un)" ] && user_systemctl show-environment >/dev/null 2>&1; then
       echo user; return
     fi
@@ -454,8 +455,8 @@ node_describe() {
 # Starts the watcher. It must not inherit the descriptor 6, which `lock.rs` opens for each of its scripts.
 launch() {
   case $boot in
-    # systemd starts the unit as soon as this file changes.
-    system) date > "$s/start";;
+    # systemd starts the unit as soon as this file changes. The unit of an older release watches `service/start`.
+    system) if [ -f "/var/lib/paxos-start/$unit" ]; then date > "/var/lib/paxos-start/$unit"; else date > "$s/start"; fi;;
     user) user_systemctl start "$unit";;
     *) setsid sh "$d/service.sh" run </dev/null >"$s/log" 2>&1 6>&- & ;;
   esac

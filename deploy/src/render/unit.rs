@@ -154,14 +154,18 @@ fn write_units(inventory: &Inventory, host: &Host) -> String {
             ("cluster", &inventory.cluster.name),
             ("node", &host.name),
             ("id", &host.id.to_string()),
-            ("deploy_dir", &host.deploy_dir.display().to_string()),
+            ("service", &service),
         ],
     );
+    let user = service_user(host);
+    // The path unit is stopped first, because it would take the new file for a request to start.
     format!(
         "if [ -d /run/systemd/system ]; then\n    remove_units {service}\n    \
          cat > /etc/systemd/system/{service} <<'END_OF_UNIT'\n{}END_OF_UNIT\n    \
          cat > /etc/systemd/system/{path} <<'END_OF_UNIT'\n{path_unit}END_OF_UNIT\n    \
-         systemctl daemon-reload\n    systemctl enable {service}\n    \
+         systemctl daemon-reload\n    systemctl stop {path}\n    \
+         install -D -m 600 -o {user} /dev/null /var/lib/paxos-start/{service}\n    \
+         systemctl enable {service}\n    \
          systemctl enable --now {path}\nfi\n",
         unit(inventory, host)
     )

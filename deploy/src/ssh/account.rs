@@ -49,7 +49,7 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
          case $owner in '- '*) echo \"{REFUSED} every account can create the missing folder ${{owner#- }}: create it as root\" >&2; exit 1;; \
          '+ '*) echo \"{REFUSED} ${{owner#+ }} has created the folder of the node in a shared folder: choose another folder\" >&2; exit 1;; esac; \
          if [ -n \"$owner\" ]; then cd /; \
-         set -- env -i PATH=\"$PATH\" LC_ALL=C USER=\"$owner\" LOGNAME=\"$owner\" \
+         set -- env -i PATH=\"$PATH\" LC_ALL=C ROOT_LOGIN=yes USER=\"$owner\" LOGNAME=\"$owner\" \
          HOME=\"$(getent passwd \"$owner\" | cut -d: -f6)\" setpriv --reuid \"$owner\" --regid \"$(id -g \"$owner\")\" --init-groups sh; \
          fi; fi; exec \"$@\" -c {line}"
     )
