@@ -104,7 +104,7 @@ impl Lab {
             let message = format!("a lab has 1 to {HOSTS_MAX} hosts, not {}", settings.hosts);
             return Err(LabError::new(message));
         }
-        let _lock = network::lock()?;
+        let _lock = tools::lock()?;
         let (name, dir) = (&settings.name, folder(&settings.dir, &settings.name)?);
         let former = files::read_marker(&dir)?;
         if let Some(Lab { hosts, systemd, .. }) = former {
@@ -144,7 +144,7 @@ impl Lab {
     /// the lab's network device contains the path.
     pub fn down(dir: &Path, name: &str) -> Result<Removed, LabError> {
         requirements()?;
-        let _lock = network::lock()?;
+        let _lock = tools::lock()?;
         network::remove_orphans()?;
         let mut removed = Removed::default();
         let mut homes = vec![folder(dir, name)?];

@@ -11,10 +11,6 @@ use super::{Machine, TIMEOUT, control_groups};
 /// Every lab's network device has an alias, a text that the kernel stores. It consists of these
 /// words, the name of the lab and its folder.
 const ALIAS: &str = "paxos lab";
-/// Number of attempts to create a new network, and the time between them. After `up` was killed, a
-/// tool that it has started may still create devices with the same names for a moment.
-const ATTEMPTS: usize = 3;
-const LINGERING: Duration = Duration::from_millis(50);
 
 const NAMESPACES: &str = "/run/netns";
 const DEVICES: &str = "/sys/class/net";
@@ -47,13 +43,6 @@ pub(super) fn claim(name: &str, dir: &Path, former: Option<u8>) -> Result<u8, La
             .hint("`paxosctl dev lab list` shows the labs that use them")
     })?;
     let alias = format!("{ALIAS} {name} {}", dir.display());
-    for _ in 1..ATTEMPTS {
-        if take_index(index, &alias).is_ok() {
-            return Ok(index);
-        }
-        std::thread::sleep(LINGERING);
-        remove(index)?;
-    }
     take_index(index, &alias).map(|()| index)
 }
 
@@ -131,14 +120,6 @@ fn names_in(folder: &str) -> Result<Vec<String>, LabError> {
     }
     let entries = fs::read_dir(folder).attempt(|| format!("read {folder}"))?;
     Ok(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect())
-}
-
-/// Waits until no other `up` or `down` runs on this machine, then returns a lock that excludes
-/// them. It locks the folder `/run`, which exists on every machine.
-pub(super) fn lock() -> Result<fs::File, LabError> {
-    let lock = fs::File::open("/run").attempt(|| "open /run".to_owned())?;
-    lock.lock().attempt(|| "wait for another `dev lab up` or `dev lab down`".to_owned())?;
-    Ok(lock)
 }
 
 /// Removes the net namespaces that an interrupted `up` or `down` has left. They have the name of a

@@ -1,6 +1,9 @@
+use std::cell::RefCell;
 use std::fmt::{self, Display};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::rc::{Rc, Weak};
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -97,10 +100,27 @@ pub(super) fn tool(name: &str) -> Command {
     Command::new(find(name).unwrap_or_else(|| PathBuf::from(name)))
 }
 
+thread_local! {
+    /// The result of [`lock`], while this thread holds it.
+    static LOCK: RefCell<Weak<File>> = const { RefCell::new(Weak::new()) };
+}
+
+/// Waits until no other `up` or `down` runs on this machine, then returns a lock that excludes
+/// them. It locks the folder `/run`, which exists on every machine.
+pub(super) fn lock() -> Result<Rc<File>, LabError> {
+    let lock = Rc::new(File::open("/run").attempt(|| "open /run".to_owned())?);
+    lock.lock().attempt(|| "wait for another `dev lab up` or `dev lab down`".to_owned())?;
+    LOCK.set(Rc::downgrade(&lock));
+    Ok(lock)
+}
+
 /// Runs a tool and returns its stdout. It is an error if the tool fails.
 pub(super) fn call(name: &str, arguments: &[&str]) -> Result<String, LabError> {
     let doing = || format!("run `{name} {}`", arguments.join(" "));
-    let output = tool(name).args(arguments).stdin(Stdio::null()).output().attempt(doing)?;
+    // The tool holds the lock too, as its stdin, because it continues if this process is killed.
+    let lock = LOCK.with_borrow(Weak::upgrade).map(|lock| lock.try_clone()).transpose();
+    let stdin = lock.attempt(doing)?.map_or_else(Stdio::null, Stdio::from);
+    let output = tool(name).args(arguments).stdin(stdin).output().attempt(doing)?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
@@ -116,5 +136,19 @@ pub(super) fn processes_in(namespace: &str) -> Vec<i32> {
 pub(super) fn kill(process: i32) {
     if let Some(process) = Pid::from_raw(process) {
         let _ = kill_process(process, Signal::KILL);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tool_holds_the_lock_of_its_caller() {
+        let stdin = || call("readlink", &["/proc/self/fd/0"]).unwrap();
+        let lock = lock().unwrap();
+        assert_eq!(stdin(), "/run\n");
+        drop(lock);
+        assert_eq!(stdin(), "/dev/null\n");
     }
 }
