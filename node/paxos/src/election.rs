@@ -110,6 +110,8 @@ pub(crate) struct Election {
     /// When this node last received an Accept. A leader's Accept to itself counts too.
     pub(crate) last_accept_us: u64,
     elected_us: Option<u64>,
+    /// Since this time, another voter reaches more members than this leader. `None` if none does.
+    pub(crate) outreached_since_us: Option<u64>,
     /// Random time that is added to the timeout `silence_us`. It changes after each election.
     jitter_us: u64,
     random: u64,
@@ -145,6 +147,7 @@ impl Election {
             quorum_connected_us: now_us,
             last_accept_us: now_us,
             elected_us: None,
+            outreached_since_us: None,
             jitter_us: 0,
             random: settings.seed,
         };
@@ -306,6 +309,7 @@ impl Election {
         self.followed = None;
         self.quorum_connected_us = now_us;
         self.elected_us = Some(now_us);
+        self.outreached_since_us = None;
         if self.is_new_leadership(ballot) {
             self.count_election(now_us);
         }

@@ -88,6 +88,8 @@ pub enum Note {
     Leased { ballot: Ballot },
     /// This node has given up `ballot` in a leadership transfer, and has asked `to` to lead.
     Released { ballot: Ballot, to: NodeId },
+    /// This leader transfers its leadership, because `to` reaches a member that this leader does not.
+    BetterConnected { to: NodeId },
     /// The leadership transfer to `to` did not succeed in time.
     HandoverGivenUp { to: NodeId },
     /// Configuration `number`, chosen in `slot`, is now in effect on this node.

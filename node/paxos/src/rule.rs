@@ -71,6 +71,7 @@ rules::names! {
     LeaseNeedsCurrentQuorum,
     ElectionsOfOthersCount,
     FullLeaderTransfersLeadership,
+    BetterConnectedNodeLeads,
     TimersEndWithBallot,
     NewQuorumCanAnswer,
     PromotedLearnerIsCaughtUp,

@@ -23,6 +23,9 @@ pub(super) fn trace(note: &Note) {
         Note::Released { ballot, to } => {
             tracing::info!(%ballot, %to, "gave up the leadership and asked another node to lead");
         }
+        Note::BetterConnected { to } => {
+            tracing::warn!(%to, "another node reaches more members and should lead; check the network");
+        }
         Note::HandoverGivenUp { to } => {
             tracing::warn!(%to, "the new leader was not elected in time; this node may lead again");
         }

@@ -65,8 +65,9 @@ const TRIALS: [Trial; 11] = [
 /// Time to wait before a trial. In this time, every node learns from heartbeats that the other
 /// nodes have caught up.
 const BEFORE_US: u64 = 100 * MS;
-/// Maximum time until a node that reaches a quorum becomes the leader.
-const LEADER_WITHIN_US: u64 = 5 * SECOND;
+/// Maximum time until a node that reaches a quorum becomes the leader. A leader that still reaches a
+/// quorum waits 3 s before it transfers its leadership to a better connected node.
+const LEADER_WITHIN_US: u64 = 8 * SECOND;
 /// Maximum time until the clients have used up the remaining disk space.
 const FULL_WITHIN_US: u64 = 3 * SECOND;
 /// The smallest size of a journal segment that the settings of a node allow.
@@ -197,14 +198,17 @@ impl Simulation {
         disk.set_capacity(Some(disk.used_bytes()));
     }
 
-    /// Returns the voters that reach a quorum in both directions.
+    /// Returns the voters that reach a quorum in both directions. If some of them reach all voters,
+    /// returns only these.
     fn quorum_connected(&self, voters: &[NodeId]) -> Vec<NodeId> {
         let reaches = |a: NodeId, b: NodeId| {
             a == b || !self.cut.contains(&(a, b)) && !self.cut.contains(&(b, a))
         };
         let quorum = voters.len() / 2 + 1;
-        let is_able = |a: &NodeId| voters.iter().filter(|b| reaches(*a, **b)).count() >= quorum;
-        voters.iter().copied().filter(is_able).collect()
+        let reached = |a: &NodeId| voters.iter().filter(|b| reaches(*a, **b)).count();
+        let needed =
+            if voters.iter().any(|a| reached(a) == voters.len()) { voters.len() } else { quorum };
+        voters.iter().copied().filter(|a| reached(a) >= needed).collect()
     }
 
     /// Expects that a node of `able` becomes the leader, that it gets a slot chosen, and that a

@@ -16,6 +16,18 @@ impl Election {
         self.peers.iter().filter(is_connected).map(|(node, peer)| (*node, peer))
     }
 
+    /// Returns the peers that reach every node that this node reaches, and at least one more. Each
+    /// comes with the number of nodes that it reaches.
+    pub(crate) fn better_connected(&self, now_us: u64) -> impl Iterator<Item = (usize, NodeId)> {
+        let own_count = self.connected(now_us).count();
+        self.connected(now_us).filter_map(move |(node, peer)| {
+            let theirs = &peer.heartbeat.connected;
+            let reaches = |(other, _): (NodeId, &Peer)| other == node || theirs.contains(&other);
+            let is_better = theirs.len() > own_count && self.connected(now_us).all(reaches);
+            is_better.then_some((theirs.len(), node))
+        })
+    }
+
     /// True if this node reaches, in both directions, a quorum of voters that can accept proposals.
     pub(crate) fn is_quorum_connected(&self, now_us: u64, configuration: &Configuration) -> bool {
         self.reaches_quorum_of(now_us, configuration, |_| true)

@@ -19,7 +19,11 @@ use crate::ballot::{Ballot, NodeId, Slot};
 use crate::message::{Message, Value};
 use crate::output::{Deposed, Note, Output};
 use crate::proposer::{Proposer, Transfer};
-use crate::settings::Now;
+use crate::settings::{ElectionStrategy, Now};
+
+/// A leader transfers its leadership if another voter reaches more members for this long. The time is
+/// longer than a restart of a link, and shorter than the time for which a node keeps a write waiting.
+const OUTREACHED_US_MAX: u64 = 3_000_000;
 
 /// Why a leadership transfer was refused. A refused transfer has no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +95,27 @@ impl Replica {
         let has_begun = rule!(FullLeaderTransfersLeadership, self.begin_transfer(None).is_ok());
         if !has_begun {
             self.end_ballot(Deposed::LostQuorum);
+        }
+    }
+
+    /// Called at each tick. A member that reaches a quorum, but not the leader, cannot serve its clients.
+    /// So the leader transfers its leadership to a voter that also reaches this member. Each new leader
+    /// reaches more members than the one before, so the transfers end.
+    pub(super) fn transfer_to_better_connected(&mut self) {
+        if self.leading().is_none() || self.settings.election != ElectionStrategy::Ballot {
+            return;
+        }
+        let now_us = self.now.mono_us;
+        let better = self.election.better_connected(now_us);
+        let Some((_, to)) = better.filter(|(_, node)| self.could_lead(*node).is_ok()).max() else {
+            return self.election.outreached_since_us = None;
+        };
+        let since_us = *self.election.outreached_since_us.get_or_insert(now_us);
+        if rule!(BetterConnectedNodeLeads, now_us >= since_us + OUTREACHED_US_MAX) {
+            self.election.outreached_since_us = None;
+            self.output.notes.push(Note::BetterConnected { to });
+            // The transfer is refused only during another transfer, or during a configuration change.
+            let _ = self.begin_transfer(Some(to));
         }
     }
 

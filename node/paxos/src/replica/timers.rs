@@ -71,7 +71,7 @@ impl Replica {
         let bound = self.candidacy_must_wait() || self.has_to_learn_first();
         match self.election.decide(self.now.mono_us, &self.configuration, standing, stalled, bound)
         {
-            Decision::Stay => {}
+            Decision::Stay => self.transfer_to_better_connected(),
             Decision::TakeOver => self.begin_candidacy(None),
             Decision::TransferLeadership => self.transfer_before_stepping_down(),
             Decision::StepDown(reason) => self.end_ballot(reason),

@@ -100,6 +100,7 @@ impl Coverage {
             Note::Preparing { .. }
             | Note::Following { .. }
             | Note::Tallied { .. }
+            | Note::BetterConnected { .. }
             | Note::Released { .. } => {}
         }
     }
