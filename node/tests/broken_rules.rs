@@ -23,6 +23,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     LogTimeNeverCatchesUp: time::key_set_after_a_time_without_a_leader_lives_as_long_as_asked,
     LongPauseStopsLogTime: time::lock_survives_a_pause_of_all_nodes,
     NewsBeforePauseIsIgnored: time::lock_survives_a_pause_of_all_nodes,
+    PausedLeaderReportsNoClock: time::leader_does_not_report_the_time_of_its_pause,
     HeardLogTimeOutranksWallClocks: time::lock_survives_a_jump_of_the_clocks_during_an_election,
     ApplyUsesLogTime: time::keys_and_sessions_expire_only_by_log_time,
     HeartbeatIsStampedBeforeSending: time::heartbeat_gets_its_timestamp_before_it_is_sent,
@@ -58,6 +59,8 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     FullLeaderRefusesCommands:
         full::full_leader_refuses_only_the_growing_commands_of_a_forwarded_batch,
     GivenUpBatchIsEmptied: forwarding::end_of_the_waiting_time_closes_clients_and_drops_writes,
+    UnheardNodeKeepsNewBatches:
+        forwarding::write_is_refused_if_it_arrives_when_the_leader_no_longer_hears_its_node,
     RefusedBatchIsNotSent: held::batch_that_crosses_the_end_of_the_waiting_time_is_not_executed,
     LeaderWaitsForStores: held::leader_waits_for_lagging_stores,
     LeaseIsCheckedAfterArrival: held::lease_in_the_mailbox_ends_by_the_clock,

@@ -2,7 +2,7 @@
 //! log time exists.
 
 use paxos::{Ballot, Now};
-use rules::rule;
+use rules::{required, rule};
 
 use super::Consensus;
 use crate::clock::{LogClock, LogTimeSample};
@@ -168,7 +168,8 @@ impl Consensus {
     /// its own clock. A new leader may have stopped the log time meanwhile, so this clock may be ahead.
     pub fn measured_time(&self) -> Option<LogTimeSample> {
         let LogTimeTracker { clock, awake_us, doubts_until_us, .. } = self.log_time;
-        let own = clock.filter(|_| awake_us >= doubts_until_us);
+        let own =
+            clock.filter(|_| required!(PausedLeaderReportsNoClock, awake_us >= doubts_until_us));
         own.map(|own| LogTimeSample::new(awake_us, own.ms(awake_us))).or(self.log_time.last_led())
     }
 
@@ -188,22 +189,6 @@ mod tests {
 
     use super::*;
     use crate::engine::tests::TestNode;
-
-    /// A paused leader may have been replaced. A node that has just started would take the time of its
-    /// clock, and keys would expire too early if this node were elected.
-    #[test]
-    fn leader_does_not_report_the_time_of_its_pause() {
-        let at = |ms: u64| Now { mono_us: 30_000_000 + ms * 1_000, wall_ms: 1_000_000 + ms };
-        let mut engine = TestNode::new(3).engine.consensus;
-        engine.log.time.ms = 110_000;
-        engine.log_time = LogTimeTracker::new(at(0));
-        engine.log_time.measured = Some(LogTimeSample::new(at(0).mono_us, 110_000));
-        engine.start_clock(at(0));
-        for (now_ms, most_ms) in [(50, 110_050), (900, 110_050)] {
-            engine.detect_pause(at(now_ms));
-            assert!(engine.measured_time().is_some_and(|time| time.log_ms <= most_ms), "{now_ms}");
-        }
-    }
 
     /// The new leader n1 continues the log time that it once learned from n2. It may add the time
     /// since then only if n2 was the leader during all this time. Otherwise it would also add time

@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 
 use paxos::{Ballot, Envelope, Message, NodeId, Now};
-use rules::rule;
+use rules::{required, rule};
 
 use super::Consensus;
 use crate::batch::{Batch, BatchBuilder};
@@ -105,8 +105,9 @@ impl Consensus {
         }
         // If the leader does not hear this node, new batches stay here. Then they can still be
         // refused, and their clients are not left in doubt.
-        while !self.own.unsent.is_empty() && self.replica.is_heard_by_leader(now) {
-            let (builder, awaited_since_us) = self.own.unsent.pop_front().expect("it is not empty");
+        while required!(UnheardNodeKeepsNewBatches, self.replica.is_heard_by_leader(now))
+            && let Some((builder, awaited_since_us)) = self.own.unsent.pop_front()
+        {
             let own = &mut self.own;
             let batch = builder.finish(own.next);
             own.next.number += 1;

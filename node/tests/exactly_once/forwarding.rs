@@ -122,7 +122,7 @@ pub(crate) fn end_of_the_waiting_time_closes_clients_and_drops_writes() {
 /// The leader no longer hears a follower, which still hears the leader. A write that arrives later
 /// must not share the doubt of an earlier one.
 #[test]
-fn write_is_refused_if_it_arrives_when_the_leader_no_longer_hears_its_node() {
+pub(crate) fn write_is_refused_if_it_arrives_when_the_leader_no_longer_hears_its_node() {
     let (mut cluster, _, follower) = Cluster::with_follower();
     let [early, late] = [(); 2].map(|()| cluster.client(follower));
     cluster.lose(move |sent| sent.from == id_of(follower));
@@ -132,6 +132,19 @@ fn write_is_refused_if_it_arrives_when_the_leader_no_longer_hears_its_node() {
     cluster.wait(6_000);
     assert!(cluster.is_closing(follower, early));
     assert!(cluster.replies(follower, late).starts_with("-CLUSTERDOWN"));
+}
+
+/// A follower loses only its link to the leader, for good. It still reaches a majority, so its client
+/// must get the answers.
+#[test]
+fn write_gets_its_answer_if_its_node_reaches_a_majority_but_not_the_leader() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let client = cluster.client(follower);
+    let ends = [id_of(leader), id_of(follower)];
+    cluster.lose(move |sent| ends.contains(&sent.from) && ends.contains(&sent.to));
+    cluster.send(follower, client, "INCR n; GET n");
+    cluster.wait(4_000);
+    assert_eq!(cluster.ask(follower, client, "INCR n"), ":1 $1 :2");
 }
 
 /// A throttled leader may let a batch wait for a long time. The cluster works, so the client must

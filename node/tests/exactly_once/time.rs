@@ -396,3 +396,17 @@ pub(crate) fn expired_keys_do_not_return_if_the_clocks_are_set_back() {
     }
     assert_eq!(store.behind_ms(), -4_000);
 }
+
+/// A paused leader may have been replaced. A node that has just started would take the time of its
+/// clock, and keys would expire too early if this node were elected.
+#[test]
+pub(crate) fn leader_does_not_report_the_time_of_its_pause() {
+    let (mut cluster, leader, client) = Cluster::with_client(3);
+    cluster.ask(leader, client, "SET lock me PX 1500");
+    let reported_ms = |cluster: &Cluster| cluster.nodes[leader].measured_time().unwrap().log_ms;
+    let before_ms = reported_ms(&cluster);
+    cluster.cut_off(leader);
+    cluster.stand_still(850);
+    cluster.step();
+    assert!(reported_ms(&cluster) < before_ms + 100, "the report includes the pause");
+}
