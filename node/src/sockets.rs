@@ -31,7 +31,8 @@ const UNSENT_BYTES_MAX: u32 = 256 << 10;
 
 /// Limits the memory that the kernel spends on a stranger. Without a fixed size, the buffer for
 /// received bytes can grow to many megabytes, also with bytes that the node cannot read yet. Unread
-/// replies would stay for minutes after the node has closed the connection.
+/// replies would stay for minutes after the node has closed the connection, so closing resets it. To
+/// close it without a loss, call [`say_goodbye`].
 ///
 /// The calls here and in [`lift_limits`] fail only if the connection has ended.
 pub(crate) fn limit_stranger(stream: &TcpStream) {
@@ -39,6 +40,7 @@ pub(crate) fn limit_stranger(stream: &TcpStream) {
     let _ = socket.set_recv_buffer_size(STRANGER_RECEIVED_BYTES_MAX / 2);
     let _ = socket.set_tcp_notsent_lowat(STRANGER_UNSENT_BYTES_MAX);
     let _ = socket.set_tcp_user_timeout(Some(STRANGER_READS_WITHIN));
+    let _ = socket.set_linger(Some(Duration::ZERO));
 }
 
 /// Undoes [`limit_stranger`] after a login. The kernel resets the connection if the other side takes no
@@ -48,6 +50,7 @@ pub(crate) fn lift_limits(stream: &TcpStream, time_max: Option<Duration>) {
     let (socket, no_locks) = (socket2::SockRef::from(stream), 0_i32);
     let _ = socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
     let _ = socket.set_tcp_user_timeout(time_max);
+    let _ = socket.set_linger(None);
     // Let the receive buffer grow again. Before Linux 5.14 this is not possible, so ask for a large size
     // there.
     let (fd, value) = (stream.as_raw_fd(), (&raw const no_locks).cast());
@@ -143,20 +146,22 @@ impl Place {
 /// Ends the sending side, then reads and ignores the bytes that the other side still sends, for at
 /// most `time_limit`. Closing a socket with unread bytes would reset the connection, and the other
 /// side would lose the last replies. After `ignored_bytes_max`, the connection is reset in any case,
-/// because useless bytes must not take much time from the event loop.
+/// because useless bytes must not take much time from the event loop. A stranger must also have
+/// received all replies within `time_limit`.
 pub(crate) async fn say_goodbye(
     stream: &TcpStream,
     time_limit: Duration,
     ignored_bytes_max: usize,
 ) {
-    let _ = socket2::SockRef::from(stream).shutdown(Shutdown::Write);
+    let socket = socket2::SockRef::from(stream);
+    let _ = socket.shutdown(Shutdown::Write);
     let until_closed = async {
         let mut ignored_bytes = 0;
         while ignored_bytes < ignored_bytes_max
             && let Ok(Ok(())) = timeout(HANG_UP_WITHIN, stream.readable()).await
         {
             match stream.try_read(&mut [0; 8 << 10]) {
-                Ok(0) => return,
+                Ok(0) => break,
                 Ok(count) => ignored_bytes += count,
                 Err(error) if error.kind() != ErrorKind::WouldBlock => return,
                 Err(_) => {}
@@ -164,8 +169,21 @@ pub(crate) async fn say_goodbye(
             // Let the event loop run: Tokio would allow many reads one after another.
             tokio::task::yield_now().await;
         }
+        while socket.linger().is_ok_and(|linger| linger.is_some()) && has_undelivered(stream) {
+            sleep(HANG_UP_WITHIN).await;
+        }
+        let _ = socket.set_linger(None);
     };
     let _ = timeout(time_limit, until_closed).await;
+}
+
+/// Whether the other side has not acknowledged all bytes. The end of the stream counts as one byte.
+#[expect(unsafe_code, reason = "no socket library has a function for `TIOCOUTQ`")]
+fn has_undelivered(stream: &TcpStream) -> bool {
+    let mut bytes = 0_i32;
+    // SAFETY: the kernel writes the 4 bytes of `bytes`.
+    unsafe { libc::ioctl(stream.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
+    bytes > 1 && stream.peer_addr().is_ok()
 }
 
 /// Tells Tokio that no more data waits in a socket. After a read that did not fill the buffer, this
@@ -178,6 +196,33 @@ pub(crate) fn forget_readiness(socket: &TcpStream) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A stranger leaves its replies unread. When the node has closed the connection, the kernel must
+    /// not keep them. A stranger that reads late, but in time, gets all of them.
+    #[tokio::test]
+    async fn kernel_keeps_no_replies_of_a_closed_stranger() {
+        use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        for reads_in_time in [false, true] {
+            let mut stranger = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let (stream, _) = listener.accept().await.unwrap();
+            limit_stranger(&stream);
+            stranger.shutdown().await.unwrap();
+            let mut sent_bytes = 0;
+            while timeout(HANG_UP_WITHIN, stream.writable()).await.is_ok() {
+                sent_bytes += stream.try_write(&[0; 4_096]).unwrap_or(0);
+            }
+            let time_limit = Duration::from_millis(if reads_in_time { 60_000 } else { 50 });
+            let closed = tokio::spawn(async move { say_goodbye(&stream, time_limit, 1).await });
+            match reads_in_time {
+                true => sleep(2 * HANG_UP_WITHIN).await,
+                false => closed.await.unwrap(),
+            }
+            let read = stranger.read_to_end(&mut Vec::new()).await;
+            assert_eq!(read.ok(), reads_in_time.then_some(sent_bytes));
+        }
+    }
 
     #[test]
     fn new_connection_replaces_the_oldest_one_of_the_busiest_address() {

@@ -1,6 +1,8 @@
 //! Incoming connections: a bounded number of handshakes, then one task per connection.
 
+use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -101,12 +103,16 @@ impl Arrival {
         let mut silent_looks = 0;
         let mut read_bytes = 0;
         loop {
-            if self.peer.is_removed() {
-                self.channel.distrust();
-            }
+            // Check at each wake-up, because TLS can receive many bytes before a read ends.
+            let read = poll_fn(|context| {
+                if self.peer.is_removed() {
+                    self.channel.distrust();
+                }
+                pin!(self.channel.read()).poll(context)
+            });
             let count = tokio::select! {
                 biased;
-                count = self.channel.read(), if !self.peer.is_deaf.get() => count?,
+                count = read, if !self.peer.is_deaf.get() => count?,
                 () = async { sleep(DEAF_CHECK_EVERY).await }, if self.peer.is_deaf.get() => continue,
                 _ = look.tick() => {
                     silent_looks += 1;
