@@ -89,7 +89,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         "bytes": copied.facts.bytes,
         "keys": copied.facts.keys,
         // 64-bit numbers are strings, because many JSON parsers round large numbers.
-        "last_slot": (copied.facts.below - 1).to_string(),
+        "last_slot": copied.facts.below.saturating_sub(1).to_string(),
         "last_write": backup_file::last_write(&copied.facts),
         "state_hash": copied.facts.state_hash,
         "sha256": copied.digest,

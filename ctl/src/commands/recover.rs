@@ -290,7 +290,7 @@ fn explain(
     let lost: Vec<&str> = lost.iter().map(|member| member.name.as_str()).collect();
     let lost = lost.join(", ");
     let Merged { below, missing, missing_last, unusable, unconfirmed, .. } = merged;
-    let last = below - 1 - missing_last;
+    let last = below.saturating_sub(1).saturating_sub(missing_last);
     let mut text = format!("Saved in {place}: all data of {from}, up to slot {last}{time}.\n");
     text += &match lost.as_str() {
         "" => "These writes are lost permanently, because disks are damaged:".to_owned(),
