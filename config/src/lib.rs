@@ -13,6 +13,7 @@
 
 mod behaviour;
 mod check;
+pub mod file_owners;
 mod node;
 mod presets;
 mod problem;

@@ -1,41 +1,13 @@
-//! Finds out whether another account could have written a file. ssh has the same rule for its
-//! files.
+//! Refuses files that another account could have written. [`config::file_owners`] has the rule.
 
-use std::fs::{self, Metadata};
-use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::fs;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use config::file_owners::{create_folder, parts_on_the_way};
+pub use config::file_owners::{has_own_owner, is_shared, writable_by_others};
+
 use crate::error::{Error, Result};
-
-const STICKY: u32 = 0o1000;
-/// The extended attribute that holds the access control list of a file.
-const ACCESS_LIST: &str = "system.posix_acl_access";
-/// The extended attribute of a folder that holds the access control list for its new files.
-const DEFAULT_LIST: &str = "system.posix_acl_default";
-
-/// Returns the file or a folder above it, if another account can write there. `path` must be
-/// absolute. A folder above `paxosctl` itself does not count, for example a checkout of another
-/// account: an account that can write there can replace the whole program.
-pub fn writable_by_others(path: &Path) -> io::Result<Option<PathBuf>> {
-    let target = fs::canonicalize(path)?;
-    // Other accounts can create files in a sticky folder, so it may only be on the way.
-    if is_shared(&target) || opens_new_files(&target) {
-        return Ok(Some(target));
-    }
-    foreign_part(parts_on_the_way(path))
-}
-
-/// Returns the first of `parts` to which another account can write.
-fn foreign_part(parts: Vec<PathBuf>) -> io::Result<Option<PathBuf>> {
-    let program = std::env::current_exe()?;
-    for part in parts {
-        if !program.starts_with(&part) && !is_own(&part)? {
-            return Ok(Some(part));
-        }
-    }
-    Ok(None)
-}
 
 /// Returns an error if another account has put this file, or a folder above it, into a folder that
 /// all accounts share, such as /tmp. The file need not exist, so another account can still create it.
@@ -96,21 +68,7 @@ pub fn create_if_shared(path: &Path) {
 pub fn make_own_folder(dir: &Path) -> Result<()> {
     let refusal = || Error::usage(format!("cannot use the folder {}", dir.display()));
     refuse_planted(dir)?;
-    let checked = std::path::absolute(dir).and_then(|dir| {
-        // Create and check one folder after the other, so that no link of another account is followed.
-        for folder in Vec::from_iter(dir.ancestors()).into_iter().rev() {
-            if folder.symlink_metadata().is_err()
-                && let Err(error) = fs::DirBuilder::new().mode(0o755).create(folder)
-                && error.kind() != io::ErrorKind::AlreadyExists
-            {
-                return Err(error);
-            }
-            if let Some(part) = foreign_part(parts_on_the_way(folder))? {
-                return Ok(Some(part));
-            }
-        }
-        writable_by_others(&dir)
-    });
+    let checked = std::path::absolute(dir).and_then(|dir| create_folder(&dir, 0o755));
     match checked.map_err(|cause| refusal().because(cause))? {
         None => Ok(()),
         Some(part) => Err(refusal()
@@ -119,109 +77,20 @@ pub fn make_own_folder(dir: &Path) -> Result<()> {
     }
 }
 
-/// Returns the absolute `path` and all folders above it. For each symbolic link among them, also returns
-/// its target and the folders above the target.
-fn parts_on_the_way(path: &Path) -> Vec<PathBuf> {
-    // The kernel follows at most 40 links, so a longer way leads to no file.
-    const LINKS_MAX: usize = 40;
-    let (mut parts, mut paths) = (Vec::new(), vec![path.to_owned()]);
-    for at in 0..=LINKS_MAX {
-        // Remove a `/` or `/.` at the end. With it, the system would show the target of a link
-        // instead of the link.
-        let Some(path) = paths.get(at).map(|path| PathBuf::from_iter(path.components())) else {
-            break;
-        };
-        for part in path.ancestors() {
-            if parts.iter().all(|known| known != part) {
-                let target = fs::read_link(part).ok().zip(part.parent());
-                paths.extend(target.map(|(target, folder)| folder.join(target)));
-                parts.push(part.to_owned());
-            }
-        }
-    }
-    parts
-}
-
-/// Returns true if all accounts can create files in this folder. Also returns true for a sticky folder
-/// of a group, because there the members do not trust each other.
-pub fn is_shared(folder: &Path) -> bool {
-    let of_group = STICKY | 0o020;
-    fs::metadata(folder).is_ok_and(|it| it.mode() & 0o002 != 0 || it.mode() & of_group == of_group)
-}
-
-/// Returns true if the file belongs to this account or to root.
-pub fn has_own_owner(file: &Metadata) -> bool {
-    let user = rustix::process::geteuid().as_raw();
-    // With `sudo`, the files belong to the account that has started it.
-    let before_sudo = || std::env::var("SUDO_UID").ok()?.parse().ok();
-    [0, user].contains(&file.uid()) || (user == 0 && before_sudo() == Some(file.uid()))
-}
-
-fn is_own(path: &Path) -> io::Result<bool> {
-    let file = fs::symlink_metadata(path)?;
-    // In a sticky folder such as /tmp, other accounts cannot replace our files.
-    let is_protected = file.is_symlink() || (file.is_dir() && file.mode() & STICKY != 0);
-    // With an access control list, the permissions of the group stand for any accounts in the list.
-    let has_list = || rustix::fs::lgetxattr(path, ACCESS_LIST, &mut [0_u8; 0]).is_ok();
-    let is_closed = file.mode() & 0o002 == 0
-        && (file.mode() & 0o020 == 0 || (is_private_group(file.gid(), file.uid()) && !has_list()));
-    Ok(has_own_owner(&file) && (is_protected || is_closed))
-}
-
-/// Returns true if an access control list lets other accounts write to the new files in `folder`.
-/// The umask does not apply to these files.
-fn opens_new_files(folder: &Path) -> bool {
-    const OWNER: u8 = 1;
-    const MASK: u8 = 16;
-    let mut list = vec![0; 64 << 10];
-    let length = rustix::fs::getxattr(folder, DEFAULT_LIST, &mut list[..]).unwrap_or(0);
-    // After the version, each entry has its kind (2 bytes), its permissions (2) and an id (4).
-    let mut entries = list.get(4..length).unwrap_or_default().chunks_exact(8);
-    entries.any(|entry| ![OWNER, MASK].contains(&entry[0]) && entry[2] & 0o2 != 0)
-}
-
 /// For tests: lets the account 54321 write to a file of mode 0775, through an access control list.
 #[cfg(test)]
-pub(crate) fn open_by_access_list(path: &Path) -> io::Result<()> {
-    set_list(path, ACCESS_LIST)
+pub(crate) fn open_by_access_list(path: &Path) -> std::io::Result<()> {
+    set_list(path, "system.posix_acl_access")
 }
 
 #[cfg(test)]
-fn set_list(path: &Path, attribute: &str) -> io::Result<()> {
+fn set_list(path: &Path, attribute: &str) -> std::io::Result<()> {
     // The version, then entries of kind, permissions and id: owner, account, group, mask, others.
     let entries =
         [(1, 7, u32::MAX), (2, 7, 54_321), (4, 5, u32::MAX), (16, 7, u32::MAX), (32, 5, u32::MAX)];
     let entries = entries.into_iter().flat_map(|(kind, rights, id)| [kind | rights << 16, id]);
     let list: Vec<u8> = std::iter::once(2).chain(entries).flat_map(u32::to_le_bytes).collect();
     Ok(rustix::fs::setxattr(path, attribute, &list, rustix::fs::XattrFlags::empty())?)
-}
-
-/// Returns true if only the account `uid` is in the group `gid`. Many systems create such a group
-/// for each account, and make new files writable for it.
-fn is_private_group(gid: u32, uid: u32) -> bool {
-    let read = |file| String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).into_owned();
-    is_private_in(&read("/etc/passwd"), &read("/etc/group"), gid, uid)
-}
-
-fn is_private_in(accounts: &str, groups: &str, gid: u32, uid: u32) -> bool {
-    let (gid, uid) = (gid.to_string(), uid.to_string());
-    let mut names = Vec::new();
-    for account in accounts.lines() {
-        // NAME:PASSWORD:UID:GID:…
-        let fields: Vec<&str> = account.split(':').collect();
-        let [name, _, account_uid, account_gid, ..] = fields[..] else { continue };
-        if account_uid == uid {
-            names.push(name);
-        } else if account_gid == gid {
-            return false;
-        }
-    }
-    // NAME:PASSWORD:GID:MEMBER,…
-    let group = groups.lines().map(|group| group.split(':').collect::<Vec<_>>());
-    let group = group.filter(|group| group.len() == 4).find(|group| group[2] == gid);
-    group.is_some_and(|group| {
-        group[3].split(',').all(|member| member.is_empty() || names.contains(&member))
-    })
 }
 
 #[cfg(test)]
@@ -270,7 +139,7 @@ mod tests {
         assert_eq!(writable_by_others(&file).unwrap(), Some(file));
         // Each new file in this folder would get the list.
         make_own_folder(&folder.path().join("first")).unwrap();
-        set_list(folder.path(), DEFAULT_LIST).unwrap();
+        set_list(folder.path(), "system.posix_acl_default").unwrap();
         make_own_folder(&folder.path().join("second")).unwrap_err();
     }
 
@@ -304,14 +173,6 @@ mod tests {
             return eprintln!("skipped: this test needs root");
         }
         assert!(refuse_planted(&own).is_err());
-    }
-
-    #[test]
-    fn group_with_another_member_is_not_private() {
-        let accounts = "root:x:0:0::/root:/bin/sh\nann:x:1000:1000::/:\nbob:x:1001:100::/:\n";
-        let groups = "ann:x:1000:\nusers:x:100:\nteam:x:50:ann\nall:x:51:ann,bob\n";
-        let is_private = |gid| is_private_in(accounts, groups, gid, 1000);
-        assert_eq!([1000, 50, 51, 100, 7].map(is_private), [true, true, false, false, false]);
     }
 
     #[test]

@@ -147,9 +147,9 @@ fn run(cli: Cli) -> Result<ExitCode> {
     match cli.verb {
         None if cli.check => say(&format!("{} is valid", path.display())),
         None => {
-            // The trace is in the data folder, so check this folder first.
+            // Create no folder for a node that was never formatted.
             identity::load(&config)?;
-            node::data_dir::refuse_foreign(&config.data_dir)?;
+            node::data_dir::make_private(&config.data_dir)?;
             live(&config, startup::run(config.clone(), &path))?;
         }
         Some(Verb::Format) => say(&serde_json::to_string(&startup::format(&config)?)?),
@@ -206,7 +206,9 @@ fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> 
 }
 
 fn live(config: &NodeConfig, node: impl Future<Output = Result<()>>) -> Result<()> {
-    end_on_panic(node::trace::start(config)?);
+    let trace_dir = config.trace.dir.clone().unwrap_or_else(|| config.data_dir.join("trace"));
+    node::data_dir::make_private(&trace_dir)?;
+    end_on_panic(node::trace::start(config, &trace_dir)?);
     break_rule()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -4,6 +4,7 @@ mod log_limiter;
 mod rolling;
 
 use std::io::{self, Write};
+use std::path::Path;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -23,10 +24,9 @@ const LINES_MAX: usize = 16_384;
 static SET_FILTER: OnceLock<Box<dyn Fn(Targets) + Send + Sync>> = OnceLock::new();
 static LOST_LINES: OnceLock<ErrorCounter> = OnceLock::new();
 
-/// Starts the text output of the node. Dropping the returned guard waits until all lines are
-/// written, but only about one second.
-pub fn start(config: &NodeConfig) -> Result<WorkerGuard> {
-    let dir = &config.trace.dir.clone().unwrap_or_else(|| config.data_dir.join("trace"));
+/// Starts the text output of the node, into the folder `dir`. Dropping the returned guard waits until
+/// all lines are written, but only about one second.
+pub fn start(config: &NodeConfig, dir: &Path) -> Result<WorkerGuard> {
     let files = Rolling::open(dir, config.trace.files_max, config.trace.file_bytes_max)
         .with_context(|| format!("cannot write the trace into the folder {}", dir.display()))?;
     let filter = &config.trace.filter;

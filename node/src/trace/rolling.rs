@@ -1,9 +1,9 @@
 //! The files with the text output of a node: `node.000001.log`, `node.000002.log`, … The size of
 //! each file and the number of files are limited (PITFALLS 11).
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 pub(super) struct Rolling {
@@ -16,7 +16,6 @@ pub(super) struct Rolling {
 
 impl Rolling {
     pub(super) fn open(dir: &Path, files_max: u64, file_bytes_max: u64) -> io::Result<Rolling> {
-        DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
         let number = numbers(dir)?.last().copied().unwrap_or(1);
         let file = open(dir, number)?;
         let rolling = Rolling { dir: dir.to_owned(), files_max, file_bytes_max, number, file };

@@ -1,0 +1,156 @@
+//! Finds out whether another account could have written a file. ssh has the same rule for its
+//! files.
+
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+const STICKY: u32 = 0o1000;
+/// The extended attribute that holds the access control list of a file.
+const ACCESS_LIST: &str = "system.posix_acl_access";
+/// The extended attribute of a folder that holds the access control list for its new files.
+const DEFAULT_LIST: &str = "system.posix_acl_default";
+
+/// Returns the file or a folder above it, if another account can write there. `path` must be
+/// absolute. A folder above `paxosctl` itself does not count, for example a checkout of another
+/// account: an account that can write there can replace the whole program.
+pub fn writable_by_others(path: &Path) -> io::Result<Option<PathBuf>> {
+    let target = fs::canonicalize(path)?;
+    // Other accounts can create files in a sticky folder, so it may only be on the way.
+    if is_shared(&target) || opens_new_files(&target) {
+        return Ok(Some(target));
+    }
+    foreign_part(parts_on_the_way(path))
+}
+
+/// Creates the missing folders of the absolute path `dir`, with this mode. Stops at a folder to which
+/// another account can write, and returns it.
+pub fn create_folder(dir: &Path, mode: u32) -> io::Result<Option<PathBuf>> {
+    // Create and check one folder after the other, so that no link of another account is followed.
+    for folder in Vec::from_iter(dir.ancestors()).into_iter().rev() {
+        if folder.symlink_metadata().is_err()
+            && let Err(error) = fs::DirBuilder::new().mode(mode).create(folder)
+            && error.kind() != io::ErrorKind::AlreadyExists
+        {
+            return Err(error);
+        }
+        if let Some(part) = foreign_part(parts_on_the_way(folder))? {
+            return Ok(Some(part));
+        }
+    }
+    writable_by_others(dir)
+}
+
+/// Returns the first of `parts` to which another account can write.
+fn foreign_part(parts: Vec<PathBuf>) -> io::Result<Option<PathBuf>> {
+    let program = std::env::current_exe()?;
+    for part in parts {
+        if !program.starts_with(&part) && !is_own(&part)? {
+            return Ok(Some(part));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the absolute `path` and all folders above it. For each symbolic link among them, also returns
+/// its target and the folders above the target.
+pub fn parts_on_the_way(path: &Path) -> Vec<PathBuf> {
+    // The kernel follows at most 40 links, so a longer way leads to no file.
+    const LINKS_MAX: usize = 40;
+    let (mut parts, mut paths) = (Vec::new(), vec![path.to_owned()]);
+    for at in 0..=LINKS_MAX {
+        // Remove a `/` or `/.` at the end. With it, the system would show the target of a link
+        // instead of the link.
+        let Some(path) = paths.get(at).map(|path| PathBuf::from_iter(path.components())) else {
+            break;
+        };
+        for part in path.ancestors() {
+            if parts.iter().all(|known| known != part) {
+                let target = fs::read_link(part).ok().zip(part.parent());
+                paths.extend(target.map(|(target, folder)| folder.join(target)));
+                parts.push(part.to_owned());
+            }
+        }
+    }
+    parts
+}
+
+/// Returns true if all accounts can create files in this folder. Also returns true for a sticky folder
+/// of a group, because there the members do not trust each other.
+pub fn is_shared(folder: &Path) -> bool {
+    let of_group = STICKY | 0o020;
+    fs::metadata(folder).is_ok_and(|it| it.mode() & 0o002 != 0 || it.mode() & of_group == of_group)
+}
+
+/// Returns true if the file belongs to this account or to root.
+pub fn has_own_owner(file: &Metadata) -> bool {
+    let user = rustix::process::geteuid().as_raw();
+    // With `sudo`, the files belong to the account that has started it.
+    let before_sudo = || std::env::var("SUDO_UID").ok()?.parse().ok();
+    [0, user].contains(&file.uid()) || (user == 0 && before_sudo() == Some(file.uid()))
+}
+
+fn is_own(path: &Path) -> io::Result<bool> {
+    let file = fs::symlink_metadata(path)?;
+    // In a sticky folder such as /tmp, other accounts cannot replace our files.
+    let is_protected = file.is_symlink() || (file.is_dir() && file.mode() & STICKY != 0);
+    // With an access control list, the permissions of the group stand for any accounts in the list.
+    let has_list = || rustix::fs::lgetxattr(path, ACCESS_LIST, &mut [0_u8; 0]).is_ok();
+    let is_closed = file.mode() & 0o002 == 0
+        && (file.mode() & 0o020 == 0 || (is_private_group(file.gid(), file.uid()) && !has_list()));
+    Ok(has_own_owner(&file) && (is_protected || is_closed))
+}
+
+/// Returns true if an access control list lets other accounts write to the new files in `folder`.
+/// The umask does not apply to these files.
+fn opens_new_files(folder: &Path) -> bool {
+    const OWNER: u8 = 1;
+    const MASK: u8 = 16;
+    let mut list = vec![0; 64 << 10];
+    let length = rustix::fs::getxattr(folder, DEFAULT_LIST, &mut list[..]).unwrap_or(0);
+    // After the version, each entry has its kind (2 bytes), its permissions (2) and an id (4).
+    let mut entries = list.get(4..length).unwrap_or_default().chunks_exact(8);
+    entries.any(|entry| ![OWNER, MASK].contains(&entry[0]) && entry[2] & 0o2 != 0)
+}
+
+/// Returns true if only the account `uid` is in the group `gid`. Many systems create such a group
+/// for each account, and make new files writable for it.
+fn is_private_group(gid: u32, uid: u32) -> bool {
+    let read = |file| String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).into_owned();
+    is_private_in(&read("/etc/passwd"), &read("/etc/group"), gid, uid)
+}
+
+fn is_private_in(accounts: &str, groups: &str, gid: u32, uid: u32) -> bool {
+    let (gid, uid) = (gid.to_string(), uid.to_string());
+    let mut names = Vec::new();
+    for account in accounts.lines() {
+        // NAME:PASSWORD:UID:GID:…
+        let fields: Vec<&str> = account.split(':').collect();
+        let [name, _, account_uid, account_gid, ..] = fields[..] else { continue };
+        if account_uid == uid {
+            names.push(name);
+        } else if account_gid == gid {
+            return false;
+        }
+    }
+    // NAME:PASSWORD:GID:MEMBER,…
+    let group = groups.lines().map(|group| group.split(':').collect::<Vec<_>>());
+    let group = group.filter(|group| group.len() == 4).find(|group| group[2] == gid);
+    group.is_some_and(|group| {
+        group[3].split(',').all(|member| member.is_empty() || names.contains(&member))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn group_with_another_member_is_not_private() {
+        let accounts = "root:x:0:0::/root:/bin/sh\nann:x:1000:1000::/:\nbob:x:1001:100::/:\n";
+        let groups = "ann:x:1000:\nusers:x:100:\nteam:x:50:ann\nall:x:51:ann,bob\n";
+        let is_private = |gid| is_private_in(accounts, groups, gid, 1000);
+        assert_eq!([1000, 50, 51, 100, 7].map(is_private), [true, true, false, false, false]);
+    }
+}
