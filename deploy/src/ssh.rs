@@ -79,8 +79,10 @@ impl Session {
         mut on_line: impl FnMut(&str) -> bool,
     ) -> Result<()> {
         let lost = |error: io::Error| self.lost(doing, &error);
+        // The script may outlive this command, and sshd allows only ten scripts on a connection.
+        self.stop_sharing();
         let marks = Marks::new();
-        let mut child = self.start(doing, script, bound, &marks, Stdio::null()).await?;
+        let mut child = self.start(doing, script, bound, &marks, Stdio::null).await?;
         let mut stdout = BufReader::new(child.stdout().take().expect("stdout was piped"));
         let read = async {
             marks.skip_profile(&mut stdout).await?;

@@ -56,6 +56,30 @@ async fn next_command_uses_the_open_connection() {
     assert!(Session::connect(&other).await.is_err(), "other settings need a new login");
 }
 
+/// sshd allows ten sessions on a connection.
+#[tokio::test]
+async fn commands_wait_for_a_free_session() {
+    let Some(sshd) = Sshd::start() else { return };
+    let session = Session::connect(&sshd.trusted()).await.unwrap();
+    let mut commands = tokio::task::JoinSet::new();
+    for session in vec![session; 14] {
+        commands.spawn(async move { session.run("wait", "sleep 1").await });
+    }
+    for ended in commands.join_all().await {
+        ended.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn connection_of_a_followed_script_is_not_used_again() {
+    let Some(sshd) = Sshd::start() else { return };
+    let host = sshd.trusted();
+    let session = Session::connect(&host).await.unwrap();
+    session.follow("follow", "echo", Duration::from_secs(60), |_| false).await.unwrap();
+    fs::remove_file(sshd.folder.path().join("authorized_keys")).unwrap();
+    assert!(Session::connect(&host).await.is_err(), "it must log in again");
+}
+
 /// Stops the sshd process of this session. Returns a function that sends it a further signal.
 async fn freeze(session: &Session) -> impl Fn(&str) -> bool + use<> {
     let find = "p=$$; until grep -q ^sshd /proc/$p/comm; do p=$(cut -d' ' -f4 /proc/$p/stat); done";

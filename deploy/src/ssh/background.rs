@@ -70,7 +70,7 @@ impl Started {
     pub(super) fn spawn(&self, ssh: &Command) -> io::Result<Child> {
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", SCRIPT, "paxosctl-ssh"]).arg(&self.newest).arg(self.socket());
-        shell.args(ssh.as_std().get_args()).process_group(0);
+        shell.args(ssh.as_std().get_args());
         shell.stdin(self.users.reopen()?).stdout(Stdio::piped()).stderr(Stdio::null());
         // The script outlives `paxosctl`. So it must not keep the files of the caller open, such as
         // the lock of `flock FILE paxosctl backup`.
@@ -79,6 +79,9 @@ impl Started {
         // SAFETY: the closure only makes system calls, which fail without harm for a closed file.
         unsafe {
             shell.pre_exec(move || {
+                // The script kills its process group. In a group of our terminal, a ProxyCommand that
+                // asks a question would be stopped. In a new session, it fails at once.
+                rustix::process::setsid()?;
                 for file in open.iter().filter(|file| **file > 2) {
                     let _ = fcntl_setfd(BorrowedFd::borrow_raw(*file), FdFlags::CLOEXEC);
                 }

@@ -38,6 +38,9 @@ const LINE_BYTES_MAX: u64 = 256 << 10;
 const END_WITHIN: Duration = Duration::from_millis(50);
 /// Time for a host to begin a script whose output may then take much longer.
 const STARTED_WITHIN: Duration = Duration::from_secs(60);
+/// How often, and at which interval, a command asks for a session on a connection that has none free.
+const ATTEMPTS_MAX: u32 = 25;
+const ATTEMPT_EVERY: Duration = Duration::from_millis(200);
 
 pub(super) type OnSent<'a> = &'a (dyn Fn(u64) + Send + Sync);
 
@@ -207,10 +210,20 @@ struct Answer {
 pub(super) type Child<'a> = openssh::Child<&'a openssh::Session>;
 
 impl Session {
-    async fn spawn(&self, doing: &str, marks: &Marks, stderr: Stdio) -> Result<Child<'_>> {
-        let mut ssh = self.connection.raw_command(marks.login_command());
-        ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr);
-        ssh.spawn().await.map_err(|error| self.not_begun(doing, reason(&error)))
+    async fn spawn(&self, doing: &str, marks: &Marks, stderr: fn() -> Stdio) -> Result<Child<'_>> {
+        let mut attempts_left = ATTEMPTS_MAX;
+        loop {
+            let mut ssh = self.connection.raw_command(marks.login_command());
+            ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr());
+            attempts_left -= 1;
+            match ssh.spawn().await.map_err(|error| reason(&error)) {
+                // Other commands use all sessions that sshd allows on this connection (MaxSessions).
+                Err(cause) if cause.contains("Session open refused") && attempts_left > 0 => {
+                    tokio::time::sleep(ATTEMPT_EVERY).await;
+                }
+                spawned => return spawned.map_err(|cause| self.not_begun(doing, cause)),
+            }
+        }
     }
 
     fn not_begun(&self, doing: &str, cause: String) -> Error {
@@ -227,7 +240,7 @@ impl Session {
         script: &str,
         bound: Duration,
         marks: &Marks,
-        stderr: Stdio,
+        stderr: fn() -> Stdio,
     ) -> Result<Child<'_>> {
         let condition = self.condition.as_deref();
         let input = marks.first_lines("sh -s", bound, condition, &self.folders) + &compound(script);
@@ -287,7 +300,7 @@ impl Session {
         input: &mut (dyn AsyncRead + Send + Unpin),
         on_sent: OnSent<'_>,
     ) -> Result<Answer> {
-        let mut child = self.spawn(doing, marks, Stdio::piped()).await?;
+        let mut child = self.spawn(doing, marks, Stdio::piped).await?;
         let mut to_child = child.stdin().take().expect("stdin was piped");
         let from_child = child.stdout().take().expect("stdout was piped");
         let errors = child.stderr().take().expect("stderr was piped");

@@ -96,6 +96,12 @@ impl Session {
         }
     }
 
+    /// Lets later commands log in again. This connection then ends with its last user.
+    pub(super) fn stop_sharing(&self) {
+        // After an error, the connection is only used for longer.
+        let _ = newest_connection(&self.destination).map(fs::remove_file);
+    }
+
     /// Returns whether the connection still runs commands. It does not if the host is down, or if
     /// sshd still uses a former login shell that refuses commands.
     async fn is_alive(&self) -> bool {
@@ -150,7 +156,11 @@ impl Session {
 /// make this log endless. Here the log goes to a pipe, so ssh stops when the pipe is full.
 async fn log_in(destination: &Destination, configuration: &str) -> Result<Started> {
     let started = Started::new(newest_connection(destination)?).map_err(no_folder)?;
-    let (mut ssh, _config) = ssh_command(destination, configuration)?;
+    // With this setting, ssh would leave the process group that limits its lifetime. OpenSSH before
+    // 8.7 refuses its name.
+    let may_fork = settings_of(destination).await?.contains("\nforkafterauthentication ");
+    let no_fork = if may_fork { "ForkAfterAuthentication no\n" } else { "" };
+    let (mut ssh, _config) = ssh_command(destination, &format!("{no_fork}{configuration}"))?;
     ssh.args(["-M", "-N", "-o", "ControlPersist=no", "-E", "/dev/stdout"]);
     ssh.arg("-S").arg(in_config(&started.socket())).arg(&destination.address);
     let mut ssh = started.spawn(&ssh).map_err(|cause| {

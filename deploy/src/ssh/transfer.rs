@@ -67,8 +67,7 @@ impl Session {
     ) -> Result<(String, String)> {
         tracing::info!(host = self.name(), "{doing}");
         let marks = Marks::new();
-        let mut child =
-            self.start(doing, script, DOWNLOADED_WITHIN, &marks, Stdio::piped()).await?;
+        let mut child = self.start(doing, script, DOWNLOADED_WITHIN, &marks, Stdio::piped).await?;
         let from_child = child.stdout().take().expect("stdout was piped");
         let errors = child.stderr().take().expect("stderr was piped");
         self.receive(doing, &marks, from_child, errors, out, progress).await
