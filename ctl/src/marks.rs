@@ -43,9 +43,11 @@ pub fn folders(name: &str, word: &str) -> BTreeSet<PathBuf> {
     let files = processes.flat_map(|process| entries(process.join("fd")));
     let paths = files.flat_map(|file| fs::read_link(file.path()));
     let marks = paths.filter(|path| path.ends_with(name)).filter_map(|path| open_held(&path));
-    // Another account may have chosen the path, and it may lead through a link of that account.
+    // Another account may have chosen the path, and it may lead through a link of that account, even
+    // into its own mount namespace. So check the real path again.
     let real_path = |mark: File| fs::read_link(format!("/proc/self/fd/{}", mark.as_raw_fd()));
-    marks.flat_map(real_path).filter_map(|mark| Some(mark.parent()?.to_owned())).collect()
+    let marks = marks.flat_map(real_path).filter(|mark| mark.ends_with(name));
+    marks.filter_map(|mark| open_held(&mark).and(mark.parent()).map(Path::to_owned)).collect()
 }
 
 #[cfg(test)]

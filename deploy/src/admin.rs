@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use config::Members;
+use monitoring::format::harmless_text;
 use monitoring::status::{Configuration, NodeStatus};
 use serde_json::Value;
 
@@ -136,7 +137,9 @@ pub async fn members(leader: &Member) -> Result<Members> {
     let answer = request(leader, &["member", "export"]).await?;
     let answer = answer.map_err(|refusal| error().because(refusal.said))?;
     let text = answer["members_toml"].as_str().unwrap_or_default();
-    Members::parse_later(text, "members.toml").map_err(|cause| error().because(cause))
+    // The problems quote texts of the host.
+    let members = Members::parse_later(text, "members.toml");
+    members.map_err(|problems| error().because(harmless_text(&problems.to_string())))
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]

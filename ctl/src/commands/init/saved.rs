@@ -93,6 +93,7 @@ async fn fetch(place: &str, identity_file: Option<PathBuf>) -> Result<Saved> {
     let read_preset = format!("[ ! -f {0} ] || {{ echo; cat {0}; }}", file(PRESET));
     let preset = session.run(doing, &read_preset).await?;
     clean(&inventory, preset.strip_prefix('\n')).map_err(|cause| {
+        let cause = monitoring::format::harmless_text(&cause);
         Error::new(Kind::Remote, format!("cannot {doing}")).on(host.name).because(cause)
     })
 }
