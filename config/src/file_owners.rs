@@ -42,6 +42,16 @@ pub fn create_folder(dir: &Path, mode: u32) -> io::Result<Option<PathBuf>> {
     writable_by_others(dir)
 }
 
+/// Like [`create_folder`], for a folder that only this account uses. Also returns a file of another
+/// account in it, which may be a link from a time when the folder was open.
+pub fn create_private(dir: &Path) -> io::Result<Option<PathBuf>> {
+    if let Some(open) = create_folder(&std::path::absolute(dir)?, 0o700)? {
+        return Ok(Some(open));
+    }
+    let is_foreign = |file: &fs::DirEntry| file.metadata().is_ok_and(|file| !has_own_owner(&file));
+    Ok(fs::read_dir(dir)?.flatten().find(is_foreign).map(|file| file.path()))
+}
+
 /// Returns the first of `parts` to which another account can write.
 fn foreign_part(parts: Vec<PathBuf>) -> io::Result<Option<PathBuf>> {
     let program = std::env::current_exe()?;
@@ -114,8 +124,8 @@ fn opens_new_files(folder: &Path) -> bool {
     entries.any(|entry| ![OWNER, MASK].contains(&entry[0]) && entry[2] & 0o2 != 0)
 }
 
-/// Returns true if only the account `uid` is in the group `gid`. Many systems create such a group
-/// for each account, and make new files writable for it.
+/// Returns true if the group `gid` has the name of the account `uid`, and no other member. Many
+/// systems create such a group for each account, and make new files writable for it.
 fn is_private_group(gid: u32, uid: u32) -> bool {
     let read = |file| String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).into_owned();
     is_private_in(&read("/etc/passwd"), &read("/etc/group"), gid, uid)
@@ -138,7 +148,9 @@ fn is_private_in(accounts: &str, groups: &str, gid: u32, uid: u32) -> bool {
     let group = groups.lines().map(|group| group.split(':').collect::<Vec<_>>());
     let group = group.filter(|group| group.len() == 4).find(|group| group[2] == gid);
     group.is_some_and(|group| {
-        group[3].split(',').all(|member| member.is_empty() || names.contains(&member))
+        // These files do not list the accounts of a directory service, which may all be in `users`.
+        names.contains(&group[0])
+            && group[3].split(',').all(|member| member.is_empty() || names.contains(&member))
     })
 }
 
@@ -149,8 +161,8 @@ mod tests {
     #[test]
     fn group_with_another_member_is_not_private() {
         let accounts = "root:x:0:0::/root:/bin/sh\nann:x:1000:1000::/:\nbob:x:1001:100::/:\n";
-        let groups = "ann:x:1000:\nusers:x:100:\nteam:x:50:ann\nall:x:51:ann,bob\n";
+        let groups = "ann:x:1000:\nusers:x:100:\nempty:x:50:\nann:x:51:ann,bob\n";
         let is_private = |gid| is_private_in(accounts, groups, gid, 1000);
-        assert_eq!([1000, 50, 51, 100, 7].map(is_private), [true, true, false, false, false]);
+        assert_eq!([1000, 50, 51, 100, 7].map(is_private), [true, false, false, false, false]);
     }
 }

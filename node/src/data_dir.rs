@@ -10,7 +10,7 @@ pub mod small_file;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
-use config::file_owners::create_folder;
+use config::file_owners::create_private;
 
 pub const ADMIN_SOCKET: &str = "admin.sock";
 pub const JOURNAL_DIR: &str = "journal";
@@ -29,10 +29,9 @@ pub fn is_lost(data_dir: &Path) -> bool {
 }
 
 /// Creates a folder of the node, unless it exists. Returns an error if another account can write to it
-/// or to a folder above it, because this account could put links there.
+/// or to a folder above it, or owns a file in it, because this account could put links there.
 pub fn make_private(dir: &Path) -> Result<()> {
-    let created = std::path::absolute(dir).and_then(|dir| create_folder(&dir, 0o700));
-    let open = created.with_context(|| format!("cannot create {}", dir.display()))?;
+    let open = create_private(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let Some(open) = open else { return Ok(()) };
     let advice = "run the node as its owner, or name a private folder in node.toml";
     bail!("another account can write to {}: {advice}", open.display())
@@ -64,5 +63,6 @@ mod tests {
         assert!(make_private(&foreign).is_err(), "its owner can write to it, wherever it is");
         assert!(make_private(&foreign.join("data")).is_err(), "the owner above can replace it");
         assert!(!foreign.join("data").exists());
+        assert!(make_private(private.path()).is_err(), "it holds a file of another account");
     }
 }

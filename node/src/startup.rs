@@ -42,7 +42,6 @@ const CLIENT_BACKLOG: u32 = 1_024;
 /// Creates the node's identity, its key and an empty journal. Run this only once for each node.
 /// After an error, for example on a disk that is too small, it can be run again.
 pub fn format(config: &NodeConfig) -> Result<identity::Public> {
-    crate::data_dir::make_private(&config.data_dir)?;
     let public = identity::format(config)?;
     let (dir, journal_dir) = (&config.data_dir, config.data_dir.join(JOURNAL_DIR));
     // A node may start as soon as the identity exists. Never remove the files of such a node: it

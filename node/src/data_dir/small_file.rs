@@ -57,6 +57,5 @@ pub(crate) fn write_durably(path: &Path, text: &str) -> std::io::Result<()> {
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     std::fs::rename(&part, path)?;
-    let dir = path.parent().unwrap_or(Path::new("."));
-    std::fs::File::open(dir)?.sync_all()
+    std::fs::File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
 }
