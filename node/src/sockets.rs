@@ -95,14 +95,23 @@ pub(crate) async fn accept<S: AsRawFd, A, F: Future<Output = io::Result<(S, A)>>
     }
 }
 
+/// Returns the network of an address: its /64 in IPv6, or its /24 in IPv4. One sender may own all of it.
+pub(crate) fn network(address: IpAddr) -> IpAddr {
+    match address {
+        IpAddr::V4(address) => IpAddr::V4((address.to_bits() & !0xff).into()),
+        IpAddr::V6(address) => IpAddr::V6((address.to_bits() & u128::MAX << 64).into()),
+    }
+}
+
 /// Returns the position of the connection that makes room for a new one: the oldest connection of the
-/// IP address that has the most of them. So a host that opens many connections loses its own ones.
-/// `from` holds the addresses of all connections, oldest first.
+/// busiest IP address in the busiest network. So a sender that opens many connections loses its own
+/// ones. `from` holds the addresses of all connections, oldest first.
 pub(crate) fn first_to_close(from: &[IpAddr]) -> Option<usize> {
     let mut held = HashMap::new();
-    from.iter().for_each(|from| *held.entry(from).or_insert(0) += 1);
+    let senders = |at: usize| [("network", network(from[at])), ("address", from[at])];
+    (0..from.len()).flat_map(senders).for_each(|sender| *held.entry(sender).or_insert(0) += 1);
     // Of several equal elements, `max_by_key` returns the last one, so begin with the newest.
-    (0..from.len()).rev().max_by_key(|at| held[&from[*at]])
+    (0..from.len()).rev().max_by_key(|at| senders(*at).map(|sender| held[&sender]))
 }
 
 /// A limited number of connections from senders that have not identified themselves. If all places
@@ -117,8 +126,8 @@ pub(crate) struct Places {
 pub(crate) struct Place(oneshot::Receiver<Infallible>);
 
 impl Places {
-    /// Returns a place for a new connection. If `count_max` places are taken, takes the place of the oldest
-    /// connection of the IP address that has the most of them.
+    /// Returns a place for a new connection. If `count_max` places are taken, takes the place of another
+    /// connection: see [`first_to_close`].
     pub(crate) fn take(&mut self, from: IpAddr, count_max: usize) -> Place {
         self.taken.retain(|(_, place)| !place.is_closed());
         if self.taken.len() >= count_max {
@@ -221,6 +230,16 @@ mod tests {
             }
             let read = stranger.read_to_end(&mut Vec::new()).await;
             assert_eq!(read.ok(), reads_in_time.then_some(sent_bytes));
+        }
+    }
+
+    #[test]
+    fn sender_with_many_addresses_loses_its_own_connections() {
+        for from in [
+            ["fd33::1", "fd33::1", "fd44::1", "fd44::2", "fd44::3"],
+            ["10.0.0.1", "10.0.0.1", "10.0.9.1", "10.0.9.2", "10.0.9.3"],
+        ] {
+            assert_eq!(first_to_close(&from.map(|from| from.parse().unwrap())), Some(2));
         }
     }
 

@@ -144,7 +144,7 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
             continue;
         }
         let take_turn = async || match is_stranger {
-            true => handle.scheduler.enter_as_stranger(&connection.turn_of_address).await,
+            true => handle.scheduler.enter_as_stranger(&connection.turns).await,
             false => handle.scheduler.enter().await,
         };
         connection.paused.set(!has_room);

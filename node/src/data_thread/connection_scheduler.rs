@@ -7,6 +7,7 @@
 //! time.
 
 use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::sync::{Mutex, MutexGuard, Notify, Semaphore};
@@ -64,9 +65,9 @@ impl ConnectionScheduler {
     }
 
     /// Like `enter`, for a client that has not logged in. It first waits for other strangers from its
-    /// address, and then for one stranger from each other address.
-    pub(super) async fn enter_as_stranger(&self, turn_of_address: &Mutex<()>) -> WorkPermit<'_> {
-        let _turn = turn_of_address.lock().await;
+    /// address, then for one from each address of its network, and then for one from each other network.
+    pub(super) async fn enter_as_stranger(&self, turns: &[Rc<Mutex<()>>; 2]) -> WorkPermit<'_> {
+        let _turns = (turns[0].lock().await, turns[1].lock().await);
         let place = self.strangers.lock().await;
         let ahead_us = self.strangers_due_us.get().saturating_sub(clock::mono_us());
         if ahead_us > INTERVAL_US {
@@ -115,8 +116,6 @@ impl Drop for WorkPermit<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
-
     use super::*;
 
     /// A user waits behind many strangers. Only one of them may work before the user.
@@ -133,7 +132,7 @@ mod tests {
             for _ in 0..STRANGERS {
                 let (scheduler, done) = (Rc::clone(&scheduler), Rc::clone(&done));
                 tokio::task::spawn_local(async move {
-                    let _pass = scheduler.enter_as_stranger(&Mutex::new(())).await;
+                    let _pass = scheduler.enter_as_stranger(&Default::default()).await;
                     done.set(done.get() + 1);
                     scheduler.reopen();
                 });
@@ -155,16 +154,17 @@ mod tests {
         });
     }
 
-    /// Many strangers from one address wait. A login from another address passes them.
+    /// Strangers from many addresses of one network wait. A login from another network passes them.
     #[tokio::test]
-    async fn login_waits_for_at_most_one_stranger_of_each_address() {
+    async fn login_waits_for_at_most_one_stranger_of_each_network() {
         let test = async {
-            let shared = Rc::new((ConnectionScheduler::default(), Mutex::new(()), Cell::new(0)));
+            let shared = Rc::new((ConnectionScheduler::default(), Rc::default(), Cell::new(0)));
             let pass = shared.0.enter().await;
             for shared in (0..150).map(|_| Rc::clone(&shared)) {
                 tokio::task::spawn_local(async move {
-                    let (scheduler, busy_address, done) = &*shared;
-                    let _pass = scheduler.enter_as_stranger(busy_address).await;
+                    let (scheduler, busy_network, done) = &*shared;
+                    let turns = [Rc::default(), Rc::clone(busy_network)];
+                    let _pass = scheduler.enter_as_stranger(&turns).await;
                     done.set(done.get() + 1);
                     scheduler.reopen();
                 });
@@ -173,7 +173,7 @@ mod tests {
             let (scheduler, _, done) = &*shared;
             drop(pass);
             scheduler.reopen();
-            let _pass = scheduler.enter_as_stranger(&Mutex::new(())).await;
+            let _pass = scheduler.enter_as_stranger(&Default::default()).await;
             assert_eq!(done.get(), 1);
         };
         tokio::task::LocalSet::new().run_until(test).await;
@@ -185,7 +185,7 @@ mod tests {
     async fn strangers_get_only_a_share_of_the_time() {
         let (scheduler, began_us) = (ConnectionScheduler::default(), clock::mono_us());
         for _ in 0..11 {
-            let pass = scheduler.enter_as_stranger(&Mutex::new(())).await;
+            let pass = scheduler.enter_as_stranger(&Default::default()).await;
             std::thread::sleep(Duration::from_micros(INTERVAL_US));
             drop(pass);
             scheduler.reopen();

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::data::clients::ClientId;
 use crate::descriptors;
-use crate::sockets::{Places, first_to_close, lift_limits, limit_stranger, say_goodbye};
+use crate::sockets::{Places, first_to_close, lift_limits, limit_stranger, network, say_goodbye};
 use crate::trace::LogLimiter;
 
 /// Maximum number of clients that have not logged in. If one more connects, it gets the place of an
@@ -35,9 +35,9 @@ pub(super) struct ClientSocket {
     pub(super) stream: TcpStream,
     address: IpAddr,
     opened_at: Instant,
-    /// Shared by the strangers from one address. Only the holder may wait in the scheduler, so that
-    /// they delay a login from another address only once.
-    pub(super) turn_of_address: Rc<Mutex<()>>,
+    /// The strangers from one address share the first lock, and those from one network the second.
+    /// Only the holder of both may wait in the scheduler, so that they delay other logins only once.
+    pub(super) turns: [Rc<Mutex<()>>; 2],
     /// Wakes the task of the connection, so that it writes, reads again, or closes the connection.
     pub(super) wake: Notify,
     /// True if the task of the connection has to write replies that the socket did not take.
@@ -106,11 +106,14 @@ impl Connections {
         is_stranger: bool,
     ) -> Rc<ClientSocket> {
         let address = address.to_canonical();
-        let neighbour = self.strangers.values().find(|other| other.address == address);
+        let turn = |at: usize, key: fn(IpAddr) -> IpAddr| {
+            let neighbour = self.strangers.values().find(|it| key(it.address) == key(address));
+            neighbour.map(|it| Rc::clone(&it.turns[at])).unwrap_or_default()
+        };
         let socket = Rc::new(ClientSocket {
             stream,
             address,
-            turn_of_address: neighbour.map(|it| Rc::clone(&it.turn_of_address)).unwrap_or_default(),
+            turns: [turn(0, |address| address), turn(1, network)],
             opened_at: Instant::now(),
             wake: Notify::new(),
             backlog: Cell::new(false),

@@ -35,7 +35,10 @@ async fn log_in(address: SocketAddr) -> TcpStream {
 }
 
 async fn is_closed(stream: &mut TcpStream) -> bool {
-    stream.read(&mut [0; 64]).await.is_ok_and(|count| count == 0)
+    match stream.read(&mut [0; 64]).await {
+        Ok(count) => count == 0,
+        Err(error) => error.kind() == std::io::ErrorKind::ConnectionReset,
+    }
 }
 
 /// 150 clients send commands without a pause, and never read the replies. The node must stop
