@@ -14,7 +14,6 @@ use crate::local_cluster::{
 };
 use crate::node_program::node_binary;
 use crate::show;
-use ctl::local::last_lines;
 use proof::client::Target;
 use proof::load::{Load, Spec as LoadSpec};
 
@@ -105,13 +104,13 @@ async fn stopping_leader_transfers_its_leadership_first() {
     assert_no_errors([load, pipelines], &cluster.target()).await;
 }
 
-/// A transfer is requested during a membership change. The leader must finish the change first, and
-/// then answer the request as usual.
+/// A transfer is requested during a membership change. The leader must finish the change, and tell the
+/// administrator to try again. `paxosctl` then repeats the request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transfer_waits_for_a_membership_change() {
+async fn transfer_during_a_membership_change_can_be_repeated() {
     let mut cluster = start(3, |_| ()).await;
-    let (mut waited, mut round) = (0, 0);
-    while waited == 0 || round < 5 {
+    let (mut refused, mut round) = (0, 0);
+    while refused == 0 || round < 5 {
         round += 1;
         assert!(round < 200, "no transfer was requested during a change");
         let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
@@ -133,6 +132,7 @@ async fn transfer_waits_for_a_membership_change() {
         std::thread::sleep(Duration::from_micros(u64::from(round) * 137 % 12_000));
         match admin(&cluster, leader, "transfer") {
             Ok(text) => assert!(text.contains("took_us"), "{text}"),
+            Err(text) if text.contains("change is in progress: try again") => refused += 1,
             // The leader may refuse the transfer, but it must name a clear reason.
             Err(text) => {
                 let clear = ["does not lead", "did not take over", "cannot be reached"];
@@ -140,14 +140,8 @@ async fn transfer_waits_for_a_membership_change() {
             }
         }
         add.wait().expect("it ends");
-        let said = last_lines(&cluster.node(leader).log_path(), 200);
-        waited += said
-            .matches(
-                "the leadership transfer waits until the current membership change is finished",
-            )
-            .count();
     }
-    show(&format!("{waited} of {round} transfers waited for a change"));
+    show(&format!("{refused} of {round} transfers met a change"));
 }
 
 /// PITFALLS 79: a transfer to a node that cannot lead is refused with the reason, and nothing
@@ -160,7 +154,7 @@ async fn transfer_to_a_node_that_cannot_lead_is_refused() {
     for (at, to, reason) in [
         (leader, leader.to_string().as_str(), "already the leader"),
         (leader, "9", "not a voter"),
-        (leader, "two", "not the id of a node"),
+        (leader, "two", "no member is called `two`"),
         (follower, "1", "does not lead: ask"),
     ] {
         let refusal = admin(&cluster, at, &format!("transfer {to}")).expect_err(reason);

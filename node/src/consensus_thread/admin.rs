@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use config::NodeConfig;
-use paxos::{NodeId, Now, Slot};
+use paxos::{Now, Slot};
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -223,11 +223,8 @@ impl ConsensusThread {
             ["member", "meet", ref node @ ..] => self.meet(node)?,
             ["member", ref change @ ..] => return self.change(now, change, reply).map(|()| None),
             ["transfer"] => return self.transfer(now, None, reply).map(|()| None),
-            ["transfer", id] => {
-                let number = id.strip_prefix('n').unwrap_or(id).parse().with_context(|| {
-                    format!("`{id}` is not the id of a node; an id is a number, for example 2")
-                })?;
-                return self.transfer(now, Some(NodeId(number)), reply).map(|()| None);
+            ["transfer", node] => {
+                return self.transfer(now, Some(self.member_id(node)?), reply).map(|()| None);
             }
             ["version"] => json!({
                 "version": crate::VERSION,
@@ -243,9 +240,7 @@ impl ConsensusThread {
             }
             ["chaos", ref fault @ ..] => self.inject(now, fault)?,
             ["snapshot", slot] => {
-                let below = slot.parse().map(Slot).with_context(|| {
-                    format!("`{slot}` is not a slot; a slot is a number, for example 1200")
-                })?;
+                let below = Slot(number("SLOT", slot, 0..=u64::MAX)?);
                 let first_unapplied = self.consensus.first_unapplied();
                 if first_unapplied < below {
                     return Err(try_again(format!(

@@ -13,10 +13,6 @@ const ANSWER_US_MAX: u64 = 5_000_000;
 
 #[derive(Debug)]
 pub(super) struct RequestedTransfer {
-    /// The new leader that the administrator has chosen, if any.
-    wish: Option<NodeId>,
-    /// Whether the transfer waits for a membership change.
-    is_waiting: bool,
     begun_us: u64,
     reply: Reply,
 }
@@ -27,45 +23,19 @@ impl ConsensusThread {
         if self.requested_transfer.is_some() {
             return Err(try_again("another leadership transfer is in progress: try again later"));
         }
-        let handed = self.consensus.hand_over(now, wish);
-        match handed {
-            Ok(to) => tracing::info!(%to, "transferring leadership"),
-            Err(HandoverRefusal::ChangeUnderWay) => tracing::info!(
-                "the leadership transfer waits until the current membership change is finished"
-            ),
-            Err(refusal) => return Err(self.refusal(refusal)),
-        }
-        let (is_waiting, begun_us, reply) = (handed.is_err(), now.mono_us, reply.clone());
-        self.requested_transfer = Some(RequestedTransfer { wish, is_waiting, begun_us, reply });
+        let to = self.consensus.hand_over(now, wish).map_err(|refusal| self.refusal(refusal))?;
+        tracing::info!(%to, "transferring leadership");
+        let (begun_us, reply) = (now.mono_us, reply.clone());
+        self.requested_transfer = Some(RequestedTransfer { begun_us, reply });
         Ok(())
     }
 
-    /// Starts a transfer that has waited for a membership change. After `ANSWER_US_MAX`, tells the
-    /// administrator that the transfer has not succeeded yet. Call this function at each tick.
+    /// After `ANSWER_US_MAX`, tells the administrator that the transfer has not succeeded yet. Call
+    /// this function at each tick.
     pub(super) fn tick_requested_transfer(&mut self, now: Now) {
-        let Some(transfer) = &mut self.requested_transfer else { return };
-        if transfer.is_waiting {
-            match self.consensus.hand_over(now, transfer.wish) {
-                // Keep waiting: the membership change is not finished, or it has deposed this node
-                // and the new leader is not known yet.
-                Err(
-                    HandoverRefusal::ChangeUnderWay | HandoverRefusal::NotLeading { leader: None },
-                ) => {}
-                Ok(to) | Err(HandoverRefusal::UnderWay { to }) => {
-                    tracing::info!(%to, "the membership change is finished; transferring leadership");
-                    transfer.is_waiting = false;
-                }
-                Err(HandoverRefusal::NotLeading { leader: Some(leader) }) => {
-                    return self.answer_transfer_led(now, leader);
-                }
-                Err(refusal) => return self.answer_transfer(Err(self.refusal(refusal))),
-            }
-        }
+        let Some(transfer) = &self.requested_transfer else { return };
         if now.mono_us.saturating_sub(transfer.begun_us) > ANSWER_US_MAX {
-            let text = match transfer.is_waiting {
-                true => "a membership change is still in progress: try again when it is done",
-                false => "no node has taken over yet: check in a moment which node leads",
-            };
+            let text = "no node has taken over yet: check in a moment which node leads";
             self.answer_transfer(Err(try_again(text)));
         }
     }
@@ -115,26 +85,20 @@ impl ConsensusThread {
 
     pub(super) fn on_transfer_note(&mut self, now: Now, note: &Note) {
         let Some(transfer) = &self.requested_transfer else { return };
+        let took_us = now.mono_us.saturating_sub(transfer.begun_us);
         match *note {
             Note::Following { leader: Some(leader), .. } if leader != self.setup.identity.id => {
-                self.answer_transfer_led(now, leader);
+                let (id, name) = (leader.0, self.name_of(leader));
+                self.answer_transfer(Ok(json!({ "leader": id, "name": name, "took_us": took_us })));
             }
             Note::HandoverGivenUp { to } => {
-                let took_ms = now.mono_us.saturating_sub(transfer.begun_us) / 1_000;
-                let name = self.name_of(to);
+                let (name, took_ms) = (self.name_of(to), took_us / 1_000);
                 self.answer_transfer(Err(try_again(format!(
                     "{name} did not take over within {took_ms} ms: this node still leads"
                 ))));
             }
             _ => {}
         }
-    }
-
-    fn answer_transfer_led(&mut self, now: Now, leader: NodeId) {
-        let Some(transfer) = &self.requested_transfer else { return };
-        let took_us = now.mono_us.saturating_sub(transfer.begun_us);
-        let name = self.name_of(leader);
-        self.answer_transfer(Ok(json!({ "leader": leader.0, "name": name, "took_us": took_us })));
     }
 
     fn answer_transfer(&mut self, answer: Result<Value>) {

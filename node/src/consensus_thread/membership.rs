@@ -237,7 +237,7 @@ impl ConsensusThread {
         }
     }
 
-    fn member_id(&self, text: &str) -> Result<NodeId> {
+    pub(super) fn member_id(&self, text: &str) -> Result<NodeId> {
         let members = &self.consensus.configuration().members;
         let named = members.iter().filter(|(_, member)| member.name == text);
         match named.map(|(id, _)| *id).collect::<Vec<_>>()[..] {
