@@ -10,6 +10,7 @@ mod leadership_transfer;
 mod loop_load;
 pub mod membership;
 mod metrics;
+mod polling;
 pub mod shutdown;
 mod status;
 mod status_tracker;
@@ -21,7 +22,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use anyhow::{Context, Result};
 use config::NodeConfig;
-use paxos::{Envelope, NodeId, Note, Now};
+use paxos::{Envelope, Message, NodeId, Note, Now};
 use tokio::sync::mpsc;
 
 use self::admin::AdminRequest;
@@ -77,9 +78,9 @@ pub struct ConsensusThread {
     pub restarts: Restarts,
     faults: Faults,
     watchdog: Watchdog,
+    polling: polling::Polling,
 }
 
-const TURNS_MAX: usize = 4;
 const PUBLISH_US: u64 = 100_000;
 
 impl ConsensusThread {
@@ -111,6 +112,7 @@ impl ConsensusThread {
             restarts: Restarts::default(),
             faults: Faults::new(),
             watchdog: Watchdog::default(),
+            polling: Default::default(),
             consensus,
             log_writer,
         };
@@ -147,6 +149,10 @@ impl ConsensusThread {
         let now = clock::now();
         match frame {
             Frame::Paxos(message) => {
+                if let Message::Forward { .. } = message {
+                    let is_alone = self.consensus.replica.pending_count() == 0;
+                    self.polling.note_request(now.mono_us, is_alone);
+                }
                 if self.log_writer.state.takes_in(&message, &self.consensus.replica)
                     && self.snapshots.takes_in(&message, &self.consensus.replica)
                 {
@@ -241,6 +247,9 @@ impl ConsensusThread {
         }
         self.setup.mailboxes.to_consensus().move_to(&mut self.from_data);
         let now = clock::now();
+        if self.from_data.is_urgent() {
+            self.polling.note_request(now.mono_us, self.from_data.report.pending_count == 1);
+        }
         self.consensus.take_from_data(now, &mut self.from_data);
         // The tick may run earlier than necessary: it costs little, and the event loop can then
         // sleep longer.
@@ -254,24 +263,12 @@ impl ConsensusThread {
         if let Err(failure) = self.check_failures(now) {
             return ControlFlow::Break(Err(failure));
         }
-        let more = self.turns(effects);
+        let more = self.turn(effects);
         let is_unsupported = self.consensus.unsupported_store_version().is_some();
         if is_unsupported || (ticks && self.has_shut_down(clock::now())) {
             return ControlFlow::Break(Ok(()));
         }
         ControlFlow::Continue(more)
-    }
-
-    /// Calls `turn`, and calls it again if more records were synced in the meantime, so that
-    /// replies are not delayed. Returns true if the next iteration has to follow immediately.
-    fn turns(&mut self, effects: &mut Effects) -> bool {
-        for _ in 0..TURNS_MAX {
-            let more = self.turn(effects);
-            if !self.has_new_synced() {
-                return more;
-            }
-        }
-        true
     }
 
     /// Runs the consensus half once, then does the I/O that it asks for. Returns true if the next iteration
@@ -346,9 +343,10 @@ pub async fn run(
             () = wake.notified() => {}
             () = tick_timer.expired() => {}
             Some(request) = admin.recv() => thread.administer(request),
-            // This must stay the last branch of `select!`, so that new events and due ticks come
+            // These must stay the last branches of `select!`, so that new events and due ticks come
             // first.
             () = std::future::ready(()), if more => {}
+            never = thread.polling.run() => match never {},
         }
         thread.note_wake_up(tick_due_us);
         match thread.iterate(&mut link_events, &mut tick_timer, &mut effects) {

@@ -159,6 +159,7 @@ impl Data {
             store: self.store.figures(),
             next_deadline_ms: self.store.next_deadline_ms(),
             last_closed_round: self.reads.last_closed_round(),
+            pending_count: self.pending_count(),
         };
     }
 

@@ -144,6 +144,8 @@ pub struct Report {
     pub next_deadline_ms: Option<u64>,
     /// No read waits for this round or an earlier one.
     pub last_closed_round: u64,
+    /// Number of batches and read rounds that are in progress.
+    pub pending_count: usize,
 }
 
 impl Service {

@@ -35,15 +35,11 @@ impl ConsensusThread {
     }
 
     pub(super) fn take_synced(&mut self, now: Now) {
-        if self.has_new_synced() {
+        if self.log_writer.state.synced() > self.synced.position {
             self.synced.position = self.log_writer.state.synced();
             self.consensus.synced(now, self.synced.position);
             self.report_synced();
         }
-    }
-
-    pub(super) fn has_new_synced(&self) -> bool {
-        self.log_writer.state.synced() > self.synced.position
     }
 
     /// Reports the replica's promise and last slot to the peers when `position` is synced. Does
