@@ -9,9 +9,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand};
 use config::NodeConfig;
+use journal::Error::{Corrupt, Missing};
 use node::consensus_thread::admin::{self, Refusal};
-use node::data_dir::identity;
-use node::data_dir::retired::RetiredError;
+use node::data_dir::identity::{self, Unformatted};
+use node::data_dir::retired::RetiredError::{Outvoted, Removed, RunsTwice};
 use node::snapshot::{SnapshotError, backup};
 use node::{startup, survivor};
 use paxos::Slot;
@@ -120,16 +121,12 @@ fn exit_code(error: &anyhow::Error) -> u8 {
         if matches!(cause.downcast_ref(), Some(Refusal::Final(_))) {
             return EXIT_REFUSED;
         }
-        if cause.is::<identity::Unformatted>()
-            || matches!(cause.downcast_ref(), Some(RetiredError::Removed { .. }))
-        {
+        if cause.is::<Unformatted>() || matches!(cause.downcast_ref(), Some(Removed { .. })) {
             return EXIT_NO_NODE;
         }
-        if matches!(cause.downcast_ref(), Some(journal::Error::Corrupt { .. }))
-            || matches!(cause.downcast_ref(), Some(journal::Error::Missing { .. }))
+        if matches!(cause.downcast_ref(), Some(Corrupt { .. } | Missing { .. }))
             || matches!(cause.downcast_ref(), Some(SnapshotError::NoneGood { .. }))
-            || matches!(cause.downcast_ref(), Some(RetiredError::Outvoted { .. }))
-            || matches!(cause.downcast_ref(), Some(RetiredError::RunsTwice { .. }))
+            || matches!(cause.downcast_ref(), Some(Outvoted { .. } | RunsTwice { .. }))
         {
             return EXIT_DATA;
         }

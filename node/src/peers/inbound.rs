@@ -74,7 +74,7 @@ impl Arrival {
         let close = Rc::new(Notify::new());
         let inbound = Inbound { process: self.hello.process, from, close: close.clone() };
         // Close the older connection: the peer has lost it, but this node may not have noticed yet.
-        if let Some(former) = peer.inbound.borrow_mut()[lane.index()].replace(inbound) {
+        if let Some(former) = peer.inbound.borrow_mut()[lane as usize].replace(inbound) {
             former.close.notify_one();
         }
         peer.alive.notify_waiters();
@@ -92,7 +92,7 @@ impl Arrival {
         }
         let mut inbound = peer.inbound.borrow_mut();
         let is_newest = |inbound: &mut Inbound| Rc::ptr_eq(&inbound.close, &close);
-        if inbound[lane.index()].take_if(is_newest).is_some() && lane == Lane::Control {
+        if inbound[lane as usize].take_if(is_newest).is_some() && lane == Lane::Control {
             shared.twins.borrow_mut().lost(peer.id);
         }
     }
@@ -138,7 +138,7 @@ impl Arrival {
             // does not wait while a long value arrives.
             if has_frames || is_burst {
                 let event = LinkEvent::Received { from: self.peer.id, frames };
-                if shared.events[self.hello.lane.index()].send(event).await.is_err() {
+                if shared.events[self.hello.lane as usize].send(event).await.is_err() {
                     return Ok(());
                 }
             }

@@ -59,7 +59,7 @@ pub(super) struct Inbound {
 
 impl Peer {
     pub(super) fn lane(&self, lane: Lane) -> &OutLane {
-        &self.lanes[lane.index()]
+        &self.lanes[lane as usize]
     }
 
     /// Describes a process other than `process` that is connected as this peer. `None` if there is
@@ -133,7 +133,7 @@ impl Peer {
     pub(super) async fn connected(&self, shared: &Shared) {
         if self.lanes.iter().all(OutLane::is_connected) {
             self.announced.set(true);
-            let _ = shared.events[Lane::Control.index()].send(LinkEvent::Connected(self.id)).await;
+            let _ = shared.events[Lane::Control as usize].send(LinkEvent::Connected(self.id)).await;
         }
     }
 
@@ -145,7 +145,7 @@ impl Peer {
         self.counters.disconnects.update(|count| count + 1);
         if lane == Lane::Control && self.announced.replace(false) {
             let _ =
-                shared.events[Lane::Control.index()].send(LinkEvent::Disconnected(self.id)).await;
+                shared.events[Lane::Control as usize].send(LinkEvent::Disconnected(self.id)).await;
         }
     }
 }

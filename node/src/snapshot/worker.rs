@@ -189,7 +189,10 @@ impl Files {
                 tidied("reuse the space of an old snapshot", retired)
             }
             Job::Remove { below } => self.remove(below),
-            Job::Receive { file, offset, bytes } => Some(self.receive(file, offset, &bytes)),
+            Job::Receive { file, offset, bytes } => Some(match self.take(file, offset, &bytes) {
+                Ok(have) => Done::Received { file, have },
+                Err(error) => self.receive_failed(file, &error),
+            }),
             Job::Verify(file) => {
                 let incoming = self.incoming.take_if(|incoming| incoming.file == file)?;
                 Some(match incoming.finish() {
@@ -212,13 +215,6 @@ impl Files {
     fn remove(&self, below: Option<Slot>) -> Option<Done> {
         let removed = below.map_or(Ok(()), |below| self.disk.remove(&name_of(below)));
         tidied("remove a snapshot", removed.and(file::remove_if_there(&*self.disk, file::SPARE)))
-    }
-
-    fn receive(&mut self, file: FileId, offset: u64, bytes: &[u8]) -> Done {
-        match self.take(file, offset, bytes) {
-            Ok(have) => Done::Received { file, have },
-            Err(error) => self.receive_failed(file, &error),
-        }
     }
 
     /// Deletes the partially received file. After a write error, its data may look intact when it

@@ -20,10 +20,6 @@ pub enum Lane {
 impl Lane {
     /// The connections between two nodes.
     pub const ALL: [Lane; 2] = [Lane::Control, Lane::Bulk];
-
-    pub fn index(self) -> usize {
-        self as usize
-    }
 }
 
 config::words!(Lane { Control = "control", Bulk = "bulk" });

@@ -249,10 +249,8 @@ impl Client {
     /// Removes and returns all unsent replies, for tests without a socket.
     pub fn take_replies(&mut self) -> Vec<u8> {
         let ReplyBuffer { first, sent_bytes, behind } = std::mem::take(&mut self.replies.ready);
-        let mut replies = first;
-        replies.drain(..sent_bytes);
-        behind.iter().for_each(|piece| replies.extend_from_slice(piece));
-        replies
+        let pieces = [&first[sent_bytes..]].into_iter().chain(behind.iter().map(Vec::as_slice));
+        Vec::from_iter(pieces).concat()
     }
 
     /// Closes the connection, and sends no more replies. A later reply must not be sent either,
