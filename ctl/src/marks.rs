@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -42,12 +41,11 @@ pub fn folders(name: &str, word: &str) -> BTreeSet<PathBuf> {
     let processes = entries("/proc".into()).map(|process| process.path()).filter(has_word);
     let files = processes.flat_map(|process| entries(process.join("fd")));
     let paths = files.flat_map(|file| fs::read_link(file.path()));
-    let marks = paths.filter(|path| path.ends_with(name)).filter_map(|path| open_held(&path));
-    // Another account may have chosen the path, and it may lead through a link of that account, even
-    // into its own mount namespace. So check the real path again.
-    let real_path = |mark: File| fs::read_link(format!("/proc/self/fd/{}", mark.as_raw_fd()));
-    let marks = marks.flat_map(real_path).filter(|mark| mark.ends_with(name));
-    marks.filter_map(|mark| open_held(&mark).and(mark.parent()).map(Path::to_owned)).collect()
+    // Another account may have chosen the path, even one through `/proc` into its own mount namespace.
+    // So follow the text of each link first. The caller must check who can write to the folder.
+    let marks = paths.filter(|path| path.ends_with(name)).flat_map(fs::canonicalize);
+    let marks = marks.filter(|mark| mark.ends_with(name) && open_held(mark).is_some());
+    marks.filter_map(|mark| Some(mark.parent()?.to_owned())).collect()
 }
 
 #[cfg(test)]
@@ -55,6 +53,29 @@ mod tests {
     use std::os::unix::fs::{PermissionsExt, chown};
 
     use super::*;
+
+    /// In its own mount namespace, the attacker puts a held mark in the place of an old one. Its process
+    /// has an open file whose path leads there, through a link in our namespace.
+    #[test]
+    #[expect(clippy::print_stderr, reason = "a test says why it is skipped")]
+    fn mark_in_another_mount_namespace_is_not_found() {
+        use std::io::Read;
+        use std::process::{Command, Stdio};
+
+        let folder = tempfile::tempdir().unwrap();
+        let _held = hold(&folder.path().join("held")).unwrap();
+        let script = "mkdir old trap && : > old/forged && ln -s /proc/$$/root$PWD/old trap/link && \
+            mount --bind held old/forged && mount -t tmpfs none trap && mkdir trap/link && \
+            exec 5> trap/link/forged && echo && read line";
+        let mut attacker = Command::new("unshare");
+        attacker.args(["-m", "sh", "-c", script]).current_dir(&folder);
+        let mut attacker = attacker.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        match attacker.stdout.take().unwrap().read_exact(&mut [0]) {
+            Ok(()) => assert_eq!(folders("forged", "forged"), BTreeSet::new()),
+            Err(_) => eprintln!("skipped: `unshare -m` and mount need root"),
+        }
+        attacker.wait().unwrap();
+    }
 
     /// This process stands for `sudo`: it belongs to our account, but the attacker chooses its files.
     #[test]
