@@ -45,11 +45,18 @@ pub fn create_folder(dir: &Path, mode: u32) -> io::Result<Option<PathBuf>> {
 /// Like [`create_folder`], for a folder that only this account uses. Also returns a file of another
 /// account in it, which may be a link from a time when the folder was open.
 pub fn create_private(dir: &Path) -> io::Result<Option<PathBuf>> {
-    if let Some(open) = create_folder(&std::path::absolute(dir)?, 0o700)? {
-        return Ok(Some(open));
-    }
-    let is_foreign = |file: &fs::DirEntry| file.metadata().is_ok_and(|file| !has_own_owner(&file));
-    Ok(fs::read_dir(dir)?.flatten().find(is_foreign).map(|file| file.path()))
+    Ok(create_folder(&std::path::absolute(dir)?, 0o700)?.or_else(|| foreign_content(dir)))
+}
+
+/// Returns a file of another account or a shared folder, in `dir` or below it.
+fn foreign_content(dir: &Path) -> Option<PathBuf> {
+    fs::read_dir(dir).ok()?.flatten().find_map(|entry| {
+        let (path, file) = (entry.path(), entry.metadata().ok()?);
+        if !has_own_owner(&file) || (file.is_dir() && is_shared(&path)) {
+            return Some(path);
+        }
+        file.is_dir().then(|| foreign_content(&path))?
+    })
 }
 
 /// Returns the first of `parts` to which another account can write.

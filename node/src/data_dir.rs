@@ -64,5 +64,11 @@ mod tests {
         assert!(make_private(&foreign.join("data")).is_err(), "the owner above can replace it");
         assert!(!foreign.join("data").exists());
         assert!(make_private(private.path()).is_err(), "it holds a file of another account");
+        std::fs::rename(&foreign, shared.path().join("moved")).unwrap();
+        std::fs::create_dir_all(foreign.join("journal")).unwrap();
+        make_private(private.path()).expect("this account has created all files");
+        std::fs::set_permissions(foreign.join("journal"), PermissionsExt::from_mode(0o777))
+            .unwrap();
+        assert!(make_private(private.path()).is_err(), "a folder in it is open");
     }
 }
