@@ -81,7 +81,8 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     let trust = |args: &[&str]| at_home(inventory, args);
     let old = fs::read(&known_hosts).unwrap();
     fs::rename(&known_hosts, &named).unwrap();
-    fs::write(home.join(".ssh/config"), format!("UserKnownHostsFile {named:?}")).unwrap();
+    let config = format!("UserKnownHostsFile {named:?}\nForkAfterAuthentication yes");
+    fs::write(home.join(".ssh/config"), config).unwrap();
     let accepting = inventory.with_file_name("accepting.toml");
     let text = fs::read_to_string(inventory).unwrap();
     let text = text.replace("[defaults.ssh]", "[defaults.ssh]\nhost_keys = \"accept-new\"");
@@ -117,6 +118,12 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
         .expect(0)
         .says("trusted already")
         .says("ecdsa");
+
+    // An open connection proves nothing about the key that the host has now.
+    site.ctl(inventory, &["exec", "true"]).expect(0);
+    fs::copy(&second_key, &host_key).unwrap();
+    fs::copy(second_key.with_extension("pub"), host_key.with_extension("pub")).unwrap();
+    site.ctl(inventory, &["check", "--trust", "--yes"]).expect(3).says("CHANGED");
 }
 
 /// n2 can be reached only through the jump host n1. All commands must connect to n2 through n1.

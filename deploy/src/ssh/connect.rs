@@ -78,6 +78,11 @@ impl Session {
         if let Ok(Some(session)) = timeout(RESUME_WITHIN, reused).await {
             return Ok(session);
         }
+        Session::connect_anew(destination).await
+    }
+
+    /// Like [`Session::connect`], but always logs in, so that ssh checks the key that the host has now.
+    pub async fn connect_anew(destination: &Destination) -> Result<Session> {
         let files = known_hosts_files(destination).await?;
         let configuration =
             known_hosts_line(&files, &destination.ssh)? + &configuration(destination);
@@ -163,9 +168,7 @@ async fn log_in(destination: &Destination, configuration: &str) -> Result<Starte
     let (mut ssh, _config) = ssh_command(destination, &format!("{no_fork}{configuration}"))?;
     ssh.args(["-M", "-N", "-o", "ControlPersist=no", "-E", "/dev/stdout"]);
     ssh.arg("-S").arg(in_config(&started.socket())).arg(&destination.address);
-    let mut ssh = started.spawn(&ssh).map_err(|cause| {
-        explain(destination, &format!("cannot run `ssh` on this machine: {cause}"))
-    })?;
+    let mut ssh = started.spawn(&ssh).map_err(|cause| cannot_run(destination, &cause))?;
     let bound = destination.ssh.connect_timeout + HANDSHAKE_GRACE;
     let Ok(has_logged_in) = timeout(bound, started.logs_in(&mut ssh)).await else {
         return Err(connect_error(destination)
@@ -266,7 +269,12 @@ pub async fn known_hosts_files(destination: &Destination) -> Result<Vec<PathBuf>
                     }
                 }
             } else if name == "proxyjump" {
-                for jump in value.split(',').filter_map(|jump| SshAddress::parse(jump).ok()) {
+                for jump in value.split(',') {
+                    // Skipping a jump host would hide the files with its keys.
+                    let jump = SshAddress::parse(jump.strip_prefix("ssh://").unwrap_or(jump));
+                    let jump = jump.map_err(|cause| {
+                        Error::usage(format!("cannot read `ProxyJump {value}`")).because(cause)
+                    })?;
                     let user = jump.user.map(str::to_owned);
                     let ssh = Ssh { user, port: jump.port, jump: Vec::new(), ..hop.ssh.clone() };
                     hops.push(Destination { address: jump.address.to_owned(), ssh, ..hop.clone() });
@@ -314,11 +322,19 @@ fn is_usable(file: &Path) -> bool {
 }
 
 /// Returns the settings that plain `ssh` would use, one on each line. ssh does not connect for this.
-/// The text is empty if ssh fails, because the login then fails too, and shows the reason.
 async fn settings_of(destination: &Destination) -> Result<String> {
     let (mut ssh, _config) = ssh_command(destination, &configuration(destination))?;
-    let output = ssh.args(["-G", "--", &destination.address]).output().await;
-    Ok(output.map(|output| String::from_utf8_lossy(&output.stdout).into()).unwrap_or_default())
+    // Without `-N`, ssh refuses the setting ForkAfterAuthentication.
+    let output = ssh.args(["-G", "-N", "--", &destination.address]).stderr(Stdio::piped()).output();
+    let output = output.await.map_err(|cause| cannot_run(destination, &cause))?;
+    match output.status.success() {
+        true => Ok(String::from_utf8_lossy(&output.stdout).into()),
+        false => Err(explain(destination, &String::from_utf8_lossy(&output.stderr))),
+    }
+}
+
+fn cannot_run(destination: &Destination, cause: &io::Error) -> Error {
+    explain(destination, &format!("cannot run `ssh` on this machine: {cause}"))
 }
 
 /// Returns the host keys in known_hosts format, without trusting them. Unlike ssh-keyscan, this

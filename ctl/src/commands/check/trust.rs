@@ -107,7 +107,7 @@ async fn scan(host: Destination) -> Result<Vec<HostKey>> {
     // the host still has the recorded key.
     if keys.iter().any(|key| key.state == State::Changed) {
         let strict = Ssh { host_keys: HostKeys::Strict, ..ssh.clone() };
-        if Session::connect(&Destination { ssh: strict, ..host.clone() }).await.is_ok() {
+        if Session::connect_anew(&Destination { ssh: strict, ..host.clone() }).await.is_ok() {
             keys.iter_mut().for_each(HostKey::keep_recorded);
         }
     }

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use deploy::ssh::{Destination, Session, Ssh, is_unknown_key, quote, user_known_hosts};
 use hosts::SshAddress;
+use monitoring::format::{harmless, harmless_text};
 use toml::{Table, Value};
 
 use crate::common::{Context, file_error, ssh_address};
@@ -58,7 +59,7 @@ pub(super) async fn print(places: &[String], key: Option<&Path>, context: &Conte
     }
     context.ui.data(inventory.to_string());
     if !left_out.is_empty() {
-        let names = left_out.join(", ");
+        let names = Vec::from_iter(left_out.iter().map(|name| harmless(name))).join(", ");
         context.ui.say(format!("left out, because a host must not choose them: {names}"));
     }
     if places.len() == 1 {
@@ -93,7 +94,7 @@ async fn fetch(place: &str, identity_file: Option<PathBuf>) -> Result<Saved> {
     let read_preset = format!("[ ! -f {0} ] || {{ echo; cat {0}; }}", file(PRESET));
     let preset = session.run(doing, &read_preset).await?;
     clean(&inventory, preset.strip_prefix('\n')).map_err(|cause| {
-        let cause = monitoring::format::harmless_text(&cause);
+        let cause = harmless_text(&cause);
         Error::new(Kind::Remote, format!("cannot {doing}")).on(host.name).because(cause)
     })
 }
