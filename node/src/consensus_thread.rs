@@ -149,9 +149,9 @@ impl ConsensusThread {
         let now = clock::now();
         match frame {
             Frame::Paxos(message) => {
-                if let Message::Forward { .. } = message {
+                if let Message::Forward { batch, .. } = &message {
                     let is_alone = self.consensus.replica.pending_count() == 0;
-                    self.polling.note_request(now.mono_us, is_alone);
+                    self.polling.note_request(now.mono_us, is_alone, batch.len());
                 }
                 if self.log_writer.state.takes_in(&message, &self.consensus.replica)
                     && self.snapshots.takes_in(&message, &self.consensus.replica)
@@ -248,7 +248,8 @@ impl ConsensusThread {
         self.setup.mailboxes.to_consensus().move_to(&mut self.from_data);
         let now = clock::now();
         if self.from_data.is_urgent() {
-            self.polling.note_request(now.mono_us, self.from_data.report.pending_count == 1);
+            let bytes = self.from_data.batches.first().map_or(0, |(_, batch)| batch.len_bytes());
+            self.polling.note_request(now.mono_us, self.from_data.report.pending_count == 1, bytes);
         }
         self.consensus.take_from_data(now, &mut self.from_data);
         // The tick may run earlier than necessary: it costs little, and the event loop can then

@@ -1,7 +1,7 @@
 //! The limit of open files, which also counts connections. If clients used up all of it, the node
 //! could not open its next journal file and would have to stop. So a part is reserved for the node.
 
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::AsRawFd;
 
 use anyhow::{Context, Result, bail};
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -41,6 +41,5 @@ pub(crate) fn for_clients() -> u64 {
 /// Returns true if `socket` took a descriptor from the reserve. The operating system always assigns
 /// the lowest free number, so all lower numbers are in use.
 pub(crate) fn is_reserved(socket: &impl AsRawFd) -> bool {
-    let number: RawFd = socket.as_raw_fd();
-    number as u64 >= for_clients()
+    socket.as_raw_fd() as u64 >= for_clients()
 }

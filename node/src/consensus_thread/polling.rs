@@ -9,6 +9,8 @@ use crate::clock::mono_us;
 
 /// The requests of a sequential client are at most this far apart.
 const GAP_US_MAX: u64 = 2_000;
+/// A longer batch probably has the requests of many clients.
+const BATCH_BYTES_MAX: usize = 1 << 10;
 /// The thread polls from this score on. A sequential request adds 1, and another request takes away
 /// half of this number. So requests at random times hardly ever reach it.
 const SCORE_MIN: u32 = 16;
@@ -29,8 +31,8 @@ pub(super) struct Polling {
 
 impl Polling {
     /// Call this function for each new batch or read round. `is_alone`: no other one is unfinished.
-    pub(super) fn note_request(&mut self, now_us: u64, is_alone: bool) {
-        self.score = match is_alone && now_us < self.until_us {
+    pub(super) fn note_request(&mut self, now_us: u64, is_alone: bool, bytes: usize) {
+        self.score = match is_alone && bytes <= BATCH_BYTES_MAX && now_us < self.until_us {
             true => (self.score + 1).min(2 * SCORE_MIN),
             false => self.score.saturating_sub(SCORE_MIN / 2),
         };
@@ -75,7 +77,7 @@ mod tests {
         let request = |_: &usize| {
             let gap_us = gap_us();
             now_us += gap_us;
-            polling.note_request(now_us, gap_us >= 500);
+            polling.note_request(now_us, gap_us >= 500, 100);
             assert!(!polling.is_due(now_us + GAP_US_MAX), "polling must end by itself");
             let is_due = polling.is_due(now_us);
             if is_due {
@@ -90,6 +92,9 @@ mod tests {
     fn thread_polls_only_for_a_sequential_client() {
         assert!(polled(|| 600, 10) > 9_900);
         assert_eq!(polled(|| 100, 10), 0, "the requests overlap");
+        let mut polling = Polling::default();
+        (0..100).for_each(|now_us| polling.note_request(now_us, true, 2_000));
+        assert!(!polling.is_due(100), "the batches are long");
         let mut random = SmallRng::seed_from_u64(1);
         for mean_us in [200.0, 500.0, 1_000.0, 2_000.0, 10_000.0] {
             let count = polled(|| (-mean_us * random.random::<f64>().ln()) as u64, 10);
