@@ -141,11 +141,9 @@ pub async fn run(
                 start_long_read(read, send_served.clone());
             }
         }
-        if more || handle.scheduler.is_closed() {
-            // Let other tasks run first, so that the runtime asks the kernel for new events.
-            // Otherwise other clients would wait for busy ones.
-            tokio::task::yield_now().await;
-        }
+        // Let the runtime ask the kernel for events, and run the connections. Otherwise a stream of
+        // chosen slots, or a busy client, could keep the other clients waiting.
+        tokio::task::yield_now().await;
         handle.scheduler.reopen();
     }
 }

@@ -84,10 +84,6 @@ impl ConnectionScheduler {
         self.began_us.get().is_some_and(|began_us| clock::mono_us() >= began_us + INTERVAL_US)
     }
 
-    pub(super) fn is_closed(&self) -> bool {
-        self.is_closed.get()
-    }
-
     /// Lets the tasks of connections work again, after an iteration of the event loop.
     pub(super) fn reopen(&self) {
         self.began_us.set(None);

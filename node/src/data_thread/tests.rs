@@ -17,6 +17,23 @@ async fn until(handle: &Handle, holds: impl Fn(&DataThread) -> bool) {
     }
 }
 
+/// The event loop has new work after each iteration, as under the long writes of another node. It
+/// must read the requests of its own clients in between.
+#[test]
+fn busy_event_loop_reads_requests_between_two_iterations() {
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let mut client = std::net::TcpStream::connect(alone.listen().await).expect("it listens");
+        until(&alone.handle, |thread| thread.connections.received == 1).await;
+        client.write_all(b"PING\r\n").expect("it is open");
+        client.set_nonblocking(true).expect("it is open");
+        (0..20).for_each(|_| alone.handle.mailboxes.order(Order::Sleep(Duration::from_millis(1))));
+        let (send, has_reply) = tokio::sync::oneshot::channel();
+        let look = move |_| send.send(client.read(&mut [0; 64]).is_ok()).expect("the test waits");
+        alone.handle.mailboxes.order(Order::ReplaceUsers(Vec::new(), Box::new(look)));
+        assert_eq!(has_reply.await, Ok(true));
+    });
+}
+
 /// The node is told to stop while its sockets still hold unread requests. It must answer them, and
 /// then close the connections without a reset, because a reset would drop the replies.
 #[test]
