@@ -5,8 +5,9 @@
 //! root.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File, Metadata, TryLockError};
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -24,10 +25,13 @@ pub fn hold(path: &Path) -> io::Result<File> {
 
 /// Opens a mark. Returns `None` unless a program of this account holds it.
 pub fn open_held(path: &Path) -> Option<File> {
-    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let mark = File::from(rustix::fs::open(path, flags, Mode::empty()).ok()?);
-    let is_private = mark.metadata().is_ok_and(|it| has_own_owner(&it) && it.mode() & 0o077 == 0);
-    (is_private && matches!(mark.try_lock_shared(), Err(TryLockError::WouldBlock))).then_some(mark)
+    // Look at the file before it is opened for reading, which has an effect on a device or a pipe.
+    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let found = File::from(rustix::fs::open(path, flags, Mode::empty()).ok()?);
+    let is_private = |it: &Metadata| it.is_file() && has_own_owner(it) && it.mode() & 0o077 == 0;
+    found.metadata().ok().filter(is_private)?;
+    let mark = File::open(format!("/proc/self/fd/{}", found.as_raw_fd())).ok()?;
+    matches!(mark.try_lock_shared(), Err(TryLockError::WouldBlock)).then_some(mark)
 }
 
 /// Returns the folders with a held mark of this name. To save time, searches only the open files of
