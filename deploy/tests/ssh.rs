@@ -56,6 +56,18 @@ async fn next_command_uses_the_open_connection() {
     assert!(Session::connect(&other).await.is_err(), "other settings need a new login");
 }
 
+#[tokio::test]
+async fn new_key_is_accepted_only_if_it_is_recorded() {
+    let Some(sshd) = Sshd::start() else { return };
+    let mut host = sshd.destination();
+    host.ssh.host_keys = HostKeys::AcceptNew;
+    host.ssh.known_hosts = sshd.folder.path().join("missing/known_hosts");
+    Session::connect(&host).await.unwrap();
+    assert!(fs::read_to_string(&host.ssh.known_hosts).unwrap().contains("ssh-"));
+    host.ssh.known_hosts = sshd.folder.path().join("user_key/known_hosts");
+    assert!(Session::connect(&host).await.unwrap_err().doing.contains("cannot record"));
+}
+
 /// sshd allows ten sessions on a connection.
 #[tokio::test]
 async fn commands_wait_for_a_free_session() {

@@ -22,7 +22,7 @@ use super::background::{InUse, NAME_BYTES, Started};
 use super::command::{Condition, OutputUse};
 use crate::digest;
 use crate::error::{Error, Kind, Result};
-use crate::foreign_files::{refuse_planted_input, writable_by_others};
+use crate::foreign_files::{folder_of, refuse_planted_input, writable_by_others};
 
 /// Maximum length of the path of the folder for ssh's sockets. The kernel allows 107 bytes for the
 /// path of a socket, and ssh temporarily appends 17 bytes.
@@ -84,6 +84,9 @@ impl Session {
     /// Like [`Session::connect`], but always logs in, so that ssh checks the key that the host has now.
     pub async fn connect_anew(destination: &Destination) -> Result<Session> {
         let files = known_hosts_files(destination).await?;
+        if destination.ssh.host_keys == HostKeys::AcceptNew {
+            refuse_unwritable(&destination.ssh.known_hosts)?;
+        }
         let configuration =
             known_hosts_line(&files, &destination.ssh)? + &configuration(destination);
         let in_use = log_in(destination, &configuration).await?.share().map_err(no_folder)?;
@@ -212,6 +215,18 @@ fn ssh_command(destination: &Destination, configuration: &str) -> Result<(Comman
     Ok((ssh, config))
 }
 
+/// If ssh cannot record a new key, it still accepts the key. It would then accept every later key too.
+fn refuse_unwritable(known_hosts: &Path) -> Result<()> {
+    let folder = fs::DirBuilder::new().recursive(true).mode(0o700).create(folder_of(known_hosts));
+    let mut options = fs::File::options();
+    let file = folder.and_then(|()| options.read(true).append(true).create(true).open(known_hosts));
+    file.map(drop).map_err(|cause| {
+        Error::usage(format!("cannot record host keys in {}", known_hosts.display()))
+            .because(cause)
+            .hint("name a writable file as `known_hosts`, or set host_keys = \"strict\"")
+    })
+}
+
 /// Returns the path of the file of users for the newest connection to a host.
 fn newest_connection(destination: &Destination) -> Result<PathBuf> {
     Ok(control_folder()?.join(fingerprint(destination)))
@@ -271,7 +286,8 @@ pub async fn known_hosts_files(destination: &Destination) -> Result<Vec<PathBuf>
             } else if name == "proxyjump" {
                 for jump in value.split(',') {
                     // Skipping a jump host would hide the files with its keys.
-                    let jump = SshAddress::parse(jump.strip_prefix("ssh://").unwrap_or(jump));
+                    let jump =
+                        SshAddress::parse(jump.trim_start_matches("ssh://").trim_end_matches('/'));
                     let jump = jump.map_err(|cause| {
                         Error::usage(format!("cannot read `ProxyJump {value}`")).because(cause)
                     })?;
@@ -406,7 +422,7 @@ fn control_folder() -> Result<PathBuf> {
     // After `su`, this variable may still name the folder of another account.
     let is_own = |dir: &PathBuf| dir.is_absolute() && matches!(writable_by_others(dir), Ok(None));
     let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).filter(is_own);
-    let folder = runtime.map(|dir| dir.join("pxc"));
+    let folder = runtime.map(|dir| dir.join(format!("pxc-{uid}")));
     let folder = folder.filter(|folder| folder.as_os_str().len() <= CONTROL_FOLDER_BYTES_MAX);
     let folder = folder.unwrap_or_else(|| PathBuf::from(format!("/tmp/pxc-{uid}")));
     match fs::DirBuilder::new().mode(0o700).create(&folder) {
