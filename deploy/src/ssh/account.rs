@@ -37,16 +37,19 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
     let line = quote(&format!("{}; {line}", refuse_foreign(&folders)));
     let folders = folders.join(" ");
     // `namei -om` prints the permissions and the owner of each part of a path, also behind symbolic
-    // links. For a missing part, it prints the name and `-`.
+    // links. For a missing part, it prints the name, `-` and the error. Any other error is refused: with a
+    // FUSE mount, an account can hide its own folder from root for a moment.
     format!(
         "set -- sh; if [ \"$(id -u)\" = 0 ]; then \
-         parts=$(namei -om {folders} 2>/dev/null); \
-         owner=$(echo \"$parts\" | awk '$2 == \"-\" {{ if (above ~ /^d.......(w|.[tT])/) {{ print $2, $1; exit }} next }} \
+         parts=$(LC_ALL=C namei -om {folders} 2>/dev/null); \
+         owner=$(echo \"$parts\" | awk '$2 == \"-\" && !/ - No such file or directory$/ {{ print \"?\", $1; exit }} \
+         $2 == \"-\" {{ if (above ~ /^d.......(w|.[tT])/) {{ print $2, $1; exit }} next }} \
          $1 ~ /^[-dl]......../ && $2 != \"root\" {{ print (above ~ /^d....(w|...w)/ && $2 != \"{DEFAULT_USER}\" ? \"+ \" : \"\") $2; exit }} \
          $1 ~ /^d/ {{ above = $1 }}'); \
          if [ -z \"$parts\" ] || ! command -v setpriv >/dev/null; then \
          echo 'install util-linux: a login as root needs its programs namei and setpriv' >&2; exit 1; fi; \
          case $owner in '- '*) echo \"{REFUSED} every account can create the missing folder ${{owner#- }}: create it as root\" >&2; exit 1;; \
+         '? '*) echo \"{REFUSED} root cannot open the folder ${{owner#? }}: check what is mounted there\" >&2; exit 1;; \
          '+ '*) echo \"{REFUSED} ${{owner#+ }} has created the folder of the node in a shared folder: choose another folder\" >&2; exit 1;; esac; \
          if [ -n \"$owner\" ]; then cd /; \
          set -- env -i PATH=\"$PATH\" LC_ALL=C ROOT_LOGIN=yes USER=\"$owner\" LOGNAME=\"$owner\" \
@@ -313,6 +316,23 @@ mod tests {
         }
         symlink("circle", path("big/circle")).unwrap();
         assert_eq!(as_root(&[path("big")], "echo ran").unwrap(), "");
+    }
+
+    /// `namei` prints this text while the owner of the folder has a FUSE mount on it.
+    #[test]
+    fn root_does_not_take_a_hidden_folder_for_a_missing_one() {
+        let [deploy, programs] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let namei = "echo ' drwxr-xr-x root root /'; echo '    paxos - Permission denied'";
+        for (name, text) in [("namei", namei), ("id", "echo 0")] {
+            let program = programs.path().join(name);
+            std::fs::write(&program, text).unwrap();
+            set_permissions(program, Permissions::from_mode(0o755)).unwrap();
+        }
+        let path = format!("{}:/usr/bin:/bin", programs.path().display());
+        let line = run_as_owner(&[deploy.path().to_owned()], "echo ran");
+        let output = Command::new("sh").args(["-c", &line]).env("PATH", path).output().unwrap();
+        assert!(output.stdout.is_empty(), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("cannot open the folder paxos"));
     }
 
     #[test]
