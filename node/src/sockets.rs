@@ -12,8 +12,6 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use crate::descriptors;
-
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// A closing connection ends when the other side has sent nothing for this long.
 const HANG_UP_WITHIN: Duration = Duration::from_millis(200);
@@ -71,22 +69,18 @@ pub(crate) fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
 /// Calls `accept` until it succeeds, with a short pause after each error. The most likely error is
 /// that no file descriptor is free.
 ///
-/// If few file descriptors are left, lets other tasks run after each connection. Some of them end
-/// connections that have lost their place. Otherwise many new connections at once could take the
-/// descriptors that are reserved for the node.
-pub(crate) async fn accept<S: AsRawFd, A, F: Future<Output = io::Result<(S, A)>>>(
+/// Lets other tasks run before each connection. Some of them end connections that have lost their place.
+/// Otherwise many new connections at once could take the descriptors that are reserved for the node,
+/// and delay its heartbeats.
+pub(crate) async fn accept<S, A, F: Future<Output = io::Result<(S, A)>>>(
     accept: impl Fn() -> F,
     failure: &str,
 ) -> (S, A) {
     let mut is_logged = false;
+    tokio::task::yield_now().await;
     loop {
         match accept().await {
-            Ok(connection) => {
-                if descriptors::is_reserved(&connection.0) {
-                    tokio::task::yield_now().await;
-                }
-                return connection;
-            }
+            Ok(connection) => return connection,
             Err(error) if !is_logged => tracing::warn!(%error, "{failure}; trying again"),
             Err(_) => {}
         }

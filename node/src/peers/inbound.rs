@@ -26,6 +26,9 @@ const LOOKS: u32 = 4;
 const BURST_BYTES_MAX: usize = 256 << 10;
 /// How often a connection checks whether an injected fault has ended.
 const DEAF_CHECK_EVERY: Duration = Duration::from_millis(20);
+/// Minimum time between two incoming handshakes. Each takes about 0.2 ms from the consensus thread,
+/// also for a stranger. A member waits for at most `LinkLimits::half_open_max` others.
+const HANDSHAKE_EVERY: Duration = Duration::from_millis(2);
 /// Maximum number of connections that the kernel has established and this node has not accepted.
 pub(super) const BACKLOG: u32 = 128;
 
@@ -45,7 +48,10 @@ pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
 }
 
 async fn serve(shared: Rc<Shared>, half_open: Place, socket: TcpStream, from: SocketAddr) {
-    let welcome = timeout(shared.settings.limits.handshake, shared.welcome(socket, from));
+    let welcome = timeout(shared.settings.limits.handshake, async {
+        let _ = (shared.handshake_turn.lock().await, sleep(HANDSHAKE_EVERY).await);
+        shared.welcome(socket, from).await
+    });
     let Some(welcomed) = half_open.keep(welcome).await else { return };
     match welcomed.unwrap_or(Err(LinkError::TimedOut)) {
         Ok(arrival) => arrival.receive(&shared).await,

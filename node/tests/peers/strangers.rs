@@ -53,6 +53,26 @@ fn long_tls_hello_of_a_stranger_is_not_read() {
     });
 }
 
+/// A handshake takes time from the consensus thread, so the node begins only one in 2 ms. A slow
+/// machine only makes the test take longer.
+#[test]
+fn strangers_get_their_handshakes_one_after_the_other() {
+    run(async {
+        let ([one, _two], listed) = format_cluster();
+        let _end_one = one.start(&listed, PeerSecurity::Tls);
+        let (began, mut strangers) = (std::time::Instant::now(), Vec::new());
+        for _ in 0..50 {
+            let mut stranger = TcpStream::connect(one.config.listen.peer).await.expect("dial");
+            stranger.write_all(&[0; 64]).await.expect("write");
+            strangers.push(stranger);
+        }
+        for stranger in &mut strangers {
+            is_closed(stranger).await;
+        }
+        assert!(began.elapsed() >= 50 * Duration::from_millis(2));
+    });
+}
+
 /// Unknown clients open many connections and send nothing. The node closes the oldest of them, so
 /// that a member can still connect.
 #[test]
