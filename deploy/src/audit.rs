@@ -39,14 +39,15 @@ pub async fn append(fleet: &Fleet, entry: &Entry) -> Vec<String> {
 
 /// Returns the last `count` commands in the audit log of one host, oldest first.
 pub async fn read(member: &Member, count: usize) -> Result<Vec<Entry>> {
+    /// A longer line is forged. Showing it would take many times its length in memory.
+    const LINE_BYTES_MAX: usize = 256 << 10;
     let script = format!("tail -n {} \"$d/{FILE}\" 2>/dev/null || true", 2 * count);
     let member = Member { session: member.session.for_long_output(), ..member.clone() };
     let said = member.run("read the audit log", &script).await?;
     let mut entries: Vec<Entry> = Vec::new();
     // A hostile host may send more lines, and the search below would then take minutes.
-    for entry in
-        said.lines().take(2 * count).filter_map(|line| serde_json::from_str::<Entry>(line).ok())
-    {
+    let lines = said.lines().take(2 * count).filter(|line| line.len() <= LINE_BYTES_MAX);
+    for entry in lines.filter_map(|line| serde_json::from_str::<Entry>(line).ok()) {
         match entries.iter_mut().find(|known| known.id == entry.id) {
             Some(known) => *known = entry,
             None => entries.push(entry),

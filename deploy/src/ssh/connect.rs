@@ -476,6 +476,7 @@ fn configuration(destination: &Destination) -> String {
     format!(
         "StrictHostKeyChecking {strict}\n\
          CheckHostIP no\n\
+         NoHostAuthenticationForLocalhost no\n\
          LogLevel INFO\n\
          UpdateHostKeys no\n\
          HashKnownHosts no\n\
@@ -588,7 +589,13 @@ mod tests {
     #[test]
     fn configuration_of_the_user_forwards_nothing_to_a_host() {
         let destination = Session::unconnected().destination;
-        let settings = ["forwardagent", "forwardx11", "gssapidelegatecredentials", "controlmaster"];
+        let settings = [
+            "forwardagent",
+            "forwardx11",
+            "gssapidelegatecredentials",
+            "controlmaster",
+            "nohostauthenticationforlocalhost",
+        ];
         let of_user = settings.map(|name| format!("{name} yes\n")).concat() + "tunnel yes\n";
         let (ssh, _config) =
             ssh_command(&destination, &(configuration(&destination) + &of_user)).unwrap();
