@@ -48,14 +48,16 @@ pub fn create_private(dir: &Path) -> io::Result<Option<PathBuf>> {
     Ok(create_folder(&std::path::absolute(dir)?, 0o700)?.or_else(|| foreign_content(dir)))
 }
 
-/// Returns a file of another account or a shared folder, in `dir` or below it.
-fn foreign_content(dir: &Path) -> Option<PathBuf> {
+/// Returns a file of another account in `dir` or below it, or a folder there to which another account
+/// can write. Such a folder may be behind a link.
+pub fn foreign_content(dir: &Path) -> Option<PathBuf> {
     fs::read_dir(dir).ok()?.flatten().find_map(|entry| {
-        let (path, file) = (entry.path(), entry.metadata().ok()?);
-        if !has_own_owner(&file) || (file.is_dir() && is_shared(&path)) {
+        let (path, file) = (std::path::absolute(entry.path()).ok()?, entry.metadata().ok()?);
+        if !has_own_owner(&file) {
             return Some(path);
         }
-        file.is_dir().then(|| foreign_content(&path))?
+        let open = path.is_dir().then(|| writable_by_others(&path).ok()?).flatten();
+        open.or_else(|| file.is_dir().then(|| foreign_content(&path))?)
     })
 }
 

@@ -98,6 +98,7 @@ pub async fn check(
     path: &Path,
 ) -> Result<Option<BackupFacts>> {
     let Some(release) = releases.get(std::env::consts::ARCH) else { return Ok(None) };
+    foreign_files::refuse_foreign_program(&release.path)?;
     let mut program = tokio::process::Command::new("/bin/sh");
     let limited = format!("ulimit -c 0; ulimit -d {CHECK_KIB_MAX} 2>/dev/null; exec \"$@\"");
     program.args(["-c", &limited, "sh"]).arg(&release.path);

@@ -171,6 +171,10 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
         foreign_files::create_if_shared(&host.ssh.known_hosts);
     }
     inventory.local_files().try_for_each(foreign_files::refuse_planted_input)?;
+    if context.global.source == Source::Default {
+        // The user has named none of these files.
+        inventory.local_files().try_for_each(foreign_files::refuse_writable)?;
+    }
     Ok(inventory)
 }
 

@@ -5,7 +5,9 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use deploy::foreign_files::{make_own_folder, refuse_planted_input};
+use deploy::foreign_files::{
+    make_own_folder, make_own_tree, refuse_foreign_program, refuse_planted_input,
+};
 
 use crate::common::file_error;
 use crate::error::{Error, Kind, Result};
@@ -93,9 +95,10 @@ pub fn prepare(spec: &Spec, keep: bool) -> Result<bool> {
         return Err(Error::usage(format!("the node program {program} does not exist"))
             .hint("build it with `make compile`, or choose another program with `--binary`"));
     }
+    refuse_foreign_program(&spec.binary)?;
     check_ports(&spec.addresses())?;
     if keep {
-        return make_own_folder(&spec.dir).map(|()| false);
+        return make_own_tree(&spec.dir).map(|()| false);
     }
     remove_old_data(&spec.dir, &["members.toml", "n1/node.toml"])
 }

@@ -61,7 +61,6 @@ mod tests {
     /// In its own mount namespace, the attacker puts a held mark in the place of an old one. Its process
     /// has an open file whose path leads there, through a link in our namespace.
     #[test]
-    #[expect(clippy::print_stderr, reason = "a test says why it is skipped")]
     fn mark_in_another_mount_namespace_is_not_found() {
         use std::io::Read;
         use std::process::{Command, Stdio};

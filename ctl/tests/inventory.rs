@@ -258,6 +258,11 @@ fn files_of_other_accounts_around_the_current_folder_are_not_used() {
     let shown = inventory.display().to_string();
     let add = ["user", "add", "app", "--dry-run"];
     run(".", &add).expect(0).says(&shown);
+    let known_hosts = inventory.with_file_name("known_hosts");
+    std::fs::write(&known_hosts, "").unwrap();
+    std::fs::set_permissions(&known_hosts, std::fs::Permissions::from_mode(0o666)).unwrap();
+    run(".", &add).expect(2).says("another account can write").says("known_hosts");
+    std::fs::remove_file(known_hosts).unwrap();
     std::fs::set_permissions(root.join("hosts"), std::fs::Permissions::from_mode(0o777)).unwrap();
     run(".", &add).expect(2).says("another account can write").says(&format!("-i {shown}"));
     run(".", &[&["-i", &*shown], &add[..]].concat()).expect(0);

@@ -1,10 +1,11 @@
 //! Refuses files that another account could have written. [`config::file_owners`] has the rule.
 
 use std::fs;
+use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use config::file_owners::{create_folder, parts_on_the_way};
+use config::file_owners::{create_folder, foreign_content, parts_on_the_way};
 pub use config::file_owners::{has_own_owner, is_shared, writable_by_others};
 
 use crate::error::{Error, Result};
@@ -66,10 +67,19 @@ pub fn create_if_shared(path: &Path) {
 /// because this account could replace our files by links, and change the settings of the programs
 /// that we start.
 pub fn make_own_folder(dir: &Path) -> Result<()> {
-    let refusal = || Error::usage(format!("cannot use the folder {}", dir.display()));
     refuse_planted(dir)?;
-    let checked = std::path::absolute(dir).and_then(|dir| create_folder(&dir, 0o755));
-    match checked.map_err(|cause| refusal().because(cause))? {
+    refuse_open(dir, std::path::absolute(dir).and_then(|dir| create_folder(&dir, 0o755)))
+}
+
+/// Like [`make_own_folder`], but also refuses files of other accounts in the folder.
+pub fn make_own_tree(dir: &Path) -> Result<()> {
+    make_own_folder(dir)?;
+    refuse_open(dir, Ok(foreign_content(dir)))
+}
+
+fn refuse_open(dir: &Path, open: io::Result<Option<PathBuf>>) -> Result<()> {
+    let refusal = || Error::usage(format!("cannot use the folder {}", dir.display()));
+    match open.map_err(|cause| refusal().because(cause))? {
         None => Ok(()),
         Some(part) => Err(refusal()
             .because(format!("another account can write to {}", part.display()))
@@ -77,14 +87,38 @@ pub fn make_own_folder(dir: &Path) -> Result<()> {
     }
 }
 
+/// Returns an error if another account can write to this file. A missing file stands for its folder.
+pub fn refuse_writable(file: &Path) -> Result<()> {
+    let refusal = || Error::usage(format!("cannot use {}", file.display()));
+    let path = std::path::absolute(file).map_err(|cause| refusal().because(cause))?;
+    let found = path.ancestors().find(|part| part.exists()).unwrap_or(&path);
+    match writable_by_others(found).map_err(|cause| refusal().because(cause))? {
+        None => Ok(()),
+        Some(part) => Err(refusal()
+            .because(format!("another account can write to {}", part.display()))
+            .hint("check the file, and copy it to a folder of your own")),
+    }
+}
+
+/// Returns an error if root would run a program that another account can write. `release.rs` checks a
+/// program beside `paxosctl`.
+pub fn refuse_foreign_program(program: &Path) -> Result<()> {
+    let is_beside = std::env::current_exe().is_ok_and(|own| own.parent() == program.parent());
+    if rustix::process::geteuid().is_root() && !is_beside {
+        refuse_writable(program)
+    } else {
+        Ok(())
+    }
+}
+
 /// For tests: lets the account 54321 write to a file of mode 0775, through an access control list.
 #[cfg(test)]
-pub(crate) fn open_by_access_list(path: &Path) -> std::io::Result<()> {
+pub(crate) fn open_by_access_list(path: &Path) -> io::Result<()> {
     set_list(path, "system.posix_acl_access")
 }
 
 #[cfg(test)]
-fn set_list(path: &Path, attribute: &str) -> std::io::Result<()> {
+fn set_list(path: &Path, attribute: &str) -> io::Result<()> {
     // The version, then entries of kind, permissions and id: owner, account, group, mask, others.
     let entries =
         [(1, 7, u32::MAX), (2, 7, 54_321), (4, 5, u32::MAX), (16, 7, u32::MAX), (32, 5, u32::MAX)];
@@ -173,6 +207,19 @@ mod tests {
             return eprintln!("skipped: this test needs root");
         }
         assert!(refuse_planted(&own).is_err());
+    }
+
+    #[test]
+    fn open_files_and_folders_below_an_own_folder_are_refused() {
+        let top = tempfile::tempdir().unwrap();
+        let (inner, file) = (top.path().join("inner"), top.path().join("inner/file"));
+        fs::create_dir(&inner).unwrap();
+        fs::write(&file, "").unwrap();
+        make_own_tree(top.path()).and(refuse_writable(&file)).unwrap();
+        fs::set_permissions(&inner, fs::Permissions::from_mode(0o777)).unwrap();
+        make_own_tree(top.path()).unwrap_err();
+        refuse_writable(&inner.join("missing")).unwrap_err();
+        assert_eq!(refuse_foreign_program(&file).is_err(), rustix::process::geteuid().is_root());
     }
 
     #[test]

@@ -107,7 +107,7 @@ async fn alerts_page(prometheus: &CommandLine) -> &'static str {
 /// the hosts that are members. If no node could be read, the inventory keeps all hosts.
 async fn render(args: &Args, dir: &Path, context: &Context) -> Result<(Settings, Inventory)> {
     let mut inventory = common::load_inventory(context)?;
-    deploy::foreign_files::make_own_folder(dir)?;
+    deploy::foreign_files::make_own_tree(dir)?;
     let settings = Settings {
         prometheus: ([127, 0, 0, 1], args.prometheus_port).into(),
         grafana: ([127, 0, 0, 1], args.grafana_port).into(),
