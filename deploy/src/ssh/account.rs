@@ -104,7 +104,9 @@ fn refuse_foreign(folders: &[String]) -> String {
     let (deploy, folders) = (&folders[0], folders.join(" "));
     // `$p` is the last part of the path that exists. In a sticky folder like /tmp, other accounts
     // cannot replace the next part, but they could create it. So create it first.
-    let find_last = "next=; while [ ! -e \"$p\" ] && [ ! -L \"$p\" ]; do next=$p; p=${p%/*}; p=${p:-/}; done; \
+    // A part that cannot be opened is not missing: its owner may hide it with a FUSE mount.
+    let find_last = "next=; while case $(LC_ALL=C ls -d \"$p\" 2>&1) in (*'No such file or directory' | *'Not a directory') ;; \
+         (*) false;; esac; do next=$p; p=${p%/*}; p=${p:-/}; done; \
          if [ -n \"$next\" ] && [ -k \"$p\" ]; then mkdir -m 755 \"$next\"; p=$next; fi";
     // Prints the foreign files. Only the owner counts for a file that `except` describes.
     // The node may remove a file while `find` runs. Such a file has no owner, and must not count as
@@ -127,8 +129,10 @@ fn refuse_foreign(folders: &[String]) -> String {
          for p in {deploy}/* {deploy}/*/* {deploy}/*/*/*; do [ ! -L \"$p\" ] || set -- \"$@\" \"$p\"; done; \
          {ADD_WAYS}; cd /; {PRINT_UNCLAIMED}; \
          find -H {folders} -mindepth 1 -maxdepth 3 {inside}; find -L {deploy} -mindepth 1 -maxdepth 3 {inside}; \
-         exec find / \"$@\" /dev/null -prune {above}); \
+         LC_ALL=C find / \"$@\" /dev/null -prune {above} 2>&1 | grep -v '^find: .*: No\\( such file or\\|t a\\) directory$'); \
          case $foreign in /dev/null) ;; \
+         *'Permission denied'*) echo {REFUSED} \"$(id -un)\" cannot open a folder of the node \"($(echo \"$foreign\" | grep -m 1 denied))\": \
+         check its permissions, and what is mounted there >&2; exit 1;; \
          */dev/null) echo {REFUSED} another account than \"$(id -un)\" can write to \"$(printf %s \"${{foreign%/dev/null}}\" | tail -n 1)\": \
          log in as its owner, or correct this as root with chown, chmod go-w or setfacl -b >&2; exit 1;; \
          *) echo {REFUSED} the program find cannot check the folders of the node: install findutils, and remove links that form a circle >&2; exit 1;; esac",
@@ -333,6 +337,26 @@ mod tests {
         let output = Command::new("sh").args(["-c", &line]).env("PATH", path).output().unwrap();
         assert!(output.stdout.is_empty(), "{output:?}");
         assert!(String::from_utf8_lossy(&output.stderr).contains("cannot open the folder paxos"));
+    }
+
+    /// To a login other than root, a FUSE mount of another account looks like a closed folder.
+    #[test]
+    fn login_does_not_take_a_hidden_folder_for_a_missing_one() {
+        use std::os::unix::process::CommandExt;
+
+        let top = tempfile::tempdir().unwrap();
+        let closed = top.path().join("closed");
+        create_dir(&closed).unwrap();
+        set_permissions(&top, Permissions::from_mode(0o755)).unwrap();
+        set_permissions(&closed, Permissions::from_mode(0o000)).unwrap();
+        let mut shell = Command::new("sh");
+        if rustix::process::geteuid().is_root() {
+            shell.uid(65_534).current_dir("/");
+        }
+        let line = run_as_owner(&[closed.join("paxos")], "echo ran");
+        let output = shell.args(["-c", &line]).output().unwrap();
+        assert!(output.stdout.is_empty(), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("cannot open"), "{output:?}");
     }
 
     #[test]
