@@ -381,6 +381,9 @@ pub fn write_atomically(path: &Path, text: impl AsRef<[u8]>) -> Result<()> {
     let old = is_safe.then(|| fs::canonicalize(path).ok()).flatten();
     let target = old.as_deref().unwrap_or(path);
     let write = || {
+        if old.as_ref().is_some_and(|old| !old.is_file()) {
+            return Err(std::io::Error::other("it is not a regular file"));
+        }
         let part = PartFile::with_mode(target, 0o666)?;
         if let Some(old) = &old {
             part.file().set_permissions(fs::metadata(old)?.permissions())?;

@@ -27,6 +27,7 @@ impl NodeProgram {
         // A name without a folder must not be searched in PATH.
         let named =
             self.binary.as_ref().map(|path| std::path::absolute(path).unwrap_or(path.clone()));
+        named.iter().try_for_each(|path| refuse_foreign_program(path))?;
         named.map_or_else(deploy::release::default_program, Ok)
     }
 }
@@ -95,7 +96,6 @@ pub fn prepare(spec: &Spec, keep: bool) -> Result<bool> {
         return Err(Error::usage(format!("the node program {program} does not exist"))
             .hint("build it with `make compile`, or choose another program with `--binary`"));
     }
-    refuse_foreign_program(&spec.binary)?;
     check_ports(&spec.addresses())?;
     if keep {
         return make_own_tree(&spec.dir).map(|()| false);

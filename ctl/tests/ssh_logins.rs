@@ -89,7 +89,7 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     fs::write(&accepting, text).unwrap();
     at_home(&accepting, &["exec", "true"]).expect(3).says("another key");
     trust(&["check", "--trust", "--yes"]).expect(3).says("CHANGED");
-    assert!(!known_hosts.exists());
+    assert_eq!(fs::read(&known_hosts).unwrap(), b"");
     trust(&["check", "--trust", "--yes", "--replace"]).expect(0);
     assert_eq!(fs::read(&named).unwrap(), comment, "ssh would accept the old key");
     assert!(fs::read_dir(&open).unwrap().next().is_none());

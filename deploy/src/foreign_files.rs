@@ -91,7 +91,7 @@ fn refuse_open(dir: &Path, open: io::Result<Option<PathBuf>>) -> Result<()> {
 pub fn refuse_writable(file: &Path) -> Result<()> {
     let refusal = || Error::usage(format!("cannot use {}", file.display()));
     let path = std::path::absolute(file).map_err(|cause| refusal().because(cause))?;
-    let found = path.ancestors().find(|part| part.exists()).unwrap_or(&path);
+    let found = path.ancestors().find(|part| part.symlink_metadata().is_ok()).unwrap_or(&path);
     match writable_by_others(found).map_err(|cause| refusal().because(cause))? {
         None => Ok(()),
         Some(part) => Err(refusal()
@@ -100,10 +100,11 @@ pub fn refuse_writable(file: &Path) -> Result<()> {
     }
 }
 
-/// Returns an error if root would run a program that another account can write. `release.rs` checks a
-/// program beside `paxosctl`.
+/// Returns an error if root would run a program that another account can write. `release.rs` checks the
+/// node program beside `paxosctl`.
 pub fn refuse_foreign_program(program: &Path) -> Result<()> {
-    let is_beside = std::env::current_exe().is_ok_and(|own| own.parent() == program.parent());
+    let is_beside =
+        std::env::current_exe().is_ok_and(|own| own.with_file_name("paxos-node") == program);
     if rustix::process::geteuid().is_root() && !is_beside {
         refuse_writable(program)
     } else {

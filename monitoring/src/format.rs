@@ -42,7 +42,7 @@ pub fn mebibytes(bytes: u64) -> String {
 /// Replaces the characters that have a special meaning in a shell. Hints contain commands with words
 /// from hosts, and the user may copy such a command into a shell. An attacker may control a host.
 pub fn harmless(word: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "-_./:@%+,".contains(c);
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@%+,".contains(c);
     // A word that begins with `-` would be an option.
     let replace = |(at, c)| if is_plain(c) && (at, c) != (0, '-') { c } else { '_' };
     word.char_indices().map(replace).collect()

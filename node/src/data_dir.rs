@@ -65,6 +65,8 @@ mod tests {
         assert!(!foreign.join("data").exists());
         assert!(make_private(private.path()).is_err(), "it holds a file of another account");
         std::fs::rename(&foreign, shared.path().join("moved")).unwrap();
+        assert!(make_private(private.path()).is_err(), "a link in it leads to such a folder");
+        std::fs::remove_file(&link).unwrap();
         std::fs::create_dir_all(foreign.join("journal")).unwrap();
         make_private(private.path()).expect("this account has created all files");
         std::fs::set_permissions(foreign.join("journal"), PermissionsExt::from_mode(0o777))
