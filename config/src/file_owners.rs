@@ -13,7 +13,7 @@ const ACCESS_LIST: &str = "system.posix_acl_access";
 const DEFAULT_LIST: &str = "system.posix_acl_default";
 
 /// Returns the file or a folder above it, if another account can write there. `path` must be
-/// absolute. A folder above `paxosctl` itself does not count, for example a checkout of another
+/// absolute. A folder above the running program does not count, for example a checkout of another
 /// account: an account that can write there can replace the whole program.
 pub fn writable_by_others(path: &Path) -> io::Result<Option<PathBuf>> {
     let target = fs::canonicalize(path)?;

@@ -46,7 +46,8 @@ pub fn folders(name: &str, word: &str) -> BTreeSet<PathBuf> {
     let files = processes.flat_map(|process| entries(process.join("fd")));
     let paths = files.flat_map(|file| fs::read_link(file.path()));
     // Another account may have chosen the path, even one through `/proc` into its own mount namespace.
-    // So follow the text of each link first. The caller must check who can write to the folder.
+    // `canonicalize` turns it into a path of our namespace. The caller must check who can write to the
+    // folder.
     let marks = paths.filter(|path| path.ends_with(name)).flat_map(fs::canonicalize);
     let marks = marks.filter(|mark| mark.ends_with(name) && open_held(mark).is_some());
     marks.filter_map(|mark| Some(mark.parent()?.to_owned())).collect()

@@ -137,7 +137,7 @@ pub async fn members(leader: &Member) -> Result<Members> {
     let answer = request(leader, &["member", "export"]).await?;
     let answer = answer.map_err(|refusal| error().because(refusal.said))?;
     let text = answer["members_toml"].as_str().unwrap_or_default();
-    // The problems quote texts of the host.
+    // The error quotes parts of the answer, and an attacker may control the host.
     let members = Members::parse_later(text, "members.toml");
     members.map_err(|problems| error().because(harmless_text(&problems.to_string())))
 }

@@ -87,7 +87,8 @@ fn refuse_open(dir: &Path, open: io::Result<Option<PathBuf>>) -> Result<()> {
     }
 }
 
-/// Returns an error if another account can write to this file. A missing file stands for its folder.
+/// Returns an error if another account can write to this file. If the file is missing, checks the
+/// nearest folder above it that exists.
 pub fn refuse_writable(file: &Path) -> Result<()> {
     let refusal = || Error::usage(format!("cannot use {}", file.display()));
     let path = std::path::absolute(file).map_err(|cause| refusal().because(cause))?;

@@ -106,7 +106,7 @@ impl Session {
 
     /// Lets later commands log in again. This connection then ends with its last user.
     pub(super) fn stop_sharing(&self) {
-        // After an error, the connection is only used for longer.
+        // Ignore an error: later commands then continue to use this connection.
         let _ = newest_connection(&self.destination).map(fs::remove_file);
     }
 
@@ -164,8 +164,8 @@ impl Session {
 /// make this log endless. Here the log goes to a pipe, so ssh stops when the pipe is full.
 async fn log_in(destination: &Destination, configuration: &str) -> Result<Started> {
     let started = Started::new(newest_connection(destination)?).map_err(no_folder)?;
-    // With this setting, ssh would leave the process group that limits its lifetime. OpenSSH before
-    // 8.7 refuses its name.
+    // With ForkAfterAuthentication, ssh would leave the process group that limits its lifetime. Switch
+    // it off only if ssh knows this setting, because OpenSSH before 8.7 would report an error.
     let may_fork = settings_of(destination).await?.contains("\nforkafterauthentication ");
     let no_fork = if may_fork { "ForkAfterAuthentication no\n" } else { "" };
     let (mut ssh, _config) = ssh_command(destination, &format!("{no_fork}{configuration}"))?;
@@ -215,7 +215,8 @@ fn ssh_command(destination: &Destination, configuration: &str) -> Result<(Comman
     Ok((ssh, config))
 }
 
-/// If ssh cannot record a new key, it still accepts the key. It would then accept every later key too.
+/// Creates the file `known_hosts`, or returns an error if it cannot be written. ssh accepts a new key
+/// even if it cannot record it, and would then accept every later key too.
 fn refuse_unwritable(known_hosts: &Path) -> Result<()> {
     let folder = fs::DirBuilder::new().recursive(true).mode(0o700).create(folder_of(known_hosts));
     let mut options = fs::File::options();

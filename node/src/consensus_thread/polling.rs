@@ -1,6 +1,6 @@
-//! Keeps the consensus thread awake for a *sequential client*: one that is alone, and sends each
-//! request right after the last reply. Such a client waits for every wake-up of a thread, and in a
-//! virtual machine a wake-up can take longer than the request itself.
+//! Keeps the consensus thread awake while it serves a *sequential client*. This is a single client
+//! that sends each request right after the last reply. It has to wait whenever a thread wakes up. In a
+//! virtual machine, that can take longer than the request itself.
 //!
 //! Polling uses a whole core, so the thread sleeps as usual in all other cases: if requests are rare,
 //! if they overlap, or if other threads need the core.
@@ -11,18 +11,20 @@ use crate::clock::mono_us;
 const GAP_US_MAX: u64 = 2_000;
 /// A longer batch probably has the requests of many clients.
 const BATCH_BYTES_MAX: usize = 1 << 10;
-/// The thread polls from this score on. A sequential request adds 1, and another request takes away
-/// half of this number. So requests at random times hardly ever reach it.
+/// The thread polls if [`Polling::score`] is at least this high.
 const SCORE_MIN: u32 = 16;
 /// If the thread gets its core back only after this time, polling has delayed the client.
 const LOST_US_MIN: u64 = 1_000;
-/// Polling may lose one part in this many of the time. Then it pauses.
+/// After such a delay, polling pauses for this many times as long. So the delays take at most 5 % of
+/// the time.
 const LOST_SHARE: u64 = 20;
-/// The lost time is averaged over this time.
+/// A pause may begin this far in the past, so that a rare delay causes no pause.
 const AVERAGE_US: u64 = 200_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Polling {
+    /// Rises by 1 with each sequential request, and falls by 8 with each other request. So it stays
+    /// low if requests arrive at random times.
     score: u32,
     /// The next request of a sequential client arrives before this time.
     until_us: u64,
@@ -30,7 +32,8 @@ pub(super) struct Polling {
 }
 
 impl Polling {
-    /// Call this function for each new batch or read round. `is_alone`: no other one is unfinished.
+    /// Call this function for each new batch or read round. `is_alone` is true if no other batch or
+    /// round is in progress. `bytes` is the length of the batch.
     pub(super) fn note_request(&mut self, now_us: u64, is_alone: bool, bytes: usize) {
         self.score = match is_alone && bytes <= BATCH_BYTES_MAX && now_us < self.until_us {
             true => (self.score + 1).min(2 * SCORE_MIN),

@@ -26,8 +26,9 @@ const LOOKS: u32 = 4;
 const BURST_BYTES_MAX: usize = 256 << 10;
 /// How often a connection checks whether an injected fault has ended.
 const DEAF_CHECK_EVERY: Duration = Duration::from_millis(20);
-/// Minimum time between two incoming handshakes. Each takes about 0.2 ms from the consensus thread,
-/// also for a stranger. A member waits for at most `LinkLimits::half_open_max` others.
+/// Minimum time between two incoming handshakes. They run on the consensus thread, so many
+/// handshakes of strangers would delay its heartbeats. A member waits for at most
+/// `LinkLimits::half_open_max` other handshakes.
 const HANDSHAKE_EVERY: Duration = Duration::from_millis(2);
 /// Maximum number of connections that the kernel has established and this node has not accepted.
 pub(super) const BACKLOG: u32 = 128;
@@ -49,6 +50,7 @@ pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
 
 async fn serve(shared: Rc<Shared>, half_open: Place, socket: TcpStream, from: SocketAddr) {
     let welcome = timeout(shared.settings.limits.handshake, async {
+        // The lock is held during the sleep, so the connections pass one after the other.
         let _ = (shared.handshake_turn.lock().await, sleep(HANDSHAKE_EVERY).await);
         shared.welcome(socket, from).await
     });
