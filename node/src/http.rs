@@ -49,6 +49,7 @@ pub fn start(
 ) -> io::Result<SocketAddr> {
     let listener = std::net::TcpListener::bind(listen)?;
     listener.set_nonblocking(true)?;
+    socket2::SockRef::from(&listener).listen(sockets::BACKLOG.cast_signed())?;
     let local_address = listener.local_addr()?;
     let pages = Arc::new(Pages::new(latest_status, own_names, scrape_from));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -188,7 +188,7 @@ impl Links {
             PeerSecurity::Plain => None,
         };
         let listener =
-            port.listen(inbound::BACKLOG).with_context(|| cannot_listen(settings.listen))?;
+            port.listen(crate::sockets::BACKLOG).with_context(|| cannot_listen(settings.listen))?;
         let (events, received) = events::channel();
         let shared = Rc::new(Shared {
             me: Hello {

@@ -12,6 +12,8 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
+/// Maximum number of connections to a port that the kernel has established and the node has not accepted.
+pub(crate) const BACKLOG: u32 = 1_024;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// A closing connection ends when the other side has sent nothing for this long.
 const HANG_UP_WITHIN: Duration = Duration::from_millis(200);
@@ -20,6 +22,8 @@ const HANG_UP_WITHIN: Duration = Duration::from_millis(200);
 /// less, the kernel would drop bytes that a client sends right behind its login. The kernel doubles the
 /// size that a program asks for.
 const STRANGER_RECEIVED_BYTES_MAX: usize = 128 << 10;
+/// Maximum kernel memory for the replies to a stranger, also for those that it has not acknowledged.
+const STRANGER_SENT_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of unsent bytes that the kernel buffers for a stranger, and for how long.
 const STRANGER_UNSENT_BYTES_MAX: u32 = 16 << 10;
 const STRANGER_READS_WITHIN: Duration = Duration::from_secs(10);
@@ -27,8 +31,8 @@ const STRANGER_READS_WITHIN: Duration = Duration::from_secs(10);
 /// control groups (version 2) count as memory of the node.
 const UNSENT_BYTES_MAX: u32 = 256 << 10;
 
-/// Limits the memory that the kernel spends on a stranger. Without a fixed size, the buffer for
-/// received bytes can grow to many megabytes, also with bytes that the node cannot read yet. Unread
+/// Limits the memory that the kernel spends on a stranger. Without a fixed size, its two buffers
+/// can grow to many megabytes, also with bytes that the node cannot read yet. Unread
 /// replies would stay for minutes after the node has closed the connection, so closing resets it. To
 /// close it without a loss, call [`say_goodbye`].
 ///
@@ -36,6 +40,7 @@ const UNSENT_BYTES_MAX: u32 = 256 << 10;
 pub(crate) fn limit_stranger(stream: &TcpStream) {
     let socket = socket2::SockRef::from(stream);
     let _ = socket.set_recv_buffer_size(STRANGER_RECEIVED_BYTES_MAX / 2);
+    let _ = socket.set_send_buffer_size(STRANGER_SENT_BYTES_MAX / 2);
     let _ = socket.set_tcp_notsent_lowat(STRANGER_UNSENT_BYTES_MAX);
     let _ = socket.set_tcp_user_timeout(Some(STRANGER_READS_WITHIN));
     let _ = socket.set_linger(Some(Duration::ZERO));
@@ -49,12 +54,12 @@ pub(crate) fn lift_limits(stream: &TcpStream, time_max: Option<Duration>) {
     let _ = socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
     let _ = socket.set_tcp_user_timeout(time_max);
     let _ = socket.set_linger(None);
-    // Let the receive buffer grow again. Before Linux 5.14 this is not possible, so ask for a large size
+    // Let the buffers grow again. Before Linux 5.14 this is not possible, so ask for a large size
     // there.
     let (fd, value) = (stream.as_raw_fd(), (&raw const no_locks).cast());
     // SAFETY: the kernel reads the 4 bytes of `no_locks`.
     if unsafe { libc::setsockopt(fd, libc::SOL_SOCKET, libc::SO_BUF_LOCK, value, 4) } != 0 {
-        let _ = socket.set_recv_buffer_size(4 << 20);
+        let _ = socket.set_recv_buffer_size(4 << 20).and(socket.set_send_buffer_size(4 << 20));
     }
 }
 
@@ -224,6 +229,25 @@ mod tests {
             }
             let read = stranger.read_to_end(&mut Vec::new()).await;
             assert_eq!(read.ok(), reads_in_time.then_some(sent_bytes));
+        }
+    }
+
+    /// The kernel enlarges the buffer of a fast connection. A stranger could then fill it with replies
+    /// that it never acknowledges.
+    #[tokio::test]
+    async fn send_buffer_grows_only_after_the_login() {
+        use tokio::io::AsyncWriteExt;
+
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (mut stream, _) = listener.accept().await.unwrap();
+        tokio::spawn(async move { tokio::io::copy(&mut client, &mut tokio::io::sink()).await });
+        limit_stranger(&stream);
+        for is_limited in [true, false] {
+            stream.write_all(&vec![0; 4 << 20]).await.unwrap();
+            let bytes = socket2::SockRef::from(&stream).send_buffer_size().unwrap();
+            assert_eq!(bytes <= STRANGER_SENT_BYTES_MAX, is_limited, "{bytes}");
+            lift_limits(&stream, None);
         }
     }
 

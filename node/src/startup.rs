@@ -36,9 +36,6 @@ use crate::{clock, data_thread, descriptors, sockets, threads};
 /// Name of the file with this node's copy of the initial configuration.
 const MEMBERS_COPY: &str = "members.toml";
 
-/// Maximum number of connections to the client port that the node has not accepted yet.
-const CLIENT_BACKLOG: u32 = 1_024;
-
 /// Creates the node's identity, its key and an empty journal. Run this only once for each node.
 /// After an error, for example on a disk that is too small, it can be run again.
 pub fn format(config: &NodeConfig) -> Result<identity::Public> {
@@ -184,7 +181,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
         latest_status: Arc::clone(&latest_status),
         mailboxes: Arc::clone(&mailboxes),
     };
-    let listener = client_port.listen(CLIENT_BACKLOG).and_then(|listener| listener.into_std());
+    let listener = client_port.listen(sockets::BACKLOG).and_then(|listener| listener.into_std());
     let listener = listener.with_context(cannot_listen)?;
     let setup = Setup { config, identity, latest_status, mailboxes };
     let mut thread =

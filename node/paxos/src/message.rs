@@ -228,6 +228,21 @@ impl Message {
     /// A message with more log entries is refused. `Limits::chunk_bytes` keeps them far shorter.
     pub const ENTRIES_MAX: u32 = 1 << 16;
 
+    /// True for the messages that a removed member needs: to learn of its removal, to announce it, and
+    /// to transfer its leadership. The receiver must drop its other messages, because its key may be stolen.
+    pub fn is_allowed_after_removal(&self) -> bool {
+        use Message::{CatchUp, Chosen, Heartbeat, Learned, Prepare, Release};
+        matches!(
+            self,
+            Heartbeat(_)
+                | Prepare { .. }
+                | Learned { .. }
+                | CatchUp { .. }
+                | Chosen { .. }
+                | Release { .. }
+        )
+    }
+
     pub fn kind(&self) -> &'static str {
         match self {
             Message::Prepare { .. } => "prepare",

@@ -30,8 +30,6 @@ const DEAF_CHECK_EVERY: Duration = Duration::from_millis(20);
 /// handshakes of strangers would delay its heartbeats. A member waits for at most
 /// `LinkLimits::half_open_max` other handshakes.
 const HANDSHAKE_EVERY: Duration = Duration::from_millis(2);
-/// Maximum number of connections that the kernel has established and this node has not accepted.
-pub(super) const BACKLOG: u32 = 128;
 
 pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
     // Members finish their handshake within about a round trip, so they keep their places.
@@ -164,7 +162,7 @@ impl Arrival {
         let peer = &self.peer;
         while let Some(frame) = self.channel.decoder.next_frame()? {
             match frame {
-                // The protocol itself ignores what a removed member has no right to say.
+                Frame::Paxos(ref it) if peer.is_removed() && !it.is_allowed_after_removal() => {}
                 Frame::Snapshot(_) | Frame::States(_) | Frame::Pulse { .. }
                     if peer.is_removed() => {}
                 Frame::Paxos(ref message) => {

@@ -461,18 +461,22 @@ fn key_of_a_removed_member_only_shows_that_it_was_removed() {
         assert_eq!(introduced(), None, "what it says about itself, such as the time, is ignored");
         end_two.links.send_states(NodeId(1), &[(Slot(1), 7)]);
         end_two.links.send_snapshot(NodeId(1), part_of(10));
-        let only_ping =
-            LinkEvent::Received { from: NodeId(2), frames: vec![Frame::Paxos(Message::Ping)] };
+        // Many pings would displace the heartbeats to the members, and a false clock would stop reads.
         end_two.send(NodeId(1), &Message::Ping);
-        assert_eq!(end_one.next().await, only_ping);
+        end_two.send(NodeId(1), &Message::ReadFrom { read: 1, slot: None, clock_ms: u64::MAX });
+        let question = Message::CatchUp { first_unchosen: Slot(1) };
+        let only_question =
+            LinkEvent::Received { from: NodeId(2), frames: vec![Frame::Paxos(question.clone())] };
+        end_two.send(NodeId(1), &question);
+        assert_eq!(end_one.next().await, only_question);
         // A long frame ends its connection, also a new one. After that, the member is still heard.
         for _ in 0..2 {
             end_two.send(NodeId(1), &accept(1, 20 << 10));
             end_two.until(LinkEvent::Disconnected(NodeId(1))).await;
             end_two.until(LinkEvent::Connected(NodeId(1))).await;
         }
-        end_two.send(NodeId(1), &Message::Ping);
-        assert_eq!(end_one.next().await, only_ping);
+        end_two.send(NodeId(1), &question);
+        assert_eq!(end_one.next().await, only_question);
         let sent = end_one.links.send_snapshot(NodeId(2), part_of(10));
         assert_eq!(sent, Sent::Unconnected);
     });

@@ -91,7 +91,6 @@ impl Replica {
             Message::Learned { first_unchosen } | Message::CatchUp { first_unchosen } => {
                 *first_unchosen
             }
-            Message::Ping => return self.send_heartbeat(from),
             _ => return,
         };
         if first_unchosen <= self.configuration.slot {
