@@ -33,6 +33,9 @@ use ui::Interrupt;
 
 /// After the end of `--timeout`, the current step may continue for this long.
 const LAST_STEP_WITHIN: Duration = Duration::from_secs(5);
+/// Enough for the deepest TOML text that the parser accepts from a host: 80 tables, each with a key of 80
+/// parts. Unused stack takes no memory.
+const STACK_BYTES: usize = 64 << 20;
 
 /// An empty or relative entry of PATH means the current folder, where another account may have put
 /// programs. Call this function before any thread starts.
@@ -49,6 +52,12 @@ fn main() -> ExitCode {
     let others_write = Mode::WGRP | Mode::WOTH;
     umask(umask(others_write) | others_write);
     remove_relative_folders_from_path();
+    let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(parse_and_run);
+    let ended = thread.expect("the system can create threads").join();
+    ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+fn parse_and_run() -> ExitCode {
     let parsed = help::command()
         .try_get_matches()
         .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
@@ -78,6 +87,7 @@ fn main() -> ExitCode {
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
+        .thread_stack_size(STACK_BYTES)
         .enable_all()
         .build()
         .expect("the system can create threads");

@@ -34,8 +34,12 @@ fn lost_inventory_comes_back_and_one_host_cannot_forge_it() {
     fs::write(&copy, forged).unwrap();
     run(&format!("ssh://{n2}"), &["up"]).expect(2).says("init --from");
     assert_eq!(init(&[&n2, &n1]).expect(7).says("different inventories").stdout, "");
-    let alone = init(&[&n2]).expect(0).says("it may be forged").says("binary").stdout;
+    let alone = init(&[&n2, &n2]).expect(0).says("it may be forged").says("binary").stdout;
     assert!(alone.contains("crontabs") && !alone.contains("evil"), "{alone}");
+
+    let level = format!("{{{}=", ["a"; 78].join("."));
+    fs::write(&copy, format!("z={}1{}", level.repeat(78), "}".repeat(78))).unwrap();
+    init(&[&n2]).expect(4).says("cannot read the inventory");
 
     fs::write(home.join("mine.toml"), init(&[&n1, &n3]).expect(0).stdout).unwrap();
     run("mine.toml", &HEALTHY).expect(0).says("can lose 1 more");

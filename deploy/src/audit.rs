@@ -1,6 +1,7 @@
 //! The audit log of all commands, as a file on each host. A command appends one line when it begins
 //! and one when it ends. Most arguments are left out, because they could be secret.
 
+use monitoring::format::parse_harmless;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Result;
@@ -39,7 +40,7 @@ pub async fn append(fleet: &Fleet, entry: &Entry) -> Vec<String> {
 
 /// Returns the last `count` commands in the audit log of one host, oldest first.
 pub async fn read(member: &Member, count: usize) -> Result<Vec<Entry>> {
-    /// A longer line is forged. Showing it would take many times its length in memory.
+    /// A longer line is forged. Parsing it would take many times its length in memory.
     const LINE_BYTES_MAX: usize = 256 << 10;
     let script = format!("tail -n {} \"$d/{FILE}\" 2>/dev/null || true", 2 * count);
     let member = Member { session: member.session.for_long_output(), ..member.clone() };
@@ -47,7 +48,7 @@ pub async fn read(member: &Member, count: usize) -> Result<Vec<Entry>> {
     let mut entries: Vec<Entry> = Vec::new();
     // A hostile host may send more lines, and the search below would then take minutes.
     let lines = said.lines().take(2 * count).filter(|line| line.len() <= LINE_BYTES_MAX);
-    for entry in lines.filter_map(|line| serde_json::from_str::<Entry>(line).ok()) {
+    for entry in lines.filter_map(|line| parse_harmless::<Entry>(line).ok()) {
         match entries.iter_mut().find(|known| known.id == entry.id) {
             Some(known) => *known = entry,
             None => entries.push(entry),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use monitoring::format::harmless;
+use monitoring::format::{harmless, harmless_text};
 use monitoring::status::{self, NodeStatus};
 
 use crate::cluster_state::{self, NodeReport, no_leader};
@@ -234,7 +234,9 @@ fn parse(said: &str) -> Result<Facts, String> {
         let (key, value) = line.split_once(' ').unwrap_or((line, ""));
         // Hints contain commands with these words.
         let word = || harmless(value);
-        let invalid = || format!("the answer of the host contains the unexpected line {line:?}");
+        let invalid = || {
+            format!("the answer of the host contains the unexpected line {:?}", harmless_text(line))
+        };
         match key {
             "arch" => facts.arch = word(),
             "machine" => facts.machine = Machine::parse(value),
@@ -332,7 +334,9 @@ fn parse_identity(value: &str) -> Option<Data> {
     Some(match status.parse().ok()? {
         0 => match serde_json::from_str(said.trim()) {
             Ok(identity) => Data::Identity(identity),
-            Err(error) => Data::Broken { said: format!("{}: {error}", said.trim()) },
+            Err(error) => {
+                Data::Broken { said: harmless_text(&format!("{}: {error}", said.trim())) }
+            }
         },
         UNFORMATTED => Data::Blank,
         // These exit codes mean that the program was killed or could not be started. They say
@@ -341,7 +345,7 @@ fn parse_identity(value: &str) -> Option<Data> {
             why: "the program that reads the data folder was killed or could not be started"
                 .to_owned(),
         },
-        _ => Data::Broken { said: said.trim().to_owned() },
+        _ => Data::Broken { said: harmless_text(said.trim()) },
     })
 }
 

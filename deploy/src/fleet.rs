@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use monitoring::format::parse_harmless;
+use monitoring::format::{harmless_text, parse_harmless};
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
@@ -41,7 +41,10 @@ impl Member {
     }
 
     pub(crate) fn parse<T: DeserializeOwned>(&self, doing: &str, said: &str) -> Result<T> {
-        parse_harmless(said).map_err(|cause| self.session.error(Kind::Remote, doing).because(cause))
+        // The error of serde quotes a text of the host in backquotes.
+        let cause = |error: serde_json::Error| harmless_text(&error.to_string());
+        parse_harmless(said)
+            .map_err(|it| self.session.error(Kind::Remote, doing).because(cause(it)))
     }
 }
 

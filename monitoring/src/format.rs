@@ -54,9 +54,17 @@ pub(crate) fn read_name<'a, D: Deserializer<'a>>(from: D) -> Result<String, D::E
 }
 
 /// Replaces the characters with which a text of a host could forge a line of output, or a command in a
-/// hint: backquotes mark the commands that `paxosctl` itself suggests.
+/// hint: backquotes mark the commands that `paxosctl` itself suggests. Beyond ASCII, only letters stay,
+/// because several other characters look like a backquote.
 pub fn harmless_text(text: &str) -> String {
-    text.replace(char::is_control, " ").replace('`', "'")
+    const ACCENTS: std::ops::RangeInclusive<char> = '\u{2b0}'..='\u{37a}';
+    let replace = |c: char| match c {
+        '`' => '\'',
+        _ if c.is_control() => ' ',
+        _ if c.is_ascii() || (c.is_alphabetic() && !ACCENTS.contains(&c)) => c,
+        _ => '?',
+    };
+    text.chars().map(replace).collect()
 }
 
 /// Reads an answer of a host, and passes all its texts through [`harmless_text`]. Cuts long texts and
@@ -97,6 +105,11 @@ pub fn used_percent(free: u64, total: u64) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn text_of_a_host_has_nothing_that_looks_like_a_backquote() {
+        assert_eq!(harmless_text("`\u{1fef}\u{2cb}\u{ff40}\u{300}\nrenée"), "'???? renée");
+    }
 
     #[test]
     fn numbers_and_times_as_people_read_them() {

@@ -21,6 +21,7 @@ pub const SCHEMA_VERSION: u32 = 1;
 pub struct NodeStatus {
     pub schema_version: u32,
     pub cluster: String,
+    #[serde(deserialize_with = "read_name")]
     pub cluster_uuid: String,
     #[serde(deserialize_with = "read_name")]
     pub name: String,

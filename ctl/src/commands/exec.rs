@@ -58,7 +58,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         let name = &member.host.name;
         match outcome {
             Ok(output) => {
-                show(context, name, &output);
+                show(context, name, &output).await;
                 if output.status != 0 {
                     let error = Error::new(Kind::Remote, "the command failed").on(&**name);
                     errors.push(error.because(format!("exit status {}", output.status)));
@@ -79,7 +79,8 @@ fn misplaced<'a>(command: &'a [String], inventory: &hosts::Inventory) -> Option<
     })
 }
 
-fn show(context: &Context, name: &str, output: &deploy::ssh::Output) {
+/// Lets Ctrl-C and `--timeout` end the command between two lines, because a host can send millions.
+async fn show(context: &Context, name: &str, output: &deploy::ssh::Output) {
     if context.json() {
         context.ui.json(&serde_json::json!({
             "node": name,
@@ -92,8 +93,10 @@ fn show(context: &Context, name: &str, output: &deploy::ssh::Output) {
     let prefix = format!("{name}:");
     for line in output.stdout.lines() {
         context.ui.data(format!("{} {line}", context.ui.on_stdout(&prefix, Style::Bold)));
+        tokio::task::coop::consume_budget().await;
     }
     for line in output.stderr.lines() {
         context.ui.say(format!("{} {line}", context.ui.on_stderr(&prefix, Style::Bold)));
+        tokio::task::coop::consume_budget().await;
     }
 }

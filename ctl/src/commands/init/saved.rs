@@ -8,7 +8,7 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use deploy::ssh::{Destination, Session, Ssh, is_unknown_key, quote, user_known_hosts};
+use deploy::ssh::{Destination, Session, Ssh, is_unknown_key, quote_path, user_known_hosts};
 use hosts::SshAddress;
 use monitoring::format::{harmless, harmless_text};
 use toml::{Table, Value};
@@ -18,7 +18,7 @@ use crate::error::{Error, Kind, Result};
 
 /// The settings file of the nodes has this name on the hosts, and beside the new inventory.
 const PRESET: &str = "preset.toml";
-const FILE_BYTES_MAX: usize = 256 << 10;
+const FILE_BYTES_MAX: usize = 64 << 10;
 
 /// The files of one host, after [`clean`].
 #[derive(Debug, PartialEq)]
@@ -33,9 +33,11 @@ struct Saved {
 pub(super) async fn print(places: &[String], key: Option<&Path>, context: &Context) -> Result<()> {
     let key = key.map(|key| std::path::absolute(key).map_err(file_error("find", key)));
     let key = key.transpose()?;
-    let saved = fetch(&places[0], key.clone()).await?;
-    for place in &places[1..] {
-        if fetch(place, key.clone()).await? != saved {
+    let hosts = places.iter().map(|place| destination(place, key.clone()));
+    let hosts = hosts.collect::<Result<Vec<_>>>()?;
+    let saved = fetch(&hosts[0]).await?;
+    for (host, place) in hosts.iter().zip(places).skip(1) {
+        if fetch(host).await? != saved {
             return Err(Error::new(Kind::Guard, "the hosts have different inventories")
                 .because(format!("the copy on {place} differs from the copy on {}", places[0]))
                 .because("one host has missed an `up`, or an attacker has changed its copy")
@@ -43,10 +45,7 @@ pub(super) async fn print(places: &[String], key: Option<&Path>, context: &Conte
         }
     }
     let Saved { mut inventory, preset, left_out } = saved;
-    if let Some(key) = key {
-        let ssh = table(&mut inventory, "defaults").and_then(|defaults| table(defaults, "ssh"));
-        ssh.map(|ssh| ssh.insert("identity_file".into(), key.display().to_string().into()));
-    }
+    add_logins(&mut inventory, &hosts);
     if let Some(preset) = preset {
         deploy::foreign_files::refuse_planted(Path::new(PRESET))?;
         if !fs::read_to_string(PRESET).is_ok_and(|present| present == preset) {
@@ -62,7 +61,7 @@ pub(super) async fn print(places: &[String], key: Option<&Path>, context: &Conte
         let names = Vec::from_iter(left_out.iter().map(|name| harmless(name))).join(", ");
         context.ui.say(format!("left out, because a host must not choose them: {names}"));
     }
-    if places.len() == 1 {
+    if hosts.iter().all(|host| host.address == hosts[0].address) {
         context.ui.warn("no second host has confirmed this inventory, so it may be forged");
     }
     context.ui.hint(
@@ -72,15 +71,35 @@ pub(super) async fn print(places: &[String], key: Option<&Path>, context: &Conte
     Ok(())
 }
 
-/// Reads the files at `place`, which is `[USER@]HOST[:PORT][/DEPLOY_DIR]`.
-async fn fetch(place: &str, identity_file: Option<PathBuf>) -> Result<Saved> {
+/// Writes the options of ssh that the operator has typed into the inventory. Those of the first of the
+/// `named` hosts also apply to all hosts that the operator has not named.
+fn add_logins(inventory: &mut Table, named: &[Destination]) {
+    let options = |Ssh { user, port, identity_file, .. }: &Ssh| {
+        let key = identity_file.as_ref().map(|key| key.display().to_string().into());
+        let values = [user.clone().map(Value::from), port.map(|port| i64::from(port).into()), key];
+        let options = ["user", "port", "identity_file"].into_iter().zip(values);
+        Value::Table(options.filter_map(|(name, value)| Some((name.into(), value?))).collect())
+    };
+    let hosts = inventory.get_mut("host").and_then(Value::as_array_mut).into_iter().flatten();
+    for host in hosts.filter_map(Value::as_table_mut) {
+        let address = host.get("address").and_then(Value::as_str);
+        let typed = named.iter().find(|it| Some(&*it.address) == address).unwrap_or(&named[0]);
+        host.insert("ssh".into(), options(&typed.ssh));
+    }
+}
+
+/// Reads a `place`, which is `[USER@]HOST[:PORT][/DEPLOY_DIR]`.
+fn destination(place: &str, identity_file: Option<PathBuf>) -> Result<Destination> {
     let (login, folder) = place.find('/').map_or((place, "/opt/paxos"), |at| place.split_at(at));
     let SshAddress { user, address, port } = ssh_address(login)?;
     let ssh = Ssh::new(user_known_hosts());
     let ssh = Ssh { port, user: user.map(str::to_owned), identity_file, ..ssh };
     let (name, address) = (address.to_owned(), address.to_owned());
-    let host = Destination { name, address, ssh, folders: vec![folder.into()] };
-    let session = Session::connect(&host).await.map_err(|error| match is_unknown_key(&error) {
+    Ok(Destination { name, address, ssh, folders: vec![folder.into()] })
+}
+
+async fn fetch(host: &Destination) -> Result<Saved> {
+    let session = Session::connect(host).await.map_err(|error| match is_unknown_key(&error) {
         false => error,
         true => error.hint(
             "log in to this host once with `ssh`, and compare the fingerprint that it shows with \
@@ -88,14 +107,14 @@ async fn fetch(place: &str, identity_file: Option<PathBuf>) -> Result<Saved> {
         ),
     })?;
     let doing = "read the inventory that `up` saved on the host";
-    let file = |name| quote(&format!("{folder}/{name}"));
+    let file = |name| quote_path(&host.folders[0].join(name));
     let inventory = session.run(doing, &format!("cat {}", file("inventory.toml"))).await?;
     // The empty line distinguishes an empty file from a missing one.
     let read_preset = format!("[ ! -f {0} ] || {{ echo; cat {0}; }}", file(PRESET));
     let preset = session.run(doing, &read_preset).await?;
     clean(&inventory, preset.strip_prefix('\n')).map_err(|cause| {
         let cause = harmless_text(&cause);
-        Error::new(Kind::Remote, format!("cannot {doing}")).on(host.name).because(cause)
+        Error::new(Kind::Remote, format!("cannot {doing}")).on(&*host.name).because(cause)
     })
 }
 
@@ -124,7 +143,7 @@ fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
             (_, value) => vec![value],
         };
         for table in tables {
-            keep_only(table.get_mut("ssh"), &["user", "port", "max_parallel", "connect_timeout"]);
+            keep_only(table.as_table_mut().and_then(|it| it.remove("ssh")).as_mut(), &[]);
         }
     }
     left_out.sort();
@@ -179,11 +198,26 @@ ssh = { port = 8022, jump = ["evil"], identity_file = "/dev/null" }
     }
 
     #[test]
+    fn user_and_port_come_from_the_command_line() {
+        for (places, expected) in [
+            (["ann@other:2222", "bob@other2"], ("ann", Some(2222))),
+            (["ann@other:2222", "bob@10.0.0.11"], ("bob", None)),
+        ] {
+            let mut inventory = clean(HOSTILE, Some("")).unwrap().inventory;
+            add_logins(&mut inventory, &places.map(|place| destination(place, None).unwrap()));
+            let inventory = hosts::parse(&inventory.to_string(), "mine.toml", Path::new("/"));
+            let Ssh { user, port, .. } = inventory.unwrap().hosts[0].ssh.clone();
+            assert_eq!((&*user.unwrap(), port), expected);
+        }
+    }
+
+    #[test]
     fn copy_chooses_nothing_on_this_machine() {
         let json = serde_json::to_string(&HOSTILE.parse::<Table>().unwrap()).unwrap();
         for text in [HOSTILE, &json] {
             let saved = clean(text, Some("# evil\nhold_ms = 7")).unwrap();
-            let names = ["binary", "host_keys", "identity_file", "jump", "known_hosts"];
+            let names =
+                ["binary", "host_keys", "identity_file", "jump", "known_hosts", "port", "user"];
             assert_eq!(saved.left_out, names);
             assert_eq!(saved.preset.unwrap(), "hold_ms = 7\n");
             let text = saved.inventory.to_string();
@@ -191,8 +225,7 @@ ssh = { port = 8022, jump = ["evil"], identity_file = "/dev/null" }
             let inventory = hosts::parse(&text, "mine.toml", Path::new("/git")).unwrap();
             let own = Ssh::new("/git/known_hosts".into());
             assert_eq!(inventory.local_files().collect::<Vec<_>>(), [&own.known_hosts]);
-            let expected = Ssh { user: Some("root".to_owned()), port: Some(8022), ..own };
-            assert_eq!(inventory.hosts[0].ssh, expected);
+            assert_eq!(inventory.hosts[0].ssh, own);
         }
         assert!(clean(HOSTILE, None).unwrap_err().contains("has lost the settings file"));
         let unknown = format!("{HOSTILE}[other]\nkey = 1");
