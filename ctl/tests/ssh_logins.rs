@@ -7,6 +7,14 @@ use std::process::{Child, Command, Stdio};
 use crate::lab_site::{HEALTHY, Said, Site, eventually};
 use crate::node_program::paxosctl_binary;
 
+/// Runs `paxosctl` with `config` in the place of the system's configuration of ssh.
+fn with_ssh_config(config: &Path, inventory: &Path, args: &[&str]) -> Said {
+    let script = r#"mount --bind "$0" /etc/ssh/ssh_config && exec "$@""#;
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "sh", "-c", script]).arg(config).arg(paxosctl_binary());
+    Said::of(command.arg("-i").arg(inventory).args(args).output().unwrap())
+}
+
 /// Every command refuses a host whose key has changed.
 #[test]
 fn pitfall_93_changed_host_key_is_refused_by_every_command() {
@@ -89,7 +97,7 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     fs::write(&accepting, text).unwrap();
     at_home(&accepting, &["exec", "true"]).expect(3).says("another key");
     trust(&["check", "--trust", "--yes"]).expect(3).says("CHANGED");
-    assert_eq!(fs::read(&known_hosts).unwrap(), b"");
+    assert!(!known_hosts.exists());
     trust(&["check", "--trust", "--yes", "--replace"]).expect(0);
     assert_eq!(fs::read(&named).unwrap(), comment, "ssh would accept the old key");
     assert!(fs::read_dir(&open).unwrap().next().is_none());
@@ -119,6 +127,21 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
         .says("trusted already")
         .says("ecdsa");
 
+    // The operator revokes the keys while a connection is open.
+    let revoked = site.path("revoked");
+    fs::write(home.join(".ssh/config"), format!("RevokedHostKeys {revoked:?}")).unwrap();
+    fs::write(&revoked, "").unwrap();
+    let with_config = |args: &[&str]| with_ssh_config(&home.join(".ssh/config"), inventory, args);
+    with_config(&["exec", "true"]).expect(0);
+    fs::copy(host_key.with_extension("pub"), &revoked).unwrap();
+    with_config(&["exec", "true"]).expect(3);
+
+    // `paxosctl` cannot read the keys that a command gives to ssh.
+    fs::write(home.join(".ssh/config"), "KnownHostsCommand /bin/true").unwrap();
+    fs::rename(&known_hosts, &named).unwrap();
+    with_config(&["check", "--trust", "--yes"]).expect(2).says("knownhostscommand");
+    fs::rename(&named, &known_hosts).unwrap();
+
     // An open connection proves nothing about the key that the host has now.
     site.ctl(inventory, &["exec", "true"]).expect(0);
     fs::copy(&second_key, &host_key).unwrap();
@@ -143,6 +166,7 @@ fn commands_work_through_a_jump_host() {
 
     site.ctl(inventory, &["up", "--dry-run"]).expect(3);
     unchecked_hosts_get_nothing(&site, inventory);
+    jump_host_chooses_no_key_of_another_host(&site, inventory);
     let mut trust = site.command(inventory, &["check", "--trust", "--yes"]);
     let said = Said::of(trust.env("PATH", site.path_with_fast_sleep()).output().unwrap()).expect(0);
     for host in ["n1", "n2"] {
@@ -152,6 +176,34 @@ fn commands_work_through_a_jump_host() {
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &HEALTHY).expect(0);
     assert!(site.lab.processes("n1", "paxos-node").unwrap().is_empty());
+}
+
+fn jump_host_chooses_no_key_of_another_host(site: &Site, inventory: &Path) {
+    let [accepting, keys, of_jump, config] =
+        ["accepting.toml", "keys", "of_jump", "ssh_config"].map(|name| site.path(name));
+    let text = fs::read_to_string(inventory).unwrap();
+    fs::write(&accepting, text.replace("\"mine\"", "\"keys\"\nhost_keys = \"accept-new\""))
+        .unwrap();
+    site.ctl(&accepting, &["exec", "true"]).expect(0);
+    let lines = fs::read_to_string(&keys).unwrap();
+    let [(jump, jump_key), (host, host_key)] =
+        Vec::from_iter(lines.lines().flat_map(|line| line.split_once(' ')))[..]
+    else {
+        panic!("{lines}");
+    };
+
+    // The key of the jump host has changed.
+    let changed = format!("{jump} {host_key}\n");
+    fs::write(&keys, &changed).unwrap();
+    site.ctl(&accepting, &["exec", "true"]).expect(3).says("another key");
+    assert_eq!(fs::read_to_string(&keys).unwrap(), changed);
+
+    // The key of the host has changed, and the file of the jump host trusts the new one for all names.
+    fs::write(&keys, format!("{host} {jump_key}\n")).unwrap();
+    fs::write(&of_jump, format!("* {jump_key}\n* {host_key}\n")).unwrap();
+    fs::write(&config, format!("Host {jump}\nUserKnownHostsFile {of_jump:?}")).unwrap();
+    with_ssh_config(&config, &accepting, &["exec", "true"]).expect(3).says("another key");
+    with_ssh_config(&config, &accepting, &["check", "--trust", "--yes"]).expect(3).says("CHANGED");
 }
 
 /// The user's own configuration shares connections, and forwards a socket. `check --trust` logs in to
@@ -165,10 +217,7 @@ fn unchecked_hosts_get_nothing(site: &Site, inventory: &Path) {
         shared.display()
     );
     fs::write(&config, text).unwrap();
-    let script = r#"mount --bind "$0" /etc/ssh/ssh_config && "$1" -i "$2" check --trust --dry-run"#;
-    let mut check = Command::new("unshare");
-    check.args(["--mount", "sh", "-c", script]).arg(config).arg(paxosctl_binary()).arg(inventory);
-    Said::of(check.output().unwrap()).expect(0).says(&jump);
+    with_ssh_config(&config, inventory, &["check", "--trust", "--dry-run"]).expect(0).says(&jump);
     assert!(!shared.exists(), "plain ssh would use the connection to the unchecked jump host");
     site.lab.output("n2", "test ! -e /tmp/forwarded").unwrap();
 }

@@ -6,7 +6,7 @@
 //! would log in again without our options.
 //!
 //! - *Strict host keys.* ssh compares the keys of hosts and jump hosts with the known_hosts file
-//!   beside the inventory, and with the user's own files ([`known_hosts_files`]).
+//!   beside the inventory, and with the user's own files ([`Settings`]).
 //! - *Time limits on the host.* A remote process may run longer than the local ssh process, so
 //!   every script runs under `timeout`.
 //! - *Marks around the output* (see `command.rs`). The last mark contains the exit status. If this
@@ -20,20 +20,24 @@ mod account;
 mod background;
 mod command;
 mod connect;
+pub mod known_hosts;
+mod login_errors;
+mod settings;
 mod transfer;
 
 pub(crate) use account::DEFAULT_USER;
 pub(crate) use command::Condition;
-pub use connect::{
-    Destination, Session, is_unknown_key, known_hosts_files, scan_host_keys, user_known_hosts,
-};
+pub use connect::{Destination, Session, scan_host_keys};
 pub use hosts::{HostKeys, Ssh};
+pub use login_errors::is_unknown_key;
+pub use settings::{Settings, user_known_hosts};
 pub use transfer::OnProgress;
 
 use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use monitoring::format::harmless_text;
 use openssh::Stdio;
 use tokio::io::BufReader;
 
@@ -151,7 +155,8 @@ fn compound(script: &str) -> String {
 
 fn last_lines(text: &str, count: usize) -> String {
     let lines: Vec<&str> = text.trim().lines().collect();
-    lines[lines.len().saturating_sub(count)..].join("\n")
+    let last = lines[lines.len().saturating_sub(count)..].iter();
+    Vec::from_iter(last.map(|line| harmless_text(line))).join("\n")
 }
 
 #[cfg(test)]

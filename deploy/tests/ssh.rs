@@ -64,8 +64,30 @@ async fn new_key_is_accepted_only_if_it_is_recorded() {
     host.ssh.known_hosts = sshd.folder.path().join("missing/known_hosts");
     Session::connect(&host).await.unwrap();
     assert!(fs::read_to_string(&host.ssh.known_hosts).unwrap().contains("ssh-"));
+    let other = fs::read_to_string(sshd.folder.path().join("user_key.pub")).unwrap();
+    fs::write(&host.ssh.known_hosts, format!("@revoked * {other}")).unwrap();
+    Session::connect(&host).await.unwrap();
     host.ssh.known_hosts = sshd.folder.path().join("user_key/known_hosts");
     assert!(Session::connect(&host).await.unwrap_err().doing.contains("cannot record"));
+}
+
+/// ssh itself would accept the key in each of these cases.
+#[tokio::test]
+async fn key_is_not_new_if_the_host_has_any_line() {
+    let Some(sshd) = Sshd::start() else { return };
+    let mut host = sshd.destination();
+    host.ssh.host_keys = HostKeys::AcceptNew;
+    let other = fs::read_to_string(sshd.folder.path().join("user_key.pub")).unwrap();
+    let (address, port) = (&host.address, host.ssh.port.unwrap());
+    for line in [
+        format!("@cert-authority [{address}]:{port} {other}"),
+        format!("[{address}]:{port} ssh-future AAAA\n"),
+        format!("{address} {other}"),
+    ] {
+        fs::write(&host.ssh.known_hosts, &line).unwrap();
+        assert!(Session::connect(&host).await.is_err(), "{line}");
+        assert_eq!(fs::read_to_string(&host.ssh.known_hosts).unwrap(), line);
+    }
 }
 
 /// sshd allows ten sessions on a connection.

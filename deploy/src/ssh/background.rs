@@ -29,6 +29,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(3);
 #[derive(Debug)]
 pub(super) struct InUse {
     pub(super) socket: PathBuf,
+    /// The path of the file of users, as long as this connection is the newest one to its host.
+    pub(super) newest: PathBuf,
     _users: File,
 }
 
@@ -43,7 +45,7 @@ impl InUse {
         let mut name = String::new();
         (&users).take(NAME_BYTES as u64).read_to_string(&mut name)?;
         users.write_all(format!("{name}\n").as_bytes())?;
-        Ok(InUse { socket: newest.with_file_name(name), _users: users })
+        Ok(InUse { socket: newest.with_file_name(name), newest: newest.to_owned(), _users: users })
     }
 }
 
@@ -104,6 +106,7 @@ impl Started {
     /// Lets later commands use this connection. The former one ends with its last user.
     pub(super) fn share(mut self) -> io::Result<InUse> {
         self.users.write_all(format!("{}\n", self.name).as_bytes())?;
-        Ok(InUse { socket: self.socket(), _users: self.users.persist(&self.newest)? })
+        let socket = self.socket();
+        Ok(InUse { socket, _users: self.users.persist(&self.newest)?, newest: self.newest })
     }
 }

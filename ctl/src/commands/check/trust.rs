@@ -1,13 +1,11 @@
 //! `paxosctl check --trust`: records the ssh keys of hosts.
 
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use deploy::ssh::{Destination, HostKeys, Session, Ssh, known_hosts_files, scan_host_keys};
-use rustix::fs::{MemfdFlags, memfd_create};
+use deploy::ssh::known_hosts::{Recorded, State, address, key, mark, recorded};
+use deploy::ssh::{Destination, Session, Settings, scan_host_keys};
 use serde_json::json;
 
 use crate::common::{self, Context};
@@ -27,22 +25,6 @@ struct HostKey {
     /// Other keys that are recorded for this host, of any type. Empty if the key in `line` is
     /// trusted.
     former: Vec<Recorded>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
-    Trusted,
-    New,
-    Changed,
-    /// A line with the mark `@revoked` forbids this key.
-    Revoked,
-}
-
-/// A line of a known_hosts file.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Recorded {
-    file: PathBuf,
-    line: String,
 }
 
 /// Shows the keys of the hosts, and records the new ones if the user confirms them. `replace` also
@@ -97,86 +79,26 @@ pub async fn hosts(hosts: Vec<Destination>, replace: bool, context: &Context) ->
 }
 
 async fn scan(host: Destination) -> Result<Vec<HostKey>> {
-    let ssh = &host.ssh;
-    let (files, mut keys) = (known_hosts_files(&host).await?, Vec::new());
+    let (settings, mut keys) = (Settings::of(&host).await?, Vec::new());
     for line in scan_host_keys(&host).await? {
-        let recorded = recorded(&files, address(&line))?;
-        keys.push(HostKey::new(&host.name, &ssh.known_hosts, line, recorded));
+        let recorded = recorded(&settings, &line)?;
+        keys.push(HostKey::new(&host.name, &host.ssh.known_hosts, line, recorded));
     }
     // A host can have keys of several types, and the scan gets only one. If ssh accepts the host,
     // the host still has the recorded key.
-    if keys.iter().any(|key| key.state == State::Changed) {
-        let strict = Ssh { host_keys: HostKeys::Strict, ..ssh.clone() };
-        if Session::connect_anew(&Destination { ssh: strict, ..host.clone() }).await.is_ok() {
-            keys.iter_mut().for_each(HostKey::keep_recorded);
-        }
+    if keys.iter().any(|key| key.state == State::Changed)
+        && Session::log_in(&host, &settings).await.is_ok()
+    {
+        keys.iter_mut().for_each(HostKey::keep_recorded);
     }
     Ok(keys)
-}
-
-/// Returns the lines of all known_hosts files for a host.
-fn recorded(files: &[PathBuf], host: &str) -> Result<Vec<Recorded>> {
-    let mut recorded = Vec::new();
-    for file in files.iter().filter(|file| file.exists()) {
-        // Without an answer, a changed key would look like a new one.
-        let lines =
-            lines_for(host, file).map_err(common::file_error("search the keys in", file))?;
-        recorded.extend(lines.into_iter().map(|line| Recorded { file: file.clone(), line }));
-    }
-    Ok(recorded)
-}
-
-/// Only `ssh-keygen -F` can find hashed names, but it skips a line with an unknown type of key. So it
-/// searches a copy of the file, in which each line has a known type, and its index as its key.
-fn lines_for(host: &str, file: &Path) -> io::Result<Vec<String>> {
-    let text = String::from_utf8_lossy(&std::fs::read(file)?).into_owned();
-    let lines: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();
-    let mut copy = File::from(memfd_create("known_hosts", MemfdFlags::CLOEXEC)?);
-    for (index, line) in lines.iter().enumerate() {
-        writeln!(copy, "{} ssh-ed25519 {index}", address(line))?;
-    }
-    let mut search = Command::new("ssh-keygen");
-    let found = search.args(["-q", "-F", host, "-f", "/dev/stdin"]).stdin(copy).output()?;
-    // The exit code is 1 if no line names the host.
-    if !matches!(found.status.code(), Some(0 | 1)) {
-        return Err(io::Error::other(String::from_utf8_lossy(&found.stderr)));
-    }
-    let found = String::from_utf8_lossy(&found.stdout);
-    let indexes = found.lines().flat_map(|line| key(line).1.parse::<usize>());
-    Ok(indexes.map(|index| lines[index].to_owned()).collect())
-}
-
-/// Returns the mark at the beginning of a known_hosts line: `@revoked`, `@cert-authority` or
-/// nothing.
-fn mark(line: &str) -> &str {
-    line.split_whitespace().next().filter(|word| word.starts_with('@')).unwrap_or_default()
-}
-
-/// Returns the address in a known_hosts line: `name` or `[name]:port`.
-fn address(line: &str) -> &str {
-    line.trim_start()[mark(line).len()..].split_whitespace().next().unwrap_or("?")
-}
-
-/// Returns the type and the key of a known_hosts line, without the host and the comment.
-fn key(line: &str) -> (&str, &str) {
-    let mut words = line.trim_start()[mark(line).len()..].split_whitespace().skip(1);
-    (words.next().unwrap_or("?"), words.next().unwrap_or_default())
 }
 
 impl HostKey {
     /// Compares the key that a host presents now (`line`) with all lines for this host in the
     /// known_hosts files (`recorded`).
     fn new(node: &str, known_hosts: &Path, line: String, recorded: Vec<Recorded>) -> HostKey {
-        let has = |wanted: &str| {
-            recorded.iter().any(|old| mark(&old.line) == wanted && key(&old.line) == key(&line))
-        };
-        let state = match recorded.is_empty() {
-            _ if has("@revoked") => State::Revoked,
-            _ if has("") => State::Trusted,
-            true => State::New,
-            // The type of the key does not matter: the host chooses which one it presents.
-            false => State::Changed,
-        };
+        let state = State::of(&line, &recorded);
         let former = if state == State::Trusted { Vec::new() } else { recorded };
         let (node, known_hosts) = (node.to_owned(), known_hosts.to_owned());
         HostKey { node, known_hosts, host: address(&line).to_owned(), line, state, former }
@@ -201,14 +123,19 @@ impl HostKey {
         }
     }
 
+    /// Returns the lines that the new key replaces. A line without the port of this host stays, because
+    /// it may belong to another sshd. ssh ignores it as soon as another line has the port.
+    fn replaced(&self) -> impl Iterator<Item = &Recorded> {
+        self.former.iter().filter(|old| old.host == self.host)
+    }
+
     /// Returns the new content of a known_hosts file. ssh accepts any bytes there, for example a
     /// comment in Latin-1, so all other lines stay as they are.
     fn updated(&self, file: &Path, old: &[u8]) -> Vec<u8> {
         // Remove all former keys of the host, because otherwise ssh would still accept them. Lines
         // with a mark stay: they forbid keys, or trust an authority for many hosts.
         let is_former = |line: &str| {
-            mark(line).is_empty()
-                && self.former.iter().any(|old| old.file == file && old.line == line)
+            mark(line).is_empty() && self.replaced().any(|old| old.file == file && old.line == line)
         };
         let lines = old.split_inclusive(|byte| *byte == b'\n');
         let kept = lines.filter(|line| !String::from_utf8_lossy(line).lines().all(is_former));
@@ -251,14 +178,14 @@ fn fingerprint(line: &str) -> Option<String> {
 fn save(key: &HostKey) -> Result<()> {
     // Keep a line that names several hosts. Otherwise their changed keys would look like new ones.
     let is_shared = |line| mark(line).is_empty() && address(line).contains([',', '*', '?']);
-    if let Some(Recorded { file, line }) = key.former.iter().find(|old| is_shared(&old.line)) {
+    if let Some(Recorded { file, line, .. }) = key.replaced().find(|old| is_shared(&old.line)) {
         let (file, hosts) = (file.display(), address(line));
         return Err(Error::usage(format!("one line in {file} names several hosts: {hosts}"))
             .hint(format!("take {} out of this line, then run the command again", key.host)));
     }
     let folder = key.known_hosts.parent().unwrap_or(Path::new("."));
     std::fs::create_dir_all(folder).map_err(common::file_error("create the folder", folder))?;
-    let files = key.former.iter().map(|old| &old.file).chain([&key.known_hosts]);
+    let files = key.replaced().map(|old| &old.file).chain([&key.known_hosts]);
     for path in files.collect::<BTreeSet<_>>() {
         // Treat only a missing file as empty. If an existing file cannot be read, replacing it
         // would remove the keys of all other hosts.
@@ -281,8 +208,12 @@ mod tests {
     const FILE: &str = "known_hosts";
 
     fn host_key(line: &str, recorded: &[&str]) -> HostKey {
-        let recorded =
-            recorded.iter().map(|line| Recorded { file: FILE.into(), line: (*line).to_owned() });
+        let found = |line: &&str| Recorded {
+            file: FILE.into(),
+            line: (*line).to_owned(),
+            host: "10.0.0.1".to_owned(),
+        };
+        let recorded = recorded.iter().map(found);
         HostKey::new("n1", Path::new(FILE), line.to_owned(), recorded.collect())
     }
 
@@ -316,5 +247,7 @@ mod tests {
         let new = format!("other ssh-rsa BBBB\n{revoked}\n10.0.0.1 ssh-rsa CCCC\n");
         assert_eq!(key.updated(Path::new(FILE), old.as_bytes()), new.as_bytes());
         assert_eq!(key.updated(Path::new("other"), old.as_bytes()), old.as_bytes());
+        let other_port = host_key("[10.0.0.1]:2222 ssh-rsa CCCC", &recorded);
+        assert!(other_port.updated(Path::new(FILE), old.as_bytes()).starts_with(old.as_bytes()));
     }
 }
