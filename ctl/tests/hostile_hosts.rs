@@ -181,7 +181,9 @@ fn changed_program_is_replaced(site: &Site) {
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("the node program on n1 was changed");
     on(&format!("ln -sfn {own} /opt/paxos/current"));
 
-    on("echo : >> /opt/paxos/service.sh");
+    on("sed -i.old s/^stop_seconds=/stop_seconds=9/ /opt/paxos/service/settings");
+    site.ctl(inventory, &["restart"]).expect(7).says("the node start script was changed");
+    on("cd /opt/paxos && mv service/settings.old service/settings && echo : >> service.sh");
     site.ctl(inventory, &["restart"]).expect(7).says("the node start script was changed");
 
     on("cd /opt/paxos/current && cp paxos-node new && echo >> new && mv new paxos-node");

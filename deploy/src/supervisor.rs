@@ -53,7 +53,7 @@ pub enum Boot {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Service {
     /// The [`Setup::version`] on the host. Empty if the service is not installed yet, and `changed` if
-    /// `service.sh` was changed after its installation.
+    /// `service.sh` or its settings were changed after its installation.
     pub version: String,
     pub boot: Boot,
     /// The best way to start the node at boot that is possible on this host with this account.
@@ -100,12 +100,13 @@ impl Service {
 }
 
 impl Setup {
-    /// Returns a digest of the setup, `-`, and a digest of the file `service.sh`. If a host has
+    /// Returns a digest of the setup, `+`, and a digest of `service.sh` and its settings. If a host has
     /// another version, the script of [`Setup::install`] must run.
     pub fn version(&self) -> String {
         let text = [SERVICE, &self.settings, &self.unit, &self.user_unit].concat();
-        let digests = [text, format!("{SERVICE}\n")].map(|text| digest::of_bytes(text.as_bytes()));
-        format!("{:.12}-{:.12}", digests[0], digests[1])
+        let files = format!("{SERVICE}\n{}\n", self.settings.trim_end());
+        let digests = [text, files].map(|text| digest::of_bytes(text.as_bytes()));
+        format!("{:.12}+{:.12}", digests[0], digests[1])
     }
 
     /// Returns a script that writes the setup, and lets systemd or cron start the node at boot. If

@@ -445,8 +445,9 @@ node_describe() {
   offered=$(find_boot)
   yes_if() { if "$@"; then echo yes; else echo no; fi; }
   trial=-; ! read_trial trial || trial=$token
-  # The version ends with the digest of this script, except in older releases.
-  case $version in *-*) [ "$(sha256sum 2>/dev/null < "$d/service.sh" | cut -c1-12)" = "${version#*-}" ] || version=changed;; esac
+  # The version ends with the digest of this script and its settings, except in older releases.
+  installed=$({ cat "$d/service.sh"; grep -v -e ^boot= -e ^version= "$s/settings"; } 2>/dev/null | sha256sum | cut -c1-12)
+  case $version in *+*) [ "$installed" = "${version#*+}" ] || version=changed;; esac
   # Without this file, the host could not start the node again, so it must be written again.
   [ -f "$d/service.sh" ] || version=
   echo "service ${version:--} $starts $offered $(yes_if limits_memory "$offered") $(yes_if watched) $(yes_if [ -f "$s/stopped" ]) $trial"
