@@ -179,6 +179,9 @@ async fn start_redis(args: &Args, replicas: u16, dir: &Path) -> Result<Running> 
         let mut command = Command::new("redis-server");
         command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
         command.args(["--repl-diskless-sync-delay", "0", "--dir"]).arg(&dir).args(settings);
+        // Every account of this machine can connect. With other commands, it could write our files.
+        command
+            .args("--user default on nopass ~* +get +set +wait +ping +psync +replconf".split(' '));
         if number > 0 {
             command.args(["--replicaof", "127.0.0.1", &first_port.to_string()]);
         }
