@@ -49,15 +49,27 @@ pub fn create_private(dir: &Path) -> io::Result<Option<PathBuf>> {
 }
 
 /// Returns a file of another account in `dir` or below it, or a folder there to which another account
-/// can write. Such a folder may be behind a link.
+/// can write. It also looks behind links. A file that cannot be examined counts as foreign, because its
+/// owner may hide it with a FUSE mount.
 pub fn foreign_content(dir: &Path) -> Option<PathBuf> {
-    fs::read_dir(dir).ok()?.flatten().find_map(|entry| {
-        let (path, file) = (std::path::absolute(entry.path()).ok()?, entry.metadata().ok()?);
-        if !has_own_owner(&file) {
-            return Some(path);
-        }
-        let open = path.is_dir().then(|| writable_by_others(&path).ok()?).flatten();
-        open.or_else(|| file.is_dir().then(|| foreign_content(&path))?)
+    foreign_below(dir, &mut Vec::new())
+}
+
+/// `seen` holds the folders that were searched already, because links may form a circle.
+fn foreign_below(dir: &Path, seen: &mut Vec<PathBuf>) -> Option<PathBuf> {
+    let dir = fs::canonicalize(dir).ok().filter(|dir| !seen.contains(dir))?;
+    seen.push(dir.clone());
+    fs::read_dir(dir).ok()?.flatten().map(|entry| entry.path()).find_map(|path| {
+        let mut examine = || match fs::symlink_metadata(&path)? {
+            file if !has_own_owner(&file) => Ok(Some(path.clone())),
+            file if !file.is_dir() && !file.is_symlink() => Ok(None),
+            _ if fs::canonicalize(&path).is_ok_and(|it| it == Path::new("/dev/null")) => Ok(None),
+            _ => io::Result::Ok(writable_by_others(&path)?.or_else(|| foreign_below(&path, seen))),
+        };
+        // A file may be removed at any time. But another account could create the missing target of a link.
+        examine().unwrap_or_else(|error| {
+            (error.kind() != io::ErrorKind::NotFound || path.is_symlink()).then_some(path)
+        })
     })
 }
 

@@ -44,7 +44,7 @@ fn cluster_works_on_unusual_hosts() {
     // Some folders cannot be used, and the inventory has two names for one machine. `check` must
     // report all of this, and `up` must be refused before its first step.
     on("n2", "mount -o remount,bind,noexec /opt");
-    on("n3", "mkdir -p /var/lib/paxos; mount -t tmpfs -o size=512m disk /var/lib/paxos");
+    on("n3", "mkdir -p /var/lib/paxos; mount -t tmpfs -o size=512m,mode=755 disk /var/lib/paxos");
     on("n3", "mkdir -m 700 /var/lib/paxos/lost+found; mount -o remount,ro /var/lib/paxos");
     on("n2", &format!("ip address add {}/24 dev eth0", moved(&site, "n2", 31)));
     let twice = renamed(&site, "twice.toml", &[("n1", "n2", 31)]);

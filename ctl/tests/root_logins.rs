@@ -2,7 +2,7 @@
 //! in to this host as root. The account of the node owns the node's files, so an attacker who has
 //! taken over this account can replace all of them.
 
-use crate::lab_site::{HEALTHY, Site};
+use crate::lab_site::{HEALTHY, Site, eventually};
 
 /// Runs a script on a host under the account of the node.
 fn as_account(site: &Site, script: &str) {
@@ -34,7 +34,16 @@ fn account_of_a_node_gets_no_root_rights_from_an_operator_who_logs_in_as_root() 
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     // Writing to this file needs root rights.
     on("touch /opt/victim");
-    site.ctl(inventory, &["up"]).expect(0);
+    // This command must not stay as root.
+    site.ctl(inventory, &["logs", "-f", "--timeout", "30s"]).expect(0).says("no node is installed");
+    // `up` gives the folders to the account only when no script runs there as root.
+    let slow = "touch /tmp/begun; sleep 4; stat -c %U /opt/paxos 2>&1; true";
+    std::thread::scope(|scope| {
+        let script = scope.spawn(|| site.ctl(inventory, &["exec", "--as-node", slow]));
+        eventually("the script runs", || site.lab.output("n1", "test -e /tmp/begun").ok());
+        site.ctl(inventory, &["up"]).expect(0);
+        script.join().unwrap().expect(0).never_says("n1: paxos");
+    });
     site.ctl(inventory, &HEALTHY).expect(0);
     assert_eq!(on("stat -c %U /proc/$(pidof paxos-node)"), "paxos\n", "the node runs as root");
 

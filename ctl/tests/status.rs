@@ -105,7 +105,10 @@ const FOLLOWER_COPY: &str = "data folder is an older copy";
 fn status_is_correct_and_suggests_the_next_step() {
     let Some(cluster) = Cluster::new() else { return };
     // Give n3 a small disk, which is easy to fill.
-    cluster.on("n3", "mkdir -p /var/lib/paxos && mount -t tmpfs -o size=600m none /var/lib/paxos");
+    cluster.on(
+        "n3",
+        "mkdir -p /var/lib/paxos && mount -t tmpfs -o size=600m,mode=755 none /var/lib/paxos",
+    );
     cluster.ctl(&["up"]).expect(0);
     cluster.ctl(&HEALTHY).expect(0).says("3/3 up").says("can lose 1 more");
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use config::file_owners::{create_folder, foreign_content, parts_on_the_way};
@@ -92,7 +92,11 @@ fn refuse_open(dir: &Path, open: io::Result<Option<PathBuf>>) -> Result<()> {
 pub fn refuse_writable(file: &Path) -> Result<()> {
     let refusal = || Error::usage(format!("cannot use {}", file.display()));
     let path = std::path::absolute(file).map_err(|cause| refusal().because(cause))?;
-    let found = path.ancestors().find(|part| part.symlink_metadata().is_ok()).unwrap_or(&path);
+    // A file that cannot be examined is not missing: its owner may hide it with a FUSE mount.
+    let is_missing = |part: &Path| {
+        part.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+    };
+    let found = path.ancestors().find(|part| !is_missing(part)).unwrap_or(&path);
     match writable_by_others(found).map_err(|cause| refusal().because(cause))? {
         None => Ok(()),
         Some(part) => Err(refusal()
@@ -101,16 +105,21 @@ pub fn refuse_writable(file: &Path) -> Result<()> {
     }
 }
 
-/// Returns an error if root would run a program that another account can write. `release.rs` checks the
-/// node program beside `paxosctl`.
+/// Returns an error if root would run a program that another account can write.
 pub fn refuse_foreign_program(program: &Path) -> Result<()> {
-    let is_beside =
-        std::env::current_exe().is_ok_and(|own| own.with_file_name("paxos-node") == program);
-    if rustix::process::geteuid().is_root() && !is_beside {
+    if rustix::process::geteuid().is_root() && !is_as_safe_as_paxosctl(program) {
         refuse_writable(program)
     } else {
         Ok(())
     }
+}
+
+/// Returns true if `program` is in the folder of `paxosctl`, and has the same owner and permissions. Both
+/// may belong to another account, for example in the checkout of a team.
+pub(crate) fn is_as_safe_as_paxosctl(program: &Path) -> bool {
+    let rights = |path| fs::symlink_metadata(path).ok().map(|it| (it.uid(), it.gid(), it.mode()));
+    let Ok(own) = std::env::current_exe() else { return false };
+    own.parent() == program.parent() && rights(own.as_path()) == rights(program)
 }
 
 /// For tests: lets the account 54321 write to a file of mode 0775, through an access control list.
@@ -222,6 +231,35 @@ mod tests {
         make_own_tree(top.path()).unwrap_err();
         refuse_writable(&inner.join("missing")).unwrap_err();
         assert_eq!(refuse_foreign_program(&file).is_err(), rustix::process::geteuid().is_root());
+    }
+
+    #[test]
+    fn files_behind_an_own_link_are_checked() {
+        let [top, disk] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let link = |target: &Path, at: PathBuf| std::os::unix::fs::symlink(target, at).unwrap();
+        link(disk.path(), top.path().join("moved"));
+        link(top.path(), disk.path().join("circle"));
+        link(Path::new("/dev/null"), disk.path().join("log"));
+        make_own_tree(top.path()).unwrap();
+        let file = top.path().join("file");
+        link(&file, disk.path().join("inner"));
+        make_own_tree(top.path()).unwrap_err();
+        fs::write(&file, "").unwrap();
+        make_own_tree(top.path()).unwrap();
+        if std::os::unix::fs::lchown(disk.path().join("inner"), Some(65_534), None).is_err() {
+            return eprintln!("skipped: this test needs root");
+        }
+        make_own_tree(top.path()).unwrap_err();
+    }
+
+    #[test]
+    fn open_program_beside_paxosctl_is_foreign() {
+        let own = std::env::current_exe().unwrap();
+        let program = tempfile::NamedTempFile::new_in(folder_of(&own)).unwrap();
+        fs::set_permissions(&program, fs::metadata(&own).unwrap().permissions()).unwrap();
+        assert!(is_as_safe_as_paxosctl(program.path()));
+        fs::set_permissions(&program, fs::Permissions::from_mode(0o777)).unwrap();
+        assert!(!is_as_safe_as_paxosctl(program.path()));
     }
 
     #[test]

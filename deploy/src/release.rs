@@ -3,11 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::io::Read;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
-use crate::foreign_files::writable_by_others;
+use crate::foreign_files::{is_as_safe_as_paxosctl, writable_by_others};
 use crate::{carried, digest};
 
 const NAMED: &str = "check the path in the inventory (`binary` in [cluster])";
@@ -40,12 +39,7 @@ pub fn default_program() -> Result<PathBuf> {
     let own = std::env::current_exe().map_err(|error| missing(error.to_string()))?;
     let beside = own.with_file_name("paxos-node");
     let cannot_use = |error| missing(format!("cannot use {}: {error}", beside.display()));
-    // Both programs may belong to another account, for example in the checkout of a team.
-    let rights = |path: &Path| {
-        let file = std::fs::symlink_metadata(path).map_err(cannot_use)?;
-        Ok((file.uid(), file.gid(), file.mode()))
-    };
-    if rights(&beside)? != rights(&own)?
+    if !is_as_safe_as_paxosctl(&beside)
         && let Some(part) = writable_by_others(&beside).map_err(cannot_use)?
     {
         return Err(missing(format!("another account can write to {}", part.display())));

@@ -27,7 +27,7 @@ group=$(id -gn {{user}})
 # {{user}}, never with those of root.
 # They get neither the environment of root nor its terminal, into which they could type.
 as_user() {
-    said=$(env -i PATH="$PATH" setsid -w setpriv --reuid {{user}} --regid "$group" --init-groups "$@" 2>&1) && return
+    said=$(env -i PATH="$PATH" setsid -w setpriv --reuid {{user}} --regid "$group" --init-groups "$@" 2>&1 5>&-) && return
     echo "$said" | tr -cd '[:print:]\n' >&2; return 1
 }
 cd /
@@ -74,9 +74,14 @@ give() {
     as_user test -x "$1/." || refuse "$1" "is in a folder that {{user}} may not enter: allow this"
     as_user chmod "$2" "$1"
 }
+# On a host without a node, the scripts of paxosctl run as root. They hold this lock, because they rely on the folders
+# to stay those of root.
+umask 077; exec 5>>/run/paxosctl.lock; umask 022
+flock -w 20 5 || { echo 'error: another paxosctl command still runs on this host: try again when it has ended' >&2; exit 1; }
 # Everybody may read the releases. Only {{user}} may read the data and the keys.
 give {{deploy_dir}} 0755
 give {{data_dir}} 0700
+exec 5>&-
 
 {{remove_units}}
 {{units}}

@@ -111,7 +111,9 @@ async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
 }
 
 fn script(Member { host, .. }: &Member, args: &Args) -> String {
-    shell(&host.data_dir.join("trace"), &host.deploy_dir.join("node.out"), args)
+    // Scripts run as root only on a host without a node. There, `logs -f` would keep `up` waiting.
+    let read = shell(&host.data_dir.join("trace"), &host.deploy_dir.join("node.out"), args);
+    format!("[ \"$(id -u)\" != 0 ] || {{ echo 'no node is installed here'; exit; }}; {read}")
 }
 
 /// Returns the shell command that prints the log messages of a node. It first prints the other

@@ -93,7 +93,8 @@ impl Fleet {
             if std::fs::hard_link(&program, &place).is_err() {
                 std::fs::copy(&program, &place).expect("the host has a program");
             }
-            let mount = format!("mkdir -p {DISK} && mount -t tmpfs -o size={DISK_MIB}m d {DISK}");
+            let mount =
+                format!("mkdir -p {DISK} && mount -t tmpfs -o size={DISK_MIB}m,mode=755 d {DISK}");
             fleet.shell(&host, &mount);
         }
         let hosts = fleet.site.lab.host_names();

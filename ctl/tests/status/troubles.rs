@@ -24,8 +24,7 @@ const SMALL_LIMIT: &str = "store_bytes_max = 2097152\n";
 fn status_names_troubles_of_running_nodes_and_its_next_step_helps() {
     let Some(site) = Site::new("troubles", 3) else { return };
     let cluster = Cluster { inventory: site.open_inventory_with(SMALL_FILES), site };
-    let disk =
-        "mkdir -p /var/lib/paxos && mount -t tmpfs -o size=64m,nr_inodes=500 none /var/lib/paxos";
+    let disk = "mkdir -p /var/lib/paxos && mount -t tmpfs -o size=64m,nr_inodes=500,mode=755 none /var/lib/paxos";
     cluster.on_all(disk);
     cluster.ctl(&["up"]).expect(0);
     cluster.ctl(&["member", "lead", "n1"]).expect(0);

@@ -11,6 +11,12 @@
 //! It is also refused if another account than `paxos` has created the folder there, or in a folder of
 //! a group. A check under this account would be useless, because the account can trace its processes.
 //!
+//! A script that stays root holds a shared lock on /run/paxosctl.lock. `bootstrap.sh` needs this lock
+//! to give the folders away, so their owner does not change while the script runs.
+//!
+//! If /etc/fuse.conf has `user_allow_other`, an account can show any owner for its own folders. Then
+//! root runs scripts only as `paxos`.
+//!
 //! Under every account, a script is also refused if a third account can write to one of the two
 //! folders, to a folder above them, or to a file in them. For example, the account of the node must
 //! not get the rights of a login that may use `sudo`.
@@ -41,6 +47,7 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
     // FUSE mount, an account can hide its own folder from root for a moment.
     format!(
         "set -- sh; if [ \"$(id -u)\" = 0 ]; then \
+         umask 077; command exec 5>>/run/paxosctl.lock && flock -s 5; umask 022; \
          parts=$(LC_ALL=C namei -om {folders} 2>/dev/null); \
          owner=$(echo \"$parts\" | awk '$2 == \"-\" && !/ - No such file or directory$/ {{ print \"?\", $1; exit }} \
          $2 == \"-\" {{ if (above ~ /^d.......(w|.[tT])/) {{ print $2, $1; exit }} next }} \
@@ -51,7 +58,10 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
          case $owner in '- '*) echo \"{REFUSED} every account can create the missing folder ${{owner#- }}: create it as root\" >&2; exit 1;; \
          '? '*) echo \"{REFUSED} root cannot open the folder ${{owner#? }}: check what is mounted there\" >&2; exit 1;; \
          '+ '*) echo \"{REFUSED} ${{owner#+ }} has created the folder of the node in a shared folder: choose another folder\" >&2; exit 1;; esac; \
-         if [ -n \"$owner\" ]; then cd /; \
+         if [ \"$owner\" != {DEFAULT_USER} ] && grep -qs '^[[:space:]]*user_allow_other' /etc/fuse.conf; then \
+         echo '{REFUSED} with user_allow_other in /etc/fuse.conf, an account can forge the owner of its folders: \
+         prepare the host with the script of paxosctl bootstrap, or log in as the account of the node' >&2; exit 1; fi; \
+         if [ -n \"$owner\" ]; then cd /; exec 5>&-; \
          set -- env -i PATH=\"$PATH\" LC_ALL=C ROOT_LOGIN=yes USER=\"$owner\" LOGNAME=\"$owner\" \
          HOME=\"$(getent passwd \"$owner\" | cut -d: -f6)\" setpriv --reuid \"$owner\" --regid \"$(id -g \"$owner\")\" --init-groups sh; \
          fi; fi; exec \"$@\" -c {line}"
@@ -86,7 +96,7 @@ const ADD_WAYS: &str = concat!(
 /// its own file there at any time. The sticky folder must be a part of a path in `$named`. A link must
 /// not lead there, because the check at boot in `service.sh` follows no links.
 const PRINT_UNCLAIMED: &str = concat!(
-    r#"for p; do [ -k "${p%/*}/" ] || continue; case " $named" in *" ${p%/*}/"*) "#,
+    r#"for p; do [ "${p##*/}" != . ] && [ -k "${p%/*}/" ] || continue; case " $named" in *" ${p%/*}/"*) "#,
     r#"[ -z "$(find "$p" -prune '(' -user 0 -o -user "$u" ')')" ] || continue;; esac; echo "$p"; done"#,
 );
 
@@ -98,13 +108,12 @@ const PRINT_OPENING: &str = concat!(
 );
 
 /// Returns shell text that fails if another account than root and the present one can write to one
-/// of the quoted `folders` or to a file in it, or can replace it or a folder above it. The data
-/// folder may be sticky, like a new tmpfs, because it must be empty when it gets its permissions.
+/// of the quoted `folders` or to a file in it, or can replace it or a folder above it. It also
+/// fails if a file cannot be examined, because its owner may hide it with a FUSE mount.
 fn refuse_foreign(folders: &[String]) -> String {
     let (deploy, folders) = (&folders[0], folders.join(" "));
     // `$p` is the last part of the path that exists. In a sticky folder like /tmp, other accounts
     // cannot replace the next part, but they could create it. So create it first.
-    // A part that cannot be opened is not missing: its owner may hide it with a FUSE mount.
     let find_last = "next=; while case $(LC_ALL=C ls -d \"$p\" 2>&1) in (*'No such file or directory' | *'Not a directory') ;; \
          (*) false;; esac; do next=$p; p=${p%/*}; p=${p:-/}; done; \
          if [ -n \"$next\" ] && [ -k \"$p\" ]; then mkdir -m 755 \"$next\"; p=$next; fi";
@@ -118,21 +127,26 @@ fn refuse_foreign(folders: &[String]) -> String {
         )
     };
     // A log may be a link to /dev/null. The admin socket is open to the group of the node.
-    let inside = print_foreign("-type c -o -type s");
+    // A closed folder of root, such as lost+found, is no error.
+    let inside = print_foreign("-type c -o -type s")
+        + " -o -type d -user 0 ! -user \"$u\" ! -exec test -x {} ';' -prune";
     let above = print_foreign("-perm -1000 ! -path '*/.'");
-    // `/.` marks the deploy folder. The deepest file that scripts use is `releases/NAME/paxos-node`. `-H` checks links, and `-L`
-    // the files behind them. Everybody can write to /dev/null, so a `find` that works prints it.
+    // `/.` marks the folders that must not be sticky. The deepest file that scripts use is
+    // `releases/NAME/paxos-node`. `-H` checks links, and `-L` the files behind them. Everybody can write
+    // to /dev/null, so a `find` that works prints it.
     format!(
-        "foreign=$(exec 2>/dev/null; set --; mark=/.; private={}; named={}; u=$(id -u); \
-         for p in {folders}; do {find_last}; set -- \"$@\" \"$p$mark\"; mark=; done; \
+        "foreign=$(exec 2>/dev/null; export LC_ALL=C; set --; private={}; named={}; u=$(id -u); \
+         for p in {folders}; do {find_last}; set -- \"$@\" \"$p/.\"; done; \
          getfacl -dp \"$@\" {deploy}/*/ {deploy}/*/*/ | {PRINT_OPENING}; \
          for p in {deploy}/* {deploy}/*/* {deploy}/*/*/*; do [ ! -L \"$p\" ] || set -- \"$@\" \"$p\"; done; \
          {ADD_WAYS}; cd /; {PRINT_UNCLAIMED}; \
-         find -H {folders} -mindepth 1 -maxdepth 3 {inside}; find -L {deploy} -mindepth 1 -maxdepth 3 {inside}; \
-         LC_ALL=C find / \"$@\" /dev/null -prune {above} 2>&1 | grep -v '^find: .*: No\\( such file or\\|t a\\) directory$'); \
+         {{ find -H {folders} -mindepth 1 -maxdepth 3 {inside}; find -L {deploy} -mindepth 1 -maxdepth 3 {inside}; \
+         find / \"$@\" /dev/null -prune {above}; }} 2>&1 | grep -v '^find: .*: No\\( such file or\\|t a\\) directory$'); \
          case $foreign in /dev/null) ;; \
          *'Permission denied'*) echo {REFUSED} \"$(id -un)\" cannot open a folder of the node \"($(echo \"$foreign\" | grep -m 1 denied))\": \
-         check its permissions, and what is mounted there >&2; exit 1;; \
+         log in as its owner, or check what is mounted there >&2; exit 1;; \
+         *'find: '*/dev/null) echo {REFUSED} cannot check the folders of the node \"($(echo \"$foreign\" | grep -m 1 'find: '))\": \
+         check their links, and what is mounted there >&2; exit 1;; \
          */dev/null) echo {REFUSED} another account than \"$(id -un)\" can write to \"$(printf %s \"${{foreign%/dev/null}}\" | tail -n 1)\": \
          log in as its owner, or correct this as root with chown, chmod go-w or setfacl -b >&2; exit 1;; \
          *) echo {REFUSED} the program find cannot check the folders of the node: install findutils, and remove links that form a circle >&2; exit 1;; esac",
@@ -176,6 +190,11 @@ mod tests {
         let line = run_as_owner(&[deploy.path().to_owned(), data], "true");
         let runs = || Command::new("sh").args(["-c", &line]).output().unwrap().status.success();
         assert!(runs());
+        // A new tmpfs has these permissions.
+        set_permissions(above.path().join("data"), Permissions::from_mode(0o1777)).unwrap();
+        assert!(!runs());
+        set_permissions(above.path().join("data"), Permissions::from_mode(0o1755)).unwrap();
+        assert!(runs(), "after `chmod go-w`");
         set_permissions(&above, Permissions::from_mode(0o777)).unwrap();
         assert!(!runs());
         set_permissions(&above, Permissions::from_mode(0o755)).unwrap();
@@ -357,6 +376,42 @@ mod tests {
         let output = shell.args(["-c", &line]).output().unwrap();
         assert!(output.stdout.is_empty(), "{output:?}");
         assert!(String::from_utf8_lossy(&output.stderr).contains("cannot open"), "{output:?}");
+    }
+
+    /// Like the test above, for a folder in a folder of root. Only root's own closed folders are accepted.
+    #[test]
+    fn hidden_folder_inside_the_folders_is_refused() {
+        let deploy = tempfile::tempdir().unwrap();
+        let folders = [deploy.path().to_owned()];
+        let Some(_) = as_root(&folders, "true") else { return };
+        let line = run_as_owner(&folders, "echo ran");
+        let said = || Command::new("sh").args(["-c", &line]).uid(DAEMON).output().unwrap().stdout;
+        let inner = deploy.path().join("releases");
+        std::fs::create_dir_all(inner.join("hidden")).unwrap();
+        chown(inner.join("hidden"), NOBODY, None).unwrap();
+        set_permissions(&deploy, Permissions::from_mode(0o755)).unwrap();
+        for (mode, expected) in [(0o700, "ran\n"), (0o711, "")] {
+            set_permissions(&inner, Permissions::from_mode(mode)).unwrap();
+            assert_eq!(said(), expected.as_bytes(), "{mode:o}");
+        }
+    }
+
+    #[test]
+    fn root_trusts_no_owner_if_accounts_can_forge_it() {
+        let [deploy, etc] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        if !Command::new("unshare").args(["--mount", "true"]).status().is_ok_and(|it| it.success())
+        {
+            return eprintln!("skipped: a mount namespace needs root");
+        }
+        let line = run_as_owner(&[deploy.path().to_owned()], "echo ran");
+        let mount = "cp -au /etc/alternatives .; mount --bind . /etc; eval \"$0\"";
+        std::fs::copy("/etc/passwd", etc.path().join("passwd")).unwrap();
+        for (setting, said) in [("#user_allow_other", "ran\n"), ("user_allow_other", "")] {
+            std::fs::write(etc.path().join("fuse.conf"), setting).unwrap();
+            let mut shell = Command::new("unshare");
+            shell.args(["--mount", "sh", "-c", mount, &line]).current_dir(&etc);
+            assert_eq!(shell.output().unwrap().stdout, said.as_bytes(), "{setting}");
+        }
     }
 
     #[test]
