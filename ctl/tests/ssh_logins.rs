@@ -112,6 +112,21 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     assert_eq!(fs::read(&own_file).unwrap(), comment, "ssh would accept the old key");
     site.ctl(inventory, &["check"]).expect(0);
 
+    // The configuration of ssh pins another key than the usual file has.
+    fs::rename(&known_hosts, &own_file).unwrap();
+    fs::write(&named, &saved).unwrap();
+    at_home(inventory, &["exec", "true"]).expect(3).says("another key");
+    fs::rename(&own_file, &known_hosts).unwrap();
+
+    // HOME is a folder like /tmp, and another account has put a configuration of ssh there.
+    let shared = site.path("shared");
+    fs::create_dir_all(shared.join(".ssh")).unwrap();
+    fs::write(shared.join(".ssh/config"), "ProxyCommand false").unwrap();
+    fs::set_permissions(&shared, std::os::unix::fs::PermissionsExt::from_mode(0o1777)).unwrap();
+    std::os::unix::fs::chown(shared.join(".ssh"), Some(65_534), None).unwrap();
+    let mut in_shared = site.command(inventory, &["exec", "true"]);
+    Said::of(in_shared.env("HOME", &shared).output().unwrap()).expect(0);
+
     // A new key beside the recorded one is no change, although ssh prefers the type of the new key.
     let second_key = host_key.with_file_name("second_key");
     let mut make = Command::new("ssh-keygen");

@@ -30,7 +30,7 @@ pub(crate) use command::Condition;
 pub use connect::{Destination, Session, scan_host_keys};
 pub use hosts::{HostKeys, Ssh};
 pub use login_errors::is_unknown_key;
-pub use settings::{Settings, user_known_hosts};
+pub use settings::Settings;
 pub use transfer::OnProgress;
 
 use std::io;

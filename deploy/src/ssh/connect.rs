@@ -22,6 +22,7 @@ use super::command::{Condition, OutputUse};
 use super::login_errors::{
     CHANGED_KEY, cannot_run, connect_error, explain, is_unknown_key, unreachable_hint,
 };
+use super::settings::user_file;
 use super::{Settings, known_hosts};
 use crate::error::{Error, Kind, Result};
 use crate::foreign_files::writable_by_others;
@@ -359,10 +360,11 @@ pub(super) fn configuration(destination: &Destination) -> String {
          ControlMaster no\n\
          PermitLocalCommand no\n\
          {}\n\
-         Include ~/.ssh/config\n\
+         {}\n\
          Include /etc/ssh/ssh_config\n",
         connect_timeout.as_secs().max(1),
-        identity.unwrap_or_default()
+        identity.unwrap_or_default(),
+        user_file("config").map_or("", |_| "Include ~/.ssh/config")
     )
 }
 

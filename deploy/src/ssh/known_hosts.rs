@@ -10,6 +10,7 @@ use std::process::Command;
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::login_errors::changed_key;
+use super::settings::user_file;
 use super::{Destination, Settings, scan_host_keys};
 use crate::error::{Error, Result};
 use crate::foreign_files::folder_of;
@@ -60,14 +61,32 @@ pub fn recorded(settings: &Settings, presented: &str) -> Result<Vec<Recorded>> {
         || Error::usage(format!("cannot tell whether the ssh key of {name} has changed"));
     let hop = settings.0.iter().find(|hop| hop.has_name(name));
     let hop = hop.ok_or_else(|| cannot_tell().hint(LOG_IN_ONCE))?;
-    // If no line has the port, ssh uses the lines without a port.
+    let search =
+        |files: &[PathBuf]| search(files, presented).map_err(|cause| cannot_tell().because(cause));
+    let recorded = search(&hop.known_hosts)?;
+    if !recorded.is_empty() {
+        return Ok(recorded);
+    }
+    // The settings of ssh may not name the usual file. Then its keys are not trusted, but they show a change.
+    let usual = search(user_file("known_hosts").as_slice())?;
+    if matches!(State::of(presented, &usual), State::Changed | State::Revoked) {
+        return Ok(usual);
+    }
+    hop.unread.as_ref().map_or(Ok(Vec::new()), |setting| {
+        Err(cannot_tell()
+            .because(format!("`paxosctl` does not read the keys of the ssh setting `{setting}`"))
+            .hint(LOG_IN_ONCE))
+    })
+}
+
+/// Returns the lines in `files` for the host that has presented the key in the line `presented`.
+fn search(files: &[PathBuf], presented: &str) -> Result<Vec<Recorded>, String> {
+    let (name, mut recorded) = (address(presented), Vec::new());
     let without_port = name.strip_prefix('[').and_then(|name| Some(name.rsplit_once("]:")?.0));
     for host in [name].into_iter().chain(without_port) {
-        let mut recorded = Vec::new();
-        for file in hop.known_hosts.iter().filter(|file| file.exists()) {
-            let lines = lines_for(host, file).map_err(|cause| {
-                cannot_tell().because(format!("cannot search {}: {cause}", file.display()))
-            })?;
+        for file in files.iter().filter(|file| file.exists()) {
+            let lines = lines_for(host, file)
+                .map_err(|cause| format!("cannot search {}: {cause}", file.display()))?;
             let found = |line| Recorded { file: file.clone(), line, host: host.to_owned() };
             recorded.extend(lines.into_iter().map(found));
         }
@@ -75,15 +94,12 @@ pub fn recorded(settings: &Settings, presented: &str) -> Result<Vec<Recorded>> {
         recorded.retain(|Recorded { line, .. }| {
             (mark(line), address(line)) != ("@revoked", "*") || key(line) == key(presented)
         });
+        // ssh uses the lines without a port only if no line has the port.
         if !recorded.is_empty() {
-            return Ok(recorded);
+            break;
         }
     }
-    hop.unread.as_ref().map_or(Ok(Vec::new()), |setting| {
-        Err(cannot_tell()
-            .because(format!("`paxosctl` does not read the keys of the ssh setting `{setting}`"))
-            .hint(LOG_IN_ONCE))
-    })
+    Ok(recorded)
 }
 
 /// Records the keys of a host and its jump hosts, if they are new. This is `host_keys = "accept-new"`.

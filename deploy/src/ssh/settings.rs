@@ -68,17 +68,18 @@ impl Hop {
     /// `said` is the output of `ssh -G`.
     fn new(host: &Destination, said: &str) -> Hop {
         let values = Vec::from_iter(said.lines().filter_map(|line| line.split_once(' ')));
-        // For `~`, ssh ignores the variable HOME. So name the file of the user too.
-        let user_file = Some(user_known_hosts()).filter(|file| is_own_file(file));
-        let mut known_hosts =
-            Vec::from_iter([host.ssh.known_hosts.clone()].into_iter().chain(user_file));
-        known_hosts.dedup();
+        let mut known_hosts = vec![host.ssh.known_hosts.clone()];
         let mut unread = None;
         for (name, value) in &values {
             let mut is_read = *name != "knownhostscommand";
             if name.ends_with("knownhostsfile") {
                 is_read = has_clear_paths(name, value);
-                for file in possible_paths(value).into_iter().filter(|file| file.is_file()) {
+                let mut files = possible_paths(value);
+                // For `~`, ssh ignores the variable HOME. So name the file of the user too.
+                if files.iter().any(|file| file.ends_with(".ssh/known_hosts")) {
+                    files.extend(user_file("known_hosts"));
+                }
+                for file in files.into_iter().filter(|file| file.is_file()) {
                     // A relative path may be only a part of a path, and the current folder may be open.
                     match std::path::absolute(&file) {
                         Ok(path) if known_hosts.contains(&path) => {}
@@ -129,9 +130,10 @@ fn home() -> PathBuf {
     std::env::home_dir().filter(|home| home.is_absolute()).unwrap_or_else(|| "/".into())
 }
 
-/// Returns the known_hosts file of the user, which plain `ssh` writes.
-pub fn user_known_hosts() -> PathBuf {
-    home().join(".ssh/known_hosts")
+/// Returns the file `name` in ~/.ssh, if it exists. The variable HOME may name a shared folder such as
+/// /tmp, so a file that another account has put there does not count.
+pub(super) fn user_file(name: &str) -> Option<PathBuf> {
+    Some(home().join(".ssh").join(name)).filter(|file| is_own_file(file))
 }
 
 /// Returns false if only ssh can tell which files the setting `name` means. Old releases of ssh print

@@ -8,7 +8,7 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use deploy::ssh::{Destination, Session, Ssh, is_unknown_key, quote_path, user_known_hosts};
+use deploy::ssh::{Destination, Session, Ssh, is_unknown_key, quote_path};
 use hosts::SshAddress;
 use monitoring::format::{harmless, harmless_text};
 use toml::{Table, Value};
@@ -92,7 +92,8 @@ fn add_logins(inventory: &mut Table, named: &[Destination]) {
 fn destination(place: &str, identity_file: Option<PathBuf>) -> Result<Destination> {
     let (login, folder) = place.find('/').map_or((place, "/opt/paxos"), |at| place.split_at(at));
     let SshAddress { user, address, port } = ssh_address(login)?;
-    let ssh = Ssh::new(user_known_hosts());
+    // There is no inventory with a known_hosts file yet, so only the files of plain `ssh` count.
+    let ssh = Ssh::new("/dev/null".into());
     let ssh = Ssh { port, user: user.map(str::to_owned), identity_file, ..ssh };
     let (name, address) = (address.to_owned(), address.to_owned());
     Ok(Destination { name, address, ssh, folders: vec![folder.into()] })
