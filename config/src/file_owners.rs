@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 const STICKY: u32 = 0o1000;
 /// The extended attribute that holds the access control list of a file.
-const ACCESS_LIST: &str = "system.posix_acl_access";
+pub const ACCESS_LIST: &str = "system.posix_acl_access";
 /// The extended attribute of a folder that holds the access control list for its new files.
 const DEFAULT_LIST: &str = "system.posix_acl_default";
 

@@ -372,7 +372,7 @@ pub fn check_paths(matches: &ArgMatches) -> Result<()> {
     matches.subcommand().map_or(Ok(()), |(_, inner)| check_paths(inner))
 }
 
-/// Replaces a file atomically, and keeps its permissions and a symbolic link to it.
+/// Replaces a file atomically, and keeps its owner, its permissions and a symbolic link to it.
 pub fn write_atomically(path: &Path, text: impl AsRef<[u8]>) -> Result<()> {
     foreign_files::refuse_planted(path)?;
     // In a shared folder, another account can create a missing file or link at any time. So use an
@@ -384,9 +384,9 @@ pub fn write_atomically(path: &Path, text: impl AsRef<[u8]>) -> Result<()> {
         if old.as_ref().is_some_and(|old| !old.is_file()) {
             return Err(std::io::Error::other("it is not a regular file"));
         }
-        let part = PartFile::with_mode(target, 0o666)?;
+        let part = PartFile::with_mode(target, if old.is_some() { 0o600 } else { 0o666 })?;
         if let Some(old) = &old {
-            part.file().set_permissions(fs::metadata(old)?.permissions())?;
+            part.take_rights_of(old)?;
         }
         part.file().write_all(text.as_ref())?;
         part.file().sync_all()?;

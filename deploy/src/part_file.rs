@@ -3,9 +3,12 @@
 
 use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 
+use config::file_owners::ACCESS_LIST;
+use rustix::fs::{XattrFlags, fremovexattr, fsetxattr, getxattr};
+use rustix::io::Errno;
 use tempfile::NamedTempFile;
 
 use crate::foreign_files::{folder_of, has_own_owner, refuse_planted_input};
@@ -52,6 +55,29 @@ impl PartFile {
         }
     }
 
+    /// Gives this file the owner, the group and the permissions of the file `old`. If the group or the
+    /// access control list cannot be copied, no group gets any rights.
+    pub fn take_rights_of(&self, old: &Path) -> io::Result<()> {
+        let (file, rights) = (self.file(), fs::metadata(old)?);
+        // Ignore an error: only root can give a file away.
+        let _ = fchown(file, Some(rights.uid()), None);
+        let mut list = vec![0; 64 << 10];
+        let has_same_list = match getxattr(old, ACCESS_LIST, &mut list[..]) {
+            Ok(length) => {
+                fsetxattr(file, ACCESS_LIST, &list[..length], XattrFlags::empty()).is_ok()
+            }
+            // The new file may have got a list from its folder.
+            Err(_) => matches!(
+                fremovexattr(file, ACCESS_LIST),
+                Ok(()) | Err(Errno::NODATA | Errno::NOTSUP)
+            ),
+        };
+        let is_same = has_same_list && fchown(file, None, Some(rights.gid())).is_ok();
+        file.set_permissions(Permissions::from_mode(
+            rights.mode() & if is_same { 0o777 } else { 0o707 },
+        ))
+    }
+
     pub fn file(&self) -> &File {
         self.0.as_file()
     }
@@ -88,6 +114,22 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
+
+    #[test]
+    fn replaced_file_is_open_to_the_same_accounts() {
+        let old = NamedTempFile::new().unwrap();
+        if fchown(old.as_file(), Some(4_242), Some(4_243)).is_err() {
+            return eprintln!("skipped: this test needs root");
+        }
+        let _ = crate::foreign_files::open_by_access_list(old.path());
+        let rights = |path: &Path| {
+            let (file, mut list) = (fs::metadata(path).unwrap(), [0; 64]);
+            (file.uid(), file.gid(), file.mode(), getxattr(path, ACCESS_LIST, &mut list), list)
+        };
+        let part = PartFile::with_mode(old.path(), 0o600).unwrap();
+        part.take_rights_of(old.path()).unwrap();
+        assert_eq!(rights(part.path()), rights(old.path()));
+    }
 
     /// In a shared folder, another user has guessed the names of our files.
     #[test]
