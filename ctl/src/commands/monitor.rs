@@ -230,6 +230,7 @@ async fn bring_up(
             name.to_uppercase()
         )));
     }
+    foreign_files::refuse_foreign_program(program)?;
     let mut child = Detached::start(dir, name, program, &command.args)
         .map_err(|error| Error::new(Kind::Internal, doing.as_str()).because(error))?;
     context.ui.step(name, "starting");

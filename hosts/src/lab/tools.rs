@@ -1,6 +1,7 @@
 use std::cell::RefCell;
 use std::fmt::{self, Display};
 use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::rc::{Rc, Weak};
@@ -106,9 +107,11 @@ thread_local! {
 }
 
 /// Waits until no other `up` or `down` runs on this machine, then returns a lock that excludes
-/// them. It locks the folder `/run`, which exists on every machine.
+/// them. Only root can open the file, so no other account can hold the lock.
 pub(super) fn lock() -> Result<Rc<File>, LabError> {
-    let lock = Rc::new(File::open("/run").attempt(|| "open /run".to_owned())?);
+    const PATH: &str = "/run/paxosctl-lab.lock";
+    let file = File::options().read(true).append(true).create(true).mode(0o600).open(PATH);
+    let lock = Rc::new(file.attempt(|| format!("open {PATH}"))?);
     lock.lock().attempt(|| "wait for another `dev lab up` or `dev lab down`".to_owned())?;
     LOCK.set(Rc::downgrade(&lock));
     Ok(lock)
