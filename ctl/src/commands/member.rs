@@ -177,6 +177,13 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         context.ui.data(change.redundancy_in_words(redundancy));
         if let Some(member) = departed {
             say_what_to_delete(context, &inventory, member, lines.as_ref());
+            if !redundancy.missing.is_empty() {
+                context.ui.warn(format!(
+                    "a member that has missed the removal still trusts the key of {0}. If this key may \
+                     be stolen, let only members reach the peer ports until all members have caught up",
+                    member.name
+                ));
+            }
         }
     }
     let own = serde_json::json!({
