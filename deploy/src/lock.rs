@@ -403,9 +403,15 @@ mod tests {
     fn root_writes_nothing_into_a_folder_that_it_has_given_away() {
         let folder = tempfile::tempdir().unwrap();
         let lock = folder.path().join("new/lock");
-        let as_root = "id() { echo 0; }; chown() { [ -s \"$lock\" ] || exit 1; }";
-        let call = format!("{as_root}; data=/; expires=30; lock_take own former holder");
-        assert!(succeeds(&lock, &call));
+        // Another script of root holds the lock for a second.
+        let other = "exec 5>\"$roots\" 4<\"$roots\"; flock -s 4; { sleep 1; : >\"$roots.ended\"; } 5>&- & exec 4<&-";
+        let as_root = "id() { echo 0; }; stat() { echo paxos; }; \
+             chown() { [ -s \"$lock\" ] && [ -e \"$roots.ended\" ] || exit 1; }";
+        let names = format!("roots={}/roots; account=paxos; expires=30", folder.path().display());
+        assert!(succeeds(
+            &lock,
+            &format!("{names}; {other}; {as_root}; lock_take own former holder")
+        ));
     }
 
     /// A host may be in the inventory before its `deploy_dir` exists.

@@ -50,8 +50,12 @@ lock_take() {
   echo "$1" > "$lock.scripts" || exit 1
   write_lock "$3"
   # The folder was lost, but the host still has the data of the node. Give the new folder to the account of the node.
-  # This comes last, because this account could then put links in place of the files that root writes.
-  if [ "$(id -u)" = 0 ] && [ -n "$made" ] && [ "$(stat -c %U "$data" 2>/dev/null)" = "$account" ]; then chown -R "$account" "$folder"; fi
+  # This account could then put links in place of the files that root writes. So this comes last, and waits until no
+  # other script runs as root: they hold the lock on the descriptor 5 (see account.rs).
+  exec 6>&- 9>&-
+  if [ "$(id -u)" = 0 ] && [ -n "$made" ] && [ "$(stat -c %U "$data" 2>/dev/null)" = "$account" ] && flock -w 5 5; then
+    chown -R "$account" "$folder"
+  fi
 }
 
 # Renews the lock with the token $1, if it still exists. $2: the holder.

@@ -235,12 +235,13 @@ await_disk() {
   done
 }
 
-# Prints a command that succeeds if root or this account owns the deploy folder and each folder above it. If a
-# folder below /tmp was removed, another account can put its own script there. Upper folders are checked first.
+# Prints a command that succeeds if root or this account owns this script and each folder above it, and if the
+# deploy folder is not open to all. If a folder below /tmp was removed, or if a tmpfs is mounted again, another account
+# can put its own script there. Upper folders are checked first. `$d/.` is the folder behind a link.
 test_of_owners() {
   way= folder=$d
   while [ -n "$folder" ]; do way="$folder $way" folder=${folder%/*}; done
-  echo "[ -z \"\$(cd /; find $way-prune ! -user 0 ! -user $(id -u) 2>&1)\" ]"
+  echo "[ -z \"\$(cd /; find $way$d/. $d/service.sh -prune '(' ! -user 0 ! -user $(id -u) -o -path '*/.' -perm -002 ')' 2>&1)\" ]"
 }
 
 # Ends the watcher if the deploy folder was replaced. Call this after each long wait.

@@ -508,9 +508,17 @@ fn script_of_another_account_runs_neither_at_boot_nor_after_a_crash() {
     fs::create_dir(deploy.join("current")).unwrap();
     fs::write(&node, format!("#!/bin/sh\n{plant}; exit 1\n")).unwrap();
     fs::set_permissions(&node, fs::Permissions::from_mode(0o755)).unwrap();
-    for (owner, expected) in [(0, false), (65_534, false), (0, true)] {
-        std::os::unix::fs::chown(&deploy, Some(owner), None).unwrap();
-        Command::new("sh").args(["-c", &at_boot]).output().unwrap();
-        assert_eq!(proof.exists(), expected, "{at_boot}");
+    let boots = || Command::new("sh").args(["-c", &at_boot]).output().is_ok() && proof.exists();
+    assert!(!boots() && !boots(), "{at_boot}");
+    // The folder of the other account is behind a link of root.
+    let disk = shared.path().join("disk");
+    fs::rename(&deploy, &disk).unwrap();
+    std::os::unix::fs::symlink(&disk, &deploy).unwrap();
+    assert!(!boots());
+    // A new tmpfs belongs to root, but every account can write there.
+    std::os::unix::fs::chown(&disk, Some(0), None).unwrap();
+    for (mode, expected) in [(0o1777, false), (0o755, true)] {
+        fs::set_permissions(&disk, fs::Permissions::from_mode(mode)).unwrap();
+        assert_eq!(boots(), expected, "{mode:o}");
     }
 }
