@@ -162,7 +162,7 @@ impl Arrival {
         let peer = &self.peer;
         while let Some(frame) = self.channel.decoder.next_frame()? {
             match frame {
-                Frame::Paxos(ref it) if peer.is_removed() && !it.is_allowed_after_removal() => {}
+                Frame::Paxos(ref message) if !peer.may_say(message) => {}
                 Frame::Snapshot(_) | Frame::States(_) | Frame::Pulse { .. }
                     if peer.is_removed() => {}
                 Frame::Paxos(ref message) => {

@@ -7,17 +7,22 @@ use std::rc::Rc;
 
 use anyhow::{Context, Result, bail, ensure};
 use config::PeerSecurity;
-use paxos::{Configuration, NodeId};
+use paxos::{Configuration, Message, NodeId};
 use tokio::sync::{Notify, watch};
 
 use super::disk_history::DiskHistory;
 use super::lane::OutLane;
 use super::{LinkEvent, PeerCounters, Sent, Shared, outbound};
+use crate::clock;
 use crate::tls::PublicKey;
 use crate::wire::{Frame, Lane};
 
 /// Frames with more bytes than this are sent on the bulk lane.
 const CONTROL_FRAME_LEN_MAX: usize = 64 << 10;
+/// Maximum number of messages that the node takes from a removed member in each `REMOVED_INTERVAL_US`. A
+/// short question can make it send 256 KiB of the log.
+const REMOVED_MESSAGES_MAX: u32 = 8;
+const REMOVED_INTERVAL_US: u64 = 200_000;
 
 #[derive(Clone, Debug)]
 pub(super) struct Member {
@@ -45,6 +50,8 @@ pub(super) struct Peer {
     pub(super) alive: Notify,
     /// Whether the event loop was told that this peer is connected.
     announced: Cell<bool>,
+    /// For a removed member: the number of the current interval, and of its messages in this interval.
+    heard: Cell<(u64, u32)>,
     /// While this is true, the node reads nothing from the peer, as if the network lost its packets.
     /// Only an injected fault sets it (`consensus_thread/fault_injection.rs`).
     pub(super) is_deaf: Cell<bool>,
@@ -82,6 +89,16 @@ impl Peer {
 
     pub(super) fn is_removed(&self) -> bool {
         self.member.is_removed.get()
+    }
+
+    /// Returns whether the event loop gets this message. It gets only a few from a removed member.
+    pub(super) fn may_say(&self, message: &Message) -> bool {
+        if !self.is_removed() || !message.is_allowed_after_removal() {
+            return !self.is_removed();
+        }
+        let (interval, (last, count)) = (clock::mono_us() / REMOVED_INTERVAL_US, self.heard.get());
+        self.heard.set((interval, if interval == last { count + 1 } else { 1 }));
+        self.heard.get().1 <= REMOVED_MESSAGES_MAX
     }
 
     /// Returns true if this is still the same node with the same key. If its address has changed,
@@ -185,6 +202,7 @@ impl Shared {
                 gone: watch::Sender::new(false),
                 alive: Notify::new(),
                 announced: Cell::new(false),
+                heard: Cell::default(),
                 is_deaf: Cell::new(false),
             });
             for lane in Lane::ALL {

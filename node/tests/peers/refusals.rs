@@ -477,6 +477,12 @@ fn key_of_a_removed_member_only_shows_that_it_was_removed() {
         }
         end_two.send(NodeId(1), &question);
         assert_eq!(end_one.next().await, only_question);
+        // Most of many questions are dropped, because each answer takes time.
+        for _ in 0..100 {
+            end_two.send(NodeId(1), &question);
+        }
+        let LinkEvent::Received { frames, .. } = end_one.next().await else { panic!("no frames") };
+        assert!(frames.len() <= 16, "{}", frames.len());
         let sent = end_one.links.send_snapshot(NodeId(2), part_of(10));
         assert_eq!(sent, Sent::Unconnected);
     });
