@@ -351,12 +351,6 @@ fn files_that_another_account_has_put_into_a_shared_folder_are_not_used() {
         plant(name).unwrap();
         refused(&format!("-i mine.toml {line}"));
     }
-    // In many containers, HOME is /tmp.
-    std::os::unix::fs::symlink(&victim, shared.join(".ssh")).unwrap();
-    plant(".ssh").unwrap();
-    let mut init = Command::new(paxosctl_binary());
-    init.args(["init", "--from", "127.0.0.1:1"]).env("HOME", &shared);
-    Said::of(init.output().unwrap()).expect(2).says("another account");
 }
 
 #[test]

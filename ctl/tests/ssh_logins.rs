@@ -118,7 +118,7 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     at_home(inventory, &["exec", "true"]).expect(3).says("another key");
     fs::rename(&own_file, &known_hosts).unwrap();
 
-    // HOME is a folder like /tmp, and another account has put a configuration of ssh there.
+    // In many containers, HOME is /tmp. Another account has put a configuration and a key there.
     let shared = site.path("shared");
     fs::create_dir_all(shared.join(".ssh")).unwrap();
     fs::write(shared.join(".ssh/config"), "ProxyCommand false").unwrap();
@@ -126,6 +126,9 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     std::os::unix::fs::chown(shared.join(".ssh"), Some(65_534), None).unwrap();
     let mut in_shared = site.command(inventory, &["exec", "true"]);
     Said::of(in_shared.env("HOME", &shared).output().unwrap()).expect(0);
+    fs::rename(&known_hosts, shared.join(".ssh/known_hosts")).unwrap();
+    Said::of(in_shared.output().unwrap()).expect(3).says("does not know the ssh key");
+    fs::rename(shared.join(".ssh/known_hosts"), &known_hosts).unwrap();
 
     // A new key beside the recorded one is no change, although ssh prefers the type of the new key.
     let second_key = host_key.with_file_name("second_key");

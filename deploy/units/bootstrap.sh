@@ -27,7 +27,7 @@ group=$(id -gn {{user}})
 # {{user}}, never with those of root.
 # They get neither the environment of root nor its terminal, into which they could type.
 as_user() {
-    said=$(env -i PATH="$PATH" setsid -w setpriv --reuid {{user}} --regid "$group" --init-groups "$@" 2>&1 5>&-) && return
+    said=$(env -i PATH="$PATH" setsid -w setpriv --reuid {{user}} --regid "$group" --init-groups "$@" 2>&1) && return
     echo "$said" | tr -cd '[:print:]\n' >&2; return 1
 }
 cd /
@@ -56,6 +56,10 @@ create() {
 # can put a link there. So look again after `mkdir`: in a folder like /tmp, another account may have come first.
 give() {
     create "$1"
+    # On a host without a node, the scripts of paxosctl run as root. They hold this lock, because they need the folders
+    # to stay those of root.
+    umask 077; exec 5>>/run/paxosctl.lock; umask 022
+    flock -w 20 5 || { echo 'error: a script of another paxosctl command still runs on this host: try again later' >&2; exit 1; }
     owner=$(owner_of "$1")
     case $owner in
         -|'') refuse "$1" "was not created: check that namei of util-linux is installed" ;;
@@ -68,20 +72,18 @@ give() {
             chmod go-w "$1"
             [ -z "$(find "$1/." ! -user root ! -user {{user}})" ] || refuse "$1" "has files of other accounts: remove them"
             chown -R "{{user}}:$group" "$1/." ;;
-        {{user}}) as_user mkdir -p "$1" ;;
+        {{user}}) ;;
         *) refuse "$1" "is in a folder of $owner: log in as $owner" ;;
     esac
+    # {{user}} can stop its own processes, so release the lock before they start.
+    exec 5>&-
+    [ "$owner" = root ] || as_user mkdir -p "$1"
     as_user test -x "$1/." || refuse "$1" "is in a folder that {{user}} may not enter: allow this"
     as_user chmod "$2" "$1"
 }
-# On a host without a node, the scripts of paxosctl run as root. They hold this lock, because they rely on the folders
-# to stay those of root.
-umask 077; exec 5>>/run/paxosctl.lock; umask 022
-flock -w 20 5 || { echo 'error: another paxosctl command still runs on this host: try again when it has ended' >&2; exit 1; }
 # Everybody may read the releases. Only {{user}} may read the data and the keys.
 give {{deploy_dir}} 0755
 give {{data_dir}} 0700
-exec 5>&-
 
 {{remove_units}}
 {{units}}

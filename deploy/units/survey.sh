@@ -123,7 +123,7 @@ read_facts() {
 holder() {
   for fd in /proc/[0-9]*/fd/*; do
     if [ "$(readlink "$fd" 2>/dev/null)" = "socket:[$1]" ]; then
-      owner=${fd#/proc/}; owner=${owner%%/*}; printf '%s %s' "$owner" "$(cat /proc/$owner/comm)"; return
+      owner=${fd#/proc/}; owner=${owner%%/*}; printf '%s %s' "$owner" "$(tr -cd '[:print:]' < /proc/$owner/comm)"; return
     fi
   done
 }

@@ -189,7 +189,7 @@ mod tests {
         let functions =
             functions[..functions.find("# Everybody").unwrap()].replace("{{user}}", "1");
         let script = format!(
-            "group=1; data_names() {{ :; }}; as_user() {{ :; }}; mkdir victim\n{functions}\n{script}"
+            "group=1; data_names() {{ :; }}; as_user() {{ :; }}; flock() {{ :; }}; mkdir victim\n{functions}\n{script}"
         );
         let mut shell = std::process::Command::new("sh");
         let output = shell.args(["-c", &script]).current_dir(&shared).output().unwrap();

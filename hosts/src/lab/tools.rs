@@ -150,7 +150,7 @@ mod tests {
     fn tool_holds_the_lock_of_its_caller() {
         let stdin = || call("readlink", &["/proc/self/fd/0"]).unwrap();
         let lock = lock().unwrap();
-        assert_eq!(stdin(), "/run\n");
+        assert_eq!(stdin(), "/run/paxosctl-lab.lock\n");
         drop(lock);
         assert_eq!(stdin(), "/dev/null\n");
     }
