@@ -3,7 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use crate::lab_site::{HEALTHY, Said, Site};
+use crate::lab_site::{HEALTHY, Site};
+use crate::ssh_logins::with_home;
 
 #[test]
 fn lost_inventory_comes_back_and_one_host_cannot_forge_it() {
@@ -13,8 +14,7 @@ fn lost_inventory_comes_back_and_one_host_cannot_forge_it() {
     let home = site.path("home");
     fs::create_dir_all(home.join(".ssh")).unwrap();
     let run = |inventory: &str, args: &[&str]| {
-        let mut command = site.command(Path::new(inventory), args);
-        Said::of(command.env("HOME", &home).current_dir(&home).output().unwrap())
+        with_home(&home, &site.command(Path::new(inventory), args))
     };
     let key = site.lab.identity_file().display().to_string();
     let [n1, n2, n3] = ["n1", "n2", "n3"].map(|host| format!("root@{}", site.address(host)));

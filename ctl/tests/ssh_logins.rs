@@ -15,6 +15,19 @@ fn with_ssh_config(config: &Path, inventory: &Path, args: &[&str]) -> Said {
     Said::of(command.arg("-i").arg(inventory).args(args).output().unwrap())
 }
 
+/// Runs `command` while /etc/passwd names `home` as the home folder of root.
+pub(crate) fn with_home(home: &Path, command: &Command) -> Said {
+    let accounts = home.with_extension("passwd");
+    fs::write(&accounts, format!("root:x:0:0::{}:/bin/sh\n", home.display())).unwrap();
+    let mut moved = Command::new("unshare");
+    moved
+        .args(["--mount", "sh", "-c", r#"mount --bind "$0" /etc/passwd && exec "$@""#])
+        .arg(accounts);
+    moved.arg(command.get_program()).args(command.get_args()).current_dir(home);
+    moved.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    Said::of(moved.output().unwrap())
+}
+
 /// Every command refuses a host whose key has changed.
 #[test]
 fn pitfall_93_changed_host_key_is_refused_by_every_command() {
@@ -83,8 +96,8 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     fs::set_permissions(&open, std::os::unix::fs::PermissionsExt::from_mode(0o777)).unwrap();
     let at_home = |inventory: &std::path::Path, args: &[&str]| {
         let mut command = site.command(inventory, args);
-        command.env("HOME", &home).env("XDG_RUNTIME_DIR", &open).env("TMPDIR", "/nowhere");
-        Said::of(command.output().unwrap())
+        command.env("XDG_RUNTIME_DIR", &open).env("TMPDIR", "/nowhere");
+        with_home(&home, &command)
     };
     let trust = |args: &[&str]| at_home(inventory, args);
     let old = fs::read(&known_hosts).unwrap();
@@ -124,10 +137,11 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     fs::write(shared.join(".ssh/config"), "ProxyCommand false").unwrap();
     fs::set_permissions(&shared, std::os::unix::fs::PermissionsExt::from_mode(0o1777)).unwrap();
     std::os::unix::fs::chown(shared.join(".ssh"), Some(65_534), None).unwrap();
-    let mut in_shared = site.command(inventory, &["exec", "true"]);
-    Said::of(in_shared.env("HOME", &shared).output().unwrap()).expect(0);
+    let mut command = site.command(inventory, &["exec", "true"]);
+    with_home(&home, command.env("HOME", &shared)).expect(0);
+    with_home(&shared, &command).expect(0);
     fs::rename(&known_hosts, shared.join(".ssh/known_hosts")).unwrap();
-    Said::of(in_shared.output().unwrap()).expect(3).says("does not know the ssh key");
+    with_home(&home, &command).expect(3).says("does not know the ssh key");
     fs::rename(shared.join(".ssh/known_hosts"), &known_hosts).unwrap();
 
     // A new key beside the recorded one is no change, although ssh prefers the type of the new key.

@@ -68,11 +68,12 @@ impl Started {
         self.newest.with_file_name(&self.name)
     }
 
-    /// Starts ssh with the arguments of the command `ssh`. Its stdout is a pipe.
+    /// Starts ssh with the arguments and variables of the command `ssh`. Its stdout is a pipe.
     pub(super) fn spawn(&self, ssh: &Command) -> io::Result<Child> {
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", SCRIPT, "paxosctl-ssh"]).arg(&self.newest).arg(self.socket());
         shell.args(ssh.as_std().get_args());
+        shell.envs(ssh.as_std().get_envs().filter_map(|(name, value)| Some((name, value?))));
         shell.stdin(self.users.reopen()?).stdout(Stdio::piped()).stderr(Stdio::null());
         // The script outlives `paxosctl`. So it must not keep the files of the caller open, such as
         // the lock of `flock FILE paxosctl backup`.

@@ -22,7 +22,7 @@ use super::command::{Condition, OutputUse};
 use super::login_errors::{
     CHANGED_KEY, cannot_run, connect_error, explain, is_unknown_key, unreachable_hint,
 };
-use super::settings::user_file;
+use super::settings::{Hop, SYSTEM_CONFIG, home, user_file};
 use super::{Settings, known_hosts};
 use crate::error::{Error, Kind, Result};
 use crate::foreign_files::writable_by_others;
@@ -89,11 +89,9 @@ impl Session {
 
     /// Opens a new connection, so that ssh compares the key that the host has now with the recorded ones.
     pub async fn log_in(destination: &Destination, settings: &Settings) -> Result<Session> {
-        let blocks = settings
-            .0
-            .iter()
-            .map(|hop| format!("Host {}\n{}", hop.address, known_hosts_line(&hop.known_hosts)));
-        let files = blocks.collect::<String>() + "Host *\n";
+        let block =
+            |hop: &Hop| format!("Host {}\n{}", hop.address, known_hosts_line(&hop.known_hosts));
+        let files = settings.0.iter().map(block).collect::<String>() + "Host *\n";
         let in_use = start_ssh(destination, settings, &files).await?.share().map_err(no_folder)?;
         Ok(Session::new(destination, in_use))
     }
@@ -173,7 +171,9 @@ async fn start_ssh(destination: &Destination, settings: &Settings, first: &str) 
     // it off only if ssh knows this setting, because OpenSSH before 8.7 would report an error.
     let no_fork =
         if settings.has("forkafterauthentication") { "ForkAfterAuthentication no\n" } else { "" };
-    let text = [no_fork, first, &configuration(destination)].concat();
+    let no_sharing =
+        if settings.0.iter().any(Hop::has_open_socket) { "ControlPath none\n" } else { "" };
+    let text = [no_fork, no_sharing, first, &configuration(destination)].concat();
     let (mut ssh, _config) = ssh_command(destination, &text)?;
     ssh.args(["-M", "-N", "-o", "ControlPersist=no", "-E", "/dev/stdout"]);
     ssh.arg("-S").arg(in_config(&started.socket())).arg(&destination.address);
@@ -207,7 +207,8 @@ pub(super) fn ssh_command(
     fs::write(&config, configuration).map_err(cannot_write)?;
     let Ssh { user, port, identity_file, jump, .. } = &destination.ssh;
     let mut ssh = Command::new("ssh");
-    ssh.arg("-F").arg(config.path());
+    // In an `Include`, ssh takes `~` from this variable.
+    ssh.env("HOME", home()).arg("-F").arg(config.path());
     if let Some(user) = user {
         ssh.args(["-l", user]);
     }
@@ -304,7 +305,7 @@ fn control_folder() -> Result<PathBuf> {
     let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).filter(is_own);
     // Another account may have created the folder in /tmp first.
     let places =
-        runtime.into_iter().chain(["/tmp".into()]).chain(std::env::home_dir().filter(is_own));
+        runtime.into_iter().chain(["/tmp".into()]).chain(Some(home().to_owned()).filter(is_own));
     let folders = places.map(|place| place.join(format!("pxc-{uid}")));
     let mut folders = folders.filter(|folder| {
         folder.as_os_str().len() <= CONTROL_FOLDER_BYTES_MAX && fits_in_config(folder)
@@ -361,7 +362,7 @@ pub(super) fn configuration(destination: &Destination) -> String {
          PermitLocalCommand no\n\
          {}\n\
          {}\n\
-         Include /etc/ssh/ssh_config\n",
+         Include {SYSTEM_CONFIG}\n",
         connect_timeout.as_secs().max(1),
         identity.unwrap_or_default(),
         user_file("config").map_or("", |_| "Include ~/.ssh/config")

@@ -1,7 +1,11 @@
 //! Asks ssh which settings it uses for a host, and in which files it looks for host keys.
 
+use std::ffi::OsStr;
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 
 use hosts::{Ssh, SshAddress};
 
@@ -9,10 +13,11 @@ use super::connect::{Destination, configuration, refuse_option_like, ssh_command
 use super::login_errors::{cannot_run, explain};
 use crate::digest;
 use crate::error::{Error, Result};
-use crate::foreign_files::{refuse_planted_input, refuse_writable};
+use crate::foreign_files::{folder_of, refuse_planted_input, refuse_writable};
 
 /// Maximum number of hosts on the way to a host. The configuration of ssh may contain a loop.
 const HOPS_MAX: usize = 16;
+pub(super) const SYSTEM_CONFIG: &str = "/etc/ssh/ssh_config";
 
 /// The settings of ssh for a host and its jump hosts. The host comes first.
 pub struct Settings(pub(super) Vec<Hop>);
@@ -69,17 +74,12 @@ impl Hop {
     fn new(host: &Destination, said: &str) -> Hop {
         let values = Vec::from_iter(said.lines().filter_map(|line| line.split_once(' ')));
         let mut known_hosts = vec![host.ssh.known_hosts.clone()];
-        let mut unread = None;
+        let mut unread = relative_include(&fs::read_to_string(SYSTEM_CONFIG).unwrap_or_default());
         for (name, value) in &values {
             let mut is_read = *name != "knownhostscommand";
             if name.ends_with("knownhostsfile") {
                 is_read = has_clear_paths(name, value);
-                let mut files = possible_paths(value);
-                // For `~`, ssh ignores the variable HOME. So name the file of the user too.
-                if files.iter().any(|file| file.ends_with(".ssh/known_hosts")) {
-                    files.extend(user_file("known_hosts"));
-                }
-                for file in files.into_iter().filter(|file| file.is_file()) {
+                for file in possible_paths(value).into_iter().filter(|file| file.is_file()) {
                     // A relative path may be only a part of a path, and the current folder may be open.
                     match std::path::absolute(&file) {
                         Ok(path) if known_hosts.contains(&path) => {}
@@ -96,6 +96,13 @@ impl Hop {
 
     fn value(&self, name: &str) -> Option<&str> {
         self.values.iter().find(|(known, _)| known == name).map(|(_, value)| &**value)
+    }
+
+    /// Returns whether another account could create the socket through which the user shares connections to
+    /// this host. This account could then pose as the host, without its key.
+    pub(super) fn has_open_socket(&self) -> bool {
+        self.value("controlpath")
+            .is_some_and(|path| refuse_writable(folder_of(Path::new(path))).is_err())
     }
 
     /// Returns whether ssh looks up the keys of this host as `name`, which is `host` or `[host]:port`.
@@ -125,15 +132,37 @@ impl Hop {
     }
 }
 
-fn home() -> PathBuf {
-    // Never use a relative path, because the current folder may be shared with other accounts.
-    std::env::home_dir().filter(|home| home.is_absolute()).unwrap_or_else(|| "/".into())
+/// Returns the home folder of this account. Like ssh, it ignores the variable HOME, which may name a shared
+/// folder, or the folder of another account after `sudo`.
+pub(super) fn home() -> &'static Path {
+    static HOME: LazyLock<PathBuf> = LazyLock::new(|| {
+        let uid = rustix::process::getuid().as_raw().to_string();
+        // A static program cannot ask a directory service itself.
+        let found = Command::new("getent").args(["passwd", &uid]).output().map(|it| it.stdout);
+        let accounts = found.or_else(|_| fs::read("/etc/passwd")).unwrap_or_default();
+        // NAME:PASSWORD:UID:GID:COMMENT:HOME:SHELL
+        let mut accounts =
+            accounts.split(|byte| *byte == b'\n').map(|line| line.split(|byte| *byte == b':'));
+        let own = accounts.find(|fields| fields.clone().nth(2) == Some(uid.as_bytes()));
+        Path::new("/").join(OsStr::from_bytes(own.and_then(|mut it| it.nth(5)).unwrap_or_default()))
+    });
+    &HOME
 }
 
-/// Returns the file `name` in ~/.ssh, if it exists. The variable HOME may name a shared folder such as
-/// /tmp, so a file that another account has put there does not count.
+/// Returns the file `name` in ~/.ssh, if it exists and no other account has put it there.
 pub(super) fn user_file(name: &str) -> Option<PathBuf> {
     Some(home().join(".ssh").join(name)).filter(|file| is_own_file(file))
+}
+
+/// Returns a line of the system's configuration that includes a file by a relative path. With our option
+/// `-F`, ssh looks for this file in ~/.ssh, and so misses its settings.
+fn relative_include(config: &str) -> Option<String> {
+    let is_relative = |line: &&str| {
+        let mut words = line.split([' ', '\t', '=', '"']).filter(|word| !word.is_empty());
+        words.next().is_some_and(|name| name.eq_ignore_ascii_case("include"))
+            && words.take_while(|word| !word.starts_with('#')).any(|path| !path.starts_with('/'))
+    };
+    config.lines().find(is_relative).map(|line| line.trim().to_owned())
 }
 
 /// Returns false if only ssh can tell which files the setting `name` means. Old releases of ssh print
@@ -212,6 +241,19 @@ mod tests {
             return eprintln!("skipped: this test needs root");
         }
         assert!(!is_read(&said), "another account has put it into a shared folder");
+    }
+
+    #[test]
+    fn relative_include_of_the_system_is_noted() {
+        assert_eq!(relative_include("Include /etc/ssh/a.d/*.conf # new\n#Include b"), None);
+        assert_eq!(relative_include("Host *\n include=/a b").unwrap(), "include=/a b");
+    }
+
+    #[test]
+    fn socket_in_a_shared_folder_is_noted() {
+        let is_open =
+            |path: &str| Hop::new(&host(), &format!("controlpath {path}")).has_open_socket();
+        assert!(is_open("/tmp/ssh-root@host") && !is_open("/etc/ssh-root@host"));
     }
 
     #[test]
