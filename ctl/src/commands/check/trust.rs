@@ -45,6 +45,11 @@ pub async fn hosts(hosts: Vec<Destination>, replace: bool, context: &Context) ->
         nodes.dedup();
         nodes
     };
+    if let Some(host) = with_two_keys(&keys) {
+        return Err(Error::new(Kind::Ssh, format!("{host} has presented two different ssh keys"))
+            .because("either several machines use this address, or an attacker intercepts the connection")
+            .hint("log in to this host once with `ssh`, and compare the fingerprint that it shows"));
+    }
     let revoked = nodes_with(&[State::Revoked]);
     if !revoked.is_empty() {
         return Err(Error::new(Kind::Ssh, "the ssh key of the host is revoked")
@@ -76,6 +81,15 @@ pub async fn hosts(hosts: Vec<Destination>, replace: bool, context: &Context) ->
         context.ui.say("the keys of all hosts are trusted already");
     }
     Error::merge(failures)
+}
+
+/// Returns a host whose scans have found different keys, which are not all trusted. A jump host is scanned
+/// once for each node behind it, and the user may compare only one of these rows.
+fn with_two_keys(keys: &[HostKey]) -> Option<&str> {
+    let differs = |new: &&HostKey| {
+        keys.iter().any(|it| it.host == new.host && key(&it.line) != key(&new.line))
+    };
+    keys.iter().filter(|it| it.state != State::Trusted).find(differs).map(|it| &*it.host)
 }
 
 async fn scan(host: Destination) -> Result<Vec<HostKey>> {
@@ -229,6 +243,13 @@ mod tests {
         assert_eq!(state(&["@revoked 10.0.0.1 ssh-ed25519 BBBB"]), State::Changed);
         let both = ["10.0.0.1 ssh-ed25519 AAAA", "@revoked * ssh-ed25519 AAAA"];
         assert_eq!(state(&both), State::Revoked);
+    }
+
+    #[test]
+    fn two_new_keys_of_one_host_are_found() {
+        let keys = ["a ssh-rsa A", "a ssh-rsa A", "b ssh-rsa B", "a ssh-rsa C"]
+            .map(|it| host_key(it, &[]));
+        assert_eq!((with_two_keys(&keys[..3]), with_two_keys(&keys)), (None, Some("a")));
     }
 
     #[test]
