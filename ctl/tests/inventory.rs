@@ -351,6 +351,11 @@ fn files_that_another_account_has_put_into_a_shared_folder_are_not_used() {
         plant(name).unwrap();
         refused(&format!("-i mine.toml {line}"));
     }
+    // A folder was open in the past.
+    std::fs::create_dir_all(shared.join("closed/lab")).unwrap();
+    plant("closed/lab").unwrap();
+    refused("dev lab up --dir closed");
+    refused("dev compose --out closed");
 }
 
 #[test]

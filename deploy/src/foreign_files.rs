@@ -117,9 +117,11 @@ pub fn refuse_foreign_program(program: &Path) -> Result<()> {
 /// Returns true if `program` is in the folder of `paxosctl`, and has the same owner and permissions. Both
 /// may belong to another account, for example in the checkout of a team.
 pub(crate) fn is_as_safe_as_paxosctl(program: &Path) -> bool {
-    let rights = |path| fs::symlink_metadata(path).ok().map(|it| (it.uid(), it.gid(), it.mode()));
-    let Ok(own) = std::env::current_exe() else { return false };
-    own.parent() == program.parent() && rights(own.as_path()) == rights(program)
+    let rights =
+        |file: io::Result<fs::Metadata>| file.ok().map(|it| (it.uid(), it.gid(), it.mode()));
+    // If `paxosctl` was replaced while it runs, its path may name a file of another account.
+    std::env::current_exe().is_ok_and(|own| own.parent() == program.parent())
+        && rights(fs::metadata("/proc/self/exe")) == rights(fs::symlink_metadata(program))
 }
 
 /// For tests: lets the account 54321 write to a file of mode 0775, through an access control list.

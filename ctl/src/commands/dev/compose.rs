@@ -52,8 +52,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let config = config_name(&args.config)?;
     deploy::foreign_files::refuse_planted(&args.out)?;
     let node = args.program.path()?;
-    let ctl =
-        std::env::current_exe().map_err(file_error("find this program", Path::new("paxosctl")))?;
+    let ctl = PathBuf::from("/proc/self/exe");
     let digests = check_program(&node)? + &check_program(&ctl)?;
     warn_of_ports(args.base_port, servers, context);
     let project = compose::Project {
@@ -67,7 +66,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     };
     let inventory = compose::inventory(&project)?;
     let out = std::path::absolute(&args.out).map_err(file_error("find", &args.out))?;
-    deploy::foreign_files::make_own_folder(&out)?;
+    deploy::foreign_files::make_own_tree(&out)?;
     write_nodes(&inventory, &out, &node)?;
     write_image(&out, &node, &ctl)?;
     write_atomically(&out.join("inventory.toml"), &inventory.text)?;
