@@ -159,8 +159,6 @@ struct Shared {
     /// Limits log lines about connections from unknown senders. It is separate from `quiet`, so
     /// that many unknown senders cannot hide warnings about members.
     quiet_strangers: LogLimiter,
-    /// An incoming connection holds this lock while it waits for its handshake.
-    handshake_turn: tokio::sync::Mutex<()>,
     random: RefCell<SmallRng>,
 }
 
@@ -216,7 +214,6 @@ impl Links {
             tasks: RefCell::default(),
             quiet: LogLimiter::default(),
             quiet_strangers: LogLimiter::default(),
-            handshake_turn: Default::default(),
             random: RefCell::new(SmallRng::seed_from_u64(process.nonce)),
         });
         shared.replace_members(members);

@@ -118,7 +118,8 @@ pub(super) fn parse(head: &[u8]) -> Option<Request> {
             _ => {}
         }
     }
-    Some(Request { method, path, hosts })
+    // Each host takes time to check, and a valid request has one `Host` and at most one `Origin`.
+    (hosts.len() <= 2).then_some(Request { method, path, hosts })
 }
 
 #[cfg(test)]
@@ -169,6 +170,7 @@ mod tests {
     async fn invalid_request_is_refused() {
         for (bytes, expect) in [
             ("*1\r\n$4\r\nPING\r\n\r\n".to_owned(), "HTTP/1.1 400 "),
+            (format!("GET / HTTP/1.1\r\n{}\r\n", "Host: a\r\n".repeat(3)), "HTTP/1.1 400 "),
             ("GET / HTTP/2.0\r\n\r\n".to_owned(), "HTTP/1.1 400 "),
             ("GET / HTTP/1.1\r\nno header\r\n\r\n".to_owned(), "HTTP/1.1 400 "),
             (format!("GET /{} HTTP/1.1\r\n\r\n", "a".repeat(HEADER_BYTES_MAX)), "HTTP/1.1 400 "),

@@ -39,6 +39,7 @@ impl Shared {
             if socket.local_addr().ok() == socket.peer_addr().ok() {
                 return Err(LinkError::Unexpected("a connection to itself"));
             }
+            peer.reached_at.set(socket.peer_addr().ok().map(|address| address.ip().to_canonical()));
             let mut channel = self.channel(socket, true).await?;
             channel.write_frame(Frame::Hello(self.hello(peer.id, lane))).await?;
             let welcome = match channel.read_frame().await? {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use config::PeerSecurity;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Notify;
+use tokio::sync::{Mutex, Notify};
 use tokio::time::{MissedTickBehavior, sleep, timeout};
 
 use super::channel::Channel;
@@ -26,14 +26,22 @@ const LOOKS: u32 = 4;
 const BURST_BYTES_MAX: usize = 256 << 10;
 /// How often a connection checks whether an injected fault has ended.
 const DEAF_CHECK_EVERY: Duration = Duration::from_millis(20);
-/// Minimum time between two incoming handshakes. They run on the consensus thread, so many
+/// Minimum time between two handshakes of one queue. They run on the consensus thread, so many
 /// handshakes of strangers would delay its heartbeats. A member waits for at most
 /// `LinkLimits::half_open_max` other handshakes.
 const HANDSHAKE_EVERY: Duration = Duration::from_millis(2);
 
+/// Incoming connections whose handshake is not finished.
+#[derive(Default)]
+struct HandshakeQueue {
+    places: Places,
+    /// A connection holds this lock while it waits for the start of its handshake.
+    turn: Rc<Mutex<()>>,
+}
+
 pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
-    // Members finish their handshake within about a round trip, so they keep their places.
-    let mut half_open = Places::default();
+    // The addresses of members have their own queue, so that strangers cannot keep members out.
+    let (mut of_members, mut of_strangers) = <(HandshakeQueue, HandshakeQueue)>::default();
     loop {
         let failure = "cannot accept a peer's connection";
         let (socket, from) = sockets::accept(|| listener.accept(), failure).await;
@@ -41,15 +49,26 @@ pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
             continue;
         }
         sockets::limit_stranger(&socket);
-        let place = half_open.take(from.ip(), shared.settings.limits.half_open_max);
-        shared.spawn(serve(shared.clone(), place, socket, from));
+        let is_sender = |peer: &Rc<Peer>| {
+            !peer.is_removed() && peer.reached_at.get() == Some(from.ip().to_canonical())
+        };
+        let is_member = shared.peers.borrow().values().any(is_sender);
+        let queue = if is_member { &mut of_members } else { &mut of_strangers };
+        let place = queue.places.take(from.ip(), shared.settings.limits.half_open_max);
+        shared.spawn(serve(shared.clone(), place, queue.turn.clone(), socket, from));
     }
 }
 
-async fn serve(shared: Rc<Shared>, half_open: Place, socket: TcpStream, from: SocketAddr) {
+async fn serve(
+    shared: Rc<Shared>,
+    half_open: Place,
+    turn: Rc<Mutex<()>>,
+    socket: TcpStream,
+    from: SocketAddr,
+) {
     let welcome = timeout(shared.settings.limits.handshake, async {
         // The lock is held during the sleep, so the connections pass one after the other.
-        let _ = (shared.handshake_turn.lock().await, sleep(HANDSHAKE_EVERY).await);
+        let _ = (turn.lock().await, sleep(HANDSHAKE_EVERY).await);
         shared.welcome(socket, from).await
     });
     let Some(welcomed) = half_open.keep(welcome).await else { return };

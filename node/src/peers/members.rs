@@ -48,6 +48,8 @@ pub(super) struct Peer {
     pub(super) gone: watch::Sender<bool>,
     /// Notified when the peer has connected to this node, which then connects to the peer too.
     pub(super) alive: Notify,
+    /// The IP address at which this node has last reached the peer port of the peer.
+    pub(super) reached_at: Cell<Option<IpAddr>>,
     /// Whether the event loop was told that this peer is connected.
     announced: Cell<bool>,
     /// For a removed member: the number of the current interval, and of its messages in this interval.
@@ -203,6 +205,7 @@ impl Shared {
                 alive: Notify::new(),
                 announced: Cell::new(false),
                 heard: Cell::default(),
+                reached_at: Cell::default(),
                 is_deaf: Cell::new(false),
             });
             for lane in Lane::ALL {

@@ -106,6 +106,32 @@ fn silent_strangers_cannot_keep_a_member_out() {
     });
 }
 
+/// Strangers have many addresses in the network of the members. A connection from the address of a
+/// member must keep its place, although it is the oldest one.
+#[test]
+fn strangers_do_not_take_the_places_of_members() {
+    run(async {
+        let ([one, two], listed) = format_cluster();
+        let mut settings = one.settings(PeerSecurity::Plain);
+        (settings.limits.half_open_max, settings.limits.handshake) = (4, PATIENCE * 3);
+        let mut end_one = one.start_as(one.begin_process(), &listed, settings);
+        let _end_two = two.start(&listed, PeerSecurity::Plain);
+        end_one.until(LinkEvent::Connected(NodeId(2))).await;
+        let mut streams = Vec::new();
+        for from in [two.config.listen.peer.ip()]
+            .into_iter()
+            .chain((200..208).map(|n| [127, 0, 0, n].into()))
+        {
+            let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+            socket.bind((from, 0).into()).expect("a loopback address");
+            streams.push(socket.connect(one.config.listen.peer).await.expect("dial"));
+        }
+        is_closed(&mut streams[3]).await;
+        let read = tokio::time::timeout(Duration::from_millis(50), streams[0].read_u8()).await;
+        assert!(read.is_err(), "the connection of the member was closed");
+    });
+}
+
 fn hello_on(disk: &Disk, lane: Lane) -> Hello {
     Hello { lane, ..hello_of(disk, NodeId(1), 1) }
 }
