@@ -141,7 +141,7 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     with_home(&home, command.env("HOME", &shared)).expect(0);
     with_home(&shared, &command).expect(0);
     fs::rename(&known_hosts, shared.join(".ssh/known_hosts")).unwrap();
-    with_home(&home, &command).expect(3).says("does not know the ssh key");
+    with_home(&shared, &command).expect(3).says("Host key verification failed");
     fs::rename(shared.join(".ssh/known_hosts"), &known_hosts).unwrap();
 
     // A new key beside the recorded one is no change, although ssh prefers the type of the new key.
