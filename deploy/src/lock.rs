@@ -173,7 +173,7 @@ pub(crate) fn guarded(fleet: &Fleet, holder: &Holder) -> Fleet {
         let scripts = quote(&format!("{}.scripts", path(host)));
         *session = session.only_if(Condition {
             before: format!(
-                "{{ if flock -s 6 && {{ [ ! -s {scripts} ] || grep -qF {token} {scripts}; }}; then "
+                "umask 077; {{ umask 022; if flock -s 6 && {{ [ ! -s {scripts} ] || grep -qF {token} {scripts}; }}; then "
             ),
             after: format!(
                 "; else echo 'another command has taken the operator lock' >&2; false; fi; }} \

@@ -93,10 +93,10 @@ const ADD_WAYS: &str = concat!(
 
 /// Shell text that prints each path in `$@` that is in a sticky folder like /tmp, unless root or the
 /// account `$u` owns it. It also prints a missing path, because another account can create and remove
-/// its own file there at any time. The sticky folder must be a part of a path in `$named`. A link must
+/// its own file there at any time. The path must be the beginning of a folder in `$named`. A link must
 /// not lead there, because the check at boot in `service.sh` follows no links.
 const PRINT_UNCLAIMED: &str = concat!(
-    r#"for p; do [ "${p##*/}" != . ] && [ -k "${p%/*}/" ] || continue; case " $named" in *" ${p%/*}/"*) "#,
+    r#"for p; do [ "${p##*/}" != . ] && [ -k "${p%/*}/" ] || continue; case " $named" in *" $p/"*) "#,
     r#"[ -z "$(find "$p" -prune '(' -user 0 -o -user "$u" ')')" ] || continue;; esac; echo "$p"; done"#,
 );
 
@@ -151,7 +151,7 @@ fn refuse_foreign(folders: &[String]) -> String {
          log in as its owner, or correct this as root with chown, chmod go-w or setfacl -b >&2; exit 1;; \
          *) echo {REFUSED} the program find cannot check the folders of the node: install findutils, and remove links that form a circle >&2; exit 1;; esac",
         quote(HAS_PRIVATE_GROUP),
-        quote(&folders)
+        quote(&format!("{}/", folders.replace(' ', "/ ")))
     )
 }
 
@@ -474,6 +474,9 @@ mod tests {
         // After a reboot, another account could create the target of this link.
         std::os::unix::fs::symlink(&folder, own.path().join("releases")).unwrap();
         assert_eq!(run(own.path(), ":"), b"");
+        let with_data = run_as_owner(&[own.path().into(), shared.path().join("data")], "true");
+        create_dir(shared.path().join("data")).unwrap();
+        assert!(!Command::new("sh").args(["-c", &with_data]).output().unwrap().status.success());
         assert_eq!(run(&folder, &format!("rmdir {}", folder.display())), b"");
     }
 
