@@ -299,7 +299,8 @@ mod tests {
     /// For example, the releases were moved to a larger disk.
     #[test]
     fn open_file_is_refused_also_behind_a_link_or_with_a_sticky_bit() {
-        let [deploy, disk] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let top = tempfile::tempdir().unwrap();
+        let [deploy, disk] = [(); 2].map(|()| tempfile::tempdir_in(&top).unwrap());
         let folders = [deploy.path().to_owned()];
         std::os::unix::fs::symlink(&disk, folders[0].join("releases")).unwrap();
         std::os::unix::fs::symlink("/dev/null", folders[0].join("node.out")).unwrap();
