@@ -88,7 +88,7 @@ fn bad_servers_and_taken_ports_get_one_clear_line() {
             format!("error[USAGE]: SERVERS is `{servers}`, but must be a number from 1 to 9");
         assert_eq!(made.complaints(), [expected]);
     }
-    let made = make(&["run", "SERVERS=2", "DURATION=1s", &port]).expect(0);
+    let made = make(&["run", "SERVERS=2", "DURATION=3s", &port]).expect(0);
     made.says("warning: a cluster of 2 servers survives no more failures than a cluster of 1");
 
     let base: u16 = port.trim_start_matches("BASE_PORT=").parse().unwrap();
