@@ -25,6 +25,10 @@ const PROGRAM_BYTES: u64 = 32 << 20;
 /// since the second newest snapshot, and continues to grow while the next snapshot is written.
 const SNAPSHOTS_IN_LOG: u64 = 4;
 
+/// The node allows one client connection for this much memory. An idle connection takes about an eighth
+/// of it, and `clients_bytes_max` covers only a part of that.
+const BYTES_PER_CONNECTION: u64 = 32 << 10;
+
 /// The number of the allocator's option `purge_delay`: how many milliseconds it keeps freed memory.
 const PURGE_DELAY: c_int = 15;
 
@@ -61,6 +65,7 @@ pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64
     if behaviour.clients_bytes_max == 0 {
         behaviour.clients_bytes_max = (available / 8).clamp(clients_least, clients_most);
     }
+    behaviour.connections_max = behaviour.connections_max.min(available / BYTES_PER_CONNECTION);
     let (clients, window) = (behaviour.clients_bytes_max, behaviour.window_bytes);
     let others = PROGRAM_BYTES + available / 8 + log + clients.min(clients_most) + 4 * window;
     let rest = available.saturating_sub(others);
@@ -145,6 +150,15 @@ mod tests {
         assert_eq!(shared(Behaviour::default(), 512), [160, 64, 16, 32]);
         assert_eq!(shared(Behaviour::default(), 1_024), [416, 128, 16, 64]);
         assert_eq!(shared(Behaviour::default(), 64 << 10), [32 << 10, 1_024, 16, 256]);
+    }
+
+    #[test]
+    fn small_machine_allows_fewer_connections() {
+        for (available, connections) in [(256, 8_192), (1_024, 20_000)] {
+            let mut behaviour = Behaviour::default();
+            share_out(&mut behaviour, Some(available * MIB));
+            assert_eq!(behaviour.connections_max, connections);
+        }
     }
 
     #[test]

@@ -29,7 +29,7 @@ const SUBCOMMANDS: &[Spec] = &[
 
 /// Maximum length of a text that the node stores for a connection, such as its name. The memory
 /// limit for clients does not count these texts.
-const TEXT_BYTES_MAX: usize = 1_024;
+const TEXT_BYTES_MAX: usize = 256;
 
 fn getname(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     Ok(match context.connection.name.as_str() {
@@ -126,8 +126,8 @@ mod tests {
     #[test]
     fn long_client_name_is_refused() {
         let name = [b'n'; TEXT_BYTES_MAX + 1];
-        assert_eq!(printable("Client names", &name[1..]).map(|name| name.len()), Ok(1_024));
-        let error = Reply::error("ERR Client names cannot be longer than 1024 bytes");
+        assert_eq!(printable("Client names", &name[1..]).map(|name| name.len()), Ok(256));
+        let error = Reply::error("ERR Client names cannot be longer than 256 bytes");
         assert_eq!(printable("Client names", &name), Err(error));
     }
 }

@@ -52,9 +52,13 @@ pub async fn accept(handle: Rc<Handle>, listener: TcpListener) {
     }
     // Also serve connections that the kernel has accepted: closing the listener would reset them.
     if let Ok(listener) = listener.into_std() {
-        while let Ok((stream, peer)) = listener.accept() {
-            let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream));
-            stream.into_iter().for_each(|stream| welcome(&handle, stream, peer));
+        // The limits end this loop during a flood of connections.
+        let waiting = std::iter::from_fn(|| listener.accept().ok()).take(sockets::BACKLOG as usize);
+        for (stream, peer) in waiting {
+            match stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream)) {
+                Ok(stream) if !descriptors::is_reserved(&stream) => welcome(&handle, stream, peer),
+                _ => break,
+            }
         }
     }
 }
@@ -110,7 +114,7 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
         };
         tokio::select! {
             () = until_closed => {}
-            () = connection.displaced.notified() => handle.thread.borrow_mut().data.clients.close(id),
+            () = connection.ends_now.notified() => handle.thread.borrow_mut().data.clients.close(id),
         }
         handle.thread.borrow_mut().connections.close(id);
     });

@@ -46,8 +46,8 @@ pub(super) struct ClientSocket {
     pub(super) paused: Cell<bool>,
     /// When the last complete request arrived. Before the first one, when the client connected.
     pub(super) last_request_at: Cell<Instant>,
-    /// Ends the task of the connection at once, because another client gets its place.
-    pub(super) displaced: Notify,
+    /// Ends the task of the connection at once, because it has lost its place or its user.
+    pub(super) ends_now: Notify,
 }
 
 #[derive(Default)]
@@ -81,8 +81,11 @@ impl Connections {
                 descriptors::limit()
             ))
         } else {
-            (count >= connections_max)
-                .then(|| format!("{connections_max} (connections_max in node.toml)"))
+            (count >= connections_max).then(|| {
+                format!(
+                    "{connections_max} (connections_max in node.toml, or less on a small machine)"
+                )
+            })
         };
         let has_made_place = self.make_place(limit.as_deref());
         let Some(limit) = limit.filter(|_| !has_made_place) else { return Some(stream) };
@@ -119,7 +122,7 @@ impl Connections {
             backlog: Cell::new(false),
             paused: Cell::new(false),
             last_request_at: Cell::new(Instant::now()),
-            displaced: Notify::new(),
+            ends_now: Notify::new(),
         });
         self.sockets.insert(id, Rc::clone(&socket));
         self.set_stranger(id, is_stranger);
@@ -133,6 +136,9 @@ impl Connections {
 
     /// Call this when a client has logged in, and when it has logged out with `RESET`.
     pub(super) fn set_stranger(&mut self, id: ClientId, is_stranger: bool) {
+        if is_stranger {
+            self.make_place(None);
+        }
         let Some(socket) = self.sockets.get(&id) else { return };
         if is_stranger {
             self.strangers.insert(id, Rc::clone(socket));
@@ -159,7 +165,7 @@ impl Connections {
         let Some(at) = first_to_close(&from) else { return false };
         let socket = Rc::clone(&self.strangers[&ids[at]]);
         self.close(ids[at]);
-        socket.displaced.notify_one();
+        socket.ends_now.notify_one();
         self.quiet.trace(socket.address.to_string(), |more| {
             tracing::warn!(
                 client = %socket.address,

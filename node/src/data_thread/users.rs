@@ -20,10 +20,9 @@ impl DataThread {
             clients.filter(|(_, client)| client.connection.identity.as_ref().is_some_and(is_gone));
         let gone: Vec<ClientId> = gone.map(|(id, _)| id).collect();
         for id in &gone {
-            if let Some(client) = self.data.clients.get_mut(*id) {
-                client.connection.identity = None;
-            }
-            self.data.clients.close_after_replies(*id);
+            // Close it at once. Otherwise its waiting requests would be executed when it reads, at any time.
+            self.data.clients.close(*id);
+            self.connections.sockets.get(id).inspect(|socket| socket.ends_now.notify_one());
         }
         gone.len()
     }

@@ -8,6 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::*;
+use crate::data::clients::Client;
 
 const PASSWORD: &str = "5f0c8a7e2b914d36a1c07f5be8d2943610fb6c7d58e94a23b7160c9df2a8e354";
 
@@ -110,6 +111,28 @@ fn first_user_closes_open_connections_even_if_its_name_is_default() {
         let users = vec![User { name, role: UserRole::Rw, password_sha256: vec![[0; 32]] }];
         assert_eq!(alone.handle.thread.borrow_mut().replace_users(users), 1);
         assert!(is_closed(&mut old).await);
+    });
+}
+
+/// A user sends a write behind many reads, and does not read the replies. When it reads after its removal,
+/// the write must not be executed.
+#[test]
+fn waiting_requests_of_a_removed_user_are_not_executed() {
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let address = listen_with_user(alone).await;
+        let mut removed = log_in(address).await;
+        let value = "v".repeat(200_000);
+        let set = format!("*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n$200000\r\n{value}\r\n");
+        assert_eq!(ask(&mut removed, &set).await, "+OK\r\n");
+        let requests = "GET big\r\n".repeat(200) + "SET planted 1\r\n";
+        removed.write_all(requests.as_bytes()).await.expect("it is open");
+        let is_stuck = |client: &Client| client.has_held() && !client.takes_replies();
+        until(&alone.handle, |thread| thread.data.clients.iter().any(|(_, it)| is_stuck(it))).await;
+        let mut users = alone.handle.thread.borrow().users.clone();
+        users[0].role = UserRole::Ro;
+        alone.handle.thread.borrow_mut().replace_users(users);
+        let _ = removed.read_to_end(&mut Vec::new()).await;
+        assert_eq!(ask(&mut log_in(address).await, "EXISTS planted\r\n").await, ":0\r\n");
     });
 }
 
