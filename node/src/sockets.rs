@@ -3,7 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Shutdown, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
@@ -69,6 +69,27 @@ pub(crate) fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     Ok(socket)
+}
+
+/// If the node listens on all IPv4 addresses or on 127.0.0.1, blocks the same port for IPv6 until the result
+/// is dropped. A host name often has both kinds of address, and clients try IPv6 first. Another account
+/// could listen there, and get their passwords.
+pub(crate) fn block_ipv6(address: SocketAddr) -> Option<socket2::Socket> {
+    let twin = match address.ip() {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv6Addr::UNSPECIFIED,
+        IpAddr::V4(Ipv4Addr::LOCALHOST) => Ipv6Addr::LOCALHOST,
+        _ => return None,
+    };
+    let twin = SocketAddr::from((twin, address.port()));
+    // Without IPv6, this fails, and no other account can use the port either.
+    let socket = socket2::Socket::new(socket2::Domain::IPV6, socket2::Type::STREAM, None).ok()?;
+    let bound = socket.set_only_v6(true).and_then(|()| socket.bind(&twin.into()));
+    if bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
+        tracing::warn!(
+            "another program uses {twin}; clients that connect by name may reach this program"
+        );
+    }
+    Some(socket)
 }
 
 /// Calls `accept` until it succeeds, with a short pause after each error. The most likely error is
@@ -249,6 +270,15 @@ mod tests {
             assert_eq!(bytes <= STRANGER_SENT_BYTES_MAX, is_limited, "{bytes}");
             lift_limits(&stream, None);
         }
+    }
+
+    #[test]
+    fn no_other_program_can_listen_on_the_same_port_for_ipv6() {
+        let node = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = node.local_addr().unwrap();
+        let _blocked = block_ipv6(address);
+        assert!(std::net::TcpListener::bind(("::1", address.port())).is_err());
+        assert!(std::net::TcpStream::connect(("::1", address.port())).is_err());
     }
 
     #[test]
