@@ -17,7 +17,7 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 
 use super::transactions::{Exec, Queue, Watches};
-use crate::command::ConnectionState;
+use crate::command::{AuthenticatedUser, ConnectionState};
 use crate::metrics::{Code, Metrics, Op};
 use crate::resp::Reply;
 
@@ -74,6 +74,8 @@ impl ClientRequest {
 #[derive(Debug, Default)]
 pub struct Client {
     pub connection: ConnectionState,
+    /// Earlier users of this connection. Their requests may still wait, after `AUTH` or `RESET`.
+    pub former_users: Vec<AuthenticatedUser>,
     replies: ReplyQueue,
     /// The commands that the client has sent since `MULTI`. `None` outside a transaction.
     pub queue: Option<Queue>,

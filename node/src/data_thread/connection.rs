@@ -296,7 +296,13 @@ impl DataThread {
         let reply: Reply = command::answer(spec, &mut context, argv);
         if let Some(client) = self.data.clients.get_mut(id) {
             let is_stranger = connection.is_stranger();
-            let was_stranger = std::mem::replace(&mut client.connection, connection).is_stranger();
+            let former = std::mem::replace(&mut client.connection, connection).identity;
+            let was_stranger = former.is_none();
+            if former != client.connection.identity && client.has_pending() {
+                client
+                    .former_users
+                    .extend(former.filter(|user| !client.former_users.contains(user)));
+            }
             if is_stranger != was_stranger {
                 self.connections.set_stranger(id, is_stranger);
             }

@@ -15,9 +15,9 @@ impl DataThread {
             let is_same = |user: &User| user.name == identity.name && user.role == identity.role;
             !self.users.is_empty() && (was_open || !self.users.iter().any(is_same))
         };
-        let clients = self.data.clients.iter();
-        let gone =
-            clients.filter(|(_, client)| client.connection.identity.as_ref().is_some_and(is_gone));
+        let gone = self.data.clients.iter().filter(|(_, client)| {
+            client.connection.identity.iter().chain(&client.former_users).any(is_gone)
+        });
         let gone: Vec<ClientId> = gone.map(|(id, _)| id).collect();
         for id in &gone {
             // Close it at once. Otherwise its waiting requests would be executed when it reads, at any time.

@@ -118,13 +118,17 @@ fn first_user_closes_open_connections_even_if_its_name_is_default() {
 /// the write must not be executed.
 #[test]
 fn waiting_requests_of_a_removed_user_are_not_executed() {
+    ["", "RESET\r\n"].into_iter().for_each(remove_user_with_waiting_requests);
+}
+
+fn remove_user_with_waiting_requests(last_request: &str) {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
         let mut removed = log_in(address).await;
         let value = "v".repeat(200_000);
         let set = format!("*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n$200000\r\n{value}\r\n");
         assert_eq!(ask(&mut removed, &set).await, "+OK\r\n");
-        let requests = "GET big\r\n".repeat(200) + "SET planted 1\r\n";
+        let requests = "GET big\r\n".repeat(200) + "SET planted 1\r\n" + last_request;
         removed.write_all(requests.as_bytes()).await.expect("it is open");
         let is_stuck = |client: &Client| client.has_held() && !client.takes_replies();
         until(&alone.handle, |thread| thread.data.clients.iter().any(|(_, it)| is_stuck(it))).await;
