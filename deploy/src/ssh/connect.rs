@@ -303,9 +303,9 @@ fn control_folder() -> Result<PathBuf> {
     // After `su`, this variable may still name the folder of another account.
     let is_own = |dir: &PathBuf| dir.is_absolute() && matches!(writable_by_others(dir), Ok(None));
     let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).filter(is_own);
-    // Another account may have created the folder in /tmp first.
-    let places =
-        runtime.into_iter().chain(["/tmp".into()]).chain(Some(home().to_owned()).filter(is_own));
+    // The home folder comes last. It is needed if another account has created the folder in /tmp.
+    let at_home = std::iter::once(home().to_owned()).filter(is_own);
+    let places = runtime.into_iter().chain(["/tmp".into()]).chain(at_home);
     let folders = places.map(|place| place.join(format!("pxc-{uid}")));
     let mut folders = folders.filter(|folder| {
         folder.as_os_str().len() <= CONTROL_FOLDER_BYTES_MAX && fits_in_config(folder)
@@ -327,8 +327,8 @@ fn no_folder(error: impl std::fmt::Display) -> Error {
         .because(error)
 }
 
-/// Returns the line of ssh's configuration that names the known_hosts files. Leaving out a file does no
-/// harm, because ssh accepts no unknown key.
+/// Returns the line of ssh's configuration that names the known_hosts files. Leaves out a file whose path
+/// the configuration cannot contain. ssh then neither trusts nor revokes the keys in this file.
 fn known_hosts_line(files: &[PathBuf]) -> String {
     let files = files.iter().filter(|file| fits_in_config(file));
     let files: String = files.map(|file| format!(" \"{}\"", in_config(file))).collect();

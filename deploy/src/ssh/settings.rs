@@ -80,7 +80,7 @@ impl Hop {
             if name.ends_with("knownhostsfile") {
                 is_read = has_clear_paths(name, value);
                 for file in possible_paths(value).into_iter().filter(|file| file.is_file()) {
-                    // A relative path may be only a part of a path, and the current folder may be open.
+                    // Do not use a file that another account may have put there.
                     match std::path::absolute(&file) {
                         Ok(path) if known_hosts.contains(&path) => {}
                         Ok(path) if is_own_file(&file) => known_hosts.push(path),
@@ -241,6 +241,16 @@ mod tests {
             return eprintln!("skipped: this test needs root");
         }
         assert!(!is_read(&said), "another account has put it into a shared folder");
+    }
+
+    /// Accounts of a Windows domain have such home folders.
+    #[test]
+    fn known_hosts_file_with_a_backslash_is_not_ignored() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join(r"CORP\ann");
+        fs::write(&file, "").unwrap();
+        let hop = Hop::new(&host(), &format!("userknownhostsfile {}", file.display()));
+        assert!(hop.known_hosts.contains(&file), "a changed key would look like a new one");
     }
 
     #[test]

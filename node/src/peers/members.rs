@@ -52,7 +52,7 @@ pub(super) struct Peer {
     pub(super) reached_at: Cell<Option<IpAddr>>,
     /// Whether the event loop was told that this peer is connected.
     announced: Cell<bool>,
-    /// For a removed member: the number of the current interval, and of its messages in this interval.
+    /// The interval in which a removed member was last heard, and how many messages it has sent in it.
     heard: Cell<(u64, u32)>,
     /// While this is true, the node reads nothing from the peer, as if the network lost its packets.
     /// Only an injected fault sets it (`consensus_thread/fault_injection.rs`).
@@ -95,12 +95,16 @@ impl Peer {
 
     /// Returns whether the event loop gets this message. It gets only a few from a removed member.
     pub(super) fn may_say(&self, message: &Message) -> bool {
-        if !self.is_removed() || !message.is_allowed_after_removal() {
-            return !self.is_removed();
-        }
+        !self.is_removed()
+            || (message.is_allowed_after_removal() && self.count_message() <= REMOVED_MESSAGES_MAX)
+    }
+
+    /// Counts a message. Returns the number of messages in the current interval.
+    fn count_message(&self) -> u32 {
         let (interval, (last, count)) = (clock::mono_us() / REMOVED_INTERVAL_US, self.heard.get());
-        self.heard.set((interval, if interval == last { count + 1 } else { 1 }));
-        self.heard.get().1 <= REMOVED_MESSAGES_MAX
+        let count = if interval == last { count + 1 } else { 1 };
+        self.heard.set((interval, count));
+        count
     }
 
     /// Returns true if this is still the same node with the same key. If its address has changed,
