@@ -171,6 +171,7 @@ pub(crate) fn guarded(fleet: &Fleet, holder: &Holder) -> Fleet {
     let token = quote(&holder.token);
     for Member { host, session } in &mut fleet.members {
         let scripts = quote(&format!("{}.scripts", path(host)));
+        // The umask 077 applies only to `lock.scripts`, in case this script creates the file.
         *session = session.only_if(Condition {
             before: format!(
                 "umask 077; {{ umask 022; if flock -s 6 && {{ [ ! -s {scripts} ] || grep -qF {token} {scripts}; }}; then "

@@ -79,7 +79,8 @@ fn misplaced<'a>(command: &'a [String], inventory: &hosts::Inventory) -> Option<
     })
 }
 
-/// Lets Ctrl-C and `--timeout` end the command between two lines, because a host can send millions.
+/// Prints the output of one host. A host can send millions of lines, so Ctrl-C and `--timeout` can end
+/// the command between two of them.
 async fn show(context: &Context, name: &str, output: &deploy::ssh::Output) {
     if context.json() {
         context.ui.json(&serde_json::json!({

@@ -26,9 +26,8 @@ const LOOKS: u32 = 4;
 const BURST_BYTES_MAX: usize = 256 << 10;
 /// How often a connection checks whether an injected fault has ended.
 const DEAF_CHECK_EVERY: Duration = Duration::from_millis(20);
-/// Minimum time between two handshakes of one queue. They run on the consensus thread, so many
-/// handshakes of strangers would delay its heartbeats. A member waits for at most
-/// `LinkLimits::half_open_max` other handshakes.
+/// Each [`HandshakeQueue`] starts at most one handshake in this time. Handshakes run on the consensus
+/// thread, so many of them would delay its heartbeats.
 const HANDSHAKE_EVERY: Duration = Duration::from_millis(2);
 
 /// Incoming connections whose handshake is not finished.

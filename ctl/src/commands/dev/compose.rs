@@ -52,6 +52,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let config = config_name(&args.config)?;
     deploy::foreign_files::refuse_planted(&args.out)?;
     let node = args.program.path()?;
+    // If `paxosctl` was replaced while it runs, its path may name a file of another account.
     let ctl = PathBuf::from("/proc/self/exe");
     let digests = check_program(&node)? + &check_program(&ctl)?;
     warn_of_ports(args.base_port, servers, context);

@@ -179,7 +179,8 @@ async fn start_redis(args: &Args, replicas: u16, dir: &Path) -> Result<Running> 
         let mut command = Command::new("redis-server");
         command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
         command.args(["--repl-diskless-sync-delay", "0", "--dir"]).arg(&dir).args(settings);
-        // Every account of this machine can connect. With other commands, it could write our files.
+        // Every account of this machine can connect. So allow only the commands of the benchmark:
+        // `CONFIG SET`, for example, would let such an account write our files.
         command
             .args("--user default on nopass ~* +get +set +wait +ping +psync +replconf".split(' '));
         if number > 0 {
