@@ -1,6 +1,7 @@
 //! What all ports have in common: how they accept, limit and close connections.
 
-use std::collections::{HashMap, VecDeque};
+use std::cmp::Reverse;
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr};
@@ -71,19 +72,22 @@ pub(crate) fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// If the node listens on all IPv4 addresses or on 127.0.0.1, blocks the same port for IPv6 until the result
-/// is dropped. A host name often has both kinds of address, and clients try IPv6 first. Another account
-/// could listen there, and get their passwords.
-pub(crate) fn block_ipv6(address: SocketAddr) -> Option<socket2::Socket> {
-    let twin = match address.ip() {
-        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv6Addr::UNSPECIFIED,
-        IpAddr::V4(Ipv4Addr::LOCALHOST) => Ipv6Addr::LOCALHOST,
-        _ => return None,
+/// Blocks the port of `address` for the other version of IP, until the result is dropped. A host name often
+/// has an address of each version. Another account could listen at the unused one, get the passwords of
+/// clients, and keep members away.
+pub(crate) fn block_twin_port(address: SocketAddr) -> Option<socket2::Socket> {
+    let twin = match address.ip().to_canonical() {
+        IpAddr::V4(_) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port())),
+        // This address includes IPv4.
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => return None,
+        IpAddr::V6(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port())),
     };
-    let twin = SocketAddr::from((twin, address.port()));
-    // Without IPv6, this fails, and no other account can use the port either.
-    let socket = socket2::Socket::new(socket2::Domain::IPV6, socket2::Type::STREAM, None).ok()?;
-    let bound = socket.set_only_v6(true).and_then(|()| socket.bind(&twin.into()));
+    // If the host lacks this version of IP, no other account can use the port either.
+    let domain = socket2::Domain::for_address(twin);
+    let socket = socket2::Socket::new(domain, socket2::Type::STREAM, None).ok()?;
+    let _ = socket.set_only_v6(true);
+    // Several nodes may use this port at different addresses. Only sockets of one account can share it.
+    let bound = socket.set_reuse_port(true).and_then(|()| socket.bind(&twin.into()));
     if bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
         tracing::warn!(
             "another program uses {twin}; clients that connect by name may reach this program"
@@ -127,11 +131,14 @@ pub(crate) fn network(address: IpAddr) -> IpAddr {
 /// busiest IP address in the busiest network. So a sender that opens many connections loses its own
 /// ones. `from` holds the addresses of all connections, oldest first.
 pub(crate) fn first_to_close(from: &[IpAddr]) -> Option<usize> {
-    let mut held = HashMap::new();
-    let senders = |at: usize| [("network", network(from[at])), ("address", from[at])];
-    (0..from.len()).flat_map(senders).for_each(|sender| *held.entry(sender).or_insert(0) += 1);
-    // Of several equal elements, `max_by_key` returns the last one, so begin with the newest.
-    (0..from.len()).rev().max_by_key(|at| senders(*at).map(|sender| held[&sender]))
+    let mut sorted: Vec<(IpAddr, usize)> = from.iter().copied().zip(0..).collect();
+    sorted.sort_unstable();
+    let networks = sorted.chunk_by(|one, next| network(one.0) == network(next.0));
+    let senders = networks.flat_map(|of_network| {
+        let addresses = of_network.chunk_by(|one, next| one.0 == next.0);
+        addresses.map(|of_address| (of_network.len(), of_address.len(), Reverse(of_address[0].1)))
+    });
+    senders.max().map(|(_, _, Reverse(oldest))| oldest)
 }
 
 /// A limited number of connections from senders that have not identified themselves. If all places
@@ -273,12 +280,20 @@ mod tests {
     }
 
     #[test]
-    fn no_other_program_can_listen_on_the_same_port_for_ipv6() {
-        let node = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = node.local_addr().unwrap();
-        let _blocked = block_ipv6(address);
-        assert!(std::net::TcpListener::bind(("::1", address.port())).is_err());
-        assert!(std::net::TcpStream::connect(("::1", address.port())).is_err());
+    fn no_other_program_can_listen_on_the_same_port_with_the_other_version_of_ip() {
+        use std::net::{TcpListener, TcpStream};
+
+        for (own, twin) in [("127.0.0.1", "::1"), ("127.0.0.2", "::1"), ("::1", "127.0.0.1")] {
+            let Ok(node) = TcpListener::bind((own, 0)) else {
+                return eprintln!("skipped: this machine has no IPv6");
+            };
+            let address = node.local_addr().unwrap();
+            // The first of two nodes with the same port stops.
+            let [first, _second] = [address; 2].map(block_twin_port);
+            drop(first);
+            assert!(TcpListener::bind((twin, address.port())).is_err(), "{own}");
+            assert!(TcpStream::connect((twin, address.port())).is_err(), "{own}");
+        }
     }
 
     #[test]

@@ -95,7 +95,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
         )
     };
     let client_port = sockets::reserve(client).with_context(cannot_listen)?;
-    let _blocked = [client, config.listen.http].map(sockets::block_ipv6);
+    let _blocked = [client, config.listen.peer, config.listen.http].map(sockets::block_twin_port);
     let peer_port = peers::reserve_port(config.listen.peer, config.security.peers)?;
     let snapshot_disk: Arc<dyn Disk> =
         Arc::new(RealDisk::create(config.data_dir.join(SNAPSHOT_DIR))?);
