@@ -64,14 +64,18 @@ pub async fn accept(handle: Rc<Handle>, listener: TcpListener) {
 }
 
 /// Starts to serve the client `first`, and further clients that have already connected. All new
-/// clients together get the turn of one connection in the scheduler. So a flood of connections
-/// cannot keep other clients waiting.
+/// clients together get the turn of one connection in the scheduler. If they must log in, this is the
+/// turn of a stranger. So a flood of connections cannot keep other clients waiting.
 async fn welcome_waiting(
     handle: &Rc<Handle>,
     listener: &TcpListener,
     first: (TcpStream, SocketAddr),
 ) {
-    let _pass = handle.scheduler.enter().await;
+    let is_open = handle.thread.borrow().users.is_empty();
+    let _pass = match is_open {
+        true => handle.scheduler.enter().await,
+        false => handle.scheduler.enter_as_stranger(&Default::default()).await,
+    };
     let mut next = Poll::Ready(Ok(first));
     while let Poll::Ready(Ok((stream, peer))) = next {
         // If few descriptors are left, connections that have lost their place must end first.

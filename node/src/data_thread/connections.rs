@@ -156,7 +156,8 @@ impl Connections {
         if limit.is_none() && self.strangers.len() < STRANGERS_MAX {
             return false;
         }
-        let is_old = |socket: &&Rc<ClientSocket>| socket.opened_at.elapsed() >= LOGIN_WITHIN;
+        let now = Instant::now();
+        let is_old = |socket: &&Rc<ClientSocket>| now - socket.opened_at >= LOGIN_WITHIN;
         let (all, old) = (self.strangers.len(), self.strangers.values().take_while(is_old).count());
         let spares_new = old > 0 && all - old <= SPARED_MAX;
         let candidates = self.strangers.iter().take(if spares_new { old } else { all });

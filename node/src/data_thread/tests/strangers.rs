@@ -277,19 +277,50 @@ fn stranger_without_a_complete_request_is_disconnected() {
 }
 
 /// Many new connections wait at once. The node must accept them only while the scheduler lets
-/// connections work, so that the event loop runs in between.
+/// connections work, so that the event loop runs in between. And it must use the turn of a stranger.
 #[test]
-fn new_connections_wait_while_the_event_loop_has_its_turn() {
+fn new_connections_wait_for_the_event_loop_and_for_other_strangers() {
     const CONNECTIONS: u64 = 100;
     live(&FaultyDisk::new(1), async |alone, _ended| {
-        let address = listen_with_user(alone).await;
-        let pass = alone.handle.scheduler.enter().await;
+        let (address, scheduler) = (listen_with_user(alone).await, &alone.handle.scheduler);
+        let received = || alone.handle.thread.borrow().connections.received;
+        let pass = scheduler.enter().await;
         let connect = |_| std::net::TcpStream::connect(address).expect("it listens");
-        let _flood: Vec<_> = (0..CONNECTIONS).map(connect).collect();
-        tokio::time::sleep(Duration::from_millis(50)).await;
-        assert_eq!(alone.handle.thread.borrow().connections.received, 0);
-        drop(pass);
+        let stranger = async {
+            let _pass = scheduler.enter_as_stranger(&Default::default()).await;
+            assert_eq!(received(), 0);
+        };
+        let flood = async {
+            let flood: Vec<_> = (0..CONNECTIONS).map(connect).collect();
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            assert_eq!(received(), 0);
+            // This user waits behind the stranger, and must not wait for the flood too.
+            let mut user = std::pin::pin!(scheduler.enter());
+            let waker = &mut std::task::Context::from_waker(std::task::Waker::noop());
+            assert!(user.as_mut().poll(waker).is_pending());
+            drop(pass);
+            let _pass = user.await;
+            assert_eq!(received(), 0);
+            flood
+        };
+        let ((), _flood) = tokio::join!(biased; stranger, flood);
         until(&alone.handle, |thread| thread.connections.received == CONNECTIONS).await;
+    });
+}
+
+/// Users who log out count as strangers, so they cannot exceed the limit for strangers.
+#[test]
+fn logout_displaces_a_stranger_if_there_are_too_many() {
+    crate::descriptors::raise_limit().expect("enough open files");
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let address = listen_with_user(alone).await;
+        let (mut user, mut strangers) = (log_in(address).await, Vec::new());
+        for _ in 0..1_000 {
+            strangers.push(connect(address).await);
+        }
+        until(&alone.handle, |thread| thread.connections.received == 1_001).await;
+        assert_eq!(ask(&mut user, "RESET\r\n").await, "+RESET\r\n");
+        assert_eq!(alone.handle.thread.borrow().connections.sockets.len(), 1_000);
     });
 }
 
