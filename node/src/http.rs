@@ -119,7 +119,8 @@ impl Pages {
         let name = split_address(host).0;
         let status = self.latest_status.newest();
         let members = status.map(|status| status.configuration.members).unwrap_or_default();
-        let names = members.iter().map(|member| member.name.clone());
+        // The operator chooses the name of a member freely. With a dot, it may be a foreign domain.
+        let names = members.iter().map(|it| it.name.clone()).filter(|name| !name.contains('.'));
         let mut known = names.chain(member_hosts(&members)).chain(self.own_names.clone());
         is_address || name == "localhost" || known.any(|known| known.eq_ignore_ascii_case(name))
     }
@@ -360,7 +361,8 @@ mod tests {
             client: "10.0.0.2:7379".into(),
             http: "Db2.example:7381".into(),
         };
-        let configuration = Configuration { members: vec![member], ..Configuration::default() };
+        let members = vec![Member { id: 3, name: "evil.example".into(), ..member.clone() }, member];
+        let configuration = Configuration { members, ..Configuration::default() };
         pages.latest_status.store(NodeStatus { configuration, ..ready() });
         for path in ["/metrics", "/status"] {
             for host in [
