@@ -128,10 +128,7 @@ impl ConsensusThread {
                 self.consensus.told_time(introduction.log_time);
                 self.consensus.connected(clock::now(), peer);
             }
-            LinkEvent::Disconnected(peer) => {
-                tracing::info!(peer = %peer, "lost the connection to the peer");
-                self.consensus.disconnected(clock::now(), peer);
-            }
+            LinkEvent::Disconnected(peer) => self.consensus.disconnected(clock::now(), peer),
             LinkEvent::Received { from, frames } => {
                 for frame in frames {
                     self.on_frame(from, frame);

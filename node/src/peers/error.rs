@@ -71,6 +71,7 @@ impl LinkError {
         match (self, self.refusal()) {
             (_, Some(refusal)) => format!("{:?}", refusal.code),
             (LinkError::Wire(_), _) => "wire".to_owned(),
+            (LinkError::Tls(_), _) => "tls".to_owned(),
             (other, _) => other.to_string(),
         }
     }
