@@ -63,14 +63,24 @@ fn foreign_below(dir: &Path, seen: &mut Vec<PathBuf>) -> Option<PathBuf> {
         let mut examine = || match fs::symlink_metadata(&path)? {
             file if !has_own_owner(&file) => Ok(Some(path.clone())),
             file if !file.is_dir() && !file.is_symlink() => Ok(None),
+            _ if !fs::exists(&path)? => open_way(&path),
             _ if fs::canonicalize(&path).is_ok_and(|it| it == Path::new("/dev/null")) => Ok(None),
             _ => io::Result::Ok(writable_by_others(&path)?.or_else(|| foreign_below(&path, seen))),
         };
-        // A file may be removed at any time. But another account could create the missing target of a link.
+        // A file may be removed at any time. But another account may remove the target of a link, and
+        // create it again.
         examine().unwrap_or_else(|error| {
             (error.kind() != io::ErrorKind::NotFound || path.is_symlink()).then_some(path)
         })
     })
+}
+
+/// Returns a part of the way to the missing target of `link` that another account can write or create.
+fn open_way(link: &Path) -> io::Result<Option<PathBuf>> {
+    let (found, missing): (Vec<_>, Vec<_>) =
+        parts_on_the_way(link).into_iter().partition(|part| part.symlink_metadata().is_ok());
+    let open = missing.into_iter().find(|part| part.parent().is_some_and(is_shared));
+    Ok(foreign_part(found)?.or(open))
 }
 
 /// Returns the first of `parts` to which another account can write.

@@ -245,7 +245,10 @@ mod tests {
         make_own_tree(top.path()).unwrap();
         let file = top.path().join("file");
         link(&file, disk.path().join("inner"));
+        make_own_tree(top.path()).unwrap();
+        link(Path::new("/tmp/folder that every account can create/file"), top.path().join("open"));
         make_own_tree(top.path()).unwrap_err();
+        fs::remove_file(top.path().join("open")).unwrap();
         fs::write(&file, "").unwrap();
         make_own_tree(top.path()).unwrap();
         if std::os::unix::fs::lchown(disk.path().join("inner"), Some(65_534), None).is_err() {
