@@ -330,8 +330,10 @@ fn no_folder(error: impl std::fmt::Display) -> Error {
 /// Returns the line of ssh's configuration that names the known_hosts files. Leaves out a file whose path
 /// the configuration cannot contain. ssh then neither trusts nor revokes the keys in this file.
 fn known_hosts_line(files: &[PathBuf]) -> String {
-    let files = files.iter().filter(|file| fits_in_config(file));
-    let files: String = files.map(|file| format!(" \"{}\"", in_config(file))).collect();
+    // Accounts of a Windows domain have a backslash in their home folder.
+    let files = files.iter().map(|file| in_config(file).replace('\\', r"\\"));
+    let files = files.filter(|file| fits_in_config(Path::new(&file.replace('\\', "_"))));
+    let files: String = files.map(|file| format!(" \"{file}\"")).collect();
     format!("UserKnownHostsFile{files}\n")
 }
 
@@ -394,6 +396,18 @@ mod tests {
             let is_on = |value| said.contains(&format!("\n{name} {value}\n"));
             assert!(is_on("no") || is_on("false"), "{name} in {said}");
         }
+    }
+
+    #[test]
+    fn ssh_gets_a_known_hosts_file_with_a_backslash() {
+        let files = [r"/CORP\ann/keys\", "/a\"b", "/last"].map(PathBuf::from);
+        let destination = Session::unconnected().destination;
+        let (ssh, _config) = ssh_command(&destination, &known_hosts_line(&files)).unwrap();
+        let Ok(output) = ssh.into_std().args(["-G", "host"]).output() else {
+            return eprintln!("skipped: ssh is not installed");
+        };
+        let said = String::from_utf8(output.stdout).unwrap();
+        assert!(said.contains("userknownhostsfile /CORP\\ann/keys\\ /last\n"), "{said}");
     }
 
     /// The condition opens a file in the folder of the node, which may be a link to a file of root.

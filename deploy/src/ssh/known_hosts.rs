@@ -155,19 +155,37 @@ fn lines_for(host: &str, file: &Path) -> io::Result<Vec<String>> {
     Ok(indexes.map(|index| lines[index].to_owned()).collect())
 }
 
+/// Returns the mark of a known_hosts line, and its other words. Like ssh, it splits only at spaces and tabs.
+fn words(line: &str) -> (&str, impl Iterator<Item = &str>) {
+    let mut words = line.split([' ', '\t']).filter(|word| !word.is_empty()).peekable();
+    (words.next_if(|word| word.starts_with('@')).unwrap_or_default(), words)
+}
+
 /// Returns the mark at the beginning of a known_hosts line: `@revoked`, `@cert-authority` or
 /// nothing.
 pub fn mark(line: &str) -> &str {
-    line.split_whitespace().next().filter(|word| word.starts_with('@')).unwrap_or_default()
+    words(line).0
 }
 
 /// Returns the address in a known_hosts line: `name` or `[name]:port`.
 pub fn address(line: &str) -> &str {
-    line.trim_start()[mark(line).len()..].split_whitespace().next().unwrap_or("?")
+    words(line).1.next().unwrap_or("?")
 }
 
 /// Returns the type and the key of a known_hosts line, without the host and the comment.
 pub fn key(line: &str) -> (&str, &str) {
-    let mut words = line.trim_start()[mark(line).len()..].split_whitespace().skip(1);
+    let mut words = words(line).1.skip(1);
     (words.next().unwrap_or("?"), words.next().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_break_space_is_part_of_a_word() {
+        let line = " @revoked\ta\u{a0}b,host  ssh-ed25519 KEY comment";
+        assert_eq!((mark(line), address(line)), ("@revoked", "a\u{a0}b,host"));
+        assert_eq!(key(line), ("ssh-ed25519", "KEY"));
+    }
 }

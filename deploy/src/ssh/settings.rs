@@ -243,6 +243,17 @@ mod tests {
         assert!(!is_read(&said), "another account has put it into a shared folder");
     }
 
+    /// The user has not chosen the folder of such a file, so no other account may write there.
+    #[test]
+    fn relative_known_hosts_file_of_an_open_folder_is_not_used() {
+        let file = tempfile::NamedTempFile::new_in("/tmp").unwrap();
+        let up = "../".repeat(std::env::current_dir().unwrap().components().count());
+        let said = format!("userknownhostsfile {up}{}", file.path().display());
+        assert_eq!(Hop::new(&host(), &said).known_hosts.len(), 2);
+        fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o666)).unwrap();
+        assert_eq!(Hop::new(&host(), &said).known_hosts.len(), 1);
+    }
+
     /// Accounts of a Windows domain have such home folders.
     #[test]
     fn known_hosts_file_with_a_backslash_is_not_ignored() {
