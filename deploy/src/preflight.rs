@@ -61,7 +61,7 @@ async fn probe(member: Member, others: &[hosts::Host]) -> Result<Probe> {
 async fn read_clock(member: &Member) -> Result<(i64, i64)> {
     let doing = "read the clock";
     let sent = now_ms();
-    let said = member.session.run(doing, "date +%s.%N").await?;
+    let said = member.session.run("check the host", "date +%s.%N").await?;
     let received = now_ms();
     let (seconds, nanoseconds) = said.trim().split_once('.').unwrap_or((said.trim(), ""));
     let seconds = seconds

@@ -89,8 +89,8 @@ async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
             let ended = match followed.await {
                 Err(error) => error.to_string(),
                 Ok(()) => {
-                    "the connection has ended, or one hour has passed. Run the command again to \
-                     see more"
+                    "the host has no node, the connection has ended, or one hour has passed. Run \
+                     the command again to see more"
                         .to_owned()
                 }
             };
