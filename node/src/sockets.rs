@@ -45,6 +45,28 @@ pub(crate) fn limit_stranger(stream: &TcpStream) {
     let _ = socket.set_tcp_notsent_lowat(STRANGER_UNSENT_BYTES_MAX);
     let _ = socket.set_tcp_user_timeout(Some(STRANGER_READS_WITHIN));
     let _ = socket.set_linger(Some(Duration::ZERO));
+    // The buffer can grow before the node accepts the connection, and a smaller size frees no memory. A
+    // fixed size for the listener is no solution, because it would limit the TCP window for ever.
+    if received_memory_bytes(stream) > 2 * STRANGER_RECEIVED_BYTES_MAX + 4 * readable_bytes(stream)
+    {
+        let _ = socket.shutdown(Shutdown::Both);
+    }
+}
+
+/// Returns the number of received bytes that the node can read now.
+pub(crate) fn readable_bytes(stream: &TcpStream) -> usize {
+    rustix::io::ioctl_fionread(stream).unwrap_or(0) as usize
+}
+
+/// Returns the kernel memory for received packets. Includes packets behind a missing one.
+#[expect(unsafe_code, reason = "no socket library has a function for `SO_MEMINFO`")]
+fn received_memory_bytes(stream: &TcpStream) -> usize {
+    let (fd, mut bytes, mut size) = (stream.as_raw_fd(), 0_u32, 4);
+    // SAFETY: the kernel writes at most `size` bytes, which are the first of its figures.
+    unsafe {
+        libc::getsockopt(fd, libc::SOL_SOCKET, libc::SO_MEMINFO, (&raw mut bytes).cast(), &mut size)
+    };
+    bytes as usize
 }
 
 /// Undoes [`limit_stranger`] after a login. The kernel resets the connection if the other side takes no
@@ -258,6 +280,44 @@ mod tests {
             let read = stranger.read_to_end(&mut Vec::new()).await;
             assert_eq!(read.ok(), reads_in_time.then_some(sent_bytes));
         }
+    }
+
+    /// Before the node accepts its connection, a stranger sends thousands of packets of one byte, with gaps
+    /// between them. The node cannot read them, and each takes far more memory than a byte.
+    #[tokio::test]
+    async fn stranger_that_has_filled_the_kernel_before_the_accept_is_closed() {
+        use socket2::{Domain, Protocol, Socket, Type};
+        use std::io::Read;
+
+        let Ok(raw) = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::TCP)) else {
+            return eprintln!("skipped: this test needs root");
+        };
+        // No other test uses this address, so the raw socket gets only the packets of this test.
+        raw.bind(&SocketAddr::from(([127, 33, 0, 1], 0)).into()).unwrap();
+        let listener = tokio::net::TcpListener::bind("127.33.0.1:0").await.unwrap();
+        let (address, stranger) = (listener.local_addr().unwrap(), TcpSocket::new_v4().unwrap());
+        stranger.bind((address.ip(), 0).into()).unwrap();
+        let _stranger = stranger.connect(address).await.unwrap();
+        // The third packet ends the handshake. Reuse its TCP header, without options.
+        let mut packet = [0; 128];
+        (0..3).for_each(|_| assert!((&raw).read(&mut packet).unwrap() >= 40));
+        let mut segment = [&packet[20..40], &b"x\0"[..]].concat();
+        let first = u32::from_be_bytes(segment[4..8].try_into().unwrap());
+        for gap in 1..4_000 {
+            segment[4..8].copy_from_slice(&first.wrapping_add(2 * gap).to_be_bytes());
+            (segment[12], segment[16], segment[17]) = (5 << 4, 0, 0);
+            // The checksum also covers both addresses, the protocol (6) and the length (21).
+            let words = packet[12..20].chunks(2).chain(segment.chunks(2));
+            let sum: u32 = words.map(|word| u32::from(word[0]) << 8 | u32::from(word[1])).sum();
+            segment[16..18].copy_from_slice(&(!((sum + 6 + 21) % 0xffff) as u16).to_be_bytes());
+            raw.send_to(&segment[..21], &SocketAddr::from((address.ip(), 0)).into()).unwrap();
+        }
+        let (stream, _) = listener.accept().await.unwrap();
+        limit_stranger(&stream);
+        let is_closed =
+            (&*socket2::SockRef::from(&stream)).read(&mut [0]).is_ok_and(|count| count == 0);
+        assert!(is_closed || received_memory_bytes(&stream) <= 2 * STRANGER_RECEIVED_BYTES_MAX);
+        assert!(received_memory_bytes(&stream) > STRANGER_SENT_BYTES_MAX, "the packets were lost");
     }
 
     /// The kernel enlarges the buffer of a fast connection. A stranger could then fill it with replies
