@@ -133,6 +133,9 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
     // True if `parse_requests` has stopped early, so that `rest` may hold complete requests.
     let mut has_requests = false;
     let mut check_at = Instant::now() + CHECK_INTERVAL;
+    // If a login has already arrived, read it before the next connections are accepted. Otherwise, the
+    // node would accept faster than clients can log in, and they would displace each other.
+    let mut is_early = sockets::readable_bytes(&connection.stream) > 0;
     loop {
         let (has_room, is_stranger, needs_checks) = {
             let thread = handle.thread.borrow();
@@ -151,7 +154,8 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
             check_at = Instant::now() + CHECK_INTERVAL;
             continue;
         }
-        let take_turn = async || match is_stranger {
+        let take_turn = async move || match is_stranger {
+            true if is_early => handle.scheduler.enter_as_stranger(&Default::default()).await,
             true => handle.scheduler.enter_as_stranger(&connection.turns).await,
             false => handle.scheduler.enter().await,
         };
@@ -171,6 +175,7 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
                 if !handle.thread.borrow().data.clients.has_room(id) {
                     continue;
                 }
+                is_early = false;
                 let read_bytes = if is_stranger { STRANGER_READ_BYTES } else { READ_BYTES };
                 let read = SCRATCH.with_borrow_mut(|scratch| {
                     let scratch = &mut scratch[..read_bytes];

@@ -308,6 +308,31 @@ fn new_connections_wait_for_the_event_loop_and_for_other_strangers() {
     });
 }
 
+/// More clients than there are places for strangers connect as fast as they can, and each sends its
+/// password at once. None of them may lose its place.
+#[test]
+fn many_logins_at_once_do_not_displace_each_other() {
+    crate::descriptors::raise_limit().expect("enough open files");
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let address = listen_with_user(alone).await;
+        let connect_all = move || {
+            let connect = |_| {
+                let mut client = std::net::TcpStream::connect(address).expect("it listens");
+                client
+                    .write_all(format!("AUTH app {PASSWORD}\r\n").as_bytes())
+                    .expect("it is open");
+                client
+            };
+            let clients = Vec::from_iter((0..2_500).map(connect));
+            clients
+                .iter()
+                .filter(|client| client.peek(&mut [0]).is_ok_and(|count| count == 1))
+                .count()
+        };
+        assert_eq!(tokio::task::spawn_blocking(connect_all).await.expect("no panic"), 2_500);
+    });
+}
+
 /// Users who log out count as strangers, so they cannot exceed the limit for strangers.
 #[test]
 fn logout_displaces_a_stranger_if_there_are_too_many() {
