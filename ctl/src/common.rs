@@ -372,25 +372,35 @@ pub fn check_paths(matches: &ArgMatches) -> Result<()> {
     matches.subcommand().map_or(Ok(()), |(_, inner)| check_paths(inner))
 }
 
-/// Replaces a file atomically, and keeps its owner, its permissions and a symbolic link to it.
+/// Like [`write_atomically`], but follows a symbolic link. Use it only for the inventory and known_hosts
+/// files: an account that can replace them is trusted anyway.
+pub fn update_trusted_file(path: &Path, text: impl AsRef<[u8]>) -> Result<()> {
+    // In a shared folder, another account can create a missing file or link at any time.
+    let target =
+        foreign_files::refuse_planted_input(path).ok().and_then(|()| path.canonicalize().ok());
+    write_atomically(target.as_deref().unwrap_or(path), text)
+}
+
+/// Creates or replaces a file atomically. A replaced file keeps its owner and its permissions. Refuses a
+/// symbolic link, because another account may have created it.
 pub fn write_atomically(path: &Path, text: impl AsRef<[u8]>) -> Result<()> {
     foreign_files::refuse_planted(path)?;
-    // In a shared folder, another account can create a missing file or link at any time. So use an
-    // old file only if no other account can remove it.
-    let is_safe = foreign_files::refuse_planted_input(path).is_ok();
-    let old = is_safe.then(|| fs::canonicalize(path).ok()).flatten();
-    let target = old.as_deref().unwrap_or(path);
+    // In a shared folder, take the rights of an old file only if no other account can replace it.
+    let old =
+        foreign_files::refuse_planted_input(path).ok().and_then(|()| path.symlink_metadata().ok());
     let write = || {
         if old.as_ref().is_some_and(|old| !old.is_file()) {
-            return Err(std::io::Error::other("it is not a regular file"));
+            return Err(std::io::Error::other(
+                "it is a link, a folder or a device: name a regular file",
+            ));
         }
-        let part = PartFile::with_mode(target, if old.is_some() { 0o600 } else { 0o666 })?;
-        if let Some(old) = &old {
-            part.take_rights_of(old)?;
+        let part = PartFile::with_mode(path, if old.is_some() { 0o600 } else { 0o666 })?;
+        if old.is_some() {
+            part.take_rights_of(path)?;
         }
         part.file().write_all(text.as_ref())?;
         part.file().sync_all()?;
-        part.finish(target)
+        part.finish(path)
     };
     write().map_err(file_error("write", path))
 }
@@ -402,6 +412,19 @@ pub fn random(bytes: usize) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// In the folder of a team, another member may have put a link in the place of an output.
+    #[test]
+    fn output_follows_no_link() {
+        let folder = tempfile::tempdir().unwrap();
+        let [link, victim] = ["link", "victim"].map(|name| folder.path().join(name));
+        fs::write(&victim, "kept").unwrap();
+        std::os::unix::fs::symlink(&victim, &link).unwrap();
+        write_atomically(&link, "plan").unwrap_err();
+        assert_eq!(fs::read_to_string(&victim).unwrap(), "kept");
+        update_trusted_file(&link, "inventory").unwrap();
+        assert_eq!(fs::read_to_string(&victim).unwrap(), "inventory");
+    }
 
     /// Another account creates and removes a link in a shared folder, as fast as it can.
     #[test]
@@ -434,7 +457,7 @@ mod tests {
             while_link_comes_and_goes(&|| {
                 drop(foreign_files::refuse_planted_input(&path).unwrap_err())
             });
-            while_link_comes_and_goes(&|| drop(write_atomically(&path, "new")));
+            while_link_comes_and_goes(&|| drop(update_trusted_file(&path, "new")));
             assert_eq!(fs::read_to_string(&victim).unwrap(), "kept");
         }
     }

@@ -209,7 +209,7 @@ fn save(key: &HostKey) -> Result<()> {
         };
         let new = key.updated(path, &old);
         if new != old {
-            common::write_atomically(path, &new)?;
+            common::update_trusted_file(path, &new)?;
         }
     }
     Ok(())
