@@ -2,7 +2,8 @@
     <<: *common
     hostname: {{name}}
     command: ["--config", "/paxos/node.toml"]
-    volumes: ["./{{name}}:/paxos"]
+    # The node must not change its settings, because `paxosctl` uses them outside the container.
+    volumes: ["./{{name}}:/paxos:ro", "./{{name}}/data:/paxos/data"]
     networks: {paxos: {ipv4_address: {{address}}}}
     ports: ["127.0.0.1:{{client_port}}:6379", "127.0.0.1:{{http_port}}:7381"]
     # Before the node ends, it transfers its leadership and syncs its journal.
