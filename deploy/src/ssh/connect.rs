@@ -22,7 +22,7 @@ use super::command::{Condition, OutputUse};
 use super::login_errors::{
     CHANGED_KEY, cannot_run, connect_error, explain, is_unknown_key, unreachable_hint,
 };
-use super::settings::{Hop, SYSTEM_CONFIG, home, user_file};
+use super::settings::{Hop, home, system_config, user_file};
 use super::{Settings, known_hosts};
 use crate::error::{Error, Kind, Result};
 use crate::foreign_files::writable_by_others;
@@ -364,10 +364,11 @@ pub(super) fn configuration(destination: &Destination) -> String {
          PermitLocalCommand no\n\
          {}\n\
          {}\n\
-         Include {SYSTEM_CONFIG}\n",
+         Include \"{}\"\n",
         connect_timeout.as_secs().max(1),
         identity.unwrap_or_default(),
-        user_file("config").map_or("", |_| "Include ~/.ssh/config")
+        user_file("config").map_or("", |_| "Include ~/.ssh/config"),
+        system_config().display()
     )
 }
 

@@ -17,7 +17,6 @@ use crate::foreign_files::{folder_of, refuse_planted_input, refuse_writable};
 
 /// Maximum number of hosts on the way to a host. The configuration of ssh may contain a loop.
 const HOPS_MAX: usize = 16;
-pub(super) const SYSTEM_CONFIG: &str = "/etc/ssh/ssh_config";
 
 /// The settings of ssh for a host and its jump hosts. The host comes first.
 pub struct Settings(pub(super) Vec<Hop>);
@@ -74,7 +73,7 @@ impl Hop {
     fn new(host: &Destination, said: &str) -> Hop {
         let values = Vec::from_iter(said.lines().filter_map(|line| line.split_once(' ')));
         let mut known_hosts = vec![host.ssh.known_hosts.clone()];
-        let mut unread = relative_include(&fs::read_to_string(SYSTEM_CONFIG).unwrap_or_default());
+        let mut unread = relative_include(&fs::read_to_string(system_config()).unwrap_or_default());
         for (name, value) in &values {
             let mut is_read = *name != "knownhostscommand";
             if name.ends_with("knownhostsfile") {
@@ -147,6 +146,24 @@ pub(super) fn home() -> &'static Path {
         Path::new("/").join(OsStr::from_bytes(own.and_then(|mut it| it.nth(5)).unwrap_or_default()))
     });
     &HOME
+}
+
+/// Returns the configuration file of the system. An ssh that is not from the distribution may have its own.
+pub(super) fn system_config() -> &'static Path {
+    static PATH: LazyLock<PathBuf> = LazyLock::new(|| {
+        let output = Command::new("ssh").args(["-G", "-F", "/dev/null", "host"]).output();
+        let defaults = output.map(|output| output.stdout).unwrap_or_default();
+        system_folder(&String::from_utf8_lossy(&defaults)).join("ssh_config")
+    });
+    &PATH
+}
+
+/// Returns the folder of ssh's system files. ssh shows it only in its default for `GlobalKnownHostsFile`.
+fn system_folder(defaults: &str) -> &Path {
+    let files = defaults.lines().find_map(|line| line.strip_prefix("globalknownhostsfile "));
+    Path::new(
+        files.and_then(|files| files.split_once("/ssh_known_hosts")).map_or("/etc/ssh", |it| it.0),
+    )
 }
 
 /// Returns the file `name` in ~/.ssh, if it exists and no other account has put it there.
@@ -262,6 +279,13 @@ mod tests {
         fs::write(&file, "").unwrap();
         let hop = Hop::new(&host(), &format!("userknownhostsfile {}", file.display()));
         assert!(hop.known_hosts.contains(&file), "a changed key would look like a new one");
+    }
+
+    #[test]
+    fn ssh_of_another_folder_has_its_own_system_files() {
+        let said =
+            "port 22\nglobalknownhostsfile /opt/etc/ssh_known_hosts /opt/etc/ssh_known_hosts2";
+        assert_eq!([said, ""].map(system_folder), ["/opt/etc", "/etc/ssh"].map(Path::new));
     }
 
     #[test]
