@@ -179,7 +179,13 @@ fn changed_program_is_replaced(site: &Site) {
     on(&format!("cd /opt/paxos && mkdir x && cp -r {own} x && echo >> {other}/paxos-node"));
     on(&format!("ln -sfn {other} /opt/paxos/current"));
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("the node program on n1 was changed");
-    on(&format!("ln -sfn {own} /opt/paxos/current"));
+    // The account of the node can run this program, but cannot read it.
+    on(&format!("chmod 111 /opt/paxos/{other}/paxos-node"));
+    site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("the node program on n1 was changed");
+    // The name of a file contains a line that would report the installed release.
+    on(&format!("touch '/var/lib/paxos/backup-1\ncurrent {}'", release.trim()));
+    site.ctl(inventory, &["status", "-o", "wide"]).says("(program changed)");
+    on(&format!("rm /var/lib/paxos/backup-1*; ln -sfn {own} /opt/paxos/current"));
 
     on("sed -i.old s/^stop_seconds=/stop_seconds=9/ /opt/paxos/service/settings");
     site.ctl(inventory, &["restart"]).expect(7).says("the node start script was changed");

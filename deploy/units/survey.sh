@@ -1,7 +1,9 @@
 # Functions that look at a host, and install nothing there. paxosctl puts this text after service.sh, calls
 # the functions, and reads the lines that they print: see facts.rs and preflight.rs.
 
-say() { printf '%s %s\n' "$1" "$2"; }
+# Prints one line. $2 may contain line breaks, for example from the name of a file: leave out the rest.
+say() { printf '%s %s\n' "$1" "${2%%
+*}"; }
 
 # Describes the system. machine.rs explains how the line `machine` identifies it.
 describe_system() {
@@ -48,9 +50,11 @@ read_facts() {
     [ ! "$program" -ef "/proc/$pid/exe" ] || runs=$release
   done
   if [ -L "$d/current" ] || [ -e "$d/current/paxos-node" ]; then
-    # The name in the link does not prove which program is behind it. It is used only if the program is missing.
     [ -n "$current" ] || current=$(name_of "$d/current/paxos-node" 2>/dev/null)
-    say current "${current:-$(basename "$(readlink "$d/current")")}"
+    # If the program is missing or cannot be read, show the name in the link. But it is no intact release.
+    named=$(basename "$(readlink "$d/current")")
+    case " $intact " in *" $named "*) named=;; esac
+    say current "${current:-${named:-000000000000}}"
   fi
   members=$d/members.toml; [ -f "$members" ] || members=$data/members.toml
   for file in "$d/node.toml" "$members" "$d/inventory.toml" "$d/preset.toml" "$d/wiping"; do
