@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -103,6 +104,29 @@ pub fn refuse_writable(file: &Path) -> Result<()> {
             .because(format!("another account can write to {}", part.display()))
             .hint("check the file, and copy it to a folder of your own")),
     }
+}
+
+/// Opens a file for reading. Follows no link that another account could have created, because the link
+/// could lead to a secret file.
+pub fn open_without_foreign_links(path: &Path) -> io::Result<fs::File> {
+    let path = std::path::absolute(path)?;
+    let file = fs::File::open(&path)?;
+    let own = path.ancestors().find(|part| refuse_writable(part).is_ok()).unwrap_or(Path::new("/"));
+    let expected = own.canonicalize()?.join(path.strip_prefix(own).unwrap_or(&path));
+    let real = fs::read_link(path_of(&file))?;
+    if real != expected {
+        let real = real.display();
+        return Err(io::Error::other(format!(
+            "another account can change this path, and it leads to {real}: if you mean this file, \
+             name it directly"
+        )));
+    }
+    Ok(file)
+}
+
+/// Returns a path that leads to this open file, even if its name is given to another file.
+pub fn path_of(file: &fs::File) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
 /// Returns an error if root would run a program that another account can write.

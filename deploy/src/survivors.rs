@@ -129,7 +129,7 @@ async fn copy_log(
     member.session.download(doing, &script, &mut file, &on_received).await?;
     let log = BackupFile::open(temporary.path())?;
     let on_sent = show_transfer(progress, &to.host.name, "copy the log");
-    to.session.upload(&log.path, path, 0o600, &log.digest, &on_sent).await
+    to.session.upload(&log.opened, path, 0o600, &log.digest, &on_sent).await
 }
 
 #[cfg(test)]

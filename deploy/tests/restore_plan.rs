@@ -12,7 +12,12 @@ use deploy::render;
 use world::{UUID, World, identity, refused, text};
 
 fn backup_file() -> BackupFile {
-    BackupFile { path: "demo.paxos".into(), bytes: 1 << 20, digest: "b".repeat(64) }
+    BackupFile {
+        path: "demo.paxos".into(),
+        bytes: 1 << 20,
+        digest: "b".repeat(64),
+        ..BackupFile::default()
+    }
 }
 
 fn restore(world: &World, set_aside: bool) -> deploy::Result<Plan> {

@@ -190,7 +190,7 @@ mod tests {
         let restore = Restore {
             command: "restore",
             desired,
-            file: BackupFile { path: PathBuf::new(), bytes: 0, digest: String::new() },
+            file: BackupFile::default(),
             set_aside: true,
             start: &Start::from_arg_matches(&options).unwrap(),
             confirm: &|| Ok(()),

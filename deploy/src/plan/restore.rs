@@ -2,7 +2,6 @@
 //! has its own uuid and identities, so a node of the former cluster can never join it.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 
 use hosts::{Host, Inventory};
 
@@ -99,7 +98,7 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
     for found in stopped.values_mut() {
         (found.process, found.status) = (None, None);
     }
-    let file = BackupFile { path: PathBuf::new(), bytes: 0, digest: "0".repeat(64) };
+    let file = BackupFile { digest: "0".repeat(64), ..BackupFile::default() };
     restore(desired, &stopped, &file, true)?;
     let mut plan = stop(desired.inventory, &holders, facts, Quorum::MayBeLost, false)?;
     for (host, planned) in holders.into_iter().zip(&mut plan.hosts) {

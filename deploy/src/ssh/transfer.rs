@@ -48,7 +48,7 @@ impl Session {
         digest: &str,
         progress: OnProgress<'_>,
     ) -> Result<()> {
-        let doing = format!("copy {} to {path}", local.display());
+        let doing = format!("copy a file to {path}");
         let unreadable = |error: io::Error| self.error(Kind::Usage, &doing).because(error);
         let mut file = tokio::fs::File::open(local).await.map_err(unreadable)?;
         let length = file.metadata().await.map_err(unreadable)?.len();
