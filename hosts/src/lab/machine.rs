@@ -1,7 +1,7 @@
 //! One test host of a lab: its disk, its first process, and its other processes.
 
 use std::fs;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt, chown, symlink};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
@@ -216,6 +216,10 @@ fn make_accounts(host_folder: &Path) -> Result<(), LabError> {
         group += &format!("{name}:x:{id}:\n");
         shadow += &format!("{name}:*:20000:0:99999:7:::\n");
         let home = host_folder.join("disk/home").join(name);
+        // Never change a home folder after it was given away, because it may contain links.
+        if home.metadata().is_ok_and(|home| home.uid() == id) {
+            continue;
+        }
         make_folder(&home, 0o755)?;
         let mut owned = vec![home.clone()];
         if name == "ops" {
@@ -224,7 +228,7 @@ fn make_accounts(host_folder: &Path) -> Result<(), LabError> {
             fs::copy(&operator, &keys).attempt(|| format!("write {}", keys.display()))?;
             owned.extend([ssh, keys]);
         }
-        for path in owned {
+        for path in owned.into_iter().rev() {
             chown(&path, Some(id), Some(id))
                 .attempt(|| format!("give {} to {name}", path.display()))?;
         }
@@ -268,4 +272,27 @@ fn make_folder(path: &Path, mode: u32) -> Result<(), LabError> {
 
 fn write(path: &Path, text: &str) -> Result<(), LabError> {
     fs::write(path, text).attempt(|| format!("write {}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn second_up_follows_no_link_of_an_account() {
+        let host = tempfile::tempdir().unwrap();
+        if host.path().metadata().unwrap().uid() != 0 {
+            return eprintln!("skipped: this test needs root");
+        }
+        let path = |name: &str| host.path().join(name);
+        for folder in ["etc", "disk/root/.ssh", "victim"] {
+            make_folder(&path(folder), 0o700).unwrap();
+        }
+        write(&path("disk/root/.ssh/authorized_keys"), "key").unwrap();
+        make_accounts(host.path()).unwrap();
+        fs::remove_dir_all(path("disk/home/ops/.ssh")).unwrap();
+        symlink(path("victim"), path("disk/home/ops/.ssh")).unwrap();
+        make_accounts(host.path()).unwrap();
+        assert_eq!(path("victim").metadata().unwrap().uid(), 0);
+    }
 }
