@@ -98,10 +98,11 @@ pub(crate) fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
 /// has an address of each version. Another account could listen at the unused one, get the passwords of
 /// clients, and keep members away.
 pub(crate) fn block_twin_port(address: SocketAddr) -> Option<socket2::Socket> {
+    let includes_ipv4 =
+        || std::fs::read("/proc/sys/net/ipv6/bindv6only").ok() != Some("1\n".into());
     let twin = match address.ip().to_canonical() {
         IpAddr::V4(_) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port())),
-        // This address includes IPv4.
-        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => return None,
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) if includes_ipv4() => return None,
         IpAddr::V6(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port())),
     };
     // If the host lacks this version of IP, no other account can use the port either.
