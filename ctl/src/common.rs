@@ -1,7 +1,6 @@
 //! Functions that most commands need, for example to read the inventory and to connect to hosts.
 
 use std::fmt::Display;
-use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -411,6 +410,8 @@ pub fn random(bytes: usize) -> Result<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     /// In the folder of a team, another member may have put a link in the place of an output.

@@ -150,8 +150,14 @@ fn root_does_not_start_the_script_of_the_node_at_boot() {
     let crontab = r#"crontab() {
     if [ "$1" = -l ]; then printf '@daily tidy\n@reboot sh /no/such/node/service.sh run\n'; else cat; fi
 }
+id() { if [ $# = 1 ]; then echo 0; else echo 1; fi; }; getent() { :; }
+mkdir() { exit; }
 "#;
-    let script = crontab.to_owned() + &deploy::render::remove_units(&inventory.hosts[0]);
-    let written = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
-    assert_eq!(String::from_utf8_lossy(&written.stdout), "@daily tidy\n");
+    let host = &inventory.hosts[0];
+    let bootstrap = deploy::render::bootstrap(&inventory, host, &[]);
+    for script in [bootstrap, deploy::render::remove_units(host)] {
+        let written =
+            Command::new("sh").args(["-c", &format!("{crontab}{script}")]).output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&written.stdout), "@daily tidy\n");
+    }
 }

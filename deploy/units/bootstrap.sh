@@ -45,11 +45,21 @@ owner_of() { namei -o "$1" | awk 'NR > 1 { owner = $2; if (owner != "root") exit
 # root. With an access control list, the permissions of the group stand for any accounts in the list.
 shared_part() { namei -m "$1" | sed '$d' | awk '$1 ~ /^d........[-x]/ && $1 ~ /^d....(w|...w)/'; }
 
+# True if an account can mount a file system that shows root as the owner of the account's links.
+allows_forged_owners() { grep -qs '^[[:space:]]*user_allow_other' /etc/fuse.conf; }
+
+# Makes $1 the current folder, so that no later link can lead root to another folder.
+enter() {
+    cd "$1"
+    [ "$PWD" = "$(pwd -P)" ] || ! allows_forged_owners ||
+        refuse "$1" "is behind a link, and /etc/fuse.conf has user_allow_other: remove one of them"
+}
+
 # Creates the missing parts of the path $1 in folders of root. `mkdir -p` would follow a link that comes late.
 create() {
     [ "$(owner_of "$1")" = - ] || return 0
     create "$(dirname "$1")"
-    [ "$(owner_of "$(dirname "$1")")" != root ] || mkdir "$1" || [ -d "$1" ]
+    [ "$(owner_of "$(dirname "$1")")" != root ] || { enter "$(dirname "$1")"; mkdir "./$(basename "$1")" || [ -d "$1" ]; }
 }
 
 # Gives the folder $1 to {{user}}, with the permissions $2. Root may only change a folder if no other account
@@ -69,23 +79,25 @@ give() {
             [ -z "$(shared_part "$1")" ] ||
                 refuse "$1" "is below a folder that other accounts can write to: run \`chmod go-w\` on that folder"
             # Close the folder first: in a new tmpfs, every account can create a file that the node would load.
-            chmod go-w "$1"
-            [ -z "$(find "$1/." ! -user root ! -user {{user}})" ] || refuse "$1" "has files of other accounts: remove them"
-            chown -R "{{user}}:$group" "$1/." ;;
+            enter "$1"; chmod go-w .
+            [ -z "$(find . ! -user root ! -user {{user}})" ] || refuse "$1" "has files of other accounts: remove them"
+            chown -R "{{user}}:$group" . ;;
         {{user}}) ;;
         *) refuse "$1" "is in a folder of $owner: log in as $owner" ;;
     esac
     # {{user}} can stop its own processes, so release the lock before they start.
-    exec 5>&-
+    exec 5>&-; cd /
     [ "$owner" = root ] || as_user mkdir -p "$1"
     as_user test -x "$1/." || refuse "$1" "is in a folder that {{user}} may not enter: allow this"
     as_user chmod "$2" "$1"
 }
+{{remove_units}}
+remove_units {{kept_unit}}
+
 # Everybody may read the releases. Only {{user}} may read the data and the keys.
 give {{deploy_dir}} 0755
 give {{data_dir}} 0700
 
-{{remove_units}}
 {{units}}
 echo 'ready: {{deploy_dir}} and {{data_dir}} belong to {{user}}'
 } </dev/null

@@ -99,6 +99,10 @@ fn limits(host: &Host) -> String {
 pub fn bootstrap(inventory: &Inventory, host: &Host, keys: &[String]) -> String {
     let user = service_user(host);
     let deploy_dir = host.deploy_dir.display().to_string();
+    let kept_unit = match host.supervisor {
+        Supervisor::Process => "none".to_owned(),
+        _ => unit_name(inventory, host),
+    };
     fill(
         BOOTSTRAP,
         &[
@@ -111,6 +115,7 @@ pub fn bootstrap(inventory: &Inventory, host: &Host, keys: &[String]) -> String 
             ("deploy_dir", &deploy_dir),
             ("data_dir", &host.data_dir.display().to_string()),
             ("remove_units", &fill(REMOVE_UNITS, &[("deploy_dir", &deploy_dir)])),
+            ("kept_unit", &kept_unit),
             ("units", &write_units(inventory, host)),
         ],
     )
@@ -144,7 +149,7 @@ as_user sh -c '
 /// Returns the part of [`bootstrap`] that writes the units of the node.
 fn write_units(inventory: &Inventory, host: &Host) -> String {
     if host.supervisor == Supervisor::Process {
-        return "remove_units none\n".to_owned();
+        return String::new();
     }
     let service = unit_name(inventory, host);
     let path = service.replace(".service", ".path");
@@ -160,7 +165,7 @@ fn write_units(inventory: &Inventory, host: &Host) -> String {
     let user = service_user(host);
     // The path unit is stopped first, because it would take the new file for a request to start.
     format!(
-        "if [ -d /run/systemd/system ]; then\n    remove_units {service}\n    \
+        "if [ -d /run/systemd/system ]; then\n    \
          cat > /etc/systemd/system/{service} <<'END_OF_UNIT'\n{}END_OF_UNIT\n    \
          cat > /etc/systemd/system/{path} <<'END_OF_UNIT'\n{path_unit}END_OF_UNIT\n    \
          systemctl daemon-reload\n    systemctl stop {path}\n    \
@@ -187,7 +192,7 @@ mod tests {
         }
         let functions = &BOOTSTRAP[BOOTSTRAP.find("refuse() {").unwrap()..];
         let functions =
-            functions[..functions.find("# Everybody").unwrap()].replace("{{user}}", "1");
+            functions[..functions.find("{{remove_units}}").unwrap()].replace("{{user}}", "1");
         let script = format!(
             "group=1; data_names() {{ :; }}; as_user() {{ :; }}; flock() {{ :; }}; mkdir victim\n{functions}\n{script}"
         );
@@ -220,6 +225,15 @@ mod tests {
 chmod() { rmdir team/paxos; ln -s ../victim team/paxos; }; give "$PWD/new" 0700"#;
         let Some(said) = attack(script) else { return };
         assert!(said.contains("other accounts can write to"), "{said}");
+    }
+
+    /// With FUSE, the account of the node shows root as the owner of its link.
+    #[test]
+    fn root_follows_no_link_whose_owner_may_be_forged() {
+        let script = r#"allows_forged_owners() { :; }; ln -s victim new
+(give "$PWD/new" 0700); (give "$PWD/new/data" 0700); ls victim/data"#;
+        let Some(said) = attack(script) else { return };
+        assert!(said.contains("user_allow_other") && said.contains("No such file"), "{said}");
     }
 
     #[test]
