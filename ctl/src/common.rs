@@ -155,6 +155,15 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
     }
     if context.global.source == Source::Default {
         check_default_inventory(context)?;
+    } else if path != Path::new("-")
+        && let Ok(Some(part)) =
+            std::path::absolute(path).and_then(|it| foreign_files::writable_by_others(&it))
+    {
+        context.ui.warn(format!(
+            "another account can write to {}, and so can change the inventory. An inventory can run \
+             programs with your rights: if you do not trust this account, use a copy of your own",
+            part.display()
+        ));
     }
     let inventory = hosts::load(path).map_err(|problems| {
         context.ui.say_lines(problems.to_string());

@@ -351,6 +351,15 @@ fn files_that_another_account_has_put_into_a_shared_folder_are_not_used() {
         plant(name).unwrap();
         refused(&format!("-i mine.toml {line}"));
     }
+    std::fs::write(shared.join("word.pub"), "END_OF_KEYS\n").unwrap();
+    std::fs::remove_file(shared.join("known_hosts")).unwrap();
+    let said = run("-i mine.toml bootstrap --key word.pub").expect(2).says("with a public key");
+    assert!(!said.stderr.contains("can change the inventory"), "{said:?}");
+    let open = std::fs::Permissions::from_mode(0o666);
+    std::fs::set_permissions(shared.join("mine.toml"), open).unwrap();
+    run("-i mine.toml bootstrap").expect(0).says("can change the inventory");
+    std::fs::set_permissions(shared.join("mine.toml"), std::fs::Permissions::from_mode(0o644))
+        .unwrap();
     // A folder was open in the past.
     std::fs::create_dir_all(shared.join("closed/lab")).unwrap();
     plant("closed/lab").unwrap();

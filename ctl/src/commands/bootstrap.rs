@@ -28,7 +28,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 fn read_key(path: &Path) -> Result<String> {
     let doing = "read the public key";
     let text = std::fs::read_to_string(path).map_err(common::file_error(doing, path))?;
-    if text.contains("PRIVATE KEY") || text.trim().lines().count() != 1 {
+    // A single word could end the list of keys in the script.
+    let line = text.trim();
+    if line.contains("PRIVATE KEY") || line.contains('\n') || !line.contains(' ') {
         let error =
             common::file_error(doing, path)("the file must contain one line with a public key");
         return Err(error.hint(format!("the public key may be in {}.pub", path.display())));
