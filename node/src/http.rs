@@ -79,6 +79,9 @@ async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Pages
     loop {
         let failure = "cannot accept connections to the HTTP pages";
         let (stream, from) = sockets::accept(|| listener.accept(), failure).await;
+        if sockets::is_bloated(&stream) {
+            continue;
+        }
         let place = match pages.allows(from.ip()) {
             true => readers.take(from.ip(), CONNECTIONS_MAX),
             false => strangers.take(from.ip(), STRANGERS_MAX),

@@ -11,11 +11,13 @@ use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Maximum number of connections to a port that the kernel has established and the node has not accepted.
 pub(crate) const BACKLOG: u32 = 1_024;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// A connection counts as new for this long. It is enough time for a login or a request.
+const NEW_FOR: Duration = Duration::from_secs(1);
 /// A closing connection ends when the other side has sent nothing for this long.
 const HANG_UP_WITHIN: Duration = Duration::from_millis(200);
 
@@ -23,6 +25,9 @@ const HANG_UP_WITHIN: Duration = Duration::from_millis(200);
 /// less, the kernel would drop bytes that a client sends right behind its login. The kernel doubles the
 /// size that a program asks for.
 const STRANGER_RECEIVED_BYTES_MAX: usize = 128 << 10;
+/// A stranger is closed if it holds more kernel memory than this when it is accepted. A client that sends
+/// normal packets stays far below it.
+const STRANGER_BACKLOG_BYTES_MAX: usize = 768 << 10;
 /// Maximum kernel memory for the replies to a stranger, also for those that it has not acknowledged.
 const STRANGER_SENT_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of unsent bytes that the kernel buffers for a stranger, and for how long.
@@ -45,17 +50,18 @@ pub(crate) fn limit_stranger(stream: &TcpStream) {
     let _ = socket.set_tcp_notsent_lowat(STRANGER_UNSENT_BYTES_MAX);
     let _ = socket.set_tcp_user_timeout(Some(STRANGER_READS_WITHIN));
     let _ = socket.set_linger(Some(Duration::ZERO));
-    // The buffer can grow before the node accepts the connection, and a smaller size frees no memory. A
-    // fixed size for the listener is no solution, because it would limit the TCP window for ever.
-    if received_memory_bytes(stream) > 2 * STRANGER_RECEIVED_BYTES_MAX + 4 * readable_bytes(stream)
-    {
-        let _ = socket.shutdown(Shutdown::Both);
-    }
 }
 
-/// Returns the number of received bytes that the node can read now.
-pub(crate) fn readable_bytes(stream: &TcpStream) -> usize {
-    rustix::io::ioctl_fionread(stream).unwrap_or(0) as usize
+/// Returns true if a new stranger holds too much kernel memory. The caller must then drop the connection.
+///
+/// The buffer can grow before the node accepts the connection, and [`limit_stranger`] frees no memory. A
+/// fixed size for the listener is no solution, because it would limit the TCP window for ever.
+pub(crate) fn is_bloated(stream: &TcpStream) -> bool {
+    let is_bloated = received_memory_bytes(stream) > STRANGER_BACKLOG_BYTES_MAX;
+    if is_bloated {
+        limit_stranger(stream);
+    }
+    is_bloated
 }
 
 /// Returns the kernel memory for received packets. Includes packets behind a missing one.
@@ -152,9 +158,14 @@ pub(crate) fn network(address: IpAddr) -> IpAddr {
 
 /// Returns the position of the connection that makes room for a new one: the oldest connection of the
 /// busiest IP address in the busiest network. So a sender that opens many connections loses its own
-/// ones. `from` holds the addresses of all connections, oldest first.
-pub(crate) fn first_to_close(from: &[IpAddr]) -> Option<usize> {
-    let mut sorted: Vec<(IpAddr, usize)> = from.iter().copied().zip(0..).collect();
+/// ones. `all` holds the address of each connection and the time when it was opened, oldest first.
+///
+/// New connections are spared if there are older ones. Otherwise a program that opens many connections
+/// at once would displace its own ones. But more than a quarter of `places` new ones count as an attack.
+pub(crate) fn first_to_close(all: &[(IpAddr, Instant)], places: usize) -> Option<usize> {
+    let old = all.partition_point(|(_, opened_at)| opened_at.elapsed() >= NEW_FOR);
+    let from = if old > 0 && all.len() - old <= places / 4 { &all[..old] } else { all };
+    let mut sorted: Vec<(IpAddr, usize)> = from.iter().map(|(from, _)| *from).zip(0..).collect();
     sorted.sort_unstable();
     let networks = sorted.chunk_by(|one, next| network(one.0) == network(next.0));
     let senders = networks.flat_map(|of_network| {
@@ -169,7 +180,7 @@ pub(crate) fn first_to_close(from: &[IpAddr]) -> Option<usize> {
 #[derive(Default)]
 pub(crate) struct Places {
     /// The connections with a place, oldest first. Dropping the sender takes the place away.
-    taken: VecDeque<(IpAddr, oneshot::Sender<Infallible>)>,
+    taken: VecDeque<((IpAddr, Instant), oneshot::Sender<Infallible>)>,
 }
 
 /// The place of one connection. Drop it when the connection has ended or no longer needs it.
@@ -181,11 +192,11 @@ impl Places {
     pub(crate) fn take(&mut self, from: IpAddr, count_max: usize) -> Place {
         self.taken.retain(|(_, place)| !place.is_closed());
         if self.taken.len() >= count_max {
-            let from: Vec<IpAddr> = self.taken.iter().map(|(from, _)| *from).collect();
-            first_to_close(&from).and_then(|at| self.taken.remove(at));
+            let all = Vec::from_iter(self.taken.iter().map(|(opened, _)| *opened));
+            first_to_close(&all, count_max).and_then(|at| self.taken.remove(at));
         }
         let (sender, place) = oneshot::channel();
-        self.taken.push_back((from.to_canonical(), sender));
+        self.taken.push_back(((from.to_canonical(), Instant::now()), sender));
         Place(place)
     }
 }
@@ -286,7 +297,7 @@ mod tests {
     /// Before the node accepts its connection, a stranger sends thousands of packets of one byte, with gaps
     /// between them. The node cannot read them, and each takes far more memory than a byte.
     #[tokio::test]
-    async fn stranger_that_has_filled_the_kernel_before_the_accept_is_closed() {
+    async fn stranger_that_has_filled_the_kernel_before_the_accept_is_noticed() {
         use socket2::{Domain, Protocol, Socket, Type};
         use std::io::Read;
 
@@ -314,10 +325,8 @@ mod tests {
             raw.send_to(&segment[..21], &SocketAddr::from((address.ip(), 0)).into()).unwrap();
         }
         let (stream, _) = listener.accept().await.unwrap();
-        limit_stranger(&stream);
-        let is_closed =
-            (&*socket2::SockRef::from(&stream)).read(&mut [0]).is_ok_and(|count| count == 0);
-        assert!(is_closed || received_memory_bytes(&stream) <= 2 * STRANGER_RECEIVED_BYTES_MAX);
+        // An older kernel drops most of these packets itself.
+        assert!(is_bloated(&stream) || received_memory_bytes(&stream) <= 1 << 20);
         assert!(received_memory_bytes(&stream) > STRANGER_SENT_BYTES_MAX, "the packets were lost");
     }
 
@@ -363,7 +372,20 @@ mod tests {
             ["fd33::1", "fd33::1", "fd44::1", "fd44::2", "fd44::3"],
             ["10.0.0.1", "10.0.0.1", "10.0.9.1", "10.0.9.2", "10.0.9.3"],
         ] {
-            assert_eq!(first_to_close(&from.map(|from| from.parse().unwrap())), Some(2));
+            let all = from.map(|from| (from.parse().unwrap(), Instant::now()));
+            assert_eq!(first_to_close(&all, 0), Some(2));
+        }
+    }
+
+    /// Idle strangers from many networks have all places. Then health checks come from one network.
+    #[test]
+    fn idle_connections_lose_their_places_before_new_ones() {
+        let mut places = Places::default();
+        let _idle = Vec::from_iter((0..32).map(|net| places.take([10, net, 0, 1].into(), 32)));
+        places.taken.iter_mut().for_each(|((_, opened_at), _)| *opened_at -= NEW_FOR);
+        let checks = Vec::from_iter((0..8).map(|host| places.take([10, 99, 0, host].into(), 32)));
+        for mut check in checks {
+            assert_eq!(check.0.try_recv(), Err(oneshot::error::TryRecvError::Empty));
         }
     }
 

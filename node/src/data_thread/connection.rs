@@ -95,10 +95,12 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
     let keepalive = socket2::TcpKeepalive::new().with_time(Duration::from_secs(60));
     let _ = socket.set_tcp_keepalive(&keepalive);
     let mut thread = handle.thread.borrow_mut();
-    let connections_max = thread.behaviour.connections_max;
+    let (open, connections_max) = (thread.users.is_empty(), thread.behaviour.connections_max);
+    if !open && sockets::is_bloated(&stream) {
+        return;
+    }
     let Some(stream) = thread.connections.admit(stream, peer, connections_max) else { return };
     let local = stream.local_addr().map(|address| address.to_string()).unwrap_or_default();
-    let open = thread.users.is_empty();
     let now_ms = clock::now().wall_ms;
     let state = |id| ConnectionState::new(id, peer.to_string(), local, open, now_ms);
     let id = thread.data.clients.open(state);
@@ -135,7 +137,7 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
     let mut check_at = Instant::now() + CHECK_INTERVAL;
     // If a login has already arrived, read it before the next connections are accepted. Otherwise, the
     // node would accept faster than clients can log in, and they would displace each other.
-    let mut is_early = sockets::readable_bytes(&connection.stream) > 0;
+    let mut is_early = rustix::io::ioctl_fionread(&connection.stream).is_ok_and(|bytes| bytes > 0);
     loop {
         let (has_room, is_stranger, needs_checks) = {
             let thread = handle.thread.borrow();

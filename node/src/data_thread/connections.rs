@@ -19,11 +19,6 @@ use crate::trace::LogLimiter;
 /// Maximum number of clients that have not logged in. If one more connects, it gets the place of an
 /// older one.
 const STRANGERS_MAX: usize = 1_000;
-/// A connection is *new* for this long, and does not lose its place to other new ones. Otherwise a
-/// program that opens many connections at once would displace its own ones before their login.
-const LOGIN_WITHIN: Duration = Duration::from_secs(1);
-/// If there are more new connections, they get no such protection, because they are an attack.
-const SPARED_MAX: usize = STRANGERS_MAX / 4;
 /// Maximum number of refused clients that are still reading the error.
 const REFUSED_MAX: usize = 16;
 /// A refused client must read the error within this time.
@@ -156,14 +151,9 @@ impl Connections {
         if limit.is_none() && self.strangers.len() < STRANGERS_MAX {
             return false;
         }
-        let now = Instant::now();
-        let is_old = |socket: &&Rc<ClientSocket>| now - socket.opened_at >= LOGIN_WITHIN;
-        let (all, old) = (self.strangers.len(), self.strangers.values().take_while(is_old).count());
-        let spares_new = old > 0 && all - old <= SPARED_MAX;
-        let candidates = self.strangers.iter().take(if spares_new { old } else { all });
-        let (ids, from): (Vec<_>, Vec<_>) =
-            candidates.map(|(id, socket)| (*id, socket.address)).unzip();
-        let Some(at) = first_to_close(&from) else { return false };
+        let (ids, all): (Vec<_>, Vec<_>) =
+            self.strangers.iter().map(|(id, it)| (*id, (it.address, it.opened_at))).unzip();
+        let Some(at) = first_to_close(&all, STRANGERS_MAX) else { return false };
         let socket = Rc::clone(&self.strangers[&ids[at]]);
         self.close(ids[at]);
         socket.ends_now.notify_one();

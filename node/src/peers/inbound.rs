@@ -44,7 +44,9 @@ pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
     loop {
         let failure = "cannot accept a peer's connection";
         let (socket, from) = sockets::accept(|| listener.accept(), failure).await;
-        if shared.settings.security == PeerSecurity::Plain && !from.ip().is_loopback() {
+        let is_forbidden =
+            shared.settings.security == PeerSecurity::Plain && !from.ip().is_loopback();
+        if is_forbidden || sockets::is_bloated(&socket) {
             continue;
         }
         sockets::limit_stranger(&socket);
