@@ -2,7 +2,7 @@
 //! of the operator, and must notice a changed node program.
 
 use std::fs;
-use std::io::{ErrorKind, Read, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
@@ -28,25 +28,29 @@ fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
         .says("the host sent a longer output than 256 KiB");
 }
 
-/// Starts a server that sends `answer` on each connection. Returns a folder, and in it the path of an
-/// inventory whose only node has this server at its `port`.
-pub(crate) fn node_that_answers(port: &str, answer: String) -> (tempfile::TempDir, String) {
-    let node = TcpListener::bind("127.0.0.1:0").unwrap();
+/// Returns a folder, and in it the path of an inventory whose only node has this `number` as its `port`.
+fn inventory_with(port: &str, number: u16) -> (tempfile::TempDir, String) {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("mine.toml").display().to_string();
     let inventory = format!(
         "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"n1\"\nid = 1\n\
-         address = \"127.0.0.1\"\nssh.port = 1\n{port} = {}\n[security]\nclients = \"open\"\n\
-         [monitoring]\nscrape_interval = \"1s\"\n",
-        node.local_addr().unwrap().port()
+         address = \"127.0.0.1\"\nssh.port = 1\n{port} = {number}\n[security]\nclients = \"open\"\n\
+         [monitoring]\nscrape_interval = \"1s\"\n"
     );
     fs::write(&path, inventory).unwrap();
+    (folder, path)
+}
+
+/// Like [`inventory_with`], with a server at `port` that sends `answer` on each connection.
+pub(crate) fn node_that_answers(port: &str, answer: String) -> (tempfile::TempDir, String) {
+    let node = TcpListener::bind("127.0.0.1:0").unwrap();
+    let inventory = inventory_with(port, node.local_addr().unwrap().port());
     std::thread::spawn(move || {
         for mut client in node.incoming().map_while(Result::ok).take(200) {
             let _ = client.read(&mut [0; 4096]).and_then(|_| client.write_all(answer.as_bytes()));
         }
     });
-    (folder, path)
+    inventory
 }
 
 #[test]
@@ -59,6 +63,39 @@ fn long_reply_of_a_node_is_refused() {
         assert!(said.stderr.contains("needs too much memory"), "{}", said.stderr);
         paxosctl(&["-i", &path, "import", "redis://127.0.0.1:1"]).says("GARBLED");
     }
+}
+
+/// The source has a hash with a long name, one long field, and many empty ones. `import` copies the name
+/// for each field, so it must send its commands before it has made all of them.
+#[test]
+fn hostile_source_of_an_import_takes_little_memory() {
+    let (name, field) = ("k".repeat(30_000), "f".repeat(40_000));
+    let keys = format!("*2\r\n$1\r\n0\r\n*1\r\n$30000\r\n{name}\r\n");
+    let empty = "$0\r\n\r\n".repeat(199_999);
+    let fields = format!("*2\r\n$1\r\n0\r\n*200000\r\n$40000\r\n{field}\r\n{empty}");
+    // One server is the source and the cluster.
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = server.local_addr().unwrap();
+    let answer = move |command: &str| match command {
+        "SCAN" => keys.clone(),
+        "HSCAN" => fields.clone(),
+        "TYPE" => "+hash\r\n".to_owned(),
+        "HSET" => "-OOM full\r\n".to_owned(),
+        "DBSIZE" | "DEL" => ":0\r\n".to_owned(),
+        _ => String::new(),
+    };
+    std::thread::spawn(move || {
+        for (client, answer) in server.incoming().flatten().zip(std::iter::repeat_n(answer, 20)) {
+            std::thread::spawn(move || {
+                let mut lines = BufReader::new(&client).lines().map_while(Result::ok);
+                lines.try_for_each(|line| (&client).write_all(answer(&line).as_bytes()))
+            });
+        }
+    });
+    let (_folder, path) = inventory_with("client_port", address.port());
+    let line =
+        format!("ulimit -d 1000000; {} -i {path} import redis://{address}", paxosctl_binary());
+    Said::of(Command::new("sh").args(["-c", &line]).output().unwrap()).says("the error OOM");
 }
 
 #[test]

@@ -222,6 +222,8 @@ async fn copy_hashes(
 ) -> Result<()> {
     /// Maximum length of the fields in one command, unless it has only one field.
     const COMMAND_BYTES: usize = 64 << 10;
+    /// Maximum size of the commands that wait in memory. Each of them has its own copy of the key.
+    const WAITING_BYTES_MAX: usize = 16 << 20;
     write(cluster, keys.iter().map(|key| command(&[b"DEL", key])).collect()).await?;
     let mut cursors: Vec<(&[u8], Vec<u8>)> =
         keys.iter().map(|key| (&key[..], b"0".to_vec())).collect();
@@ -231,13 +233,18 @@ async fn copy_hashes(
             .map(|(key, cursor)| command(&[b"HSCAN", key, cursor, b"COUNT", BATCH]))
             .collect();
         let replies = ask(source, &scans).await?;
-        let mut writes = Vec::new();
+        let (mut writes, mut waiting_bytes) = (Vec::new(), 0);
         for ((key, _), reply) in std::mem::take(&mut cursors).into_iter().zip(replies) {
             let (next, strings) = scanned(Some(reply))?;
             let longest = strings.iter().map(Vec::len).max().unwrap_or(0);
             for fields in strings.chunks(2 * (COMMAND_BYTES / (2 * longest + 1)).max(1)) {
                 let words = [&b"HSET"[..], key].into_iter().chain(fields.iter().map(Vec::as_slice));
                 writes.push(command(&words.collect::<Vec<_>>()));
+                waiting_bytes += key.len() + fields.iter().map(Vec::len).sum::<usize>();
+                if waiting_bytes > WAITING_BYTES_MAX {
+                    waiting_bytes = 0;
+                    write(cluster, std::mem::take(&mut writes)).await?;
+                }
             }
             if next != b"0" {
                 cursors.push((key, next));
