@@ -48,11 +48,15 @@ shared_part() { namei -m "$1" | sed '$d' | awk '$1 ~ /^d........[-x]/ && $1 ~ /^
 # True if an account can mount a file system that shows root as the owner of the account's links.
 allows_forged_owners() { grep -qs '^[[:space:]]*user_allow_other' /etc/fuse.conf; }
 
-# Makes $1 the current folder, so that no later link can lead root to another folder.
+# Makes $1 the current folder, so that no later link can lead root to another folder. If owners may be forged,
+# goes there step by step, through real folders of root. 65735546 is the type of a FUSE file system.
 enter() {
-    cd "$1"
-    [ "$PWD" = "$(pwd -P)" ] || ! allows_forged_owners ||
-        refuse "$1" "is behind a link, and /etc/fuse.conf has user_allow_other: remove one of them"
+    allows_forged_owners || { cd "$1"; return; }
+    cd /
+    for part in $(echo "$1" | tr / ' '); do
+        [ ! -L "./$part" ] && cd -P "./$part" && [ -O . ] && [ "$(stat -f -c %t .)" != 65735546 ] ||
+            refuse "$1" "is behind a link or a FUSE mount, and /etc/fuse.conf has user_allow_other: remove one of them"
+    done
 }
 
 # Creates the missing parts of the path $1 in folders of root. `mkdir -p` would follow a link that comes late.

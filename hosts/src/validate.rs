@@ -81,7 +81,8 @@ pub(crate) fn jump(text: &str) -> Parsed<String> {
 /// not allowed, because `destroy` deletes files in the folder.
 pub(crate) fn host_dir(text: &str) -> Parsed<PathBuf> {
     const SYSTEM: &str = "/ /home /lib /lib64 /media /mnt /opt /root /run /srv /tmp /usr /usr/bin \
-                          /usr/lib /usr/local /var /var/lib /var/log /var/tmp";
+                          /usr/lib /usr/local /usr/local/bin /usr/local/etc /usr/local/lib \
+                          /usr/local/sbin /usr/sbin /var /var/lib /var/log /var/tmp";
     let path = Path::new(text);
     let clean: PathBuf = path.components().collect();
     let system = ["/proc", "/sys", "/dev", "/bin", "/sbin", "/boot", "/etc"];

@@ -139,7 +139,7 @@ as_user sh -c '
     umask 077; mkdir -p "$1/.ssh" && cd "$1/.ssh" && touch authorized_keys || exit 1
     # The last line may have no line break.
     [ -z "$(tail -c 1 authorized_keys)" ] || echo >> authorized_keys
-    while read -r key; do grep -qxF "$key" authorized_keys || echo "$key" >> authorized_keys; done
+    while read -r key; do grep -qxF "$key" authorized_keys || printf "%s\n" "$key" >> authorized_keys; done
 ' sh "$(getent passwd {user} | cut -d: -f6)" <<'END_OF_KEYS'
 {keys}END_OF_KEYS
 "#
@@ -231,7 +231,8 @@ chmod() { rmdir team/paxos; ln -s ../victim team/paxos; }; give "$PWD/new" 0700"
     #[test]
     fn root_follows_no_link_whose_owner_may_be_forged() {
         let script = r#"allows_forged_owners() { :; }; ln -s victim new
-(give "$PWD/new" 0700); (give "$PWD/new/data" 0700); ls victim/data"#;
+(give "$PWD/new" 0700); (give "$PWD/new/data" 0700); ls victim/data
+stat() { echo 65735546; }; give "$PWD/victim" 0700"#;
         let Some(said) = attack(script) else { return };
         assert!(said.contains("user_allow_other") && said.contains("No such file"), "{said}");
     }
