@@ -360,6 +360,12 @@ fn files_that_another_account_has_put_into_a_shared_folder_are_not_used() {
     run("-i mine.toml bootstrap").expect(0).says("can change the inventory");
     std::fs::set_permissions(shared.join("mine.toml"), std::fs::Permissions::from_mode(0o644))
         .unwrap();
+    // The key is in the folder of a colleague, who has put a link to a secret there.
+    std::fs::create_dir(victim.join("ann")).unwrap();
+    std::os::unix::fs::chown(victim.join("ann"), Some(65_534), None).unwrap();
+    std::os::unix::fs::symlink("/proc/version", victim.join("ann/key.pub")).unwrap();
+    refused(&format!("-i mine.toml bootstrap --key {}/ann/key.pub", victim.display()));
+    std::fs::remove_dir_all(victim.join("ann")).unwrap();
     // A folder was open in the past.
     std::fs::create_dir_all(shared.join("closed/lab")).unwrap();
     plant("closed/lab").unwrap();

@@ -15,7 +15,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::digest;
 use crate::error::{Error, Kind, Result};
-use crate::foreign_files::make_own_folder;
+use crate::foreign_files::{make_own_folder, refuse_writable};
 use crate::part_file::PartFile;
 
 const TRAILER_BYTES: u64 = 128;
@@ -76,7 +76,10 @@ impl Carried {
     /// Writes the node program to `path`, if it is not there yet. Returns false and writes nothing
     /// if the digest of the program is wrong.
     fn write(&self, mut paxosctl: File, path: &Path) -> io::Result<bool> {
-        if digest::of_file(path).is_ok_and(|digest| digest == self.digest) {
+        // A file of another account may be left from a time when the folder was open.
+        if refuse_writable(path).is_ok()
+            && digest::of_file(path).is_ok_and(|digest| digest == self.digest)
+        {
             return Ok(true);
         }
         fs::create_dir_all(path.parent().expect("the path has a folder"))?;
@@ -162,6 +165,16 @@ mod tests {
             fs::write(&path, "changed").unwrap();
         }
         assert_eq!(fs::read_dir(folder.path().join("cache")).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn copy_that_another_account_can_change_is_replaced() {
+        let (folder, carried) = packed(b"node", &digest::of_bytes(b"node"));
+        let path = folder.path().join("paxos-node");
+        fs::write(&path, "node").unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).unwrap();
+        assert!(carried.write(open(&folder), &path).unwrap());
+        refuse_writable(&path).unwrap();
     }
 
     #[test]

@@ -6,8 +6,9 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use config::file_owners::{create_folder, foreign_content, parts_on_the_way};
+use config::file_owners::{ACCESS_LIST, create_folder, foreign_content, parts_on_the_way};
 pub use config::file_owners::{has_own_owner, is_shared, writable_by_others};
+use rustix::fs::{FileType, Mode, OFlags};
 
 use crate::error::{Error, Result};
 
@@ -110,22 +111,29 @@ pub fn refuse_writable(file: &Path) -> Result<()> {
 /// could lead to a secret file.
 pub fn open_without_foreign_links(path: &Path) -> io::Result<fs::File> {
     let path = std::path::absolute(path)?;
-    let file = fs::File::open(&path)?;
-    let own = path.ancestors().find(|part| refuse_writable(part).is_ok()).unwrap_or(Path::new("/"));
-    let expected = own.canonicalize()?.join(path.strip_prefix(own).unwrap_or(&path));
-    let real = fs::read_link(path_of(&file))?;
-    if real != expected {
-        let real = real.display();
-        return Err(io::Error::other(format!(
-            "another account can change this path, and it leads to {real}: if you mean this file, \
-             name it directly"
-        )));
+    // The caller has opened these files, for example with `<(…)` of a shell.
+    let is_open =
+        |part: &Path| part == Path::new("/dev/stdin") || folder_of(part) == Path::new("/dev/fd");
+    let own = path
+        .ancestors()
+        .find(|part| is_open(part) || refuse_writable(part).is_ok())
+        .unwrap_or(Path::new("/"));
+    let mut opened = rustix::fs::open(own, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+    for name in path.strip_prefix(own).unwrap_or(&path) {
+        let flags = OFlags::PATH | OFlags::CLOEXEC | OFlags::NOFOLLOW;
+        opened = rustix::fs::openat(opened, name, flags, Mode::empty())?;
+        if FileType::from_raw_mode(rustix::fs::fstat(&opened)?.st_mode).is_symlink() {
+            return Err(io::Error::other(format!(
+                "{} is a link, and another account can change it: check its target, and name it directly",
+                name.display()
+            )));
+        }
     }
-    Ok(file)
+    fs::File::open(path_of(&opened))
 }
 
 /// Returns a path that leads to this open file, even if its name is given to another file.
-pub fn path_of(file: &fs::File) -> PathBuf {
+pub(crate) fn path_of(file: &impl AsRawFd) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
@@ -143,15 +151,21 @@ pub fn refuse_foreign_program(program: &Path) -> Result<()> {
 pub(crate) fn is_as_safe_as_paxosctl(program: &Path) -> bool {
     let rights =
         |file: io::Result<fs::Metadata>| file.ok().map(|it| (it.uid(), it.gid(), it.mode()));
+    let access_list = |file: &Path| {
+        let mut list = vec![0; 64 << 10];
+        let length = rustix::fs::getxattr(file, ACCESS_LIST, &mut list[..]).unwrap_or(0);
+        list[..length].to_vec()
+    };
     // If `paxosctl` was replaced while it runs, its path may name a file of another account.
     std::env::current_exe().is_ok_and(|own| own.parent() == program.parent())
         && rights(fs::metadata("/proc/self/exe")) == rights(fs::symlink_metadata(program))
+        && access_list(Path::new("/proc/self/exe")) == access_list(program)
 }
 
 /// For tests: lets the account 54321 write to a file of mode 0775, through an access control list.
 #[cfg(test)]
 pub(crate) fn open_by_access_list(path: &Path) -> io::Result<()> {
-    set_list(path, "system.posix_acl_access")
+    set_list(path, ACCESS_LIST)
 }
 
 #[cfg(test)]
@@ -289,6 +303,10 @@ mod tests {
         assert!(is_as_safe_as_paxosctl(program.path()));
         fs::set_permissions(&program, fs::Permissions::from_mode(0o777)).unwrap();
         assert!(!is_as_safe_as_paxosctl(program.path()));
+        if open_by_access_list(program.path()).is_ok() {
+            fs::set_permissions(&program, fs::metadata(&own).unwrap().permissions()).unwrap();
+            assert!(!is_as_safe_as_paxosctl(program.path()), "it has another access control list");
+        }
     }
 
     #[test]

@@ -56,6 +56,8 @@ pub(super) fn explain(destination: &Destination, said: &str) -> Error {
             "load the right key into ssh-agent with `ssh-add`, or set `ssh.user` and \
              `ssh.identity_file` in the inventory",
         )
+    } else if said.contains("Bad owner or permissions") {
+        out.hint("ssh refuses a configuration file that others can write: run `chmod go-w` on it")
     } else if !destination.ssh.jump.is_empty() {
         // The log of the ssh process for a jump host is not available.
         let keys = format!("`paxosctl check --trust -n {name}` checks the keys of the jump hosts");
