@@ -69,6 +69,7 @@ create() {
 # Gives the folder $1 to {{user}}, with the permissions $2. Root may only change a folder if no other account
 # can put a link there. So look again after `mkdir`: in a folder like /tmp, another account may have come first.
 give() {
+    case ":$PATH:" in *":$1:"* | *":$1/"*) refuse "$1" "is in the PATH of root: remove it from there" ;; esac
     create "$1"
     # On a host without a node, the scripts of paxosctl run as root. They hold this lock, because they need the folders
     # to stay those of root.

@@ -238,6 +238,13 @@ stat() { echo 65735546; }; give "$PWD/victim" 0700"#;
     }
 
     #[test]
+    fn root_gives_no_folder_of_its_path_away() {
+        let script = r#"PATH=$PWD/victim/bin:$PATH; give "$PWD/victim" 0755"#;
+        let Some(said) = attack(script) else { return };
+        assert!(said.contains("is in the PATH of root"), "{said}");
+    }
+
+    #[test]
     fn bootstrap_does_not_keep_an_open_umask() {
         let (start, _) = BOOTSTRAP.split_once("\n{\n").unwrap();
         let script = format!("umask 0\n{start}\numask");
