@@ -308,28 +308,19 @@ fn new_connections_wait_for_the_event_loop_and_for_other_strangers() {
     });
 }
 
-/// More clients than there are places for strangers connect as fast as they can, and each sends its
-/// password at once. None of them may lose its place.
+/// A password has arrived before the node accepts its connection. It must not wait behind the other
+/// strangers of its address. Otherwise, the connections of a large pool would displace each other.
 #[test]
-fn many_logins_at_once_do_not_displace_each_other() {
-    crate::descriptors::raise_limit().expect("enough open files");
+fn login_that_has_arrived_passes_the_strangers_of_its_address() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
-        let connect_all = move || {
-            let connect = |_| {
-                let mut client = std::net::TcpStream::connect(address).expect("it listens");
-                client
-                    .write_all(format!("AUTH app {PASSWORD}\r\n").as_bytes())
-                    .expect("it is open");
-                client
-            };
-            let clients = Vec::from_iter((0..2_500).map(connect));
-            clients
-                .iter()
-                .filter(|client| client.peek(&mut [0]).is_ok_and(|count| count == 1))
-                .count()
-        };
-        assert_eq!(tokio::task::spawn_blocking(connect_all).await.expect("no panic"), 2_500);
+        let _other = connect(address).await;
+        until(&alone.handle, |thread| thread.connections.received == 1).await;
+        let other = alone.handle.thread.borrow().connections.sockets.values().next().cloned();
+        let _turn = other.as_ref().expect("a connection").turns[0].lock().await;
+        let mut client = std::net::TcpStream::connect(address).expect("it listens");
+        client.write_all(format!("AUTH app {PASSWORD}\r\n").as_bytes()).expect("it is open");
+        until(&alone.handle, |thread| thread.connections.commands == 1).await;
     });
 }
 
