@@ -352,13 +352,12 @@ impl Source {
             _ => return Err(form.to_owned()),
         };
         let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
-        if login.contains(':') {
-            return Err(
-                "a password must not be an argument, because all accounts of this machine \
-                        can read the arguments of every program. Write the password into the \
-                        environment variable REDISCLI_AUTH, and only the user into the URL"
-                    .to_owned(),
-            );
+        // Some client libraries take the password from `?password=`.
+        if login.contains(':') || rest.contains('?') {
+            let why = "the URL must have no password and no options, because all accounts of this \
+                       machine can read the arguments of every program. Write the password into \
+                       the environment variable REDISCLI_AUTH";
+            return Err(why.to_owned());
         }
         let (address, database) = place.split_once('/').unwrap_or((place, ""));
         let database = match database {
