@@ -9,6 +9,8 @@
 set -eu
 # No other account may write to the new folders and units, whatever umask the login has.
 umask 022
+# This script enters folders like /var/tmp. An empty or relative entry of PATH would find programs of other accounts there.
+PATH=$(IFS=:; for folder in $PATH; do case $folder in /*) printf %s "$folder:" ;; esac; done)/bin
 
 # Because of these braces, the shell reads the whole script before it runs a command. Otherwise, the account of
 # the node would inherit stdin with the rest of the script, and could make root skip parts of it.

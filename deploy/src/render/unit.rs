@@ -245,10 +245,10 @@ stat() { echo 65735546; }; give "$PWD/victim" 0700"#;
     }
 
     #[test]
-    fn bootstrap_does_not_keep_an_open_umask() {
+    fn bootstrap_keeps_no_open_umask_and_no_relative_path() {
         let (start, _) = BOOTSTRAP.split_once("\n{\n").unwrap();
-        let script = format!("umask 0\n{start}\numask");
+        let script = format!("umask 0; PATH=:/sbin:.:bin:/usr/bin:\n{start}\numask; echo $PATH");
         let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
-        assert_eq!(output.stdout, b"0022\n");
+        assert_eq!(output.stdout, b"0022\n/sbin:/usr/bin:/bin\n");
     }
 }
