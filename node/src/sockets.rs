@@ -161,10 +161,10 @@ pub(crate) fn network(address: IpAddr) -> IpAddr {
 /// ones. `all` holds the address of each connection and the time when it was opened, oldest first.
 ///
 /// New connections are spared if there are older ones. Otherwise a program that opens many connections
-/// at once would displace its own ones. But more than a quarter of `places` new ones count as an attack.
-pub(crate) fn first_to_close(all: &[(IpAddr, Instant)], places: usize) -> Option<usize> {
+/// at once would displace its own ones. But if more than a quarter of all are new, this counts as an attack.
+pub(crate) fn first_to_close(all: &[(IpAddr, Instant)]) -> Option<usize> {
     let old = all.partition_point(|(_, opened_at)| opened_at.elapsed() >= NEW_FOR);
-    let from = if old > 0 && all.len() - old <= places / 4 { &all[..old] } else { all };
+    let from = if all.len() - old <= all.len() / 4 { &all[..old] } else { all };
     let mut sorted: Vec<(IpAddr, usize)> = from.iter().map(|(from, _)| *from).zip(0..).collect();
     sorted.sort_unstable();
     let networks = sorted.chunk_by(|one, next| network(one.0) == network(next.0));
@@ -193,7 +193,7 @@ impl Places {
         self.taken.retain(|(_, place)| !place.is_closed());
         if self.taken.len() >= count_max {
             let all = Vec::from_iter(self.taken.iter().map(|(opened, _)| *opened));
-            first_to_close(&all, count_max).and_then(|at| self.taken.remove(at));
+            first_to_close(&all).and_then(|at| self.taken.remove(at));
         }
         let (sender, place) = oneshot::channel();
         self.taken.push_back(((from.to_canonical(), Instant::now()), sender));
@@ -373,7 +373,7 @@ mod tests {
             ["10.0.0.1", "10.0.0.1", "10.0.9.1", "10.0.9.2", "10.0.9.3"],
         ] {
             let all = from.map(|from| (from.parse().unwrap(), Instant::now()));
-            assert_eq!(first_to_close(&all, 0), Some(2));
+            assert_eq!(first_to_close(&all), Some(2));
         }
     }
 

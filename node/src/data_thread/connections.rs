@@ -153,7 +153,7 @@ impl Connections {
         }
         let (ids, all): (Vec<_>, Vec<_>) =
             self.strangers.iter().map(|(id, it)| (*id, (it.address, it.opened_at))).unzip();
-        let Some(at) = first_to_close(&all, STRANGERS_MAX) else { return false };
+        let Some(at) = first_to_close(&all) else { return false };
         let socket = Rc::clone(&self.strangers[&ids[at]]);
         self.close(ids[at]);
         socket.ends_now.notify_one();

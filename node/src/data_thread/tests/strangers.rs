@@ -141,22 +141,21 @@ fn remove_user_with_waiting_requests(last_request: &str) {
 }
 
 /// One address opens more connections within a second than there are places. It must lose its own
-/// ones, and not push out an old client of Sentinel.
+/// ones, and not push out an old client of Sentinel, also if only a few places are left for strangers.
 #[test]
 fn many_new_connections_do_not_displace_an_old_one_of_another_address() {
-    crate::descriptors::raise_limit().expect("enough open files");
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
-        alone.handle.thread.borrow_mut().behaviour.connections_max = 300;
+        alone.handle.thread.borrow_mut().behaviour.connections_max = 24;
         let socket = TcpSocket::new_v4().expect("a socket");
         socket.bind(([127, 0, 0, 2], 0).into()).expect("a loopback address");
         let mut old = socket.connect(address).await.expect("it listens");
         tokio::time::sleep(Duration::from_millis(1_100)).await;
         let mut flood = Vec::new();
-        for _ in 0..310 {
+        for _ in 0..30 {
             flood.push(connect(address).await);
         }
-        until(&alone.handle, |thread| thread.connections.received == 311).await;
+        until(&alone.handle, |thread| thread.connections.received == 31).await;
         assert_eq!(ask(&mut old, "PING\r\n").await, "+PONG\r\n");
     });
 }
@@ -226,17 +225,17 @@ fn strangers_never_take_the_places_of_users() {
 fn new_connections_displace_idle_strangers_and_not_each_other() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
-        alone.handle.thread.borrow_mut().behaviour.connections_max = 4;
+        alone.handle.thread.borrow_mut().behaviour.connections_max = 16;
         let mut idle = Vec::new();
-        for host in 2..6 {
+        for host in 2..18 {
             let socket = TcpSocket::new_v4().expect("a socket");
             socket.bind(([127, 0, 0, host], 0).into()).expect("a loopback address");
             idle.push(socket.connect(address).await.expect("it listens"));
         }
-        until(&alone.handle, |thread| thread.connections.received == 4).await;
+        until(&alone.handle, |thread| thread.connections.received == 16).await;
         tokio::time::sleep(Duration::from_millis(1_100)).await;
         let _pool = [(); 4].map(|()| std::net::TcpStream::connect(address).expect("it listens"));
-        for stranger in &mut idle {
+        for stranger in &mut idle[..4] {
             assert!(is_closed(stranger).await);
         }
     });
