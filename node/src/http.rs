@@ -69,7 +69,7 @@ struct Pages {
     members: RwLock<BTreeSet<IpAddr>>,
     history: Mutex<History>,
     /// When the nodes were last read for the page `/cluster`, and the result as JSON.
-    newest_overview: tokio::sync::Mutex<Option<(Instant, String)>>,
+    newest_overview: Arc<tokio::sync::Mutex<Option<(Instant, String)>>>,
 }
 
 async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Pages>) {
@@ -128,7 +128,7 @@ impl Pages {
         is_address || name == "localhost" || known.any(|known| known.eq_ignore_ascii_case(name))
     }
 
-    async fn answer(&self, from: IpAddr, request: Request) -> Answer {
+    async fn answer(self: &Arc<Self>, from: IpAddr, request: Request) -> Answer {
         if !["GET", "HEAD"].contains(&request.method.as_str()) {
             return Answer::plain(405, "these pages are read-only: use GET or HEAD\n");
         }
@@ -277,7 +277,7 @@ mod tests {
     }
 
     /// Requests a page. Returns the status code and the body of the answer.
-    fn ask(pages: &Pages, from: &str, method: &str, path: &str) -> (u16, String) {
+    fn ask(pages: &Arc<Pages>, from: &str, method: &str, path: &str) -> (u16, String) {
         let request = connection::parse(format!("{method} {path} HTTP/1.1\r\n\r\n").as_bytes());
         let answer = block_on(pages.answer(from.parse().unwrap(), request.unwrap()));
         (answer.status, answer.body)
@@ -339,7 +339,13 @@ mod tests {
         };
         let configuration = Configuration { members: vec![member], ..Configuration::default() };
         pages.latest_status.store(NodeStatus { configuration, ..ready() });
-        let (first, second) = block_on(async { tokio::join!(pages.overview(), pages.overview()) });
+        let (first, second) = block_on(async {
+            // These requests lose their connections while the node waits for its peer.
+            for _ in 0..5 {
+                let _ = tokio::time::timeout(Duration::from_millis(1), pages.overview()).await;
+            }
+            tokio::join!(pages.overview(), pages.overview())
+        });
         assert_eq!(first.unwrap(), second.unwrap());
         silent.set_nonblocking(true).unwrap();
         assert_eq!(silent.incoming().take_while(Result::is_ok).count(), 1);

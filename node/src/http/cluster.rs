@@ -31,19 +31,25 @@ impl Pages {
     }
 
     /// Returns the content of the page `/cluster`, or the reason why there is none yet.
-    pub(super) async fn overview(&self) -> Result<String, String> {
+    pub(super) async fn overview(self: &Arc<Self>) -> Result<String, String> {
         // Other browsers wait for this lock, and then get the same reading.
-        let mut newest = self.newest_overview.lock().await;
+        let mut newest = Arc::clone(&self.newest_overview).lock_owned().await;
         if let Some((read_at, json)) = &*newest
             && read_at.elapsed() < AGE_MAX
         {
             return Ok(json.clone());
         }
-        let status = self.latest_status.newest()?;
-        let overview = overview::overview(&self.read(&status).await, status.id);
-        let json = serde_json::to_string(&overview).expect("an overview can be written as JSON");
-        *newest = Some((Instant::now(), json.clone()));
-        Ok(json)
+        let (pages, status) = (Arc::clone(self), self.latest_status.newest()?);
+        // This task keeps the lock, also if the request loses its connection. Otherwise each new request
+        // would connect to all peers, and many of them would use up the open files of the node.
+        let reading = tokio::spawn(async move {
+            let overview = overview::overview(&pages.read(&status).await, status.id);
+            let json =
+                serde_json::to_string(&overview).expect("an overview can be written as JSON");
+            *newest = Some((Instant::now(), json.clone()));
+            json
+        });
+        reading.await.map_err(|error| error.to_string())
     }
 
     pub(super) async fn remember_events(self: Arc<Self>) {
