@@ -6,10 +6,10 @@ use std::os::fd::AsRawFd;
 use anyhow::{Context, Result, bail};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-/// Open files that are reserved for the node: up to 64 unfinished handshakes and 32 connections
+/// Open files that are reserved for the node: up to 128 unfinished handshakes and 32 connections
 /// between nodes, 96 connections to the HTTP pages, 16 to the admin socket, up to 48 clients that
 /// are being refused, and the files of the journal, snapshots, trace and name lookups.
-const RESERVED: u64 = 320;
+const RESERVED: u64 = 384;
 /// With a lower limit, the node would serve hardly any clients.
 const LIMIT_MIN: u64 = 512;
 

@@ -6,8 +6,8 @@ use std::net::{SocketAddr, TcpStream};
 use super::{Cluster, connect, read_line};
 use crate::processes::Site;
 
-/// The limit of open files: the 320 that a node reserves for itself, and one for each client.
-const FILES: u32 = 320 + CLIENTS_MAX as u32;
+/// The limit of open files: the 384 that a node reserves for itself, and one for each client.
+const FILES: u32 = 384 + CLIENTS_MAX as u32;
 const CLIENTS_MAX: usize = 200;
 const ATTEMPTS: usize = 4_000;
 /// Number of connections that are opened before the first of them reads its reply.
@@ -42,7 +42,7 @@ fn too_many_clients_are_refused_and_the_others_are_served() {
                 "+PONG\r\n" => accepted.push(client),
                 error => {
                     let expected = "-ERR max number of clients reached: 200, because the node may \
-                                    open only 520 files\r\n";
+                                    open only 584 files\r\n";
                     assert_eq!(error, expected);
                     refused += 1;
                 }
