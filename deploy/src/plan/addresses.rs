@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::SocketAddr;
 
 use hosts::Host;
 use monitoring::status::{Configuration, Member};
@@ -93,7 +94,11 @@ pub(super) fn needs_ipv6(host: &Host, facts: &Facts) -> bool {
 fn listens_on(facts: &Facts) -> Option<Addresses> {
     let is_current = facts.process.as_ref()?.config.as_ref() == facts.files.get("node.toml");
     let file: toml::Table = toml::from_str(&facts.settings).ok().filter(|_| is_current)?;
-    let address = |key: &str| Some(file.get("listen")?.get(key)?.as_str()?.to_owned());
+    let address = |key: &str| {
+        // The port goes to the leader, so a host must not send another text.
+        let address: SocketAddr = file.get("listen")?.get(key)?.as_str()?.parse().ok()?;
+        Some(address.to_string())
+    };
     Some(Addresses { peer: address("peer")?, client: address("client")?, http: address("http")? })
 }
 
