@@ -28,6 +28,43 @@ fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
         .says("the host sent a longer output than 256 KiB");
 }
 
+/// n3 was removed, but is still in the inventory. Its host says that n3 leads a newer configuration
+/// with n1. If `paxosctl` believed this, it would ask n3 for its key, and give this key to n1.
+#[test]
+fn removed_host_cannot_pose_as_the_leader() {
+    let Some(site) = Site::new("removed", 3) else { return };
+    let inventory = &site.open_inventory();
+    site.ctl(inventory, &["up"]).expect(0);
+    let get = "cd /opt/paxos && current/paxos-node get /status --config node.toml";
+    let mut page: serde_json::Value =
+        serde_json::from_str(&site.lab.output("n3", get).unwrap()).unwrap();
+    page["role"] = "leader".into();
+    page["ballot"]["configuration"] = 99.into();
+    page["configuration"]["number"] = 99.into();
+    page["configuration"]["members"].as_array_mut().unwrap().remove(1);
+    site.ctl(inventory, &["member", "remove", "n3", "--yes"]).expect(0);
+    site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
+
+    // A shell poses as the node. For `get /status`, it runs the script `get`. It refuses all other commands.
+    let pose = format!(
+        r#"set -e; mkdir /opt/paxos/releases/x; cd /opt/paxos/releases/x; cp /bin/bash paxos-node
+echo "PATH=\$PATH:$PWD" > /root/.bashrc; echo "cat $PWD/page" > get
+cat > page <<'END'
+{page}
+END
+setsid setpriv --reuid paxos --regid paxos --clear-groups ./paxos-node -c 'sleep 300; :' </dev/null >/dev/null 2>&1 &
+echo $! $(cut -d' ' -f22 /proc/$!/stat) > /opt/paxos/paxos-node.pid"#
+    );
+    site.lab.output("n3", &pose).unwrap();
+    // No member runs that could contradict n3, so only n1 starts. It finds no leader.
+    let said = site.ctl(inventory, &["start", "--settle", "6s"]);
+    assert_ne!(said.code, 0, "{said:?}");
+    said.never_says("read the membership");
+    site.ctl(inventory, &["start"]).expect(0);
+    site.ctl(inventory, &HEALTHY).expect(0).says("2/2");
+    site.ctl(inventory, &["backup"]).expect(0);
+}
+
 /// Returns a folder, and in it the path of an inventory whose only node has this `number` as its `port`.
 fn inventory_with(port: &str, number: u16) -> (tempfile::TempDir, String) {
     let folder = tempfile::tempdir().unwrap();

@@ -198,7 +198,11 @@ pub(crate) async fn read(member: &Member) -> Result<Facts> {
 
 pub async fn survey(fleet: &Fleet) -> (AllFacts, Vec<Error>) {
     let (facts, errors) = fleet.gather(async |member| read(&member).await).await;
-    (facts.into_iter().map(|(member, facts)| (member.host.id, facts)).collect(), errors)
+    let mut facts: AllFacts =
+        facts.into_iter().map(|(member, facts)| (member.host.id, facts)).collect();
+    let statuses = facts.iter_mut().filter_map(|(id, facts)| Some((*id, facts.status.as_mut()?)));
+    status::distrust_removed(statuses);
+    (facts, errors)
 }
 
 pub async fn survey_all(fleet: &Fleet) -> Result<AllFacts> {
