@@ -61,8 +61,11 @@ echo $! $(cut -d' ' -f22 /proc/$!/stat) > /opt/paxos/paxos-node.pid"#
     assert_ne!(said.code, 0, "{said:?}");
     said.never_says("read the membership");
     site.ctl(inventory, &["start"]).expect(0);
-    site.ctl(inventory, &HEALTHY).expect(0).says("2/2");
-    site.ctl(inventory, &["backup"]).expect(0);
+    site.ctl(inventory, &["status"]).says("n3 (id 3) was removed").never_says("leader n3");
+    site.ctl(inventory, &["backup"]).expect(0).never_says("backup of n3");
+    site.lab
+        .output("n3", "kill $(cut -d' ' -f1 /opt/paxos/paxos-node.pid)")
+        .expect("n3 still poses");
 }
 
 /// Returns a folder, and in it the path of an inventory whose only node has this `number` as its `port`.
