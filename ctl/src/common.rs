@@ -454,12 +454,15 @@ mod tests {
                 let end = Instant::now() + std::time::Duration::from_secs(1);
                 std::thread::scope(|scope| {
                     scope.spawn(|| {
+                        // Root could also replace the operator's own file, which another account cannot.
+                        rustix::thread::set_thread_uid(rustix::fs::Uid::from_raw(65_534)).unwrap();
                         while Instant::now() < end {
-                            work()
+                            let _ = fs::hard_link(&away, &link);
+                            let _ = fs::remove_file(&link);
                         }
                     });
                     while Instant::now() < end {
-                        let _ = fs::hard_link(&away, &link);
+                        work();
                         let _ = fs::remove_file(&link);
                     }
                 });
