@@ -454,7 +454,7 @@ mod tests {
                 let end = Instant::now() + std::time::Duration::from_secs(1);
                 std::thread::scope(|scope| {
                     scope.spawn(|| {
-                        // Root could also replace the operator's own file, which another account cannot.
+                        // The attacker must not be root, because root could also remove the operator's file.
                         rustix::thread::set_thread_uid(rustix::fs::Uid::from_raw(65_534)).unwrap();
                         while Instant::now() < end {
                             let _ = fs::hard_link(&away, &link);

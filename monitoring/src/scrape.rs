@@ -36,7 +36,8 @@ impl Deadlines {
     }
 }
 
-/// Returns one sample for each target, in the same order.
+/// Returns one sample for each target, in the same order. The status of a removed node names no leader
+/// and no members: see [`crate::status::distrust_removed`].
 pub async fn scrape_all(
     targets: &[Target],
     deadlines: Deadlines,

@@ -161,7 +161,8 @@ pub(crate) fn network(address: IpAddr) -> IpAddr {
 /// ones. `all` holds the address of each connection and the time when it was opened, oldest first.
 ///
 /// New connections are spared if there are older ones. Otherwise a program that opens many connections
-/// at once would displace its own ones. But if more than a quarter of all are new, this counts as an attack.
+/// at once would displace its own ones. But if more than a quarter of the connections are new, they
+/// count as an attack, and none is spared.
 pub(crate) fn first_to_close(all: &[(IpAddr, Instant)]) -> Option<usize> {
     let old = all.partition_point(|(_, opened_at)| opened_at.elapsed() >= NEW_FOR);
     let from = if all.len() - old <= all.len() / 4 { &all[..old] } else { all };

@@ -220,7 +220,8 @@ fn strangers_never_take_the_places_of_users() {
 }
 
 /// Idle strangers from several addresses have all places. A program opens its connections at once, so
-/// its address is the busiest one. They must get the places of the strangers anyway.
+/// its address is the busiest one. They must get the places of the strangers anyway, because they need
+/// only a quarter of the places.
 #[test]
 fn new_connections_displace_idle_strangers_and_not_each_other() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
