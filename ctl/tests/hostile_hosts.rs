@@ -269,7 +269,10 @@ fn changed_program_is_replaced(site: &Site) {
     on("cd /opt/paxos && mv service/settings.old service/settings && echo : >> service.sh");
     site.ctl(inventory, &["restart"]).expect(7).says("the node start script was changed");
 
+    let status_warns = || site.ctl(inventory, &["status"]).stdout.contains("n1 was changed");
+    assert!(!status_warns());
     on("cd /opt/paxos/current && cp paxos-node new && echo >> new && mv new paxos-node");
+    eventually("a warning about the new file", || status_warns().then_some(()));
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("the node program on n1 was changed");
     site.ctl(inventory, &["restart"]).expect(7).says("the node program was changed");
 
@@ -280,6 +283,7 @@ fn changed_program_is_replaced(site: &Site) {
     eventually("the changed program runs", || {
         site.status(inventory).to_string().contains(changed).then_some(())
     });
+    assert!(status_warns());
     site.ctl(inventory, &["status", "-o", "wide"]).says(&format!("{changed} (program changed)"));
     site.ctl(inventory, &["status", "-o", "wide-json"]).says(r#""changed":"program""#);
     site.ctl(inventory, &["member", "lead"]).says("the node program on n1 was changed");
@@ -288,7 +292,7 @@ fn changed_program_is_replaced(site: &Site) {
         .says(&format!("replace release {changed} with"));
     site.ctl(inventory, &["up", "--yes"]).expect(0);
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
-    assert!(!site.status(inventory).to_string().contains(changed));
+    assert!(!site.status(inventory).to_string().contains(changed) && !status_warns());
 
     // `current` is a real folder, so the changed program runs outside of `releases`.
     on(

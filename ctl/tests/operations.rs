@@ -309,6 +309,27 @@ fn pitfall_97_command_that_costs_quorum_or_data_is_refused() {
     assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
 }
 
+/// n2 hears the leader, but cannot connect to any node. It does not lag, because no client writes.
+#[test]
+fn voter_that_cannot_send_does_not_count_towards_the_quorum() {
+    let Some(site) = Site::new("mute", 3) else { return };
+    let inventory = &site.open_inventory();
+    site.ctl(inventory, &["up"]).expect(0);
+    site.ctl(inventory, &["member", "lead", "n1", "--yes"]).expect(0);
+    let rule = "type filter hook output priority 0; tcp dport 7380 reject with tcp reset;";
+    site.lab.output("n2", &format!("nft 'table ip mute {{ chain out {{ {rule} }}; }}'")).unwrap();
+    eventually("a degraded cluster", || {
+        let said = site.ctl(inventory, &["status"]).stdout;
+        (said.contains("degraded") && said.contains("n2 runs, but reaches no other")).then_some(())
+    });
+    let said = site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(7);
+    said.says("n2 has no contact with the leader; stopping n3 leaves 1 caught-up voter of 3");
+
+    site.lab.output("n2", "nft delete table ip mute").unwrap();
+    site.ctl(inventory, &HEALTHY).expect(0);
+    site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
+}
+
 /// `start` and `up` need the state of the selected hosts only.
 #[test]
 fn unreadable_host_blocks_only_commands_that_select_it() {

@@ -1,6 +1,7 @@
 //! The quorum guard. It refuses to stop or remove nodes if the remaining healthy voters would not
-//! be a quorum. A healthy voter runs, has caught up and can accept proposals, as the nodes report
-//! it now. Harmless actions are allowed, for example to stop a node that is down or does not vote.
+//! be a quorum. A healthy voter runs, reaches the leader, has caught up and can accept proposals, as
+//! the nodes report it now. Harmless actions are allowed, for example to stop a node that is down
+//! or does not vote.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -26,6 +27,8 @@ pub enum VoterState {
     Behind(u64),
     /// The voter runs but cannot accept proposals. The text is the reason that the node reports.
     CannotAccept(String),
+    /// Another node leads, but this voter has no contact with it.
+    CutOff,
     /// The node runs, but its data folder is gone. So its votes do not survive a restart.
     LostData,
     /// An interrupted command has left the node on trial. So the host may soon restart the node.
@@ -59,9 +62,10 @@ pub fn voters(
             .map(|host| (host.id, host.name.clone()))
             .collect(),
     };
+    let is_led = statuses().any(|status| status.leader.is_some());
     let voter = |(id, name)| {
         let report = reports.get(&id);
-        let state = report.map_or(VoterState::Unreachable, |r| state_of(r, goal, slack));
+        let state = report.map_or(VoterState::Unreachable, |r| state_of(r, goal, slack, is_led));
         Voter { id, name, state }
     };
     members.into_iter().map(voter).collect()
@@ -80,7 +84,9 @@ pub fn voters_in_facts(inventory: &hosts::Inventory, facts: &AllFacts) -> Vec<Vo
     voters
 }
 
-fn state_of(report: &NodeReport, goal: u64, slack: u64) -> VoterState {
+/// `is_led` is true if any node knows a leader. Without a leader no voter counts as cut off, because a
+/// restart may be the repair.
+fn state_of(report: &NodeReport, goal: u64, slack: u64, is_led: bool) -> VoterState {
     let status = match report {
         NodeReport::Stopped => return VoterState::Down,
         NodeReport::Silent => return VoterState::Silent,
@@ -96,6 +102,9 @@ fn state_of(report: &NodeReport, goal: u64, slack: u64) -> VoterState {
     if !status.can_accept {
         let reason = status.can_accept_reason.clone();
         return VoterState::CannotAccept(reason.unwrap_or_else(|| "no reason given".to_owned()));
+    }
+    if is_led && status.leader.is_none() {
+        return VoterState::CutOff;
     }
     VoterState::CaughtUp
 }
@@ -194,6 +203,7 @@ impl fmt::Display for VoterState {
             VoterState::CaughtUp => f.write_str("has caught up"),
             VoterState::Behind(slots) => write!(f, "is {slots} slots behind"),
             VoterState::CannotAccept(reason) => write!(f, "cannot accept proposals ({reason})"),
+            VoterState::CutOff => f.write_str("has no contact with the leader"),
             VoterState::LostData => f.write_str("has lost its data folder"),
             VoterState::OnTrial => f.write_str(
                 "may soon restart, because an interrupted `up` or `rollback` has left it on trial (run \
@@ -306,7 +316,7 @@ mod tests {
         let reports = [(1, NodeReport::Silent), (2, NodeReport::Stopped)].into_iter();
         let reports = cluster_state::by_node(reports);
         let states: Vec<VoterState> =
-            reports.values().map(|report| state_of(report, 0, 0)).collect();
+            reports.values().map(|report| state_of(report, 0, 0, true)).collect();
         assert_eq!(states, [Silent, Down]);
         check(
             &[CaughtUp, Silent, Down],

@@ -76,14 +76,14 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Returns the state of all voters. If a voter seems to lag, reads all nodes a second time,
-    /// because clients may write between the readings of two nodes.
+    /// Returns the state of all voters. If a voter seems to lag or to be cut off, reads all nodes
+    /// a second time, because writes or an election may happen between the readings of two nodes.
     async fn voters(&self) -> Vec<guard::Voter> {
         let max_lag_slots = self.inventory.guard.max_lag_slots;
         let now = cluster_state::read(self.fleet).await;
         let hosts = &self.inventory.hosts;
         let voters = guard::voters(hosts, &now.by_node(), max_lag_slots, None);
-        if !voters.iter().any(|voter| matches!(voter.state, VoterState::Behind(_))) {
+        if !voters.iter().any(|v| matches!(v.state, VoterState::Behind(_) | VoterState::CutOff)) {
             return voters;
         }
         tokio::time::sleep(Duration::from_millis(500)).await;

@@ -31,10 +31,13 @@ pub struct NodeStatus {
     /// Distinguishes builds of the same version. If `paxosctl` has installed the program, this is
     /// the name of its folder (12 hex digits of the program's digest), otherwise the commit.
     pub build: String,
+    /// True if the program or its file is no longer the one that `paxosctl` has installed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_changed_program: bool,
     /// The processor architecture of the program, as `uname -m` names it. Empty in older releases.
     pub arch: String,
     pub role: Role,
-    /// The id of the leader, as far as this node knows. It may be the node itself.
+    /// The id of the leader, if this node hears it and can send to it. It may be the node itself.
     pub leader: Option<u32>,
     /// Time since this node got its last message from the leader. 0 on the leader.
     pub leader_contact_ms: Option<u64>,

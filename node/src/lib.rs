@@ -38,21 +38,37 @@ pub mod trace;
 mod types;
 pub mod wire;
 
+use std::path::PathBuf;
+use std::sync::LazyLock;
+
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules};
 
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Identifies this build. If `paxosctl` has installed the program, this is the beginning of its
 /// digest, which is also the name of its folder. Otherwise, it is the git commit.
-pub static BUILD: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
-    let program = std::env::current_exe().unwrap_or_default();
-    let folder = program.parent().and_then(std::path::Path::file_name).unwrap_or_default();
-    let folder = folder.to_string_lossy();
-    let is_digest = folder.len() == 12 && folder.chars().all(|c| c.is_ascii_hexdigit());
-    let program = if is_digest { std::fs::read("/proc/self/exe").ok() } else { None };
+pub static BUILD: LazyLock<String> = LazyLock::new(|| {
+    let program = INSTALLED_AT.as_ref().and_then(|_| std::fs::read("/proc/self/exe").ok());
     let digest = |bytes: Vec<u8>| ring::digest::digest(&ring::digest::SHA256, &bytes);
     program.map_or(GIT_SHA.to_owned(), |bytes| hex::encode(&digest(bytes).as_ref()[..6]))
 });
+
+/// The path of this program at its start, if `paxosctl` has installed it.
+static INSTALLED_AT: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
+    let program = std::env::current_exe().ok()?;
+    let folder = program.parent()?.file_name()?.to_str()?;
+    let is_digest = folder.len() == 12 && folder.chars().all(|c| c.is_ascii_hexdigit());
+    is_digest.then_some(program)
+});
+
+/// Returns true if the installed program was changed before its start, or its file was replaced, moved
+/// or deleted later. Linux refuses writes to the file of a running program.
+fn has_changed_program() -> bool {
+    INSTALLED_AT.as_ref().is_some_and(|at| {
+        let has_other_digest = at.parent().is_some_and(|folder| !folder.ends_with(&*BUILD));
+        has_other_digest || std::env::current_exe().is_ok_and(|now| now != *at)
+    })
+}
 
 pub const GIT_SHA: &str = match option_env!("GIT_SHA") {
     Some(sha) => sha,

@@ -35,7 +35,8 @@ const STABLE_MS: u64 = 60_000;
 
 /// Returns the findings about one member.
 pub(super) fn of_node(status: &NodeStatus) -> impl Iterator<Item = Finding> {
-    [lost_data, stuck, restarts, disk, memory, slow_sync].into_iter().filter_map(|of| of(status))
+    let all = [lost_data, stuck, restarts, changed_program, disk, memory, slow_sync];
+    all.into_iter().filter_map(|of| of(status))
 }
 
 /// Returns the first finding because of which this node adds no redundancy.
@@ -99,6 +100,15 @@ fn restarts(status: &NodeStatus) -> Option<Finding> {
         severity: if is_over { Severity::Advice } else { Severity::Unreliable },
         what: format!("{name} restarted {times} in {minutes} minutes{since}"),
         next_step: format!("`paxosctl logs -n {name}` shows why it crashes"),
+    })
+}
+
+fn changed_program(status: &NodeStatus) -> Option<Finding> {
+    let name = &status.name;
+    status.has_changed_program.then(|| Finding {
+        severity: Severity::Advice,
+        what: format!("the node program on {name} was changed or deleted after its installation"),
+        next_step: format!("find out who has done this. `paxosctl up -n {name}` installs it again"),
     })
 }
 

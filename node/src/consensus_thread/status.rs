@@ -15,7 +15,10 @@ use crate::peers::OlderCopy;
 impl ConsensusThread {
     pub(super) fn status(&mut self, now: Now) -> NodeStatus {
         let alone = self.check_isolation(now);
-        let leader = self.consensus.replica.happy_with(now).map(|id| id.0);
+        // A follower that hears the leader but cannot send to it neither votes nor serves clients.
+        let is_reached =
+            |id: &NodeId| *id == self.setup.identity.id || self.links.is_connected(*id);
+        let leader = self.consensus.replica.happy_with(now).filter(is_reached).map(|id| id.0);
         let former = self.tracker.last_leader;
         self.tracker.observe_leader(now, leader, &self.metrics.exposition);
         if former != self.tracker.last_leader {
@@ -46,6 +49,7 @@ impl ConsensusThread {
             version: crate::VERSION.to_owned(),
             git_sha: crate::GIT_SHA.to_owned(),
             build: crate::BUILD.clone(),
+            has_changed_program: crate::has_changed_program(),
             arch: std::env::consts::ARCH.to_owned(),
             role: self.role(),
             leader,
