@@ -28,8 +28,8 @@ fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
         .says("the host sent a longer output than 256 KiB");
 }
 
-/// n3 was removed, but is still in the inventory. Its host says that n3 leads a newer configuration
-/// with n1. If `paxosctl` believed this, it would ask n3 for its key, and give this key to n1.
+/// n3 was removed. Its host says that n3 leads a newer configuration with n1, and that n2 was removed. If
+/// `paxosctl` believed this, it would ask n3 for its key, and give this key to n1.
 #[test]
 fn removed_host_cannot_pose_as_the_leader() {
     let Some(site) = Site::new("removed", 3) else { return };
@@ -42,6 +42,7 @@ fn removed_host_cannot_pose_as_the_leader() {
     page["ballot"]["configuration"] = 99.into();
     page["configuration"]["number"] = 99.into();
     page["configuration"]["members"].as_array_mut().unwrap().remove(1);
+    page["configuration"]["removed"] = vec![2].into();
     site.ctl(inventory, &["member", "remove", "n3", "--yes"]).expect(0);
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
 
@@ -56,12 +57,8 @@ setsid setpriv --reuid paxos --regid paxos --clear-groups ./paxos-node -c 'sleep
 echo $! $(cut -d' ' -f22 /proc/$!/stat) > /opt/paxos/paxos-node.pid"#
     );
     site.lab.output("n3", &pose).unwrap();
-    // No member runs that could contradict n3, so only n1 starts. It finds no leader.
-    let said = site.ctl(inventory, &["start", "--settle", "6s"]);
-    assert_ne!(said.code, 0, "{said:?}");
-    said.never_says("read the membership");
-    site.ctl(inventory, &["start"]).expect(0);
-    site.ctl(inventory, &["status"]).says("n3 (id 3) was removed").never_says("leader n3");
+    site.ctl(inventory, &["start"]).expect(0).never_says("read the membership");
+    site.ctl(inventory, &HEALTHY).expect(0).says("2/2 up").never_says("n3");
     site.ctl(inventory, &["backup"]).expect(0).never_says("backup of n3");
     site.lab
         .output("n3", "kill $(cut -d' ' -f1 /opt/paxos/paxos-node.pid)")

@@ -56,15 +56,6 @@ impl Cluster {
         fs::write(&self.inventory, self.text() + &host).unwrap();
     }
 
-    /// Deletes the lines of the inventory that the command told the operator to delete.
-    fn delete_lines(&self, said: &Said) {
-        let quoted = said.stderr.lines().filter_map(|line| line.strip_prefix("  | "));
-        let lines: String = quoted.map(|line| format!("{line}\n")).collect();
-        let text = self.text();
-        assert!(lines.starts_with("[[host]]") && text.contains(&lines), "{}", said.stderr);
-        fs::write(&self.inventory, text.replace(&lines, "")).unwrap();
-    }
-
     /// Checks that several commands succeed and print `words`, which describe a difference between
     /// the inventory and the membership.
     fn every_look_says(&self, words: &str) {
@@ -147,7 +138,7 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() {
     for (name, left) in [("n5", 4), ("n4", 3)] {
         let said = cluster.ctl(&["member", "remove", name, "--yes"]).expect(0);
         let said = said.says(&format!("redundancy: {left} of {left} voters caught up"));
-        cluster.delete_lines(&said.says("is never used again"));
+        said.says("is never used again").says("into a comment");
         writes_go_on(&load).await;
         pause(&format!("remove {name}"));
         let left = cluster.site.lab.output(name, "cat /var/lib/paxos/tombstone").unwrap();
@@ -253,8 +244,7 @@ async fn three_hosts_are_replaced_by_three_others_under_load() {
         cluster.write_host(new, id, new, "");
         stats.reset_gap();
         let said = cluster.ctl(&["member", "replace", old, new, "--yes"]).expect(0);
-        let said = said.says("redundancy restored: 3 of 3 voters caught up, can lose 1 more");
-        cluster.delete_lines(&said);
+        said.says("redundancy restored: 3 of 3 voters caught up, can lose 1 more");
         writes_go_on(&load).await;
         show(&format!(
             "replace {old} by {new}: longest time without an acknowledged write {:?}",
@@ -310,7 +300,7 @@ fn replaced_while_one_slept(lab: &str) -> Option<Cluster> {
     for (old, new, id) in [("n1", "n4", 4), ("n2", "n5", 5)] {
         cluster.write_host(new, id, new, "");
         let said = cluster.ctl(&["member", "replace", old, new, "--yes"]).expect(0);
-        cluster.delete_lines(&said.says("2 of 3 voters caught up").says("n3 is down"));
+        said.says("2 of 3 voters caught up").says("n3 is down");
     }
     assert_eq!(cluster.voters(), ["n3", "n4", "n5"]);
     // n3 knows only n1, n2 and itself. Check that the removed nodes n1 and n2 have stopped, so that
@@ -364,8 +354,11 @@ fn pitfall_25_harmful_change_is_refused_with_a_solution() {
     cluster.ctl(&["member", "promote", "n4", "--yes"]).expect(0).says("3 of 4 voters caught up");
 
     // A dead voter may be removed. Its host is still reachable, but the node must not start again.
+    let with_n3 = cluster.text();
     let said = cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0);
     said.says("redundancy: 3 of 3 voters caught up").says("id 3 is never used again");
+    // Another operator still has n3 in the inventory.
+    fs::write(&cluster.inventory, &with_n3).unwrap();
     let tombstone = cluster.site.lab.output("n3", "cat /var/lib/paxos/tombstone").unwrap();
     assert!(tombstone.contains("removed by configuration"), "{tombstone}");
     cluster.every_look_says("n3 (id 3) was removed");
@@ -381,7 +374,10 @@ fn pitfall_25_harmful_change_is_refused_with_a_solution() {
         .says("n3 (id 3) was removed");
     cluster.ctl(&["status", "-o", "wide"]).expect(0).says("removed");
     cluster.ctl(&["member", "add", "n3", "--yes"]).expect(2).says("never used again");
-    cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0).says("No changes");
+    cluster.ctl(&["member", "remove", "n3", "--dry-run"]).expect(0).says("No changes");
+    cluster.ctl(&["member", "remove", "3", "--yes"]).expect(0).says("Delete its [[host]] now");
+    assert_eq!(cluster.text(), with_n3);
+    cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0).says("into a comment");
     let audit = cluster.ctl(&["debug", "audit"]).expect(0);
     audit.says("member add n4").says("member remove n3").says("member lead n1");
 }

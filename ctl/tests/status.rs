@@ -281,7 +281,9 @@ fn prometheus_follows_a_replacement(cluster: &Cluster) {
     };
     assert_eq!(nodes(), ["n1", "n2", "n3"]);
     cluster.write_host(4, "");
+    let with_n3 = fs::read(&cluster.inventory).unwrap();
     let said = cluster.ctl(&["member", "replace", "n3", "n4", "--yes"]).expect(0);
+    fs::write(&cluster.inventory, with_n3).unwrap();
     said.says("Prometheus now monitors n1, n2, n4");
     assert_eq!(nodes(), ["n1", "n2", "n4"]);
     // n3 was replaced, but is still in the inventory. The following commands must ignore n3 and

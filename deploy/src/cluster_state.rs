@@ -40,11 +40,7 @@ pub async fn read(fleet: &Fleet) -> ClusterState {
 }
 
 pub async fn read_some(fleet: &Fleet, which: impl Fn(&hosts::Host) -> bool) -> ClusterState {
-    let (mut hosts, errors) = fleet.gather_from(which, read_one).await;
-    status::distrust_removed(hosts.iter_mut().filter_map(|(member, report)| match report {
-        NodeReport::Running(status) => Some((member.host.id, &mut **status)),
-        NodeReport::Stopped | NodeReport::Silent => None,
-    }));
+    let (hosts, errors) = fleet.gather_from(which, read_one).await;
     ClusterState { hosts, errors }
 }
 

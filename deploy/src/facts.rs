@@ -198,11 +198,7 @@ pub(crate) async fn read(member: &Member) -> Result<Facts> {
 
 pub async fn survey(fleet: &Fleet) -> (AllFacts, Vec<Error>) {
     let (facts, errors) = fleet.gather(async |member| read(&member).await).await;
-    let mut facts: AllFacts =
-        facts.into_iter().map(|(member, facts)| (member.host.id, facts)).collect();
-    let statuses = facts.iter_mut().filter_map(|(id, facts)| Some((*id, facts.status.as_mut()?)));
-    status::distrust_removed(statuses);
-    (facts, errors)
+    (facts.into_iter().map(|(member, facts)| (member.host.id, facts)).collect(), errors)
 }
 
 pub async fn survey_all(fleet: &Fleet) -> Result<AllFacts> {

@@ -1,6 +1,5 @@
-//! Changes the users in the text of an inventory, because password digests are too long to type.
-//! All other text stays the same. A JSON inventory is not edited, because another program generates
-//! it.
+//! Changes the users and hosts in the text of an inventory. All other text stays the same. A JSON
+//! inventory is not edited, because another program generates it.
 
 use config::spanned::{self, Spanned};
 use config::{Span, User};
@@ -63,20 +62,13 @@ pub fn remove_user(text: &str, name: &str) -> Result<String, EditError> {
     Ok(format!("{before}{end}{after}"))
 }
 
-/// A range of lines, counted from 1.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lines {
-    pub first: usize,
-    pub last: usize,
-    pub text: String,
-}
-
-/// Returns the lines from `[[host]]` to the host's last value.
-pub fn lines_of_host(text: &str, name: &str) -> Result<Lines, EditError> {
+/// Turns the lines from `[[host]]` to the host's last value into comments. They stay in the text, to
+/// show that the id was used.
+pub fn remove_host(text: &str, name: &str) -> Result<String, EditError> {
     let lines = lines(text, find(text, &read(text)?, "host", name)?);
-    let first = text[..lines.start].matches('\n').count() + 1;
-    let last = first + text[lines.clone()].matches('\n').count();
-    Ok(Lines { first, last, text: text[lines].to_owned() })
+    let (before, after) = (&text[..lines.start], &text[lines.end..]);
+    let host = text[lines].replace('\n', "\n# ");
+    Ok(format!("{before}# Removed from the cluster:\n# {host}{after}"))
 }
 
 fn read(text: &str) -> Result<Spanned, EditError> {
@@ -168,17 +160,16 @@ mod tests {
     }
 
     #[test]
-    fn the_lines_of_a_host_are_found() {
+    fn removed_host_becomes_a_comment() {
         let text = "schema = 1\n\n[[host]]\nname = \"a\"\nid = 1 # one\n\n# the other\n[[host]]\n\
                     name = \"b\"\nid = 2\n[host.ssh]\nport = 22\n\n[guard]\nspread = \"zone\"\n";
-        let lines = |name: &str| lines_of_host(text, name).unwrap();
-        let a =
-            Lines { first: 3, last: 5, text: "[[host]]\nname = \"a\"\nid = 1 # one".to_owned() };
-        assert_eq!(lines("a"), a);
-        let b = "[[host]]\nname = \"b\"\nid = 2\n[host.ssh]\nport = 22".to_owned();
-        assert_eq!(lines("b"), Lines { first: 8, last: 12, text: b });
-        assert_eq!(lines_of_host(text, "c"), Err(EditError::Missing("host", "c".to_owned())));
-        assert_eq!(lines_of_host("{}", "c"), Err(EditError::Json));
+        let without_both = "schema = 1\n\n# Removed from the cluster:\n# [[host]]\n# name = \"a\"\n\
+                            # id = 1 # one\n\n# the other\n# Removed from the cluster:\n# [[host]]\n\
+                            # name = \"b\"\n# id = 2\n# [host.ssh]\n# port = 22\n\n[guard]\n\
+                            spread = \"zone\"\n";
+        assert_eq!(remove_host(&remove_host(text, "a").unwrap(), "b").unwrap(), without_both);
+        assert_eq!(remove_host(text, "c"), Err(EditError::Missing("host", "c".to_owned())));
+        assert_eq!(remove_host("{}", "c"), Err(EditError::Json));
     }
 
     #[test]

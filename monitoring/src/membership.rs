@@ -37,8 +37,8 @@ pub fn difference(
 /// Returns the hint for a host of the inventory that was removed from the cluster.
 pub fn removed(name: &str, id: u32) -> String {
     format!(
-        "{name} (id {id}) was removed from the cluster, and its id is never used again. You can \
-         delete its [[host]] from the inventory"
+        "{name} (id {id}) was removed from the cluster, and its id is never used again. Delete its \
+         [[host]] from the inventory, because paxosctl trusts every host there"
     )
 }
 

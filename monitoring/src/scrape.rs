@@ -51,10 +51,6 @@ pub async fn scrape_all(
     for task in tasks {
         samples.push(task.await.expect("the task neither panics nor is it aborted"));
     }
-    let statuses = samples.iter_mut().filter_map(|Sample { target, outcome }| {
-        Some((target.id, &mut outcome.as_mut().ok()?.status))
-    });
-    crate::status::distrust_removed(statuses);
     samples
 }
 

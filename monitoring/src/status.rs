@@ -451,21 +451,6 @@ pub fn newest_configuration<'a>(
     configurations.filter(|c| !c.members.is_empty()).max_by_key(|c| c.number)
 }
 
-/// Deletes what a removed node says about the leader and the members. Its host may be hostile, and
-/// could otherwise make `paxosctl` give a new key to the members. A node counts as removed if another
-/// host says so. Each status comes with the id of its host in the inventory.
-pub fn distrust_removed<'a>(statuses: impl Iterator<Item = (u32, &'a mut NodeStatus)>) {
-    let statuses: Vec<_> = statuses.collect();
-    let removed = statuses.iter().flat_map(|(host, status)| {
-        status.configuration.removed.iter().copied().filter(move |id| id != host)
-    });
-    let removed: Vec<u32> = removed.collect();
-    for (host, status) in statuses.into_iter().filter(|(host, _)| removed.contains(host)) {
-        (status.id, status.role, status.leader) = (host, Role::Follower, None);
-        status.configuration = Configuration::default();
-    }
-}
-
 /// Names the peers for which the leader slows down clients that write, if there are any.
 pub fn writers_slowed(peers: &[Peer]) -> Option<String> {
     let slow = peers.iter().filter(|peer| peer.slows_writers);

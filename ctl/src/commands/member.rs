@@ -4,6 +4,7 @@
 mod lead;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 use deploy::facts::AllFacts;
@@ -14,7 +15,7 @@ use deploy::plan::{DesiredState, Plan};
 use deploy::procedures;
 use deploy::run::Run;
 use hosts::Inventory;
-use hosts::edit::Lines;
+use serde_json::json;
 
 use super::monitor;
 use crate::apply::{self, LockWait, apply};
@@ -52,7 +53,8 @@ enum Change {
     Promote(NewMember),
     /// Remove a member from the cluster permanently.
     ///
-    /// The removed node stops by itself. A member can also be removed if its host is dead.
+    /// The removed node stops by itself. A member can also be removed if its host is dead. At the end,
+    /// the command turns its [[host]] in the inventory into a comment.
     Remove {
         /// Name of the member.
         #[arg(value_name = "NODE")]
@@ -63,7 +65,8 @@ enum Change {
     /// Replace a member, for example after its disk was lost.
     ///
     /// The new host must be in the inventory, with an id that was never used. It may be the same
-    /// machine as the old host, if the old data was moved away.
+    /// machine as the old host, if the old data was moved away. At the end, the command turns the
+    /// old [[host]] in the inventory into a comment.
     Replace {
         /// Name of the member to remove.
         #[arg(value_name = "OLD")]
@@ -167,29 +170,26 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     let redundancy = if is_dry_run { None } else { Some(guard::redundancy(&fleet).await) };
     monitor::follow_members(&inventory, &fleet, context).await;
     let departed = applied.plan.change.as_ref().and_then(|change| change.leaves.as_ref());
-    let lines = departed.and_then(|member| {
-        let host = inventory.host_by_id(member.id)?;
-        hosts::edit::lines_of_host(&inventory.text, &host.name).ok()
-    });
-    if let Some(redundancy) = &redundancy
-        && !context.json()
-    {
+    if let Some(redundancy) = redundancy.as_ref().filter(|_| !context.json()) {
         context.ui.data(change.redundancy_in_words(redundancy));
-        if let Some(member) = departed {
-            say_what_to_delete(context, &inventory, member, lines.as_ref());
-            if !redundancy.missing.is_empty() {
-                context.ui.warn(format!(
-                    "a member that has missed the removal still trusts the key of {0}. If this key may \
-                     be stolen, let only members reach the peer ports until all members have caught up",
-                    member.name
-                ));
-            }
+    }
+    let mut is_inventory_changed = false;
+    if let Some(member @ DepartingMember { name, id, .. }) = departed
+        && let Change::Remove { name: typed, .. } | Change::Replace { old: typed, .. } = action
+        && !context.global.dry_run
+    {
+        context
+            .ui
+            .say(format!("{name} is no longer a member, and its id {id} is never used again"));
+        is_inventory_changed = forget_host(context, &inventory, member, typed);
+        if redundancy.as_ref().is_some_and(|redundancy| !redundancy.missing.is_empty()) {
+            context.ui.warn(format!(
+                "a member that has missed the removal still trusts the key of {name}. If this key may \
+                 be stolen, let only members reach the peer ports until all members have caught up"
+            ));
         }
     }
-    let own = serde_json::json!({
-        "redundancy": redundancy,
-        "delete_from_inventory": lines.as_ref().map(|lines| &lines.text),
-    });
+    let own = json!({ "redundancy": redundancy, "inventory_changed": is_inventory_changed });
     applied.report(context, &change.command, own);
     if !is_dry_run && !context.json() {
         // Only `add` can be undone. A removed member can never return, and a voter never becomes a
@@ -275,22 +275,37 @@ impl MemberChange<'_> {
     }
 }
 
-fn say_what_to_delete(
+/// Takes the host of a removed member out of the inventory, because `paxosctl` trusts every host there.
+/// Warns if this is not possible. `typed` is the name on the command line. Returns true if the file was
+/// changed.
+fn forget_host(
     context: &Context,
     inventory: &Inventory,
-    DepartingMember { name, id, .. }: &DepartingMember,
-    lines: Option<&Lines>,
-) {
-    let origin = &inventory.origin;
-    let mut text = format!("{name} is no longer a member, and its id {id} is never used again");
-    if let Some(Lines { text: lines, first, last, .. }) = lines {
-        text += &format!(". Delete lines {first} to {last} of {origin}:\n");
-        for line in lines.lines() {
-            text += format!("  | {line}").trim_end();
-            text.push('\n');
+    member: &DepartingMember,
+    typed: &str,
+) -> bool {
+    let Some(host) = inventory.host_by_id(member.id) else { return false };
+    let (name, origin, path) = (&host.name, &inventory.origin, context.global.inventory.as_path());
+    let edit = || -> Result<(), Box<dyn std::error::Error>> {
+        if path == Path::new("-") {
+            return Err("the inventory comes from stdin".into());
         }
-    } else if inventory.host_by_id(*id).is_some() {
-        text += &format!(". Delete its [[host]] from {origin}");
+        // The id comes from a node, and a node must not choose what is edited.
+        if name != typed {
+            return Err(format!("its name there is not {typed}").into());
+        }
+        // Read the file again, because the user may have edited it while the command ran.
+        let text = hosts::edit::remove_host(&hosts::load(path)?.text, name)?;
+        hosts::parse(&text, origin, path.parent().unwrap_or(Path::new(".")))?;
+        Ok(common::update_trusted_file(path, text)?)
+    };
+    let edited = edit();
+    match &edited {
+        Ok(()) => context.ui.say(format!("turned the [[host]] of {name} in {origin} into a comment")),
+        Err(error) => context.ui.warn(format!(
+            "cannot take {name} out of {origin}: {error}. Delete its [[host]] now, because paxosctl \
+             trusts every host of the inventory"
+        )),
     }
-    context.ui.say_lines(text);
+    edited.is_ok()
 }

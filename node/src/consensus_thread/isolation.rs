@@ -42,7 +42,7 @@ impl ConsensusThread {
              {troubles}. If the network works, the members have changed while this node was down: \
              see `paxosctl status -o wide`. If the list contains {own}, run `paxosctl up`, which tells \
              this node the address of a current member. If not, {own} was removed from the cluster: \
-             run `paxosctl member remove {own}` to stop it"
+             with its [[host]] in the inventory, run `paxosctl member remove {own}` to stop it"
         )
     }
 }
