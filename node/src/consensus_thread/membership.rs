@@ -57,12 +57,12 @@ pub struct Membership {
 impl Membership {
     pub fn new(own: NodeId, configuration: &Configuration, initial: Configuration) -> Membership {
         let mut introduced = initial.members;
-        // If the configuration has another address for a member, the members file is out of date:
-        // ignore the address in the file.
+        // After this node has joined, only the configuration counts. The members file may be out of
+        // date, or a hostile leader may have added a key to it.
         introduced.retain(|id, member| {
             let known = configuration.members.get(id);
             is_before_joining(own, configuration)
-                || known.is_none_or(|known| known.peer_address == member.peer_address)
+                || known.is_some_and(|known| known.peer_address == member.peer_address)
         });
         Membership { own, followed: configuration.clone(), introduced, ..Membership::default() }
     }
@@ -378,6 +378,14 @@ mod tests {
         };
         let members = members.map(member).into();
         Configuration { number, members, ..Configuration::default() }
+    }
+
+    /// A hostile leader has added n77 to the members file of the new node n5.
+    #[test]
+    fn member_trusts_no_other_node_of_its_members_file_after_a_restart() {
+        let file = configuration(0, [(3, "c"), (77, "planted")]);
+        let joined = configuration(4, [(3, "c"), (5, "own")]);
+        assert_eq!(Membership::new(NodeId(5), &joined, file).reachable(&joined), joined);
     }
 
     /// A new node starts with the current members in its members file. Then it applies the log from
