@@ -54,7 +54,7 @@ enum Change {
     /// Remove a member from the cluster permanently.
     ///
     /// The removed node stops by itself. A member can also be removed if its host is dead. At the end,
-    /// the command turns its [[host]] in the inventory into a comment.
+    /// the command turns its `[[host]]` in the inventory into a comment.
     Remove {
         /// Name of the member.
         #[arg(value_name = "NODE")]
@@ -66,7 +66,7 @@ enum Change {
     ///
     /// The new host must be in the inventory, with an id that was never used. It may be the same
     /// machine as the old host, if the old data was moved away. At the end, the command turns the
-    /// old [[host]] in the inventory into a comment.
+    /// old `[[host]]` in the inventory into a comment.
     Replace {
         /// Name of the member to remove.
         #[arg(value_name = "OLD")]
