@@ -247,12 +247,14 @@ fn hidden_program_is_replaced(site: &Site) {
 fn changed_program_is_replaced(site: &Site) {
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let inventory = &site.open_inventory();
+    let status_warns = || site.ctl(inventory, &["status"]).stdout.contains("n1 was changed");
     // The link `current` leads to a changed program in another folder of the same name.
     let release = on("basename $(readlink /opt/paxos/current)");
     let (own, other) = (format!("releases/{}", release.trim()), format!("x/{}", release.trim()));
     on(&format!("cd /opt/paxos && mkdir x && cp -r {own} x && echo >> {other}/paxos-node"));
     on(&format!("ln -sfn {other} /opt/paxos/current"));
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("the node program on n1 was changed");
+    assert!(status_warns());
     // The account of the node can run this program, but cannot read it.
     on(&format!("chmod 111 /opt/paxos/{other}/paxos-node"));
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("the node program on n1 was changed");
@@ -266,10 +268,9 @@ fn changed_program_is_replaced(site: &Site) {
     on("cd /opt/paxos && mv service/settings.old service/settings && echo : >> service.sh");
     site.ctl(inventory, &["restart"]).expect(7).says("the node start script was changed");
 
-    let status_warns = || site.ctl(inventory, &["status"]).stdout.contains("n1 was changed");
     assert!(!status_warns());
     on("cd /opt/paxos/current && cp paxos-node new && echo >> new && mv new paxos-node");
-    eventually("a warning about the new file", || status_warns().then_some(()));
+    assert!(status_warns());
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("the node program on n1 was changed");
     site.ctl(inventory, &["restart"]).expect(7).says("the node program was changed");
 

@@ -36,8 +36,7 @@ impl Deadlines {
     }
 }
 
-/// Returns one sample for each target, in the same order. The status of a removed node names no leader
-/// and no members: see [`crate::status::distrust_removed`].
+/// Returns one sample for each target, in the same order.
 pub async fn scrape_all(
     targets: &[Target],
     deadlines: Deadlines,

@@ -31,7 +31,8 @@ pub struct NodeStatus {
     /// Distinguishes builds of the same version. If `paxosctl` has installed the program, this is
     /// the name of its folder (12 hex digits of the program's digest), otherwise the commit.
     pub build: String,
-    /// True if the program or its file is no longer the one that `paxosctl` has installed.
+    /// True if the running program, or the one for the next start, was changed after its installation.
+    /// Set when the page is read.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_changed_program: bool,
     /// The processor architecture of the program, as `uname -m` names it. Empty in older releases.

@@ -49,7 +49,6 @@ impl ConsensusThread {
             version: crate::VERSION.to_owned(),
             git_sha: crate::GIT_SHA.to_owned(),
             build: crate::BUILD.clone(),
-            has_changed_program: crate::has_changed_program(),
             arch: std::env::consts::ARCH.to_owned(),
             role: self.role(),
             leader,

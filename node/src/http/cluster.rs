@@ -25,6 +25,7 @@ impl Pages {
         Ok(NodeStatus {
             memory_free_bytes: memory::left_bytes().unwrap_or(0),
             memory_total_bytes: memory::available_bytes().unwrap_or(0),
+            has_changed_program: crate::program::is_changed(),
             events: self.history.lock().expect("no holder of this lock panics").events(),
             ..self.latest_status.newest()?
         })

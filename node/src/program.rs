@@ -1,0 +1,52 @@
+//! Identifies this program, and notices if it was changed on the host. `paxosctl` installs a program in
+//! the folder `releases/DIGEST`, and the link `current` selects the program for the next start.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{LazyLock, Mutex};
+
+use ring::digest::{SHA256, digest};
+
+/// The name of a release is this many bytes of its digest, as hex digits.
+const NAME_BYTES: usize = 6;
+
+/// Identifies this build. If `paxosctl` has installed the program, this is the beginning of its
+/// digest. Otherwise, it is the git commit.
+pub static BUILD: LazyLock<String> = LazyLock::new(|| {
+    let name = RELEASE_FOLDER.as_ref().and_then(|_| release_name(Path::new("/proc/self/exe")));
+    name.unwrap_or_else(|| crate::GIT_SHA.to_owned())
+});
+
+/// The folder of this program at its start, if `paxosctl` has installed it.
+static RELEASE_FOLDER: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
+    let folder = std::env::current_exe().ok()?.parent()?.to_owned();
+    let name = folder.file_name()?.to_str()?;
+    hex::decode(name).is_ok_and(|bytes| bytes.len() == NAME_BYTES).then_some(folder)
+});
+
+fn release_name(program: &Path) -> Option<String> {
+    let bytes = std::fs::read(program).ok()?;
+    Some(hex::encode(&digest(&SHA256, &bytes).as_ref()[..NAME_BYTES]))
+}
+
+/// Returns true if this program, or the one for the next start, does not match the name of its folder.
+pub(crate) fn is_changed() -> bool {
+    RELEASE_FOLDER.as_ref().is_some_and(|folder| {
+        !folder.ends_with(&*BUILD) || is_intact(&folder.with_file_name("../current")) != Some(true)
+    })
+}
+
+/// Returns whether the program in `folder` matches the name of the folder, or `None` if it is gone.
+/// Reads the program again only if its inode or the time of its last change is new.
+fn is_intact(folder: &Path) -> Option<bool> {
+    type FileVersion = (u64, i64, i64);
+    static LAST_READ: Mutex<Option<(FileVersion, String)>> = Mutex::new(None);
+    let program = folder.join("paxos-node").canonicalize().ok()?;
+    let file = program.metadata().ok()?;
+    let version = (file.ino(), file.ctime(), file.ctime_nsec());
+    let mut last_read = LAST_READ.lock().expect("no holder of this lock panics");
+    if last_read.as_ref().is_none_or(|(known, _)| *known != version) {
+        *last_read = Some((version, release_name(&program)?));
+    }
+    Some(program.parent()?.ends_with(&last_read.as_ref()?.1))
+}
