@@ -184,7 +184,8 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
     let said = cluster.ctl(&["member", "replace", "n2", "n6", "--dry-run"]).expect(0);
     said.says("change the voters from n1, n2, n3 to n1, n3, n6").says("dry run");
     let said = cluster.ctl(&["member", "replace", "n2", "n6", "--yes"]).expect(0);
-    said.says("redundancy restored: 3 of 3 voters caught up, can lose 1 more");
+    let said = said.says("redundancy restored: 3 of 3 voters caught up, can lose 1 more");
+    said.says("was not changed: it has no host with the name n2 and id 2");
     assert_eq!(cluster.voters(), ["n1", "n6", "n3"]);
     assert_eq!(cluster.members()["configuration"]["removed"], serde_json::json!([2]));
     writes_go_on(&load).await;
@@ -375,7 +376,7 @@ fn pitfall_25_harmful_change_is_refused_with_a_solution() {
     cluster.ctl(&["status", "-o", "wide"]).expect(0).says("removed");
     cluster.ctl(&["member", "add", "n3", "--yes"]).expect(2).says("never used again");
     cluster.ctl(&["member", "remove", "n3", "--dry-run"]).expect(0).says("No changes");
-    cluster.ctl(&["member", "remove", "3", "--yes"]).expect(0).says("Delete its [[host]] now");
+    cluster.ctl(&["member", "remove", "3", "--yes"]).expect(0).says("delete its [[host]] now");
     assert_eq!(cluster.text(), with_n3);
     cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0).says("into a comment");
     let audit = cluster.ctl(&["debug", "audit"]).expect(0);

@@ -14,7 +14,6 @@ use deploy::plan::member::{self, DepartingMember};
 use deploy::plan::{DesiredState, Plan};
 use deploy::procedures;
 use deploy::run::Run;
-use hosts::Inventory;
 use serde_json::json;
 
 use super::monitor;
@@ -174,14 +173,14 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         context.ui.data(change.redundancy_in_words(redundancy));
     }
     let mut is_inventory_changed = false;
-    if let Some(member @ DepartingMember { name, id, .. }) = departed
+    if let Some(DepartingMember { name, id, .. }) = departed
         && let Change::Remove { name: typed, .. } | Change::Replace { old: typed, .. } = action
         && !context.global.dry_run
     {
         context
             .ui
             .say(format!("{name} is no longer a member, and its id {id} is never used again"));
-        is_inventory_changed = forget_host(context, &inventory, member, typed);
+        is_inventory_changed = forget_host(context, &inventory.origin, typed, *id);
         if redundancy.as_ref().is_some_and(|redundancy| !redundancy.missing.is_empty()) {
             context.ui.warn(format!(
                 "a member that has missed the removal still trusts the key of {name}. If this key may \
@@ -276,35 +275,31 @@ impl MemberChange<'_> {
 }
 
 /// Takes the host of a removed member out of the inventory, because `paxosctl` trusts every host there.
-/// Warns if this is not possible. `typed` is the name on the command line. Returns true if the file was
-/// changed.
-fn forget_host(
-    context: &Context,
-    inventory: &Inventory,
-    member: &DepartingMember,
-    typed: &str,
-) -> bool {
-    let Some(host) = inventory.host_by_id(member.id) else { return false };
-    let (name, origin, path) = (&host.name, &inventory.origin, context.global.inventory.as_path());
+/// Returns true if the file was changed, and warns in every other case. `name` is from the command line.
+/// `id` is from a node, which may lie, so both must match.
+fn forget_host(context: &Context, origin: &str, name: &str, id: u32) -> bool {
+    let path = context.global.inventory.as_path();
     let edit = || -> Result<(), Box<dyn std::error::Error>> {
         if path == Path::new("-") {
             return Err("the inventory comes from stdin".into());
         }
-        // The id comes from a node, and a node must not choose what is edited.
-        if name != typed {
-            return Err(format!("its name there is not {typed}").into());
-        }
         // Read the file again, because the user may have edited it while the command ran.
-        let text = hosts::edit::remove_host(&hosts::load(path)?.text, name)?;
+        let inventory = hosts::load(path)?;
+        if inventory.host(name).is_none_or(|host| host.id != id) {
+            return Err(format!("it has no host with the name {name} and id {id}").into());
+        }
+        let text = hosts::edit::remove_host(&inventory.text, name)?;
         hosts::parse(&text, origin, path.parent().unwrap_or(Path::new(".")))?;
         Ok(common::update_trusted_file(path, text)?)
     };
     let edited = edit();
     match &edited {
-        Ok(()) => context.ui.say(format!("turned the [[host]] of {name} in {origin} into a comment")),
+        Ok(()) => {
+            context.ui.say(format!("turned the [[host]] of {name} in {origin} into a comment"))
+        }
         Err(error) => context.ui.warn(format!(
-            "cannot take {name} out of {origin}: {error}. Delete its [[host]] now, because paxosctl \
-             trusts every host of the inventory"
+            "{origin} was not changed: {error}. If the removed host is still there, delete its \
+             [[host]] now, because paxosctl trusts every host of the inventory"
         )),
     }
     edited.is_ok()
