@@ -71,6 +71,8 @@ fn pitfall_77_interrupted_replacement_is_finished_by_the_same_command() {
     assert!(killed > 12, "the tool was killed only {killed} times");
     identities.remove("");
     assert_eq!(identities.len(), 1, "the disk was formatted once");
+    // n1 has left the inventory, so the hosts need a new copy of it.
+    cluster.ctl(&replace).expect(0).says("the voters do not change");
     cluster.ctl(&replace).expect(0).says("No changes");
     assert_eq!(cluster.voters(), replaced);
 

@@ -62,7 +62,7 @@ impl Data {
             if let Some(client) = self.clients.get_mut(id.client_id) {
                 client.last_write_slot = applying.slot;
             }
-            self.clients.complete(id, &reply);
+            self.clients.complete_write(id, &reply);
         }
         assert!(
             requests.next().is_none(),
@@ -74,8 +74,7 @@ impl Data {
     fn read_in_batch(&mut self, applying: Applying, id: RequestId, read: &OwnedCommand) {
         let client = self.clients.get(id.client_id);
         // An earlier write may have made the replies much longer than they were estimated.
-        let is_far_above_limit = self.clients.bytes() / 3 * 2 > self.clients.bytes_max();
-        if is_far_above_limit
+        if self.clients.is_far_above_limit()
             || client.is_none_or(|client| client.reply_bytes() >= OUT_BYTES_REFUSE)
         {
             return self.clients.complete(id, &Reply::error(TOO_LONG));

@@ -9,6 +9,7 @@
 //! With less free memory, the limit would soon be reached again.
 
 use super::{Client, ClientId, Clients, RequestId};
+use crate::resp::Reply;
 
 /// The node closes connections if the memory limit is reached and no request is finished for this
 /// long. Active clients finish requests more often.
@@ -28,6 +29,8 @@ const EVICTED_BYTES_MIN: usize = 512;
 /// up the memory of users. The limits for requests and replies keep a stranger far below it. Only a
 /// user who has logged out with `RESET` can hold more.
 const STRANGER_BYTES: usize = 32 << 10;
+/// The reply to a write may always be this much longer than its estimate.
+const UNEXPECTED_BYTES_MAX: usize = 4 << 10;
 
 #[derive(Debug, Default)]
 pub(in crate::data) struct MemoryLimit {
@@ -101,6 +104,28 @@ impl Clients {
 
     pub fn bytes_max(&self) -> usize {
         self.budget.bytes_max
+    }
+
+    /// Whether replies that were longer than their estimates have taken far more memory than allowed.
+    pub fn is_far_above_limit(&self) -> bool {
+        self.budget.bytes / 3 * 2 > self.budget.bytes_max
+    }
+
+    /// Stores the reply to an executed write. The estimate of a reply can be wrong, because another
+    /// write may come first, also from another node. It is too late to refuse the write. So far above
+    /// the memory limit, the node closes a connection whose reply is longer than estimated.
+    pub fn complete_write(&mut self, id: RequestId, reply: &Reply) {
+        if !self.is_far_above_limit() {
+            return self.complete(id, reply);
+        }
+        let reply_bytes = |clients: &Clients| {
+            clients.get(id.client_id).map_or(0, |it| it.reply_bytes() + it.expected_bytes())
+        };
+        let before = reply_bytes(self);
+        self.complete(id, reply);
+        if reply_bytes(self) > before + UNEXPECTED_BYTES_MAX {
+            self.cut_off(id.client_id, "its writes return much longer values than estimated");
+        }
     }
 
     /// Whether the node may read more from this connection's socket.

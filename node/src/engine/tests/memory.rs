@@ -60,6 +60,24 @@ fn idle_client_keeps_no_memory_of_its_pipeline() {
     assert!(node.engine.data.clients.bytes() <= before);
 }
 
+/// The key `y` is still empty when the node estimates the replies.
+#[test]
+fn writes_that_return_a_renamed_value_stay_near_the_memory_limit() {
+    let (mut node, greedy) = TestNode::single();
+    let other = node.connect();
+    node.engine.data.clients.limit_bytes(4 * MIB as u64);
+    node.ask(greedy, &[b"SET", b"b", &vec![b'v'; MIB]]);
+    assert_eq!(node.answers(greedy), ["+OK"]);
+    node.ask(greedy, &[b"RENAME", b"b", b"y"]);
+    (0..100).for_each(|_| node.ask(greedy, &[b"SET", b"y", b"x", b"NX", b"GET"]));
+    node.ask(other, &[b"INCR", b"n"]);
+    node.turn();
+    let clients = &node.engine.data.clients;
+    assert!(clients.bytes() < 8 * MIB, "{} bytes", clients.bytes());
+    assert!(clients.get(greedy).unwrap().has_ended());
+    assert_eq!(node.answers(other), [":1"]);
+}
+
 fn words(line: &str) -> Vec<Vec<u8>> {
     line.split(' ').map(|word| word.as_bytes().to_vec()).collect()
 }
