@@ -43,7 +43,13 @@ fn removed_host_cannot_pose_as_the_leader() {
     page["configuration"]["number"] = 99.into();
     page["configuration"]["members"].as_array_mut().unwrap().remove(1);
     page["configuration"]["removed"] = vec![2].into();
-    site.ctl(inventory, &["member", "remove", "n3", "--yes"]).expect(0);
+    // The last step of the first removal fails, because n3 takes no tombstone.
+    site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
+    site.lab.output("n3", "chmod u-w /var/lib/paxos").unwrap();
+    let remove = ["member", "remove", "n3", "--yes"];
+    site.ctl(inventory, &remove).expect(9).says("delete its [[host]] from the inventory first");
+    site.lab.output("n3", "chmod u+w /var/lib/paxos").unwrap();
+    site.ctl(inventory, &remove).expect(0);
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
 
     // A shell poses as the node. For `get /status`, it runs the script `get`. It refuses all other commands.

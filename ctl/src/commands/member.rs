@@ -164,7 +164,20 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     let desired = DesiredState { inventory: &inventory, releases: &releases, fresh_uuid: "" };
     let change =
         MemberChange { action, command, node, settings, desired, unreachable, catch_up_within };
-    let applied = apply(context, &inventory, &fleet, lock, &change.command, &change).await?;
+    let leaving = match action {
+        Change::Remove { name, .. } | Change::Replace { old: name, .. } => Some(name),
+        _ => None,
+    };
+    let applied = apply(context, &inventory, &fleet, lock, &change.command, &change).await;
+    let applied = applied.map_err(|error| match leaving {
+        Some(name) if !matches!(error.kind, Kind::Usage | Kind::Guard | Kind::Lock) => {
+            error.and_hint(&format!(
+                "if the host of {name} makes this command fail, delete its [[host]] from the inventory \
+                 first, because paxosctl trusts every host there"
+            ))
+        }
+        _ => error,
+    })?;
     let is_dry_run = applied.audit_id.is_none() && !applied.plan.is_empty();
     let redundancy = if is_dry_run { None } else { Some(guard::redundancy(&fleet).await) };
     monitor::follow_members(&inventory, &fleet, context).await;
@@ -174,7 +187,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     }
     let mut is_inventory_changed = false;
     if let Some(DepartingMember { name, id, .. }) = departed
-        && let Change::Remove { name: typed, .. } | Change::Replace { old: typed, .. } = action
+        && let Some(typed) = leaving
         && !context.global.dry_run
     {
         context
