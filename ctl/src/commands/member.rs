@@ -307,9 +307,10 @@ fn forget_host(context: &Context, origin: &str, name: &str, id: u32) -> bool {
     };
     let edited = edit();
     match &edited {
-        Ok(()) => {
-            context.ui.say(format!("turned the [[host]] of {name} in {origin} into a comment; `paxosctl up` updates the copies on the hosts"))
-        }
+        Ok(()) => context.ui.say(format!(
+            "turned the [[host]] of {name} in {origin} into a comment; `paxosctl up` updates the \
+             copies on the hosts"
+        )),
         Err(error) => context.ui.warn(format!(
             "{origin} was not changed: {error}. If the removed host is still there, delete its \
              [[host]] now, because paxosctl trusts every host of the inventory"
