@@ -115,6 +115,9 @@ impl Clients {
     /// write may come first, also from another node. It is too late to refuse the write. So far above
     /// the memory limit, the node closes a connection whose reply is longer than estimated.
     pub fn complete_write(&mut self, id: RequestId, reply: &Reply) {
+        if self.get(id.client_id).is_some_and(|client| client.drops_replies) {
+            return self.complete(id, &Reply::Null);
+        }
         if !self.is_far_above_limit() {
             return self.complete(id, reply);
         }

@@ -153,9 +153,7 @@ impl Client {
     /// Stores the reply to a request. Replies are sent in the order of the requests.
     pub(super) fn complete(&mut self, sequence: Sequence, encode: impl FnOnce(&mut Vec<u8>)) {
         let mut bytes = Vec::new();
-        if !self.drops_replies {
-            encode(if self.is_first(sequence) { self.replies.ready.tail() } else { &mut bytes });
-        }
+        encode(if self.is_first(sequence) { self.replies.ready.tail() } else { &mut bytes });
         self.complete_encoded(sequence, bytes);
     }
 
