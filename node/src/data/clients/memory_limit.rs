@@ -112,9 +112,10 @@ impl Clients {
     }
 
     /// Stores the reply to an executed write. The estimate of a reply can be wrong, because another
-    /// write may come first, also from another node. It is too late to refuse the write. So far above
-    /// the memory limit, the node closes a connection whose reply is longer than estimated.
+    /// write may come first, also from another node. It is too late to refuse the write. If the
+    /// clients are far above the memory limit, a reply that exceeds its estimate closes its connection.
     pub fn complete_write(&mut self, id: RequestId, reply: &Reply) {
+        // A closed connection gets no more replies, so keep no long one for it.
         if self.get(id.client_id).is_some_and(|client| client.drops_replies) {
             return self.complete(id, &Reply::Null);
         }
