@@ -215,7 +215,9 @@ impl ConsensusThread {
         }
         self.consensus.to_data.spare_bytes = Some(self.memory_guard.spare_bytes());
         let unsynced_bytes = self.log_writer.state.unsynced_bytes();
-        self.snapshots.log_share.note_memory(self.memory_guard.is_short(), unsynced_bytes);
+        let (is_short, client_bytes) =
+            (self.memory_guard.is_short(), self.consensus.report.client_bytes);
+        self.snapshots.log_share.note_memory(is_short, unsynced_bytes, client_bytes);
     }
 
     fn watch_data_thread(&mut self, now: Now) {

@@ -160,6 +160,7 @@ impl Data {
             next_deadline_ms: self.store.next_deadline_ms(),
             last_closed_round: self.reads.last_closed_round(),
             pending_count: self.pending_count(),
+            client_bytes: self.clients.bytes() as u64,
         };
     }
 

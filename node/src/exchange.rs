@@ -146,6 +146,8 @@ pub struct Report {
     pub last_closed_round: u64,
     /// Number of batches and read rounds that are in progress.
     pub pending_count: usize,
+    /// Memory of all client connections.
+    pub client_bytes: u64,
 }
 
 impl Service {

@@ -31,6 +31,8 @@ pub struct LogShare {
     bytes: u64,
     /// Bytes of records that wait for the disk.
     unsynced_bytes: u64,
+    /// Current memory use of the clients of this node.
+    client_bytes: u64,
     /// The value of `bytes` when the current snapshot began.
     bytes_at_start: u64,
     paced_us: u64,
@@ -52,9 +54,9 @@ impl LogShare {
     }
 
     /// While the node is short of memory (`is_short`), the log may use only half of its share.
-    pub fn note_memory(&mut self, is_short: bool, unsynced_bytes: u64) {
+    pub fn note_memory(&mut self, is_short: bool, unsynced_bytes: u64, client_bytes: u64) {
         self.bytes_max = if is_short { self.share_bytes / 2 } else { self.share_bytes };
-        self.unsynced_bytes = unsynced_bytes;
+        (self.unsynced_bytes, self.client_bytes) = (unsynced_bytes, client_bytes);
     }
 
     pub(super) fn snapshot_begins(&mut self) {
@@ -76,12 +78,12 @@ impl LogShare {
         self.bytes >= self.bytes_max / 4 * 3
     }
 
-    /// Returns true if a follower must not accept more log entries. The log of a follower may
-    /// exceed its share, because it needs little memory for clients. Usually the leader throttles
-    /// its clients earlier, unless it has more memory or a faster disk than this follower.
+    /// Returns true if a follower must not accept more log entries. Its log may borrow the unused
+    /// part of the clients' share, which is half as large as the log's share. Usually the leader
+    /// throttles its clients earlier, unless it has more memory or a faster disk than this follower.
     pub(super) fn is_exceeded(&self, ignored_bytes: u64) -> bool {
-        self.bytes.saturating_sub(ignored_bytes)
-            > self.share_bytes.saturating_add(self.share_bytes / 2)
+        let borrowed_bytes = (self.share_bytes / 2).saturating_sub(self.client_bytes);
+        self.bytes.saturating_sub(ignored_bytes) > self.share_bytes.saturating_add(borrowed_bytes)
     }
 
     /// Returns how much the clients may write until the next tick. `None` means no limit.
@@ -206,6 +208,19 @@ mod tests {
         };
         assert_eq!(learn(&mut engine, 1, &["SETRANGE", "k", "4000000", "x"]), (false, true));
         assert_eq!(learn(&mut engine, 2, &["FLUSHALL"]), (true, true));
+    }
+
+    #[test]
+    fn log_borrows_only_memory_that_clients_do_not_use() {
+        let is_exceeded = |log_bytes, client_bytes| {
+            let mut share = LogShare::new(MAX, MAX);
+            share.note_memory(false, 0, client_bytes);
+            share.pace(0, log_bytes, Some(0.0), None);
+            share.is_exceeded(0)
+        };
+        assert!(!is_exceeded(MAX + MAX / 4, MAX / 4));
+        assert!(is_exceeded(MAX + MAX / 4, MAX / 2));
+        assert!(!is_exceeded(MAX, 4 * MAX), "clients cannot take the log's own share");
     }
 
     #[test]
