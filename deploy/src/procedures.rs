@@ -67,6 +67,9 @@ pub const RUN_INSTALLED: &[Phase] =
 
 /// Adds or replaces a member. The new node is a learner until it has caught up. Learners do not
 /// count for a quorum, so an interrupted run does not harm the cluster.
+///
+/// The node becomes a member before it gets `members.toml`, without which it cannot start. A node
+/// that ran outside the cluster would not learn of removals, and would trust the removed keys.
 pub const ADD_MEMBER: &[Phase] = &[
     Phase::Upload,
     Phase::StopFormer,
@@ -74,9 +77,9 @@ pub const ADD_MEMBER: &[Phase] = &[
     Phase::Switch,
     Phase::SetUpService,
     Phase::Format,
+    Phase::AddLearner,
     Phase::WriteCurrentMembers,
     Phase::Start,
-    Phase::AddLearner,
     Phase::CatchUp,
     Phase::Promote,
     Phase::ReplaceVoter,

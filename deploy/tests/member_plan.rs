@@ -144,9 +144,9 @@ fn a_bare_host_becomes_a_voter() {
         + select release aaaaaaaaaaaa
         ~ start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
         + create the node's identity and key (first time only)
+        + add the node to the cluster as a learner
         + write members.toml with the current members
         + start the node
-        + add the node to the cluster as a learner
         ~ wait until the node has caught up
         + make the node a voter
         ~ save the inventory on the host
@@ -205,9 +205,9 @@ fn member_is_replaced_in_one_step() {
         + select release aaaaaaaaaaaa
         ~ start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
         + create the node's identity and key (first time only)
+        + add the node to the cluster as a learner
         + write members.toml with the current members
         + start the node
-        + add the node to the cluster as a learner
         ~ wait until the node has caught up
         + replace n3 (id 3) as voter, in one step
         ~ save the inventory on the host
@@ -250,9 +250,9 @@ fn host_with_a_new_id_stops_its_former_node_first() {
         ~ rewrite node.toml
         ~ start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
         + create the node's identity and key (first time only)
+        + add the node to the cluster as a learner
         + write members.toml with the current members
         + start the node
-        + add the node to the cluster as a learner
         ~ wait until the node has caught up
         + replace n3 (id 3) as voter, in one step
     Plan: change the voters from n1, n2, n3 to n1, n2, n4. Afterwards, the cluster can lose 1 of them. The quorum is kept at every step.

@@ -12,6 +12,12 @@ use crate::lab_site::{HEALTHY, eventually};
 const STARTED_WITHIN: Duration = Duration::from_secs(10);
 
 impl Cluster {
+    fn is_member(&self, name: &str) -> bool {
+        let members = self.members()["members"].as_array().unwrap().clone();
+        let mut roles = members.iter().filter(|it| it["name"] == name).map(|it| &it["membership"]);
+        roles.any(|role| role == "voter" || role == "learner")
+    }
+
     fn identity(&self, host: &str) -> String {
         let ask = "cat /var/lib/paxos/identity 2>/dev/null";
         String::from_utf8(self.site.lab.run(host, ask).unwrap().stdout).unwrap()
@@ -44,13 +50,16 @@ fn pitfall_77_interrupted_addition_is_finished_by_the_same_command() {
 
 /// `paxosctl member replace` is killed at each step. After each kill, the cluster must have three
 /// running voters and serve clients. The same command must finish the replacement, and must format
-/// the disk of the new node only once.
+/// the disk of the new node only once. The new node must be unable to start until it is a member,
+/// because it would not learn of removals. Its host has the list of members of a former node.
 #[test]
 fn pitfall_77_interrupted_replacement_is_finished_by_the_same_command() {
     let Some(cluster) = Cluster::new("swap", 4, 3) else { return };
     let replace = ["member", "replace", "n1", "n4", "--yes"];
     let (before, replaced) = (["n1", "n2", "n3"], ["n2", "n3", "n4"]);
     cluster.write_host("n4", 4, "n4", "");
+    let former_list = "mkdir /opt/paxos; touch /opt/paxos/members.toml; chown -R paxos /opt/paxos";
+    cluster.site.lab.output("n4", former_list).unwrap();
     let mut identities = BTreeSet::new();
     let killed = cluster.site.kill_at_each_step(&cluster.inventory, &replace, |step| {
         let began = Instant::now();
@@ -64,6 +73,10 @@ fn pitfall_77_interrupted_replacement_is_finished_by_the_same_command() {
                 |host: &String| !cluster.site.lab.processes(host, "paxos-node").unwrap().is_empty();
             voters.iter().all(runs).then_some(())
         });
+        let can_start = "test -e /var/lib/paxos/identity && test -e /opt/paxos/members.toml";
+        if cluster.site.lab.output("n4", can_start).is_ok() {
+            eventually("n4 can start, so it is a member", || cluster.is_member("n4").then_some(()));
+        }
         identities.insert(cluster.identity("n4"));
         let took = began.elapsed();
         assert!(took < STARTED_WITHIN, "killed at `{step}`, and healthy after {took:?}");

@@ -19,12 +19,15 @@ node_stop 1 >/dev/null || exit 1
 
 /// Creates an identity and a key in a blank data folder. The key never leaves the host. If the
 /// folder already has an identity, `paxos-node format` refuses it.
-pub(crate) async fn format(_: &Run<'_>, member: &Member, _: &HostPlan) -> Result<()> {
+pub(crate) async fn format(_: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     // On the host, `service.sh` may still wait for the disk of the former node. It starts a node as
     // soon as the data folder has an identity. So `KEEP_STOPPED` must end `service.sh` first.
     // Otherwise, the new node would start before `members.toml` is written.
+    // A new member must not start with the list of a former node either.
+    let joins = plan.step(Phase::AddLearner).is_some();
+    let remove_list = if joins { r#"rm -f "$d/members.toml" || exit 1; "# } else { "" };
     let script = format!(
-        r#"{KEEP_STOPPED}umask 077
+        r#"{KEEP_STOPPED}{remove_list}umask 077
 mkdir -p "$data" && chmod 700 "$data" && "$d/current/paxos-node" format --config "$d/node.toml""#
     );
     member.run("create the node's identity and key", &script).await.map(drop)
