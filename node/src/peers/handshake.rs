@@ -6,12 +6,12 @@
 //! must have the id of this member.
 
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
 use paxos::NodeId;
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
 use super::Shared;
@@ -28,13 +28,19 @@ use crate::wire::{FRAME_BYTES_MAX, Frame, Hello, Lane, Led, Refusal, RefusalCode
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 
 impl Shared {
-    /// Connects to `peer`, sends this node's identity, and checks the answer.
-    pub(super) async fn dial(&self, peer: &Peer, lane: Lane) -> Result<Connection, LinkError> {
+    /// Connects to `peer`, sends this node's identity, and checks the answer. Connects from the own
+    /// address `from`, if this is possible.
+    pub(super) async fn dial(
+        &self,
+        peer: &Peer,
+        lane: Lane,
+        from: Option<IpAddr>,
+    ) -> Result<Connection, LinkError> {
         if let Some(refusal) = self.twins.borrow().refusal() {
             return Err(LinkError::Refused(refusal));
         }
         let dial = async {
-            let socket = connect(&peer.address()).await?;
+            let socket = connect(&peer.address(), from).await?;
             // A socket can connect to itself if the kernel picks the same port for both ends.
             if socket.local_addr().ok() == socket.peer_addr().ok() {
                 return Err(LinkError::Unexpected("a connection to itself"));
@@ -60,12 +66,14 @@ impl Shared {
         socket: TcpStream,
         from: SocketAddr,
     ) -> Result<Arrival, LinkError> {
+        let own_address = socket.local_addr().ok().map(|address| address.ip().to_canonical());
         let mut channel = self.channel(socket, false).await?;
         let Frame::Hello(hello) = channel.read_frame().await? else {
             return Err(LinkError::Unexpected("a message other than Hello"));
         };
         let (peer, _) = self.check(&mut channel, &hello, None, &from.to_string()).await?;
         channel.write_frame(Frame::Welcome(self.hello(hello.id, hello.lane))).await?;
+        peer.knows_us_at.set(own_address);
         if !peer.is_removed() {
             channel.trust(self.settings.limits.idle);
         }
@@ -123,11 +131,17 @@ impl Shared {
     }
 }
 
-async fn connect(address: &str) -> Result<TcpStream, LinkError> {
+async fn connect(address: &str, from: Option<IpAddr>) -> Result<TcpStream, LinkError> {
     let found = tokio::net::lookup_host(address).await.map_err(io_error("look up the address"))?;
     let mut failure = io::Error::new(ErrorKind::NotFound, "the host name has no address");
     for address in found {
-        match timeout(CONNECT_MAX, TcpStream::connect(address)).await {
+        let connect = async {
+            let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+            // If this fails, the kernel chooses the address.
+            let _ = from.map(|from| socket.bind((from, 0).into()));
+            socket.connect(address).await
+        };
+        match timeout(CONNECT_MAX, connect).await {
             Ok(Ok(socket)) => return Ok(socket),
             Ok(Err(error)) => failure = error,
             Err(_) => failure = ErrorKind::TimedOut.into(),

@@ -50,6 +50,9 @@ pub(super) struct Peer {
     pub(super) alive: Notify,
     /// The IP address at which this node has last reached the peer port of the peer.
     pub(super) reached_at: Cell<Option<IpAddr>>,
+    /// The IP address at which the peer has last reached this node. The peer takes connections from
+    /// other addresses for those of strangers.
+    pub(super) knows_us_at: Cell<Option<IpAddr>>,
     /// Whether the event loop was told that this peer is connected.
     announced: Cell<bool>,
     /// The interval in which a removed member was last heard, and how many messages it has sent in it.
@@ -210,6 +213,7 @@ impl Shared {
                 announced: Cell::new(false),
                 heard: Cell::default(),
                 reached_at: Cell::default(),
+                knows_us_at: Cell::default(),
                 is_deaf: Cell::new(false),
             });
             for lane in Lane::ALL {

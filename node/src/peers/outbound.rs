@@ -29,8 +29,13 @@ pub(super) async fn run(shared: Rc<Shared>, peer: Rc<Peer>, lane: Lane) {
 async fn keep_connected(shared: &Shared, peer: &Peer, lane: Lane) {
     let limits = &shared.settings.limits;
     let mut pause = limits.retry_min;
+    let mut kernel_chooses = false;
     loop {
-        let dialled = shared.dial(peer, lane).await;
+        // Connect from the address that the peer knows. It may be out of date, so the kernel chooses
+        // the address in every second attempt.
+        let from = peer.knows_us_at.get().filter(|_| !kernel_chooses);
+        let dialled = shared.dial(peer, lane, from).await;
+        kernel_chooses = dialled.is_err() && from.is_some();
         let is_refused = dialled.as_ref().is_err_and(|error| error.refusal().is_some());
         match dialled {
             Ok(connection) => {

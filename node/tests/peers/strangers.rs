@@ -132,6 +132,24 @@ fn strangers_do_not_take_the_places_of_members() {
     });
 }
 
+/// The kernel would connect from 127.0.0.1, so the peer would take the node for a stranger. The node
+/// must use the address at which the peer has reached it. If that fails, it must try the other one.
+#[test]
+fn member_connects_from_the_address_that_its_peer_knows() {
+    run(async {
+        let ([one, two], listed) = format_cluster();
+        let _end_one = one.start(&listed, PeerSecurity::Plain);
+        let _stream = welcomed(&one, hello_on(&two, Lane::Control)).await;
+        let listener = tokio::net::TcpListener::bind(two.config.listen.peer).await.expect("listen");
+        let mut own_count = 0;
+        for _ in 0..8 {
+            let (_, from) = listener.accept().await.expect("a connection");
+            own_count += usize::from(from.ip() == one.config.listen.peer.ip());
+        }
+        assert!((1..8).contains(&own_count), "{own_count} of 8 came from the known address");
+    });
+}
+
 fn hello_on(disk: &Disk, lane: Lane) -> Hello {
     Hello { lane, ..hello_of(disk, NodeId(1), 1) }
 }
