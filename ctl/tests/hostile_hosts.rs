@@ -28,6 +28,25 @@ fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
         .says("the host sent a longer output than 256 KiB");
 }
 
+/// n1 runs a changed program. The audit log of n2 pretends that a rollback is the cause.
+#[test]
+fn host_hides_no_warning_about_another_host() {
+    let Some(site) = Site::new("pretend", 2) else { return };
+    let inventory = &site.open_inventory();
+    site.ctl(inventory, &["up"]).expect(0);
+    let change =
+        "cd /opt/paxos/current && cp -p paxos-node new && echo >> new && mv new paxos-node";
+    site.lab.output("n1", change).unwrap();
+    site.lab.kill_processes("n1", "paxos-node").unwrap();
+    let forge = r#"cd /opt/paxos && tail -n 1 audit.ndjson |
+        sed 's/"what":"[^"]*"/"what":"rollback"/; s/"result":"[^"]*"/"result":"running"/' >> audit.ndjson"#;
+    site.lab.output("n2", forge).unwrap();
+    let said = eventually("status believes n2", || {
+        Some(site.ctl(inventory, &["status"])).filter(|said| said.stdout.contains("`rollback` has"))
+    });
+    said.says("the node program on n1 was changed");
+}
+
 /// n3 was removed. Its host says that n3 leads a newer configuration with n1, and that n2 was removed. If
 /// `paxosctl` believed this, it would ask n3 for its key, and give this key to n1.
 #[test]
@@ -313,6 +332,7 @@ fn changed_program_is_replaced(site: &Site) {
     // The node is down, and its changed program cannot read the data folder.
     site.ctl(inventory, &["stop", "-n", "n1", "--yes"]).expect(0);
     on("cat /bin/false > /opt/paxos/current/paxos-node");
+    assert!(status_warns());
     site.ctl(inventory, &["up", "--yes"]).expect(0).says("the node program on n1 was changed");
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
 }

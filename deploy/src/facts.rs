@@ -186,7 +186,7 @@ impl Facts {
     }
 }
 
-pub(crate) async fn read(member: &Member) -> Result<Facts> {
+pub async fn read(member: &Member) -> Result<Facts> {
     let names =
         format!("tombstone={TOMBSTONE} unfinished={UNFINISHED_BACKUP} replaced_by={REPLACED_BY}");
     let doing = "read the state of the host";

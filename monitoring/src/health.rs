@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::sample::{Failure, Sample, Via};
 use crate::status::{Ballot, NodeStatus, SCHEMA_VERSION};
+pub use findings::Finding;
 use findings::Severity;
 use view::View;
 

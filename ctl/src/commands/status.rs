@@ -9,15 +9,17 @@ use std::time::{Duration, Instant};
 use clap::ValueEnum;
 use deploy::fleet::Member;
 use deploy::ssh::Session;
-use deploy::unfinished;
+use deploy::{facts, unfinished};
 use hosts::{Host, Inventory};
 use monitoring::health::{
-    self, COLUMNS, ClusterStatus, Expectations, Health, Row, State, VERSION_COLUMN,
+    self, COLUMNS, ClusterStatus, Expectations, Finding, Health, Row, State, VERSION_COLUMN,
 };
 use monitoring::sample::{Failure, Sample, Target};
 use monitoring::scrape::{self, Deadlines, Fallback};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::timeout_at;
 
 use crate::cli::{self, Format};
 use crate::common::{self, Context};
@@ -83,7 +85,7 @@ const SPARE_TIME: Duration = Duration::from_millis(500);
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 /// Time between two ssh attempts, because sshd blocks clients that connect too often.
 const SSH_RETRY_AFTER: Duration = Duration::from_secs(10);
-/// Hints with these commands are wrong while a `rollback` or `restore` is not finished.
+/// These commands are wrong while a `rollback` or `restore` is not finished.
 const OTHER_STEPS: [&str; 2] = ["`paxosctl up", "`paxosctl start"];
 
 pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
@@ -268,12 +270,33 @@ impl StatusReader {
         let (deadlines, end) = (Deadlines::within(within), Instant::now() + within);
         let samples = scrape::scrape_all(&self.targets, deadlines, self.fallback.clone()).await;
         let mut status = health::judge(&samples, &self.expectations);
-        let unfinished = tokio::time::timeout_at(end.into(), self.unfinished(&status.rows)).await;
+        let (changed, unfinished) = tokio::join!(
+            self.changed_on_stopped_hosts(&status.rows, end),
+            timeout_at(end.into(), self.unfinished(&status.rows))
+        );
+        status.hints.extend(changed);
         if let Ok(Some(hint)) = unfinished {
-            status.hints.retain(|hint| !OTHER_STEPS.iter().any(|step| hint.contains(step)));
+            status.hints.iter_mut().for_each(remove_other_steps);
             status.hints.insert(usize::from(status.verdict == Health::Divergent), hint);
         }
         status
+    }
+
+    /// Returns a hint for each changed installation whose node is down. Running nodes report it themselves.
+    async fn changed_on_stopped_hosts(&self, rows: &[Row], end: Instant) -> Vec<String> {
+        let mut reads = JoinSet::new();
+        let is_asked = |row: &Row| row.state == State::Down && self.fallback.is_some();
+        for (host, _) in self.hosts.iter().zip(rows).filter(|(_, row)| is_asked(row)) {
+            let (host, sessions) = (Arc::new(host.clone()), self.sessions.clone());
+            reads.spawn(timeout_at(end.into(), async move {
+                let member = Member { session: session(&host, &sessions).await.ok()?, host };
+                let part = facts::read(&member).await.ok()?.changed_part()?;
+                Some(Finding::changed(&member.host.name, part).to_string())
+            }));
+        }
+        let mut hints = Vec::from_iter(reads.join_all().await.into_iter().flatten().flatten());
+        hints.sort();
+        hints
     }
 
     /// Returns a hint if a `rollback` or `restore` has left the nodes in this state.
@@ -302,6 +325,15 @@ impl StatusReader {
     pub async fn samples(&self) -> Vec<Sample> {
         scrape::scrape_all(&self.targets, Deadlines::within(READ_WITHIN), self.fallback.clone())
             .await
+    }
+}
+
+/// Removes the advice from a hint if it names one of the [`OTHER_STEPS`]. The fact before the colon
+/// stays, because a hostile host could pretend a `rollback` to hide it.
+fn remove_other_steps(hint: &mut String) {
+    let step_at = OTHER_STEPS.iter().filter_map(|step| hint.find(step)).min();
+    if let Some(colon_at) = step_at.and_then(|at| hint[..at].rfind(": ")) {
+        hint.truncate(colon_at);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Notes about differences between the membership and the inventory. Each note says what to do.
 
 use hosts::{Host, Inventory};
+use monitoring::health::Finding;
 use monitoring::membership;
 use monitoring::status::{Configuration, MemberRole};
 
@@ -20,10 +21,8 @@ pub(super) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
 /// Returns a note for each host whose program or start script was changed. Every plan has these
 /// notes, because every command runs these files.
 pub fn changed_parts(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
-    let note = |Host { id, name, .. }: &Host| {
-        let part = facts.get(id)?.changed_part()?;
-        Some(format!("the node {part} on {name} was changed or deleted after its installation"))
-    };
+    let note =
+        |host: &Host| Some(Finding::changed(&host.name, facts.get(&host.id)?.changed_part()?).what);
     inventory.hosts.iter().filter_map(note).collect()
 }
 

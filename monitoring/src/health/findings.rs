@@ -1,6 +1,8 @@
 //! Turns the figures that the nodes report into findings: what is wrong, how bad it is, and what
 //! the operator can do. A comment names the alert that has the same limit.
 
+use std::fmt;
+
 use crate::format::{counted, duration, mebibytes, millis, used_percent};
 use crate::status::{NodeStatus, RESTARTS_WITHIN_MS};
 
@@ -15,10 +17,33 @@ pub(super) enum Severity {
     Advice,
 }
 
-pub(super) struct Finding {
+/// Something that is wrong with a node. It is displayed as a hint, with the next step.
+pub struct Finding {
     pub(super) severity: Severity,
-    pub(super) what: String,
+    /// What is wrong, and where.
+    pub what: String,
     pub(super) next_step: String,
+}
+
+impl Finding {
+    /// A `part` of the installation on the host `name`, such as its program, was changed.
+    pub fn changed(name: &str, part: &str) -> Finding {
+        Finding {
+            severity: Severity::Advice,
+            what: format!(
+                "the node {part} on {name} was changed or deleted after its installation"
+            ),
+            next_step: format!(
+                "find out who has done this. `paxosctl up -n {name}` installs it again"
+            ),
+        }
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.what, self.next_step)
+    }
 }
 
 /// Limit for the used space and inodes of a disk, and for the used part of `store_bytes_max`, in
@@ -104,12 +129,7 @@ fn restarts(status: &NodeStatus) -> Option<Finding> {
 }
 
 fn changed_program(status: &NodeStatus) -> Option<Finding> {
-    let name = &status.name;
-    status.has_changed_program.then(|| Finding {
-        severity: Severity::Advice,
-        what: format!("the node program on {name} was changed or deleted after its installation"),
-        next_step: format!("find out who has done this. `paxosctl up -n {name}` installs it again"),
-    })
+    status.has_changed_program.then(|| Finding::changed(&status.name, "program"))
 }
 
 fn disk(status: &NodeStatus) -> Option<Finding> {

@@ -29,10 +29,9 @@ impl View<'_> {
             Health::Unknown => hints.push(why_unknown(rows).to_owned()),
             _ => {}
         }
-        let text = |Finding { what, next_step, .. }: &Finding| format!("{what}: {next_step}");
         let urgent = findings.partition_point(|finding| finding.severity < Severity::Advice);
         let (urgent, advice) = findings.split_at(urgent);
-        hints.extend(urgent.iter().map(text));
+        hints.extend(urgent.iter().map(Finding::to_string));
         let hint = |(sample, row)| {
             self.isolation_hint(sample)
                 .or_else(|| node_hint(sample, row, self.is_alive_but_unread(sample)))
@@ -47,7 +46,7 @@ impl View<'_> {
         }));
         hints.extend(self.older_copy_hints());
         hints.extend(self.refused_hints());
-        hints.extend(advice.iter().map(text));
+        hints.extend(advice.iter().map(Finding::to_string));
         hints.extend(self.version_hint(rows));
         hints.extend(self.store_version_hints());
         hints.extend(self.membership_hints(rows));
