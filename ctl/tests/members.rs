@@ -382,3 +382,15 @@ fn pitfall_25_harmful_change_is_refused_with_a_solution() {
     let audit = cluster.ctl(&["debug", "audit"]).expect(0);
     audit.says("member add n4").says("member remove n3").says("member lead n1");
 }
+
+/// A learner that is down would believe the key of a removed member after its start.
+#[test]
+fn removal_warns_if_a_learner_has_missed_it() {
+    let Some(cluster) = Cluster::new("missed", 3, 2) else { return };
+    cluster.write_host("n3", 3, "n3", "role = \"learner\"\n");
+    cluster.ctl(&["member", "add", "n3", "--yes"]).expect(0);
+    cluster.ctl(&["stop", "-n", "n3", "--yes"]).expect(0);
+    let warning = "a member that has missed the removal";
+    cluster.ctl(&["member", "remove", "n2", "--yes"]).expect(0).says(warning);
+    cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0).never_says(warning);
+}

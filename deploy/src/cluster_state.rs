@@ -75,6 +75,14 @@ impl ClusterState {
         status::newest_configuration(self.statuses())
     }
 
+    /// Returns whether every member, also every learner, reports that node `id` was removed.
+    pub fn all_know_removal_of(&self, id: u32) -> bool {
+        let knows = |member: u32| {
+            self.statuses().any(|it| it.id == member && it.configuration.removed.contains(&id))
+        };
+        self.configuration().is_some_and(|newest| newest.members.iter().all(|it| knows(it.id)))
+    }
+
     pub fn chosen_slot(&self) -> Option<u64> {
         self.statuses().map(|status| status.chosen_slot).max()
     }

@@ -194,7 +194,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
             .ui
             .say(format!("{name} is no longer a member, and its id {id} is never used again"));
         is_inventory_changed = forget_host(context, &inventory.origin, typed, *id);
-        if redundancy.as_ref().is_some_and(|redundancy| !redundancy.missing.is_empty()) {
+        if !deploy::cluster_state::read(&fleet).await.all_know_removal_of(*id) {
             context.ui.warn(format!(
                 "a member that has missed the removal still trusts the key of {name}. If this key may \
                  be stolen, let only members reach the peer ports until all members have caught up"
