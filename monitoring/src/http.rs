@@ -2,10 +2,11 @@
 //! `Content-Length` and a short text.
 
 use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 
 /// Maximum length of an answer, with its head.
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
@@ -18,14 +19,29 @@ pub struct Answer {
 
 /// Requests one page on a new connection, within this time.
 pub async fn get(address: &str, path: &str, within: Duration) -> io::Result<Answer> {
+    get_through(TcpStream::connect(address), path, within).await
+}
+
+/// Like [`get`], for an address of this machine. The request also comes from this address, because the
+/// node may not know the other addresses of its machine.
+pub async fn get_local(address: SocketAddr, path: &str, within: Duration) -> io::Result<Answer> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.bind((address.ip(), 0).into())?;
+    get_through(socket.connect(address), path, within).await
+}
+
+async fn get_through(
+    connect: impl Future<Output = io::Result<TcpStream>>,
+    path: &str,
+    within: Duration,
+) -> io::Result<Answer> {
     let text = format!("no answer within {} ms", within.as_millis());
-    let answer = tokio::time::timeout(within, request(address, path)).await;
+    let answer = tokio::time::timeout(within, async { request(connect.await?, path).await }).await;
     answer.unwrap_or_else(|_| Err(io::Error::new(ErrorKind::TimedOut, text)))
 }
 
 /// Sends an HTTP/1.0 request, so that the server closes the connection at the end of the answer.
-async fn request(address: &str, path: &str) -> io::Result<Answer> {
-    let mut stream = TcpStream::connect(address).await?;
+async fn request(mut stream: TcpStream, path: &str) -> io::Result<Answer> {
     stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await?;
     let mut answer = Vec::new();
     let count = stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await?;
@@ -63,6 +79,15 @@ mod tests {
         };
         let (served, answer) = tokio::join!(serve, get(&address, "/", Duration::from_secs(60)));
         served.and(answer)
+    }
+
+    #[tokio::test]
+    async fn local_request_comes_from_the_address_of_the_node() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.9:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let accept = async { listener.accept().await.unwrap().1 };
+        let (from, _) = tokio::join!(accept, get_local(address, "/", Duration::from_secs(60)));
+        assert_eq!(from.ip(), address.ip());
     }
 
     #[tokio::test]

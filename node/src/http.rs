@@ -43,7 +43,7 @@ const STRANGERS_MAX: usize = 32;
 pub fn start(
     listen: SocketAddr,
     own_names: Vec<String>,
-    scrape_from: Vec<Cidr>,
+    mut scrape_from: Vec<Cidr>,
     header_timeout: Duration,
     latest_status: Arc<LatestStatus>,
 ) -> io::Result<SocketAddr> {
@@ -51,6 +51,8 @@ pub fn start(
     listener.set_nonblocking(true)?;
     socket2::SockRef::from(&listener).listen(sockets::BACKLOG.cast_signed())?;
     let local_address = listener.local_addr()?;
+    // `paxos-node get` asks from this address, also while the members are still unknown.
+    scrape_from.extend(listen.ip().to_string().parse::<Cidr>());
     let pages = Arc::new(Pages::new(latest_status, own_names, scrape_from));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let serve = async move {

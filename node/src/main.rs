@@ -178,9 +178,9 @@ fn get(config: &NodeConfig, page: &str) -> Result<monitoring::http::Answer> {
         bail!("unknown page `{page}`; use /metrics, /status, /healthz or /readyz");
     }
     // If the node listens on 0.0.0.0 or [::], Linux connects to the loopback address.
-    let address = config.listen.http.to_string();
+    let address = config.listen.http;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let answer = runtime.block_on(monitoring::http::get(&address, page, PAGE_WITHIN));
+    let answer = runtime.block_on(monitoring::http::get_local(address, page, PAGE_WITHIN));
     let doing = || format!("cannot get {page} from {address}: check that the node is running");
     answer.with_context(doing)
 }
