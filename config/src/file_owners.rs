@@ -16,12 +16,12 @@ const DEFAULT_LIST: &str = "system.posix_acl_default";
 /// absolute. A folder above the running program does not count, for example a checkout of another
 /// account: an account that can write there can replace the whole program.
 pub fn writable_by_others(path: &Path) -> io::Result<Option<PathBuf>> {
-    let target = fs::canonicalize(path)?;
-    // Other accounts can create files in a sticky folder, so it may only be on the way.
-    if is_shared(&target) || opens_new_files(&target) {
-        return Ok(Some(target));
+    if let Some(part) = foreign_part(parts_on_the_way(path))? {
+        return Ok(Some(part));
     }
-    foreign_part(parts_on_the_way(path))
+    // Other accounts can create files in a sticky folder, so it may only be on the way.
+    let target = fs::canonicalize(path)?;
+    Ok((is_shared(&target) || opens_new_files(&target)).then_some(target))
 }
 
 /// Creates the missing folders of the absolute path `dir`, with this mode. Stops at a folder to which
@@ -83,15 +83,19 @@ fn open_way(link: &Path) -> io::Result<Option<PathBuf>> {
     Ok(foreign_part(found)?.or(open))
 }
 
-/// Returns the first of `parts` to which another account can write.
+/// Returns the first of `parts` to which another account can write. Returns an error only if there is no
+/// such part, because this account could cause the error to hide itself.
 fn foreign_part(parts: Vec<PathBuf>) -> io::Result<Option<PathBuf>> {
     let program = std::env::current_exe()?;
-    for part in parts {
-        if !program.starts_with(&part) && !is_own(&part)? {
-            return Ok(Some(part));
+    let mut otherwise = Ok(None);
+    for part in parts.into_iter().filter(|part| !program.starts_with(part)) {
+        match is_own(&part) {
+            Ok(true) => {}
+            Ok(false) => return Ok(Some(part)),
+            Err(error) => otherwise = otherwise.and(Err(error)),
         }
     }
-    Ok(None)
+    otherwise
 }
 
 /// Returns the absolute `path` and all folders above it. For each symbolic link among them, also returns

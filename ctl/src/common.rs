@@ -362,13 +362,19 @@ pub fn file_error<Cause: Display>(doing: &str, path: &Path) -> impl Fn(Cause) ->
 }
 
 /// Checks all paths on the command line, so that no command can forget this. A path is an input,
-/// unless its argument is named `dir`, `out` or `file`.
-pub fn check_paths(matches: &ArgMatches) -> Result<()> {
+/// unless its argument is named `dir`, `out` or `file`. `command` is the name of the subcommand.
+pub fn check_paths(command: &str, matches: &ArgMatches) -> Result<()> {
     for name in matches.ids().map(clap::Id::as_str) {
-        let Ok(Some(paths)) = matches.try_get_many::<PathBuf>(name) else { continue };
-        // `-` stands for stdin or stdout.
-        let mut paths = paths.filter(|path| *path != Path::new("-"));
+        let Ok(Some(mut paths)) = matches.try_get_many::<PathBuf>(name) else { continue };
+        let is_dash = paths.clone().any(|path| path == Path::new("-"));
         match name {
+            // For these arguments, `-` stands for stdin or stdout.
+            _ if is_dash && (name == "inventory" || command == "backup") => {}
+            _ if is_dash => {
+                return Err(Error::usage("cannot use `-` as a path")
+                    .because("only `-i` reads from stdin, and only `backup` writes to stdout")
+                    .hint("name a file"));
+            }
             // Commands check a default path only if they use it.
             _ if matches.value_source(name) == Some(ValueSource::DefaultValue) => {}
             "dir" | "out" | "file" => {
@@ -377,7 +383,7 @@ pub fn check_paths(matches: &ArgMatches) -> Result<()> {
             _ => paths.try_for_each(|path| foreign_files::refuse_planted_input(path))?,
         }
     }
-    matches.subcommand().map_or(Ok(()), |(_, inner)| check_paths(inner))
+    matches.subcommand().map_or(Ok(()), |(command, inner)| check_paths(command, inner))
 }
 
 /// Like [`write_atomically`], but follows a symbolic link. Use it only for the inventory and known_hosts

@@ -74,7 +74,7 @@ fn parse_and_run() -> ExitCode {
         _ => Source::Option,
     };
     let ui = ui::Ui::new(&cli.global);
-    let mut checked = common::check_paths(&matches);
+    let mut checked = common::check_paths("", &matches);
     if cli.verb.works_with_run() {
         checked = checked.and_then(|()| run_cluster::prefer(&mut cli.global, &ui));
     }

@@ -351,8 +351,13 @@ fn files_that_another_account_has_put_into_a_shared_folder_are_not_used() {
         plant(name).unwrap();
         refused(&format!("-i mine.toml {line}"));
     }
-    std::fs::write(shared.join("word.pub"), "END_OF_KEYS\n").unwrap();
     std::fs::remove_file(shared.join("known_hosts")).unwrap();
+    std::fs::write(shared.join("-"), "ssh-ed25519 PLANTED\n").unwrap();
+    plant("-").unwrap();
+    for line in ["-i mine.toml bootstrap --key -", "-i mine.toml restore -"] {
+        run(line).expect(2).says("cannot use `-` as a path");
+    }
+    std::fs::write(shared.join("word.pub"), "END_OF_KEYS\n").unwrap();
     let said = run("-i mine.toml bootstrap --key word.pub").expect(2).says("with a public key");
     assert!(!said.stderr.contains("can change the inventory"), "{said:?}");
     let open = std::fs::Permissions::from_mode(0o666);
@@ -365,6 +370,13 @@ fn files_that_another_account_has_put_into_a_shared_folder_are_not_used() {
     std::os::unix::fs::chown(victim.join("ann"), Some(65_534), None).unwrap();
     std::os::unix::fs::symlink("/proc/version", victim.join("ann/key.pub")).unwrap();
     refused(&format!("-i mine.toml bootstrap --key {}/ann/key.pub", victim.display()));
+    // Her inventory has a path that is too long to be resolved, but it can be opened.
+    let hide = "n=$(printf %0250d 0); p=$n/$n/$n/$n/$n/$n/$n/$n/$n/$n; mkdir -p $p && ln -s $p a && \
+                mkdir -p a/$p && cp ../../shared/mine.toml a/$p && ln -s a/$p/mine.toml";
+    let hidden = Command::new("sh").args(["-c", hide]).current_dir(victim.join("ann")).status();
+    assert!(hidden.unwrap().success());
+    run(&format!("-i {}/ann/mine.toml bootstrap", victim.display()))
+        .says("can change the inventory");
     std::fs::remove_dir_all(victim.join("ann")).unwrap();
     // A folder was open in the past.
     std::fs::create_dir_all(shared.join("closed/lab")).unwrap();
