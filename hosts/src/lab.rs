@@ -147,7 +147,9 @@ impl Lab {
         let _lock = tools::lock()?;
         network::remove_orphans()?;
         let mut removed = Removed::default();
-        let mut homes = vec![folder(dir, name)?];
+        // Do not resolve links here, because their owners are checked before the removal.
+        let dir = std::path::absolute(dir).attempt(|| format!("find {}", dir.display()))?;
+        let mut homes = vec![dir.join(name)];
         for owned in network::labs()?.into_iter().filter(|lab| lab.name == name) {
             let (hosts, processes) = network::remove(owned.index)?;
             removed.hosts += hosts;

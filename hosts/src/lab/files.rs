@@ -6,6 +6,8 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
+use config::file_owners::writable_by_others;
+
 use super::tools::{Attempt, LabError};
 use super::{Lab, Machine};
 
@@ -103,11 +105,21 @@ fn head_of_inventory(lab: &Lab) -> String {
 /// Removes the folder of a lab, and its parent folder `.lab` if no other lab is left in it. Returns
 /// whether the folder of the lab was removed.
 pub(super) fn remove(dir: &Path, name: &str) -> Result<bool, LabError> {
+    let doing = || format!("remove {}", dir.display());
+    match writable_by_others(dir) {
+        Ok(None) => {}
+        // This account could replace the folder by a link at any time.
+        Ok(Some(part)) => {
+            let cause = format!("another account can write to {}", part.display());
+            return Err(io::Error::other(cause)).attempt(doing);
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        Err(error) => return Err(error).attempt(doing),
+    }
     if read_marker(dir)?.is_none_or(|marker| marker.name != name) {
         // This is not the folder of the lab, so remove it only if it is empty.
         return Ok(fs::remove_dir(dir).is_ok());
     }
-    let doing = || format!("remove {}", dir.display());
     // Remove the marker file last, so that an interrupted removal can be repeated.
     for entry in fs::read_dir(dir).attempt(doing)? {
         let path = entry.attempt(doing)?.path();
