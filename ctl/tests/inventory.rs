@@ -1,5 +1,7 @@
 //! Tests the commands that create an inventory, change its users, and generate files from it.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
@@ -383,6 +385,18 @@ fn files_that_another_account_has_put_into_a_shared_folder_are_not_used() {
     plant("closed/lab").unwrap();
     refused("dev lab up --dir closed");
     refused("dev compose --out closed");
+    // The settings of ssh and Prometheus would name another folder, with U+FFFD in its name.
+    let latin = shared.join(OsStr::from_bytes(b"caf\xe9"));
+    std::fs::create_dir(&latin).unwrap();
+    std::fs::copy(shared.join("mine.toml"), latin.join("mine.toml")).unwrap();
+    for line in [
+        "-i mine.toml status".to_owned(),
+        format!("-i {}/mine.toml monitor render", shared.display()),
+    ] {
+        let mut command = Command::new(paxosctl_binary());
+        let output = command.args(line.split(' ')).current_dir(&latin).output();
+        Said::of(output.unwrap()).expect(2).says("is not valid UTF-8");
+    }
 }
 
 #[test]

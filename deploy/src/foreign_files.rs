@@ -14,6 +14,7 @@ use crate::error::{Error, Result};
 
 /// Returns an error if another account has put this file, or a folder above it, into a folder that
 /// all accounts share, such as /tmp. The file need not exist, so another account can still create it.
+/// Also refuses a path that is not UTF-8.
 pub fn refuse_planted(path: &Path) -> Result<()> {
     refuse_in_shared_folder(path, true)
 }
@@ -30,7 +31,14 @@ fn refuse_in_shared_folder(path: &Path, may_be_missing: bool) -> Result<()> {
     let program = std::env::current_exe().unwrap_or_default();
     let is_open =
         |part: &PathBuf| !program.starts_with(part) && part.parent().is_some_and(is_shared);
-    for part in parts_on_the_way(&path).into_iter().filter(is_open) {
+    let parts = parts_on_the_way(&path);
+    // In the settings of ssh and other programs, such a path would become another, unchecked one.
+    if let Some(part) = parts.iter().rfind(|part| part.to_str().is_none()) {
+        return Err(refusal()
+            .because(format!("the name {part:?} is not valid UTF-8"))
+            .hint("rename it, or work in another folder"));
+    }
+    for part in parts.into_iter().filter(is_open) {
         // Look only once, because another account may create and remove its file all the time.
         match fs::symlink_metadata(&part) {
             Ok(file) if !has_own_owner(&file) => {

@@ -277,7 +277,8 @@ pub(super) fn refuse_option_like(destination: &Destination) -> Result<()> {
     let files = [Some(&destination.ssh.known_hosts), destination.ssh.identity_file.as_ref()];
     for path in files.into_iter().flatten() {
         if !fits_in_config(path) {
-            let cause = "a path must not contain quotes, backslashes, `${` or control characters";
+            let cause =
+                "a path must be UTF-8, without quotes, backslashes, `${` or control characters";
             return Err(refusal(format!("cannot use the file {path:?} for ssh"), cause));
         }
     }
@@ -287,8 +288,8 @@ pub(super) fn refuse_option_like(destination: &Destination) -> Result<()> {
 /// Returns false for a path with quotes. In ssh's configuration, such a path could add a line that
 /// runs a command.
 fn fits_in_config(path: &Path) -> bool {
-    !path.to_string_lossy().contains(|c: char| c.is_control() || "\"\\".contains(c))
-        && !path.to_string_lossy().contains("${")
+    let is_special = |c: char| c.is_control() || "\"\\".contains(c);
+    path.to_str().is_some_and(|path| !path.contains(is_special) && !path.contains("${"))
 }
 
 /// Escapes a path for ssh's configuration, where `%` begins a token.
