@@ -3,15 +3,16 @@
 
 use std::fs::{self, File, Permissions};
 use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use config::file_owners::ACCESS_LIST;
-use rustix::fs::{XattrFlags, fremovexattr, fsetxattr, getxattr};
+use rustix::fs::{Mode, OFlags, XattrFlags, fremovexattr, fsetxattr, getxattr};
 use rustix::io::Errno;
 use tempfile::NamedTempFile;
 
-use crate::foreign_files::{folder_of, has_own_owner, refuse_planted_input};
+use crate::foreign_files::{folder_of, has_own_owner, path_of, refuse_planted_input};
 
 /// The name of an incomplete file ends with `.paxosctl-`, random letters and digits, and `.part`.
 const MARK: &str = ".paxosctl-";
@@ -20,11 +21,14 @@ const ENDING: &str = ".part";
 
 /// A file that is not complete yet. Dropping this value removes the file.
 #[derive(Debug)]
-pub struct PartFile(
+pub struct PartFile {
     /// This file is locked, so that other commands see that it is in use. The kernel releases the
-    /// lock when the process ends.
-    NamedTempFile,
-);
+    /// lock when the process ends. It is dropped before `folder`, because its path needs it.
+    file: NamedTempFile,
+    /// The folder is opened only once, because another account may change where its path leads.
+    folder: OwnedFd,
+    path: PathBuf,
+}
 
 impl PartFile {
     /// Creates a file beside `path` that only this user can read, and opens it for writing.
@@ -38,19 +42,24 @@ impl PartFile {
     pub fn with_mode(path: &Path, mode: u32) -> io::Result<PartFile> {
         let folder = folder_of(path);
         refuse_planted_input(folder).map_err(io::Error::other)?;
-        remove_abandoned(folder);
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let opened = rustix::fs::open(folder, flags, Mode::empty())?;
+        remove_abandoned(&path_of(&opened));
         let mut prefix = path.file_name().unwrap_or_default().to_owned();
         prefix.push(MARK);
         let mut builder = tempfile::Builder::new();
         builder.prefix(&prefix).rand_bytes(RANDOM_CHARS).suffix(ENDING);
         builder.permissions(Permissions::from_mode(mode));
         loop {
-            let part = builder.tempfile_in(folder)?;
+            // Keep only the kind of an error, because its text has a path that the user does not know.
+            let file = builder.tempfile_in(path_of(&opened)).map_err(|error| error.kind())?;
             // Ignore the error, because some network file systems do not support locks.
-            let _ = part.as_file().lock();
+            let _ = file.as_file().lock();
             // If another command has removed the file before it was locked, create it again.
-            if part.path().exists() {
-                return Ok(PartFile(part));
+            if file.path().exists() {
+                let path =
+                    std::path::absolute(folder)?.join(file.path().file_name().unwrap_or_default());
+                return Ok(PartFile { file, folder: opened, path });
             }
         }
     }
@@ -58,6 +67,7 @@ impl PartFile {
     /// Gives this file the owner, the group and the permissions of the file `old`. If the group or the
     /// access control list cannot be copied, no group gets any rights.
     pub fn take_rights_of(&self, old: &Path) -> io::Result<()> {
+        let old = &self.beside(old);
         let (file, rights) = (self.file(), fs::metadata(old)?);
         // Ignore an error: only root can give a file away.
         let _ = fchown(file, Some(rights.uid()), None);
@@ -79,15 +89,21 @@ impl PartFile {
     }
 
     pub fn file(&self) -> &File {
-        self.0.as_file()
+        self.file.as_file()
     }
 
     pub fn path(&self) -> &Path {
-        self.0.path()
+        &self.path
     }
 
+    /// Gives the file the last name of `path`. The file stays in its folder.
     pub fn finish(self, path: &Path) -> io::Result<()> {
-        self.0.persist(path).map(drop).map_err(io::Error::from)
+        let path = self.beside(path);
+        self.file.persist(path).map(drop).map_err(io::Error::from)
+    }
+
+    fn beside(&self, path: &Path) -> PathBuf {
+        path_of(&self.folder).join(path.file_name().unwrap_or_default())
     }
 }
 
@@ -129,6 +145,27 @@ mod tests {
         let part = PartFile::with_mode(old.path(), 0o600).unwrap();
         part.take_rights_of(old.path()).unwrap();
         assert_eq!(rights(part.path()), rights(old.path()));
+    }
+
+    /// The path leads to a private folder while the file is created, and then to the folder of another
+    /// account. The file must not get the rights of a file there.
+    #[test]
+    fn all_steps_use_the_same_folder() {
+        let top = tempfile::tempdir().unwrap();
+        let [private, other, link] = ["private", "other", "link"].map(|it| top.path().join(it));
+        for (folder, mode) in [(&private, 0o600), (&other, 0o666)] {
+            fs::create_dir(folder).unwrap();
+            fs::write(folder.join("plan"), "old").unwrap();
+            fs::set_permissions(folder.join("plan"), Permissions::from_mode(mode)).unwrap();
+        }
+        symlink(&private, &link).unwrap();
+        let part = PartFile::with_mode(&link.join("plan"), 0o600).unwrap();
+        fs::remove_file(&link).unwrap();
+        symlink(&other, &link).unwrap();
+        part.take_rights_of(&link.join("plan")).unwrap();
+        part.finish(&link.join("plan")).unwrap();
+        let new = fs::metadata(private.join("plan")).unwrap();
+        assert_eq!((new.len(), new.mode() & 0o777), (0, 0o600));
     }
 
     /// In a shared folder, another user has guessed the names of our files.
