@@ -411,3 +411,15 @@ fn wrong_settings_are_refused_with_their_file_name() {
         assert!(said.contains("node.toml") && !said.contains("panicked"), "{said}");
     }
 }
+
+/// The folder of the cluster in /tmp was deleted, and another account has created it again.
+#[tokio::test]
+async fn node_is_not_started_again_in_a_folder_of_another_account() {
+    let mut cluster = start(1, |_| ()).await;
+    cluster.node(1).kill();
+    if std::os::unix::fs::chown(cluster.dir.path(), Some(65_534), None).is_err() {
+        return skipped("only root can create files of another account");
+    }
+    let error = cluster.node(1).start().unwrap_err().to_string();
+    assert!(error.contains("another account has put"), "{error}");
+}

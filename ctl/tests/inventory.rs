@@ -385,6 +385,8 @@ fn files_that_another_account_has_put_into_a_shared_folder_are_not_used() {
     plant("closed/lab").unwrap();
     refused("dev lab up --dir closed");
     refused("dev compose --out closed");
+    // Prometheus would also read the rules in `run1`.
+    run("-i mine.toml monitor render --dir run[1]").expect(2).says("its path contains '['");
     // The settings of ssh and Prometheus would name another folder, with U+FFFD in its name.
     let latin = shared.join(OsStr::from_bytes(b"caf\xe9"));
     std::fs::create_dir(&latin).unwrap();

@@ -107,6 +107,14 @@ async fn alerts_page(prometheus: &CommandLine) -> &'static str {
 /// the hosts that are members. If no node could be read, the inventory keeps all hosts.
 async fn render(args: &Args, dir: &Path, context: &Context) -> Result<(Settings, Inventory)> {
     let mut inventory = common::load_inventory(context)?;
+    // Prometheus and Grafana would take these for patterns, variables or comments, and read other folders.
+    if let Some(special) =
+        dir.to_string_lossy().chars().find(|c| "*?[\\$%#;\"'`".contains(*c) || c.is_control())
+    {
+        return Err(Error::usage(format!("cannot use the folder {}", dir.display()))
+            .because(format!("its path contains {special:?}"))
+            .hint("choose another folder with `--dir`"));
+    }
     deploy::foreign_files::make_own_tree(dir)?;
     let settings = Settings {
         prometheus: ([127, 0, 0, 1], args.prometheus_port).into(),
