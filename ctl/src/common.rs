@@ -165,13 +165,13 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
             part.display()
         ));
     }
-    let inventory = hosts::load(path).map_err(|problems| {
+    let here = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
+    let inventory = hosts::load_in(&here, path).map_err(|problems| {
         context.ui.say_lines(problems.to_string());
         let errors = counted(problems.errors().count(), "error");
         Error::usage(format!("the inventory {} has {errors}", path.display()))
     })?;
     if path == Path::new("-") {
-        let here = std::env::current_dir().map_err(internal("find the current folder"))?;
         let mut files = inventory.local_files().filter(|file| file.starts_with(&here));
         files.try_for_each(check_current_folder)?;
     }
