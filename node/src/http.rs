@@ -14,7 +14,7 @@ mod pages;
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::{Duration, Instant};
@@ -85,7 +85,7 @@ async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Pages
             continue;
         }
         let place = match pages.allows(from.ip()) {
-            true => readers.take(from.ip(), CONNECTIONS_MAX),
+            true => readers.take(sender(from.ip()), CONNECTIONS_MAX),
             false => strangers.take(from.ip(), STRANGERS_MAX),
         };
         sockets::limit_stranger(&stream);
@@ -96,6 +96,11 @@ async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Pages
             let _ = place.keep(connection::serve(stream, header_timeout, answer)).await;
         });
     }
+}
+
+/// All loopback addresses count as one sender, because every account of this machine can use them.
+fn sender(from: IpAddr) -> IpAddr {
+    if from.to_canonical().is_loopback() { Ipv4Addr::LOCALHOST.into() } else { from }
 }
 
 impl Pages {
@@ -276,6 +281,17 @@ mod tests {
 
     fn block_on<T>(work: impl Future<Output = T>) -> T {
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(work)
+    }
+
+    #[test]
+    fn account_with_many_loopback_addresses_displaces_no_load_balancer() {
+        let mut readers = Places::default();
+        let mut take = |from: [u8; 4]| readers.take(sender(from.into()), CONNECTIONS_MAX);
+        let checks = [take([203, 0, 113, 7]), take([203, 0, 113, 7])];
+        let _idle = Vec::from_iter((0..200).map(|net| take([127, 1, net, 1])));
+        for check in checks {
+            assert!(block_on(check.keep(tokio::task::yield_now())).is_some());
+        }
     }
 
     /// Requests a page. Returns the status code and the body of the answer.
