@@ -456,6 +456,16 @@ fn leader_is_slow_only_if_it_has_work_and_a_follower_has_a_free_processor() {
 }
 
 #[test]
+fn forged_configuration_hides_no_changed_program() {
+    let mut samples = cluster(3);
+    status(&mut samples, 2).has_changed_program = true;
+    let forged = &mut status(&mut samples, 3).configuration;
+    forged.number += 9;
+    forged.members.retain(|member| member.id != 2);
+    assert!(judged(&samples).hints.concat().contains("the node program on n2 was changed"));
+}
+
+#[test]
 fn exit_codes_are_those_of_the_contract() {
     use Health::{Degraded, Divergent, Healthy, Unavailable, Unknown};
     let codes = [Healthy, Degraded, Unavailable, Divergent, Unknown].map(Health::exit_code);

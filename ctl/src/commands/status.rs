@@ -288,13 +288,21 @@ impl StatusReader {
         let is_asked = |row: &Row| row.state == State::Down && self.fallback.is_some();
         for (host, _) in self.hosts.iter().zip(rows).filter(|(_, row)| is_asked(row)) {
             let (host, sessions) = (Arc::new(host.clone()), self.sessions.clone());
-            reads.spawn(timeout_at(end.into(), async move {
+            // Another host can use up the time, so do not stay silent then.
+            let too_late = format!(
+                "no time was left to check the node program on {}: `paxosctl status -o wide` does it",
+                host.name
+            );
+            let check = async move {
                 let member = Member { session: session(&host, &sessions).await.ok()?, host };
                 let part = facts::read(&member).await.ok()?.changed_part()?;
                 Some(Finding::changed(&member.host.name, part).to_string())
-            }));
+            };
+            reads.spawn(
+                async move { timeout_at(end.into(), check).await.unwrap_or(Some(too_late)) },
+            );
         }
-        let mut hints = Vec::from_iter(reads.join_all().await.into_iter().flatten().flatten());
+        let mut hints = Vec::from_iter(reads.join_all().await.into_iter().flatten());
         hints.sort();
         hints
     }

@@ -60,7 +60,7 @@ const STABLE_MS: u64 = 60_000;
 
 /// Returns the findings about one member.
 pub(super) fn of_node(status: &NodeStatus) -> impl Iterator<Item = Finding> {
-    let all = [lost_data, stuck, restarts, changed_program, disk, memory, slow_sync];
+    let all = [lost_data, stuck, restarts, disk, memory, slow_sync];
     all.into_iter().filter_map(|of| of(status))
 }
 
@@ -128,7 +128,7 @@ fn restarts(status: &NodeStatus) -> Option<Finding> {
     })
 }
 
-fn changed_program(status: &NodeStatus) -> Option<Finding> {
+pub(super) fn changed_program(status: &NodeStatus) -> Option<Finding> {
     status.has_changed_program.then(|| Finding::changed(&status.name, "program"))
 }
 
