@@ -67,8 +67,16 @@ pub fn remove_user(text: &str, name: &str) -> Result<String, EditError> {
 pub fn remove_host(text: &str, name: &str) -> Result<String, EditError> {
     let lines = lines(text, find(text, &read(text)?, "host", name)?);
     let (before, after) = (&text[..lines.start], &text[lines.end..]);
-    let host = text[lines].replace('\n', "\n# ");
-    Ok(format!("{before}# Removed from the cluster:\n# {host}{after}"))
+    // A table such as `[host.labels]` may follow after other tables, which must stay.
+    let mut is_of_host = true;
+    let comment = |line: &str| {
+        if let Some(header) = line.trim_start().strip_prefix('[') {
+            is_of_host = header.trim_start_matches(['[', ' ', '"']).starts_with("host");
+        }
+        if is_of_host { format!("# {line}") } else { line.to_owned() }
+    };
+    let host = Vec::from_iter(text[lines].split('\n').map(comment)).join("\n");
+    Ok(format!("{before}# Removed from the cluster:\n{host}{after}"))
 }
 
 fn read(text: &str) -> Result<Spanned, EditError> {
@@ -179,5 +187,14 @@ mod tests {
         let inline = "user = [{ name = \"a\", role = \"ro\", password_sha256 = [] }]\n";
         assert_eq!(remove_user(inline, "a"), Err(EditError::Inline));
         assert_eq!(add_user(inline, &user("c")), Err(EditError::Inline));
+    }
+
+    #[test]
+    fn removal_of_a_host_keeps_the_tables_between_its_parts() {
+        let text =
+            "[[host]]\nname = \"n1\"\n[[user]]\nname = \"app\"\n[host.labels]\nzone = \"a\"\n";
+        let kept = remove_host(text, "n1").unwrap();
+        let kept = Vec::from_iter(kept.lines().filter(|line| !line.starts_with('#')));
+        assert_eq!(kept, ["[[user]]", "name = \"app\""]);
     }
 }
