@@ -78,7 +78,10 @@ impl ClusterState {
     /// Returns whether every member, also every learner, reports that node `id` was removed.
     pub fn all_know_removal_of(&self, id: u32) -> bool {
         let knows = |member: u32| {
-            self.statuses().any(|it| it.id == member && it.configuration.removed.contains(&id))
+            // Ask only the host of this member, because another host could answer in its name.
+            let reports = self.hosts.iter().filter(|(it, _)| it.host.id == member);
+            let mut statuses = reports.filter_map(|(_, report)| report.status());
+            statuses.any(|status| status.configuration.removed.contains(&id))
         };
         self.configuration().is_some_and(|newest| newest.members.iter().all(|it| knows(it.id)))
     }
