@@ -83,8 +83,8 @@ fn open_way(link: &Path) -> io::Result<Option<PathBuf>> {
     Ok(foreign_part(found)?.or(open))
 }
 
-/// Returns the first of `parts` to which another account can write. Returns an error only if there is no
-/// such part, because this account could cause the error to hide itself.
+/// Returns the first of `parts` to which another account can write. A part that cannot be examined does not
+/// end the search, because an attacker could cause such an error to stay unnoticed.
 fn foreign_part(parts: Vec<PathBuf>) -> io::Result<Option<PathBuf>> {
     let program = std::env::current_exe()?;
     let mut otherwise = Ok(None);

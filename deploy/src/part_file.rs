@@ -23,7 +23,7 @@ const ENDING: &str = ".part";
 #[derive(Debug)]
 pub struct PartFile {
     /// This file is locked, so that other commands see that it is in use. The kernel releases the
-    /// lock when the process ends. It is dropped before `folder`, because its path needs it.
+    /// lock when the process ends. It must be dropped before `folder`, through which it is removed.
     file: NamedTempFile,
     /// The folder is opened only once, because another account may change where its path leads.
     folder: OwnedFd,
@@ -96,7 +96,7 @@ impl PartFile {
         &self.path
     }
 
-    /// Gives the file the last name of `path`. The file stays in its folder.
+    /// Renames the file to the file name of `path`, within the folder in which it was created.
     pub fn finish(self, path: &Path) -> io::Result<()> {
         let path = self.beside(path);
         self.file.persist(path).map(drop).map_err(io::Error::from)

@@ -23,7 +23,7 @@ pub(crate) async fn format(_: &Run<'_>, member: &Member, plan: &HostPlan) -> Res
     // On the host, `service.sh` may still wait for the disk of the former node. It starts a node as
     // soon as the data folder has an identity. So `KEEP_STOPPED` must end `service.sh` first.
     // Otherwise, the new node would start before `members.toml` is written.
-    // A new member must not start with the list of a former node either.
+    // A joining node must not start before it is a member, so remove the `members.toml` of a former node.
     let joins = plan.step(Phase::AddLearner).is_some();
     let remove_list = if joins { r#"rm -f "$d/members.toml" || exit 1; "# } else { "" };
     let script = format!(

@@ -28,8 +28,8 @@ use crate::wire::{FRAME_BYTES_MAX, Frame, Hello, Lane, Led, Refusal, RefusalCode
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 
 impl Shared {
-    /// Connects to `peer`, sends this node's identity, and checks the answer. Connects from the own
-    /// address `from`, if this is possible.
+    /// Connects to `peer`, sends this node's identity, and checks the answer. `from` is the local
+    /// address for the connection. If it is `None` or cannot be used, the kernel chooses one.
     pub(super) async fn dial(
         &self,
         peer: &Peer,

@@ -50,8 +50,8 @@ pub(super) struct Peer {
     pub(super) alive: Notify,
     /// The IP address at which this node has last reached the peer port of the peer.
     pub(super) reached_at: Cell<Option<IpAddr>>,
-    /// The IP address at which the peer has last reached this node. The peer takes connections from
-    /// other addresses for those of strangers.
+    /// The IP address at which the peer has last reached this node. If this node connects from another
+    /// address, the peer treats it as a stranger until the handshake is finished.
     pub(super) knows_us_at: Cell<Option<IpAddr>>,
     /// Whether the event loop was told that this peer is connected.
     announced: Cell<bool>,
