@@ -241,6 +241,31 @@ fn nodes_start_no_ballots_if_no_node_can_lead() {
     }
 }
 
+/// During a rolling change of the preset, only some nodes use the strategy highest-id (PITFALLS 88).
+/// Each node crashes once and returns, and then the leadership must be stable.
+#[test]
+fn nodes_with_different_strategies_keep_one_leader() {
+    let mut wrong = Vec::new();
+    for highest_id in ["1", "2", "3", "1,2", "1,3", "2,3"] {
+        for options in ["lease=0", "lease=100", "lease=600 timing=wan"] {
+            for crashed in 1..=3 {
+                let cluster = format!("cluster nodes=3 highest-id={highest_id} {options}");
+                let script = format!(
+                    "{cluster}\nrun 5000ms\ncrash {crashed}\nrun 5000ms\nstart {crashed}\n\
+                     run 5000ms\n---\n\nrun {QUIET_MS}ms\nstatus\n---\n\n"
+                );
+                let quiet = played(&script).expect("no violation")[1].join("\n");
+                let [ballots, leaders] =
+                    [" prepares ", " leads "].map(|it| quiet.matches(it).count());
+                if (ballots, leaders) != (0, 1) {
+                    wrong.push(format!("{cluster}, n{crashed} crashes: {ballots} ballots"));
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
 /// Mirrors the node ids in a script: 1 becomes the last node, 2 the one before it, and so on.
 fn mirrored(text: &str, nodes: u32) -> String {
     let mirror = |word: &str| {

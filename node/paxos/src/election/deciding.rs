@@ -120,16 +120,18 @@ impl Election {
             is_higher(*node) && could_lead(peer) || follows_higher && is_recent(peer)
         };
         let higher = rule!(HigherIdLeads, self.peers.iter().any(waits_for_higher));
-        let waits_until_us = self.waits_until_us();
+        // A leader with a lease outbids every candidate at once, so the elections would never end.
+        // Such a leader exists only while other nodes use the strategy `Ballot`.
+        let leader = self.happy_with(now_us).and_then(|leader| self.peers.get(&leader));
+        let leader_uses_leases = leader.is_some_and(|leader| leader.heartbeat.lease_us > 0);
+        let waits = leader_uses_leases || now_us < self.waits_until_us();
         // After a start, give the other nodes time to report whether they reach a quorum.
         let just_started = now_us.saturating_sub(self.started_us) < 2 * patience_us;
         let cut_off_us = now_us.saturating_sub(self.quorum_connected_us);
         let is_cut_off =
             standing == Standing::Leading && cut_off_us >= self.settings.timing.silence_us;
         match standing {
-            Standing::Following if higher || just_started || bound || now_us < waits_until_us => {
-                Decision::Stay
-            }
+            Standing::Following if higher || just_started || bound || waits => Decision::Stay,
             Standing::Following if reaches_quorum && (self.health.can_accept || alone) => {
                 Decision::TakeOver
             }

@@ -8,6 +8,7 @@
 //! cluster nodes=3 learners=1 spares=1 strategy=highest-id window=4 chunk=1 disk=manual leader=1
 //!   lease=100 speeds=890000,1110000     leases of 100 ms; speed of the nodes' clocks in ppm
 //!   plain=2,3                           nodes that take no part in leases
+//!   highest-id=2,3                      only these nodes use the strategy highest-id
 //!   files=100,50,50 can=1,1,2           lease length in each node's file; store version it supports
 //!   priority=2:5                        priority of n2; the other nodes have 0
 //!   timing=wan delay=100 slow=3:150     longer timeouts; delay of messages in `run`, in ms; additional
@@ -349,10 +350,11 @@ impl Stage {
             (value("nodes=", 3) as u32, value("learners=", 0) as u32, value("spares=", 0) as u32);
         let mut cluster = Cluster::new(sizes, |id| {
             let mut settings = Settings::new(id, 0, u64::from(id.0));
-            let is_plain = option("plain=").is_some_and(|list| {
-                list.split(',').any(|node| number(node, "") == u64::from(id.0))
-            });
-            settings.takes_part_in_leases = !is_plain;
+            let is_listed = |name: &str| {
+                let is_own = |node: &str| number(node, "") == u64::from(id.0);
+                option(name).is_some_and(|list| list.split(',').any(is_own))
+            };
+            settings.takes_part_in_leases = !is_listed("plain=");
             let own = |name: &str, default: u64| {
                 let of_each = option(name).and_then(|list| list.split(',').nth(id.0 as usize - 1));
                 of_each.map_or(default, |text| number(text, ""))
@@ -371,7 +373,7 @@ impl Stage {
             settings.limits.window_slots = value("window=", 256);
             settings.limits.window_bytes = value("window_bytes=", 16 << 20) as usize;
             settings.limits.chunk_bytes = value("chunk=", 256 << 10) as usize;
-            if option("strategy=") == Some("highest-id") {
+            if option("strategy=") == Some("highest-id") || is_listed("highest-id=") {
                 settings.election = ElectionStrategy::HighestId;
             }
             settings
