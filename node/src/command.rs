@@ -36,7 +36,7 @@ use crate::spec::{Access, Stop, shown, wrong_number_of_arguments};
 const ARGUMENTS_MAX: usize = 1_024;
 /// Maximum length of a key. Each command computes the hash slots of its keys, which takes long for
 /// a key of several MB.
-const KEY_BYTES_MAX: usize = 64 << 10;
+pub(crate) const KEY_BYTES_MAX: usize = 64 << 10;
 /// Maximum length of all arguments of a command that needs no store. The event loop executes such a
 /// command at once, so its work must be small.
 const ANSWERED_BYTES_MAX: usize = 16 << 10;

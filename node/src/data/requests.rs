@@ -200,7 +200,11 @@ impl Data {
             // Look up only some of the keys, because this takes time. The step is odd, because
             // every second key may have a short value.
             let step = call.argv.len() / MEASURED_KEYS_MAX * 2 + 1;
-            let keys = call.keys().step_by(step);
+            let mut keys = call.keys().step_by(step).peekable();
+            // A command that names no key may return one, like `RANDOMKEY`.
+            if keys.peek().is_none() {
+                return command::KEY_BYTES_MAX;
+            }
             let bytes: usize =
                 keys.map(|key| self.store.key_memory_bytes(key).max(longest_ahead)).sum();
             (step * bytes).saturating_mul(count).min(self.store.reply_bytes_max())

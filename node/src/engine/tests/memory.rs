@@ -78,6 +78,26 @@ fn writes_that_return_a_renamed_value_stay_near_the_memory_limit() {
     assert_eq!(node.answers(other), [":1"]);
 }
 
+/// `RANDOMKEY` names no key whose size the node could look up.
+#[test]
+fn transactions_that_return_long_keys_wait_for_memory() {
+    let (mut node, first) = TestNode::single();
+    node.engine.data.clients.limit_bytes(4 * MIB as u64);
+    node.ask(first, &[b"SET", &vec![b'k'; 64 << 10], b"v"]);
+    assert_eq!(node.answers(first), ["+OK"]);
+    let greedy: Vec<ClientId> = (0..10).map(|_| node.connect()).collect();
+    for &client in &greedy {
+        node.ask(client, &[b"MULTI"]);
+        (0..48).for_each(|_| node.ask(client, &[b"RANDOMKEY"]));
+        node.ask(client, &[b"DEL", b"z"]);
+        node.ask(client, &[b"EXEC"]);
+    }
+    node.turn();
+    let clients = &node.engine.data.clients;
+    assert!(greedy.iter().all(|client| !clients.get(*client).unwrap().has_ended()));
+    assert!(clients.bytes() < 8 * MIB, "{} bytes", clients.bytes());
+}
+
 fn words(line: &str) -> Vec<Vec<u8>> {
     line.split(' ').map(|word| word.as_bytes().to_vec()).collect()
 }
