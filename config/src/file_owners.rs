@@ -24,6 +24,31 @@ pub fn writable_by_others(path: &Path) -> io::Result<Option<PathBuf>> {
     Ok((is_shared(&target) || opens_new_files(&target)).then_some(target))
 }
 
+/// Returns an error if another account has put this file, or a folder above it, into a folder that all
+/// accounts share, such as /tmp. Unless `may_be_missing` is set, a part that is missing there is an error
+/// of the kind `NotFound`, because another account could create it after this check.
+pub fn check_shared_folders(path: &Path, may_be_missing: bool) -> io::Result<()> {
+    let program = std::env::current_exe().unwrap_or_default();
+    let is_open =
+        |part: &PathBuf| !program.starts_with(part) && part.parent().is_some_and(is_shared);
+    for part in parts_on_the_way(&std::path::absolute(path)?).into_iter().filter(is_open) {
+        // Look only once, because another account may create and remove its file all the time.
+        match fs::symlink_metadata(&part) {
+            Ok(file) if !has_own_owner(&file) => {
+                let why =
+                    format!("another account has put {} into a shared folder", part.display());
+                return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
+            }
+            Err(_) if !may_be_missing => {
+                let why = "the file does not exist, and every account could create it";
+                return Err(io::Error::new(io::ErrorKind::NotFound, why));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
 /// Creates the missing folders of the absolute path `dir`, with this mode. Stops at a folder to which
 /// another account can write, and returns it.
 pub fn create_folder(dir: &Path, mode: u32) -> io::Result<Option<PathBuf>> {

@@ -6,7 +6,9 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use config::file_owners::{ACCESS_LIST, create_folder, foreign_content, parts_on_the_way};
+use config::file_owners::{
+    ACCESS_LIST, check_shared_folders, create_folder, foreign_content, parts_on_the_way,
+};
 pub use config::file_owners::{has_own_owner, is_shared, writable_by_others};
 use rustix::fs::{FileType, Mode, OFlags};
 
@@ -28,36 +30,19 @@ pub fn refuse_planted_input(path: &Path) -> Result<()> {
 fn refuse_in_shared_folder(path: &Path, may_be_missing: bool) -> Result<()> {
     let refusal = || Error::usage(format!("cannot use {}", path.display()));
     let path = std::path::absolute(path).map_err(|cause| refusal().because(cause))?;
-    let program = std::env::current_exe().unwrap_or_default();
-    let is_open =
-        |part: &PathBuf| !program.starts_with(part) && part.parent().is_some_and(is_shared);
-    let parts = parts_on_the_way(&path);
     // In the settings of ssh and other programs, such a path would become another, unchecked one.
-    if let Some(part) = parts.iter().rfind(|part| part.to_str().is_none()) {
+    if let Some(part) = parts_on_the_way(&path).iter().rfind(|part| part.to_str().is_none()) {
         return Err(refusal()
             .because(format!("the name {part:?} is not valid UTF-8"))
             .hint("rename it, or work in another folder"));
     }
-    for part in parts.into_iter().filter(is_open) {
-        // Look only once, because another account may create and remove its file all the time.
-        match fs::symlink_metadata(&part) {
-            Ok(file) if !has_own_owner(&file) => {
-                return Err(refusal()
-                    .because(format!(
-                        "another account has put {} into a shared folder",
-                        part.display()
-                    ))
-                    .hint("work in a folder that other accounts cannot write to"));
-            }
-            Err(_) if !may_be_missing => {
-                return Err(refusal()
-                    .because("the file does not exist, and every account could create it")
-                    .hint("check the path"));
-            }
-            _ => {}
-        }
-    }
-    Ok(())
+    check_shared_folders(&path, may_be_missing).map_err(|cause| {
+        let hint = match cause.kind() {
+            io::ErrorKind::NotFound => "check the path",
+            _ => "work in a folder that other accounts cannot write to",
+        };
+        refusal().because(cause).hint(hint)
+    })
 }
 
 /// Returns the folder that contains `path`.

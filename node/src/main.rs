@@ -141,6 +141,8 @@ fn run(cli: Cli) -> Result<ExitCode> {
     }
     let path = cli.config.context("no settings file was given: add --config PATH")?;
     let config = NodeConfig::load(&path).context("cannot load the settings of this node")?;
+    config::file_owners::check_shared_folders(&config.data_dir, true)
+        .with_context(|| format!("cannot use the data_dir of {}", path.display()))?;
     match cli.verb {
         None if cli.check => say(&format!("{} is valid", path.display())),
         None => {

@@ -18,6 +18,7 @@ mod peers;
 mod processes;
 mod redis_equivalence;
 mod rules;
+mod shared_folders;
 mod snapshot_driver;
 mod sockets;
 mod survivors;
