@@ -329,6 +329,11 @@ fn changed_program_is_replaced(site: &Site) {
     });
     site.ctl(inventory, &["up", "--yes"]).expect(0);
 
+    // The former release has a name that no release can have.
+    on("cd /opt/paxos && cp -p node.toml node.toml.former && ln -sfn releases/evil former");
+    site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
+    site.ctl(inventory, &["rollback", "--yes"]).expect(7).says("no former release");
+
     // The node is down, and its changed program cannot read the data folder.
     site.ctl(inventory, &["stop", "-n", "n1", "--yes"]).expect(0);
     on("cat /bin/false > /opt/paxos/current/paxos-node");

@@ -37,6 +37,11 @@ disk() {
 # Prints the name that the program $1 has as a release: the beginning of its digest.
 name_of() { sha256sum < "$1" | cut -c1-12; }
 
+no_release=000000000000
+
+# Prints the name of the release to which the link $1 leads, or $no_release if no release can have this name.
+linked_release() { basename "$(readlink "$1")" | grep -m 1 -xE '[0-9a-f]{12}' || echo $no_release; }
+
 # Prints the state of the node and its files. $1: `supervisor` of the inventory. The variables $tombstone,
 # $unfinished and $replaced_by are names of files in the data folder.
 read_facts() {
@@ -52,9 +57,9 @@ read_facts() {
   if [ -L "$d/current" ] || [ -e "$d/current/paxos-node" ]; then
     [ -n "$current" ] || current=$(name_of "$d/current/paxos-node" 2>/dev/null)
     # If the program is missing or cannot be read, show the name in the link. But it is no intact release.
-    named=$(basename "$(readlink "$d/current")")
+    named=$(linked_release "$d/current")
     case " $intact " in *" $named "*) named=;; esac
-    say current "${current:-${named:-000000000000}}"
+    say current "${current:-${named:-$no_release}}"
   fi
   members=$d/members.toml; [ -f "$members" ] || members=$data/members.toml
   for file in "$d/node.toml" "$members" "$d/inventory.toml" "$d/preset.toml" "$d/wiping"; do
@@ -66,7 +71,7 @@ read_facts() {
     [ "$used" = "$data" ] || [ ! -e "$used/identity" ] || say data_left_in "$used"
   fi
   if [ -L "$d/former" ] && [ -f "$d/node.toml.former" ]; then
-    say former "$(basename "$(readlink "$d/former")")"
+    say former "$(linked_release "$d/former")"
     without_users "$d/node.toml.former" | sed 's/^/former_setting /'
   fi
   [ ! -f "$members" ] || say enrolled "$(sed -n 's/^id *= *\([0-9][0-9]*\)$/\1/p' "$members" | tr '\n' ' ')"
