@@ -163,19 +163,22 @@ async fn other_types(source: &mut Connection) -> Result<BTreeMap<String, (u64, S
         for (key, kind) in
             keys.into_iter().filter(|(_, kind)| !["string", "hash", "none"].contains(&&**kind))
         {
-            // A hostile server could send endless long names of types and keys.
-            let short = |name: &[u8]| String::from_utf8_lossy(&name[..name.len().min(200)]).into();
-            let mut kind: String = short(kind.as_bytes());
+            let mut kind = shown(kind.as_bytes());
             if others.len() >= TYPES_MAX && !others.contains_key(&kind) {
                 kind = "unknown".to_owned();
             }
-            let example = || (0, short(&key));
+            let example = || (0, shown(&key));
             others.entry(kind).or_insert_with(example).0 += 1;
         }
         Ok(())
     })
     .await?;
     Ok(others)
+}
+
+/// Returns the name of a key or type for a message. A hostile server chooses its length and characters.
+fn shown(name: &[u8]) -> String {
+    monitoring::format::harmless_text(&String::from_utf8_lossy(&name[..name.len().min(200)]))
 }
 
 /// Calls `work` with all keys of the Redis server, in several batches. Each key comes with its
@@ -305,7 +308,7 @@ async fn write(cluster: &mut Client, mut writes: Vec<Command>) -> Result<()> {
             match result {
                 CommandResult::Done(_) => continue,
                 CommandResult::Refused(word) if is_final(&word) => {
-                    let key = String::from_utf8_lossy(&command[1]).into_owned();
+                    let key = shown(&command[1]);
                     return Err(failed(&format!("cannot write the key `{key}`"), &word));
                 }
                 CommandResult::Refused(word) => last = word,
