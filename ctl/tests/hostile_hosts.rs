@@ -157,7 +157,9 @@ fn hostile_source_of_an_import_takes_little_memory() {
     let (_folder, path) = inventory_with("client_port", address.port());
     let line =
         format!("ulimit -d 1000000; {} -i {path} import redis://{address}", paxosctl_binary());
-    Said::of(Command::new("sh").args(["-c", &line]).output().unwrap()).says("the error OOM");
+    Said::of(Command::new("sh").args(["-c", &line]).output().unwrap())
+        .says("the error OOM")
+        .never_says(&"k".repeat(201));
 }
 
 #[test]
@@ -273,8 +275,18 @@ fn changed_program_is_replaced(site: &Site) {
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let inventory = &site.open_inventory();
     let status_warns = || site.ctl(inventory, &["status"]).stdout.contains("n1 was changed");
-    // The link `current` leads to a changed program in another folder of the same name.
     let release = on("basename $(readlink /opt/paxos/current)");
+    // The link `current` leads to a changed program that is stored like a release, under its digest.
+    on("cd /opt/paxos && cp -rL current new && echo x >> new/paxos-node && \
+        name=releases/$(sha256sum < new/paxos-node | cut -c1-12) && mv new $name && ln -sfn $name current");
+    assert!(status_warns());
+    site.ctl(inventory, &["restart"]).expect(7).says("the node program was changed");
+    on(&format!(
+        "cd /opt/paxos && rm -r $(readlink current) && ln -sfn releases/{} current",
+        release.trim()
+    ));
+
+    // The link `current` leads to a changed program in another folder of the same name.
     let (own, other) = (format!("releases/{}", release.trim()), format!("x/{}", release.trim()));
     on(&format!("cd /opt/paxos && mkdir x && cp -r {own} x && echo >> {other}/paxos-node"));
     on(&format!("ln -sfn {other} /opt/paxos/current"));

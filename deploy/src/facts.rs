@@ -159,9 +159,11 @@ impl Facts {
     /// Returns the name of a part of the installation that was changed, if there is one.
     pub fn changed_part(&self) -> Option<&'static str> {
         let script = (self.service.version == "changed").then_some("start script");
-        // An attacker may have put the installed program back after the start of another one.
-        let runs_another =
-            self.process.as_ref().is_some_and(|process| !self.releases.contains(&process.release));
+        // `paxosctl` changes the link `current` only while the node is down.
+        let runs_another = self
+            .process
+            .as_ref()
+            .is_some_and(|process| self.current.as_ref() != Some(&process.release));
         (self.has_changed_program() || runs_another).then_some("program").or(script)
     }
 

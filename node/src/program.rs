@@ -29,24 +29,25 @@ fn release_name(program: &Path) -> Option<String> {
     Some(hex::encode(&digest(&SHA256, &bytes).as_ref()[..NAME_BYTES]))
 }
 
-/// Returns true if this program, or the one for the next start, does not match the name of its folder.
+/// Returns true if this program does not match the name of its folder, or if the next start would run
+/// another program. `paxosctl` changes the link `current` only while the node is down.
 pub(crate) fn is_changed() -> bool {
     RELEASE_FOLDER.as_ref().is_some_and(|folder| {
-        !folder.ends_with(&*BUILD) || is_intact(&folder.with_file_name("../current")) != Some(true)
+        !folder.ends_with(&*BUILD) || next_release(folder).as_ref() != Some(&*BUILD)
     })
 }
 
-/// Returns whether the program in `folder` matches the name of the folder, or `None` if it is gone.
+/// Returns the release name of the program for the next start, or `None` if it is gone.
 /// Reads the program again only if its inode or the time of its last change is new.
-fn is_intact(folder: &Path) -> Option<bool> {
+fn next_release(own_folder: &Path) -> Option<String> {
     type FileVersion = (u64, i64, i64);
     static LAST_READ: Mutex<Option<(FileVersion, String)>> = Mutex::new(None);
-    let program = folder.join("paxos-node").canonicalize().ok()?;
+    let program = own_folder.with_file_name("../current/paxos-node");
     let file = program.metadata().ok()?;
     let version = (file.ino(), file.ctime(), file.ctime_nsec());
     let mut last_read = LAST_READ.lock().expect("no holder of this lock panics");
     if last_read.as_ref().is_none_or(|(known, _)| *known != version) {
         *last_read = Some((version, release_name(&program)?));
     }
-    Some(program.parent()?.ends_with(&last_read.as_ref()?.1))
+    last_read.as_ref().map(|(_, name)| name.clone())
 }

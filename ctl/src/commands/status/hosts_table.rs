@@ -60,10 +60,9 @@ fn row(host: &Host, facts: Option<&Facts>) -> Vec<Cell> {
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let warn_if = |is_bad: bool| if is_bad { Style::Warn } else { Style::Plain };
     let release = |name: Option<&String>| {
-        let (mark, style) = match (facts.changed_part(), name) {
-            (Some(part), _) => (&*format!(" ({part} changed)"), Style::Bad),
-            (_, Some(_)) if name != facts.current.as_ref() => (" (not current)", Style::Warn),
-            _ => ("", Style::Plain),
+        let (mark, style) = match facts.changed_part() {
+            Some(part) => (&*format!(" ({part} changed)"), Style::Bad),
+            None => ("", Style::Plain),
         };
         Cell::new(or_dash(name.cloned()) + mark, style)
     };
