@@ -27,7 +27,7 @@ pub struct Facts {
     /// Names of the releases on the host, oldest first. A release whose program was changed later is
     /// left out.
     pub releases: Vec<String>,
-    /// The release that the link `current` points to. The running node may still use another one.
+    /// The release that the link `current` points to.
     pub current: Option<String>,
     /// Digests of files on the host, by name: `node.toml`, `inventory.toml`, `preset.toml`,
     /// `members.toml` (or the node's own copy of it in the data folder), and `wiping`, which marks
@@ -159,7 +159,7 @@ impl Facts {
     /// Returns the name of a part of the installation that was changed, if there is one.
     pub fn changed_part(&self) -> Option<&'static str> {
         let script = (self.service.version == "changed").then_some("start script");
-        // `paxosctl` changes the link `current` only while the node is down.
+        // `paxosctl` selects another release only while the node is down.
         let runs_another = self
             .process
             .as_ref()

@@ -236,6 +236,7 @@ fn up_of_selected_nodes_changes_no_other_node() {
     for id in [1, 2] {
         world.of(id).process.as_mut().unwrap().release = "b".repeat(12);
         world.of(id).releases.push("b".repeat(12));
+        world.of(id).current = Some("b".repeat(12));
     }
     world.of(3).process = None;
     let limited = |world: &World, names: &[&str]| -> deploy::Result<Plan> {
@@ -245,7 +246,7 @@ fn up_of_selected_nodes_changes_no_other_node() {
         Ok(plan)
     };
     let plan = limited(&world, &["n1"]).unwrap();
-    assert_eq!((plan.restarts(), plan.lines().len()), (1, 2));
+    assert_eq!((plan.restarts(), plan.lines().len()), (1, 3));
     // n3 is down and is not part of the plan, so the health checks must not wait for it.
     let names: Vec<&str> = plan.hosts.iter().map(|host| host.name.as_str()).collect();
     assert_eq!(names, ["n1", "n2"]);

@@ -72,6 +72,7 @@ fn pitfall_96_running_program_is_compared_with_the_release() {
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
     ~ n3  (voter, id 3)
         ~ restart the node: replace release bbbbbbbbbbbb with aaaaaaaaaaaa
+    ! the node program on n3 was changed or deleted after its installation
     Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leader transfers. The quorum is kept at every step (at least 2 of 3 voters run).
     ");
 }

@@ -30,7 +30,7 @@ fn release_name(program: &Path) -> Option<String> {
 }
 
 /// Returns true if this program does not match the name of its folder, or if the next start would run
-/// another program. `paxosctl` changes the link `current` only while the node is down.
+/// another program. `paxosctl` selects another release only while the node is down.
 pub(crate) fn is_changed() -> bool {
     RELEASE_FOLDER.as_ref().is_some_and(|folder| {
         !folder.ends_with(&*BUILD) || next_release(folder).as_ref() != Some(&*BUILD)
