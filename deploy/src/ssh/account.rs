@@ -100,11 +100,13 @@ const PRINT_UNCLAIMED: &str = concat!(
     r#"[ -z "$(find "$p" -prune '(' -user 0 -o -user "$u" ')')" ] || continue;; esac; echo "$p"; done"#,
 );
 
-/// Shell text that reads the output of `getfacl -d`. It prints each folder in which an access control
-/// list lets other accounts write to new files. The umask does not apply to these files.
+/// Shell text that prints each folder in `$@` in which an access control list lets other accounts
+/// write to new files. The umask does not apply to these files. Without `getfacl`, it prints each
+/// folder that has any list.
 const PRINT_OPENING: &str = concat!(
-    r#"awk '/^# file: / { folder = substr($0, 9) } "#,
-    r#"/^(user:[^:]+|group:[^:]*|other:):.w/ && !/#effective:.-/ { print folder }'"#,
+    r#"if getfacl --version >/dev/null; then getfacl -dp "$@" | awk '/^# file: / { folder = substr($0, 9) } "#,
+    r#"/^(user:[^:]+|group:[^:]*|other:):.w/ && !/#effective:.-/ { print folder }'; "#,
+    r#"else ls -ldL "$@" | awk '$1 ~ /[+]$/ { print $NF, "(perhaps not: install getfacl to find out)" }'; fi"#,
 );
 
 /// Returns shell text that fails if another account than root and the present one can write to one
@@ -137,7 +139,7 @@ fn refuse_foreign(folders: &[String]) -> String {
     format!(
         "foreign=$(exec 2>/dev/null; export LC_ALL=C; set --; private={}; named={}; u=$(id -u); \
          for p in {folders}; do {find_last}; set -- \"$@\" \"$p/.\"; done; \
-         getfacl -dp \"$@\" {deploy}/*/ {deploy}/*/*/ | {PRINT_OPENING}; \
+         (set -- \"$@\" {deploy}/*/ {deploy}/*/*/; {PRINT_OPENING}); \
          for p in {deploy}/* {deploy}/*/* {deploy}/*/*/*; do [ ! -L \"$p\" ] || set -- \"$@\" \"$p\"; done; \
          {ADD_WAYS}; cd /; {PRINT_UNCLAIMED}; \
          {{ find -H {folders} -mindepth 1 -maxdepth 3 {inside}; find -L {deploy} -mindepth 1 -maxdepth 3 {inside}; \
@@ -484,10 +486,15 @@ mod tests {
     #[test]
     fn access_list_that_opens_new_files_is_refused() {
         let above = tempfile::tempdir().unwrap();
-        let runs = |deploy: &Path| {
+        let runs_with = |path: &str, deploy: &Path| {
             let line = run_as_owner(&[deploy.to_owned()], "true");
-            Command::new("sh").args(["-c", &line]).output().unwrap().status.success()
+            Command::new("sh").args(["-c", &line]).env("PATH", path).status().unwrap().success()
         };
+        let runs = |deploy: &Path| runs_with("/usr/bin:/bin", deploy);
+        let programs = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink("/bin/false", programs.path().join("getfacl")).unwrap();
+        let without_getfacl = format!("{}:/usr/bin:/bin", programs.path().display());
+        assert!(runs_with(&without_getfacl, above.path()));
         for (list, expected) in [("u:54321:rx", true), ("u:54321:rwx", false)] {
             let set = Command::new("setfacl").args(["-d", "-m", list]).arg(above.path()).status();
             if !set.is_ok_and(|status| status.success()) {
@@ -495,6 +502,7 @@ mod tests {
             }
             assert_eq!(runs(above.path()), expected, "{list}");
             assert_eq!(runs(&above.path().join("missing")), expected, "{list}");
+            assert!(!runs_with(&without_getfacl, &above.path().join("missing")), "{list}");
         }
     }
 
