@@ -337,8 +337,8 @@ fn unreadable_host_blocks_only_commands_that_select_it() {
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
-    // `paxosctl` cannot read the facts of n2, because its former release has an invalid name.
-    let spoil = "cd /opt/paxos && ln -s releases/x former && cp -p node.toml node.toml.former";
+    // `paxosctl` cannot read the facts of n2, because an id in its list of members is too large.
+    let spoil = "echo 'id = 99999999999' >> /opt/paxos/members.toml";
     site.lab.output("n2", spoil).unwrap();
     site.ctl(inventory, &["start", "-n", "n3"]).expect(0).says("Plan: start 1 node");
     site.ctl(inventory, &["start"]).expect(1).says("error[INTERNAL] n2").says("--skip-unreachable");
