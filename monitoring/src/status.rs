@@ -411,7 +411,7 @@ impl NodeStatus {
             Role::Leader => Some(0),
             // `leader_contact_ms` was measured when the status was created, so add the age of the
             // status.
-            _ => self.leader_contact_ms.map(|contact_ms| contact_ms + self.age_ms),
+            _ => self.leader_contact_ms.map(|contact_ms| contact_ms.saturating_add(self.age_ms)),
         };
         let contact_ms = contact_ms.ok_or_else(|| format!("no message from leader {name} yet"))?;
         if contact_ms > CONTACT_MS_MAX {

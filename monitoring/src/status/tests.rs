@@ -57,6 +57,10 @@ fn a_contact_ages_with_its_status() {
     check(|s| s.age_ms = 900, Ok(()));
     check(|s| s.age_ms = 1_500, Err("the last message from leader n2 was 1520 ms ago"));
     check(|s| s.age_ms = 2_500, Err("the event loop has not completed an iteration for 2500 ms"));
+    check(
+        |s| (s.leader_contact_ms, s.age_ms) = (Some(u64::MAX), 1),
+        Err(&format!("the last message from leader n2 was {} ms ago", u64::MAX)),
+    );
 }
 
 #[test]
