@@ -164,6 +164,8 @@ impl fmt::Display for Health {
 
 /// Judges the health of the cluster. Returns the rows in the order of `samples`.
 pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
+    // Find these before the pages are compared, so that a hostile host cannot hide them.
+    let changed = samples.iter().filter_map(findings::changed_program);
     let samples = without_foreigners(samples, expect);
     let view = View::new(&samples, expect);
     let rows: Vec<Row> = samples.iter().map(|sample| view.row(sample)).collect();
@@ -193,6 +195,7 @@ pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
     let insecure: BTreeSet<_> = view.statuses.iter().flat_map(|status| &status.insecure).collect();
     let mut hints = contradictions;
     hints.extend(view.hints(&samples, &rows, verdict, &findings));
+    hints.extend(changed.map(|finding| finding.to_string()));
     // If a host is not a member, count it only if its node answers.
     let is_expected = |sample: &&Sample| sample.outcome.is_ok() || view.is_member(sample.target.id);
     let total = samples.iter().filter(is_expected).count();

@@ -1,7 +1,7 @@
 //! Snapshots of the output of `paxosctl status` for clusters in many conditions. Each test has its
 //! own snapshot file with the first line, the table, the hints and the exit code.
 
-use monitoring::health::{ClusterStatus, Expectations, Health, judge};
+use monitoring::health::{ClusterStatus, Expectations, Health, State, judge};
 use monitoring::sample::{Failure, Reading, Sample, Target, Via};
 use monitoring::status::{
     Ballot, Configuration, LoopLoad, Member, MemberRole, NodeStatus, Peer, Refused, Role, StateHash,
@@ -456,13 +456,19 @@ fn leader_is_slow_only_if_it_has_work_and_a_follower_has_a_free_processor() {
 }
 
 #[test]
-fn forged_configuration_hides_no_changed_program() {
+fn forged_page_hides_no_changed_program_of_another_node() {
     let mut samples = cluster(3);
     status(&mut samples, 2).has_changed_program = true;
     let forged = &mut status(&mut samples, 3).configuration;
     forged.number += 9;
     forged.members.retain(|member| member.id != 2);
     assert!(judged(&samples).hints.concat().contains("the node program on n2 was changed"));
+
+    // Only two pages are read, and n2 seems to belong to another cluster.
+    status(&mut samples, 3).cluster_uuid = "z".to_owned();
+    let judged = judged(&samples[1..]);
+    assert_eq!(judged.rows[0].state, State::Unexpected);
+    assert!(judged.hints.concat().contains("the node program on n2 was changed"));
 }
 
 #[test]

@@ -271,7 +271,7 @@ impl StatusReader {
         let samples = scrape::scrape_all(&self.targets, deadlines, self.fallback.clone()).await;
         let mut status = health::judge(&samples, &self.expectations);
         let (changed, unfinished) = tokio::join!(
-            self.changed_on_stopped_hosts(&status.rows, end),
+            self.changed_on_stopped_hosts(&samples, end),
             timeout_at(end.into(), self.unfinished(&status.rows))
         );
         status.hints.extend(changed);
@@ -283,10 +283,11 @@ impl StatusReader {
     }
 
     /// Returns a hint for each changed installation whose node is down. Running nodes report it themselves.
-    async fn changed_on_stopped_hosts(&self, rows: &[Row], end: Instant) -> Vec<String> {
+    /// Uses the samples, because a hostile host can change the row of another one.
+    async fn changed_on_stopped_hosts(&self, samples: &[Sample], end: Instant) -> Vec<String> {
         let mut reads = JoinSet::new();
-        let is_asked = |row: &Row| row.state == State::Down && self.fallback.is_some();
-        for (host, _) in self.hosts.iter().zip(rows).filter(|(_, row)| is_asked(row)) {
+        let is_stopped = |sample: &Sample| matches!(sample.outcome, Err(Failure::Stopped(_)));
+        for (host, _) in self.hosts.iter().zip(samples).filter(|(_, sample)| is_stopped(sample)) {
             let (host, sessions) = (Arc::new(host.clone()), self.sessions.clone());
             // Another host can use up the time, so do not stay silent then.
             let too_late = format!(

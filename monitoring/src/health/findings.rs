@@ -4,6 +4,7 @@
 use std::fmt;
 
 use crate::format::{counted, duration, mebibytes, millis, used_percent};
+use crate::sample::Sample;
 use crate::status::{NodeStatus, RESTARTS_WITHIN_MS};
 
 /// The most urgent first. Each severity except `Advice` makes the cluster degraded.
@@ -128,8 +129,9 @@ fn restarts(status: &NodeStatus) -> Option<Finding> {
     })
 }
 
-pub(super) fn changed_program(status: &NodeStatus) -> Option<Finding> {
-    status.has_changed_program.then(|| Finding::changed(&status.name, "program"))
+pub(super) fn changed_program(sample: &Sample) -> Option<Finding> {
+    let status = &sample.outcome.as_ref().ok()?.status;
+    status.has_changed_program.then(|| Finding::changed(&sample.target.node, "program"))
 }
 
 fn disk(status: &NodeStatus) -> Option<Finding> {

@@ -58,8 +58,6 @@ impl<'a> View<'a> {
     pub(super) fn findings(&self) -> Vec<Finding> {
         let members = self.statuses.iter().copied().filter(|status| self.is_member(status.id));
         let mut found: Vec<Finding> = members.clone().flat_map(findings::of_node).collect();
-        // Look at all nodes, because a hostile host can say that another one is no member.
-        found.extend(self.statuses.iter().copied().filter_map(findings::changed_program));
         if let Some(leader) = self.leader {
             let follows = |s: &&NodeStatus| s.id != leader.id && self.healthy.contains(&s.id);
             found.extend(findings::of_leader(leader, &members.filter(follows).collect::<Vec<_>>()));
