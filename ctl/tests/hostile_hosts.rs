@@ -28,7 +28,28 @@ fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
         .says("the host sent a longer output than 256 KiB");
 }
 
-/// n1 runs a changed program. The audit log of n2 pretends that a rollback is the cause.
+fn status_page(site: &Site, host: &str) -> serde_json::Value {
+    let get = "cd /opt/paxos && current/paxos-node get /status --config node.toml";
+    serde_json::from_str(&site.lab.output(host, get).unwrap()).unwrap()
+}
+
+/// Starts a shell that poses as the node of `host`. For `get /status`, it runs the script `get`, which
+/// prints `page`. It refuses all other commands.
+fn pose_as_node(site: &Site, host: &str, page: &serde_json::Value) {
+    let pose = format!(
+        r#"set -e; mkdir /opt/paxos/releases/x; cd /opt/paxos/releases/x; cp /bin/bash paxos-node
+echo "PATH=\$PATH:$PWD" > /root/.bashrc; echo "cat $PWD/page" > get
+cat > page <<'END'
+{page}
+END
+setsid setpriv --reuid paxos --regid paxos --clear-groups ./paxos-node -c 'sleep 300; :' </dev/null >/dev/null 2>&1 &
+echo $! $(cut -d' ' -f22 /proc/$!/stat) > /opt/paxos/paxos-node.pid"#
+    );
+    site.lab.output(host, &pose).unwrap();
+}
+
+/// n1 has a changed program. First, the audit log of n2 pretends that a rollback is the cause. Then n1 is
+/// down, and n2 says that n1 is no member.
 #[test]
 fn host_hides_no_warning_about_another_host() {
     let Some(site) = Site::new("pretend", 2) else { return };
@@ -45,6 +66,12 @@ fn host_hides_no_warning_about_another_host() {
         Some(site.ctl(inventory, &["status"])).filter(|said| said.stdout.contains("`rollback` has"))
     });
     said.says("the node program on n1 was changed");
+
+    let mut page = status_page(&site, "n2");
+    page["configuration"]["members"].as_array_mut().unwrap().remove(0);
+    site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
+    pose_as_node(&site, "n2", &page);
+    site.ctl(inventory, &["status"]).says("non-member").says("the node program on n1 was changed");
 }
 
 /// n3 was removed. Its host says that n3 leads a newer configuration with n1, and that n2 was removed. If
@@ -54,9 +81,7 @@ fn removed_host_cannot_pose_as_the_leader() {
     let Some(site) = Site::new("removed", 3) else { return };
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
-    let get = "cd /opt/paxos && current/paxos-node get /status --config node.toml";
-    let mut page: serde_json::Value =
-        serde_json::from_str(&site.lab.output("n3", get).unwrap()).unwrap();
+    let mut page = status_page(&site, "n3");
     page["role"] = "leader".into();
     page["ballot"]["configuration"] = 99.into();
     page["configuration"]["number"] = 99.into();
@@ -70,24 +95,32 @@ fn removed_host_cannot_pose_as_the_leader() {
     site.lab.output("n3", "chmod u+w /var/lib/paxos").unwrap();
     site.ctl(inventory, &remove).expect(0);
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
-
-    // A shell poses as the node. For `get /status`, it runs the script `get`. It refuses all other commands.
-    let pose = format!(
-        r#"set -e; mkdir /opt/paxos/releases/x; cd /opt/paxos/releases/x; cp /bin/bash paxos-node
-echo "PATH=\$PATH:$PWD" > /root/.bashrc; echo "cat $PWD/page" > get
-cat > page <<'END'
-{page}
-END
-setsid setpriv --reuid paxos --regid paxos --clear-groups ./paxos-node -c 'sleep 300; :' </dev/null >/dev/null 2>&1 &
-echo $! $(cut -d' ' -f22 /proc/$!/stat) > /opt/paxos/paxos-node.pid"#
-    );
-    site.lab.output("n3", &pose).unwrap();
+    pose_as_node(&site, "n3", &page);
     site.ctl(inventory, &["start"]).expect(0).never_says("read the membership");
     site.ctl(inventory, &HEALTHY).expect(0).says("2/2 up").never_says("n3");
     site.ctl(inventory, &["backup"]).expect(0).never_says("backup of n3");
     site.lab
         .output("n3", "kill $(cut -d' ' -f1 /opt/paxos/paxos-node.pid)")
         .expect("n3 still poses");
+}
+
+/// The host of n3 says that it leads a newer configuration without n3, to stay a member.
+#[test]
+fn host_cannot_pretend_its_own_removal() {
+    let Some(site) = Site::new("stays", 3) else { return };
+    let inventory = &site.open_inventory();
+    site.ctl(inventory, &["up"]).expect(0);
+    let mut page = status_page(&site, "n3");
+    page["role"] = "leader".into();
+    page["ballot"]["configuration"] = 99.into();
+    page["configuration"]["number"] = 99.into();
+    page["configuration"]["members"].as_array_mut().unwrap().remove(2);
+    page["configuration"]["removed"] = vec![3].into();
+    site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
+    site.lab.output("n3", "mv /var/lib/paxos /var/lib/hidden").unwrap();
+    pose_as_node(&site, "n3", &page);
+    let said = site.ctl(inventory, &["member", "remove", "n3", "--yes"]).expect(9);
+    said.says("the other nodes still list n3 as a member").never_says("is never used again");
 }
 
 /// Returns a folder, and in it the path of an inventory whose only node has this `number` as its `port`.

@@ -190,11 +190,21 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         && let Some(typed) = leaving
         && !context.global.dry_run
     {
+        // A hostile host could pretend that it was removed, so ask only the others.
+        let others = deploy::cluster_state::read_some(&fleet, |host| host.id != *id).await;
+        if others.configuration().is_some_and(|newest| newest.member(*id).is_some()) {
+            return Err(Error::new(Kind::Partly, format!("cannot confirm the removal of {name}"))
+                .because(format!("the other nodes still list {name} as a member"))
+                .hint(format!(
+                    "delete the [[host]] of {name} from the inventory, because this host may lie. \
+                     Then run the command again"
+                )));
+        }
         context
             .ui
             .say(format!("{name} is no longer a member, and its id {id} is never used again"));
         is_inventory_changed = forget_host(context, &inventory.origin, typed, *id);
-        if !deploy::cluster_state::read(&fleet).await.all_know_removal_of(*id) {
+        if !others.all_know_removal_of(*id) {
             context.ui.warn(format!(
                 "a member that has missed the removal still trusts the key of {name}. If this key may \
                  be stolen, let only members reach the peer ports until all members have caught up"
