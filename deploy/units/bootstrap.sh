@@ -88,7 +88,10 @@ give() {
             # Close the folder first: in a new tmpfs, every account can create a file that the node would load.
             enter "$1"; chmod go-w .
             [ -z "$(find . ! -user root ! -user {{user}})" ] || refuse "$1" "has files of other accounts: remove them"
-            chown -R "{{user}}:$group" . ;;
+            [ -z "$(find . -user root ! -type d -links +1)" ] || refuse "$1" "has hard links to files of root: remove them"
+            # {{user}} can put links into a folder as soon as it owns it. So each folder comes after its files, which
+            # `chown -R` of BusyBox does not ensure.
+            find . -user root -print0 -o -prune | LC_ALL=C sort -rz | xargs -0 chown -h "{{user}}:$group" ;;
         {{user}}) ;;
         *) refuse "$1" "is in a folder of $owner: log in as $owner" ;;
     esac

@@ -54,7 +54,7 @@ lock_take() {
   # other script runs as root: they hold the lock on the descriptor 5 (see account.rs).
   exec 6>&- 9>&-
   if [ "$(id -u)" = 0 ] && [ -n "$made" ] && [ "$(stat -c %U "$data" 2>/dev/null)" = "$account" ] && flock -w 5 5; then
-    [ ! -O "$folder" ] || chown -R "$account" "$folder"
+    [ ! -O "$folder" ] || chown "$account" "$folder"/* "$folder"
   fi
 }
 

@@ -237,6 +237,24 @@ stat() { echo 65735546; }; give "$PWD/victim" 0700"#;
         assert!(said.contains("user_allow_other") && said.contains("No such file"), "{said}");
     }
 
+    /// As the owner of a folder, the account could replace a file with a link before root gets to it.
+    #[test]
+    fn root_gives_a_folder_away_only_after_its_files() {
+        let script = r#"mkdir -p bin new/old; touch new/old/data; PATH=$PWD/bin:$PATH
+echo 'exec busybox chown -v "$@" >&2' > bin/chown; chmod +x bin/chown; give "$PWD/new" 0700"#;
+        let Some(said) = attack(script) else { return };
+        let order: Vec<_> = said.lines().filter_map(|line| line.split('\'').nth(1)).collect();
+        assert_eq!(order, ["./old/data", "./old", "."], "{said}");
+    }
+
+    /// With `fs.protected_hardlinks = 0`, each account can create this link in a new tmpfs.
+    #[test]
+    fn root_gives_no_file_away_through_a_hard_link() {
+        let script = r#"mkdir new; touch shadow; ln shadow new/backup-1; give "$PWD/new" 0700"#;
+        let Some(said) = attack(script) else { return };
+        assert!(said.contains("has hard links"), "{said}");
+    }
+
     #[test]
     fn root_gives_no_folder_of_its_path_away() {
         let script = r#"PATH=$PWD/victim/bin:$PATH; give "$PWD/victim" 0755"#;
