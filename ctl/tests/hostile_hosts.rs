@@ -33,6 +33,17 @@ fn status_page(site: &Site, host: &str) -> serde_json::Value {
     serde_json::from_str(&site.lab.output(host, get).unwrap()).unwrap()
 }
 
+/// Returns a status page on which `host` leads a newer configuration without the member `removed_id`.
+fn forged_removal_page(site: &Site, host: &str, removed_id: u32) -> serde_json::Value {
+    let mut page = status_page(site, host);
+    page["role"] = "leader".into();
+    page["ballot"]["configuration"] = 99.into();
+    page["configuration"]["number"] = 99.into();
+    page["configuration"]["members"].as_array_mut().unwrap().remove(removed_id as usize - 1);
+    page["configuration"]["removed"] = vec![removed_id].into();
+    page
+}
+
 /// Starts a shell that poses as the node of `host`. For `get /status`, it runs the script `get`, which
 /// prints `page`. It refuses all other commands.
 fn pose_as_node(site: &Site, host: &str, page: &serde_json::Value) {
@@ -81,12 +92,7 @@ fn removed_host_cannot_pose_as_the_leader() {
     let Some(site) = Site::new("removed", 3) else { return };
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
-    let mut page = status_page(&site, "n3");
-    page["role"] = "leader".into();
-    page["ballot"]["configuration"] = 99.into();
-    page["configuration"]["number"] = 99.into();
-    page["configuration"]["members"].as_array_mut().unwrap().remove(1);
-    page["configuration"]["removed"] = vec![2].into();
+    let page = forged_removal_page(&site, "n3", 2);
     // The last step of the first removal fails, because n3 takes no tombstone.
     site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
     site.lab.output("n3", "chmod u-w /var/lib/paxos").unwrap();
@@ -110,13 +116,9 @@ fn host_cannot_pretend_its_own_removal() {
     let Some(site) = Site::new("stays", 3) else { return };
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
-    let mut page = status_page(&site, "n3");
-    page["role"] = "leader".into();
-    page["ballot"]["configuration"] = 99.into();
-    page["configuration"]["number"] = 99.into();
-    page["configuration"]["members"].as_array_mut().unwrap().remove(2);
-    page["configuration"]["removed"] = vec![3].into();
+    let page = forged_removal_page(&site, "n3", 3);
     site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
+    // Without its data, the plan has no step in which a quorum must confirm the removal.
     site.lab.output("n3", "mv /var/lib/paxos /var/lib/hidden").unwrap();
     pose_as_node(&site, "n3", &page);
     let said = site.ctl(inventory, &["member", "remove", "n3", "--yes"]).expect(9);
