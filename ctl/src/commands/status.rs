@@ -283,7 +283,7 @@ impl StatusReader {
     }
 
     /// Returns a hint for each changed installation whose node is down. Running nodes report it themselves.
-    /// Uses the samples, because a hostile host can change the row of another one.
+    /// Only the sample of a host says whether its node is down. Its row also depends on other hosts, which may lie.
     async fn changed_on_stopped_hosts(&self, samples: &[Sample], end: Instant) -> Vec<String> {
         let mut reads = JoinSet::new();
         let is_stopped = |sample: &Sample| matches!(sample.outcome, Err(Failure::Stopped(_)));
