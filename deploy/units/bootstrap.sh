@@ -82,7 +82,7 @@ give() {
         -|'') refuse "$1" "was not created: check that namei of util-linux is installed" ;;
         root) # An operator lock of root may be there, because `up` locks all hosts.
             [ -z "$(data_names "$1" | grep -vxE 'lock|lock\..+|audit\.ndjson')" ] ||
-                refuse "$1" "has files of root: if they belong to this node, run \`chown -R {{user}} $1\`"
+                refuse "$1" "has files of root: if they belong to this node, run \`find $1 -depth -exec chown -h {{user}} {} +\`"
             [ -z "$(shared_part "$1")" ] ||
                 refuse "$1" "is below a folder that other accounts can write to: run \`chmod go-w\` on that folder"
             # Close the folder first: in a new tmpfs, every account can create a file that the node would load.

@@ -351,9 +351,9 @@ pub(super) fn own_account(host: &Host, facts: &Facts) -> Result<()> {
         .on(&**name)
         .because(format!("the folders of the node belong to root, not to {account}"))
         .hint(format!(
-            "stop the node with `paxosctl stop -n {name}`. Then run `chown -R {account} \
-             {deploy_dir} {data_dir}` on the host as root. Then run `paxosctl up` at once, because \
-             root starts a script in these folders at boot until then"
+            "stop the node with `paxosctl stop -n {name}`. Then run `find {deploy_dir} {data_dir} \
+             -depth -exec chown -h {account} {{}} +` on the host as root. Then run `paxosctl up` at \
+             once, because root starts a script in these folders at boot until then"
         )))
 }
 
