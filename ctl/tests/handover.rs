@@ -161,11 +161,14 @@ async fn transfer_to_a_node_that_cannot_lead_is_refused() {
         assert!(refusal.contains(reason), "{refusal}");
     }
     cluster.node(follower).kill();
+    // An earlier transfer could end the ballot of the leader, and the third node could be elected.
     until("the dead node is missed", async || {
-        admin(&cluster, leader, &format!("transfer {follower}"))
-            .is_err_and(|text| text.contains("cannot be reached"))
+        let status = cluster.nodes[leader as usize - 1].status().await;
+        status.is_some_and(|status| status.peers.iter().any(|p| p.id == follower && !p.connected))
     })
     .await;
+    let refusal = admin(&cluster, leader, &format!("transfer {follower}")).unwrap_err();
+    assert!(refusal.contains("cannot be reached"), "{refusal}");
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!(cluster.wait_for_leader(SOON, |_| true).await.unwrap(), leader);
 }
