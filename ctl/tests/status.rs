@@ -14,6 +14,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::lab_site::{HEALTHY, Said, Site, eventually};
+use crate::local_cluster::within;
 use serde_json::Value;
 
 struct Cluster {
@@ -147,7 +148,7 @@ fn what_cannot_be_read_is_not_called_dead(cluster: &Cluster) {
     cluster.status_from_a_new_machine(inventory, &[]).expect(0).says("healthy").says("3/3 up");
     let began = Instant::now();
     let hasty = cluster.status_from_a_new_machine(inventory, &["--timeout", "1s"]).expect(11);
-    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+    within("`status --timeout 1s`", began.elapsed(), Duration::from_secs(5));
     hasty.says("unknown   0 of 3 nodes could be read").says("unreadable").says("scrape_from");
     for (path, text) in configurations {
         fs::write(path, text).unwrap();
@@ -185,7 +186,7 @@ fn a_dead_host_and_a_dead_node_need_different_help(cluster: &Cluster) {
         let said = cluster.status_from_a_new_machine(&cluster.inventory, &[]);
         said.stdout.contains("answers neither HTTP nor ssh").then_some(said)
     });
-    assert!(began.elapsed() < Duration::from_secs(20), "{:?}", began.elapsed());
+    within("`status` with a dead host", began.elapsed(), Duration::from_secs(20));
     let said = said.expect(12).says("unreachable").says("check its power and its network");
     assert!(!said.stdout.contains(" up`"), "{}", said.stdout);
     cluster.site.heal("n2");

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::Cluster;
 use crate::lab_site::{HEALTHY, eventually};
+use crate::local_cluster::within;
 
 /// After `paxosctl` was killed, all voters must run again within this time. Their hosts start them
 /// without `paxosctl`.
@@ -78,8 +79,7 @@ fn pitfall_77_interrupted_replacement_is_finished_by_the_same_command() {
             eventually("n4 can start, so it is a member", || cluster.is_member("n4").then_some(()));
         }
         identities.insert(cluster.identity("n4"));
-        let took = began.elapsed();
-        assert!(took < STARTED_WITHIN, "killed at `{step}`, and healthy after {took:?}");
+        within(&format!("healthy after a kill at `{step}`"), began.elapsed(), STARTED_WITHIN);
     });
     assert!(killed > 12, "the tool was killed only {killed} times");
     identities.remove("");
