@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use deploy::foreign_files;
 use deploy::part_file::PartFile;
 use deploy::release::Release;
-use monitoring::backup::BackupFacts;
+use monitoring::backup::{BackupFacts, CheckedBackup};
 use monitoring::date::rfc3339;
 use tokio::fs::File;
 
@@ -81,7 +81,7 @@ pub async fn finish(
     file.sync_all().await.map_err(common::file_error("write", path))?;
     drop(file);
     let found = check(releases, partial.path()).await?;
-    if found.as_ref().is_some_and(|found| found != expected) {
+    if found.as_ref().is_some_and(|found| found.facts != *expected) {
         let doing = format!("the backup {} is damaged", path.display());
         return Err(Error::new(Kind::Internal, doing)
             .because("its state hash differs from that of the snapshot on the host")
@@ -91,12 +91,26 @@ pub async fn finish(
     Ok(found.is_some())
 }
 
-/// Reads a backup, and returns facts such as its state hash. Returns `None` if `releases` has no
-/// node program for this machine.
-pub async fn check(
+/// Like [`check`], but also returns an error if the node program is too old for the backup.
+pub async fn check_for_restore(
     releases: &BTreeMap<String, Release>,
     path: &Path,
 ) -> Result<Option<BackupFacts>> {
+    let Some(found) = check(releases, path).await? else { return Ok(None) };
+    let needed = found.facts.store_version;
+    match found.store_version_newest.filter(|newest| *newest < needed) {
+        None => Ok(Some(found.facts)),
+        Some(newest) => Err(Error::usage(format!("cannot restore the backup {}", path.display()))
+            .because(format!(
+                "it needs store version {needed}, but the node program supports only up to {newest}"
+            ))
+            .hint("use the release that the former cluster ran, or a newer one")),
+    }
+}
+
+/// Reads a backup, and returns facts such as its state hash. Returns `None` if `releases` has no
+/// node program for this machine.
+async fn check(releases: &BTreeMap<String, Release>, path: &Path) -> Result<Option<CheckedBackup>> {
     let Some(release) = releases.get(std::env::consts::ARCH) else { return Ok(None) };
     foreign_files::refuse_foreign_program(&release.path)?;
     let mut program = tokio::process::Command::new("/bin/sh");

@@ -8,7 +8,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::lab_site::{Site, eventually};
+use crate::lab_site::{Said, Site, eventually};
+use crate::node_program::node_that_can_break_rules;
 use serde_json::Value;
 
 /// Sends one Redis command to the leader and returns the reply.
@@ -201,6 +202,14 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
 
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     site.ctl(inventory, &["restore", "one.paxos", "--yes"]).expect(7).says("--set-aside");
+    // An older release could not start from this backup, so the data must stay where it is.
+    let binary = format!("[cluster]\nbinary = {:?}", node_that_can_break_rules());
+    let older = site.lab.dir().join("older.toml");
+    fs::write(&older, fs::read_to_string(inventory).unwrap().replace("[cluster]", &binary))
+        .unwrap();
+    let mut restore = site.command(&older, &["restore", "one.paxos", "--set-aside", "--yes"]);
+    let said = Said::of(restore.env("PAXOS_STORE_VERSION", "1").output().unwrap());
+    said.expect(2).says("needs store version 2");
     site.ctl(inventory, &["destroy", "--yes-destroy", &name]).expect(0);
     let restore = ["restore", "one.paxos", "--yes"];
     let said = site.ctrl_c_at(inventory, &restore, "==> copy the backup").expect(9);

@@ -17,6 +17,15 @@ pub struct BackupFacts {
     pub time_ms: u64,
 }
 
+/// The report of `paxos-node backup check`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckedBackup {
+    #[serde(flatten)]
+    pub facts: BackupFacts,
+    /// The newest store version that the checking program can run. Older releases do not report it.
+    pub store_version_newest: Option<u32>,
+}
+
 /// The part of the log that is on the disk of a stopped node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Survey {

@@ -63,7 +63,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     common::refuse_unsettled(context, &inventory)?;
     common::refuse_selection(context, "`restore` starts a whole cluster, not selected nodes")?;
     let releases = deploy::release::find(&inventory.cluster.binary)?;
-    let found = backup_file::check(&releases, &args.file).await?;
+    let found = backup_file::check_for_restore(&releases, &args.file).await?;
     let file = BackupFile::open(&args.file)?;
     let (fleet, unreachable) = common::connect_all(context, &inventory).await;
     let hint = "if this host is lost, remove it from the inventory, or put a new host in its place";

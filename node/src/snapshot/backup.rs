@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail};
 use journal::{Disk, RealDisk};
-use monitoring::backup::BackupFacts;
+use monitoring::backup::{BackupFacts, CheckedBackup};
 use paxos::{Configuration, Slot};
 use ring::digest::{Context as Digest, SHA256};
 use rustix::fs::{FlockOperation, flock};
@@ -23,6 +23,7 @@ use super::file::{self, Writer, name_of};
 use crate::data_dir::BACKUP_PREFIX;
 use crate::engine::Engine;
 use crate::order::Order;
+use crate::settings::store_version_newest;
 
 const COPY_BYTES: usize = 256 << 10;
 
@@ -48,12 +49,13 @@ impl Snapshots {
 }
 
 /// Reads a whole backup and checks it in the same way as a node that starts from it.
-pub fn check(path: &Path) -> Result<BackupFacts> {
+pub fn check(path: &Path) -> Result<CheckedBackup> {
     let name = path.file_name().and_then(|name| name.to_str());
     let name = name.ok_or_else(|| anyhow!("cannot check {}: it is not a file", path.display()))?;
     let folder = path.parent().filter(|folder| *folder != Path::new(""));
     let disk = RealDisk::open_to_read(folder.unwrap_or(Path::new(".")))?;
-    facts(&disk, name)
+    let store_version_newest = Some(store_version_newest());
+    Ok(CheckedBackup { facts: facts(&disk, name)?, store_version_newest })
 }
 
 fn facts(disk: &dyn Disk, name: &str) -> Result<BackupFacts> {
@@ -200,7 +202,7 @@ mod tests {
     fn new_node_begins_with_the_backup_and_its_own_members() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = backup(folder.path(), 300);
-        let facts = check(&path).expect("a good backup");
+        let facts = check(&path).expect("a good backup").facts;
         let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::new(2));
         let members = [(NodeId(5), Member::default())].into();
         let initial = Configuration { members, ..Configuration::default() };
