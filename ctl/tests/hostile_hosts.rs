@@ -20,6 +20,7 @@ fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
     host_suggests_no_command(&site);
     changed_program_is_replaced(&site);
     hidden_program_is_replaced(&site);
+    wrapped_program_is_replaced(&site);
 
     // From now on, each command on the host first prints without end.
     fs::write(site.lab.dir().join("hosts/n1/disk/root/.bashrc"), "cat /dev/zero\n").unwrap();
@@ -304,6 +305,20 @@ fn hidden_program_is_replaced(site: &Site) {
         site.ctl(inventory, &["up", "--yes"]).expect(0).says("replace release");
         site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
     }
+}
+
+/// The attacker replaces the program by a script, which starts a copy with another name in another folder.
+fn wrapped_program_is_replaced(site: &Site) {
+    let on = |script: &str| site.lab.output("n1", script).unwrap();
+    let inventory = &site.open_inventory();
+    on(r#"cd /opt/paxos/current && cp -p paxos-node new && cp -p paxos-node /opt/paxos/copy &&
+        printf '#!/bin/sh\nexec /opt/paxos/copy "$@"\n' > new && mv new paxos-node"#);
+    site.lab.kill_processes("n1", "paxos-node").unwrap();
+    site.ctl(inventory, &HEALTHY).expect(0).says("n1 was changed");
+    site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
+    assert!(site.lab.processes("n1", "copy").unwrap().is_empty());
+    site.ctl(inventory, &["up", "--yes"]).expect(0);
+    site.ctl(inventory, &HEALTHY).expect(0).never_says("n1 was changed");
 }
 
 fn changed_program_is_replaced(site: &Site) {

@@ -65,14 +65,14 @@ ours() {
   [ "/proc/$1/root$real" -ef "$real" ] || { [ ! -e "/proc/$1/root$real" ] && [ ! -e "$real" ]; }
 }
 
-# True if the process $1 was started as a node. Other uses of the program have more arguments.
-is_node() { case "$(tr '\0' ' ' < "/proc/$1/cmdline")" in *"paxos-node --config $d/node.toml ") ;; *) false;; esac; }
+# True if the command line of the process $1 ends with the text $2.
+has_arguments() { case "$(tr '\0' ' ' 2>/dev/null < "/proc/$1/cmdline")" in *"$2 ") ;; *) false;; esac; }
 
 # True if the process $1 with the start time $2 still runs. Pids are reused, so the pid is not enough.
-# If the program cannot be read, or is no installed release, the command line decides.
+# If the program cannot be read, or is no installed release, its arguments decide. It may have any name.
 lives() {
   [ -n "$2" ] && read_stat "$1" && [ "$born" = "$2" ] || return 1
-  ours "$1" || is_node "$1" 2>/dev/null
+  ours "$1" || has_arguments "$1" " --config $d/node.toml"
 }
 
 # Finds the running node. Sets `pid`, `start` (its start time), and `config` (the digest of the
@@ -88,7 +88,8 @@ node_find() {
   [ "$(id -u)" != 0 ] || return 1
   # Every account chooses the paths in this list, also with line breaks. So take only digits from it.
   for pid in $(ls -l /proc/[0-9]*/exe 2>/dev/null | grep -F -e " -> $real/releases/" -e ' -> /releases/' | sed -n 's|.* /proc/\([0-9]*\)/exe -> .*|\1|p'); do
-    if ours "$pid" && is_node "$pid"; then start=$born; return 0; fi
+    # Other uses of the program have more arguments.
+    if ours "$pid" && has_arguments "$pid" "paxos-node --config $d/node.toml"; then start=$born; return 0; fi
   done
   pid= start=; return 1
 }
@@ -140,7 +141,7 @@ end_node() {
 watched() {
   if [ -f "$s/watcher" ] && ! ( flock -n 8 ) 8>>"$s/watcher"; then return 0; fi
   [ -n "${pid-}" ] && read_stat "$pid" || return 1
-  case "$(tr '\0' ' ' 2>/dev/null < "/proc/$parent/cmdline")" in *"sh $d/service.sh run ") ;; *) false;; esac
+  has_arguments "$parent" "sh $d/service.sh run"
 }
 
 # --- The watcher ---

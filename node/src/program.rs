@@ -3,7 +3,7 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{LazyLock, Mutex};
+use std::sync::{LazyLock, Mutex, OnceLock};
 
 use ring::digest::{SHA256, digest};
 
@@ -13,36 +13,42 @@ const NAME_BYTES: usize = 6;
 /// Identifies this build. If `paxosctl` has installed the program, this is the beginning of its
 /// digest. Otherwise, it is the git commit.
 pub static BUILD: LazyLock<String> = LazyLock::new(|| {
-    let name = RELEASE_FOLDER.as_ref().and_then(|_| release_name(Path::new("/proc/self/exe")));
+    let name = DEPLOY_FOLDER.get().and_then(|_| release_name(Path::new("/proc/self/exe")));
     name.unwrap_or_else(|| crate::GIT_SHA.to_owned())
 });
 
-/// The folder of this program at its start, if `paxosctl` has installed it.
-static RELEASE_FOLDER: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
-    let folder = std::env::current_exe().ok()?.parent()?.to_owned();
-    let name = folder.file_name()?.to_str()?;
-    hex::decode(name).is_ok_and(|bytes| bytes.len() == NAME_BYTES).then_some(folder)
-});
+/// The folder into which `paxosctl` has installed this node. Not set for other nodes.
+static DEPLOY_FOLDER: OnceLock<PathBuf> = OnceLock::new();
+
+/// Finds out whether `paxosctl` has installed this node. Call this before the first use of [`BUILD`].
+/// The place of the settings decides, because a changed program can run from any folder.
+pub(crate) fn find_installation(config_path: &Path) {
+    let folder = config_path.with_file_name("");
+    if folder.join("service.sh").exists() {
+        DEPLOY_FOLDER.get_or_init(|| folder);
+    }
+}
 
 fn release_name(program: &Path) -> Option<String> {
     let bytes = std::fs::read(program).ok()?;
     Some(hex::encode(&digest(&SHA256, &bytes).as_ref()[..NAME_BYTES]))
 }
 
-/// Returns true if this program does not match the name of its folder, or if the next start would run
+/// Returns true if this program is no installed release, or if the next start would run
 /// another program. `paxosctl` selects another release only while the node is down.
 pub(crate) fn is_changed() -> bool {
-    RELEASE_FOLDER.as_ref().is_some_and(|folder| {
-        !folder.ends_with(&*BUILD) || next_release(folder).as_ref() != Some(&*BUILD)
+    DEPLOY_FOLDER.get().is_some_and(|folder| {
+        !folder.join("releases").join(&*BUILD).exists()
+            || next_release(folder).as_ref() != Some(&*BUILD)
     })
 }
 
 /// Returns the release name of the program for the next start, or `None` if it is gone.
 /// Reads the program again only if its inode or the time of its last change is new.
-fn next_release(own_folder: &Path) -> Option<String> {
+fn next_release(deploy_folder: &Path) -> Option<String> {
     type FileVersion = (u64, i64, i64);
     static LAST_READ: Mutex<Option<(FileVersion, String)>> = Mutex::new(None);
-    let program = own_folder.with_file_name("../current/paxos-node");
+    let program = deploy_folder.join("current/paxos-node");
     let file = program.metadata().ok()?;
     let version = (file.ino(), file.ctime(), file.ctime_nsec());
     let mut last_read = LAST_READ.lock().expect("no holder of this lock panics");
