@@ -39,54 +39,55 @@ cd /
 # Prints why {{user}} cannot use the folder $1, and ends this script.
 refuse() { echo "error: $1 $2, or choose another folder in the inventory" >&2; exit 1; }
 
-# Prints the first account other than root that owns a part of the path $1, also behind links. Otherwise prints
-# `root`, or `-` if a part is missing.
-owner_of() { namei -o "$1" | awk 'NR > 1 { owner = $2; if (owner != "root") exit } END { print owner }'; }
-
-# Prints the folders on the way to $1, also behind links, in which a group or all accounts can replace the files of
-# root. With an access control list, the permissions of the group stand for any accounts in the list.
-shared_part() { namei -m "$1" | sed '$d' | awk '$1 ~ /^d........[-x]/ && $1 ~ /^d....(w|...w)/'; }
-
-# True if an account can mount a file system that shows root as the owner of the account's links.
+# True if an account can mount a file system that shows root as the owner of the account's files.
 allows_forged_owners() { grep -qs '^[[:space:]]*user_allow_other' /etc/fuse.conf; }
 
-# Makes $1 the current folder, so that no later link can lead root to another folder. If owners may be forged,
-# goes there step by step, through real folders of root. 65735546 is the type of a FUSE file system.
+# Goes to the folder $1, and creates its missing parts. Stops at the first part that another account than root
+# owns, and sets `owner` to this account. It never checks or uses a whole path, because another account could change
+# the path in between. Each step begins in a folder in which only root can replace a file of root.
 enter() {
-    allows_forged_owners || { cd "$1"; return; }
-    cd /
-    for part in $(echo "$1" | tr / ' '); do
-        [ ! -L "./$part" ] && cd -P "./$part" && [ -O . ] && [ "$(stat -f -c %t .)" != 65735546 ] ||
-            refuse "$1" "is behind a link or a FUSE mount, and /etc/fuse.conf has user_allow_other: remove one of them"
-    done
+    case $1 in / | //) cd /; return ;; .) return ;; esac
+    enter "$(dirname -- "$1")"
+    [ "$owner" = root ] || return 0
+    part=$(basename -- "$1") here=$(env pwd -P)
+    # With an access control list, the permissions of the group stand for any accounts in the list.
+    case $(stat -c %A .) in
+        d????-??-?) is_sticky= ;;
+        *[tT]) is_sticky=yes ;;
+        *) refuse "$folder" "is below a folder that other accounts can write to: run \`chmod go-w $here\`" ;;
+    esac
+    # In a sticky folder like /tmp, another account may come first. So look at the owner after `mkdir`.
+    [ -e "./$part" ] || [ -L "./$part" ] || mkdir "./$part" || :
+    owner=$(stat -c %U "./$part") || refuse "$folder" "cannot be created or opened: check what is mounted there"
+    [ "$owner" = root ] || return 0
+    if [ -L "./$part" ]; then
+        [ -z "$is_sticky" ] && [ -d "./$part" ] ||
+            refuse "$folder" "is behind a link that is in a shared folder, or leads to no folder: remove the link"
+        enter "$(readlink "./$part")"
+        return
+    fi
+    cd -P "./$part" || refuse "$folder" "cannot be entered: remove the file ${here%/}/$part"
+    # 65735546 is the type of a FUSE file system. Its owner can remove it at any time, and put a link in its place.
+    if allows_forged_owners; then
+        [ "$part" = .. ] || [ "$(env pwd -P)" = "${here%/}/$part" ] && [ -O . ] && [ "$(stat -f -c %t .)" != 65735546 ] ||
+            refuse "$folder" "is behind a FUSE mount, and /etc/fuse.conf has user_allow_other: remove one of them"
+    fi
 }
 
-# Creates the missing parts of the path $1 in folders of root. `mkdir -p` would follow a link that comes late.
-create() {
-    [ "$(owner_of "$1")" = - ] || return 0
-    create "$(dirname "$1")"
-    [ "$(owner_of "$(dirname "$1")")" != root ] || { enter "$(dirname "$1")"; mkdir "./$(basename "$1")" || [ -d "$1" ]; }
-}
-
-# Gives the folder $1 to {{user}}, with the permissions $2. Root may only change a folder if no other account
-# can put a link there. So look again after `mkdir`: in a folder like /tmp, another account may have come first.
+# Gives the folder $1 to {{user}}, with the permissions $2.
 give() {
     case ":$PATH:" in *":$1:"* | *":$1/"*) refuse "$1" "is in the PATH of root: remove it from there" ;; esac
-    create "$1"
     # On a host without a node, the scripts of paxosctl run as root. They hold this lock, because they need the folders
     # to stay those of root.
     umask 077; exec 5>>/run/paxosctl.lock; umask 022
     flock -w 20 5 || { echo 'error: a script of another paxosctl command still runs on this host: try again later' >&2; exit 1; }
-    owner=$(owner_of "$1")
+    folder=$1 owner=root; enter "$1"
     case $owner in
-        -|'') refuse "$1" "was not created: check that namei of util-linux is installed" ;;
         root) # An operator lock of root may be there, because `up` locks all hosts.
             [ -z "$(data_names "$1" | grep -vxE 'lock|lock\..+|audit\.ndjson')" ] ||
                 refuse "$1" "has files of root: if they belong to this node, run \`find $1 -depth -exec chown -h {{user}} {} +\`"
-            [ -z "$(shared_part "$1")" ] ||
-                refuse "$1" "is below a folder that other accounts can write to: run \`chmod go-w\` on that folder"
             # Close the folder first: in a new tmpfs, every account can create a file that the node would load.
-            enter "$1"; chmod go-w .
+            chmod go-w .
             [ -z "$(find . ! -user root ! -user {{user}})" ] || refuse "$1" "has files of other accounts: remove them"
             [ -z "$(find . -user root ! -type d -links +1)" ] || refuse "$1" "has hard links to files of root: remove them"
             # {{user}} can put links into a folder as soon as it owns it. So each folder comes after its files, which

@@ -227,14 +227,35 @@ chmod() { rmdir team/paxos; ln -s ../victim team/paxos; }; give "$PWD/new" 0700"
         assert!(said.contains("other accounts can write to"), "{said}");
     }
 
-    /// With FUSE, the account of the node shows root as the owner of its link.
+    /// A member of the team replaces the new folder by a link, and makes `namei` fail with another link.
+    #[test]
+    fn root_does_nothing_in_a_folder_of_a_team() {
+        let script = r#"mkdir -m 775 team; top=$PWD; namei() { [ "$1" = -o ] && command namei "$@"; }
+data_names() { rmdir "$top/team/new"; ln -s ../victim "$top/team/new"; }
+(give "$PWD/team/new" 0700); ls team/new"#;
+        let Some(said) = attack(script) else { return };
+        assert!(said.contains("accounts can write to") && said.contains("No such file"), "{said}");
+    }
+
+    #[test]
+    fn root_follows_its_own_links_but_creates_no_missing_disk() {
+        let script = r#"mkdir disk links; ln -s ../disk links/near; ln -s "$PWD/links/near/" far; ln -s gone lost
+(give "$PWD/far/a/b" 0700); stat -c %u disk disk/a disk/a/b >&2; (give "$PWD/lost/a" 0700)"#;
+        let Some(said) = attack(script) else { return };
+        assert!(said.starts_with("0\n0\n1\n") && said.contains("leads to no folder"), "{said}");
+    }
+
+    /// With FUSE, the account of the node shows root as the owner of its folder. Then it removes the
+    /// mount, and puts a link in its place.
     #[test]
     fn root_follows_no_link_whose_owner_may_be_forged() {
-        let script = r#"allows_forged_owners() { :; }; ln -s victim new
-(give "$PWD/new" 0700); (give "$PWD/new/data" 0700); ls victim/data
-stat() { echo 65735546; }; give "$PWD/victim" 0700"#;
+        let script = r#"allows_forged_owners() { :; }; chmod 1777 .; mkdir new
+cd() { [ "${2-}" != ./new ] || { rmdir new; ln -s victim new; }; command cd "$@"; }
+(give "$PWD/new/data" 0700); (give "$PWD/new" 0700); ls victim/data
+stat() { [ "$1" = -f ] && echo 65735546 || command stat "$@"; }; give "$PWD/victim" 0700"#;
         let Some(said) = attack(script) else { return };
-        assert!(said.contains("user_allow_other") && said.contains("No such file"), "{said}");
+        assert_eq!(said.matches("user_allow_other").count(), 2, "{said}");
+        assert!(said.contains("in a shared folder") && said.contains("No such file"), "{said}");
     }
 
     /// As the owner of a folder, the account could replace a file with a link before root gets to it.
