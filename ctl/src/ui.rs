@@ -108,8 +108,7 @@ impl Ui {
     }
 
     pub fn json(&self, value: &impl serde::Serialize) {
-        let text = serde_json::to_string(value).expect("all keys of a report are strings");
-        self.write(&escape::json(&text));
+        self.write_with(|out| escape::write_json(&mut *out, value).and_then(|()| writeln!(out)));
     }
 
     /// Prints a text in the place of an older one. `to_start` is the terminal code that moves the
@@ -121,11 +120,14 @@ impl Ui {
     }
 
     fn write(&self, text: &str) {
+        let end = if text.ends_with('\n') { "" } else { "\n" };
+        self.write_with(|out| write!(out, "{text}{end}"));
+    }
+
+    fn write_with(&self, write: impl FnOnce(&mut dyn Write) -> io::Result<()>) {
         self.lines().suspend(|| {
-            let mut stdout = io::stdout().lock();
-            let end = if text.ends_with('\n') { "" } else { "\n" };
-            let written = write!(stdout, "{text}{end}").and_then(|()| stdout.flush());
-            if let Err(error) = written {
+            let mut stdout = io::BufWriter::new(io::stdout().lock());
+            if let Err(error) = write(&mut stdout).and_then(|()| stdout.flush()) {
                 // A closed pipe is not an error: its reader, such as `head`, needs no more data.
                 match error.kind() {
                     io::ErrorKind::BrokenPipe => std::process::exit(0),

@@ -21,6 +21,7 @@ fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
     changed_program_is_replaced(&site);
     hidden_program_is_replaced(&site);
     wrapped_program_is_replaced(&site);
+    json_of_a_long_answer_takes_little_memory(&site);
 
     // From now on, each command on the host first prints without end.
     fs::write(site.lab.dir().join("hosts/n1/disk/root/.bashrc"), "cat /dev/zero\n").unwrap();
@@ -279,6 +280,16 @@ fn host_suggests_no_command(site: &Site) {
         site.ctl(&site.open_inventory(), command).says("evil").never_says("`evil");
     }
     fs::remove_file(profile).unwrap();
+}
+
+/// Each byte of the answer needs six bytes in JSON.
+fn json_of_a_long_answer_takes_little_memory(site: &Site) {
+    let answer = r"head -c 16000000 /dev/zero | tr '\0' '\177' | tee /dev/stderr";
+    let exec = site.command(&site.open_inventory(), &["exec", "-o", "json", "--", answer]);
+    let mut limited = Command::new("sh");
+    limited.args(["-c", r#"ulimit -d 300000; "$@" | wc -c"#, "sh"]);
+    let said = Said::of(limited.arg(exec.get_program()).args(exec.get_args()).output().unwrap());
+    assert!(said.stdout.trim().parse::<u64>().unwrap() > 192_000_000, "{said:?}");
 }
 
 /// The attacker runs a changed program that no account may read, or puts the installed file back.

@@ -2,7 +2,10 @@
 //! attacker may control a host. On the terminal, such words could hide or forge output, or write to
 //! the clipboard.
 
+use std::io::{self, Write};
 use std::sync::LazyLock;
+
+use serde_json::ser::{Formatter, Serializer};
 
 /// Stands for the escape character in the colour codes of this program, until a text is printed. It is
 /// random, so a host cannot send it.
@@ -38,10 +41,26 @@ pub(super) fn lines(text: &str) -> String {
     text.replace(&*OWN_ESCAPE, "\x1b")
 }
 
-/// Escapes the control characters that `serde_json` leaves in its output. They occur only in
-/// strings.
-pub(super) fn json(text: &str) -> String {
-    escape(text, |c| format!("\\u{:04x}", u32::from(c)))
+/// Writes `value` as JSON without control characters. It keeps no copy in memory, because escapes can
+/// make the answer of a host six times as long.
+pub(super) fn write_json(out: impl Write, value: &impl serde::Serialize) -> io::Result<()> {
+    Ok(value.serialize(&mut Serializer::with_formatter(out, EscapedJson))?)
+}
+
+/// Also escapes the control characters that `serde_json` leaves in strings.
+struct EscapedJson;
+
+impl Formatter for EscapedJson {
+    fn write_string_fragment<W: Write + ?Sized>(
+        &mut self,
+        out: &mut W,
+        text: &str,
+    ) -> io::Result<()> {
+        text.chars().try_for_each(|c| match is_control(c) {
+            true => write!(out, "\\u{:04x}", u32::from(c)),
+            false => write!(out, "{c}"),
+        })
+    }
 }
 
 /// Replaces each control character by the result of `replace`.
@@ -72,7 +91,9 @@ mod tests {
 
     #[test]
     fn escaped_json_has_the_same_meaning() {
-        let text = json(&serde_json::to_string(HOSTILE).unwrap());
+        let mut bytes = Vec::new();
+        write_json(&mut bytes, &HOSTILE).unwrap();
+        let text = String::from_utf8(bytes).unwrap();
         assert!(!text.contains(is_control), "{text}");
         assert_eq!(serde_json::from_str::<String>(&text).unwrap(), HOSTILE);
     }
