@@ -51,9 +51,12 @@ fn account_of_a_node_gets_no_root_rights_from_an_operator_who_logs_in_as_root() 
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     on("chown -R root /opt/paxos /var/lib/paxos");
     for command in ["start", "restart", "up"] {
-        site.ctl(inventory, &[command, "--yes"]).expect(7).says("cannot run the node as root");
+        site.ctl(inventory, &[command, "--yes"])
+            .expect(7)
+            .says("cannot run the node as root")
+            .never_says("chown");
     }
-    on("chown -R paxos /opt/paxos /var/lib/paxos");
+    on(&site.ctl(inventory, &["bootstrap", "-n", "n1"]).expect(0).stdout);
     site.ctl(inventory, &["start"]).expect(0);
 
     // The planted program runs as soon as the host starts the node again.

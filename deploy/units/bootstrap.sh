@@ -9,7 +9,9 @@
 set -eu
 # No other account may write to the new folders and units, whatever umask the login has.
 umask 022
-# This script enters folders like /var/tmp. An empty or relative entry of PATH would find programs of other accounts there.
+# This script enters folders like /var/tmp. An empty or relative entry of a search path would find files of other
+# accounts there.
+unset LD_LIBRARY_PATH LD_PRELOAD LD_AUDIT GCONV_PATH LOCPATH NLSPATH
 PATH=$(IFS=:; for folder in $PATH; do case $folder in /*) printf %s "$folder:" ;; esac; done)/bin
 
 # Because of these braces, the shell reads the whole script before it runs a command. Otherwise, the account of
@@ -34,13 +36,11 @@ as_user() {
 }
 cd /
 {{keys}}
-# Prints the names of all files in the folder $1, except those that a new disk or a backup for a new node has.
-{{data_names}}
 # Prints why {{user}} cannot use the folder $1, and ends this script.
 refuse() { echo "error: $1 $2, or choose another folder in the inventory" >&2; exit 1; }
 
 # True if an account can mount a file system that shows root as the owner of the account's files.
-allows_forged_owners() { grep -qs '^[[:space:]]*user_allow_other' /etc/fuse.conf; }
+allows_forged_owners() { [ -e /etc/fuse.conf ] && { grep -q '^[[:space:]]*user_allow_other' /etc/fuse.conf || [ $? != 1 ]; }; }
 
 # Goes to the folder $1, and creates its missing parts. Stops at the first part that another account than root
 # owns, and sets `owner` to this account. It never checks or uses a whole path, because another account could change
@@ -49,7 +49,7 @@ enter() {
     case $1 in / | //) cd /; return ;; .) return ;; esac
     enter "$(dirname -- "$1")"
     [ "$owner" = root ] || return 0
-    part=$(basename -- "$1") here=$(env pwd -P)
+    part=$(basename -- "$1"); here=$(env pwd -P)
     # With an access control list, the permissions of the group stand for any accounts in the list.
     case $(stat -c %A .) in
         d????-??-?) is_sticky= ;;
@@ -67,14 +67,37 @@ enter() {
         return
     fi
     cd -P "./$part" || refuse "$folder" "cannot be entered: remove the file ${here%/}/$part"
+    # `cd` may have mounted a disk.
+    owner=$(stat -c %U .)
     # 65735546 is the type of a FUSE file system. Its owner can remove it at any time, and put a link in its place.
     if allows_forged_owners; then
-        [ "$part" = .. ] || [ "$(env pwd -P)" = "${here%/}/$part" ] && [ -O . ] && [ "$(stat -f -c %t .)" != 65735546 ] ||
+        type=$(stat -f -c %t .)
+        [ "$part" = .. ] || [ "$(env pwd -P)" = "${here%/}/$part" ] && [ "$type" != 65735546 ] ||
             refuse "$folder" "is behind a FUSE mount, and /etc/fuse.conf has user_allow_other: remove one of them"
     fi
 }
 
-# Gives the folder $1 to {{user}}, with the permissions $2.
+# Gives the current folder, which belongs to root, to {{user}}. It may hold the files of a node if it has the file $1.
+# An account can make programs fail by using up all processes, so no check passes just because a program prints nothing.
+give_current() {
+    [ . -ef "$folder" ] || refuse "$folder" "has changed just now: run this script again"
+    # Close the folder first: in a new tmpfs, every account can create a file that the node would load.
+    mode=$(stat -c %a .); chmod go-w .; closed_mode=$(stat -c %a .)
+    for name in * .[!.]* ..?*; do
+        [ -e "$name" ] || [ -L "$name" ] || continue
+        [ "$mode" = "$closed_mode" ] || { chmod "$mode" .; refuse "$folder" "is open to other accounts, and has files: remove them"; }
+        # An operator lock of root may be there, because `up` locks all hosts.
+        case $name in {{names_of_disks}}|backup-*|replaced-*|lock|lock.*|audit.ndjson) continue ;; esac
+        [ -f "$1" ] || refuse "$folder" "has files of root: if they belong to this node, run \`paxosctl stop -n {{node}}\` first"
+    done
+    unsafe=$(find . -user {{user}} -prune -o \( ! -user root -o -type d \( -perm -020 -o -perm -002 \) -o ! -type d -links +1 \) -print)
+    [ -z "$unsafe" ] || refuse "$folder" "has hard links, files of other accounts, or folders that they can write to: move them away"
+    # {{user}} can put links into a folder as soon as it owns it. So each folder comes after its files, which
+    # `chown -R` of BusyBox does not ensure.
+    find . -user root -print0 -o -prune | LC_ALL=C sort -rz | xargs -0 chown -h "{{user}}:$group"
+}
+
+# Gives the folder $1 to {{user}}, with the permissions $2. $3 is a file that shows that the folder is that of a node.
 give() {
     case ":$PATH:" in *":$1:"* | *":$1/"*) refuse "$1" "is in the PATH of root: remove it from there" ;; esac
     # On a host without a node, the scripts of paxosctl run as root. They hold this lock, because they need the folders
@@ -83,16 +106,7 @@ give() {
     flock -w 20 5 || { echo 'error: a script of another paxosctl command still runs on this host: try again later' >&2; exit 1; }
     folder=$1 owner=root; enter "$1"
     case $owner in
-        root) # An operator lock of root may be there, because `up` locks all hosts.
-            [ -z "$(data_names "$1" | grep -vxE 'lock|lock\..+|audit\.ndjson')" ] ||
-                refuse "$1" "has files of root: if they belong to this node, run \`find $1 -depth -exec chown -h {{user}} {} +\`"
-            # Close the folder first: in a new tmpfs, every account can create a file that the node would load.
-            chmod go-w .
-            [ -z "$(find . ! -user root ! -user {{user}})" ] || refuse "$1" "has files of other accounts: remove them"
-            [ -z "$(find . -user root ! -type d -links +1)" ] || refuse "$1" "has hard links to files of root: remove them"
-            # {{user}} can put links into a folder as soon as it owns it. So each folder comes after its files, which
-            # `chown -R` of BusyBox does not ensure.
-            find . -user root -print0 -o -prune | LC_ALL=C sort -rz | xargs -0 chown -h "{{user}}:$group" ;;
+        root) give_current "$3" ;;
         {{user}}) ;;
         *) refuse "$1" "is in a folder of $owner: log in as $owner" ;;
     esac
@@ -106,8 +120,8 @@ give() {
 remove_units {{kept_unit}}
 
 # Everybody may read the releases. Only {{user}} may read the data and the keys.
-give {{deploy_dir}} 0755
-give {{data_dir}} 0700
+give {{deploy_dir}} 0755 service/stopped
+give {{data_dir}} 0700 identity
 
 {{units}}
 echo 'ready: {{deploy_dir}} and {{data_dir}} belong to {{user}}'

@@ -239,14 +239,15 @@ await_disk() {
 # Prints a command that succeeds if root or this account owns this script and each folder above it, and if the
 # deploy folder is not open to all. If a folder below /tmp was removed, or if a tmpfs is mounted again, another account
 # can put its own script there. Upper folders are checked first. `$d/.` is the folder behind a link.
+# No output is not enough, because the other account can also use up all processes, so that `find` does not start.
 test_of_owners() {
   way= folder=$d
   while [ -n "$folder" ]; do way="$folder $way" folder=${folder%/*}; done
-  echo "[ -z \"\$(cd /; find $way$d/. $d/service.sh -prune '(' ! -user 0 ! -user $(id -u) -o -path '*/.' -perm -002 ')' 2>&1)\" ]"
+  echo "foreign=\$(cd /; find $way$d/. $d/service.sh -prune '(' ! -user 0 ! -user $(id -u) -o -path '*/.' -perm -002 ')' 2>&1) && [ -z \"\$foreign\" ]"
 }
 
 # Ends the watcher if the deploy folder was replaced. Call this after each long wait.
-check_owners() { sh -c "$(test_of_owners)" || { tell "$d is missing, or belongs to another account"; exit 1; }; }
+check_owners() { check=$(test_of_owners) && sh -c "$check" || { tell "$d is missing, or belongs to another account"; exit 1; }; }
 
 run() {
   umask 077 # Other accounts could hold a lock on a file that they can read.
@@ -452,7 +453,7 @@ node_describe() {
   case $version in *+*) [ "$installed" = "${version#*+}" ] || version=changed;; esac
   # Without this file, the host could not start the node again, so it must be written again.
   [ -f "$d/service.sh" ] || version=
-  echo "service ${version:--} $starts $offered $(yes_if limits_memory "$offered") $(yes_if watched) $(yes_if [ -f "$s/stopped" ]) $trial"
+  printf '%s\n' "service ${version:--} $starts $offered $(yes_if limits_memory "$offered") $(yes_if watched) $(yes_if [ -f "$s/stopped" ]) $trial"
 }
 
 # Starts the watcher. It must not inherit the descriptor 6, which `lock.rs` opens for each of its scripts.

@@ -95,7 +95,7 @@ read_facts() {
       say process "$pid $start $(($(now) - start / $(getconf CLK_TCK))) $runs $config"
       page=$(timeout 3 "/proc/$pid/exe" get /status --config "$d/node.toml" 2>/dev/null | tr -d '\n')
       [ -z "$page" ] || say status "$page"
-      ! "/proc/$pid/exe" admin --help 2>/dev/null | grep -q '^ *reload ' || say loads_users yes
+      ! timeout 3 "/proc/$pid/exe" admin --help 2>/dev/null | grep -q '^ *reload ' || say loads_users yes
     else
       # The process has ended since `node_find` found it.
       pid=

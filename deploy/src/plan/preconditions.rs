@@ -346,14 +346,13 @@ pub(super) fn own_account(host: &Host, facts: &Facts) -> Result<()> {
         return Ok(());
     }
     let (name, account) = (&host.name, render::service_user(host));
-    let [deploy_dir, data_dir] = [&host.deploy_dir, &host.data_dir].map(|folder| folder.display());
+    // The account can forge these facts. So the hint must name no command that follows its links.
     Err(Error::new(Kind::Guard, "cannot run the node as root")
         .on(&**name)
         .because(format!("the folders of the node belong to root, not to {account}"))
         .hint(format!(
-            "stop the node with `paxosctl stop -n {name}`. Then run `find {deploy_dir} {data_dir} \
-             -depth -exec chown -h {account} {{}} +` on the host as root. Then run `paxosctl up` at \
-             once, because root starts a script in these folders at boot until then"
+            "stop the node with `paxosctl stop -n {name}`. Then run the script of `paxosctl \
+             bootstrap -n {name}` on the host as root, which gives the folders to {account}"
         )))
 }
 

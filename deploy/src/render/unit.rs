@@ -5,7 +5,6 @@ use std::path::Path;
 use hosts::{Host, Inventory, Supervisor};
 
 use super::template::fill;
-use crate::folders;
 use crate::ssh::DEFAULT_USER;
 use crate::supervisor::{STOP_BOUND, Setup};
 
@@ -111,7 +110,7 @@ pub fn bootstrap(inventory: &Inventory, host: &Host, keys: &[String]) -> String 
             ("address", &host.address),
             ("user", user),
             ("keys", &authorize(user, keys)),
-            ("data_names", &folders::data_names()),
+            ("names_of_disks", &config::NAMES_OF_DISKS.join("|")),
             ("deploy_dir", &deploy_dir),
             ("data_dir", &host.data_dir.display().to_string()),
             ("remove_units", &fill(REMOVE_UNITS, &[("deploy_dir", &deploy_dir)])),
@@ -193,8 +192,9 @@ mod tests {
         let functions = &BOOTSTRAP[BOOTSTRAP.find("refuse() {").unwrap()..];
         let functions =
             functions[..functions.find("{{remove_units}}").unwrap()].replace("{{user}}", "1");
+        let functions = functions.replace("{{names_of_disks}}", "lost+found");
         let script = format!(
-            "group=1; data_names() {{ :; }}; as_user() {{ :; }}; flock() {{ :; }}; mkdir victim\n{functions}\n{script}"
+            "set -e; group=1; as_user() {{ :; }}; flock() {{ :; }}; mkdir victim\n{functions}\n{script}"
         );
         let mut shell = std::process::Command::new("sh");
         let output = shell.args(["-c", &script]).current_dir(&shared).output().unwrap();
@@ -227,12 +227,10 @@ chmod() { rmdir team/paxos; ln -s ../victim team/paxos; }; give "$PWD/new" 0700"
         assert!(said.contains("other accounts can write to"), "{said}");
     }
 
-    /// A member of the team replaces the new folder by a link, and makes `namei` fail with another link.
+    /// A member of the team could replace the new folder by a link at any time.
     #[test]
     fn root_does_nothing_in_a_folder_of_a_team() {
-        let script = r#"mkdir -m 775 team; top=$PWD; namei() { [ "$1" = -o ] && command namei "$@"; }
-data_names() { rmdir "$top/team/new"; ln -s ../victim "$top/team/new"; }
-(give "$PWD/team/new" 0700); ls team/new"#;
+        let script = r#"mkdir -m 775 team; (give "$PWD/team/new" 0700) || ls team/new"#;
         let Some(said) = attack(script) else { return };
         assert!(said.contains("accounts can write to") && said.contains("No such file"), "{said}");
     }
@@ -251,7 +249,7 @@ data_names() { rmdir "$top/team/new"; ln -s ../victim "$top/team/new"; }
     fn root_follows_no_link_whose_owner_may_be_forged() {
         let script = r#"allows_forged_owners() { :; }; chmod 1777 .; mkdir new
 cd() { [ "${2-}" != ./new ] || { rmdir new; ln -s victim new; }; command cd "$@"; }
-(give "$PWD/new/data" 0700); (give "$PWD/new" 0700); ls victim/data
+(give "$PWD/new/data" 0700) || (give "$PWD/new" 0700) || ls victim/data || :
 stat() { [ "$1" = -f ] && echo 65735546 || command stat "$@"; }; give "$PWD/victim" 0700"#;
         let Some(said) = attack(script) else { return };
         assert_eq!(said.matches("user_allow_other").count(), 2, "{said}");
@@ -262,7 +260,7 @@ stat() { [ "$1" = -f ] && echo 65735546 || command stat "$@"; }; give "$PWD/vict
     #[test]
     fn root_gives_a_folder_away_only_after_its_files() {
         let script = r#"mkdir -p bin new/old; touch new/old/data; PATH=$PWD/bin:$PATH
-echo 'exec busybox chown -v "$@" >&2' > bin/chown; chmod +x bin/chown; give "$PWD/new" 0700"#;
+echo 'exec busybox chown -v "$@" >&2' > bin/chown; chmod +x bin/chown; give "$PWD/new" 0700 old/data"#;
         let Some(said) = attack(script) else { return };
         let order: Vec<_> = said.lines().filter_map(|line| line.split('\'').nth(1)).collect();
         assert_eq!(order, ["./old/data", "./old", "."], "{said}");
@@ -276,6 +274,35 @@ echo 'exec busybox chown -v "$@" >&2' > bin/chown; chmod +x bin/chown; give "$PW
         assert!(said.contains("has hard links"), "{said}");
     }
 
+    /// Each member of the group could replace a file of the subfolder by a link during `chown`.
+    #[test]
+    fn root_gives_no_folder_away_that_has_an_open_subfolder() {
+        let script = r#"mkdir -m 775 victim/backup-1; give "$PWD/victim" 0700"#;
+        let Some(said) = attack(script) else { return };
+        assert!(said.contains("folders that they can write to"), "{said}");
+    }
+
+    /// The account can move a secret file of root from its own folder into a new tmpfs.
+    #[test]
+    fn root_gives_no_file_of_an_open_folder_away() {
+        let script = r#"chmod 1777 victim; touch victim/backup-1
+(give "$PWD/victim" 0700) || give "$PWD/victim" 0700"#;
+        let Some(said) = attack(script) else { return };
+        assert_eq!(said.matches("is open to other accounts").count(), 2, "{said}");
+    }
+
+    #[test]
+    fn root_gives_no_foreign_folder_away_if_a_program_fails() {
+        for program in ["basename", "dirname", "readlink", "stat", "find", "ls", "grep", "env"] {
+            let script = format!(
+                "mkdir -p victim/new; ln -s victim/new/ link; touch victim/new/passwd
+                 {program}() {{ return 2; }}; give \"$PWD/link\" 0700 identity; echo given >&2"
+            );
+            let Some(said) = attack(&script) else { return };
+            assert!(!said.contains("given"), "{program}: {said}");
+        }
+    }
+
     #[test]
     fn root_gives_no_folder_of_its_path_away() {
         let script = r#"PATH=$PWD/victim/bin:$PATH; give "$PWD/victim" 0755"#;
@@ -286,7 +313,9 @@ echo 'exec busybox chown -v "$@" >&2' > bin/chown; chmod +x bin/chown; give "$PW
     #[test]
     fn bootstrap_keeps_no_open_umask_and_no_relative_path() {
         let (start, _) = BOOTSTRAP.split_once("\n{\n").unwrap();
-        let script = format!("umask 0; PATH=:/sbin:.:bin:/usr/bin:\n{start}\numask; echo $PATH");
+        let script = format!(
+            "umask 0; PATH=:/sbin:.:bin:/usr/bin: LD_LIBRARY_PATH=:\n{start}\numask; echo $PATH${{LD_LIBRARY_PATH-}}"
+        );
         let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
         assert_eq!(output.stdout, b"0022\n/sbin:/usr/bin:/bin\n");
     }

@@ -82,12 +82,12 @@ const HAS_PRIVATE_GROUP: &str = concat!(
 
 /// Shell text that adds to the paths in `$@` everything on the way to them: the folder above each
 /// path, and the target of each link. It treats the added paths in the same way. It exits if the list
-/// gets too long, which means that links form a circle.
+/// gets too long, which means that links form a circle, or if it cannot read a link.
 const ADD_WAYS: &str = concat!(
     r#"i=0; while [ $i -lt $# ]; do i=$((i + 1)); [ $i -lt 1000 ] || exit; eval "p=\${$i}"; "#,
     r#"[ -z "${p%/*}" ] || set -- "$@" "${p%/*}"; [ -L "$p" ] || continue; "#,
     // The `x` keeps line breaks at the end of the target.
-    r#"t=$(readlink -n "$p" && echo x) || continue; t=${t%x}; "#,
+    r#"t=$(readlink -n "$p" && echo x) || { [ -L "$p" ] && exit; continue; }; t=${t%x}; "#,
     r#"case $t in /dev/null) ;; /*) set -- "$@" "$t";; *) set -- "$@" "${p%/*}/$t";; esac; done"#,
 );
 
@@ -139,7 +139,7 @@ fn refuse_foreign(folders: &[String]) -> String {
     format!(
         "foreign=$(exec 2>/dev/null; export LC_ALL=C; set --; private={}; named={}; u=$(id -u); \
          for p in {folders}; do {find_last}; set -- \"$@\" \"$p/.\"; done; \
-         (set -- \"$@\" {deploy}/*/ {deploy}/*/*/; {PRINT_OPENING}); \
+         (set -- \"$@\" {deploy}/*/ {deploy}/*/*/; {PRINT_OPENING}) || exit; \
          for p in {deploy}/* {deploy}/*/* {deploy}/*/*/*; do [ ! -L \"$p\" ] || set -- \"$@\" \"$p\"; done; \
          {ADD_WAYS}; cd /; {PRINT_UNCLAIMED}; \
          {{ find -H {folders} -mindepth 1 -maxdepth 3 {inside}; find -L {deploy} -mindepth 1 -maxdepth 3 {inside}; \
@@ -150,7 +150,7 @@ fn refuse_foreign(folders: &[String]) -> String {
          *'find: '*/dev/null) echo {REFUSED} cannot check the folders of the node \"($(echo \"$foreign\" | grep -m 1 'find: '))\": \
          check their links, and what is mounted there >&2; exit 1;; \
          */dev/null) echo {REFUSED} another account than \"$(id -un)\" can write to \"$(printf %s \"${{foreign%/dev/null}}\" | tail -n 1)\": \
-         log in as its owner, or correct this as root with chown, chmod go-w or setfacl -b >&2; exit 1;; \
+         log in as its owner, move it away, or close it with chmod go-w or setfacl -b >&2; exit 1;; \
          *) echo {REFUSED} the program find cannot check the folders of the node: install findutils, and remove links that form a circle >&2; exit 1;; esac",
         quote(HAS_PRIVATE_GROUP),
         quote(&format!("{}/", folders.replace(' ', "/ ")))
