@@ -510,6 +510,9 @@ fn script_of_another_account_runs_neither_at_boot_nor_after_a_crash() {
     fs::set_permissions(&node, fs::Permissions::from_mode(0o755)).unwrap();
     let boots = || Command::new("sh").args(["-c", &at_boot]).output().is_ok() && proof.exists();
     assert!(!boots() && !boots(), "{at_boot}");
+    // The other account has used up all processes, so `find` does not start.
+    let without_find = format!("find() {{ exit 2; }}; {at_boot}");
+    assert!(Command::new("sh").args(["-c", &without_find]).output().is_ok() && !proof.exists());
     // The folder of the other account is behind a link of root.
     let disk = shared.path().join("disk");
     fs::rename(&deploy, &disk).unwrap();

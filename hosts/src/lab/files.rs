@@ -149,6 +149,9 @@ pub(super) fn read(path: &Path) -> Result<String, LabError> {
 fn replace(path: &Path, text: &str) -> Result<(), LabError> {
     let doing = || format!("write {}", path.display());
     let partial = path.with_extension("partial");
-    fs::write(&partial, text).attempt(doing)?;
+    // An interrupted command may have left this file.
+    let _ = fs::remove_file(&partial);
+    let mut file = fs::File::create_new(&partial).attempt(doing)?;
+    io::Write::write_all(&mut file, text.as_bytes()).attempt(doing)?;
     fs::rename(&partial, path).attempt(doing)
 }

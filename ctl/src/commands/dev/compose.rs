@@ -9,6 +9,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use config::NodeConfig;
+use deploy::part_file::PartFile;
 use deploy::render::{self, compose};
 use hosts::{Host, Inventory};
 use rustix::process::{getgid, getuid};
@@ -139,10 +140,10 @@ fn write_image(out: &Path, node: &Path, ctl: &Path) -> Result<()> {
     fs::create_dir_all(&image).map_err(file_error("create", &image))?;
     write_atomically(&image.join("Dockerfile"), compose::DOCKERFILE)?;
     for (program, name) in [(node, "paxos-node"), (ctl, "paxosctl")] {
-        let partial = image.join(format!("{name}.partial"));
-        fs::copy(program, &partial).map_err(file_error("copy", program))?;
         let target = image.join(name);
-        fs::rename(&partial, &target).map_err(file_error("write", &target))?;
+        let part = PartFile::with_mode(&target, 0o700).map_err(file_error("write", &target))?;
+        fs::copy(program, part.path()).map_err(file_error("copy", program))?;
+        part.finish(&target).map_err(file_error("write", &target))?;
     }
     Ok(())
 }
