@@ -214,7 +214,7 @@ fn interrupted_wipe_must_be_finished_first() {
     }
     world.of(1).data = Data::Blank;
     world.of(1).files.clear();
-    refused(&world, &["`paxosctl destroy` was interrupted"], "destroy");
+    refused(&world, &["`paxosctl destroy` was interrupted"], "only if you know");
 }
 
 #[test]

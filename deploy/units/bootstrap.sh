@@ -32,7 +32,7 @@ group=$(id -gn {{user}})
 # They get neither the environment of root nor its terminal, into which they could type.
 as_user() {
     said=$(env -i PATH="$PATH" setsid -w setpriv --reuid {{user}} --regid "$group" --init-groups "$@" 2>&1) && return
-    echo "$said" | tr -cd '[:print:]\n' >&2; return 1
+    echo "$said" | tr -cd ' -~\n' >&2; return 1
 }
 cd /
 {{keys}}
@@ -51,7 +51,8 @@ enter() {
     [ "$owner" = root ] || return 0
     part=$(basename -- "$1"); here=$(env pwd -P)
     # With an access control list, the permissions of the group stand for any accounts in the list.
-    case $(stat -c %A .) in
+    mode=$(stat -c %A .)
+    case $mode in
         d????-??-?) is_sticky= ;;
         *[tT]) is_sticky=yes ;;
         *) refuse "$folder" "is below a folder that other accounts can write to: run \`chmod go-w $here\`" ;;
@@ -85,16 +86,24 @@ give_current() {
     mode=$(stat -c %a .); chmod go-w .; closed_mode=$(stat -c %a .)
     for name in * .[!.]* ..?*; do
         [ -e "$name" ] || [ -L "$name" ] || continue
-        [ "$mode" = "$closed_mode" ] || { chmod "$mode" .; refuse "$folder" "is open to other accounts, and has files: remove them"; }
+        if [ "$mode" != "$closed_mode" ]; then
+            chmod "$mode" .
+            refuse "$folder" "is open to other accounts, and has files: close it, and check that they are yours"
+        fi
         # An operator lock of root may be there, because `up` locks all hosts.
         case $name in {{names_of_disks}}|backup-*|replaced-*|lock|lock.*|audit.ndjson) continue ;; esac
-        [ -f "$1" ] || refuse "$folder" "has files of root: if they belong to this node, run \`paxosctl stop -n {{node}}\` first"
+        [ -f "$1" ] || refuse "$folder" "has files of root, but no file $1 of a node: move them away"
     done
-    unsafe=$(find . -user {{user}} -prune -o \( ! -user root -o -type d \( -perm -020 -o -perm -002 \) -o ! -type d -links +1 \) -print)
-    [ -z "$unsafe" ] || refuse "$folder" "has hard links, files of other accounts, or folders that they can write to: move them away"
+    # A former release ran nodes as root. Such a node would use the files of {{user}}.
+    if [ -f paxos-node.pid ] && read -r pid rest < paxos-node.pid && [ -O "/proc/$pid" ] && [ "/proc/$pid/cwd" -ef . ]; then
+        refuse "$folder" "has a node that runs as root: stop it with the release of paxosctl that has started it"
+    fi
+    # `-xdev` leaves out FUSE mounts, in which {{user}} can forge owners.
+    unsafe=$(find . -xdev -user {{user}} -prune -o \( ! -user root -o -type d \( -perm -020 -o -perm -002 \) -o ! -type d -links +1 \) -print)
+    [ -z "$unsafe" ] || refuse "$folder" "has hard links, files of other accounts, or folders that they can write to: correct this"
     # {{user}} can put links into a folder as soon as it owns it. So each folder comes after its files, which
     # `chown -R` of BusyBox does not ensure.
-    find . -user root -print0 -o -prune | LC_ALL=C sort -rz | xargs -0 chown -h "{{user}}:$group"
+    find . -xdev -user root -print0 -o -prune | LC_ALL=C sort -rz | xargs -0 chown -h "{{user}}:$group"
 }
 
 # Gives the folder $1 to {{user}}, with the permissions $2. $3 is a file that shows that the folder is that of a node.
@@ -120,7 +129,7 @@ give() {
 remove_units {{kept_unit}}
 
 # Everybody may read the releases. Only {{user}} may read the data and the keys.
-give {{deploy_dir}} 0755 service/stopped
+give {{deploy_dir}} 0755 node.toml
 give {{data_dir}} 0700 identity
 
 {{units}}

@@ -237,7 +237,6 @@ fn plan(
             preconditions::usable_folders(&[host], facts).map_err(|error| {
                 error.and_hint("to start the other nodes now, select them with `-n`")
             })?;
-            preconditions::own_account(host, found)?;
             steps(host, found)?
         } else {
             Vec::new()

@@ -92,11 +92,13 @@ pub(super) fn no_unfinished_wipe(inventory: &Inventory, facts: &AllFacts) -> Res
     let Some(host) = inventory.hosts.iter().find(marked) else { return Ok(()) };
     Err(Error::new(Kind::Guard, "cannot start a cluster whose data is only partly removed")
         .on(&*host.name)
-        .because("an earlier `paxosctl destroy` was interrupted")
-        .hint(
-            "run `paxosctl destroy` again to remove the remaining data; then `paxosctl up` starts a new \
-             cluster",
-        ))
+        .because("this host says that an earlier `paxosctl destroy` was interrupted")
+        .hint(format!(
+            "only if you know that this is true, run `paxosctl destroy` again to remove the remaining \
+             data; then `paxosctl up` starts a new cluster. Otherwise an attacker may have created the \
+             file {}/wiping: see deploy/LIMITS.md",
+            host.deploy_dir.display()
+        )))
 }
 
 /// Returns an error if a host has data that cannot be read, because it may be the only copy.
@@ -339,23 +341,6 @@ pub(super) fn free_id(inventory: &Inventory, facts: &AllFacts) -> u32 {
     used.max().unwrap_or(0).saturating_add(1)
 }
 
-/// Returns an error if a node would run as root. Scripts run as root only if no other account owns the
-/// folders of the node: see `ssh/account.rs`.
-pub(super) fn own_account(host: &Host, facts: &Facts) -> Result<()> {
-    if facts.user != "root" || (facts.process.is_none() && facts.service.version.is_empty()) {
-        return Ok(());
-    }
-    let (name, account) = (&host.name, render::service_user(host));
-    // The account can forge these facts. So the hint must name no command that follows its links.
-    Err(Error::new(Kind::Guard, "cannot run the node as root")
-        .on(&**name)
-        .because(format!("the folders of the node belong to root, not to {account}"))
-        .hint(format!(
-            "stop the node with `paxosctl stop -n {name}`. Then run the script of `paxosctl \
-             bootstrap -n {name}` on the host as root, which gives the folders to {account}"
-        )))
-}
-
 /// Returns whether the service that starts the node must be installed. Returns an error if the host
 /// does not support the settings of the inventory.
 pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> Result<bool> {
@@ -366,7 +351,6 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
             .because(cause)
             .hint(hint))
     };
-    own_account(host, facts)?;
     let has_systemd = matches!(service.offered, Boot::System | Boot::User);
     if host.supervisor == hosts::Supervisor::Systemd && !has_systemd {
         let (account, name) = (&facts.user, &host.name);

@@ -304,6 +304,14 @@ echo 'exec busybox chown -v "$@" >&2' > bin/chown; chmod +x bin/chown; give "$PW
     }
 
     #[test]
+    fn root_gives_no_folder_away_in_which_its_own_node_runs() {
+        let script =
+            r#"cd victim; touch node.toml; echo $$ 1 > paxos-node.pid; give "$PWD" 0755 node.toml"#;
+        let Some(said) = attack(script) else { return };
+        assert!(said.contains("runs as root"), "{said}");
+    }
+
+    #[test]
     fn root_gives_no_folder_of_its_path_away() {
         let script = r#"PATH=$PWD/victim/bin:$PATH; give "$PWD/victim" 0755"#;
         let Some(said) = attack(script) else { return };

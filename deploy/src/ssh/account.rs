@@ -11,6 +11,9 @@
 //! It is also refused if another account than `paxos` has created the folder there, or in a folder of
 //! a group. A check under this account would be useless, because the account can trace its processes.
 //!
+//! A script is also refused if root owns an installed node, for example after a copy without the
+//! owners. The account of the node may have changed its programs before the copy.
+//!
 //! A script that stays root holds a shared lock on /run/paxosctl.lock. `bootstrap.sh` needs this lock
 //! to give the folders away, so their owner does not change while the script runs.
 //!
@@ -41,7 +44,7 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
     let folders: Vec<String> =
         folders.iter().map(|folder| quote(&folder.display().to_string())).collect();
     let line = quote(&format!("{}; {line}", refuse_foreign(&folders)));
-    let folders = folders.join(" ");
+    let (deploy, folders) = (&folders[0], folders.join(" "));
     // `namei -om` prints the permissions and the owner of each part of a path, also behind symbolic
     // links. For a missing part, it prints the name, `-` and the error. Any other error is refused: with a
     // FUSE mount, an account can hide its own folder from root for a moment.
@@ -64,6 +67,9 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
          if [ -n \"$owner\" ]; then cd /; exec 5>&-; \
          set -- env -i PATH=\"$PATH\" LC_ALL=C ROOT_LOGIN=yes USER=\"$owner\" LOGNAME=\"$owner\" \
          HOME=\"$(getent passwd \"$owner\" | cut -d: -f6)\" setpriv --reuid \"$owner\" --regid \"$(id -g \"$owner\")\" --init-groups sh; \
+         elif [ -e {deploy}/releases ] || [ -e {deploy}/current ]; then \
+         echo '{REFUSED} the folders of the node belong to root, and root runs no program of a node: \
+         run the script of paxosctl bootstrap on the host, which gives them to the account of the node' >&2; exit 1; \
          fi; fi; exec \"$@\" -c {line}"
     )
 }
@@ -150,7 +156,7 @@ fn refuse_foreign(folders: &[String]) -> String {
          *'find: '*/dev/null) echo {REFUSED} cannot check the folders of the node \"($(echo \"$foreign\" | grep -m 1 'find: '))\": \
          check their links, and what is mounted there >&2; exit 1;; \
          */dev/null) echo {REFUSED} another account than \"$(id -un)\" can write to \"$(printf %s \"${{foreign%/dev/null}}\" | tail -n 1)\": \
-         log in as its owner, move it away, or close it with chmod go-w or setfacl -b >&2; exit 1;; \
+         log in as its owner, or check its owner, its permissions and its access control list >&2; exit 1;; \
          *) echo {REFUSED} the program find cannot check the folders of the node: install findutils, and remove links that form a circle >&2; exit 1;; esac",
         quote(HAS_PRIVATE_GROUP),
         quote(&format!("{}/", folders.replace(' ', "/ ")))
@@ -298,13 +304,13 @@ mod tests {
         }
     }
 
-    /// For example, the releases were moved to a larger disk.
+    /// For example, a subfolder was moved to a larger disk.
     #[test]
     fn open_file_is_refused_also_behind_a_link_or_with_a_sticky_bit() {
         let top = tempfile::tempdir().unwrap();
         let [deploy, disk] = [(); 2].map(|()| tempfile::tempdir_in(&top).unwrap());
         let folders = [deploy.path().to_owned()];
-        std::os::unix::fs::symlink(&disk, folders[0].join("releases")).unwrap();
+        std::os::unix::fs::symlink(&disk, folders[0].join("programs")).unwrap();
         std::os::unix::fs::symlink("/dev/null", folders[0].join("node.out")).unwrap();
         let socket = folders[0].join("admin.sock");
         drop(std::os::unix::net::UnixListener::bind(&socket).unwrap());
@@ -327,12 +333,12 @@ mod tests {
         use std::os::unix::fs::symlink;
         let root = tempfile::tempdir().unwrap();
         let path = |name: &str| root.path().join(name);
-        for folder in ["team", "team/releases", "big", "plain"] {
+        for folder in ["team", "team/programs", "big", "plain"] {
             create_dir(path(folder)).unwrap();
         }
         symlink("../big", path("team/paxos")).unwrap();
         symlink("team/paxos/", path("chain")).unwrap();
-        symlink(path("team/releases"), path("plain/releases")).unwrap();
+        symlink(path("team/programs"), path("plain/programs")).unwrap();
         for deploy in ["chain", "plain"] {
             for (mode, expected) in [(0o755, "ran\n"), (0o777, "")] {
                 set_permissions(path("team"), Permissions::from_mode(mode)).unwrap();
@@ -389,7 +395,7 @@ mod tests {
         let Some(_) = as_root(&folders, "true") else { return };
         let line = run_as_owner(&folders, "echo ran");
         let said = || Command::new("sh").args(["-c", &line]).uid(DAEMON).output().unwrap().stdout;
-        let inner = deploy.path().join("releases");
+        let inner = deploy.path().join("programs");
         std::fs::create_dir_all(inner.join("hidden")).unwrap();
         chown(inner.join("hidden"), NOBODY, None).unwrap();
         set_permissions(&deploy, Permissions::from_mode(0o755)).unwrap();
@@ -432,7 +438,7 @@ mod tests {
     fn file_of_another_account_inside_the_folders_is_refused() {
         let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let folders = [0, 1].map(|at| folders[at].path().to_owned());
-        let files = [folders[0].join("releases/new/paxos-node"), folders[1].join("backup-x")];
+        let files = [folders[0].join("programs/new/paxos-node"), folders[1].join("backup-x")];
         std::fs::create_dir_all(files[0].parent().unwrap()).unwrap();
         for file in files {
             std::fs::write(&file, "").unwrap();
@@ -475,7 +481,7 @@ mod tests {
         create_dir(&folder).unwrap();
         assert_eq!(run(&folder, ":"), b"ran\n");
         // After a reboot, another account could create the target of this link.
-        std::os::unix::fs::symlink(&folder, own.path().join("releases")).unwrap();
+        std::os::unix::fs::symlink(&folder, own.path().join("programs")).unwrap();
         assert_eq!(run(own.path(), ":"), b"");
         let with_data = run_as_owner(&[own.path().into(), shared.path().join("data")], "true");
         create_dir(shared.path().join("data")).unwrap();

@@ -25,6 +25,12 @@ int main(int count, char **words) {
 }
 "#;
 
+/// Gives the folders of n1 to another account, because root runs no node. Does nothing without root.
+fn give_away(sshd: &Sshd) {
+    let give = "chmod 755 . && chown -R daemon n1 n1-data";
+    Command::new("sh").args(["-c", give]).current_dir(&sshd.folder).output().unwrap();
+}
+
 /// While n1 restarts with its former release on trial, n2 exits. Only the state of n1 decides
 /// whether n1 keeps this release.
 #[tokio::test]
@@ -55,6 +61,7 @@ async fn trial_depends_only_on_the_restarted_node() {
     fs::copy(&program, path("n1/releases/old/paxos-node")).unwrap();
     symlink("releases/new", path("n1/current")).unwrap();
     symlink("releases/old", path("n1/former")).unwrap();
+    give_away(&sshd);
     let n1 = &fleet.members[0];
     let run = async |script: &str| {
         n1.session.run("test", &(supervisor::prelude(&n1.host) + script)).await.unwrap()
@@ -148,6 +155,7 @@ async fn interrupted_update_of_a_stopped_node_can_be_rolled_back() {
     fs::write(path("n1/node.toml"), "old").unwrap();
     fs::create_dir(path("n1-data")).unwrap();
     fs::write(path("n1-data/identity"), "").unwrap();
+    give_away(&sshd);
 
     let progress = Progress::new(|_| ());
     let mut plan = plan::start(&inventory, &[], &BTreeMap::new()).unwrap();
