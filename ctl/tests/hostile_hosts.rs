@@ -280,6 +280,9 @@ fn host_suggests_no_command(site: &Site) {
         site.ctl(&site.open_inventory(), command).says("evil").never_says("`evil");
     }
     fs::remove_file(profile).unwrap();
+    site.lab.output("n1", "install -m 666 /dev/null '/opt/paxos/`evil`'").unwrap();
+    site.ctl(&site.open_inventory(), &["logs"]).says("evil").never_says("`evil");
+    site.lab.output("n1", "rm '/opt/paxos/`evil`'").unwrap();
 }
 
 /// Each byte of the answer needs six bytes in JSON.

@@ -287,7 +287,7 @@ impl Session {
             return Err(self
                 .error(Kind::Remote, doing)
                 .because(format!("the command took longer than {bound:?}, so it was stopped"))
-                .because(stderr.trim()));
+                .because(super::last_lines(stderr, 4)));
         }
         Ok(Output { status, stdout: stdout.to_owned(), stderr: stderr.to_owned() })
     }
@@ -345,7 +345,7 @@ impl Session {
             let stderr = stderr.split(&marks.begin()).last().unwrap_or_default();
             return error
                 .because("the ssh connection was lost before the command on the host had ended")
-                .because(stderr.trim())
+                .because(super::last_lines(stderr, 4))
                 .hint(format!(
                     "the command may still run on the host, for at most {bound:?}: wait that long, \
                      then run the command again"
@@ -365,7 +365,7 @@ impl Session {
         }
         if let Some((_, why)) = stderr.split_once(REFUSED) {
             let why = why.lines().next().unwrap_or_default().trim();
-            return self.error(Kind::Remote, doing).because(why);
+            return self.error(Kind::Remote, doing).because(OutputUse::Parsed.text(why.as_bytes()));
         }
         let said = super::last_lines(&format!("{}\n{}", stdout.trim(), stderr.trim()), 4);
         if *ssh_failed {
