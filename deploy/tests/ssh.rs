@@ -260,7 +260,7 @@ async fn host_without_a_writable_folder_can_be_skipped() {
     fs::create_dir(path("n1")).unwrap();
     // No user can create a file in this folder, not even root.
     symlink("/sys/kernel", path("n2")).unwrap();
-    let (_, fleet) = sshd.hosts(&["n1", "n2"]).await;
+    let (_, fleet) = sshd.hosts(&["n1", "n2/paxos"]).await;
     let (fleet, errors) = deploy::lock::writable(fleet).await;
     assert_eq!((fleet.members.len(), errors.len()), (1, 1), "{errors:?}");
     assert_eq!(errors[0].host.as_deref(), Some("n2"));

@@ -11,8 +11,8 @@
 //! It is also refused if another account than `paxos` has created the folder there, or in a folder of
 //! a group. A check under this account would be useless, because the account can trace its processes.
 //!
-//! A script is also refused if root owns an installed node, for example after a copy without the
-//! owners. The account of the node may have changed its programs before the copy.
+//! A script is also refused if root owns the files of a node, for example after a copy without the
+//! owners. The account of the node may have put programs, settings or links there before the copy.
 //!
 //! A script that stays root holds a shared lock on /run/paxosctl.lock. `bootstrap.sh` needs this lock
 //! to give the folders away, so their owner does not change while the script runs.
@@ -44,7 +44,7 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
     let folders: Vec<String> =
         folders.iter().map(|folder| quote(&folder.display().to_string())).collect();
     let line = quote(&format!("{}; {line}", refuse_foreign(&folders)));
-    let (deploy, folders) = (&folders[0], folders.join(" "));
+    let (refuse_node, folders) = (refuse_files_of_a_node(&folders), folders.join(" "));
     // `namei -om` prints the permissions and the owner of each part of a path, also behind symbolic
     // links. For a missing part, it prints the name, `-` and the error. Any other error is refused: with a
     // FUSE mount, an account can hide its own folder from root for a moment.
@@ -67,10 +67,21 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
          if [ -n \"$owner\" ]; then cd /; exec 5>&-; \
          set -- env -i PATH=\"$PATH\" LC_ALL=C ROOT_LOGIN=yes USER=\"$owner\" LOGNAME=\"$owner\" \
          HOME=\"$(getent passwd \"$owner\" | cut -d: -f6)\" setpriv --reuid \"$owner\" --regid \"$(id -g \"$owner\")\" --init-groups sh; \
-         elif [ -e {deploy}/releases ] || [ -e {deploy}/current ]; then \
-         echo '{REFUSED} the folders of the node belong to root, and root runs no program of a node: \
-         run the script of paxosctl bootstrap on the host, which gives them to the account of the node' >&2; exit 1; \
-         fi; fi; exec \"$@\" -c {line}"
+         else {refuse_node}; fi; fi; exec \"$@\" -c {line}"
+    )
+}
+
+/// Returns shell text that fails if one of the quoted `folders` has a link, or if the deploy folder has
+/// other files than those that root writes on a host without a node.
+fn refuse_files_of_a_node(folders: &[String]) -> String {
+    let (deploy, names_of_disks) = (&folders[0], config::NAMES_OF_DISKS.join("|"));
+    format!(
+        "found=; for p in {deploy}/* {deploy}/service/*; do case ${{p##*/}} in \
+         lock|lock.*|audit.ndjson|wiping|service|stopped|{names_of_disks}) ;; *) [ ! -e \"$p\" ] || found=yes;; esac; done; \
+         for p in {deploy}/service/* {}/*; do [ ! -L \"$p\" ] || found=yes; done; \
+         if [ -n \"$found\" ]; then echo '{REFUSED} the folders of the node belong to root and have files, but root uses no files \
+         of a node: run the script of paxosctl bootstrap on the host, or choose empty folders' >&2; exit 1; fi",
+        folders.join("/* ")
     )
 }
 
@@ -208,8 +219,9 @@ mod tests {
         set_permissions(&above, Permissions::from_mode(0o755)).unwrap();
         if crate::foreign_files::open_by_access_list(above.path()).is_ok() {
             assert!(!runs());
-            std::os::unix::fs::symlink("/bin/busybox", deploy.path().join("ls")).unwrap();
-            let line = format!("PATH={}:$PATH; {line}", deploy.path().display());
+            let programs = tempfile::tempdir().unwrap();
+            std::os::unix::fs::symlink("/bin/busybox", programs.path().join("ls")).unwrap();
+            let line = format!("PATH={}:$PATH; {line}", programs.path().display());
             assert!(!Command::new("sh").args(["-c", &line]).output().unwrap().status.success());
         }
     }
@@ -217,8 +229,7 @@ mod tests {
     #[test]
     fn file_that_disappears_during_the_check_is_not_foreign() {
         let folder = tempfile::tempdir().unwrap();
-        let line = run_as_owner(&[folder.path().to_owned()], "true");
-        let runs = || Command::new("sh").args(["-c", &line]).output().unwrap().status.success();
+        let runs = || are_closed(&[folder.path().to_owned()]);
         std::thread::scope(|scope| {
             let checks = scope.spawn(|| (0..40).all(|_| runs()));
             while !checks.is_finished() {
@@ -280,6 +291,40 @@ mod tests {
         String::from_utf8(output.unwrap().stdout).ok()
     }
 
+    /// Returns true if no other account can write to the `folders`.
+    fn are_closed(folders: &[PathBuf]) -> bool {
+        let folders = Vec::from_iter(folders.iter().map(|folder| folder.display().to_string()));
+        Command::new("sh")
+            .args(["-c", &refuse_foreign(&folders)])
+            .output()
+            .unwrap()
+            .status
+            .success()
+    }
+
+    /// Root has copied the folders without their owners, after the account had put this into them.
+    #[test]
+    fn root_uses_no_copied_file_of_a_node() {
+        for (plant, expected) in [
+            (
+                "mkdir deploy/service; touch deploy/lock deploy/service/stopped data/identity",
+                "ran\n",
+            ),
+            ("mkdir deploy/releases", ""),
+            ("mkdir deploy/service; echo unit=../x > deploy/service/settings", ""),
+            ("mkdir deploy/service; ln -s ../../victim deploy/service/stopped", ""),
+            ("ln -s ../victim deploy/audit.ndjson", ""),
+            ("ln -s ../victim data/identity", ""),
+        ] {
+            let top = tempfile::tempdir().unwrap();
+            let plant = format!("mkdir deploy data; touch victim; {plant}");
+            Command::new("sh").args(["-c", &plant]).current_dir(&top).status().unwrap();
+            let folders = ["deploy", "data"].map(|name| top.path().join(name));
+            let Some(said) = as_root(&folders, "echo ran") else { return };
+            assert_eq!(said, expected, "{plant}");
+        }
+    }
+
     const NOBODY: Option<u32> = Some(65_534);
     /// An account with a group of its name and number.
     const DAEMON: u32 = 1;
@@ -304,13 +349,13 @@ mod tests {
         }
     }
 
-    /// For example, a subfolder was moved to a larger disk.
+    /// For example, the releases were moved to a larger disk.
     #[test]
     fn open_file_is_refused_also_behind_a_link_or_with_a_sticky_bit() {
         let top = tempfile::tempdir().unwrap();
         let [deploy, disk] = [(); 2].map(|()| tempfile::tempdir_in(&top).unwrap());
         let folders = [deploy.path().to_owned()];
-        std::os::unix::fs::symlink(&disk, folders[0].join("programs")).unwrap();
+        std::os::unix::fs::symlink(&disk, folders[0].join("releases")).unwrap();
         std::os::unix::fs::symlink("/dev/null", folders[0].join("node.out")).unwrap();
         let socket = folders[0].join("admin.sock");
         drop(std::os::unix::net::UnixListener::bind(&socket).unwrap());
@@ -318,10 +363,9 @@ mod tests {
         let _ = chown(&socket, None, NOBODY);
         for file in [disk.path().join("paxos-node"), folders[0].join("service.sh")] {
             std::fs::write(&file, "").unwrap();
-            for (mode, expected) in [(0o1777, ""), (0o777, ""), (0o755, "ran\n")] {
+            for (mode, expected) in [(0o1777, false), (0o777, false), (0o755, true)] {
                 set_permissions(&file, Permissions::from_mode(mode)).unwrap();
-                let Some(said) = as_root(&folders, "echo ran") else { return };
-                assert_eq!(said, expected, "{file:?} {mode:o}");
+                assert_eq!(are_closed(&folders), expected, "{file:?} {mode:o}");
             }
         }
     }
@@ -333,21 +377,20 @@ mod tests {
         use std::os::unix::fs::symlink;
         let root = tempfile::tempdir().unwrap();
         let path = |name: &str| root.path().join(name);
-        for folder in ["team", "team/programs", "big", "plain"] {
+        for folder in ["team", "team/releases", "big", "plain"] {
             create_dir(path(folder)).unwrap();
         }
         symlink("../big", path("team/paxos")).unwrap();
         symlink("team/paxos/", path("chain")).unwrap();
-        symlink(path("team/programs"), path("plain/programs")).unwrap();
+        symlink(path("team/releases"), path("plain/releases")).unwrap();
         for deploy in ["chain", "plain"] {
-            for (mode, expected) in [(0o755, "ran\n"), (0o777, "")] {
+            for (mode, expected) in [(0o755, true), (0o777, false)] {
                 set_permissions(path("team"), Permissions::from_mode(mode)).unwrap();
-                let Some(said) = as_root(&[path(deploy)], "echo ran") else { return };
-                assert_eq!(said, expected, "{deploy} {mode:o}");
+                assert_eq!(are_closed(&[path(deploy)]), expected, "{deploy} {mode:o}");
             }
         }
         symlink("circle", path("big/circle")).unwrap();
-        assert_eq!(as_root(&[path("big")], "echo ran").unwrap(), "");
+        assert!(!are_closed(&[path("big")]));
     }
 
     /// `namei` prints this text while the owner of the folder has a FUSE mount on it.
@@ -395,7 +438,7 @@ mod tests {
         let Some(_) = as_root(&folders, "true") else { return };
         let line = run_as_owner(&folders, "echo ran");
         let said = || Command::new("sh").args(["-c", &line]).uid(DAEMON).output().unwrap().stdout;
-        let inner = deploy.path().join("programs");
+        let inner = deploy.path().join("releases");
         std::fs::create_dir_all(inner.join("hidden")).unwrap();
         chown(inner.join("hidden"), NOBODY, None).unwrap();
         set_permissions(&deploy, Permissions::from_mode(0o755)).unwrap();
@@ -438,14 +481,15 @@ mod tests {
     fn file_of_another_account_inside_the_folders_is_refused() {
         let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let folders = [0, 1].map(|at| folders[at].path().to_owned());
-        let files = [folders[0].join("programs/new/paxos-node"), folders[1].join("backup-x")];
+        let files = [folders[0].join("releases/new/paxos-node"), folders[1].join("backup-x")];
         std::fs::create_dir_all(files[0].parent().unwrap()).unwrap();
         for file in files {
             std::fs::write(&file, "").unwrap();
-            let Some(said) = as_root(&folders, "echo ran") else { return };
-            assert_eq!(said, "ran\n");
-            chown(&file, NOBODY, None).unwrap();
-            assert_eq!(as_root(&folders, "echo ran").unwrap(), "", "{file:?}");
+            assert!(are_closed(&folders));
+            if chown(&file, NOBODY, None).is_err() {
+                return eprintln!("skipped: this test needs root");
+            }
+            assert!(!are_closed(&folders), "{file:?}");
             std::fs::remove_file(file).unwrap();
         }
     }
@@ -481,7 +525,7 @@ mod tests {
         create_dir(&folder).unwrap();
         assert_eq!(run(&folder, ":"), b"ran\n");
         // After a reboot, another account could create the target of this link.
-        std::os::unix::fs::symlink(&folder, own.path().join("programs")).unwrap();
+        std::os::unix::fs::symlink(&folder, own.path().join("releases")).unwrap();
         assert_eq!(run(own.path(), ":"), b"");
         let with_data = run_as_owner(&[own.path().into(), shared.path().join("data")], "true");
         create_dir(shared.path().join("data")).unwrap();
