@@ -12,7 +12,7 @@ use config::{Behaviour, Listen, MemberConfig, Members, NodeConfig, Trace};
 use crate::error::{Error, Kind, Result};
 use crate::facts::Identity;
 
-pub use unit::{bootstrap, remove_units, service_user, setup, unit, unit_name};
+pub use unit::{bootstrap, remove_units, setup, unit, unit_name};
 
 pub fn node_toml(
     inventory: &hosts::Inventory,

@@ -40,7 +40,11 @@ cd /
 refuse() { echo "error: $1 $2, or choose another folder in the inventory" >&2; exit 1; }
 
 # True if an account can mount a file system that shows root as the owner of the account's files.
-allows_forged_owners() { [ -e /etc/fuse.conf ] && { grep -q '^[[:space:]]*user_allow_other' /etc/fuse.conf || [ $? != 1 ]; }; }
+# Also true if `grep` fails: only its status 1 means that the line is missing.
+allows_forged_owners() {
+    [ -e /etc/fuse.conf ] || return 1
+    grep -q '^[[:space:]]*user_allow_other' /etc/fuse.conf || [ $? != 1 ]
+}
 
 # Goes to the folder $1, and creates its missing parts. Stops at the first part that another account than root
 # owns, and sets `owner` to this account. It never checks or uses a whole path, because another account could change
@@ -51,8 +55,8 @@ enter() {
     [ "$owner" = root ] || return 0
     part=$(basename -- "$1"); here=$(env pwd -P)
     # With an access control list, the permissions of the group stand for any accounts in the list.
-    mode=$(stat -c %A .)
-    case $mode in
+    permissions=$(stat -c %A .)
+    case $permissions in
         d????-??-?) is_sticky= ;;
         *[tT]) is_sticky=yes ;;
         *) refuse "$folder" "is below a folder that other accounts can write to: run \`chmod go-w $here\`" ;;
@@ -78,8 +82,8 @@ enter() {
     fi
 }
 
-# Gives the current folder, which belongs to root, to {{user}}. It may hold the files of a node if it has the file $1.
-# An account can make programs fail by using up all processes, so no check passes just because a program prints nothing.
+# Gives the current folder, which belongs to root, to {{user}}. Only a folder with the file $1 is that of a node, and may have files.
+# Each check needs its programs to succeed, because an account can keep them from starting: it uses up all processes.
 give_current() {
     [ . -ef "$folder" ] || refuse "$folder" "has changed just now: run this script again"
     # Close the folder first: in a new tmpfs, every account can create a file that the node would load.

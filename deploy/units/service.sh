@@ -84,7 +84,7 @@ node_find() {
     if lives "$pid" "$start"; then return 0; fi
   fi
   pid= start= config=
-  # Root does not search: no node runs as root, and any account can make a process look like one of root.
+  # Root skips this search: no node runs as root, and any account can make a process look like one of root.
   [ "$(id -u)" != 0 ] || return 1
   # Every account chooses the paths in this list, also with line breaks. So take only digits from it.
   for pid in $(ls -l /proc/[0-9]*/exe 2>/dev/null | grep -F -e " -> $real/releases/" -e ' -> /releases/' | sed -n 's|.* /proc/\([0-9]*\)/exe -> .*|\1|p'); do
@@ -239,7 +239,7 @@ await_disk() {
 # Prints a command that succeeds if root or this account owns this script and each folder above it, and if the
 # deploy folder is not open to all. If a folder below /tmp was removed, or if a tmpfs is mounted again, another account
 # can put its own script there. Upper folders are checked first. `$d/.` is the folder behind a link.
-# No output is not enough, because the other account can also use up all processes, so that `find` does not start.
+# `find` must also succeed: it prints nothing if the other account has used up all processes, so that it cannot start.
 test_of_owners() {
   way= folder=$d
   while [ -n "$folder" ]; do way="$folder $way" folder=${folder%/*}; done

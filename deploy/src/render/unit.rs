@@ -23,7 +23,7 @@ pub fn unit_name(inventory: &Inventory, host: &Host) -> String {
 }
 
 /// Returns the account that the node runs under, on a host that [`bootstrap`] has prepared.
-pub fn service_user(host: &Host) -> &str {
+fn service_user(host: &Host) -> &str {
     host.ssh.user.as_deref().filter(|user| *user != "root").unwrap_or(DEFAULT_USER)
 }
 

@@ -71,8 +71,8 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
     )
 }
 
-/// Returns shell text that fails if one of the quoted `folders` has a link, or if the deploy folder has
-/// other files than those that root writes on a host without a node.
+/// Returns shell text that fails if one of the quoted `folders` contains a link, or if the deploy folder
+/// contains more than root itself writes on a host without a node.
 fn refuse_files_of_a_node(folders: &[String]) -> String {
     let (deploy, names_of_disks) = (&folders[0], config::NAMES_OF_DISKS.join("|"));
     format!(
