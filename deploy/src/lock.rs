@@ -387,6 +387,17 @@ mod tests {
         assert_eq!(std::fs::read_to_string(&victim).unwrap(), "kept");
     }
 
+    /// On many systems, /bin/sh is bash.
+    #[test]
+    fn time_in_the_lock_file_is_not_run_as_a_command() {
+        let folder = tempfile::tempdir().unwrap();
+        let attack = r#"echo "$boot now[\$(>proof)]" > lock; lock=lock; lock_show"#;
+        let mut bash = std::process::Command::new("bash");
+        bash.args(["--posix", "-c", &format!("{SCRIPT}\n{attack}")]).current_dir(&folder);
+        assert!(bash.output().unwrap().status.success());
+        assert!(!folder.path().join("proof").exists());
+    }
+
     /// Any account that can read these files could hold a `flock` on them, and so block all operators.
     #[test]
     fn other_accounts_cannot_read_the_files_that_scripts_lock() {

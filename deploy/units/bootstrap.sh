@@ -82,6 +82,8 @@ enter() {
     fi
 }
 
+is_plain_file() { [ ! -L "$1" ] && [ -f "$1" ]; }
+
 # Gives the current folder, which belongs to root, to {{user}}. Only a folder with the file $1 is that of a node, and may have files.
 # Each check needs its programs to succeed, because an account can keep them from starting: it uses up all processes.
 give_current() {
@@ -89,17 +91,17 @@ give_current() {
     # Close the folder first: in a new tmpfs, every account can create a file that the node would load.
     mode=$(stat -c %a .); chmod go-w .; closed_mode=$(stat -c %a .)
     for name in * .[!.]* ..?*; do
-        [ -e "$name" ] || [ -L "$name" ] || continue
+        [ -L "$name" ] || [ -e "$name" ] || continue
         if [ "$mode" != "$closed_mode" ]; then
             chmod "$mode" .
             refuse "$folder" "is open to other accounts, and has files: close it, and check that they are yours"
         fi
         # An operator lock of root may be there, because `up` locks all hosts.
         case $name in {{names_of_disks}}|backup-*|replaced-*|lock|lock.*|audit.ndjson) continue ;; esac
-        [ -f "$1" ] || refuse "$folder" "has files of root, but no file $1 of a node: move them away"
+        is_plain_file "$1" || refuse "$folder" "has files of root, but no file $1 of a node: move them away"
     done
     # A former release ran nodes as root. Such a node would use the files of {{user}}.
-    if [ -f paxos-node.pid ] && read -r pid rest < paxos-node.pid && [ -O "/proc/$pid" ] && [ "/proc/$pid/cwd" -ef . ]; then
+    if is_plain_file paxos-node.pid && read -r pid rest < paxos-node.pid && [ -O "/proc/$pid" ] && [ "/proc/$pid/cwd" -ef . ]; then
         refuse "$folder" "has a node that runs as root: stop it with the release of paxosctl that has started it"
     fi
     # `-xdev` leaves out FUSE mounts, in which {{user}} can forge owners.

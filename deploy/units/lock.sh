@@ -12,6 +12,8 @@ read -r boot < /proc/sys/kernel/random/boot_id; read -r now < /proc/uptime; now=
 # boot.
 age() {
   read -r renewed_boot renewed_at < "$lock"
+  # Take only digits: in a calculation, bash would run the commands in other text.
+  case $renewed_at in ''|*[!0-9]*) renewed_at=0;; esac
   if [ "$renewed_boot" = "$boot" ]; then echo $((now - renewed_at)); else echo "$now"; fi
 }
 

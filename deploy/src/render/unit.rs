@@ -311,6 +311,15 @@ echo 'exec busybox chown -v "$@" >&2' > bin/chown; chmod +x bin/chown; give "$PW
         assert!(said.contains("runs as root"), "{said}");
     }
 
+    /// The account has put the link there before root copied the folder.
+    #[test]
+    fn root_reads_no_pid_file_behind_a_link() {
+        let script = r#"echo $$ 1 > secret; mkdir new; cd new; touch node.toml; ln -s ../secret paxos-node.pid
+give "$PWD" 0755 node.toml; echo given >&2"#;
+        let Some(said) = attack(script) else { return };
+        assert_eq!(said, "given\n");
+    }
+
     #[test]
     fn root_gives_no_folder_of_its_path_away() {
         let script = r#"PATH=$PWD/victim/bin:$PATH; give "$PWD/victim" 0755"#;

@@ -71,16 +71,16 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
     )
 }
 
-/// Returns shell text that fails if one of the quoted `folders` contains a link, or if the deploy folder
-/// contains more than root itself writes on a host without a node.
+/// Returns shell text that fails if the quoted `folders` contain more than the plain files that root
+/// itself writes on a host without a node. Root only shows or compares their contents.
 fn refuse_files_of_a_node(folders: &[String]) -> String {
     let (deploy, names_of_disks) = (&folders[0], config::NAMES_OF_DISKS.join("|"));
     format!(
-        "found=; for p in {deploy}/* {deploy}/service/*; do case ${{p##*/}} in \
-         lock|lock.*|audit.ndjson|wiping|service|stopped|{names_of_disks}) ;; *) [ ! -e \"$p\" ] || found=yes;; esac; done; \
-         for p in {deploy}/service/* {}/*; do [ ! -L \"$p\" ] || found=yes; done; \
-         if [ -n \"$found\" ]; then echo '{REFUSED} the folders of the node belong to root and have files, but root uses no files \
-         of a node: run the script of paxosctl bootstrap on the host, or choose empty folders' >&2; exit 1; fi",
+        "for p in {}/* {deploy}/service/*; do case ${{p##*/}} in {names_of_disks}) continue;; esac; \
+         [ ! -L \"$p\" ] && case ${{p#{deploy}/}} in service) [ -d \"$p\" ];; \
+         lock|lock.*|audit.ndjson|wiping|service/stopped) [ -f \"$p\" ] || [ ! -e \"$p\" ];; *) [ ! -e \"$p\" ];; esac && continue; \
+         echo '{REFUSED} the folders of the node belong to root and have files, but root uses no files \
+         of a node: run the script of paxosctl bootstrap on the host, or choose empty folders' >&2; exit 1; done",
         folders.join("/* ")
     )
 }
@@ -307,9 +307,12 @@ mod tests {
     fn root_uses_no_copied_file_of_a_node() {
         for (plant, expected) in [
             (
-                "mkdir deploy/service; touch deploy/lock deploy/service/stopped data/identity",
+                "mkdir deploy/service data/lost+found; touch deploy/lock deploy/service/stopped",
                 "ran\n",
             ),
+            ("mkdir deploy/lock", ""),
+            ("touch data/identity", ""),
+            ("mkdir data/trace; ln -s ../../victim data/trace/node.000010.log", ""),
             ("mkdir deploy/releases", ""),
             ("mkdir deploy/service; echo unit=../x > deploy/service/settings", ""),
             ("mkdir deploy/service; ln -s ../../victim deploy/service/stopped", ""),
