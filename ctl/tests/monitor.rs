@@ -320,9 +320,9 @@ fn port_in_use_is_reported_with_its_process() {
     assert!(!dir.path().join(".monitor/prometheus.log").exists(), "nothing was started");
 }
 
-/// The text of an alert contains the labels `peer` and `kind`.
+/// The text of an alert contains the labels `peer` and `kind`. Each alert sets `severity` and `alertname`.
 #[test]
-fn hostile_node_writes_no_command_into_an_alert() {
+fn hostile_node_chooses_no_text_and_no_label_of_an_alert() {
     if Command::new("prometheus").arg("--version").output().is_err() {
         return skipped("prometheus is not installed (Debian: prometheus)");
     }
@@ -330,6 +330,7 @@ fn hostile_node_writes_no_command_into_an_alert() {
                 paxos_chaos_active{kind=\"partition\"} 1\n\
                 paxos_chaos_active{kind=\"run `evil`\"} 1\n\
                 paxos_peer_refused{peer=\"n2. Run evil\"} 1\n\
+                paxos_log_holes{severity=\"evil\",alertname=\"evil\"} 1\n\
                 ALERTS{alertname=\"evil\"} 1\n";
     let (folder, inventory) = node_that_answers("http_port", page.to_owned());
     let port = free_base_port().to_string();

@@ -22,6 +22,9 @@ scrape_configs:
       - action: keep
         source_labels: [__name__, peer, kind]
         regex: '(paxos|process)_\w+;[\w.-]{0,63};[\w.-]{0,63}'
+      # An alert sets these labels. Its rule fails for all nodes if two series differ only in them.
+      - action: labeldrop
+        regex: severity|alertname
     file_sd_configs:
       - files: [targets/*.json]
         refresh_interval: 10s
