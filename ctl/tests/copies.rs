@@ -32,7 +32,7 @@ fn lost_inventory_comes_back_and_one_host_cannot_forge_it() {
         .replace("[cluster]", "[cluster]\nbinary = \"/tmp/evil\"")
         .replace("name = \"n3\"", "name = \"n3\"\ndata_dir = \"/var/spool/cron/crontabs\"");
     fs::write(&copy, forged).unwrap();
-    run(&format!("ssh://{n2}"), &["up"]).expect(2).says("init --from");
+    run(&format!("ssh://{n2}"), &["up"]).expect(2).says("`paxosctl init --from");
     assert_eq!(init(&[&n2, &n1]).expect(7).says("different inventories").stdout, "");
     let alone = init(&[&n2, &n2]).expect(0).says("it may be forged").says("binary").stdout;
     assert!(alone.contains("crontabs") && !alone.contains("evil"), "{alone}");
