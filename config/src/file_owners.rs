@@ -205,13 +205,13 @@ fn is_private_in(accounts: &str, groups: &str, gid: u32, uid: u32) -> bool {
         }
     }
     // NAME:PASSWORD:GID:MEMBER,…
-    let group = groups.lines().map(|group| group.split(':').collect::<Vec<_>>());
-    let group = group.filter(|group| group.len() == 4).find(|group| group[2] == gid);
-    group.is_some_and(|group| {
-        // These files do not list the accounts of a directory service, which may all be in `users`.
-        names.contains(&group[0])
-            && group[3].split(',').all(|member| member.is_empty() || names.contains(&member))
-    })
+    let groups = groups.lines().map(|group| group.split(':').collect::<Vec<_>>());
+    let groups: Vec<_> = groups.filter(|group| group.len() == 4 && group[2] == gid).collect();
+    // A second group with the same number may have other members.
+    let [group] = &groups[..] else { return false };
+    // These files do not list the accounts of a directory service, which may all be in `users`.
+    names.contains(&group[0])
+        && group[3].split(',').all(|member| member.is_empty() || names.contains(&member))
 }
 
 #[cfg(test)]
@@ -224,5 +224,6 @@ mod tests {
         let groups = "ann:x:1000:\nusers:x:100:\nempty:x:50:\nann:x:51:ann,bob\n";
         let is_private = |gid| is_private_in(accounts, groups, gid, 1000);
         assert_eq!([1000, 50, 51, 100, 7].map(is_private), [true, false, false, false, false]);
+        assert!(!is_private_in(accounts, &format!("{groups}\nalias:x:1000:eve"), 1000, 1000));
     }
 }

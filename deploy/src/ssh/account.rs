@@ -94,7 +94,8 @@ const HAS_PRIVATE_GROUP: &str = concat!(
     r#"[ "$1" = "${1%+}" ] && [ "$3" = "$4" ] || exit 1; "#,
     // NAME:PASSWORD:GID:MEMBER,…
     r#"IFS=:; set -- $(getent group "$4"); [ -n "$3" ] && [ "${4:-$1}" = "$1" ] || exit 1; "#,
-    r#"! cut -d: -f1,4 /etc/passwd | grep -v "^$1:" | grep -q ":$3$""#,
+    // No other account and no other group may have this GID.
+    r#"! { cut -d: -f1,4 /etc/passwd; cut -d: -f1,3 /etc/group; } | grep -v "^$1:" | grep -q ":$3$""#,
 );
 
 /// Shell text that adds to the paths in `$@` everything on the way to them: the folder above each
@@ -277,6 +278,21 @@ mod tests {
         {
             set(above, folder).unwrap();
             assert!(!runs(login), "{login} {folder:?}");
+        }
+    }
+
+    #[test]
+    fn group_is_not_private_if_a_second_group_has_its_number() {
+        let folder = tempfile::tempdir().unwrap();
+        if chown(&folder, Some(DAEMON), Some(DAEMON)).is_err() {
+            return eprintln!("skipped: this test needs root");
+        }
+        let groups = folder.path().join("group");
+        let script = HAS_PRIVATE_GROUP.replace("/etc/group", groups.to_str().unwrap());
+        for (second, expected) in [("", true), ("alias:x:1:eve\n", false)] {
+            std::fs::write(&groups, format!("daemon:x:1:\n{second}")).unwrap();
+            let output = Command::new("sh").args(["-c", &script, "sh"]).arg(folder.path()).output();
+            assert_eq!(output.unwrap().status.success(), expected, "{second}");
         }
     }
 
