@@ -41,6 +41,11 @@ impl Cluster {
             until("a leader at each node", || {
                 ask(config.listen.client, WRITE).is_some_and(has_leader)
             });
+            // A node describes the cluster by its last status, which may be older than this write.
+            until("a status with the leader and all peers", || {
+                let status = text(config.listen.client, "CLUSTER INFO\r\nCLUSTER NODES");
+                status.contains("cluster_state:ok") && !status.contains("disconnected")
+            });
         }
         let leader = wait_for_leader(&site);
         Cluster { site, nodes, leader }
