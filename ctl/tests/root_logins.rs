@@ -51,7 +51,7 @@ fn account_of_a_node_gets_no_root_rights_from_an_operator_who_logs_in_as_root() 
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     on("chown -R root /opt/paxos /var/lib/paxos");
     for command in ["start", "restart", "up"] {
-        let said = site.ctl(inventory, &[command, "--yes"]).says("root uses no files of a node");
+        let said = site.ctl(inventory, &[command, "--yes"]).says("belongs to root and has files");
         assert_ne!(said.never_says("chown").code, 0);
     }
     on(&site.ctl(inventory, &["bootstrap", "-n", "n1"]).expect(0).stdout);

@@ -10,8 +10,8 @@ use std::net::{Shutdown, TcpListener};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use deploy::Kind;
@@ -258,9 +258,9 @@ async fn host_without_a_writable_folder_can_be_skipped() {
     let Some(sshd) = Sshd::start() else { return };
     let path = |name: &str| sshd.folder.path().join(name);
     fs::create_dir(path("n1")).unwrap();
-    // No user can create a file in this folder, not even root.
-    symlink("/sys/kernel", path("n2")).unwrap();
-    let (_, fleet) = sshd.hosts(&["n1", "n2/paxos"]).await;
+    let (_, mut fleet) = sshd.hosts(&["n1", "n2"]).await;
+    // No user can create a file in /sys/kernel, not even root.
+    Arc::make_mut(&mut fleet.members[1].host).deploy_dir = "/sys/kernel/paxos".into();
     let (fleet, errors) = deploy::lock::writable(fleet).await;
     assert_eq!((fleet.members.len(), errors.len()), (1, 1), "{errors:?}");
     assert_eq!(errors[0].host.as_deref(), Some("n2"));

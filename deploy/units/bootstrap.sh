@@ -46,6 +46,11 @@ allows_forged_owners() {
     grep -q '^[[:space:]]*user_allow_other' /etc/fuse.conf || [ $? != 1 ]
 }
 
+# Root creates and gives away no folder behind a link. {{user}} may have made the link, before a copy made root its owner.
+refuse_link() {
+    [ -z "$link" ] || refuse "$folder" "is behind the link $link: check its target and name the real path"
+}
+
 # Goes to the folder $1, and creates its missing parts. Stops at the first part that another account than root
 # owns, and sets `owner` to this account. It never checks or uses a whole path, because another account could change
 # the path in between. Each step begins in a folder in which only root can replace a file of root.
@@ -62,12 +67,14 @@ enter() {
         *) refuse "$folder" "is below a folder that other accounts can write to: run \`chmod go-w $here\`" ;;
     esac
     # In a sticky folder like /tmp, another account may come first. So look at the owner after `mkdir`.
-    [ -e "./$part" ] || [ -L "./$part" ] || mkdir "./$part" || :
+    [ -e "./$part" ] || [ -L "./$part" ] || { refuse_link; mkdir "./$part" || :; }
     owner=$(stat -c %U "./$part") || refuse "$folder" "cannot be created or opened: check what is mounted there"
     [ "$owner" = root ] || return 0
     if [ -L "./$part" ]; then
         [ -z "$is_sticky" ] && [ -d "./$part" ] ||
             refuse "$folder" "is behind a link that is in a shared folder, or leads to no folder: remove the link"
+        # Only root has ever written to /. On some systems, /opt and /home are links.
+        [ "$here" = / ] || link=${link:-$here/$part}
         enter "$(readlink "./$part")"
         return
     fi
@@ -119,9 +126,9 @@ give() {
     # to stay those of root.
     umask 077; exec 5>>/run/paxosctl.lock; umask 022
     flock -w 20 5 || { echo 'error: a script of another paxosctl command still runs on this host: try again later' >&2; exit 1; }
-    folder=$1 owner=root; enter "$1"
+    folder=$1 owner=root link=; enter "$1"
     case $owner in
-        root) give_current "$3" ;;
+        root) refuse_link; give_current "$3" ;;
         {{user}}) ;;
         *) refuse "$1" "is in a folder of $owner: log in as $owner" ;;
     esac
@@ -132,7 +139,7 @@ give() {
     as_user chmod "$2" "$1"
 }
 {{remove_units}}
-remove_units {{kept_unit}}
+remove_units {{kept_unit}} {{user}}
 
 # Everybody may read the releases. Only {{user}} may read the data and the keys.
 give {{deploy_dir}} 0755 node.toml

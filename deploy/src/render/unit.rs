@@ -235,12 +235,40 @@ chmod() { rmdir team/paxos; ln -s ../victim team/paxos; }; give "$PWD/new" 0700"
         assert!(said.contains("accounts can write to") && said.contains("No such file"), "{said}");
     }
 
+    /// The account has made the links, before a copy made root their owner.
     #[test]
-    fn root_follows_its_own_links_but_creates_no_missing_disk() {
-        let script = r#"mkdir disk links; ln -s ../disk links/near; ln -s "$PWD/links/near/" far; ln -s gone lost
-(give "$PWD/far/a/b" 0700); stat -c %u disk disk/a disk/a/b >&2; (give "$PWD/lost/a" 0700)"#;
+    fn root_creates_and_gives_away_no_folder_behind_a_link() {
+        let script = r#"ln -s victim near; ln -s "$PWD/near/" far; ln -s gone lost
+(give "$PWD/near" 0700) || (give "$PWD/far/new" 0700) || (give "$PWD/lost/new" 0700) || ls victim/new"#;
         let Some(said) = attack(script) else { return };
-        assert!(said.starts_with("0\n0\n1\n") && said.contains("leads to no folder"), "{said}");
+        assert_eq!(said.matches("is behind the link").count(), 2, "{said}");
+        assert!(said.contains("leads to no folder") && said.contains("No such file"), "{said}");
+    }
+
+    #[test]
+    fn folder_behind_a_link_is_accepted_if_the_account_has_it() {
+        let script = r#"mkdir disk; chown 1 disk; ln -s disk new
+stat() { command stat "$@" | sed s/^daemon$/1/; }; give "$PWD/new" 0700; echo given >&2"#;
+        let Some(said) = attack(script) else { return };
+        assert_eq!(said, "given\n");
+    }
+
+    /// A former release wrote a unit for root. It must be gone before the account gets the folders.
+    #[test]
+    fn unit_of_another_account_is_not_kept() {
+        let units = tempfile::tempdir().unwrap();
+        let remove = fill(REMOVE_UNITS, &[("deploy_dir", "/srv/n1")])
+            .replace("/etc/systemd/system", units.path().to_str().unwrap());
+        let script = format!(
+            "crontab() {{ false; }}; systemctl() {{ :; }}\n{remove}remove_units paxos-x.service paxos"
+        );
+        let unit = units.path().join("paxos-x.service");
+        for (user, is_kept) in [("paxos", true), ("root", false)] {
+            let text = format!("User={user}\nExecStart=/bin/sh /srv/n1/service.sh run\n");
+            std::fs::write(&unit, text).unwrap();
+            std::process::Command::new("sh").args(["-c", &script]).status().unwrap();
+            assert_eq!(unit.exists(), is_kept, "{user}");
+        }
     }
 
     /// With FUSE, the account of the node shows root as the owner of its folder. Then it removes the
@@ -293,10 +321,10 @@ echo 'exec busybox chown -v "$@" >&2' > bin/chown; chmod +x bin/chown; give "$PW
 
     #[test]
     fn root_gives_no_foreign_folder_away_if_a_program_fails() {
-        for program in ["basename", "dirname", "readlink", "stat", "find", "ls", "grep", "env"] {
+        for program in ["basename", "dirname", "stat", "find", "ls", "grep", "env"] {
             let script = format!(
-                "mkdir -p victim/new; ln -s victim/new/ link; touch victim/new/passwd
-                 {program}() {{ return 2; }}; give \"$PWD/link\" 0700 identity; echo given >&2"
+                "mkdir -p victim/new; touch victim/new/passwd
+                 {program}() {{ return 2; }}; give \"$PWD/victim/new\" 0700 identity; echo given >&2"
             );
             let Some(said) = attack(&script) else { return };
             assert!(!said.contains("given"), "{program}: {said}");

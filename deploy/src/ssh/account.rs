@@ -13,6 +13,7 @@
 //!
 //! A script is also refused if root owns the files of a node, for example after a copy without the
 //! owners. The account of the node may have put programs, settings or links there before the copy.
+//! For the same reason, no script stays root if a folder is behind a link, unless the link is in `/`.
 //!
 //! A script that stays root holds a shared lock on /run/paxosctl.lock. `bootstrap.sh` needs this lock
 //! to give the folders away, so their owner does not change while the script runs.
@@ -43,8 +44,8 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
     }
     let folders: Vec<String> =
         folders.iter().map(|folder| quote(&folder.display().to_string())).collect();
-    let line = quote(&format!("{}; {line}", refuse_foreign(&folders)));
-    let (refuse_node, folders) = (refuse_files_of_a_node(&folders), folders.join(" "));
+    let checks = [refuse_foreign(&folders), refuse_files_of_a_node(&folders)].join("; ");
+    let (line, folders) = (quote(&format!("{checks}; {line}")), folders.join(" "));
     // `namei -om` prints the permissions and the owner of each part of a path, also behind symbolic
     // links. For a missing part, it prints the name, `-` and the error. Any other error is refused: with a
     // FUSE mount, an account can hide its own folder from root for a moment.
@@ -67,21 +68,25 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
          if [ -n \"$owner\" ]; then cd /; exec 5>&-; \
          set -- env -i PATH=\"$PATH\" LC_ALL=C ROOT_LOGIN=yes USER=\"$owner\" LOGNAME=\"$owner\" \
          HOME=\"$(getent passwd \"$owner\" | cut -d: -f6)\" setpriv --reuid \"$owner\" --regid \"$(id -g \"$owner\")\" --init-groups sh; \
-         else {refuse_node}; fi; fi; exec \"$@\" -c {line}"
+         else link=$(echo \"$parts\" | awk '$1 ~ /^l/ && above != \"/\" {{ print $4; exit }} {{ above = $4 }}') && [ -z \"$link\" ] || \
+         {{ echo \"{REFUSED} a folder of the node belongs to root and is behind the link $link: check that you want \
+         its target, and write the real path into the inventory\" >&2; exit 1; }}; fi; fi; exec \"$@\" -c {line}"
     )
 }
 
-/// Returns shell text that fails if the quoted `folders` contain more than the plain files that root
-/// itself writes on a host without a node. Root only shows or compares their contents.
+/// Returns shell text that fails if root owns one of the quoted `folders`, and it contains more than the
+/// plain files that root itself writes on a host without a node. Scripts only show or compare their contents.
 fn refuse_files_of_a_node(folders: &[String]) -> String {
     let (deploy, names_of_disks) = (&folders[0], config::NAMES_OF_DISKS.join("|"));
+    // After `refuse_foreign`, a folder belongs to root or to the present account. Only root owns `/`.
     format!(
-        "for p in {}/* {deploy}/service/*; do case ${{p##*/}} in {names_of_disks}) continue;; esac; \
+        "for folder in {}; do [ -O \"$folder\" ] && [ ! -O / ] && continue; \
+         for p in \"$folder\"/* \"$folder\"/service/*; do case ${{p##*/}} in {names_of_disks}) continue;; esac; \
          [ ! -L \"$p\" ] && case ${{p#{deploy}/}} in service) [ -d \"$p\" ];; \
          lock|lock.*|audit.ndjson|wiping|service/stopped) [ -f \"$p\" ] || [ ! -e \"$p\" ];; *) [ ! -e \"$p\" ];; esac && continue; \
-         echo '{REFUSED} the folders of the node belong to root and have files, but root uses no files \
-         of a node: run the script of paxosctl bootstrap on the host, or choose empty folders' >&2; exit 1; done",
-        folders.join("/* ")
+         echo {REFUSED} \"$folder belongs to root and has files, which a node may have written: \
+         run the script of paxosctl bootstrap on the host, or choose empty folders\" >&2; exit 1; done; done",
+        folders.join(" ")
     )
 }
 
@@ -318,6 +323,20 @@ mod tests {
             .success()
     }
 
+    #[test]
+    fn other_login_runs_no_program_that_root_has_copied() {
+        let deploy = tempfile::tempdir().unwrap();
+        if !rustix::process::geteuid().is_root() {
+            return eprintln!("skipped: this test needs root");
+        }
+        set_permissions(&deploy, Permissions::from_mode(0o755)).unwrap();
+        create_dir(deploy.path().join("releases")).unwrap();
+        let line = run_as_owner(&[deploy.path().to_owned()], "true");
+        let output = Command::new("sh").args(["-c", &line]).uid(4_242).gid(4_242).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && said.contains("belongs to root"), "{said}");
+    }
+
     /// Root has copied the folders without their owners, after the account had put this into them.
     #[test]
     fn root_uses_no_copied_file_of_a_node() {
@@ -334,6 +353,7 @@ mod tests {
             ("mkdir deploy/service; ln -s ../../victim deploy/service/stopped", ""),
             ("ln -s ../victim deploy/audit.ndjson", ""),
             ("ln -s ../victim data/identity", ""),
+            ("mv deploy empty; ln -s empty deploy", ""),
         ] {
             let top = tempfile::tempdir().unwrap();
             let plant = format!("mkdir deploy data; touch victim; {plant}");
@@ -460,6 +480,7 @@ mod tests {
         let inner = deploy.path().join("releases");
         std::fs::create_dir_all(inner.join("hidden")).unwrap();
         chown(inner.join("hidden"), NOBODY, None).unwrap();
+        chown(&deploy, Some(DAEMON), None).unwrap();
         set_permissions(&deploy, Permissions::from_mode(0o755)).unwrap();
         for (mode, expected) in [(0o700, "ran\n"), (0o711, "")] {
             set_permissions(&inner, Permissions::from_mode(mode)).unwrap();
