@@ -2,6 +2,7 @@
 //! by themselves when there is space again.
 
 use std::fs;
+use std::time::Duration;
 
 use ctl::local::{LocalCluster, Spec, last_lines};
 use proof::client::{Client, CommandResult};
@@ -10,7 +11,8 @@ use proof::resp::Reply;
 use tempfile::TempDir;
 
 use crate::local_cluster::{
-    SOON, TestCluster, assert_no_lost_writes, call, current_leader, spec, until, wait_for_writes,
+    SOON, TestCluster, assert_no_lost_writes, call, current_leader, spec, status_of, until,
+    wait_for_writes,
 };
 use crate::{show, skipped};
 
@@ -118,8 +120,38 @@ async fn deletions_free_disks_that_the_log_has_filled() {
         call(&mut client, &[b"FLUSHALL"]).await;
         call(&mut client, &[b"SET", b"again", &value]).await;
     }
+    write_until_caught_up(&mut cluster, &mut client).await;
+}
+
+/// The log has filled only the disk of n3. So n3 misses writes, and learns of no deletion after them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_full_disk_is_freed_by_a_snapshot_of_the_leader() {
+    let few_snapshots = |spec: &mut Spec| spec.behaviour.snapshot_every_bytes = 64 << 20;
+    let Some((disks, mut cluster)) = start_on_small_disks(256, few_snapshots).await else { return };
+    let mut shrink = std::process::Command::new("mount");
+    assert!(
+        shrink.args(["-o", "remount,size=64m"]).arg(&disks[2].path).status().unwrap().success()
+    );
+    let mut client = Client::new(cluster.target(), 0);
+    for number in 0..500 {
+        call(&mut client, &[b"SET", format!("big-{number}").as_bytes(), &[b'x'; 100 << 10]]).await;
+    }
+    call(&mut client, &[b"FLUSHALL"]).await;
+    until("a full disk", async || status_of(&cluster, 3).await.disk_is_full).await;
+    write_until_caught_up(&mut cluster, &mut client).await;
+}
+
+/// A node that has missed a write because of its full disk needs a snapshot from the leader. It gets
+/// one only after further writes, when the leader has trimmed its log.
+async fn write_until_caught_up(cluster: &mut TestCluster, client: &mut Client) {
+    until("all nodes catching up", async || {
+        for _ in 0..100 {
+            client.call(&[b"SET", b"again", &[b'x'; 100 << 10]]).await;
+        }
+        cluster.wait_until_caught_up(Duration::from_secs(1)).await.is_ok()
+    })
+    .await;
     cluster.nobody_died().unwrap();
-    cluster.wait_until_caught_up(SOON).await.unwrap();
 }
 
 /// Writes until the nodes refuse because their disks are full. Returns the number of acknowledged
