@@ -331,6 +331,28 @@ fn start_another(cluster: &mut TestCluster) -> MemberConfig {
     new
 }
 
+/// A hostile leader has added its own key, with an unused id, to the members file of a new node.
+/// The new node must stop trusting this key without a restart.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_member_forgets_a_key_that_was_planted_in_its_members_file() {
+    let _turn = TURN.lock().await;
+    let mut cluster = start(3, |spec| spec.peers = PeerSecurity::Tls).await;
+    let load = start_load(&cluster);
+    let [new, planted] = [(); 2].map(|()| cluster.prepare_another().unwrap());
+    let file = cluster.node(new.id).dir.join("members.toml");
+    let mut members = Members::parse(&fs::read_to_string(&file).unwrap(), "").unwrap();
+    members.members.push(planted.clone());
+    fs::write(file, members.to_toml()).unwrap();
+    cluster.node(new.id).start().unwrap();
+    add(&mut cluster, &load, &new).await;
+    let closed = format!("closing its connections peer=n{}", planted.id);
+    until("the end of the trust in the planted key", async || {
+        last_lines(&cluster.node(new.id).log_path(), 200).contains(&closed)
+    })
+    .await;
+    verify(&mut cluster, load).await;
+}
+
 /// Adds a learner, waits until it has caught up, and returns its id.
 async fn join(cluster: &mut TestCluster, load: &Load) -> u32 {
     let new = start_another(cluster);

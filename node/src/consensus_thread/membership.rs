@@ -48,7 +48,7 @@ pub struct Membership {
     /// The nodes in the members file that this node got for its first start, and nodes that an
     /// administrator has named. This node connects to them too, because it may not know the current
     /// members. If such a node is a member, its address here is used until the configuration
-    /// changes the address.
+    /// changes the address. The others are forgotten when this node is a member and has a leader.
     pub introduced: BTreeMap<NodeId, Member>,
     /// Number of the last configuration for which the differences to `node.toml` were logged.
     said_of: Option<u32>,
@@ -67,11 +67,17 @@ impl Membership {
         Membership { own, followed: configuration.clone(), introduced, ..Membership::default() }
     }
 
-    /// Remembers the configuration in effect. Returns true if the connections have to change.
-    pub fn follow(&mut self, now: Now, current: &Configuration) -> bool {
-        let count = self.departing.len();
+    /// Remembers the configuration in effect. `leader` is the working leader that this node knows.
+    /// Returns true if the connections have to change.
+    pub fn follow(&mut self, now: Now, current: &Configuration, leader: Option<NodeId>) -> bool {
+        let count = self.departing.len() + self.introduced.len();
         self.departing.retain(|id, (_, end_us)| now.mono_us < *end_us && !current.contains(*id));
-        let departed = self.departing.len() < count;
+        // Such a leader sends all later configurations, so no other node is needed for them. A hostile
+        // host may have added the key of this other node to the list that it has exported.
+        if current.contains(self.own) && leader.is_some_and(|leader| current.contains(leader)) {
+            self.introduced.retain(|id, _| current.contains(*id));
+        }
+        let departed = self.departing.len() + self.introduced.len() < count;
         if current.number == self.followed.number {
             return departed;
         }
@@ -88,7 +94,7 @@ impl Membership {
         // since then.
         let former = std::mem::replace(&mut self.followed, current.clone());
         let mut former = self.trusted(former).members;
-        former.retain(|id, _| !current.contains(*id));
+        former.retain(|id, _| current.removed.contains(id));
         let until_us = now.mono_us + DEPARTING_US;
         self.departing.extend(former.into_iter().map(|(id, member)| (id, (member, until_us))));
         true
@@ -135,7 +141,8 @@ impl ConsensusThread {
     /// Connects to the members of a new configuration. Tells administrators the results of their
     /// membership changes. Runs after each iteration of the event loop.
     pub(crate) fn follow_configuration(&mut self, now: Now) {
-        if self.membership.follow(now, self.consensus.configuration()) {
+        let leader = self.consensus.replica.happy_with(now);
+        if self.membership.follow(now, self.consensus.configuration(), leader) {
             self.remember_lease();
             self.update_links();
         }
@@ -351,7 +358,7 @@ mod tests {
         assert_eq!(reached(&membership, &old), "10.0.0.2:7380");
         membership.introduced.insert(n2, member("10.0.0.22:7380", 7));
         assert_eq!(reached(&membership, &old), "10.0.0.22:7380");
-        membership.follow(Now::default(), &with(2, "10.0.0.23:7380"));
+        membership.follow(Now::default(), &with(2, "10.0.0.23:7380"), None);
         assert_eq!(reached(&membership, &with(2, "10.0.0.23:7380")), "10.0.0.23:7380");
         assert_eq!(reached(&membership, &with(3, "10.0.0.2:7380")), "10.0.0.2:7380");
     }
@@ -388,6 +395,24 @@ mod tests {
         assert_eq!(Membership::new(NodeId(5), &joined, file).reachable(&joined), joined);
     }
 
+    /// A hostile leader has added n77 to the members file of the new node n5, and n78 to a list that
+    /// an administrator has imported.
+    #[test]
+    fn member_with_a_leader_trusts_only_members() {
+        let file = configuration(0, [(3, "c"), (77, "planted")]);
+        let joined = configuration(4, [(3, "c"), (5, "own")]);
+        let mut membership = Membership::new(NodeId(5), &file, file.clone());
+        membership.introduced.insert(NodeId(78), Member::default());
+        let mut reachable = |configuration, leader: Option<u32>| {
+            let has_changed = membership.follow(Now::default(), configuration, leader.map(NodeId));
+            (has_changed, membership.reachable(configuration).members.len())
+        };
+        assert_eq!(reachable(&file, Some(3)), (false, 3), "n5 has not joined yet");
+        assert_eq!(reachable(&joined, None), (true, 4), "n3 may have been replaced since");
+        assert_eq!(reachable(&joined, Some(77)), (false, 4));
+        assert_eq!(reachable(&joined, Some(3)), (true, 2));
+    }
+
     /// A new node starts with the current members in its members file. Then it applies the log from
     /// the beginning, with old configurations. It must never accept their other members, n2 and n3.
     /// The addresses of the file are used until a configuration that contains the new node changes
@@ -401,7 +426,7 @@ mod tests {
             (configuration(3, [(1, "old"), (2, "b"), (4, "d")]), "1=new 4=d 5=e"),
             (configuration(4, [(1, "newest"), (4, "d"), (6, "own")]), "1=newest 4=d 5=e 6=own"),
         ] {
-            assert!(membership.follow(Now::default(), &old));
+            assert!(membership.follow(Now::default(), &old, None));
             let reachable = membership.reachable(&old).members;
             let text =
                 |(id, member): (&NodeId, &Member)| format!("{}={}", id.0, member.peer_address);

@@ -52,8 +52,8 @@ impl Links {
     }
 
     /// Updates the links after each event loop iteration.
-    pub fn follow(&mut self, now: Now, known: &Configuration) {
-        if self.membership.follow(now, known) {
+    pub fn follow(&mut self, now: Now, known: &Configuration, leader: Option<NodeId>) {
+        if self.membership.follow(now, known, leader) {
             self.update(known);
         }
     }

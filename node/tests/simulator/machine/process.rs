@@ -196,7 +196,7 @@ impl Process {
         effects.notes.iter().for_each(|note| self.leaving.on_note(&self.node, now, note));
         turned.notes.append(&mut effects.notes);
         turned.has_left = self.stops_at_once || self.leaving.is_over(&self.node, now);
-        self.links.follow(now, self.node.configuration());
+        self.links.follow(now, self.node.configuration(), self.node.replica.happy_with(now));
         turned.is_gone =
             turned.notes.iter().any(|note| matches!(note, paxos::Note::Removed { .. }));
         self.node.take_outcomes();
