@@ -151,7 +151,7 @@ fn refuse_foreign(folders: &[String]) -> String {
              '(' -perm -002 -o -perm -020 ! -exec sh -c \"$private\" sh {{}} ';' ')' ')' -print"
         )
     };
-    // A log may be a link to /dev/null. The admin socket is open to the group of the node.
+    // A log may be a link to /dev/null. A former release opened the admin socket to the group of the node.
     // A closed folder of root, such as lost+found, is no error.
     let inside = print_foreign("-type c -o -type s")
         + " -o -type d -user 0 ! -user \"$u\" ! -exec test -x {} ';' -prune";

@@ -6,7 +6,7 @@
 //! {"Ok":{…}}      or      {"Err":{"Final":"…"}}      or      {"Err":{"TryAgain":"…"}}
 //! ```
 //!
-//! Any user who can open the socket can send every request. No request can be sent over TCP.
+//! Only the account of the node and root can open the socket. No request can be sent over TCP.
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Write};
@@ -88,7 +88,7 @@ fn listen(data_dir: &Path) -> io::Result<UnixListener> {
         let fresh = path.with_extension("sock.new");
         let _ = fs::remove_file(&fresh);
         let listener = UnixListener::bind(&fresh)?;
-        fs::set_permissions(&fresh, fs::Permissions::from_mode(0o660))?;
+        fs::set_permissions(&fresh, fs::Permissions::from_mode(0o600))?;
         fs::rename(&fresh, path)?;
         Ok(listener)
     })

@@ -42,7 +42,7 @@ fn a_request_is_answered() {
     let dir = tempfile::tempdir().expect("temporary directory");
     with_server(dir.path(), |dir| {
         let mode = fs::metadata(dir.join(ADMIN_SOCKET)).expect("metadata").mode();
-        assert_eq!(mode & 0o7777, 0o660);
+        assert_eq!(mode & 0o7777, 0o600);
         assert_eq!(ask(dir, "status", &[]).expect("an answer"), json!(["status", []]));
         let filter = ask(dir, "log-level", &["info,node=debug"]).expect("an answer");
         assert_eq!(filter, json!(["log-level", ["info,node=debug"]]));
