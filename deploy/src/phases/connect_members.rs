@@ -13,7 +13,7 @@ use crate::cluster_state;
 use crate::error::{Error, Kind, Result};
 use crate::fleet::Member;
 use crate::run::Run;
-use monitoring::status::{NodeStatus, Role};
+use monitoring::status::{Ballot, NodeStatus, Role};
 
 /// Helps running nodes that have an old membership and find no leader, or reach no other member,
 /// because their votes may be needed. Gives them the address of the leader. If there is no leader, gives them the address of a
@@ -24,13 +24,9 @@ pub(super) async fn connect_lost(
 ) -> Result<()> {
     let statuses =
         || readings.iter().filter_map(|(member, status)| Some((member, status.as_ref()?)));
-    let rank = |status: &NodeStatus| {
-        let leads = status.role == Role::Leader;
-        (leads, leads.then_some(status.ballot), status.configuration.number)
-    };
-    let Some((at, guide)) = statuses().max_by_key(|(_, status)| rank(status)) else {
-        return Ok(());
-    };
+    let ranked =
+        statuses().filter_map(|(at, status)| Some((rank(at.host.id, status)?, at, status)));
+    let Some((_, at, guide)) = ranked.max_by_key(|(rank, ..)| *rank) else { return Ok(()) };
     let newest = guide.configuration.number;
     let lost = statuses().filter(|(_, status)| is_lost(status, newest));
     let lost: Vec<&Member> = lost.map(|(member, _)| member).collect();
@@ -49,6 +45,13 @@ pub(super) async fn connect_lost(
         run.progress.step(&member.host.name, text);
     }
     Ok(())
+}
+
+/// Returns how well the node on the host `host_id` can guide lost nodes. Returns `None` if it names
+/// another id: they would trust its key under this id, also after the removal of the host.
+fn rank(host_id: u32, status: &NodeStatus) -> Option<(Option<Ballot>, u32)> {
+    let ballot = (status.role == Role::Leader).then_some(status.ballot);
+    (status.id == host_id).then_some((ballot, status.configuration.number))
 }
 
 /// Returns whether a node needs the address of a current member. `newest` is the number of the
@@ -119,6 +122,15 @@ async fn introduce(to: &Member, peer: &MemberConfig, address: &str) -> Result<Re
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn host_guides_lost_nodes_only_under_its_own_id() {
+        let leader = NodeStatus { id: 99, role: Role::Leader, ..NodeStatus::default() };
+        let mut follower = NodeStatus { id: 1, role: Role::Follower, ..NodeStatus::default() };
+        follower.configuration.number = 4;
+        assert!(rank(99, &leader) > rank(1, &follower));
+        assert_eq!(rank(4, &leader), None);
+    }
 
     #[test]
     fn isolated_node_that_hears_the_leader_needs_an_address() {
