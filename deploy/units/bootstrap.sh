@@ -29,9 +29,10 @@ group=$(id -gn {{user}})
 
 # {{user}} can put links into its own folders. So all commands that change such a folder run with the rights of
 # {{user}}, never with those of root.
-# They get neither the environment of root nor its terminal, into which they could type.
+# They do not get the environment of root, its open files, or its terminal, into which they could type.
 as_user() {
-    said=$(env -i PATH="$PATH" setsid -w setpriv --reuid {{user}} --regid "$group" --init-groups "$@" 2>&1) && return
+    said=$(env -i PATH="$PATH" setsid -w setpriv --reuid {{user}} --regid "$group" --init-groups "$@" \
+        2>&1 3>&- 4>&- 5>&- 6>&- 7>&- 8>&- 9>&-) && return
     echo "$said" | tr -cd ' -~\n' >&2; return 1
 }
 cd /

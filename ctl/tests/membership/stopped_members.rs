@@ -75,11 +75,12 @@ async fn refused_removed_node_stops_when_an_operator_tells_it() {
         let mut alone = None;
         until("the status that says why the node is isolated", async || {
             alone = status_of(&cluster, sleeper).await.alone;
-            alone.is_some()
+            // On a busy machine, an attempt can also fail before the node has read the refusal.
+            alone.as_ref().is_some_and(|alone| alone.contains("refuses this node"))
         })
         .await;
         let alone = alone.expect("just seen");
-        for words in ["refuses this node", "run 'paxosctl up'", &advice.replace('`', "'")] {
+        for words in ["run 'paxosctl up'", &advice.replace('`', "'")] {
             assert!(alone.contains(words), "no `{words}` in: {alone}");
         }
         assert!(last_lines(&cluster.node(sleeper).log_path(), 200).contains(&advice));

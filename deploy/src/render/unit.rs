@@ -202,6 +202,17 @@ mod tests {
         String::from_utf8(output.stderr).ok()
     }
 
+    #[test]
+    fn account_gets_no_file_that_the_profile_of_root_has_opened() {
+        let (_, body) = BOOTSTRAP.split_once("as_user() {").unwrap();
+        let body = body.split_once("\n}").unwrap().0.replace("{{user}}", "1");
+        let script = format!(
+            "as_user() {{{body}\n}}; exec 7>log; as_user sh -c 'echo forged >&7' || :; cat log >&2"
+        );
+        let Some(said) = attack(&script) else { return };
+        assert!(said.contains("Bad file descriptor"), "{said}");
+    }
+
     /// Another account creates a link in place of the new folder, just before root creates it.
     #[test]
     fn root_gives_no_folder_away_through_a_link_that_comes_late() {

@@ -65,7 +65,7 @@ pub(super) fn run_as_owner(folders: &[PathBuf], line: &str) -> String {
          if [ \"$owner\" != {DEFAULT_USER} ] && grep -qs '^[[:space:]]*user_allow_other' /etc/fuse.conf; then \
          echo '{REFUSED} with user_allow_other in /etc/fuse.conf, an account can forge the owner of its folders: \
          prepare the host with the script of paxosctl bootstrap, or log in as the account of the node' >&2; exit 1; fi; \
-         if [ -n \"$owner\" ]; then cd /; exec 5>&-; \
+         if [ -n \"$owner\" ]; then cd /; exec 3>&- 4>&- 5>&- 6>&- 7>&- 8>&- 9>&-; \
          set -- env -i PATH=\"$PATH\" LC_ALL=C ROOT_LOGIN=yes USER=\"$owner\" LOGNAME=\"$owner\" \
          HOME=\"$(getent passwd \"$owner\" | cut -d: -f6)\" setpriv --reuid \"$owner\" --regid \"$(id -g \"$owner\")\" --init-groups sh; \
          else link=$(echo \"$parts\" | awk '$1 ~ /^l/ && above != \"/\" {{ print $4; exit }} {{ above = $4 }}') && [ -z \"$link\" ] || \
@@ -597,7 +597,7 @@ mod tests {
     }
 
     #[test]
-    fn account_of_the_node_does_not_get_the_environment_of_root() {
+    fn account_of_the_node_gets_neither_the_environment_nor_the_open_files_of_root() {
         let above = tempfile::tempdir().unwrap();
         let folders = [above.path().join("paxos")];
         create_dir(&folders[0]).unwrap();
@@ -605,5 +605,10 @@ mod tests {
         set_permissions(&above, Permissions::from_mode(0o755)).unwrap();
         chown(&folders[0], NOBODY, None).unwrap();
         assert_eq!(as_root(&folders, "echo $USER $SECRET").unwrap(), "nobody\n");
+        // The profile of root has opened a file.
+        let line = run_as_owner(&folders, "echo forged >&7");
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &format!("exec 7>log; {line}")]).current_dir(&above).output().unwrap();
+        assert_eq!(std::fs::read(above.path().join("log")).unwrap(), b"");
     }
 }
