@@ -174,7 +174,8 @@ impl Links {
     ) -> Result<(Links, LinkEvents)> {
         let Identity { id, incarnation, key, .. } = identity;
         check_own(*id, *incarnation, key.public(), configuration, settings.security)?;
-        let members = members::read(configuration, settings.security)?;
+        let (members, validity) = members::read(configuration, settings.security);
+        validity?;
         let mut disks = BTreeMap::<_, Rc<DiskHistory>>::new();
         for disk in &settings.peer_disks {
             disks.entry((disk.node, disk.incarnation)).or_default().recall(disk);
@@ -283,10 +284,13 @@ impl Links {
     /// Connects to new members, and disconnects former ones. From now on, handshakes accept only
     /// the keys in `configuration`. If it also lists a member as removed, this member can only
     /// learn of its removal.
+    ///
+    /// Returns an error if a member has an invalid key or address. This member gets no connections, and
+    /// all other changes take effect: otherwise one invalid member would keep a removed key in use.
     pub fn update_members(&self, configuration: &Configuration) -> Result<()> {
-        let members = members::read(configuration, self.shared.settings.security)?;
+        let (members, validity) = members::read(configuration, self.shared.settings.security);
         self.shared.replace_members(members);
-        Ok(())
+        validity
     }
 
     /// From now on, receives nothing from `peers`, and everything from all other members. Only for
@@ -298,7 +302,7 @@ impl Links {
     }
 
     pub fn check_members(&self, configuration: &Configuration) -> Result<()> {
-        members::read(configuration, self.shared.settings.security).map(drop)
+        members::read(configuration, self.shared.settings.security).1
     }
 
     pub fn counters(&self, peer: NodeId) -> Option<Rc<PeerCounters>> {

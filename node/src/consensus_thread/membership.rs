@@ -239,7 +239,7 @@ impl ConsensusThread {
         if let Err(error) = self.links.update_members(&reachable) {
             tracing::error!(
                 number = configuration.number,
-                "cannot update the connections to the members; keeping the old connections: {error}"
+                "this node has no connection to {error}. Replace this member with `paxosctl member replace`"
             );
         }
     }
@@ -286,7 +286,7 @@ impl ConsensusThread {
     }
 
     /// Connects to nodes that may not be members yet. Returns an error if a key or an address is
-    /// not valid. An invalid one would block every later update of the connections.
+    /// not valid.
     fn introduce(&mut self, members: BTreeMap<NodeId, Member>) -> Result<()> {
         let strangers = Configuration { members, ..Configuration::default() };
         self.links.check_members(&strangers)?;

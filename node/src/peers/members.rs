@@ -224,14 +224,15 @@ impl Shared {
     }
 }
 
+/// Returns the members with a valid key and address, and an error if there is another member.
 pub(super) fn read(
     configuration: &Configuration,
     security: PeerSecurity,
-) -> Result<BTreeMap<NodeId, Member>> {
+) -> (BTreeMap<NodeId, Member>, Result<()>) {
     let mut members = BTreeMap::new();
     let mut owners = BTreeMap::new();
-    for (id, member) in &configuration.members {
-        let (id, key_bytes) = (*id, member.public_key.len());
+    let mut add = |id: NodeId, member: &paxos::Member| {
+        let key_bytes = member.public_key.len();
         let key = match security {
             PeerSecurity::Plain => None,
             PeerSecurity::Tls => {
@@ -251,8 +252,13 @@ pub(super) fn read(
         let is_removed = Cell::new(configuration.removed.contains(&id));
         let (incarnation, address) = (member.incarnation, RefCell::new(address));
         members.insert(id, Member { incarnation, key, address, is_removed });
+        Ok(())
+    };
+    let mut validity = Ok(());
+    for (id, member) in &configuration.members {
+        validity = validity.and(add(*id, member));
     }
-    Ok(members)
+    (members, validity)
 }
 
 /// Checks that the list of members has this node's incarnation and key. Accepts a node that is not

@@ -443,6 +443,22 @@ fn error_names_the_port_in_use() {
     });
 }
 
+/// A hostile member has put an invalid key into the configuration, so that its removal has no effect.
+#[test]
+fn invalid_member_does_not_keep_a_removed_one_connected() {
+    run(async {
+        let ([one, two, _], mut listed) = format_cluster();
+        let mut end_one = one.start(&listed, PeerSecurity::Tls);
+        let end_two = two.start(&listed, PeerSecurity::Tls);
+        end_one.until(LinkEvent::Connected(NodeId(2))).await;
+        listed.members.remove(&NodeId(2));
+        listed.members.get_mut(&NodeId(3)).expect("n3").public_key.push(0);
+        let error = end_one.links.update_members(&listed).expect_err("an invalid key").to_string();
+        assert_eq!(error, "member n3: its public key has 33 bytes, not 32");
+        end_two.until_trouble(NodeId(1), &["key belongs to no member"]).await;
+    });
+}
+
 /// An attacker has stolen the key of a member, so the member was removed. From then on, the key
 /// must be useless, except to learn of the removal.
 #[test]
