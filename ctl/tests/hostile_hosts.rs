@@ -83,6 +83,10 @@ fn host_hides_no_warning_about_another_host() {
     let mut page = status_page(&site, "n2");
     page["configuration"]["members"].as_array_mut().unwrap().remove(0);
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
+    // A copy under its own digest does not make the changed program an installed release.
+    let copy =
+        "cd /opt/paxos && cp -a current/ releases/$(sha256sum < current/paxos-node | cut -c1-12)";
+    site.lab.output("n1", copy).unwrap();
     pose_as_node(&site, "n2", &page);
     site.ctl(inventory, &["status"]).says("non-member").says("the node program on n1 was changed");
 }

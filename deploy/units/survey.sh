@@ -55,8 +55,11 @@ read_facts() {
     [ ! "$program" -ef "/proc/$pid/exe" ] || runs=$release
   done
   if [ -L "$d/current" ] || [ -e "$d/current/paxos-node" ]; then
-    [ -n "$current" ] || current=$(name_of "$d/current/paxos-node" 2>/dev/null)
-    # If the program is missing or cannot be read, show the name in the link. But it is no intact release.
+    if [ -z "$current" ]; then
+      current=$(name_of "$d/current/paxos-node" 2>/dev/null)
+      case " $intact " in *" $current "*) current=;; esac
+    fi
+    # If the program is missing, unreadable or a copy of another release, show the name in the link. But it is no intact release.
     named=$(linked_release "$d/current")
     case " $intact " in *" $named "*) named=;; esac
     say current "${current:-${named:-$no_release}}"
