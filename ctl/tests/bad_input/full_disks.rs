@@ -120,7 +120,8 @@ async fn deletions_free_disks_that_the_log_has_filled() {
         call(&mut client, &[b"FLUSHALL"]).await;
         call(&mut client, &[b"SET", b"again", &value]).await;
     }
-    write_until_caught_up(&mut cluster, &mut client).await;
+    cluster.nobody_died().unwrap();
+    cluster.wait_until_caught_up(SOON).await.unwrap();
 }
 
 /// The log has filled only the disk of n3. So n3 misses writes, and learns of no deletion after them.
@@ -138,12 +139,7 @@ async fn only_full_disk_is_freed_by_a_snapshot_of_the_leader() {
     }
     call(&mut client, &[b"FLUSHALL"]).await;
     until("a full disk", async || status_of(&cluster, 3).await.disk_is_full).await;
-    write_until_caught_up(&mut cluster, &mut client).await;
-}
-
-/// A node that has missed a write because of its full disk needs a snapshot from the leader. It gets
-/// one only after further writes, when the leader has trimmed its log.
-async fn write_until_caught_up(cluster: &mut TestCluster, client: &mut Client) {
+    // n3 gets a snapshot only after further writes, when the leader has trimmed its log.
     until("all nodes catching up", async || {
         for _ in 0..100 {
             client.call(&[b"SET", b"again", &[b'x'; 100 << 10]]).await;

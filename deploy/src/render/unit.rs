@@ -332,10 +332,11 @@ echo 'exec busybox chown -v "$@" >&2' > bin/chown; chmod +x bin/chown; give "$PW
 
     #[test]
     fn root_gives_no_foreign_folder_away_if_a_program_fails() {
-        for program in ["basename", "dirname", "stat", "find", "ls", "grep", "env"] {
+        let programs = ["basename", "dirname", "readlink", "stat", "find", "ls", "grep", "env"];
+        for (program, folder) in programs.iter().flat_map(|p| [(p, "link"), (p, "victim/new")]) {
             let script = format!(
-                "mkdir -p victim/new; touch victim/new/passwd
-                 {program}() {{ return 2; }}; give \"$PWD/victim/new\" 0700 identity; echo given >&2"
+                "mkdir -p victim/new; ln -s victim/new/ link; touch victim/new/passwd
+                 {program}() {{ return 2; }}; give \"$PWD/{folder}\" 0700 identity; echo given >&2"
             );
             let Some(said) = attack(&script) else { return };
             assert!(!said.contains("given"), "{program}: {said}");
