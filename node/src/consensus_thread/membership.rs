@@ -72,14 +72,14 @@ impl Membership {
     pub fn follow(&mut self, now: Now, current: &Configuration, leader: Option<NodeId>) -> bool {
         let count = self.departing.len() + self.introduced.len();
         self.departing.retain(|id, (_, end_us)| now.mono_us < *end_us && !current.contains(*id));
-        // Such a leader sends all later configurations, so no other node is needed for them. A hostile
-        // host may have added the key of this other node to the list that it has exported.
+        // A hostile host may have planted an introduced node. So forget all that are no members, as
+        // soon as this node can learn all later configurations from its leader.
         if current.contains(self.own) && leader.is_some_and(|leader| current.contains(leader)) {
             self.introduced.retain(|id, _| current.contains(*id));
         }
-        let departed = self.departing.len() + self.introduced.len() < count;
+        let has_forgotten = self.departing.len() + self.introduced.len() < count;
         if current.number == self.followed.number {
-            return departed;
+            return has_forgotten;
         }
         // Keep nodes that are not in this configuration: a joining node first applies old
         // configurations, which lack the current members. Forget the address of a member when the
@@ -239,7 +239,7 @@ impl ConsensusThread {
         if let Err(error) = self.links.update_members(&reachable) {
             tracing::error!(
                 number = configuration.number,
-                "this node has no connection to {error}. Replace this member with `paxosctl member replace`"
+                "a member is not valid, so it gets no connections: {error}"
             );
         }
     }

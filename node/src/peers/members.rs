@@ -224,7 +224,7 @@ impl Shared {
     }
 }
 
-/// Returns the members with a valid key and address, and an error if there is another member.
+/// Returns the members with a valid key and address, and the error of the first invalid member.
 pub(super) fn read(
     configuration: &Configuration,
     security: PeerSecurity,
