@@ -136,7 +136,7 @@ const PRINT_OPENING: &str = concat!(
 /// of the quoted `folders` or to a file in it, or can replace it or a folder above it. It also
 /// fails if a file cannot be examined, because its owner may hide it with a FUSE mount.
 fn refuse_foreign(folders: &[String]) -> String {
-    let (deploy, folders) = (&folders[0], folders.join(" "));
+    let folders = folders.join(" ");
     // `$p` is the last part of the path that exists. In a sticky folder like /tmp, other accounts
     // cannot replace the next part, but they could create it. So create it first.
     let find_last = "next=; while case $(LC_ALL=C ls -d \"$p\" 2>&1) in (*'No such file or directory' | *'Not a directory') ;; \
@@ -162,10 +162,10 @@ fn refuse_foreign(folders: &[String]) -> String {
     format!(
         "foreign=$(exec 2>/dev/null; export LC_ALL=C; set --; private={}; named={}; u=$(id -u); \
          for p in {folders}; do {find_last}; set -- \"$@\" \"$p/.\"; done; \
-         (set -- \"$@\" {deploy}/*/ {deploy}/*/*/; {PRINT_OPENING}) || exit; \
-         for p in {deploy}/* {deploy}/*/* {deploy}/*/*/*; do [ ! -L \"$p\" ] || set -- \"$@\" \"$p\"; done; \
+         (for f in {folders}; do set -- \"$@\" \"$f\"/*/ \"$f\"/*/*/; done; {PRINT_OPENING}) || exit; \
+         for f in {folders}; do for p in \"$f\"/* \"$f\"/*/* \"$f\"/*/*/*; do [ ! -L \"$p\" ] || set -- \"$@\" \"$p\"; done; done; \
          {ADD_WAYS}; cd /; {PRINT_UNCLAIMED}; \
-         {{ find -H {folders} -mindepth 1 -maxdepth 3 {inside}; find -L {deploy} -mindepth 1 -maxdepth 3 {inside}; \
+         {{ find -H {folders} -mindepth 1 -maxdepth 3 {inside}; find -L {folders} -mindepth 1 -maxdepth 3 {inside}; \
          find / \"$@\" /dev/null -prune {above}; }} 2>&1 | grep -v '^find: .*: No\\( such file or\\|t a\\) directory$'); \
          case $foreign in /dev/null) ;; \
          *'Permission denied'*) echo {REFUSED} \"$(id -un)\" cannot open a folder of the node \"($(echo \"$foreign\" | grep -m 1 denied))\": \
@@ -406,6 +406,18 @@ mod tests {
                 set_permissions(&file, Permissions::from_mode(mode)).unwrap();
                 assert_eq!(are_closed(&folders), expected, "{file:?} {mode:o}");
             }
+        }
+    }
+
+    /// Another account could put a link to the key of the node there, and `logs` would show the key.
+    #[test]
+    fn link_in_the_data_folder_must_not_lead_to_an_open_folder() {
+        let top = tempfile::tempdir().unwrap();
+        let [deploy, data, traces] = [(); 3].map(|()| tempfile::tempdir_in(&top).unwrap());
+        std::os::unix::fs::symlink(&traces, data.path().join("trace")).unwrap();
+        for (mode, expected) in [(0o755, true), (0o777, false)] {
+            set_permissions(&traces, Permissions::from_mode(mode)).unwrap();
+            assert_eq!(are_closed(&[deploy.path().into(), data.path().into()]), expected);
         }
     }
 
