@@ -363,6 +363,12 @@ fn changed_program_is_replaced(site: &Site) {
     // The account of the node can run this program, but cannot read it.
     on(&format!("chmod 111 /opt/paxos/{other}/paxos-node"));
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("the node program on n1 was changed");
+    // Reading a named pipe would never end.
+    on(&format!(
+        "rm -f /opt/paxos/{other}/paxos-node; mkfifo -m 755 /opt/paxos/{other}/paxos-node"
+    ));
+    site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("the node program on n1 was changed");
+    assert!(status_warns());
     // The name of a file contains a line that would report the installed release.
     on(&format!("touch '/var/lib/paxos/backup-1\ncurrent {}'", release.trim()));
     site.ctl(inventory, &["status", "-o", "wide"]).says("(program changed)");

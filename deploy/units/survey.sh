@@ -35,7 +35,7 @@ disk() {
 }
 
 # Prints the name that the program $1 has as a release: the beginning of its digest.
-name_of() { sha256sum < "$1" | cut -c1-12; }
+name_of() { [ ! -f "$1" ] || sha256sum < "$1" | cut -c1-12; }
 
 no_release=000000000000
 

@@ -43,17 +43,29 @@ pub(crate) fn is_changed() -> bool {
     })
 }
 
-/// Returns the release name of the program for the next start, or `None` if it is gone.
+/// Returns the release name of the program for the next start, or `None` if it is no regular file.
 /// Reads the program again only if its inode or the time of its last change is new.
 fn next_release(deploy_folder: &Path) -> Option<String> {
     type FileVersion = (u64, i64, i64);
     static LAST_READ: Mutex<Option<(FileVersion, String)>> = Mutex::new(None);
     let program = deploy_folder.join("current/paxos-node");
-    let file = program.metadata().ok()?;
+    let file = program.metadata().ok().filter(|file| file.is_file())?;
     let version = (file.ino(), file.ctime(), file.ctime_nsec());
     let mut last_read = LAST_READ.lock().expect("no holder of this lock panics");
     if last_read.as_ref().is_none_or(|(known, _)| *known != version) {
         *last_read = Some((version, release_name(&program)?));
     }
     last_read.as_ref().map(|(_, name)| name.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    /// Reading a device or a named pipe may never end.
+    #[test]
+    fn only_a_regular_file_is_a_release() {
+        let deploy = tempfile::tempdir().unwrap();
+        std::fs::create_dir(deploy.path().join("current")).unwrap();
+        std::os::unix::fs::symlink("/dev/null", deploy.path().join("current/paxos-node")).unwrap();
+        assert_eq!(super::next_release(deploy.path()), None);
+    }
 }
