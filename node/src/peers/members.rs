@@ -155,9 +155,10 @@ impl Peer {
         sent
     }
 
-    /// Tells the event loop when both connections to this peer are established.
+    /// Tells the event loop when both connections to this peer are established, unless the peer was
+    /// removed: the leader writes a log entry for each new connection.
     pub(super) async fn connected(&self, shared: &Shared) {
-        if self.lanes.iter().all(OutLane::is_connected) {
+        if !self.is_removed() && self.lanes.iter().all(OutLane::is_connected) {
             self.announced.set(true);
             let _ = shared.events[Lane::Control as usize].send(LinkEvent::Connected(self.id)).await;
         }

@@ -459,6 +459,28 @@ fn invalid_member_does_not_keep_a_removed_one_connected() {
     });
 }
 
+/// Otherwise a removed member could make the leader write log entries, by connecting again and again.
+#[test]
+fn connections_of_a_removed_member_are_no_events() {
+    run(async {
+        let ([one, two], mut listed) = format_cluster();
+        let mut end_two = two.start(&listed, PeerSecurity::Tls);
+        listed.removed.insert(NodeId(2));
+        let mut end_one = one.start(&listed, PeerSecurity::Tls);
+        end_two.until(LinkEvent::Connected(NodeId(1))).await;
+        let question = Message::CatchUp { first_unchosen: Slot(1) };
+        let answer = Message::Chosen { first: Slot(1), values: Vec::new() };
+        // These two messages use different lanes.
+        for message in [&question, &answer] {
+            while end_one.send(NodeId(2), message) != Sent::Queued {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        }
+        end_two.send(NodeId(1), &question);
+        assert!(matches!(end_one.next().await, LinkEvent::Received { .. }));
+    });
+}
+
 /// An attacker has stolen the key of a member, so the member was removed. From then on, the key
 /// must be useless, except to learn of the removal.
 #[test]
