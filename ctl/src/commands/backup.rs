@@ -74,7 +74,10 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let (partial, mut file) =
         PartFile::create(&path).map_err(common::file_error("write", &path))?;
     let copied = take(&fleet, &mut file, &progress).await?;
-    let releases = deploy::release::find(&inventory.cluster.binary).unwrap_or_default();
+    let (releases, why_unchecked) = match deploy::release::find(&inventory.cluster.binary) {
+        Ok(releases) => (releases, "`binary` names no program for this machine".to_owned()),
+        Err(error) => (Default::default(), error.to_string()),
+    };
     let is_checked = backup_file::finish(partial, file, &path, &copied.facts, &releases).await?;
     let mut old = Vec::new();
     if let Some(keep) = args.keep {
@@ -101,10 +104,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     say_copied(context, &path.display().to_string(), &copied);
     match is_checked {
         true => context.ui.say("verified: the backup is complete, and its state hash is correct"),
-        false => context.ui.warn(
-            "the backup was not verified, because this machine has no paxos-node program for its \
-             architecture; `restore` verifies it before use",
-        ),
+        false => context.ui.warn(format!(
+            "the backup was not verified ({why_unchecked}); `restore` verifies it before use"
+        )),
     }
     context.ui.say(format!(
         "to restore this backup: {} restore {}",
