@@ -213,6 +213,16 @@ fn value_begins_no_line_on_a_terminal() {
     assert_eq!(paxosctl(&["-i", &path, "call", "GET", "k"]).stdout, "v\nhint: forged\n");
 }
 
+#[test]
+fn error_reply_suggests_no_command() {
+    for word in ["ERR", "CLUSTERDOWN", "MOVED 1"] {
+        let (_folder, path) = node_that_answers("client_port", format!("-{word} `evil`:1\r\n"));
+        paxosctl(&["-i", &path, "call", "GET", "k"]).says("evil").never_says("`evil");
+    }
+    let (_folder, path) = node_that_answers("client_port", "-`evil`\r\n".to_owned());
+    paxosctl(&["-i", &path, "import", "redis://127.0.0.1:1"]).says("evil").never_says("`evil");
+}
+
 /// Another account could replace the backup before `recover` sends it to the hosts.
 #[test]
 fn recover_does_not_write_to_a_current_folder_of_other_accounts() {

@@ -4,6 +4,7 @@
 use std::io::Read;
 use std::time::Duration;
 
+use monitoring::format::harmless_text;
 use proof::client::{REDIRECTS_MAX, find_redirect, is_cut_off, word_of};
 use proof::connection::Connection;
 use proof::resp::Reply;
@@ -166,8 +167,9 @@ async fn ask(address: &str, command: &[String], login: Option<&(String, String)>
         .with_replies_up_to(REPLY_BYTES_MAX);
     // A node that answers with an error such as `CLUSTERDOWN` has not executed the
     // request. Another node may be able to execute it.
-    let executed = |reply: Reply| match word_of(&reply) {
-        Some(word) if is_cut_off(word) => Err(unavailable(text(&reply))),
+    let executed = |reply: Reply| match (&reply, word_of(&reply).is_some_and(is_cut_off)) {
+        (Reply::Error(said), true) => Err(unavailable(harmless_text(said))),
+        (Reply::Error(said), false) => Ok(Reply::Error(harmless_text(said))),
         _ => Ok(reply),
     };
     if let Some((user, password)) = login {

@@ -3,6 +3,7 @@ use std::fmt::Display;
 use std::hash::BuildHasher;
 use std::time::{Duration, Instant};
 
+use monitoring::format::harmless;
 use proof::client::{Client, Command, CommandResult, Target};
 use proof::connection::{Connection, command};
 use proof::resp::Reply;
@@ -146,7 +147,7 @@ fn failed(doing: &str, word: &str) -> Error {
                     format!("the connection to the cluster failed ({word})")
                 }
                 "MOVED" => "no node in the inventory is the leader (MOVED)".to_owned(),
-                _ => format!("the cluster returned the error {word}"),
+                _ => format!("the cluster returned the error {}", harmless(word)),
             };
             Error::new(Kind::Unavailable, doing)
                 .because(cause)
