@@ -62,21 +62,28 @@ pub fn remove_user(text: &str, name: &str) -> Result<String, EditError> {
     Ok(format!("{before}{end}{after}"))
 }
 
-/// Turns the lines from `[[host]]` to the host's last value into comments. They stay in the text, to
-/// show that the id was used.
+/// Turns the lines of a host into comments. They stay in the text, to show that the id was used.
 pub fn remove_host(text: &str, name: &str) -> Result<String, EditError> {
-    let lines = lines(text, find(text, &read(text)?, "host", name)?);
-    let (before, after) = (&text[..lines.start], &text[lines.end..]);
-    // A table such as `[host.labels]` may follow after other tables, which must stay.
-    let mut is_of_host = true;
-    let comment = |line: &str| {
-        if let Some(header) = line.trim_start().strip_prefix('[') {
-            is_of_host = header.trim_start_matches(['[', ' ', '"']).starts_with("host");
+    let tree = read(text)?;
+    let host = find(text, &tree, "host", name)?;
+    let (mut edited, mut start) = (String::new(), 0);
+    for line in text.split_inclusive('\n') {
+        let span = start..start + line.len();
+        if span.contains(&host.span.start) {
+            edited += "# Removed from the cluster:\n";
         }
-        if is_of_host { format!("# {line}") } else { line.to_owned() }
-    };
-    let host = Vec::from_iter(text[lines].split('\n').map(comment)).join("\n");
-    Ok(format!("{before}# Removed from the cluster:\n{host}{after}"))
+        edited += if has_text_in(host, &span) { "# " } else { "" };
+        edited += line;
+        start = span.end;
+    }
+    Ok(edited)
+}
+
+/// Whether a part of `value` is written in `line`. Other tables may stand between the parts of a
+/// table, for example between `[[host]]` and `[host.labels]`.
+fn has_text_in(value: &Spanned, line: &Span) -> bool {
+    (value.span.start < line.end && line.start < value.span.end)
+        || value.entries().iter().any(|(_, inner)| has_text_in(inner, line))
 }
 
 fn read(text: &str) -> Result<Spanned, EditError> {
@@ -187,6 +194,19 @@ mod tests {
         let inline = "user = [{ name = \"a\", role = \"ro\", password_sha256 = [] }]\n";
         assert_eq!(remove_user(inline, "a"), Err(EditError::Inline));
         assert_eq!(add_user(inline, &user("c")), Err(EditError::Inline));
+    }
+
+    #[test]
+    fn host_is_removed_in_every_spelling() {
+        for text in [
+            "[['host']]\nname = 'a'\n['host'.labels]\nzone = 'z'",
+            "[[\t\"ho\\u0073t\" ]]\r\nname = 'a'\r\nssh.port = 22\r\n",
+            "[[host]]\nname = 'a'\nnote = '''\n[x]\n\n'''\nlist = [\n[1],\n]\nid = 1\n",
+            "\u{feff}[[host]]\nname = 'a'\n[host.a.b]\nc = 1\n[host.a]\nd = 2\n",
+        ] {
+            let edited = remove_host(text, "a").unwrap();
+            assert!(read(&edited).unwrap().entries().is_empty(), "{edited}");
+        }
     }
 
     #[test]
