@@ -28,8 +28,12 @@ impl Cluster {
     /// Creates a lab with `hosts` machines. Adds the first `members` of them to the inventory and
     /// starts them.
     fn new(purpose: &str, hosts: usize, members: usize) -> Option<Cluster> {
+        Cluster::with_behaviour(purpose, hosts, members, "")
+    }
+
+    fn with_behaviour(purpose: &str, hosts: usize, members: usize, more: &str) -> Option<Cluster> {
         let site = Site::new(purpose, hosts)?;
-        let text = fs::read_to_string(site.open_inventory()).unwrap();
+        let text = fs::read_to_string(site.open_inventory_with(more)).unwrap();
         let (head, _) = text.split_once("\n[[host]]").unwrap();
         let inventory = site.lab.dir().join("mine.toml");
         fs::write(&inventory, head).unwrap();
@@ -393,4 +397,23 @@ fn removal_warns_if_a_learner_has_missed_it() {
     let warning = "a member that has missed the removal";
     cluster.ctl(&["member", "remove", "n2", "--yes"]).expect(0).says(warning);
     cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0).never_says(warning);
+}
+
+/// After a crash, the learner would believe the key of the removed member again.
+#[test]
+fn removal_warns_if_it_is_not_on_the_disk_of_a_learner() {
+    let Some(cluster) = Cluster::with_behaviour("unsynced", 3, 2, "chaos = true\n") else { return };
+    cluster.write_host("n3", 3, "n3", "role = \"learner\"\n");
+    cluster.ctl(&["member", "add", "n3", "--yes"]).expect(0);
+    let admin = |words: &str| {
+        let line =
+            format!("/opt/paxos/current/paxos-node --config /opt/paxos/node.toml admin {words}");
+        cluster.ctl(&["exec", "-n", "n3", "--as-node", "--", &line]).expect(0).stdout
+    };
+    admin("chaos disk 10000 600");
+    let said = cluster.ctl(&["member", "remove", "n2", "--yes"]).expect(0);
+    // On a slow machine, the sync may end before the command does.
+    if admin("member list").replace(' ', "").contains(r#""change_under_way":true"#) {
+        said.says("a member that has missed the removal");
+    }
 }

@@ -75,13 +75,13 @@ impl ClusterState {
         status::newest_configuration(self.statuses())
     }
 
-    /// Returns whether every member, also every learner, reports that node `id` was removed.
+    /// Returns whether every member, also every learner, has the removal of node `id` on its disk.
     pub fn all_know_removal_of(&self, id: u32) -> bool {
         let knows = |member: u32| {
             // Ask only the host of this member, because another host could answer in its name.
             let reports = self.hosts.iter().filter(|(it, _)| it.host.id == member);
-            let mut statuses = reports.filter_map(|(_, report)| report.status());
-            statuses.any(|status| status.configuration.removed.contains(&id))
+            let mut known = reports.filter_map(|(_, report)| Some(&report.status()?.configuration));
+            known.any(|known| known.removed.contains(&id) && !known.change_under_way)
         };
         self.configuration().is_some_and(|newest| newest.members.iter().all(|it| knows(it.id)))
     }

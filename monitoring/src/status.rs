@@ -186,7 +186,8 @@ pub struct Configuration {
     pub members: Vec<Member>,
     /// Ids of removed members. They are never used again.
     pub removed: Vec<u32>,
-    /// True on the leader while a change of the membership or of the settings is in progress.
+    /// True on the leader while a change of the membership or of the settings is in progress, and on
+    /// every node until this configuration is on its disk.
     pub change_under_way: bool,
     /// Length of a leader's lease. `None` if each node uses the value in its own `node.toml`.
     pub lease_ms: Option<u64>,

@@ -84,12 +84,13 @@ async fn known_by_a_quorum(run: &Run<'_>, leaving: &str) -> Result<u32> {
     }
 }
 
-/// Returns the voters of the configuration `newest` that do not report it yet.
+/// Returns the voters of the configuration `newest` that do not have it on disk yet.
 fn unaware<'a>(
     newest: &Configuration,
     statuses: impl Iterator<Item = &'a NodeStatus>,
 ) -> Vec<String> {
-    let aware = statuses.filter(|status| status.configuration.number >= newest.number);
+    let is_aware = |known: &Configuration| known.number >= newest.number && !known.change_under_way;
+    let aware = statuses.filter(|status| is_aware(&status.configuration));
     let aware: BTreeSet<u32> = aware.map(|status| status.id).collect();
     let unaware = newest.voters().filter(|voter| !aware.contains(&voter.id));
     unaware.map(|voter| newest.name_of(voter.id)).collect()
@@ -138,6 +139,9 @@ mod tests {
         assert_eq!(unaware(&newest, [&removed, &asleep].into_iter()), ["n1"]);
         assert_eq!(unaware(&newest, [&removed].into_iter()), ["n1"]);
         assert!(unaware(&newest, [&knows(1, 7, &[1])].into_iter()).is_empty());
+        let mut unsynced = knows(1, 7, &[1]);
+        unsynced.configuration.change_under_way = true;
+        assert_eq!(unaware(&newest, [&unsynced].into_iter()), ["n1"]);
         let grown = knows(1, 8, &[1, 3]);
         assert!(unaware(&newest, [&grown].into_iter()).is_empty());
     }

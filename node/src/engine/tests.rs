@@ -432,6 +432,21 @@ fn full_disk_refuses_only_transactions_that_add_data() {
     }
 }
 
+/// After a crash, the node would trust the key of a removed member again.
+#[test]
+fn change_is_under_way_until_it_is_on_the_disk_of_a_follower() {
+    let mut node = TestNode::new(3);
+    let removal = node.engine.configuration().changed(&paxos::Change::Remove(NodeId(3))).unwrap();
+    let configuration = Configuration { slot: Slot(1), ..removal };
+    let values =
+        vec![Value::Configuration { id: BatchId { incarnation: 2, counter: 1 }, configuration }];
+    node.deliver(2, Message::Chosen { first: Slot(1), values });
+    assert!(!node.engine.configuration().contains(NodeId(3)));
+    assert!(node.engine.replica.change_is_under_way());
+    node.turn();
+    assert!(!node.engine.replica.change_is_under_way());
+}
+
 /// The configuration in slot 1 needs a store version that this program does not support. The node
 /// applies no later slot, and its message says what the operator has to do. It keeps the log
 /// entries for a newer program.

@@ -19,6 +19,8 @@ pub(super) struct JournalState {
     pub(super) synced: Position,
     /// The position of the record that holds the current promise.
     pub(super) promised_at: Position,
+    /// The position of the record that holds the configuration in effect.
+    pub(super) configured_at: Position,
     /// Messages that wait for a sync, ordered by the position that has to be synced.
     pub(super) withheld: VecDeque<Withheld>,
     /// All slots below this one are chosen, according to a journal record or a snapshot.

@@ -215,6 +215,7 @@ impl Replica {
             self.record_chosen_below();
         }
         self.record(Record::Configuration(configuration.clone()));
+        self.journal.configured_at = self.journal.written;
         let (number, slot) = (configuration.number, configuration.slot);
         self.output.notes.push(Note::ConfigurationKnown { number, slot });
         let former = std::mem::replace(&mut self.configuration, configuration);
@@ -363,9 +364,11 @@ impl Replica {
             }
     }
 
-    /// True if a configuration change is waiting or in flight on this leader.
+    /// True if a configuration change is waiting or in flight on this leader. Also true on every node
+    /// until the new configuration is on its disk, because a crash would make the node forget it.
     pub fn change_is_under_way(&self) -> bool {
         self.proposer.leading().is_some_and(|leading| leading.change_is_under_way())
+            || !self.journal.is_synced(self.journal.configured_at)
     }
 
     pub fn role(&self) -> Option<Role> {
