@@ -11,6 +11,10 @@ use tokio::time::{Instant, timeout_at};
 use crate::http::{self, Answer};
 use crate::sample::{Failure, Reading, Sample, Target, Via};
 
+/// Maximum length of a status page. Nodes read the pages of their peers, and forged JSON can take a
+/// hundred times its length in memory.
+const STATUS_BYTES_MAX: usize = 128 << 10;
+
 /// Reads the page `/status` of a node through ssh, after HTTP has failed. This function needs no
 /// time limit, because [`scrape_all`] stops it after [`Deadlines::total`].
 pub type Fallback = Arc<
@@ -97,6 +101,9 @@ fn failure(address: &str, error: &io::Error) -> Failure {
 fn status_page(address: &str, answer: Answer) -> Result<String, Failure> {
     let first_line = answer.text.lines().next().unwrap_or_default();
     match answer.code {
+        200 if answer.text.len() > STATUS_BYTES_MAX => Err(Failure::Unexpected(format!(
+            "{address}: the answer is longer than any status page"
+        ))),
         200 => Ok(answer.text),
         403 => {
             // Leave out the node's explanation of `scrape_from`, because `paxosctl` explains this

@@ -186,3 +186,10 @@ async fn all_nodes_are_asked_at_once() {
 async fn nothing_to_read_is_no_sample() {
     assert!(scrape_all(&[], PATIENT, None).await.is_empty());
 }
+
+#[tokio::test]
+async fn long_status_page_is_not_parsed() {
+    let address = server(|_| response(200, &(status(1) + &" ".repeat(200 << 10))));
+    let samples = scrape_all(&[target(1, address)], PATIENT, None).await;
+    assert!(matches!(samples[0].outcome, Err(Failure::Unexpected(_))));
+}
