@@ -407,6 +407,7 @@ fn passwords_are_refused_as_arguments() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../hosts/inventories/default.toml");
     for (args, variable) in [
         (&["import", "redis://ann:secret@127.0.0.1:1"][..], "REDISCLI_AUTH"),
+        (&["import", "redis://secret@127.0.0.1:1"], "REDISCLI_AUTH"),
         (&["import", "redis://127.0.0.1:1/0?password=secret"], "REDISCLI_AUTH"),
         (&["call", "AUTH", "ann", "secret"], "PAXOS_PASSWORD"),
         (&["call", "hello", "3", "auth", "ann", "secret"], "PAXOS_PASSWORD"),

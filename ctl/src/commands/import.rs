@@ -57,7 +57,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 type Imported = HashMap<u64, bool>;
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let source = Source::parse(&args.source)
+    let source = Source::parse(&args.source, std::env::var_os("REDISCLI_AUTH").is_some())
         .map_err(|why| Error::usage("cannot use the URL of the Redis server").because(why))?;
     let inventory = common::load_inventory(context)?;
     let hosts = common::select(context, &inventory)?;
@@ -346,7 +346,7 @@ fn cannot_read(cause: impl Display) -> Error {
 }
 
 impl Source {
-    fn parse(text: &str) -> std::result::Result<Source, String> {
+    fn parse(text: &str, has_password: bool) -> std::result::Result<Source, String> {
         let form = "write redis://HOST:PORT, such as redis://127.0.0.1:6379";
         let rest = match text.split_once("://") {
             Some(("redis", rest)) => rest,
@@ -356,8 +356,8 @@ impl Source {
             _ => return Err(form.to_owned()),
         };
         let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
-        // Some client libraries take the password from `?password=`.
-        if login.contains(':') || rest.contains('?') {
+        // Some client libraries take the password from `?password=`, and redis-cli from `PASSWORD@`.
+        if login.contains(':') || rest.contains('?') || (!login.is_empty() && !has_password) {
             let why = "the URL must have no password and no options, because all accounts of this \
                        machine can read the arguments of every program. Write the password into \
                        the environment variable REDISCLI_AUTH";
@@ -433,16 +433,16 @@ mod tests {
             user: user.map(str::to_owned),
             database,
         };
-        let parse = |text| Source::parse(text).unwrap();
+        let parse = |text| Source::parse(text, true).unwrap();
         assert_eq!(parse("redis://cache/"), source("cache:6379", None, 0));
         assert_eq!(parse("redis://ann@10.0.0.1:7000/3"), source("10.0.0.1:7000", Some("ann"), 3));
         assert_eq!(parse("redis://%40%2f%25%C3%A9@h"), source("h:6379", Some("@/%é"), 0));
         for wrong in ["cache:6379", "http://h", "redis://", "redis://:6379", "redis://h/x"] {
-            assert!(Source::parse(wrong).is_err(), "{wrong}");
+            assert!(Source::parse(wrong, true).is_err(), "{wrong}");
         }
         for wrong in ["redis://50%@h", "redis://%+1@h", "redis://%é@h", "redis://%ff@h"] {
-            assert!(Source::parse(wrong).is_err(), "{wrong}");
+            assert!(Source::parse(wrong, true).is_err(), "{wrong}");
         }
-        assert!(Source::parse("rediss://h").unwrap_err().contains("TLS"));
+        assert!(Source::parse("rediss://h", true).unwrap_err().contains("TLS"));
     }
 }
