@@ -21,6 +21,7 @@ fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
     changed_program_is_replaced(&site);
     hidden_program_is_replaced(&site);
     wrapped_program_is_replaced(&site);
+    silent_program_is_named(&site);
     json_of_a_long_answer_takes_little_memory(&site);
 
     // From now on, each command on the host first prints without end.
@@ -436,4 +437,18 @@ fn changed_program_is_replaced(site: &Site) {
     assert!(status_warns());
     site.ctl(inventory, &["up", "--yes"]).expect(0).says("the node program on n1 was changed");
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
+}
+
+/// The changed program runs, but it is no node, and cannot read the data folder.
+fn silent_program_is_named(site: &Site) {
+    let on = |script: &str| site.lab.output("n1", script).unwrap();
+    let inventory = &site.open_inventory();
+    on(
+        r"cd /opt/paxos/current && printf '#!/bin/sh\nsleep 600\n' > new && chmod 755 new && mv new paxos-node",
+    );
+    assert_eq!(site.lab.kill_processes("n1", "paxos-node").unwrap(), 1);
+    eventually("the changed program runs", || {
+        on("cat /proc/[0-9]*/cmdline 2>/dev/null; true").contains("sleep\x00600").then_some(())
+    });
+    site.ctl(inventory, &["up", "--dry-run"]).says("the node program on n1 was changed");
 }

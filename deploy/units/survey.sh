@@ -113,10 +113,10 @@ read_facts() {
   if [ "$files" != 0 ] && [ -f "$d/node.toml" ]; then
     # Use the data folder of the inventory instead of the one in node.toml, because the data may have been moved.
     ask() { sed "s|^data_dir = .*|data_dir = \"$data\"|" "$d/node.toml" | timeout 5 "$program" identity --config /dev/stdin; }
-    # A changed program is not started. Its failure would look like damaged data.
-    for release in running $current $intact; do
+    for release in $runs $current $intact; do
+      # A changed program is not asked, even if it runs. Its failure would look like damaged data.
+      case " $intact " in *" $release "*) ;; *) continue;; esac
       program=$d/releases/$release/paxos-node
-      case " $intact " in *" $release "*) ;; *) program=/proc/$pid/exe;; esac
       [ -x "$program" ] || continue
       said=$(ask 2>/dev/null); status=$?
       if [ $status != 0 ] && [ $status != 4 ]; then said=$(ask 2>&1); status=$?; fi
