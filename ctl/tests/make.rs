@@ -52,10 +52,11 @@ fn compile_and_help() {
 #[test]
 fn a_run_shows_live_lines_and_ends_with_a_verdict() {
     let (port, _leftovers) = own_port();
-    let made = documented("make run", &["DURATION=2s", &port]).expect(0);
+    // A verdict needs 100 operations, and one client on a busy machine may complete only 40 in a second.
+    let made = documented("make run", &["DURATION=6s", &port]).expect(0);
     let made = made.says("starting 3 servers").says("with 3 servers, 1 clients");
     let ran = made.stdout.lines().find_map(|line| line.strip_prefix("ran ")?.split(' ').next());
-    assert!(ran.is_some_and(|ran| ran.parse::<f64>().unwrap() >= 2.0), "{}", made.stdout);
+    assert!(ran.is_some_and(|ran| ran.parse::<f64>().unwrap() >= 6.0), "{}", made.stdout);
     assert!(made.stdout.contains("s  leader n"), "a line a second:\n{}", made.stdout);
     made.says("proof   passed");
 
