@@ -282,12 +282,13 @@ impl StatusReader {
         status
     }
 
-    /// Returns a hint for each changed installation whose node is down. Running nodes report it themselves.
+    /// Returns a hint for each changed installation whose node is down or frozen. Other nodes report it themselves.
     /// Only the sample of a host says whether its node is down. Its row also depends on other hosts, which may lie.
     async fn changed_on_stopped_hosts(&self, samples: &[Sample], end: Instant) -> Vec<String> {
         let mut reads = JoinSet::new();
-        let is_stopped = |sample: &Sample| matches!(sample.outcome, Err(Failure::Stopped(_)));
-        for (host, _) in self.hosts.iter().zip(samples).filter(|(_, sample)| is_stopped(sample)) {
+        let is_down =
+            |it: &Sample| matches!(it.outcome, Err(Failure::Stopped(_) | Failure::Frozen(_)));
+        for (host, _) in self.hosts.iter().zip(samples).filter(|(_, sample)| is_down(sample)) {
             let (host, sessions) = (Arc::new(host.clone()), self.sessions.clone());
             // Another host can use up the time, so do not stay silent then.
             let too_late = format!(
