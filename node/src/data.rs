@@ -25,7 +25,7 @@ use paxos::{Now, Slot};
 use rand::{SeedableRng, rngs::SmallRng};
 
 use self::batching::Batches;
-use self::clients::{ClientId, Clients};
+use self::clients::{ClientId, Clients, Stage};
 pub use self::confirmed_reads::{LongRead, ServedRead};
 use self::reads::{PendingReads, ReadPath, WaitingRead};
 use crate::exchange::{Event, Report, Standing, ToConsensus, ToData};
@@ -107,6 +107,14 @@ impl Data {
         };
         data.install(below, store);
         data
+    }
+
+    /// Removes a connection with its waiting requests, because their memory no longer counts. Its
+    /// requests in batches may still be executed, without a reply.
+    pub fn close(&mut self, id: ClientId) {
+        if self.clients.remove(id).is_some_and(|client| client.count_in(Stage::Read) > 0) {
+            self.reads.forget(id);
+        }
     }
 
     pub fn first_unapplied(&self) -> Slot {

@@ -176,11 +176,8 @@ impl Clients {
         id
     }
 
-    /// Removes a connection. Its requests in batches may still be executed, without a reply.
-    pub fn close(&mut self, id: ClientId) {
-        if let Some(client) = self.by_id.remove(&id) {
-            self.budget.count(client.memory.counted_bytes, 0);
-        }
+    pub(super) fn remove(&mut self, id: ClientId) -> Option<Client> {
+        self.by_id.remove(&id).inspect(|client| self.budget.count(client.memory.counted_bytes, 0))
     }
 
     pub fn get(&self, id: ClientId) -> Option<&Client> {

@@ -67,6 +67,18 @@ impl ConfirmedReads {
         reads.push_back(read);
     }
 
+    /// Removes the reads of a connection, except the one that the other thread is serving.
+    pub(super) fn forget(&mut self, id: ClientId) {
+        if self.serving == Some(id) {
+            self.reads.entry(id).and_modify(|reads| reads.truncate(1));
+            return;
+        }
+        self.reads.remove(&id);
+        for ids in [&mut self.ready, &mut self.set_aside, &mut self.past_deadline, &mut self.long] {
+            ids.retain(|other| *other != id);
+        }
+    }
+
     /// Makes the reads ready that waited for a new time stamp. If it is still too old for a read,
     /// the read waits again.
     pub(super) fn retry_past_deadline(&mut self) {

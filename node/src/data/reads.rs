@@ -12,7 +12,7 @@ use paxos::{Now, Slot};
 use rules::rule;
 
 use super::Data;
-use super::clients::{Call, OwnedCommand, RequestId, Stage};
+use super::clients::{Call, ClientId, OwnedCommand, RequestId, Stage};
 use super::confirmed_reads::ConfirmedReads;
 use crate::exchange::{Lease, Service};
 
@@ -61,6 +61,13 @@ impl PendingReads {
 
     pub(super) fn last_closed_round(&self) -> u64 {
         self.in_rounds.keys().next().map_or(self.last_round, |oldest| oldest - 1)
+    }
+
+    pub(super) fn forget(&mut self, id: ClientId) {
+        for reads in self.in_rounds.values_mut().chain([&mut self.waiting]) {
+            reads.retain(|read| read.id.client_id != id);
+        }
+        self.confirmed.forget(id);
     }
 
     /// Removes and returns the reads of the round `last` and of all earlier rounds.

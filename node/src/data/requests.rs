@@ -154,7 +154,8 @@ impl Data {
             return false;
         }
         let request = BatchedRequest { id, kind: RequestKind::Read(call.into_owned()) };
-        self.batches.add_request(request, Estimate { steps: call.argv.len(), longest_bytes: 0 });
+        self.batches
+            .add_request(request, Estimate { steps: own_steps(call.argv), longest_bytes: 0 });
         true
     }
 
@@ -216,7 +217,7 @@ impl Data {
     pub(super) fn estimate(&self, call: Call<'_>, longest_ahead: usize) -> Estimate {
         let call = call.carried();
         let Call { spec, argv } = call;
-        let own_steps = argv.len() + batch::encoded_len(argv) / Estimate::STEP_BYTES;
+        let own_steps = own_steps(argv);
         if let Some(estimator) = spec.estimate {
             let Estimate { steps, longest_bytes } = estimator(argv, &self.store, longest_ahead);
             let longest_bytes = longest_bytes.min(self.behaviour.command_bytes_max as usize);
@@ -242,4 +243,10 @@ impl Data {
         self.clients.complete(id, &command::moved(hash_slot, address));
         true
     }
+}
+
+/// Returns the work for the arguments of a command. A batch is full after a number of steps, so this
+/// also limits the memory of its reads.
+fn own_steps(argv: &[&[u8]]) -> usize {
+    argv.len() + batch::encoded_len(argv) / Estimate::STEP_BYTES
 }

@@ -113,14 +113,14 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
             // If a command was too long, the client sends the rest of it before it reads the error.
             // Before login, commands must be short, so the node ignores only few bytes.
             let ignored_bytes_max = 4 * handle.thread.borrow().request_limits(id).command_bytes_max;
-            handle.thread.borrow_mut().data.clients.close(id);
+            handle.thread.borrow_mut().data.close(id);
             if ended_here {
                 sockets::say_goodbye(&connection.stream, PATIENCE, ignored_bytes_max).await;
             }
         };
         tokio::select! {
             () = until_closed => {}
-            () = connection.ends_now.notified() => handle.thread.borrow_mut().data.clients.close(id),
+            () = connection.ends_now.notified() => handle.thread.borrow_mut().data.close(id),
         }
         handle.thread.borrow_mut().connections.close(id);
     });

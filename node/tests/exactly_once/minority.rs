@@ -71,7 +71,7 @@ fn log_of_an_isolated_leader_stays_within_the_window() {
                 if !is_late {
                     continue;
                 }
-                cluster.nodes[old].data.clients.close(*client);
+                cluster.nodes[old].data.close(*client);
                 *client = cluster.client(old);
                 given_up += 1;
             } else {
@@ -97,7 +97,7 @@ fn log_of_an_isolated_leader_stays_within_the_window() {
     assert_eq!(cluster.ask(new, client, "GET k; SET k after"), "$before +OK");
     // The newest requests still wait for a leader, and would be executed now. The waiting time of
     // the batches is over, so the old leader sends them without their writes.
-    clients.iter().for_each(|(client, _)| cluster.nodes[old].data.clients.close(*client));
+    clients.iter().for_each(|(client, _)| cluster.nodes[old].data.close(*client));
     cluster.heal();
     cluster.wait(500);
     assert_eq!(cluster.nodes[old].first_unapplied(), cluster.nodes[new].first_unapplied());

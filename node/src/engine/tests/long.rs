@@ -77,6 +77,24 @@ fn long_read_delays_only_its_own_connection() {
     }
 }
 
+/// A closed connection does not count for the memory limit. So its reads must not wait behind a long one.
+#[test]
+fn reads_of_a_closed_connection_are_dropped() {
+    let (mut node, first) = TestNode::single();
+    node.ask(first, &[b"KEYS", b"*"]);
+    let read = node.long_read();
+    let [waiting, unconfirmed] = [(); 2].map(|()| node.connect());
+    for client in [first, waiting] {
+        node.ask(client, &[b"KEYS", b"*"]);
+    }
+    node.turn();
+    node.ask(unconfirmed, &[b"KEYS", b"*"]);
+    [first, waiting, unconfirmed].into_iter().for_each(|client| node.engine.data.close(client));
+    node.turn();
+    node.engine.data.finish_long_read(read.run());
+    assert_eq!(node.engine.data.pending_count(), 0);
+}
+
 /// A client sends `HELLO 3` before it has the replies to its earlier requests. These replies still
 /// use the earlier protocol.
 #[test]

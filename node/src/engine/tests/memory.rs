@@ -329,7 +329,7 @@ fn clients_that_do_not_read_take_no_more_together_than_they_may() {
             assert_eq!(because, "the client does not read its replies");
             // The test closes the client here. In a real node, the task of its connection does
             // this.
-            node.engine.data.clients.close(gone);
+            node.engine.data.close(gone);
             evicted += 1;
         }
         received += node.read(good).len();
@@ -403,7 +403,7 @@ fn incomplete_commands_have_a_common_limit() {
     let mut evicted = Vec::new();
     while let Some((gone, because)) = node.engine.data.clients.evict(node.now.mono_us) {
         assert_eq!(because, "the client has sent only a part of a command");
-        node.engine.data.clients.close(gone);
+        node.engine.data.close(gone);
         evicted.push(gone);
     }
     // The node closes the clients with the most memory first, and no more clients than necessary.

@@ -78,7 +78,7 @@ impl Process {
     pub fn hang_up(&mut self, connection: Connection) {
         if let Some(client) = self.clients.remove(&connection) {
             self.sessions.remove(&client.session);
-            self.node.data.clients.close(client.session);
+            self.node.data.close(client.session);
         }
     }
 
