@@ -222,6 +222,7 @@ impl Shared {
             }
             self.peers.borrow_mut().insert(id, peer);
         }
+        crate::descriptors::reserve_for_peers(self.peers.borrow().len());
     }
 }
 

@@ -3,8 +3,8 @@
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 
-use super::{Cluster, connect, read_line};
-use crate::processes::Site;
+use super::{Cluster, connect, read_line, wait_for_leader};
+use crate::processes::{Site, until};
 
 /// The limit of open files: the 384 that a node reserves for itself, and one for each client.
 const FILES: u32 = 384 + CLIENTS_MAX as u32;
@@ -59,4 +59,32 @@ fn too_many_clients_are_refused_and_the_others_are_served() {
     for node in cluster.nodes.iter_mut().flatten() {
         assert!(node.is_running(), "{}", node.said());
     }
+}
+
+/// The reserve of 384 files is enough for 8 peers. Otherwise clients could take the files that the
+/// connections to many learners need.
+#[test]
+fn each_further_member_takes_places_from_the_clients() {
+    let cluster = Cluster::start_with(Site::format(), |site, id| site.start_with_files(id, FILES));
+    for id in 4..=11 {
+        let [peer, client, http] = [1, 2, 3].map(|port| format!("127.0.0.{id}:{port}"));
+        let add = format!(
+            "admin member add {id} n{id} {id:016x} - {peer} {client} {http} --store-version-newest 99"
+        );
+        until("a new learner", || {
+            let leader = wait_for_leader(&cluster.site);
+            let said = cluster.site.ask(leader, &Vec::from_iter(add.split(' ')));
+            let error = String::from_utf8_lossy(&said.stderr);
+            let is_added = said.status.success() || error.contains("a member already");
+            assert!(
+                is_added || ["try again", "lead", "quorum"].iter().any(|it| error.contains(it)),
+                "{error}"
+            );
+            is_added
+        });
+    }
+    let address = cluster.client_address(wait_for_leader(&cluster.site));
+    let mut clients = Vec::from_iter((0..CLIENTS_MAX).map(|_| connect(address)));
+    let refusal = exchange(clients.last_mut().unwrap(), b"PING\r\n");
+    assert!(refusal.starts_with("-ERR max number of clients reached: 190,"), "{refusal}");
 }
