@@ -244,9 +244,14 @@ impl Data {
 
     /// Answers an `EXEC` without a log entry, or returns false if it needs one.
     fn answer_without_log(&mut self, id: RequestId, exec: &mut Exec) -> bool {
-        let Some(client) = self.clients.get_mut(id.client_id) else { return true };
-        let own_watches = || std::mem::take(&mut client.watches);
-        let reply = if exec.watches.get_or_insert_with(own_watches).failed {
+        if exec.watches.is_none() {
+            exec.watches = self.clients.update(id.client_id, |client| {
+                client.count_for(id.sequence, client.watches.bytes);
+                std::mem::take(&mut client.watches)
+            });
+        }
+        let Some(watches) = &exec.watches else { return true };
+        let reply = if watches.failed {
             Reply::NullArray
         } else if exec.needs_the_log() {
             return false;
@@ -302,6 +307,8 @@ impl Data {
             all.steps += one.steps;
             all.longest_bytes = all.longest_bytes.max(one.longest_bytes);
         }
+        // The batch also keeps the replies to queued commands such as `ECHO`.
+        all.steps = all.steps.max(exec.queue.bytes / Estimate::STEP_BYTES);
         all
     }
 

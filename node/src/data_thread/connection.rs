@@ -222,7 +222,7 @@ fn end_of_input(handle: &Rc<Handle>, id: ClientId, rest: &mut BytesMut) {
 
 /// Passes on the received requests. Stops early if the event loop has to run, or if the
 /// client has reached a limit. Returns true if `rest` may still hold complete requests.
-fn parse_requests(
+pub(super) fn parse_requests(
     handle: &Rc<Handle>,
     id: ClientId,
     connection: &ClientSocket,
@@ -268,11 +268,7 @@ fn parse_requests(
     if consumed > 0 {
         *parser = RequestParser::default();
     }
-    // Reserve memory for a whole value, so that its bytes are not copied to larger buffers
-    // again and again. The kernel provides this memory only when bytes are written to it.
-    if rest.len() >= READ_BYTES && rest.capacity() - rest.len() < READ_BYTES {
-        rest.reserve(parser.bytes_expected().saturating_sub(rest.len()) + READ_BYTES);
-    }
+    // Reserve no memory for the announced length of a value: the client may never send it.
     thread.data.clients.received(id, rest.len() + parser.memory_bytes());
     if thread.connections.commands > commands_before {
         connection.last_request_at.set(Instant::now());

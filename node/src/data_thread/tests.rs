@@ -17,6 +17,21 @@ async fn until(handle: &Handle, holds: impl Fn(&DataThread) -> bool) {
     }
 }
 
+/// The memory limit counts only the received bytes of a request.
+#[test]
+fn announced_length_of_a_value_takes_no_memory() {
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let _client = std::net::TcpStream::connect(alone.listen().await).expect("it listens");
+        until(&alone.handle, |thread| thread.connections.received == 1).await;
+        let first = alone.handle.thread.borrow().connections.sockets.clone().into_iter().next();
+        let (id, socket) = first.expect("a connection");
+        let bytes = [&b"*2\r\n$3\r\nGET\r\n$4000000\r\n"[..], &[b'k'; 70_000]].concat();
+        let (mut parser, mut rest) = Default::default();
+        connection::parse_requests(&alone.handle, id, &socket, &mut parser, &mut rest, &bytes);
+        assert!((70_000..200_000).contains(&rest.capacity()), "{}", rest.capacity());
+    });
+}
+
 /// The event loop has new work after each iteration, as under the long writes of another node. It
 /// must read the requests of its own clients in between.
 #[test]

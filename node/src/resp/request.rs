@@ -95,8 +95,6 @@ pub struct RequestParser {
     missing: Option<usize>,
     position: usize,
     scanned: usize,
-    /// Where the current value ends, if its header has arrived but not the whole value.
-    wanted: usize,
     arguments: SmallVec<[Range<usize>; 8]>,
     /// The words of an inline command, after the quotes and escapes were resolved.
     scratch: Vec<u8>,
@@ -136,12 +134,6 @@ impl RequestParser {
         self.forget();
         let arguments = self.arguments.drain(..).map(|range| &buffer[range]).collect();
         Ok(Some(ParsedRequest { consumed, arguments }))
-    }
-
-    /// Returns the length of the request up to the end of the value that is arriving, so that the
-    /// caller can reserve memory for it. The result never exceeds the limits.
-    pub fn bytes_expected(&self) -> usize {
-        self.wanted
     }
 
     fn multibulk_header(&mut self, buffer: &[u8], limits: &RequestLimits) -> Parsed<usize> {
@@ -187,7 +179,7 @@ impl RequestParser {
         }
         if buffer.len() < end {
             // The value is incomplete. Go back, so that the next call parses this header again.
-            (self.position, self.scanned, self.wanted) = (start, start, end);
+            (self.position, self.scanned) = (start, start);
             return Ok(None);
         }
         (self.position, self.scanned) = (end, end);
@@ -253,7 +245,7 @@ impl RequestParser {
     /// Resets the position, for the next request.
     fn forget(&mut self) {
         self.missing = None;
-        (self.position, self.scanned, self.wanted) = (0, 0, 0);
+        (self.position, self.scanned) = (0, 0);
     }
 }
 

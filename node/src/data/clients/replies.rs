@@ -127,6 +127,14 @@ impl Client {
         sequence
     }
 
+    /// Counts more memory for a request, until it is answered.
+    pub(in crate::data) fn count_for(&mut self, sequence: Sequence, bytes: usize) {
+        let queue = &mut self.replies;
+        let request = &mut queue.pending[(sequence.0 - queue.front.0) as usize];
+        request.request_bytes += u32::try_from(bytes).expect("a request is smaller than 4 GiB");
+        queue.request_bytes += bytes;
+    }
+
     /// See [`Clients::set_stage`](super::Clients::set_stage).
     pub(super) fn set_stage(&mut self, sequence: Sequence, stage: Stage, expected_bytes: usize) {
         let queue = &mut self.replies;

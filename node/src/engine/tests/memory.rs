@@ -505,3 +505,45 @@ fn client_that_leaves_replies_unread_is_closed_after_a_time_limit() {
         }
     }
 }
+
+/// The node has lost its leader for a moment, so the `EXEC` waits. It has taken the watched keys from its connection.
+#[test]
+fn watched_keys_of_a_waiting_transaction_are_counted() {
+    let (mut node, client) = TestNode::single();
+    node.ask(client, &[b"WATCH", &[b'k'; 60_000]]);
+    node.turn();
+    node.engine.data.standing.service = crate::exchange::Service::NoLeader;
+    for words in [&[&b"MULTI"[..]][..], &[b"GET", b"k"], &[b"EXEC"]] {
+        node.ask(client, words);
+    }
+    assert!(node.engine.data.clients.bytes() > 60_000);
+    node.turn();
+    assert!(node.read_text(client).ends_with("*1\r\n$-1\r\n"));
+    assert!(node.engine.data.clients.bytes() < 60_000);
+}
+
+/// A batch keeps these requests also if their connections close. So they must fill it.
+#[test]
+fn long_requests_fill_a_batch_even_if_they_are_not_in_the_log() {
+    let key = [b'k'; 60_000];
+    for is_transaction in [true, false] {
+        let (mut node, client) = TestNode::single();
+        if is_transaction {
+            node.ask(client, &[b"MULTI"]);
+            let echo = node.engine.data.command(node.now, client, &[b"ECHO", b"x"]).unwrap();
+            node.engine.data.answered(
+                node.now,
+                client,
+                echo,
+                crate::resp::Reply::error("x".repeat(3 << 20)),
+            );
+            node.ask(client, &[b"GET", b"k"]);
+            node.ask(client, &[b"EXEC"]);
+        } else {
+            node.ask(client, &[b"SET", b"k", b"v"]);
+            (0..40).for_each(|_| node.ask(client, &[b"EXISTS", &key]));
+        }
+        node.ask(client, &[b"SET", b"k", b"v"]);
+        assert_eq!(node.engine.data.clients.holding_count(), 1, "{is_transaction}");
+    }
+}

@@ -151,7 +151,6 @@ fn headers_reserve_nothing() {
         let mut parser = RequestParser::default();
         assert_eq!(parser.parse(bytes.as_bytes(), &limits), Ok(None), "{bytes:?}");
         assert_eq!(held(&parser), 0, "{bytes:?}");
-        assert!(parser.bytes_expected() <= (8 << 20) + 64);
     }
 }
 
@@ -166,7 +165,6 @@ fn half_a_request_is_not_scanned_again() {
     while buffer.len() < header + 1_000_000 {
         assert_eq!(parser.parse(&buffer, &limits), Ok(None));
         assert_eq!(parser.arguments.len(), 1);
-        assert_eq!(parser.bytes_expected(), header + 1_000_002);
         buffer.extend_from_slice(&[b'v'; 1000]);
     }
     buffer.extend_from_slice(b"\r\n");
