@@ -167,7 +167,8 @@ impl Data {
                     now.mono_us >= client.unanswered(read.id.sequence).arrived_us + hold_us
                 })
         };
-        let oldest_round = self.reads.in_rounds.values().take(1).flatten();
+        let oldest_round =
+            self.reads.in_rounds.values().filter(|it| !it.is_empty()).take(1).flatten();
         let mut waiting = oldest_round.chain(self.reads.confirmed.past_deadline());
         if self.standing.service != Service::Leads && waiting.any(is_overdue) {
             drop(waiting);

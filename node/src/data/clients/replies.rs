@@ -43,8 +43,11 @@ impl ReplyBuffer {
         self.first.len() - self.sent_bytes + behind
     }
 
+    /// Returns the buffer for the next reply. A partly sent buffer gets no more replies. Otherwise it
+    /// would never be freed while a client reads slowly.
     fn tail(&mut self) -> &mut Vec<u8> {
-        if self.behind.back().unwrap_or(&self.first).len() >= PIECE_BYTES {
+        let is_partly_sent = self.behind.is_empty() && self.sent_bytes > 0;
+        if is_partly_sent || self.behind.back().unwrap_or(&self.first).len() >= PIECE_BYTES {
             self.behind.push_back(Vec::new());
         }
         self.behind.back_mut().unwrap_or(&mut self.first)

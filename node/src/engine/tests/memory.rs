@@ -547,3 +547,21 @@ fn long_requests_fill_a_batch_even_if_they_are_not_in_the_log() {
         assert_eq!(node.engine.data.clients.holding_count(), 1, "{is_transaction}");
     }
 }
+
+/// A stranger reads its replies through a small TCP window, so each write to its socket is partial.
+#[test]
+fn stranger_that_reads_slowly_takes_no_memory_of_the_users() {
+    let (mut node, _user) = TestNode::single();
+    let data = &mut node.engine.data;
+    let before = data.clients.bytes();
+    let stranger =
+        data.clients.open(|id| ConnectionState::new(id, "a:1".into(), "b:1".into(), false, 0));
+    let reply = crate::resp::Reply::error("x".repeat(1_900));
+    for _ in 0..5_000 {
+        while data.clients.has_room(stranger) {
+            data.answer(stranger, crate::metrics::Op::Local, &reply);
+        }
+        assert_eq!(data.clients.bytes(), before);
+        data.clients.update(stranger, |client| client.has_sent(client.next_write().len().min(100)));
+    }
+}
