@@ -451,5 +451,5 @@ fn silent_program_is_named(site: &Site) {
         on("cat /proc/[0-9]*/cmdline 2>/dev/null; true").contains("sleep\x00600").then_some(())
     });
     site.ctl(inventory, &["up", "--dry-run"]).says("the node program on n1 was changed");
-    site.ctl(inventory, &["status"]).says("the node program on n1");
+    site.ctl(inventory, &["status"]).says("the node program on n1 was changed");
 }

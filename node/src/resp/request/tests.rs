@@ -165,6 +165,7 @@ fn half_a_request_is_not_scanned_again() {
     while buffer.len() < header + 1_000_000 {
         assert_eq!(parser.parse(&buffer, &limits), Ok(None));
         assert_eq!(parser.arguments.len(), 1);
+        assert_eq!(&buffer[parser.position..header], b"$1000000\r\n");
         buffer.extend_from_slice(&[b'v'; 1000]);
     }
     buffer.extend_from_slice(b"\r\n");
