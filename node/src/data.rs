@@ -109,8 +109,8 @@ impl Data {
         data
     }
 
-    /// Removes a connection with its waiting requests, because their memory no longer counts. Its
-    /// requests in batches may still be executed, without a reply.
+    /// Removes a connection. Drops its waiting requests too, because the memory limit no longer counts
+    /// them. Its requests in batches may still be executed, without a reply.
     pub fn close(&mut self, id: ClientId) {
         if self.clients.remove(id).is_some_and(|client| client.count_in(Stage::Read) > 0) {
             self.reads.forget(id);

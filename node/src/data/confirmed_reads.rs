@@ -67,7 +67,8 @@ impl ConfirmedReads {
         reads.push_back(read);
     }
 
-    /// Removes the reads of a connection, except the one that the other thread is serving.
+    /// Removes the reads of a closed connection. A long read that has begun stays, because
+    /// [`Data::finish_long_read`] needs it.
     pub(super) fn forget(&mut self, id: ClientId) {
         if self.serving == Some(id) {
             self.reads.entry(id).and_modify(|reads| reads.truncate(1));

@@ -63,6 +63,7 @@ impl PendingReads {
         self.in_rounds.keys().next().map_or(self.last_round, |oldest| oldest - 1)
     }
 
+    /// Removes the reads of a closed connection. This can leave a round without reads.
     pub(super) fn forget(&mut self, id: ClientId) {
         for reads in self.in_rounds.values_mut().chain([&mut self.waiting]) {
             reads.retain(|read| read.id.client_id != id);

@@ -268,7 +268,7 @@ pub(super) fn parse_requests(
     if consumed > 0 {
         *parser = RequestParser::default();
     }
-    // Reserve no memory for the announced length of a value: the client may never send it.
+    // The memory limit counts only received bytes. So `rest` must not reserve space for missing ones.
     thread.data.clients.received(id, rest.len() + parser.memory_bytes());
     if thread.connections.commands > commands_before {
         connection.last_request_at.set(Instant::now());
