@@ -401,6 +401,34 @@ fn files_that_another_account_has_put_into_a_shared_folder_are_not_used() {
     }
 }
 
+/// The other account has put links in the places of a trace and of a start request.
+#[test]
+fn cluster_in_a_folder_of_another_account_is_not_used() {
+    let top = tempfile::tempdir().unwrap();
+    let (dir, secret) = (top.path().join("ann"), top.path().join("secret"));
+    let port = crate::make_target::free_base_port().to_string();
+    let dir = dir.to_str().unwrap();
+    paxosctl(&["run", "--servers", "1", "--duration", "1s", "--base-port", &port, "--dir", dir]);
+    let cluster = format!("{dir}/{port}");
+    paxosctl(&["-i", &cluster, "logs"]).expect(0);
+
+    std::fs::write(&secret, "secret line\n").unwrap();
+    let trace = format!("{cluster}/n1/stderr.log");
+    std::fs::remove_file(&trace).unwrap();
+    std::os::unix::fs::symlink(&secret, &trace).unwrap();
+    for foreign in [dir, &cluster, &trace] {
+        let give = |account| std::os::unix::fs::lchown(foreign, Some(account), None);
+        if give(65_534).is_err() {
+            return crate::skipped("only root can create files of another account");
+        }
+        for command in ["logs", "start", "status"] {
+            let said = paxosctl(&["-i", &cluster, command]).never_says("secret line");
+            said.expect(2).says(&format!("another account can write to {foreign}"));
+        }
+        give(0).unwrap();
+    }
+}
+
 #[test]
 fn passwords_are_refused_as_arguments() {
     // All hosts of this inventory have loopback addresses.
