@@ -90,6 +90,18 @@ fn host_hides_no_warning_about_another_host() {
     site.lab.output("n1", copy).unwrap();
     pose_as_node(&site, "n2", &page);
     site.ctl(inventory, &["status"]).says("non-member").says("the node program on n1 was changed");
+
+    // Another program answers at the HTTP port of n1.
+    let answer = r#"setsid perl -MIO::Socket::INET -e '
+        $SIG{PIPE} = "IGNORE"; $port = IO::Socket::INET->new(LocalPort => 7381, Listen => 9, ReuseAddr => 1);
+        while ($peer = $port->accept) { sysread $peer, $_, 999; print $peer "HTTP/1.0 200 OK\r\n\r\nx" }
+        ' </dev/null >/dev/null 2>&1 &"#;
+    site.lab.output("n1", answer).unwrap();
+    eventually("the program listens", || {
+        let connect = "bash -c 'echo > /dev/tcp/127.0.0.1/7381'";
+        site.lab.run("n1", connect).unwrap().status.success().then_some(())
+    });
+    site.ctl(inventory, &["status"]).says("the node program on n1 was changed");
 }
 
 /// n3 was removed. Its host says that n3 leads a newer configuration with n1, and that n2 was removed. If

@@ -271,7 +271,7 @@ impl StatusReader {
         let samples = scrape::scrape_all(&self.targets, deadlines, self.fallback.clone()).await;
         let mut status = health::judge(&samples, &self.expectations);
         let (changed, unfinished) = tokio::join!(
-            self.changed_on_stopped_hosts(&samples, end),
+            self.changed_without_status(&samples, end),
             timeout_at(end.into(), self.unfinished(&status.rows))
         );
         status.hints.extend(changed);
@@ -282,13 +282,18 @@ impl StatusReader {
         status
     }
 
-    /// Returns a hint for each changed installation whose node is down or frozen. Other nodes report it themselves.
-    /// Only the sample of a host says whether its node is down. Its row also depends on other hosts, which may lie.
-    async fn changed_on_stopped_hosts(&self, samples: &[Sample], end: Instant) -> Vec<String> {
+    /// Returns a hint for each changed installation whose node gives no status: it is down or frozen,
+    /// or something else answers at its port. Other nodes report a change themselves.
+    /// This depends only on the sample of the host. Its row also depends on other hosts, which may lie.
+    async fn changed_without_status(&self, samples: &[Sample], end: Instant) -> Vec<String> {
+        use Failure::{NoLogin, Silent, Unreachable};
         let mut reads = JoinSet::new();
-        let is_down =
-            |it: &Sample| matches!(it.outcome, Err(Failure::Stopped(_) | Failure::Frozen(_)));
-        for (host, _) in self.hosts.iter().zip(samples).filter(|(_, sample)| is_down(sample)) {
+        let needs_ssh = |(_, sample): &(&Host, &Sample)| match sample.outcome {
+            // After these failures, ssh has not worked just now.
+            Ok(_) | Err(Silent(_) | Unreachable(_) | NoLogin(_)) => false,
+            Err(_) => self.fallback.is_some(),
+        };
+        for (host, _) in self.hosts.iter().zip(samples).filter(needs_ssh) {
             let (host, sessions) = (Arc::new(host.clone()), self.sessions.clone());
             // Another host can use up the time, so do not stay silent then.
             let too_late = format!(
