@@ -64,32 +64,7 @@ fn reply(one: &[u8], other: &[u8], query: &Query) -> Reply {
             other.len()
         ));
     }
-    // `lengths[i * width + j]` is the length of the longest common subsequence of the first `i`
-    // bytes of one value and the first `j` bytes of the other.
-    let width = other.len() + 1;
-    let mut lengths = vec![0u32; (one.len() + 1) * width];
-    for (i, left) in one.iter().enumerate() {
-        for (j, right) in other.iter().enumerate() {
-            let at = i * width + j;
-            lengths[at + width + 1] = match left == right {
-                true => lengths[at] + 1,
-                false => lengths[at + 1].max(lengths[at + width]),
-            };
-        }
-    }
-    // Where the bytes of the subsequence are in the two values, from the last byte to the first.
-    let mut steps = Vec::new();
-    let (mut i, mut j) = (one.len(), other.len());
-    while i > 0 && j > 0 {
-        if one[i - 1] == other[j - 1] {
-            (i, j) = (i - 1, j - 1);
-            steps.push([i, j]);
-        } else if lengths[(i - 1) * width + j] > lengths[i * width + j - 1] {
-            i -= 1;
-        } else {
-            j -= 1;
-        }
-    }
+    let steps = steps(one, other);
     let integer = |value: usize| Reply::Integer(value as i64);
     if query.with_length {
         return integer(steps.len());
@@ -110,4 +85,37 @@ fn reply(one: &[u8], other: &[u8], query: &Query) -> Reply {
     });
     let matches = Reply::Array(matches.collect());
     Reply::map([("matches", matches), ("len", integer(steps.len()))])
+}
+
+/// Returns where the bytes of the subsequence are in the two values, from the last byte to the first.
+fn steps(one: &[u8], other: &[u8]) -> Vec<[usize; 2]> {
+    // The cell (i, j) of the table is the length of the longest common subsequence of `one[..=i]` and
+    // `other[..=j]`. It fits into 16 bits, because the shorter value has less than 4 KiB.
+    // To save memory, keep only the last row, and one bit for each cell: whether the cell above it is
+    // larger than the cell on its left.
+    let mut row = vec![0u16; other.len()];
+    let mut goes_up = vec![0u8; (one.len() * other.len()).div_ceil(8)];
+    for (i, byte) in one.iter().enumerate() {
+        let (mut diagonal, mut left) = (0, 0);
+        for (j, (other_byte, cell)) in other.iter().zip(&mut row).enumerate() {
+            let (above, at) = (*cell, i * other.len() + j);
+            goes_up[at / 8] |= u8::from(above > left) << (at % 8);
+            *cell = if byte == other_byte { diagonal + 1 } else { above.max(left) };
+            (diagonal, left) = (above, *cell);
+        }
+    }
+    let mut steps = Vec::new();
+    let (mut i, mut j) = (one.len(), other.len());
+    while i > 0 && j > 0 {
+        let at = (i - 1) * other.len() + (j - 1);
+        if one[i - 1] == other[j - 1] {
+            (i, j) = (i - 1, j - 1);
+            steps.push([i, j]);
+        } else if goes_up[at / 8] & (1 << (at % 8)) != 0 {
+            i -= 1;
+        } else {
+            j -= 1;
+        }
+    }
+    steps
 }
