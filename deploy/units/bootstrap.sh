@@ -131,7 +131,7 @@ give() {
     case $owner in
         root) refuse_link; give_current "$3" ;;
         {{user}}) ;;
-        *) refuse "$1" "is in a folder of $owner: log in as $owner" ;;
+        *) refuse "$1" "is in a folder of $owner: log in as $owner if you trust this account" ;;
     esac
     # {{user}} can stop its own processes, so release the lock before they start.
     exec 5>&-; cd /
