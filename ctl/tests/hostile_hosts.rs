@@ -94,7 +94,8 @@ fn host_hides_no_warning_about_another_host() {
     // Another program answers at the HTTP port of n1.
     let answer = r#"setsid perl -MIO::Socket::INET -e '
         $SIG{PIPE} = "IGNORE"; $port = IO::Socket::INET->new(LocalPort => 7381, Listen => 9, ReuseAddr => 1);
-        while ($peer = $port->accept) { sysread $peer, $_, 999; print $peer "HTTP/1.0 200 OK\r\n\r\nx" }
+        while ($peer = $port->accept) {
+            sysread $peer, $_, 999; print $peer "HTTP/1.0 200 OK\r\n\r\nx"; close $peer }
         ' </dev/null >/dev/null 2>&1 &"#;
     site.lab.output("n1", answer).unwrap();
     eventually("the program listens", || {
