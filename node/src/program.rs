@@ -1,11 +1,14 @@
 //! Identifies this program, and notices if it was changed on the host. `paxosctl` installs a program in
 //! the folder `releases/DIGEST`, and the link `current` selects the program for the next start.
 
+use std::fs::File;
+use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex, OnceLock};
 
-use ring::digest::{SHA256, digest};
+use config::file_owners::is_shared;
+use ring::digest::{Context, SHA256};
 
 /// The name of a release is this many bytes of its digest, as hex digits.
 const NAME_BYTES: usize = 6;
@@ -23,15 +26,24 @@ static DEPLOY_FOLDER: OnceLock<PathBuf> = OnceLock::new();
 /// Finds out whether `paxosctl` has installed this node. Call this before the first use of [`BUILD`].
 /// The place of the settings decides, because a changed program can run from any folder.
 pub(crate) fn find_installation(config_path: &Path) {
-    let folder = config_path.with_file_name("");
-    if folder.join("service.sh").exists() {
+    if let Some(folder) = deploy_folder(config_path) {
         DEPLOY_FOLDER.get_or_init(|| folder);
     }
 }
 
+/// `paxosctl` never installs into a shared folder. There, another account may have created the files.
+fn deploy_folder(config_path: &Path) -> Option<PathBuf> {
+    let folder = std::path::absolute(config_path).ok()?.with_file_name("");
+    (!is_shared(&folder) && folder.join("service.sh").exists()).then_some(folder)
+}
+
 fn release_name(program: &Path) -> Option<String> {
-    let bytes = std::fs::read(program).ok()?;
-    Some(hex::encode(&digest(&SHA256, &bytes).as_ref()[..NAME_BYTES]))
+    let (mut file, mut digest) = (File::open(program).ok()?, Context::new(&SHA256));
+    let mut chunk = vec![0; 64 << 10];
+    while let count @ 1.. = file.read(&mut chunk).ok()? {
+        digest.update(&chunk[..count]);
+    }
+    Some(hex::encode(&digest.finish().as_ref()[..NAME_BYTES]))
 }
 
 /// Returns true if this program is no installed release, or if the next start would run
@@ -60,6 +72,18 @@ fn next_release(deploy_folder: &Path) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn files_in_a_shared_folder_are_no_installation() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = folder.path().join("node.toml");
+        std::fs::write(folder.path().join("service.sh"), "").unwrap();
+        assert_eq!(super::deploy_folder(&config).as_deref(), Some(folder.path()));
+        std::fs::set_permissions(&folder, PermissionsExt::from_mode(0o1777)).unwrap();
+        assert_eq!(super::deploy_folder(&config), None);
+    }
+
     /// Reading a device or a named pipe may never end.
     #[test]
     fn only_a_regular_file_is_a_release() {
