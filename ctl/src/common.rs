@@ -375,11 +375,11 @@ pub fn check_paths(command: &str, matches: &ArgMatches) -> Result<()> {
                     .because("only `-i` reads from stdin, and only `backup` writes to stdout")
                     .hint("name a file"));
             }
-            // Commands check a default path only if they use it.
-            _ if matches.value_source(name) == Some(ValueSource::DefaultValue) => {}
             "dir" | "out" | "file" => {
                 paths.try_for_each(|path| foreign_files::refuse_planted(path))?
             }
+            // Commands check a default input only if they use it.
+            _ if matches.value_source(name) == Some(ValueSource::DefaultValue) => {}
             _ => paths.try_for_each(|path| foreign_files::refuse_planted_input(path))?,
         }
     }

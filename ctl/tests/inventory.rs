@@ -332,6 +332,10 @@ fn files_that_another_account_has_put_into_a_shared_folder_are_not_used() {
         refused(&format!("{line} --base-port {port}"));
     }
     refused("dev compose");
+    std::os::unix::fs::symlink(&victim, shared.join(".monitor")).unwrap();
+    plant(".monitor").unwrap();
+    refused("monitor down");
+    std::fs::remove_file(shared.join(".monitor")).unwrap();
     assert_eq!(std::fs::read_dir(shared.join(".run")).unwrap().count(), 0);
 
     std::fs::write(shared.join("mine.toml"), run("init 127.0.0.1").expect(0).stdout).unwrap();
