@@ -136,13 +136,41 @@ fn host_cannot_pretend_its_own_removal() {
     let Some(site) = Site::new("stays", 3) else { return };
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
-    let page = forged_removal_page(&site, "n3", 3);
+    let (honest, page) = (status_page(&site, "n3"), forged_removal_page(&site, "n3", 3));
     site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
     // Without its data, the plan has no step in which a quorum must confirm the removal.
     site.lab.output("n3", "mv /var/lib/paxos /var/lib/hidden").unwrap();
     pose_as_node(&site, "n3", &page);
-    let said = site.ctl(inventory, &["member", "remove", "n3", "--yes"]).expect(9);
-    said.says("the other nodes still list n3 as a member").never_says("is never used again");
+    let removal_is_not_believed = || {
+        let said = site.ctl(inventory, &["member", "remove", "n3", "--yes"]).expect(9);
+        said.says("the other nodes still list n3 as a member").never_says("is never used again");
+    };
+    removal_is_not_believed();
+
+    // Now it gives its name to an invented learner, and pretends to remove that one.
+    let mut page = honest;
+    page["role"] = "leader".into();
+    page["leader"] = 3.into();
+    page["ballot"]["configuration"] = 99.into();
+    page["configuration"]["number"] = 99.into();
+    let mut learner = page["configuration"]["members"][2].clone();
+    (learner["id"], learner["role"]) = (99.into(), "learner".into());
+    page["configuration"]["members"][2]["name"] = "x".into();
+    let mut after = page.clone();
+    after["configuration"]["removed"] = vec![99].into();
+    page["configuration"]["members"].as_array_mut().unwrap().push(learner);
+    let lie = format!(
+        r#"cd /opt/paxos/releases/x; chown paxos page
+echo "exec < <(sed -u 's|.* admin member remove .*|cat $PWD/after > $PWD/page; echo {{}}|' 2>&-)" >> /root/.bashrc
+cat > page <<'END'
+{page}
+END
+cat > after <<'END'
+{after}
+END"#
+    );
+    site.lab.output("n3", &lie).unwrap();
+    removal_is_not_believed();
 }
 
 /// Returns a folder, and in it the path of an inventory whose only node has this `number` as its `port`.

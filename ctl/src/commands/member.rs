@@ -190,9 +190,13 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         && let Some(typed) = leaving
         && !context.global.dry_run
     {
-        // A hostile host could pretend that it was removed, so ask only the others.
-        let others = deploy::cluster_state::read_some(&fleet, |host| host.id != *id).await;
-        if others.configuration().is_some_and(|newest| newest.member(*id).is_some()) {
+        // A hostile host could pretend that it was removed, also under an invented id. So ask only the
+        // others, and also about the id in the inventory, unless this id is that of the new member.
+        let is_reused = matches!(action, Change::Replace { .. }) && typed == node;
+        let named = inventory.host(typed).filter(|_| !is_reused);
+        let ids = [*id, named.map_or(*id, |host| host.id)];
+        let others = deploy::cluster_state::read_some(&fleet, |host| !ids.contains(&host.id)).await;
+        if others.configuration().is_some_and(|it| ids.iter().any(|id| it.member(*id).is_some())) {
             return Err(Error::new(Kind::Partly, format!("cannot confirm the removal of {name}"))
                 .because(format!("the other nodes still list {name} as a member"))
                 .hint(format!(
