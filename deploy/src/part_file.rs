@@ -1,7 +1,7 @@
 //! Writes files on this machine under a temporary name until they are complete. An incomplete file
 //! may hold data of clients. It is removed when its command ends, or by the next command.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File, Permissions, TryLockError};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
@@ -53,10 +53,11 @@ impl PartFile {
         loop {
             // Keep only the kind of an error, because its text has a path that the user does not know.
             let file = builder.tempfile_in(path_of(&opened)).map_err(|error| error.kind())?;
-            // Ignore the error, because some network file systems do not support locks.
-            let _ = file.as_file().lock();
-            // If another command has removed the file before it was locked, create it again.
-            if file.path().exists() {
+            // Never wait, because every account that can read the file can lock it. Ignore other errors,
+            // because some network file systems do not support locks.
+            let is_taken = matches!(file.as_file().try_lock(), Err(TryLockError::WouldBlock));
+            // If another process has locked or removed the file first, create a new one.
+            if !is_taken && file.path().exists() {
                 let path =
                     std::path::absolute(folder)?.join(file.path().file_name().unwrap_or_default());
                 return Ok(PartFile { file, folder: opened, path });
@@ -187,6 +188,26 @@ mod tests {
         assert_eq!(foreign.exists(), is_foreign, "its owner could replace it before it is opened");
         assert_eq!(fs::read_to_string(path("victim")).unwrap(), "kept");
         assert!(pipe.exists());
+    }
+
+    /// The reader stands for another account. It locks each new file that it can, and keeps the lock.
+    #[test]
+    fn reader_that_locks_new_files_blocks_no_command() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("plan");
+        let writer = std::thread::spawn(move || {
+            for _ in 0..5_000 {
+                PartFile::with_mode(&path, 0o644).unwrap();
+            }
+        });
+        let mut locked = Vec::new();
+        while !writer.is_finished() {
+            let entries = fs::read_dir(&folder).unwrap().flatten();
+            let files = entries.flat_map(|entry| File::open(entry.path()));
+            locked.extend(files.filter(|file| file.try_lock().is_ok()));
+            locked.retain(|file| file.metadata().unwrap().nlink() > 0);
+        }
+        writer.join().unwrap();
     }
 
     #[test]
