@@ -142,6 +142,9 @@ fn pitfall_93_changed_host_key_is_refused_by_every_command() {
     with_home(&shared, &command).expect(0);
     fs::rename(&known_hosts, shared.join(".ssh/known_hosts")).unwrap();
     with_home(&shared, &command).expect(3).says("Host key verification failed");
+    let global = format!("GlobalKnownHostsFile {:?}", shared.join(".ssh/known_hosts"));
+    fs::write(home.join(".ssh/config"), global).unwrap();
+    with_home(&home, &command).expect(3).says("Host key verification failed");
     fs::rename(shared.join(".ssh/known_hosts"), &known_hosts).unwrap();
 
     // A new key beside the recorded one is no change, although ssh prefers the type of the new key.

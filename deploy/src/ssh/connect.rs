@@ -90,7 +90,7 @@ impl Session {
     /// Opens a new connection, so that ssh compares the key that the host has now with the recorded ones.
     pub async fn log_in(destination: &Destination, settings: &Settings) -> Result<Session> {
         let block =
-            |hop: &Hop| format!("Host {}\n{}", hop.address, known_hosts_line(&hop.known_hosts));
+            |hop: &Hop| format!("Host {}\n{}", hop.address, known_hosts_lines(&hop.known_hosts));
         let files = settings.0.iter().map(block).collect::<String>() + "Host *\n";
         let in_use = start_ssh(destination, settings, &files).await?.share().map_err(no_folder)?;
         Ok(Session::new(destination, in_use))
@@ -245,8 +245,8 @@ pub async fn scan_host_keys(destination: &Destination) -> Result<Vec<String>> {
     let file = scratch.path().join("known_hosts");
     // ssh must not compare the key with other files, because it would refuse a changed key without
     // showing it.
-    let first = known_hosts_line(std::slice::from_ref(&file))
-        + "GlobalKnownHostsFile /dev/null\nStrictHostKeyChecking accept-new\n";
+    let first =
+        known_hosts_lines(std::slice::from_ref(&file)) + "StrictHostKeyChecking accept-new\n";
     let outcome = start_ssh(destination, &settings, &first).await;
     let seen = fs::read_to_string(&file).unwrap_or_default();
     match outcome {
@@ -328,14 +328,14 @@ fn no_folder(error: impl std::fmt::Display) -> Error {
         .because(error)
 }
 
-/// Returns the line of ssh's configuration that names the known_hosts files. Leaves out a file whose path
+/// Returns the lines that make ssh read these known_hosts files, and no others. Leaves out a file whose path
 /// the configuration cannot contain. ssh then neither trusts nor revokes the keys in this file.
-fn known_hosts_line(files: &[PathBuf]) -> String {
+fn known_hosts_lines(files: &[PathBuf]) -> String {
     // Accounts of a Windows domain have a backslash in their home folder.
     let files = files.iter().map(|file| in_config(file).replace('\\', r"\\"));
     let files = files.filter(|file| fits_in_config(Path::new(&file.replace('\\', "_"))));
     let files: String = files.map(|file| format!(" \"{file}\"")).collect();
-    format!("UserKnownHostsFile{files}\n")
+    format!("UserKnownHostsFile{files}\nGlobalKnownHostsFile /dev/null\n")
 }
 
 /// Returns the text of the file for ssh's flag `-F`. This flag replaces the configuration of the
@@ -404,7 +404,7 @@ mod tests {
     fn ssh_gets_a_known_hosts_file_with_a_backslash() {
         let files = [r"/CORP\ann/keys\", "/a\"b", "/last"].map(PathBuf::from);
         let destination = Session::unconnected().destination;
-        let (ssh, _config) = ssh_command(&destination, &known_hosts_line(&files)).unwrap();
+        let (ssh, _config) = ssh_command(&destination, &known_hosts_lines(&files)).unwrap();
         let Ok(output) = ssh.into_std().args(["-G", "host"]).output() else {
             return eprintln!("skipped: ssh is not installed");
         };
