@@ -499,3 +499,17 @@ fn hostile_node_cannot_have_another_host_removed_in_its_place() {
     let plan = member::remove(&desired, &world.facts, "n2").unwrap();
     assert_eq!(plan.change.unwrap().leaves.unwrap().id, 2);
 }
+
+/// n2 is hostile, and says that it leads. It has invented a member whose name is the id of n2.
+#[test]
+fn hostile_node_cannot_have_an_invented_member_removed_in_its_place() {
+    let mut world = serving();
+    let members = &mut world.of(LEADER).status.as_mut().unwrap().configuration.members;
+    let mut invented = members[1].clone();
+    (invented.id, invented.name) = (99, "2".to_owned());
+    members.push(invented);
+    let desired =
+        DesiredState { inventory: &world.inventory, releases: &world.releases, fresh_uuid: "" };
+    let hint = member::remove(&desired, &world.facts, "2").unwrap_err().hint.unwrap();
+    assert_eq!(hint, "write n2 for the host with the id 2, or 99 for the member with the name 2");
+}

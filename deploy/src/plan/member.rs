@@ -202,11 +202,20 @@ impl<'a> MembershipPlanner<'a> {
         let named = live.members.iter().filter(|m| m.name == name).map(|m| m.id);
         let by_log = named.filter(fits_inventory).find(is_other);
         let by_inventory = || inventory.host(name).map(|host| host.id).filter(is_other);
-        let by_number = || {
-            let id = name.strip_prefix('n').unwrap_or(name).parse::<u32>().ok()?;
-            let is_known = live.member(id).is_some() || live.removed.contains(&id);
-            Some(id).filter(|_| is_known).filter(is_other)
-        };
+        let number = name.strip_prefix('n').unwrap_or(name).parse::<u32>().ok().filter(is_other);
+        let by_number =
+            || number.filter(|id| live.member(*id).is_some() || live.removed.contains(id));
+        // A hostile node could invent a member whose name is its own id, so that it stays a member.
+        if inventory.host(name).is_none()
+            && let (Some(id), Some(host)) = (by_log, number.and_then(|id| inventory.host_by_id(id)))
+            && id != host.id
+        {
+            let (other, cause) = (&host.name, format!("{name} may mean two members"));
+            return Err(self.error(Kind::Usage, name, cause).hint(format!(
+                "write {other} for the host with the id {}, or {id} for the member with the name {name}",
+                host.id
+            )));
+        }
         let Some(id) = by_log.or_else(by_inventory).or_else(by_number) else {
             let members = live.members.iter().map(|m| format!("{} (id {})", m.name, m.id));
             let members = members.collect::<Vec<_>>().join(", ");
