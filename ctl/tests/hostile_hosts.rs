@@ -400,6 +400,7 @@ fn changed_program_is_replaced(site: &Site) {
     on("cd /opt/paxos && cp -rL current new && echo x >> new/paxos-node && \
         name=releases/$(sha256sum < new/paxos-node | cut -c1-12) && mv new $name && ln -sfn $name current");
     assert!(status_warns());
+    site.ctrl_c_at(inventory, &["status", "--watch"], "n1 was changed").says("n1 was changed");
     site.ctl(inventory, &["restart"]).expect(7).says("the node program was changed");
     on(&format!(
         "cd /opt/paxos && rm -r $(readlink current) && ln -sfn releases/{} current",

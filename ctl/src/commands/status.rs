@@ -154,6 +154,7 @@ async fn read_details(
 
 async fn watch(args: &Args, context: &Context, reader: &StatusReader) -> ExitCode {
     let full_screen = context.ui.stdout_is_terminal && !context.json();
+    let mut said = Vec::new();
     loop {
         let began = Instant::now();
         let status = reader.once(READ_WITHIN).await;
@@ -163,6 +164,10 @@ async fn watch(args: &Args, context: &Context, reader: &StatusReader) -> ExitCod
             context.ui.json(&status);
         } else {
             context.ui.data(status.headline());
+            // A healthy cluster can have hints too, for example about a changed program.
+            let new = status.hints.iter().filter(|hint| !said.contains(*hint));
+            new.for_each(|hint| context.ui.hint(hint));
+            said.clone_from(&status.hints);
         }
         let rest = args.every.saturating_sub(began.elapsed());
         tokio::select! {
