@@ -511,5 +511,15 @@ fn hostile_node_cannot_have_an_invented_member_removed_in_its_place() {
     let desired =
         DesiredState { inventory: &world.inventory, releases: &world.releases, fresh_uuid: "" };
     let hint = member::remove(&desired, &world.facts, "2").unwrap_err().hint.unwrap();
-    assert_eq!(hint, "write n2 for the host with the id 2, or 99 for the member with the name 2");
+    assert_eq!(hint, "run the command again with `n2` or `99` instead of `2`");
+}
+
+/// The operator repeats the removal of a former member with the name n3.
+#[test]
+fn name_that_looks_like_an_id_selects_no_other_member() {
+    let mut world = serving();
+    world.of(LEADER).status.as_mut().unwrap().configuration.members[2].name = "c".to_owned();
+    world.inventory.hosts[2].name = "c".to_owned();
+    refuses(remove(&world, "n3"), Kind::Usage, &["no member with the name n3"]);
+    assert_eq!(remove(&world, "3").unwrap().change.unwrap().leaves.unwrap().name, "c");
 }

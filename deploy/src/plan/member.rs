@@ -188,8 +188,8 @@ impl<'a> MembershipPlanner<'a> {
         Ok(())
     }
 
-    /// Finds the member to remove by its name in the log or the inventory, or by an id such as `3`
-    /// or `n3`. An id also finds a member that an interrupted command has removed.
+    /// Finds the member to remove by its name in the log or the inventory, or by an id such as `3`.
+    /// `3` and `n3` also find a member that an interrupted command has removed.
     fn departing(&self, name: &str, new: Option<u32>) -> Result<DepartingMember> {
         let live = self.live;
         let is_other = |id: &u32| Some(*id) != new;
@@ -202,19 +202,24 @@ impl<'a> MembershipPlanner<'a> {
         let named = live.members.iter().filter(|m| m.name == name).map(|m| m.id);
         let by_log = named.filter(fits_inventory).find(is_other);
         let by_inventory = || inventory.host(name).map(|host| host.id).filter(is_other);
-        let number = name.strip_prefix('n').unwrap_or(name).parse::<u32>().ok().filter(is_other);
-        let by_number =
-            || number.filter(|id| live.member(*id).is_some() || live.removed.contains(id));
+        let number = |text: &str| text.parse::<u32>().ok().filter(is_other);
+        let by_number = || {
+            // The member with the id 3 may have another name than `n3`, so `n3` must not select it.
+            let removed = number(name.strip_prefix('n').unwrap_or(name));
+            let member = number(name).filter(|id| live.member(*id).is_some());
+            member.or(removed.filter(|id| live.removed.contains(id)))
+        };
         // A hostile node could invent a member whose name is its own id, so that it stays a member.
         if inventory.host(name).is_none()
-            && let (Some(id), Some(host)) = (by_log, number.and_then(|id| inventory.host_by_id(id)))
+            && let Some((id, host)) =
+                by_log.zip(number(name).and_then(|it| inventory.host_by_id(it)))
             && id != host.id
         {
-            let (other, cause) = (&host.name, format!("{name} may mean two members"));
-            return Err(self.error(Kind::Usage, name, cause).hint(format!(
-                "write {other} for the host with the id {}, or {id} for the member with the name {name}",
-                host.id
-            )));
+            let other = &host.name;
+            let cause = format!("{name} is the id of {other}, and the name of the member {id}");
+            let hint =
+                format!("run the command again with `{other}` or `{id}` instead of `{name}`");
+            return Err(self.error(Kind::Usage, name, cause).hint(hint));
         }
         let Some(id) = by_log.or_else(by_inventory).or_else(by_number) else {
             let members = live.members.iter().map(|m| format!("{} (id {})", m.name, m.id));
