@@ -19,6 +19,7 @@ const LONG_CELLS: usize = 1 << 20;
 /// Maximum number of cells in the table of lengths. Redis allows 128 Mi, but this would block other
 /// clients for a second.
 const CELLS_MAX: usize = 16 << 20;
+const _: () = assert!(CELLS_MAX.isqrt() <= u16::MAX as usize, "each length must fit into 16 bits");
 
 /// Without `with_length` and `with_ranges`, the reply is the subsequence itself.
 #[derive(Default)]
@@ -90,7 +91,7 @@ fn reply(one: &[u8], other: &[u8], query: &Query) -> Reply {
 /// Returns where the bytes of the subsequence are in the two values, from the last byte to the first.
 fn steps(one: &[u8], other: &[u8]) -> Vec<[usize; 2]> {
     // The cell (i, j) of the table is the length of the longest common subsequence of `one[..=i]` and
-    // `other[..=j]`. It fits into 16 bits, because the shorter value has less than 4 KiB.
+    // `other[..=j]`. It is at most the square root of `CELLS_MAX`.
     // To save memory, keep only the last row, and one bit for each cell: whether the cell above it is
     // larger than the cell on its left.
     let mut row = vec![0u16; other.len()];
