@@ -405,7 +405,7 @@ fn files_that_another_account_has_put_into_a_shared_folder_are_not_used() {
     }
 }
 
-/// The other account has put links in the places of a trace and of a start request.
+/// A link to a secret is in the place of a trace. Another account owns this link, or a folder above it.
 #[test]
 fn cluster_in_a_folder_of_another_account_is_not_used() {
     let top = tempfile::tempdir().unwrap();

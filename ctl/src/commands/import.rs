@@ -22,7 +22,7 @@ use crate::error::{Error, Kind, Result};
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The Redis server: `redis://[USER@]HOST[:PORT][/DATABASE]`. The password comes from the
-    /// environment variable REDISCLI_AUTH, which USER needs.
+    /// environment variable REDISCLI_AUTH. If the URL has a USER, this variable must be set.
     #[arg(value_name = "URL")]
     source: String,
     /// Import strings and hashes, and leave keys of other types out.

@@ -191,9 +191,10 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         && !context.global.dry_run
     {
         // A hostile host could pretend that it was removed, also under an invented id. So ask only the
-        // others, and also about the id in the inventory, unless this id is that of the new member.
-        let is_reused = matches!(action, Change::Replace { .. }) && typed == node;
-        let named = inventory.host(typed).filter(|_| !is_reused);
+        // other hosts, and also check the id that the inventory has for this name. After
+        // `member replace n1 n1`, that id belongs to the new member, so it must stay.
+        let is_name_reused = matches!(action, Change::Replace { .. }) && typed == node;
+        let named = inventory.host(typed).filter(|_| !is_name_reused);
         let ids = [*id, named.map_or(*id, |host| host.id)];
         let others = deploy::cluster_state::read_some(&fleet, |host| !ids.contains(&host.id)).await;
         if others.configuration().is_some_and(|it| ids.iter().any(|id| it.member(*id).is_some())) {

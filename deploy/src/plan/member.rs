@@ -204,9 +204,9 @@ impl<'a> MembershipPlanner<'a> {
         let by_inventory = || inventory.host(name).map(|host| host.id).filter(is_other);
         let number = |text: &str| text.parse::<u32>().ok().filter(is_other);
         let by_number = || {
-            // The member with the id 3 may have another name than `n3`, so `n3` must not select it.
-            let removed = number(name.strip_prefix('n').unwrap_or(name));
+            // `n3` selects no current member by its id, because the member 3 may have another name.
             let member = number(name).filter(|id| live.member(*id).is_some());
+            let removed = number(name.strip_prefix('n').unwrap_or(name));
             member.or(removed.filter(|id| live.removed.contains(id)))
         };
         // A hostile node could invent a member whose name is its own id, so that it stays a member.
