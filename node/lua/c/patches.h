@@ -40,7 +40,8 @@
 
 _Static_assert(sizeof(TValue) == 16 && offsetof(TValue, tt) == 8, "see Slot in ffi.rs");
 _Static_assert(sizeof(TString) == 24 && offsetof(TString, tsv.len) == 16, "see RawText in ffi.rs");
-_Static_assert(offsetof(lua_State, base) == 24, "see State in ffi.rs");
+_Static_assert(offsetof(lua_State, top) == 16 && offsetof(lua_State, base) == 24, "see State in ffi.rs");
+_Static_assert(LUA_MINSTACK == 20, "see FREE_SLOTS in ffi.rs");
 
 /* 1. Memory safety. */
 

@@ -1,10 +1,11 @@
-//! Runs the Lua scripts of Redis clients. This crate knows nothing of the store.
+//! Runs the Lua scripts and functions of Redis clients. This crate knows nothing of the store.
 //!
 //! Every node runs every script. So a script must not crash the process, must end, and must give
 //! the same result everywhere. Four rules provide that:
 //!
 //! 1. **One block of memory.** Each thread has a block from which Lua allocates. Before each script,
-//!    the block is restored to its first state. So a script sees nothing of earlier scripts.
+//!    the block is restored to its first state. So a script sees nothing of earlier scripts,
+//!    and each call of a function first runs the body of its library again.
 //! 2. **No garbage collector.** A script may allocate [`MEMORY_BYTES`] in total.
 //! 3. **All work costs steps.** `c/patches.h` makes each loop in Lua's C source count its rounds.
 //!    A step takes a few nanoseconds.
@@ -20,6 +21,7 @@
 
 #![deny(unsafe_code)]
 
+mod flags;
 mod host;
 mod library;
 mod replies;
@@ -27,7 +29,8 @@ mod script;
 #[allow(unsafe_code)]
 mod vm;
 
+pub use flags::Flags;
 pub use host::{Answer, Host, Protocol, Stop};
-pub use library::sha1_hex;
-pub use script::{CompileError, Input, Outcome, Script};
+pub use library::{INVALID_NAME, is_valid_name, sha1_hex};
+pub use script::{CompileError, Function, Input, Kind, LoadError, Outcome, Script};
 pub use vm::MEMORY_BYTES;

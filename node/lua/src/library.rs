@@ -7,11 +7,14 @@ mod json_encode;
 mod math;
 mod msgpack;
 mod redis;
+mod register;
 mod strings;
 mod structs;
 
 pub(crate) use base::{as_bytes, describe};
 pub use redis::sha1_hex;
+pub use register::{INVALID_NAME, is_valid_name};
+pub(crate) use register::{Registered, begin_registration, end_registration};
 
 use crate::vm::{Lua, Native, Table, Value};
 
@@ -45,6 +48,7 @@ pub(crate) fn install(lua: Lua) {
     let guard = lua.table(0);
     define(lua, guard, &[("__index", base::unknown_global)]);
     lua.set_metatable(globals, guard);
+    register::install(lua, redis, guard);
 }
 
 /// Adds functions to a global table. Creates the table if it does not exist.

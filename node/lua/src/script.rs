@@ -1,8 +1,10 @@
-//! Compiles and runs scripts.
+//! Compiles and runs scripts, and libraries of functions.
 
 use std::cell::RefCell;
 
+use crate::flags::Flags;
 use crate::host::{Host, Protocol, Stop};
+use crate::library::Registered;
 use crate::vm::{Bytecode, Lua, Machine, Session, Value};
 use crate::{library, replies};
 
@@ -16,9 +18,35 @@ thread_local! {
     static MACHINE: RefCell<Machine> = RefCell::new(Machine::new(library::install));
 }
 
-/// A compiled script. It depends only on the text, so a cache of scripts cannot change any result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// The text of `EVAL`.
+    Script,
+    /// The text of `FUNCTION LOAD`. Its body registers functions.
+    Library,
+}
+
+/// A compiled script or library. It depends only on the text, so a cache cannot change any result.
 pub struct Script {
+    kind: Kind,
     bytecode: Bytecode,
+    compile_steps: u64,
+}
+
+/// A function that a library registers.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Function {
+    pub name: Vec<u8>,
+    pub description: Option<Vec<u8>>,
+    pub flags: Flags,
+}
+
+/// Why the body of a library has not run to its end.
+#[derive(Debug, PartialEq, Eq)]
+pub enum LoadError {
+    /// The message begins with an error code.
+    Failed(Vec<u8>),
+    Stopped(Stop),
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -31,6 +59,7 @@ pub enum CompileError {
 /// All that the result of a script depends on, besides the answers of the host.
 pub struct Input<'a> {
     /// The name of the script in error messages. Redis uses the SHA-1 of the text.
+    /// For a library, this is the name of the function to call.
     pub name: &'a str,
     pub keys: &'a [&'a [u8]],
     pub arguments: &'a [&'a [u8]],
@@ -51,10 +80,14 @@ pub struct Outcome {
 }
 
 impl Script {
-    pub fn compile(text: &[u8]) -> Result<Script, CompileError> {
+    pub fn compile(kind: Kind, text: &[u8]) -> Result<Script, CompileError> {
+        let source: &[u8] = match kind {
+            Kind::Script => b"@user_script",
+            Kind::Library => b"@user_function",
+        };
         let mut bytecode = Bytecode::default();
         let mut message = None;
-        let mut body = |lua: Lua| match lua.compile(text, lua.new_text(b"@user_script")) {
+        let mut body = |lua: Lua| match lua.compile(text, lua.new_text(source)) {
             Ok(function) => lua.dump(function, &mut bytecode),
             Err(error) => {
                 message = Some(library::as_bytes(lua, error).unwrap_or_default().to_vec())
@@ -63,17 +96,59 @@ impl Script {
         let session = Session::new(None, 0);
         let steps = (COMPILE_STEPS_PER_BYTE * text.len() as u64)
             .clamp(COMPILE_STEPS_MIN, COMPILE_STEPS_MAX);
-        let (stop, _) = MACHINE.with_borrow_mut(|machine| machine.run(&session, steps, &mut body));
+        let (stop, compile_steps) =
+            MACHINE.with_borrow_mut(|machine| machine.run(&session, steps, &mut body));
         match (stop, message) {
             (Some(_), _) => Err(CompileError::TooLarge),
             (None, Some(message)) => Err(CompileError::Syntax(message)),
-            (None, None) => Ok(Script { bytecode }),
+            (None, None) => Ok(Script { kind, bytecode, compile_steps }),
         }
     }
 
     /// The memory that this script takes in a cache.
     pub fn bytes(&self) -> usize {
         self.bytecode.len()
+    }
+
+    /// The steps that the compiler has needed.
+    pub fn compile_steps(&self) -> u64 {
+        self.compile_steps
+    }
+
+    /// Runs the body of a library with a budget. Returns its functions, and the used steps.
+    pub fn functions(&self, steps: u64) -> (Result<Vec<Function>, LoadError>, u64) {
+        let mut functions = Vec::new();
+        let mut message = None;
+        let mut body = |lua: Lua| match self.register(lua) {
+            Ok(registered) => {
+                for function in registered.all(lua) {
+                    // Many functions can share one long description, and each gets a copy here.
+                    let text_bytes = function.description.unwrap_or_default().len();
+                    lua.spend(200 + 8 * (function.name.len() + text_bytes));
+                    functions.push(Function {
+                        name: function.name.to_vec(),
+                        description: function.description.map(<[u8]>::to_vec),
+                        flags: function.flags,
+                    });
+                }
+            }
+            Err(error) => {
+                let text = match error {
+                    Value::Table(description) => lua.element(description, 1),
+                    other => other,
+                };
+                message = Some(library::describe(lua, text).to_vec());
+            }
+        };
+        let session = Session::new(None, 0);
+        let (stop, steps) =
+            MACHINE.with_borrow_mut(|machine| machine.run(&session, steps, &mut body));
+        let result = match (stop, message) {
+            (Some(stop), _) => Err(LoadError::Stopped(stop)),
+            (None, Some(message)) => Err(LoadError::Failed(message)),
+            (None, None) => Ok(functions),
+        };
+        (result, steps)
     }
 
     pub fn run(&self, input: &Input, host: &mut dyn Host) -> Outcome {
@@ -91,22 +166,46 @@ impl Script {
     /// Only `try_call` and `load_bytecode` may run code that raises a Lua error, because Lua ends
     /// the process if nothing catches an error.
     fn execute<'a>(&self, lua: Lua<'a>, input: &Input) -> &'a [u8] {
-        set_array(lua, "KEYS", input.keys);
-        set_array(lua, "ARGV", input.arguments);
-        let function = lua.load_bytecode(&self.bytecode);
-        match function.and_then(|function| lua.try_call(function, describe_error)) {
+        let result = match self.kind {
+            Kind::Script => self.call_script(lua, input),
+            Kind::Library => self.call_function(lua, input),
+        };
+        match result {
             Ok(value) => replies::encode(lua, value),
             Err(error) => replies::encode_error(lua, error_message(lua, error, input.name)),
         }
     }
+
+    fn call_script<'a>(&self, lua: Lua<'a>, input: &Input) -> Result<Value<'a>, Value<'a>> {
+        let globals = lua.globals();
+        lua.set_field(globals, "KEYS", array(lua, input.keys));
+        lua.set_field(globals, "ARGV", array(lua, input.arguments));
+        lua.try_call(lua.load_bytecode(&self.bytecode)?, &[], describe_error)
+    }
+
+    fn call_function<'a>(&self, lua: Lua<'a>, input: &Input) -> Result<Value<'a>, Value<'a>> {
+        let function = self.register(lua)?.get(lua, input.name.as_bytes());
+        let function = function.ok_or_else(|| lua.string(b"the library has no such function"))?;
+        let arguments = [array(lua, input.keys), array(lua, input.arguments)];
+        lua.try_call(function.callback, &arguments, describe_error)
+    }
+
+    /// Runs the body of a library.
+    fn register<'a>(&self, lua: Lua<'a>) -> Result<Registered<'a>, Value<'a>> {
+        let body = lua.load_bytecode(&self.bytecode)?;
+        let registered = library::begin_registration(lua, body);
+        lua.try_call(body, &[], describe_error)?;
+        library::end_registration(lua);
+        Ok(registered)
+    }
 }
 
-fn set_array(lua: Lua, name: &str, items: &[&[u8]]) {
+fn array<'a>(lua: Lua<'a>, items: &[&[u8]]) -> Value<'a> {
     let table = lua.table(items.len());
     for (index, item) in items.iter().enumerate() {
         lua.set_element(table, index + 1, lua.string(item));
     }
-    lua.set_field(lua.globals(), name, Value::Table(table));
+    Value::Table(table)
 }
 
 /// The error handler. Returns a table with the message, and with the position if there is one.

@@ -49,6 +49,7 @@ pub use access::{authenticate, authorize};
 pub use cluster::{moved, split_address};
 pub use execute::reply_is_too_long;
 pub use once::once_number;
+pub use scripting::ScriptCounts;
 pub use transaction::{Answered, Transaction, Watch};
 
 use crate::resp::{Command, Reply, ReplyWriter};

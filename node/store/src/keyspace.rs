@@ -40,8 +40,11 @@ use self::undo::{Change, Undo};
 pub const DATABASES: u8 = 16;
 /// A hidden database for the texts of scripts. It counts as data, but its keys never expire.
 pub(crate) const SCRIPTS: u8 = DATABASES;
+/// Two such databases for the libraries of `FUNCTION LOAD`, and for their functions.
+pub(crate) const LIBRARIES: u8 = DATABASES + 1;
+pub(crate) const FUNCTIONS: u8 = DATABASES + 2;
 /// A hidden database for the sessions of `ONCE`. It has its own limits, and does not count as data.
-pub(crate) const SESSIONS: u8 = DATABASES + 1;
+pub(crate) const SESSIONS: u8 = DATABASES + 3;
 
 #[derive(Clone, Default)]
 pub(crate) struct Keyspace {
@@ -74,7 +77,7 @@ impl Keyspace {
     pub(crate) fn memory_bytes(&self) -> usize {
         /// The table for `WATCH`, and its copy for a snapshot.
         const KEY_VERSIONS: usize = 1 << 20;
-        let data = &self.databases[..=SCRIPTS.into()];
+        let data = &self.databases[..SESSIONS.into()];
         data.iter().map(Database::memory_bytes).sum::<usize>() + KEY_VERSIONS
     }
 

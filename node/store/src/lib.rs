@@ -16,6 +16,7 @@ mod rule;
 mod spec;
 mod state;
 
+pub use commands::ScriptCounts;
 pub use keyspace::{DATABASES, HASH_SLOTS, hash_slot};
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules};

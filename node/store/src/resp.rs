@@ -2,7 +2,7 @@
 
 mod command;
 mod double;
-mod inline;
+pub(crate) mod inline;
 pub mod number;
 mod reply;
 mod request;

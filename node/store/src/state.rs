@@ -35,7 +35,7 @@ pub(crate) use write::Db;
 use rules::rule;
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
-use crate::keyspace::{DATABASES, ENTRY_BYTES, ExpiresAt, Keyspace, SCRIPTS, SESSIONS, Secret};
+use crate::keyspace::{DATABASES, ENTRY_BYTES, ExpiresAt, Keyspace, SESSIONS, Secret};
 
 /// The newest store version that this program supports (DESIGN §3, same log, same bytes). Increase
 /// it for a new command, if entries are applied in a new way, or if a constant that affects the
@@ -219,7 +219,7 @@ impl Store {
     pub fn state_hash(&self) -> u128 {
         let keyspace = &self.keyspace;
         let sum = |db: usize| keyspace.database(db as u8).table.totals().state_hash;
-        let data: [u128; SCRIPTS as usize + 1] = std::array::from_fn(sum);
+        let data: [u128; SESSIONS as usize] = std::array::from_fn(sum);
         let sessions = rule!(SnapshotContainsOnceSessions, sum(SESSIONS.into()));
         let sums = (data, keyspace.key_versions.sum(), sessions);
         let numbers = (keyspace.secret.0, self.last_session_id, self.time_ms, self.behind_ms);
@@ -244,6 +244,11 @@ impl Store {
     pub(crate) fn steps_for_write(&self) -> usize {
         const ORDINARY_STEPS: usize = 2_048;
         (2 * STEPS_MAX).saturating_sub(self.entry_steps).clamp(ORDINARY_STEPS, STEPS_MAX)
+    }
+
+    /// For fuzzers: leaves only `steps` for the remaining writes of this entry.
+    pub fn leave_steps(&mut self, steps: usize) {
+        self.entry_steps = (2 * STEPS_MAX).saturating_sub(steps);
     }
 
     /// Sets log time to the time of a new entry, and removes some expired keys.

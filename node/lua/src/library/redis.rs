@@ -43,7 +43,7 @@ pub fn sha1_hex(bytes: &[u8]) -> [u8; 40] {
     })
 }
 
-fn raise(lua: Lua, message: &str) -> ! {
+pub(super) fn raise(lua: Lua, message: &str) -> ! {
     lua.raise(error_table(lua, message.as_bytes()))
 }
 

@@ -12,10 +12,14 @@ pub(super) const STRING: c_int = 4;
 pub(super) const TABLE: c_int = 5;
 pub(super) const FUNCTION: c_int = 6;
 
+pub(super) const REGISTRY: c_int = -10000;
 pub(super) const GLOBALS: c_int = -10002;
 pub(super) const FIRST_UPVALUE: c_int = -10003;
 pub(super) const SECOND_UPVALUE: c_int = -10004;
 pub(super) const ALL_RESULTS: c_int = -1;
+
+/// Lua gives each C function this many free slots above its arguments.
+pub(super) const FREE_SLOTS: usize = 20;
 
 pub(super) const OUT_OF_STEPS: c_int = 1;
 pub(super) const OUT_OF_MEMORY: c_int = 2;
@@ -23,7 +27,9 @@ pub(super) const OUT_OF_MEMORY: c_int = 2;
 /// The start of `lua_State`.
 #[repr(C)]
 pub(super) struct State {
-    header: [usize; 3],
+    header: [usize; 2],
+    /// The first free slot of the stack.
+    pub(super) top: *mut Slot,
     /// The first argument of the running function.
     pub(super) base: *mut Slot,
 }
@@ -89,7 +95,6 @@ unsafe extern "C" {
     pub(super) fn luaS_newlstr(state: *mut State, bytes: *const u8, length: usize) -> *mut RawText;
 
     pub(super) fn lua_newstate(allocator: Allocator, data: *mut c_void) -> *mut State;
-    pub(super) fn lua_gettop(state: *mut State) -> c_int;
     pub(super) fn lua_settop(state: *mut State, top: c_int);
     pub(super) fn lua_pushvalue(state: *mut State, index: c_int);
     pub(super) fn lua_replace(state: *mut State, index: c_int);
@@ -101,6 +106,7 @@ unsafe extern "C" {
     pub(super) fn lua_isnumber(state: *mut State, index: c_int) -> c_int;
     pub(super) fn lua_getmetatable(state: *mut State, index: c_int) -> c_int;
     pub(super) fn lua_setmetatable(state: *mut State, index: c_int) -> c_int;
+    pub(super) fn lua_setfenv(state: *mut State, index: c_int) -> c_int;
     pub(super) fn lua_call(state: *mut State, arguments: c_int, results: c_int);
     pub(super) fn lua_pcall(
         state: *mut State,

@@ -76,8 +76,8 @@ unsafe extern "C" fn call_native(state: *mut State) -> c_int {
         ffi::spend(8);
         let native =
             mem::transmute::<*mut c_void, Native>(ffi::lua_touserdata(state, ffi::FIRST_UPVALUE));
-        let results = native(Lua::new(state));
-        results.min(ffi::lua_gettop(state) as usize) as c_int
+        let lua = Lua::new(state);
+        native(lua).min(lua.height()) as c_int
     }
 }
 
@@ -86,8 +86,8 @@ impl<'a> Lua<'a> {
     /// # Safety
     /// The thread must be inside `sandbox_enter` for all of `'a`, and `SESSION` must be set.
     pub(super) unsafe fn new(state: *mut State) -> Self {
-        let argument_count = unsafe { ffi::lua_gettop(state) } as usize;
-        Lua { state, argument_count, script: PhantomData }
+        let lua = Lua { state, argument_count: 0, script: PhantomData };
+        Lua { argument_count: lua.height(), ..lua }
     }
 
     pub(crate) fn spend(self, steps: usize) {
@@ -136,7 +136,7 @@ impl<'a> Lua<'a> {
     }
 
     fn height(self) -> usize {
-        unsafe { ffi::lua_gettop(self.state) as usize }
+        unsafe { (*self.state).top.offset_from_unsigned((*self.state).base) }
     }
 
     /// The index for the C functions, which take any index above the stack as a missing argument.
@@ -181,8 +181,12 @@ impl<'a> Lua<'a> {
         1
     }
 
+    /// Provides two free slots.
     fn make_room(self) {
-        unsafe { ffi::luaL_checkstack(self.state, 2, c"too many results".as_ptr()) };
+        // Lua refuses to grow a frame beyond 8 000 slots, but a function may have more arguments.
+        if self.height() + 2 > self.argument_count + ffi::FREE_SLOTS {
+            unsafe { ffi::luaL_checkstack(self.state, 2, c"too many results".as_ptr()) };
+        }
     }
 
     fn pop(self) -> Value<'a> {
@@ -249,11 +253,20 @@ impl<'a> Lua<'a> {
     }
 
     pub(crate) fn globals(self) -> Table<'a> {
+        self.special_table(ffi::GLOBALS)
+    }
+
+    /// A table that scripts cannot reach.
+    pub(crate) fn registry(self) -> Table<'a> {
+        self.special_table(ffi::REGISTRY)
+    }
+
+    fn special_table(self, index: c_int) -> Table<'a> {
         self.make_room();
-        unsafe { ffi::lua_pushvalue(self.state, ffi::GLOBALS) };
+        unsafe { ffi::lua_pushvalue(self.state, index) };
         match self.pop() {
             Value::Table(table) => table,
-            _ => unreachable!("Lua keeps the global variables in a table"),
+            _ => unreachable!("Lua has a table at the index {index}"),
         }
     }
 
@@ -331,6 +344,14 @@ impl<'a> Lua<'a> {
         self.pop()
     }
 
+    /// Sets the global variables of a function, and of the functions that it creates.
+    pub(crate) fn set_environment(self, function: Value<'a>, environment: Table<'a>) {
+        self.give(function);
+        self.give(Value::Table(environment));
+        unsafe { ffi::lua_setfenv(self.state, -2) };
+        self.pop();
+    }
+
     /// Runs the C function that the running function has replaced. It must not have upvalues.
     pub(crate) fn call_original(self) -> usize {
         match unsafe { ffi::lua_tocfunction(self.state, ffi::SECOND_UPVALUE) } {
@@ -346,15 +367,20 @@ impl<'a> Lua<'a> {
         self.pop()
     }
 
-    /// Like `call`, but returns what `handler` makes of an error.
+    /// Like `call`, but passes arguments, and returns what `handler` makes of an error.
     pub(crate) fn try_call(
         self,
         function: Value<'a>,
+        arguments: &[Value<'a>],
         handler: Native,
     ) -> Result<Value<'a>, Value<'a>> {
         self.give(self.function(handler, Value::Nil));
         self.give(function);
-        let status = unsafe { ffi::lua_pcall(self.state, 0, 1, -2) };
+        for &argument in arguments {
+            self.give(argument);
+        }
+        let count = arguments.len() as c_int;
+        let status = unsafe { ffi::lua_pcall(self.state, count, 1, -2 - count) };
         let result = self.pop();
         self.pop();
         if status == 0 { Ok(result) } else { Err(result) }

@@ -132,3 +132,39 @@ impl Drop for Machine {
         unsafe { libc::munmap(self.block.cast(), MEMORY_BYTES) };
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    /// Returns the bytes of the block that the kernel provides, or `None` if it is not mapped.
+    fn resident_bytes(block: usize) -> Option<usize> {
+        // SAFETY: `pages` has one byte for each page, and `mincore` does not read the block.
+        unsafe {
+            let page_bytes = libc::sysconf(libc::_SC_PAGESIZE) as usize;
+            let mut pages = vec![0; MEMORY_BYTES / page_bytes];
+            let status = libc::mincore(block as *mut c_void, MEMORY_BYTES, pages.as_mut_ptr());
+            (status == 0).then(|| pages.iter().filter(|page| *page & 1 != 0).count() * page_bytes)
+        }
+    }
+
+    #[test]
+    fn memory_is_given_back_after_a_large_script_and_at_the_end_of_the_thread() {
+        thread_local! {
+            static MACHINE: RefCell<Machine> = RefCell::new(Machine::new(|_| {}));
+        }
+        let fill = |machine: &mut Machine| {
+            let block = machine.block.addr();
+            machine.run(&Session::new(None, 0), u64::MAX, &mut |lua| {
+                lua.table(MEMORY_BYTES / 2 / size_of::<ffi::Slot>());
+                assert!(resident_bytes(block) >= Some(MEMORY_BYTES / 2));
+            });
+            assert!(resident_bytes(block).unwrap() <= RESIDENT_BYTES);
+            block
+        };
+        let block = std::thread::spawn(move || MACHINE.with_borrow_mut(fill)).join().unwrap();
+        assert_eq!(resident_bytes(block), None);
+    }
+}

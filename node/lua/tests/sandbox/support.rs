@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::{env, thread};
 
-use lua::{Answer, Host, Input, Protocol, Script, Stop};
+use lua::{Answer, Host, Input, Kind, LoadError, Protocol, Script, Stop};
 
 /// Answers each command with its last word.
 struct Echo(Vec<u8>);
@@ -20,15 +20,26 @@ impl Host for Echo {
     }
 }
 
-/// Returns one line with the used steps and the result.
+/// Returns one line with the used steps and the result. A text that begins with `--[[library]]` is
+/// loaded, and then its function `test` is called.
 pub(crate) fn run(text: &[u8], steps: u64) -> String {
-    let script = match Script::compile(text) {
+    let kind = if text.starts_with(b"--[[library]]") { Kind::Library } else { Kind::Script };
+    let script = match Script::compile(kind, text) {
         Ok(script) => script,
         Err(lua::CompileError::Syntax(message)) => {
             return format!("syntax {}", message.escape_ascii());
         }
         Err(error) => return format!("{error:?}"),
     };
+    if kind == Kind::Library {
+        match script.functions(steps) {
+            (Ok(_), _) => {}
+            (Err(LoadError::Stopped(stop)), used) => return format!("{used} steps, load {stop:?}"),
+            (Err(LoadError::Failed(message)), used) => {
+                return format!("{used} steps, load {}", message.escape_ascii());
+            }
+        }
+    }
     let input = Input {
         name: "test",
         keys: &[b"key"],

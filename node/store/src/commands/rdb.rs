@@ -70,6 +70,10 @@ impl<'a> Reader<'a> {
         Ok(Reader { rest, execution })
     }
 
+    pub(super) fn is_at_end(&self) -> bool {
+        self.rest.is_empty()
+    }
+
     fn take(&mut self, length: u64) -> Outcome<&'a [u8]> {
         self.rest.split_off(..length as usize).ok_or_else(bad_format)
     }

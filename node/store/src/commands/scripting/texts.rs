@@ -29,6 +29,17 @@ pub(super) fn find<'a>(store: &'a Store, sha: &[u8]) -> Option<(Sha, &'a [u8])> 
     Some((sha, get(store, &sha)?.get(1..)?))
 }
 
+/// Returns the number of texts.
+pub(super) fn count(store: &Store) -> usize {
+    let is_ring_full = get(store, &(RING_LENGTH - 1).to_be_bytes()).is_some();
+    let other_keys = match next_position(store) {
+        None => 0,
+        Some(_) if is_ring_full => 1 + RING_LENGTH,
+        Some(next) => 1 + u16::from_be_bytes(next),
+    };
+    store.keyspace.database(SCRIPTS).table.len() - usize::from(other_keys)
+}
+
 /// Stores the text of `SCRIPT LOAD`.
 pub(super) fn load(store: &mut Store, sha: &Sha, text: &[u8]) -> Outcome {
     if origin(store, sha) == Some(LOADED) {
@@ -45,8 +56,7 @@ pub(super) fn remember(store: &mut Store, sha: &Sha, text: &[u8]) {
     }
     // The script runs even if its text cannot be stored.
     let _ = store.atomically(|store| {
-        let position =
-            get(store, NEXT_POSITION).and_then(|it| it.try_into().ok()).unwrap_or([0; 2]);
+        let position = next_position(store).unwrap_or([0; 2]);
         if let Some(oldest) = get(store, &position).map(<[u8]>::to_vec)
             && origin(store, &oldest) == Some(EVALUATED)
         {
@@ -58,6 +68,10 @@ pub(super) fn remember(store: &mut Store, sha: &Sha, text: &[u8]) {
         put(store, sha, &[&[EVALUATED], text].concat());
         check_memory(store)
     });
+}
+
+fn next_position(store: &Store) -> Option<[u8; 2]> {
+    get(store, NEXT_POSITION)?.try_into().ok()
 }
 
 fn check_memory(store: &Store) -> Outcome {

@@ -1,0 +1,128 @@
+//! The libraries of functions. They are in two hidden databases, so all nodes and all snapshots have
+//! them. Each value is a list of words, encoded like a command.
+//!
+//! | database | key | words |
+//! |---|---|---|
+//! | `LIBRARIES` | the name | the SHA-1 of the text, the text, the keys of the functions with spaces between them |
+//! | `FUNCTIONS` | the name in small letters | the name of the library, the name, the flags, and perhaps the description |
+
+use super::texts::Sha;
+use crate::commands::prelude::*;
+use crate::keyspace::{FUNCTIONS, Form, LIBRARIES};
+use crate::resp::{Command, CommandBuf};
+use crate::state::Store;
+
+/// The price of writing or removing one record, without its bytes.
+const RECORD_STEPS: usize = 64;
+const BYTES_PER_STEP: usize = 2;
+
+/// A library whose body has run, and that is not stored yet.
+pub(super) struct NewLibrary<'a> {
+    pub(super) name: Vec<u8>,
+    pub(super) sha: Sha,
+    pub(super) text: &'a [u8],
+    pub(super) functions: Vec<lua::Function>,
+}
+
+pub(super) struct Library<'a> {
+    pub(super) name: &'a [u8],
+    pub(super) sha: Sha,
+    pub(super) text: &'a [u8],
+    function_keys: &'a [u8],
+}
+
+pub(super) struct Function<'a> {
+    pub(super) library: &'a [u8],
+    pub(super) name: &'a [u8],
+    pub(super) flags: lua::Flags,
+    pub(super) description: Option<&'a [u8]>,
+}
+
+impl<'a> Library<'a> {
+    fn of(record: &'a Record) -> Option<Library<'a>> {
+        let [sha, text, function_keys] = words(record)?.words().ok()?;
+        Some(Library { name: record.key(), sha: sha.try_into().ok()?, text, function_keys })
+    }
+
+    /// Returns the functions in the order of their names.
+    pub(super) fn functions(&self, view: View<'a>) -> Outcome<Vec<Function<'a>>> {
+        let mut functions = Vec::new();
+        for key in self.function_keys.split(|&byte| byte == b' ') {
+            view.spend(8 + key.len() / BYTES_PER_STEP)?;
+            functions.extend(function(view.store, key));
+        }
+        Ok(functions)
+    }
+}
+
+fn words(record: &Record) -> Option<Args<'_>> {
+    Some(Command::decode(record.string().ok()?.value).words())
+}
+
+pub(super) fn library<'a>(store: &'a Store, name: &[u8]) -> Option<Library<'a>> {
+    Library::of(store.keyspace.find(LIBRARIES, name)?)
+}
+
+/// Ignores the case of the name.
+pub(super) fn function<'a>(store: &'a Store, name: &[u8]) -> Option<Function<'a>> {
+    let mut words = words(store.keyspace.find(FUNCTIONS, &name.to_ascii_lowercase())?)?;
+    let [library, name, flags] = words.words().ok()?;
+    Some(Function { library, name, flags: lua::Flags(*flags.first()?), description: words.next() })
+}
+
+/// Returns all libraries in the order of their names.
+pub(super) fn all(view: View<'_>) -> Outcome<Vec<Library<'_>>> {
+    let mut libraries = Vec::new();
+    for (_, record) in view.store.keyspace.database(LIBRARIES).table.iter_from(0) {
+        view.spend(16 + record.key().len() / BYTES_PER_STEP)?;
+        libraries.extend(Library::of(record));
+    }
+    libraries.sort_unstable_by_key(|library| library.name);
+    Ok(libraries)
+}
+
+/// No library may have the same name.
+pub(super) fn insert(db: &mut Db<'_>, library: &NewLibrary<'_>) -> Outcome {
+    let mut keys = Vec::new();
+    for lua::Function { name, description, flags } in &library.functions {
+        if function(db.store, name).is_some() {
+            return Err(error(format!("ERR Function {} already exists", shown(name))));
+        }
+        let mut words = CommandBuf::of([&library.name[..], name, &[flags.0]]);
+        if let Some(description) = description {
+            words.push(description);
+        }
+        let key = name.to_ascii_lowercase();
+        put(db, FUNCTIONS, &key, &words)?;
+        keys.push(key);
+    }
+    keys.sort_unstable();
+    let words = CommandBuf::of([&library.sha[..], library.text, &keys.join(&b' ')]);
+    put(db, LIBRARIES, &library.name, &words)
+}
+
+fn put(db: &mut Db<'_>, database: u8, key: &[u8], words: &CommandBuf) -> Outcome {
+    let value = words.as_command().encoded();
+    crate::commands::check_key(key)?;
+    db.execution.spend(RECORD_STEPS + (key.len() + value.len()) / BYTES_PER_STEP)?;
+    let parts = Parts { key, value, form: Form::Raw, expires: ExpiresAt::NEVER };
+    db.store.keyspace.put(database, key, Record::new(parts));
+    db.store.check_memory()
+}
+
+/// Removes a library with its functions. Returns false if it did not exist.
+pub(super) fn remove(db: &mut Db<'_>, name: &[u8]) -> Outcome<bool> {
+    let Some(keys) = library(db.store, name).map(|it| it.function_keys.to_vec()) else {
+        return Ok(false);
+    };
+    for key in keys.split(|&byte| byte == b' ') {
+        db.execution.spend(RECORD_STEPS + key.len() / BYTES_PER_STEP)?;
+        db.store.keyspace.remove(FUNCTIONS, key);
+    }
+    Ok(db.store.keyspace.remove(LIBRARIES, name))
+}
+
+pub(super) fn clear(db: &mut Db<'_>) {
+    db.clear(LIBRARIES);
+    db.clear(FUNCTIONS);
+}
