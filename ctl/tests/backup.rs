@@ -26,8 +26,8 @@ fn backup(site: &Site, inventory: &Path, name: &str) -> Value {
     said
 }
 
-/// A Redis server with keys of all types, two databases, and a string that is too long for one
-/// command. It is killed when this value is dropped.
+/// A Redis server with keys of all types, two databases, a function, and a string that is too long
+/// for one command. It is killed when this value is dropped.
 struct Redis {
     server: Child,
     url: String,
@@ -46,11 +46,13 @@ impl Redis {
         let commands = "SET city Gouda\r\nSET short lived PX 600000\r\nRPUSH queue a b\r\n\
                         HSET user name Ann age 7\r\nSADD tags x\r\nZADD rank 1.5 a 2 b\r\n\
                         XADD events 1-1 f v\r\nPEXPIRE events 600000\r\n\
+                        FUNCTION LOAD \"#!lua name=lib\\n\
+                        redis.register_function('answer', function() return 42 end)\"\r\n\
                         SETRANGE huge 16000000 x\r\nSELECT 5\r\nSET other 5\r\nQUIT\r\n";
         stream.write_all(commands.as_bytes()).unwrap();
         let mut replies = String::new();
         stream.read_to_string(&mut replies).unwrap();
-        let expected = "+OK +OK :2 :2 :1 :2 $3 1-1 :1 :16000001 +OK +OK +OK ";
+        let expected = "+OK +OK :2 :2 :1 :2 $3 1-1 :1 $3 lib :16000001 +OK +OK +OK ";
         assert_eq!(replies.replace("\r\n", " "), expected);
         Some(redis)
     }
@@ -73,6 +75,7 @@ fn import(site: &Site, inventory: &Path) {
     said.says("a string must fit into one command").says("`huge`").says("nothing was imported");
     let said = site.ctl(inventory, &["import", url, "--replace", "--skip-unsupported"]).expect(0);
     said.says("imported 8 keys").says("2 of them with an expiry time").says("1 unsupported");
+    assert_eq!(call(site, inventory, &["FCALL", "answer", "0"]), "42");
     assert_eq!(call(site, inventory, &["LINDEX", "queue", "1"]), "b");
     assert_eq!(call(site, inventory, &["SISMEMBER", "tags", "x"]), "1");
     assert_eq!(call(site, inventory, &["ZSCORE", "rank", "a"]), "1.5");

@@ -225,6 +225,7 @@ fn hostile_source_of_an_import_takes_little_memory() {
         "HSCAN" => fields.clone(),
         "INFO" => "$10\r\ndb0:keys=1\r\n".to_owned(),
         "SELECT" | "CONFIG" => "+OK\r\n".to_owned(),
+        "FUNCTION" => "-ERR unknown command\r\n".to_owned(),
         "TYPE" => "+hash\r\n".to_owned(),
         "HSET" => "-OOM full\r\n".to_owned(),
         "DBSIZE" | "DEL" => ":0\r\n".to_owned(),

@@ -1,3 +1,4 @@
+mod functions;
 mod source;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -10,7 +11,8 @@ use proof::connection::{Connection, command};
 use proof::resp::Reply;
 use serde_json::json;
 
-use self::source::{Database, REPLY_WITHIN, Source, ask, cannot_read};
+use self::functions::Functions;
+use self::source::{Database, REPLY_WITHIN, Source, ask, cannot_read, is_from_redis_7_0};
 use super::call::unless_blocked;
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
@@ -19,7 +21,8 @@ use crate::ui::Unit;
 
 /// Copy the data of a Redis server into the cluster.
 ///
-/// Copies keys of all types, with their expiry times. Lists and streams must come from Redis 7.0.
+/// Copies keys of all types, with their expiry times, and functions. Lists, streams and functions
+/// must come from Redis 7.0.
 /// Each string, list and stream must fit into one command. If a key cannot be copied, nothing is
 /// imported, unless `--skip-unsupported` leaves such keys out. Stop the writers first, because keys
 /// that change during the import may have their old or their new value.
@@ -30,7 +33,7 @@ pub struct Args {
     /// environment variable REDISCLI_AUTH. If the URL has a USER, this variable must be set.
     #[arg(value_name = "URL")]
     source: String,
-    /// Leave out the keys that cannot be copied, and import the others.
+    /// Leave out the keys and functions that cannot be copied, and import the others.
     #[arg(long)]
     skip_unsupported: bool,
     /// Import into a cluster that already has keys. Keys with the same name are replaced.
@@ -107,6 +110,19 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     if !args.skip_unsupported {
         survey.refuse_unsupported(&source.address)?;
     }
+    let functions = match Functions::read(&mut connection, bytes_max).await? {
+        Functions::None => "none",
+        Functions::Copied(restore) => {
+            write(&mut cluster, vec![restore]).await?;
+            "copied"
+        }
+        Functions::Unsupported(_) if args.skip_unsupported => "skipped",
+        Functions::Unsupported(reason) => {
+            return Err(Error::usage(format!("cannot import the functions of {}", source.address))
+                .because(reason)
+                .hint("nothing was imported. `--skip-unsupported` imports only the keys"));
+        }
+    };
     let (mut count, mut expiring) = (0, 0);
     for &database in &databases {
         select(&mut connection, &mut cluster, database).await?;
@@ -128,9 +144,11 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let seconds = context.began.elapsed().as_secs_f64();
     let text = format!(
         "imported {count} keys in {seconds:.1} s, {expiring} of them with an expiry time; {skipped} \
-         unsupported keys were left out"
+         unsupported keys were left out; functions: {functions}"
     );
-    context.print(json!({ "keys": count, "expiring": expiring, "skipped": skipped }), text);
+    let summary =
+        json!({ "keys": count, "expiring": expiring, "skipped": skipped, "functions": functions });
+    context.print(summary, text);
     Ok(())
 }
 
@@ -261,12 +279,10 @@ impl Survey {
 
 /// Returns the reason why a key cannot be copied. `value` is the reply to `STRLEN` or `DUMP`.
 fn obstacle(kind: &str, value: Option<Reply>, value_bytes_max: usize) -> Option<String> {
-    /// A payload of Redis 7.0 ends with this version, and a checksum of 8 bytes.
-    const RDB_VERSION: [u8; 2] = [10, 0];
     let value_bytes = match value {
         Some(Reply::Integer(length)) => length as usize,
         Some(Reply::Bulk(payload)) => {
-            if !payload.last_chunk::<10>().is_some_and(|end| end.starts_with(&RDB_VERSION)) {
+            if !is_from_redis_7_0(&payload) {
                 return Some(format!("keys of type {kind} can be copied only from Redis 7.0"));
             }
             payload.len()
@@ -454,6 +470,9 @@ async fn write(cluster: &mut Client, mut writes: Vec<Command>) -> Result<()> {
             match result {
                 CommandResult::Done(_) => continue,
                 CommandResult::Refused(word) if is_final(&word) => {
+                    if command[0] == "FUNCTION" {
+                        return Err(failed("cannot write the functions", &word));
+                    }
                     let key = shown(&command[1]);
                     return Err(failed(&format!("cannot write the key `{key}`"), &word));
                 }

@@ -40,6 +40,13 @@ pub(super) fn cannot_read(cause: impl Display) -> Error {
     Error::new(Kind::Remote, "cannot read from the Redis server").because(cause)
 }
 
+/// Whether Redis 7.0 has written this reply to `DUMP` or `FUNCTION DUMP`.
+pub(super) fn is_from_redis_7_0(payload: &[u8]) -> bool {
+    /// A payload ends with this version, and a checksum of 8 bytes.
+    const RDB_VERSION: [u8; 2] = [10, 0];
+    payload.last_chunk::<10>().is_some_and(|end| end.starts_with(&RDB_VERSION))
+}
+
 impl Source {
     pub(super) fn parse(text: &str, has_password: bool) -> std::result::Result<Source, String> {
         let form = "write redis://HOST:PORT, such as redis://127.0.0.1:6379";
