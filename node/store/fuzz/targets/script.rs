@@ -1,0 +1,55 @@
+//! Runs any text as a script, as the body of a function, and as a library. Nothing may crash, and a
+//! thread that has run many scripts must compute the same replies and state as a new thread.
+
+#![no_main]
+
+use std::sync::LazyLock;
+use std::thread;
+
+use store::resp::{CommandBuf, Protocol, ReplyWriter};
+use store::{Applying, Limits, Store};
+
+const APPLYING: Applying = Applying { slot: 1, time_ms: 1_700_000_000_000, seed: 1 };
+const LIMITS: Limits = Limits { data_bytes_max: 8 << 20, value_bytes_max: 64 << 10 };
+/// The budget of each command. It is enough for the deepest recursion in C, and for one `FLUSHALL`.
+const STEPS: usize = 50_000;
+
+static PREPARED: LazyLock<Store> = LazyLock::new(|| {
+    let mut store = Store::new();
+    store.set_limits(LIMITS);
+    for line in ["SET a 1", "HSET h f v", "RPUSH l x y", "SADD s m", "ZADD z 1 m", "XADD x 1 f v"] {
+        store.apply(APPLYING, &Vec::from_iter(line.split(' ').map(str::as_bytes)));
+    }
+    store
+});
+
+libfuzzer_sys::fuzz_target!(|text: &[u8]| {
+    let here = run(text);
+    let there = thread::scope(|scope| scope.spawn(|| run(text)).join());
+    assert_eq!(here, there.expect("a panic ends the process"));
+});
+
+/// Returns the reply and the state hash after each command.
+fn run(text: &[u8]) -> Vec<(String, u128)> {
+    let first_line = &b"#!lua name=library\n"[..];
+    let start = b"redis.register_function('test', function(KEYS, ARGV) ";
+    let as_function = [first_line, start, text, b"\nend)"].concat();
+    let as_library = [if text.starts_with(b"#!") { b"" } else { first_line }, text].concat();
+    let commands: [&[&[u8]]; 5] = [
+        &[b"EVAL", text, b"2", b"a", b"b", b"1", b"two"],
+        &[b"FUNCTION", b"LOAD", &as_function],
+        &[b"FUNCTION", b"LOAD", b"REPLACE", &as_library],
+        &[b"FCALL", b"test", b"2", b"a", b"b", b"1", b"two"],
+        &[b"FUNCTION", b"LIST"],
+    ];
+    let mut store = PREPARED.clone();
+    let mut results = Vec::new();
+    for words in commands {
+        let protocol = if text.len().is_multiple_of(2) { Protocol::Resp2 } else { Protocol::Resp3 };
+        let mut reply = ReplyWriter::new(protocol, usize::MAX);
+        store.leave_steps(STEPS);
+        store.apply_command(APPLYING, (0, CommandBuf::of(words).as_command()), &[], &mut reply);
+        results.push((reply.into_bytes().escape_ascii().to_string(), store.state_hash()));
+    }
+    results
+}
