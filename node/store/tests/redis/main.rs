@@ -12,6 +12,7 @@ mod real;
 
 mod bitmap;
 mod dump;
+mod functions;
 mod geo;
 mod hash;
 mod hyperloglog;

@@ -14,7 +14,12 @@ fn sha(text: &str) -> String {
     String::from_utf8(lua::sha1_hex(text.as_bytes()).to_vec()).unwrap()
 }
 
-fn check(pair: &mut Pair, words: &[&str]) {
+/// Returns the lines of a file with scripts, without comments.
+pub(crate) fn lines(file: &str) -> impl Iterator<Item = &str> {
+    file.lines().filter(|line| !line.is_empty() && !line.starts_with('#'))
+}
+
+pub(crate) fn check(pair: &mut Pair, words: &[&str]) {
     let [ours, theirs] =
         [pair.ours(words), pair.theirs(words)].map(|it| it.escape_ascii().to_string());
     assert_eq!(ours, theirs, "{words:?}");
@@ -25,8 +30,7 @@ fn scripts_reply_as_in_redis() {
     let Some(real) = Real::start() else { return };
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
         let mut pair = Pair::new(&real, protocol);
-        let lines = include_str!("scripts.txt").lines();
-        for text in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        for text in lines(include_str!("scripts.txt")) {
             for (command, script) in [("EVAL", text), ("EVALSHA", &sha(text)), ("EVAL_RO", text)] {
                 check(&mut pair, &[command, script, "2", "a", "b", "1", "two"]);
             }
@@ -77,11 +81,11 @@ fn script_commands_reply_as_in_redis() {
 
 const APPLYING: Applying = Applying { slot: 1, time_ms: 5_250, seed: 1 };
 
-fn apply(store: &mut Store, words: &[&str]) -> Reply {
+pub(crate) fn apply(store: &mut Store, words: &[&str]) -> Reply {
     store.apply(APPLYING, &Vec::from_iter(words.iter().map(|word| word.as_bytes())))
 }
 
-fn assert_error(reply: &Reply, part: &str) {
+pub(crate) fn assert_error(reply: &Reply, part: &str) {
     assert!(matches!(reply, Reply::Error(text) if text.contains(part)), "{reply:?}");
 }
 
@@ -142,6 +146,8 @@ fn oldest_texts_of_eval_are_evicted_but_loaded_texts_stay() {
     for number in 0..503 {
         apply(&mut store, &["EVAL", &format!("return {number}"), "0"]);
         apply(&mut store, &["SCRIPT", "LOAD", "return 1"]);
+        // The loaded text takes no position in the ring.
+        assert_eq!(store.script_counts().scripts, 1 + number.clamp(1, 500), "{number}");
     }
     let [a, b, c, d] = [0, 1, 2, 3].map(|number| sha(&format!("return {number}")));
     let found = apply(&mut store, &["SCRIPT", "EXISTS", &a, &b, &c, &d]);
@@ -217,5 +223,19 @@ fn retry_with_once_gets_any_reply_of_a_script_again() {
     for _ in 0..2 {
         let reply = pair.ours(&["ONCE", "1", "1", "EVAL", "redis.setresp(3) return true", "0"]);
         assert_eq!(reply, b"#t\r\n");
+    }
+}
+
+/// Writes the first inputs for `make fuzz TARGET=script`, if this command has set `FUZZ_SEEDS`.
+#[test]
+fn seeds_for_the_fuzzer() {
+    let Some(seeds) = std::env::var_os("FUZZ_SEEDS") else { return };
+    let folder = std::path::Path::new(&seeds).join("script");
+    std::fs::create_dir_all(&folder).unwrap();
+    let hostile = lines(include_str!("../../../lua/tests/sandbox/hostile.txt"));
+    let texts = hostile.map(|line| line.split_once(" <- ").unwrap().1);
+    let texts = texts.chain(lines(include_str!("scripts.txt")));
+    for text in texts.chain(lines(include_str!("libraries.txt"))) {
+        std::fs::write(folder.join(sha(text)), text).unwrap();
     }
 }
