@@ -161,6 +161,19 @@ static inline int sandbox_printed(int bytes) {
 #define strtoul(text, end, base) strtoul(sandbox_scanned(text), end, base)
 #define sprintf(...) sandbox_printed(sprintf(__VA_ARGS__))
 
+/* Each call of a script loads its bytecode, so this must be fast. The bytecode always comes from our
+ * own compiler, in one piece. So it needs no checks, and no refill of the input. */
+#define LUAC_TRUST_BINARIES
+static inline size_t sandbox_readlzio_c(ZIO *input, void *to, size_t bytes) {
+    if (bytes > input->n) abort();
+    memcpy(to, input->p, bytes);
+    input->p += bytes;
+    input->n -= bytes;
+    return 0;
+}
+/* As for `luaH_set` above: lzio.c defines the original under another name. */
+#define luaZ_read SANDBOX_JOIN(sandbox_read, lzio_c)
+
 /* Each round of each loop in Lua's source costs one step. This covers the instructions of a script,
  * but also the parser, patterns, sorting, and collisions in hash tables. */
 #define for(...) for (__VA_ARGS__) if (sandbox_spend(1), 0) {} else

@@ -157,7 +157,8 @@ impl Script {
         let session = Session::new(Some(host), input.seed);
         let (stop, steps) =
             MACHINE.with_borrow_mut(|machine| machine.run(&session, input.steps, &mut body));
-        if input.protocol == Protocol::Resp2 {
+        // Integers and single strings are equal in both protocols.
+        if input.protocol == Protocol::Resp2 && !matches!(reply.first(), Some(b':' | b'$' | b'+')) {
             reply = replies::to_resp2(&reply).expect("the encoder writes valid RESP3");
         }
         Outcome { reply: stop.map_or(Ok(reply), Err), steps }

@@ -105,9 +105,21 @@ const ANSWERED_ARGUMENTS_MAX: usize = 1_024;
 const PATTERN_STEPS: usize = 1 << 19;
 
 pub fn lookup(name: &[u8]) -> Option<&'static Spec> {
-    let lower = || name.iter().map(u8::to_ascii_lowercase);
-    let place = COMMANDS.binary_search_by(|spec| spec.name.bytes().cmp(lower())).ok()?;
-    Some(&COMMANDS[place])
+    static PREFIXES: LazyLock<Vec<u64>> =
+        LazyLock::new(|| COMMANDS.iter().map(|spec| prefix(spec.name.as_bytes())).collect());
+    let wanted = prefix(name);
+    let start = PREFIXES.partition_point(|prefix| *prefix < wanted);
+    let count = PREFIXES[start..].iter().take_while(|prefix| **prefix == wanted).count();
+    COMMANDS[start..start + count].iter().find(|it| name.eq_ignore_ascii_case(it.name.as_bytes()))
+}
+
+/// Returns the first bytes of a name in lower case, as a number that sorts like the name.
+fn prefix(name: &[u8]) -> u64 {
+    let mut bytes = [0; 8];
+    for (lower, byte) in bytes.iter_mut().zip(name) {
+        *lower = byte.to_ascii_lowercase();
+    }
+    u64::from_be_bytes(bytes)
 }
 
 /// Finds the table entry of a command, and checks the number of arguments.

@@ -85,6 +85,8 @@ pub struct Spec {
     /// Whether a client may run the command before it has logged in. The reply must then be short,
     /// and must contain no information about the data or about other clients.
     pub serves_strangers: bool,
+    /// False if the command has the flag `noscript`.
+    pub serves_scripts: bool,
     pub connection_effect: ConnectionEffect,
     /// Whether the command can add data (flag `denyoom`). It is refused if memory or disks are
     /// full.
@@ -148,6 +150,17 @@ impl Spec {
 
 type Text = &'static str;
 
+const fn has_noscript(flags: Text) -> bool {
+    let mut rest = flags.as_bytes();
+    while let [_, tail @ ..] = rest {
+        if matches!(rest.first_chunk(), Some(b"noscript")) {
+            return true;
+        }
+        rest = tail;
+    }
+    false
+}
+
 pub(crate) const fn write(name: Text, arity: i32, flags: Text, run: Write) -> Spec {
     Spec::new(name, arity, flags, Handler::Write(run))
 }
@@ -180,6 +193,7 @@ impl Spec {
             handler,
             subcommands: &[],
             serves_strangers: false,
+            serves_scripts: !has_noscript(flags),
             connection_effect: ConnectionEffect::None,
             may_grow: matches!(flags.as_bytes().first_chunk(), Some(b"write denyoom")),
             carries_command: false,

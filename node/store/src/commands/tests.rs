@@ -20,9 +20,10 @@ fn names_are_unique_and_found() {
 }
 
 #[test]
-fn flag_denyoom_puts_a_command_under_the_memory_limit() {
+fn flags_denyoom_and_noscript_take_effect() {
     for spec in with_subcommands() {
         assert_eq!(spec.may_grow, spec.flags.contains("denyoom"), "{}", spec.name);
+        assert_eq!(spec.serves_scripts, !spec.flags.contains("noscript"), "{}", spec.name);
     }
 }
 

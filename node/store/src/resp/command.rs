@@ -97,6 +97,11 @@ impl CommandBuf {
         self.word_count += 1;
     }
 
+    /// Makes room for this many more encoded bytes.
+    pub(crate) fn reserve(&mut self, bytes: usize) {
+        self.encoded.reserve(bytes);
+    }
+
     pub fn clear(&mut self) {
         self.encoded.clear();
         self.word_count = 0;

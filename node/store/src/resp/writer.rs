@@ -83,6 +83,16 @@ impl ReplyWriter {
         self.full.is_empty().then_some(&self.last)
     }
 
+    /// Joins the buffers, and returns the reply.
+    pub(crate) fn in_one_piece(&mut self) -> &[u8] {
+        if !self.full.is_empty() {
+            self.close_piece();
+            self.last = std::mem::take(&mut self.full).concat();
+            self.full_bytes = 0;
+        }
+        &self.last
+    }
+
     /// Removes and returns all buffers.
     pub fn take_pieces(&mut self) -> Vec<Vec<u8>> {
         self.close_piece();

@@ -37,7 +37,7 @@ pub(super) struct Calls<'a> {
     /// The price of the current call so far.
     steps: usize,
     command: CommandBuf,
-    reply: Vec<u8>,
+    reply: ReplyWriter,
     /// Why the store has ended the script.
     failure: Option<Stop>,
 }
@@ -52,7 +52,7 @@ impl<'a> Calls<'a> {
             grown_bytes: 0,
             steps: 0,
             command: CommandBuf::default(),
-            reply: Vec::new(),
+            reply: ReplyWriter::default(),
             failure: None,
         }
     }
@@ -79,7 +79,7 @@ impl<'a> Calls<'a> {
         if !spec.accepts(command.len()) {
             return Err(error("ERR Wrong number of args calling Redis command from script"));
         }
-        if !spec.is_data() || spec.flags.contains("noscript") {
+        if !spec.is_data() || !spec.serves_scripts {
             return self.answer(spec, command, reply);
         }
         commands::check_size(spec, command)?;
@@ -153,11 +153,13 @@ impl lua::Host for Calls<'_> {
         protocol: lua::Protocol,
     ) -> Result<lua::Answer<'_>, lua::Stop> {
         // Many words can refer to the same long string, so their sum can exceed the memory of Lua.
-        if words.iter().map(|word| word.len()).sum::<usize>() > lua::MEMORY_BYTES / 2 {
+        let bytes: usize = words.iter().map(|word| word.len()).sum();
+        if bytes > lua::MEMORY_BYTES / 2 {
             return Err(lua::Stop::OutOfMemory);
         }
         let mut command = std::mem::take(&mut self.command);
         command.clear();
+        command.reserve(bytes + words.len() * size_of::<u32>());
         for word in words {
             command.push(word);
         }
@@ -165,7 +167,8 @@ impl lua::Host for Calls<'_> {
             lua::Protocol::Resp2 => Protocol::Resp2,
             lua::Protocol::Resp3 => Protocol::Resp3,
         };
-        let mut reply = ReplyWriter::new(protocol, self.store().reply_bytes_max());
+        let mut reply = std::mem::take(&mut self.reply);
+        reply.restart(protocol, self.store().reply_bytes_max());
         self.steps = CALL_STEPS + WORD_STEPS * words.len();
         match self.execute(command.as_command(), &mut reply) {
             Ok(()) if reply.is_complete() => {}
@@ -178,9 +181,10 @@ impl lua::Host for Calls<'_> {
             }
         }
         self.command = command;
-        self.reply = reply.into_bytes();
-        let steps = self.steps + self.reply.len() / BYTES_PER_STEP;
-        Ok(lua::Answer { reply: &self.reply, steps: steps as u64 })
+        self.reply = reply;
+        let reply = self.reply.in_one_piece();
+        let steps = self.steps + reply.len() / BYTES_PER_STEP;
+        Ok(lua::Answer { reply, steps: steps as u64 })
     }
 
     fn allows(&self, words: &[&[u8]]) -> Option<bool> {

@@ -1,5 +1,7 @@
 //! Runs a script, a function or the body of a library with the steps of its command.
 
+use smallvec::SmallVec;
+
 use super::calls::{Calls, Target};
 use super::compiled::Compiled;
 use crate::commands::prelude::*;
@@ -56,7 +58,7 @@ pub(super) fn run(
     };
     execution.spend(arguments.words.len())?;
     let steps_max = execution.steps_left();
-    let words = Vec::from_iter(arguments.words);
+    let words = SmallVec::<[_; 8]>::from_iter(arguments.words);
     let (keys, arguments) = words.split_at(arguments.key_count);
     let input = lua::Input {
         name: str::from_utf8(callee.name).unwrap_or_default(),
