@@ -105,20 +105,17 @@ fn the_protocol_has_no_io_no_clock_and_no_threads() {
 
 /// The files with the state machine and everything that it calls. This code computes the effect of
 /// a log entry.
-const APPLY: [&str; 7] = [
+const APPLY: [&str; 5] = [
     "node/lua/src",
     "node/store/src",
-    "node/src/batch.rs",
-    "node/src/entry.rs",
-    "node/src/order.rs",
+    "node/src/log",
     "node/src/wire.rs",
     "node/src/data/apply.rs",
 ];
 
 /// The modules of `node` that the files in [`APPLY`] may import. This test does not search
 /// the last four for forbidden words, so only replies may depend on them, and never the store.
-const APPLY_MAY_NAME: [&str; 8] =
-    ["wire", "batch", "entry", "order", "exchange", "clients", "batching", "requests"];
+const APPLY_MAY_NAME: [&str; 6] = ["wire", "log", "exchange", "clients", "batching", "requests"];
 
 /// Words that the files in [`APPLY`] must not contain, except for the uses in [`ALLOWED`]. Each
 /// word names something, such as a clock, that could make two nodes compute different states from
@@ -194,7 +191,9 @@ fn apply_code_uses_nothing_that_differs_between_nodes() {
     let mut allowed_for = BTreeSet::new();
     for (name, text) in APPLY.into_iter().flat_map(sources) {
         let is_test = name.ends_with("tests.rs") || name.contains("/tests/");
-        if is_test || !name.ends_with(".rs") {
+        // Only the leader computes the time, before it writes it into an entry.
+        let is_not_applied = ["log/time.rs", "order/model.rs"].iter().any(|it| name.ends_with(it));
+        if is_test || is_not_applied || !name.ends_with(".rs") {
             continue;
         }
         looked_at += 1;
@@ -233,8 +232,7 @@ fn apply_code_uses_nothing_that_differs_between_nodes() {
 #[test]
 fn halves_of_the_node_do_not_know_each_other() {
     let of_data = ["data", "data_thread"];
-    let of_consensus =
-        ["consensus", "consensus_thread", "order", "peers", "log_writer", "snapshot"];
+    let of_consensus = ["consensus", "consensus_thread", "peers", "disk", "snapshot"];
     for (modules, banned, words) in [
         (&of_consensus[..], &of_data[..], &[][..]),
         (&of_data[..], &of_consensus[..], &["Replica", "Ballot", "Message", "Envelope"][..]),

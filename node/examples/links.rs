@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use config::{Listen, NodeConfig, PeerSecurity};
-use node::data_dir::identity::{self, Identity};
+use node::disk::identity::{self, Identity};
 use node::peers::{
     LinkEvent, LinkEvents, LinkLimits, LinkSettings, Links, Remembered, Sent, reserve_port,
 };

@@ -34,7 +34,7 @@ use self::own_batches::OwnBatches;
 use self::read_rounds::ReadRounds;
 pub use self::snapshots::RestoredState;
 use crate::exchange::{Event, Report, Service, Standing, ToConsensus, ToData};
-use crate::order::{BatchName, ProcessId};
+use crate::log::order::{BatchName, ProcessId};
 
 /// The work with files, sockets and threads that has to be done after one iteration.
 #[derive(Default)]
@@ -64,7 +64,7 @@ pub struct Counts {
     pub batches_resent: u64,
     /// Batches of this node whose clients lost their connection without an answer.
     pub batches_unknown: u64,
-    /// Entries and batches in the log that had no effect (`order.rs`).
+    /// Entries and batches in the log that had no effect (`log/order.rs`).
     pub entries_void: u64,
     pub batches_void: u64,
 }

@@ -24,11 +24,11 @@ use self::connection_scheduler::ConnectionScheduler;
 use self::connections::Connections;
 use crate::data::{Data, Effects, LongRead, ServedRead};
 use crate::exchange::ToData;
-use crate::http::latest_status::LatestStatus;
 use crate::mailboxes::{Mailboxes, Order};
-use crate::metrics::raise;
-use crate::tick_timer::TickTimer;
-use crate::{clock, memory, threads};
+use crate::os::tick_timer::TickTimer;
+use crate::os::{clock, memory, threads};
+use crate::status::http::latest_status::LatestStatus;
+use crate::status::metrics::raise;
 use store::commands::User;
 
 /// Minimum time between two updates of the metrics that no iteration needs to update.

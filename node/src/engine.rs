@@ -8,7 +8,7 @@ use paxos::{Now, Output, Replica};
 
 use crate::consensus::{Consensus, Effects, RestoredState};
 use crate::data::{self, Data};
-use crate::order::ProcessId;
+use crate::log::order::ProcessId;
 
 pub struct Engine {
     pub consensus: Consensus,

@@ -15,9 +15,9 @@
 
 use paxos::{NodeId, Slot};
 
-use crate::batch::{Batch, BatchBuilder};
-use crate::clock::LogClock;
-use crate::entry::Head;
+use crate::log::batch::{Batch, BatchBuilder};
+use crate::log::entry::Head;
+use crate::log::time::LogClock;
 use store::{Store, StoreFigures};
 
 /// A slot, and the hash of a node's state after this slot was applied.

@@ -1,40 +1,39 @@
 //! The node: a Multi-Paxos replica, a durable journal and an in-memory store that speaks the Redis
 //! protocol. `main.rs` is the binary. ARCHITECTURE.md shows the layers of the modules.
 
-pub mod batch;
-pub mod clock;
+// The first thread: its logic, and its event loop.
 pub mod consensus;
 pub mod consensus_thread;
+
+// The second thread: its logic, and its event loop.
 pub mod data;
-pub mod data_dir;
 pub mod data_thread;
-mod descriptors;
+
+// What the two threads tell each other, and both on one thread.
 pub mod engine;
-pub mod entry;
 pub mod exchange;
-pub mod http;
-pub mod loading;
-pub mod log_writer;
 pub mod mailboxes;
-pub mod memory;
-pub mod metrics;
-pub mod order;
-pub mod peers;
-mod program;
-#[cfg(feature = "mutants")]
-mod rule;
+
+// The start of a node, and the reading of a stopped one.
+pub mod loading;
 pub mod settings;
-pub mod snapshot;
-mod sockets;
 pub mod startup;
 pub mod survivor;
-mod threads;
-pub mod tick_timer;
+
+// The parts that the threads use.
+pub mod disk;
+pub mod log;
+pub mod os;
+pub mod peers;
+pub mod snapshot;
+pub mod status;
 pub mod tls;
-pub mod trace;
 pub mod wire;
 
-pub use program::BUILD;
+#[cfg(feature = "mutants")]
+mod rule;
+
+pub use os::program::BUILD;
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules};
 

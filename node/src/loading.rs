@@ -11,7 +11,7 @@ use paxos::{Ballot, Configuration, NodeId, Now, OnDisk, Output, Record, Replica,
 
 use crate::consensus::{RestoredState, UnsupportedStoreVersion};
 use crate::engine::Engine;
-use crate::order::ProcessId;
+use crate::log::order::ProcessId;
 use crate::snapshot;
 use crate::wire::{self, JournalRecord, PeerDisk};
 

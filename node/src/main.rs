@@ -11,8 +11,8 @@ use clap::{Parser, Subcommand};
 use config::NodeConfig;
 use journal::Error::{Corrupt, Missing};
 use node::consensus_thread::admin::{self, Refusal};
-use node::data_dir::identity::{self, Unformatted};
-use node::data_dir::retired::RetiredError::{Outvoted, Removed, RunsTwice};
+use node::disk::identity::{self, Unformatted};
+use node::disk::retired::RetiredError::{Outvoted, Removed, RunsTwice};
 use node::snapshot::{SnapshotError, backup};
 use node::{startup, survivor};
 use paxos::Slot;
@@ -189,7 +189,7 @@ fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> 
     let json = match verb {
         BackupVerb::Check { .. } => unreachable!("handled before the settings are read"),
         BackupVerb::Send { slot, dir } => {
-            let dir = dir.unwrap_or_else(|| config.data_dir.join(node::data_dir::SNAPSHOT_DIR));
+            let dir = dir.unwrap_or_else(|| config.data_dir.join(node::disk::SNAPSHOT_DIR));
             return backup::send(&dir, Slot(slot), &mut out);
         }
         BackupVerb::Log { slot } => return survivor::send_log(config, path, Slot(slot), &mut out),
@@ -203,8 +203,8 @@ fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> 
 
 fn live(config: &NodeConfig, node: impl Future<Output = Result<()>>) -> Result<()> {
     let trace_dir = config.trace.dir.clone().unwrap_or_else(|| config.data_dir.join("trace"));
-    node::data_dir::create_private(&trace_dir)?;
-    end_on_panic(node::trace::start(config, &trace_dir)?);
+    node::disk::create_private(&trace_dir)?;
+    end_on_panic(node::status::trace::start(config, &trace_dir)?);
     break_rule()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

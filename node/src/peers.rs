@@ -50,11 +50,11 @@ use tokio::task::JoinSet;
 
 use self::duplicates::DuplicateCheck;
 use self::lane::OutLane;
-use self::members::Peer;
+use self::members::{Member, Peer};
 use self::reports::Reports;
-use crate::data_dir::identity::{Identity, Process};
+use crate::disk::identity::{Identity, Process};
+use crate::status::trace::LogLimiter;
 use crate::tls::PeerTls;
-use crate::trace::LogLimiter;
 use crate::wire::{self, Frame, Hello, Lane, PeerDisk, PeerDisks, TransferMessage, Versions};
 
 pub use self::admission::{KnownPeer, admit};
@@ -131,7 +131,7 @@ pub struct Links {
 /// connections, and the peers try again.
 pub fn reserve_port(address: SocketAddr, security: PeerSecurity) -> Result<TcpSocket> {
     members::refuse_plain_beyond_loopback(security, "this node's peer port", &address.to_string())?;
-    crate::sockets::reserve(address).with_context(|| cannot_listen(address))
+    crate::os::sockets::reserve(address).with_context(|| cannot_listen(address))
 }
 
 fn cannot_listen(address: SocketAddr) -> String {
@@ -186,8 +186,9 @@ impl Links {
             }
             PeerSecurity::Plain => None,
         };
-        let listener =
-            port.listen(crate::sockets::BACKLOG).with_context(|| cannot_listen(settings.listen))?;
+        let listener = port
+            .listen(crate::os::sockets::BACKLOG)
+            .with_context(|| cannot_listen(settings.listen))?;
         let (events, received) = events::channel();
         let shared = Rc::new(Shared {
             me: Hello {
@@ -217,7 +218,7 @@ impl Links {
             quiet_strangers: LogLimiter::default(),
             random: RefCell::new(SmallRng::seed_from_u64(process.nonce)),
         });
-        shared.replace_members(members);
+        shared.connect_to(members);
         shared.spawn(inbound::accept(shared.clone(), listener));
         Ok((Links { shared }, received))
     }
@@ -289,7 +290,7 @@ impl Links {
     /// all other changes take effect: otherwise one invalid member would keep a removed key in use.
     pub fn update_members(&self, configuration: &Configuration) -> Result<()> {
         let (members, validity) = members::read(configuration, self.shared.settings.security);
-        self.shared.replace_members(members);
+        self.shared.connect_to(members);
         validity
     }
 
@@ -338,6 +339,15 @@ impl Drop for Links {
 }
 
 impl Shared {
+    /// Closes the links to former members, and opens links to new ones.
+    fn connect_to(self: &Rc<Self>, members: BTreeMap<NodeId, Member>) {
+        for peer in self.replace_members(members) {
+            for lane in Lane::ALL {
+                self.spawn(outbound::run(Rc::clone(self), Rc::clone(&peer), lane));
+            }
+        }
+    }
+
     fn spawn(&self, task: impl Future<Output = ()> + 'static) -> tokio::task::AbortHandle {
         let mut tasks = self.tasks.borrow_mut();
         while let Some(ended) = tasks.try_join_next() {

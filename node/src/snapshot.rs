@@ -31,8 +31,8 @@ use self::lagging::LaggingPeer;
 use self::log_share::{LogShare, Pace};
 use self::receiver::Incoming;
 use crate::consensus::Consensus;
-use crate::metrics::{Metrics, SnapshotKind};
 use crate::peers::Links;
+use crate::status::metrics::{Metrics, SnapshotKind};
 use crate::wire::{FileId, TransferMessage};
 use store::StoreFigures;
 

@@ -13,24 +13,25 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::consensus_thread::membership::Membership;
 use crate::consensus_thread::{self, ConsensusThread, Setup, admin};
-use crate::data_dir::identity::{self, Process};
-use crate::data_dir::longest_lease::longest_lease_us;
-use crate::data_dir::recent_starts::Restarts;
-use crate::data_dir::small_file::write_durably;
-use crate::data_dir::{JOURNAL_DIR, SNAPSHOT_DIR, retired};
+use crate::data_thread;
+use crate::disk::identity::{self, Process};
+use crate::disk::log_writer::LogWriter;
+use crate::disk::longest_lease::longest_lease_us;
+use crate::disk::recent_starts::Restarts;
+use crate::disk::small_file::write_durably;
+use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, retired};
 use crate::engine::Engine;
-use crate::http::{self, latest_status::LatestStatus};
 use crate::loading::{self, Origin, Start};
-use crate::log_writer::LogWriter;
+use crate::log::order::ProcessId;
 use crate::mailboxes::Mailboxes;
-use crate::memory::{self, MemoryGuard};
-use crate::metrics::Metrics;
-use crate::order::ProcessId;
+use crate::os::memory::{self, MemoryGuard};
+use crate::os::{clock, descriptors, sockets, threads};
 use crate::peers::{self, LinkSettings, Links};
 use crate::settings::{configuration, refuse_unprotected_ports, settings, users};
 use crate::snapshot::{Snapshots, backup};
+use crate::status::http::{self, latest_status::LatestStatus};
+use crate::status::metrics::Metrics;
 use crate::wire::Versions;
-use crate::{clock, data_thread, descriptors, sockets, threads};
 use store::commands::split_address;
 
 /// Name of the file with this node's copy of the initial configuration.
@@ -77,7 +78,7 @@ fn journal_disk(config: &NodeConfig) -> Result<RealDisk> {
 pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     refuse_unprotected_ports(&config)?;
     descriptors::raise_limit()?;
-    crate::program::find_installation(config_path);
+    crate::os::program::find_installation(config_path);
     // The kernel needs up to 4 ms to provide a huge page of 2 MiB. The event loop would wait for
     // it. If the call fails, the node is only slower.
     let _ = rustix::thread::disable_transparent_huge_pages(true);

@@ -21,14 +21,15 @@ use paxos::{Ballot, BatchId, NodeId, OnDisk, Record, Role, Slot, Value};
 use serde_json::json;
 
 use crate::consensus::RestoredState;
-use crate::data_dir::{JOURNAL_DIR, SNAPSHOT_DIR, identity, retired};
+use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, identity, retired};
 use crate::engine::Engine;
-use crate::entry::Entry as LogEntry;
 use crate::loading::{NeededRecords, start_engine};
-use crate::order::ProcessId;
+use crate::log::entry::Entry as LogEntry;
+use crate::log::order::ProcessId;
+use crate::os::clock;
 use crate::settings::settings;
 use crate::snapshot::{self, SnapshotError, backup};
-use crate::{clock, startup, wire};
+use crate::{startup, wire};
 
 struct Found {
     loaded: RestoredState,
@@ -291,7 +292,7 @@ mod tests {
 
     use super::*;
     use crate::engine::tests::{entry, write};
-    use crate::entry::Head;
+    use crate::log::entry::Head;
 
     fn ballot(round: u64) -> Ballot {
         Ballot { configuration: 0, round, node: NodeId(1) }

@@ -5,7 +5,7 @@ use crate::exactly_once::cluster::Cluster;
 use bytes::Bytes;
 use config::Behaviour;
 use node::data::clients::ClientId;
-use node::metrics::Op;
+use node::status::metrics::Op;
 use paxos::Message;
 use proof::check::{Limits, Verdict, linearizable};
 use proof::history::{Action, Answer, History, Operation, Outcome};

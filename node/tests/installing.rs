@@ -12,7 +12,7 @@ use config::Behaviour;
 use journal::{Disk, RealDisk};
 use node::consensus::{Effects, RestoredState};
 use node::engine::Engine;
-use node::order::ProcessId;
+use node::log::order::ProcessId;
 use node::settings;
 use node::snapshot::{Done, Files, Job, load_newest};
 use node::wire::TransferMessage;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use crate::processes::{Process, Site, until};
 use config::NodeConfig;
 use journal::{Group, Journal, Options, RealDisk};
-use node::batch::BatchBuilder;
-use node::entry::{Entry, Head};
-use node::order::{BatchName, ProcessId};
+use node::log::batch::BatchBuilder;
+use node::log::entry::{Entry, Head};
+use node::log::order::{BatchName, ProcessId};
 use node::wire;
 use paxos::{Ballot, BatchId, NodeId, Record, Slot, Value};
 
@@ -68,7 +68,7 @@ fn node_that_finds_writes_of_its_clone_stops() {
 fn removed_node_and_empty_directory_do_not_start() {
     let site = Site::format();
     let [_, removed, wiped] = &site.configs[..] else { panic!("three nodes") };
-    node::data_dir::retired::mark_removed(&removed.data_dir, 7).unwrap();
+    node::disk::retired::mark_removed(&removed.data_dir, 7).unwrap();
     std::fs::remove_dir_all(&wiped.data_dir).unwrap();
     std::fs::create_dir(&wiped.data_dir).unwrap();
     for (id, words) in [(2, "removed by configuration 7"), (3, "paxosctl member replace")] {

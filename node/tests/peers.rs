@@ -19,8 +19,8 @@ use std::time::Duration;
 use crate::processes::own_address;
 use bytes::{Bytes, BytesMut};
 use config::{Listen, NodeConfig, PeerSecurity};
-use node::clock::LogTimeSample;
-use node::data_dir::identity::{self, Identity, Process};
+use node::disk::identity::{self, Identity, Process};
+use node::log::time::LogTimeSample;
 use node::peers::{
     LinkEvent, LinkEvents, LinkLimits, LinkSettings, Links, Remembered, Sent, reserve_port,
 };

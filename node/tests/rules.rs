@@ -12,7 +12,7 @@ use faulty_disk::{FailedSync, FaultyDisk};
 use follower::{EVERY_BYTES, Follower, OPTIONS, members};
 use journal::{Disk, Journal};
 use node::consensus::RestoredState;
-use node::log_writer::{Append, Appender};
+use node::disk::log_writer::{Append, Appender};
 use node::peers::{DiskHistory, for_journal};
 use node::snapshot::{Done, Files, Job, load_newest};
 use node::wire::{FileId, Hello, JournalRecord, Lane};

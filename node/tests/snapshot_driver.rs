@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use journal::Disk;
 use node::engine::Engine;
-use node::metrics::Metrics;
 use node::snapshot::{Files, Jobs, PartSender, Snapshots};
+use node::status::metrics::Metrics;
 use node::wire::TransferMessage;
 use paxos::{NodeId, Now, Slot};
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::processes::Site;
 use journal::{Group, Journal, Options, RealDisk};
-use node::data_dir::{JOURNAL_DIR, SNAPSHOT_DIR};
+use node::disk::{JOURNAL_DIR, SNAPSHOT_DIR};
 use node::{survivor, wire};
 use paxos::{Ballot, NodeId, Record, Slot, Value};
 

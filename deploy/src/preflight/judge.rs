@@ -18,7 +18,7 @@ const INODES_FAIL: u64 = 1_000;
 const CLOCK_WARN_MS: i64 = 500;
 const CLOCK_FAIL_MS: i64 = 30_000;
 const NOFILE_WARN: u64 = 65_536;
-/// With a lower limit, the node does not start (`LIMIT_MIN` in `node/src/descriptors.rs`).
+/// With a lower limit, the node does not start (`LIMIT_MIN` in `node/src/os/descriptors.rs`).
 const NOFILE_FAIL: u64 = 512;
 
 type Judgement = (Outcome, String);

@@ -1,5 +1,5 @@
 //! Passes the chosen slots on to the data half, without the entries and batches that are void
-//! (`order.rs`). This needs only their heads, so it never waits for the store.
+//! (`log/order.rs`). This needs only their heads, so it never waits for the store.
 
 use std::collections::VecDeque;
 
@@ -8,10 +8,10 @@ use paxos::{Ballot, BatchId, Configuration, Note, Now, Slot, Value};
 use rules::rule;
 
 use super::{Consensus, Leading, RestoredState};
-use crate::clock::LogTime;
-use crate::entry::Entry;
 use crate::exchange::{Event, ValidEntry};
-use crate::order::Order;
+use crate::log::entry::Entry;
+use crate::log::order::Order;
+use crate::log::time::LogTime;
 
 /// Approximate memory that an unapplied slot takes in addition to its value.
 const SLOT_BYTES: u64 = 512;

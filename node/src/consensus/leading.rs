@@ -8,9 +8,9 @@ use rand::RngCore;
 use rules::rule;
 
 use super::Consensus;
-use crate::batch::{BATCH_BYTES_MAX, Batch};
-use crate::entry::{Entry, HEAD_LEN, Head};
-use crate::order::Order;
+use crate::log::batch::{BATCH_BYTES_MAX, Batch};
+use crate::log::entry::{Entry, HEAD_LEN, Head};
+use crate::log::order::Order;
 use crate::wire::VALUE_BYTES_MAX;
 
 /// With this many slots in flight, a small entry waits for more batches, for a higher throughput.

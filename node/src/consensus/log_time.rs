@@ -1,11 +1,11 @@
-//! Computes *log time*, the time that the leader writes into every entry. `clock.rs` explains why
+//! Computes *log time*, the time that the leader writes into every entry. `log/time.rs` explains why
 //! log time exists.
 
 use paxos::{Ballot, Now};
 use rules::{required, rule};
 
 use super::Consensus;
-use crate::clock::{LogClock, LogTimeSample};
+use crate::log::time::{LogClock, LogTimeSample};
 
 /// If this process was paused for this long, there may be a new leader.
 const PAUSE_US: u64 = 100_000;

@@ -3,7 +3,7 @@
 //!
 //! The node keeps a batch until it is in the log and not void. Until then, it sends the batch again
 //! to each new leader, after a new connection, and after a timeout. Only the first copy is executed,
-//! and only in order (`order.rs`). So every write gets its true answer.
+//! and only in order (`log/order.rs`). So every write gets its true answer.
 //!
 //! In three cases, the client's connection is closed without an answer: the waiting time is over,
 //! the node stops, or a snapshot from a peer covers the batch.
@@ -14,9 +14,9 @@ use paxos::{Ballot, Envelope, Message, NodeId, Now};
 use rules::{required, rule};
 
 use super::Consensus;
-use crate::batch::{Batch, BatchBuilder};
 use crate::exchange::Event;
-use crate::order::BatchName;
+use crate::log::batch::{Batch, BatchBuilder};
+use crate::log::order::BatchName;
 
 /// A write that may have reached a leader waits at least this long for its answer, even if
 /// `hold_ms` is shorter. An error would be harmless, but a closed connection leaves the client in

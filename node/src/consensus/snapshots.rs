@@ -9,7 +9,7 @@ use rules::rule;
 
 use super::{ChosenLog, Consensus};
 use crate::exchange::Event;
-use crate::order::Order;
+use crate::log::order::Order;
 use store::{SnapshotHead, Store};
 
 /// The content of a snapshot.

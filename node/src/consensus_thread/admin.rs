@@ -29,9 +29,10 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
 
 use super::ConsensusThread;
-use crate::data_dir::ADMIN_SOCKET;
+use crate::disk::ADMIN_SOCKET;
 use crate::mailboxes::Order;
-use crate::{clock, settings, sockets};
+use crate::os::{clock, sockets};
+use crate::settings;
 
 const LINE_LEN_MAX: u64 = 64 << 10;
 const CONNECTIONS_MAX: usize = 16;
@@ -233,7 +234,7 @@ impl ConsensusThread {
                 "wire": crate::wire::WIRE_VERSION,
             }),
             ["log-level", filter] => {
-                crate::trace::set_filter(filter)?;
+                crate::status::trace::set_filter(filter)?;
                 json!({ "filter": filter })
             }
             ["reload", path] => {

@@ -5,7 +5,7 @@ use paxos::{Now, Position};
 
 use super::ConsensusThread;
 use crate::consensus::Effects;
-use crate::log_writer::Append;
+use crate::disk::log_writer::Append;
 use crate::peers::Remembered;
 
 #[derive(Default)]

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use super::ConsensusThread;
 use super::admin::{invalid, number};
-use crate::clock;
 use crate::mailboxes::Order;
+use crate::os::clock;
 
 /// Maximum additional delay of a sync. A longer delay would look like a failed disk.
 const SLOWER_MS_MAX: u64 = 10_000;

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::ConsensusThread;
 use super::admin::{Reply, try_again};
 use crate::consensus::ProposalOutcome;
-use crate::data_dir::longest_lease::longest_lease_us;
+use crate::disk::longest_lease::longest_lease_us;
 use crate::settings;
 use store::commands::split_address;
 

@@ -7,8 +7,8 @@ use monitoring::metrics as table;
 use paxos::{Message, Now};
 
 use super::ConsensusThread;
-use crate::clock;
-use crate::metrics::{raise, seconds};
+use crate::os::clock;
+use crate::status::metrics::{raise, seconds};
 
 /// Log a warning if one iteration takes this long. Followers start an election after twice this
 /// time without a heartbeat.
@@ -62,7 +62,7 @@ impl ConsensusThread {
 
     pub(super) fn publish_metrics(&self, now: Now) {
         let e = &self.metrics.exposition;
-        crate::trace::report_lost_lines();
+        crate::status::trace::report_lost_lines();
         let first_slot = self.tracker.first_slot;
         for (metric, total) in [
             (&table::SLOTS_CHOSEN, self.consensus.replica.first_unchosen().0 - first_slot),

@@ -5,7 +5,7 @@
 //! Polling uses a whole core, so the thread sleeps as usual in all other cases: if requests are rare,
 //! if they overlap, or if other threads need the core.
 
-use crate::clock::mono_us;
+use crate::os::clock::mono_us;
 
 /// The requests of a sequential client are at most this far apart.
 const GAP_US_MAX: u64 = 2_000;

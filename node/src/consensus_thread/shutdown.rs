@@ -12,8 +12,8 @@ use paxos::{HandoverRefusal, NodeId, Note, Now, PeerView};
 
 use super::ConsensusThread;
 use crate::consensus::{Consensus, Effects};
-use crate::data_dir::recent_starts;
-use crate::data_dir::retired::{self, RetiredError};
+use crate::disk::recent_starts;
+use crate::disk::retired::{self, RetiredError};
 use crate::mailboxes::{Order, REFUSES_AFTER_US};
 
 /// A stopping leader waits at most this long for a new leader.

@@ -8,7 +8,7 @@ use paxos::{NodeId, Now, Role};
 use rustix::fs::StatVfs;
 
 use super::{ConsensusThread, Setup, event_trace};
-use crate::data_dir;
+use crate::disk;
 use crate::exchange::State;
 use crate::peers::OlderCopy;
 
@@ -78,7 +78,7 @@ impl ConsensusThread {
             can_accept_reason,
             disk_is_full: self.log_writer.state.is_full(),
             is_read_only: replica.leading().is_some() && replica.lacks_space(now),
-            has_lost_data: data_dir::is_lost(&config.data_dir),
+            has_lost_data: disk::is_lost(&config.data_dir),
             alone,
             refused: self.refused(),
             journal_bytes: self.log_writer.state.journal_bytes.load(Relaxed),

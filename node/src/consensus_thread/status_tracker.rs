@@ -7,7 +7,7 @@ use monitoring::metrics as table;
 use paxos::{Deposed, Now};
 
 use super::loop_load::LoadMeter;
-use crate::metrics::seconds;
+use crate::status::metrics::seconds;
 
 #[derive(Default)]
 pub(super) struct StatusTracker {

@@ -16,11 +16,11 @@ use tokio::task::JoinHandle;
 
 use super::*;
 use crate::consensus::RestoredState;
-use crate::data_dir::identity;
-use crate::data_dir::retired::{self, RetiredError};
 use crate::data_thread::{self, Handle};
+use crate::disk::identity;
+use crate::disk::retired::{self, RetiredError};
 use crate::engine::Engine;
-use crate::order::ProcessId;
+use crate::log::order::ProcessId;
 use crate::peers::{self, LinkLimits, LinkSettings, Remembered};
 use crate::settings;
 use crate::wire::Versions;
@@ -110,7 +110,7 @@ impl Alone {
             latest_status: Arc::clone(&latest_status),
             mailboxes: Arc::clone(&mailboxes),
         });
-        let scrape_from = crate::http::ScrapeFrom::default();
+        let scrape_from = crate::status::http::ScrapeFrom::default();
         let setup = Setup { config, identity, latest_status, scrape_from, mailboxes };
         let thread =
             ConsensusThread::new(setup, consensus, links, log_writer, snapshots, membership);

@@ -7,7 +7,7 @@ use paxos::Now;
 
 use super::Data;
 use super::clients::{Exec, OwnedCommand, RequestId};
-use crate::batch::BatchBuilder;
+use crate::log::batch::BatchBuilder;
 use store::resp::Reply;
 
 /// Maximum number of sent batches that are not executed yet. While a node has this many, its open

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-use crate::metrics::{Code, Metrics, Op};
+use crate::status::metrics::{Code, Metrics, Op};
 use store::commands::{AuthenticatedUser, ConnectionState};
 use store::resp::{Command, Reply, ReplyWriter};
 

@@ -11,7 +11,7 @@ use rustc_hash::FxHashMap;
 use super::clients::{ClientId, OwnedCommand, SHORT_REPLY_BYTES};
 use super::transactions::is_watch;
 use super::{Data, WaitingRead};
-use crate::batch::Mode;
+use crate::log::batch::Mode;
 use store::resp::ReplyWriter;
 use store::{Reading, STEPS_MAX, Store, Unfinished};
 

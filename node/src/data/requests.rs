@@ -9,9 +9,9 @@ use super::clients::{
     Call, ClientId, ClientRequest, HeldRequest, LONG_REPLY_BYTES, RequestId, Stage, request_bytes,
 };
 use super::transactions::is_watch;
-use crate::batch::Mode;
 use crate::exchange::Service;
-use crate::metrics::Op;
+use crate::log::batch::Mode;
+use crate::status::metrics::Op;
 use store::commands::{self, ConnectionEffect, Handler, Spec};
 use store::resp::{Command, Reply};
 use store::{MemoryIsFull, Reading};

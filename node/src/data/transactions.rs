@@ -12,7 +12,7 @@ use super::clients::{
     Call, ClientId, ClientRequest, Exec, HeldRequest, Queue, REQUEST_BYTES, RequestId, Stage,
     Watches,
 };
-use crate::metrics::Op;
+use crate::status::metrics::Op;
 use store::commands::{
     self, ConnectionEffect, Handler, Spec, Transaction, TransactionStep as Step,
 };

@@ -15,10 +15,10 @@ use super::connections::ClientSocket;
 use super::stopping::close_if_all_is_read;
 use super::view::NodeView;
 use super::{DataThread, Handle};
-use crate::clock;
 use crate::data::clients::{Client, ClientId};
-use crate::descriptors;
-use crate::sockets::{self, forget_readiness};
+use crate::os::clock;
+use crate::os::descriptors;
+use crate::os::sockets::{self, forget_readiness};
 use store::commands::{self, CommandContext, ConnectionState};
 use store::resp::{Command, Reply, RequestLimits, RequestParser};
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, MutexGuard, Notify, Semaphore};
 
-use crate::clock;
+use crate::os::clock;
 
 /// Client connections may work for this many microseconds (an interval). Then the event loop runs.
 /// A single long command may take longer.

@@ -12,9 +12,11 @@ use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
 
 use crate::data::clients::ClientId;
-use crate::descriptors;
-use crate::sockets::{Places, first_to_close, lift_limits, limit_stranger, network, say_goodbye};
-use crate::trace::LogLimiter;
+use crate::os::descriptors;
+use crate::os::sockets::{
+    Places, first_to_close, lift_limits, limit_stranger, network, say_goodbye,
+};
+use crate::status::trace::LogLimiter;
 
 /// Maximum number of clients that have not logged in. If one more connects, it gets the place of an
 /// older one.

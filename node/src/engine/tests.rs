@@ -16,11 +16,11 @@ use paxos::{
 };
 
 use super::Engine;
-use crate::batch::BatchBuilder;
 use crate::consensus::{Effects, RestoredState};
 use crate::data::clients::{Call, ClientId};
-use crate::entry::{Entry, Head};
-use crate::order::{BatchName, ProcessId};
+use crate::log::batch::BatchBuilder;
+use crate::log::entry::{Entry, Head};
+use crate::log::order::{BatchName, ProcessId};
 use store::commands::ConnectionState;
 use store::resp::CommandBuf;
 

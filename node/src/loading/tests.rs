@@ -3,9 +3,9 @@ use journal::Group;
 use paxos::{Member, NodeId, Value};
 
 use super::*;
-use crate::data_dir::identity::FORMER_COUNT;
+use crate::disk::identity::FORMER_COUNT;
 use crate::engine::tests::entry;
-use crate::entry::Head;
+use crate::log::entry::Head;
 use crate::peers::{DiskHistory, Remembered};
 use crate::snapshot::{Files, Job, SnapshotError};
 use crate::wire::{Hello, Lane, Versions};

@@ -1,7 +1,7 @@
 //! The rules by which both sides of a new connection check each other. This module does no I/O.
 
 use super::DiskHistory;
-use crate::data_dir::identity::ClusterUuid;
+use crate::disk::identity::ClusterUuid;
 use crate::tls::PublicKey;
 use crate::wire::{Hello, Refusal, RefusalCode};
 

@@ -87,7 +87,7 @@ impl Channel {
     pub(super) fn trust(&mut self, idle: Duration) {
         let receiver = self.stream.receiver();
         receiver.set_limit(u64::MAX);
-        crate::sockets::lift_limits(receiver.get_ref().as_ref(), Some(idle));
+        crate::os::sockets::lift_limits(receiver.get_ref().as_ref(), Some(idle));
     }
 
     /// Ends the connection after a few more bytes.

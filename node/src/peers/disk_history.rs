@@ -11,7 +11,7 @@ use std::cell::Cell;
 use paxos::{Ballot, Message, NodeId, Slot};
 use rules::rule;
 
-use crate::data_dir::identity::Process;
+use crate::disk::identity::Process;
 use crate::wire::{Hello, PeerDisk, PeerDisks, Refusal, RefusalCode};
 
 #[derive(Debug, Default)]

@@ -1,6 +1,6 @@
 //! Detects that a member runs twice, because its data directory was copied or its virtual machine
 //! was cloned. Each of the two processes could be elected with its own vote and the vote of one
-//! peer. The log shows this only if both have clients that write (`order.rs`).
+//! peer. The log shows this only if both have clients that write (`log/order.rs`).
 //!
 //! No peer alone can see it, because the two processes may be connected to different peers. So each
 //! heartbeat carries a [`Pulse`] of its sender, and the pulses that the sender receives from other
@@ -21,7 +21,7 @@ use paxos::NodeId;
 
 use super::Shared;
 use super::error::LinkError;
-use crate::clock;
+use crate::os::clock;
 use crate::wire::{Frame, Pulse, Refusal, RefusalCode};
 
 /// A process makes a new pulse every 2^16 microseconds. With the default timing, this is longer

@@ -21,7 +21,7 @@ use super::error::{LinkError, io_error};
 use super::inbound::Arrival;
 use super::lane::Connection;
 use super::members::Peer;
-use crate::clock;
+use crate::os::clock;
 use crate::wire::{FRAME_BYTES_MAX, Frame, Hello, Lane, Led, Refusal, RefusalCode};
 
 /// Time limit for one attempt to establish a TCP connection. The kernel's own retries are slower.

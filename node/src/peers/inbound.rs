@@ -15,7 +15,7 @@ use super::channel::Channel;
 use super::error::LinkError;
 use super::members::{Inbound, Peer};
 use super::{LinkEvent, Shared};
-use crate::sockets::{self, Place, Places};
+use crate::os::sockets::{self, Place, Places};
 use crate::wire::{Frame, Hello, Lane, kind_index};
 
 /// How often a connection is checked for new bytes during the time limit `idle`. It is closed after

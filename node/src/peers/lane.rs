@@ -11,7 +11,8 @@ use tokio::io::ReadBuf;
 use super::Sent;
 use super::channel::Stream;
 use super::error::LinkError;
-use crate::clock::{self, LogTimeSample};
+use crate::log::time::LogTimeSample;
+use crate::os::clock;
 use crate::wire::{EncodedFrame, Frame, Hello, Led};
 
 /// Approximate maximum size of one write. A larger write would delay heartbeats.
@@ -42,7 +43,7 @@ pub(super) struct Connection {
 pub struct Introduction {
     /// The newest store version that the peer's program supports, if it has sent it.
     pub store_version_newest: Option<u32>,
-    /// The log time (see `clock.rs`) as the peer has sent it, if the peer knew it.
+    /// The log time (see `log/time.rs`) as the peer has sent it, if the peer knew it.
     pub log_time: Option<LogTimeSample>,
 }
 

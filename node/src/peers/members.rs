@@ -12,8 +12,8 @@ use tokio::sync::{Notify, watch};
 
 use super::disk_history::DiskHistory;
 use super::lane::OutLane;
-use super::{LinkEvent, PeerCounters, Sent, Shared, outbound};
-use crate::clock;
+use super::{LinkEvent, PeerCounters, Sent, Shared};
+use crate::os::clock;
 use crate::tls::PublicKey;
 use crate::wire::{Frame, Lane};
 
@@ -178,7 +178,8 @@ impl Peer {
 }
 
 impl Shared {
-    pub(super) fn replace_members(self: &Rc<Self>, members: BTreeMap<NodeId, Member>) {
+    /// Returns the new peers. The caller must connect to them.
+    pub(super) fn replace_members(&self, members: BTreeMap<NodeId, Member>) -> Vec<Rc<Peer>> {
         if let Some(tls) = &self.tls {
             tls.replace_members(members.values().filter_map(|member| member.key).collect());
         }
@@ -196,6 +197,7 @@ impl Shared {
             stays
         });
         let limits = &self.settings.limits;
+        let mut added = Vec::new();
         for (id, member) in members {
             if id == self.me.id || self.peer(id).is_some() {
                 continue;
@@ -217,12 +219,11 @@ impl Shared {
                 knows_us_at: Cell::default(),
                 is_deaf: Cell::new(false),
             });
-            for lane in Lane::ALL {
-                self.spawn(outbound::run(self.clone(), peer.clone(), lane));
-            }
+            added.push(Rc::clone(&peer));
             self.peers.borrow_mut().insert(id, peer);
         }
-        crate::descriptors::reserve_for_peers(self.peers.borrow().len());
+        crate::os::descriptors::reserve_for_peers(self.peers.borrow().len());
+        added
     }
 }
 

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use paxos::{Ballot, Replica, Slot};
 
 use super::Links;
-use crate::clock::LogTimeSample;
+use crate::log::time::LogTimeSample;
 
 /// The highest promise and the last log slot that a replica knows. Peers refuse a node that knows
 /// less than it has reported before: see `disk_history.rs`.
@@ -40,7 +40,7 @@ impl Remembered {
 pub(super) struct Reports {
     /// The promise and the last slot that are durable on this node. Sent with each heartbeat.
     pub(super) durable: Cell<Remembered>,
-    /// The log time (see `clock.rs`). Sent to every peer that connects.
+    /// The log time (see `log/time.rs`). Sent to every peer that connects.
     pub(super) log_time: Cell<Option<LogTimeSample>>,
     /// The newest applied slot and the hash of the state after it. Sent to every new connection.
     pub(super) state: Cell<Option<(Slot, u128)>>,

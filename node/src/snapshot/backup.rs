@@ -20,9 +20,9 @@ use serde::Serialize;
 
 use super::Snapshots;
 use super::file::{self, Writer, name_of};
-use crate::data_dir::BACKUP_PREFIX;
+use crate::disk::BACKUP_PREFIX;
 use crate::engine::Engine;
-use crate::order::Order;
+use crate::log::order::Order;
 use crate::settings::store_version_newest;
 
 const COPY_BYTES: usize = 256 << 10;

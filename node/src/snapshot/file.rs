@@ -18,7 +18,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::durable::{DiskPacing, Growing, sync_names};
 use crate::consensus::RestoredState;
-use crate::order::Order;
+use crate::log::order::Order;
 use crate::wire::{FileId, Versions, WireError};
 use store::{Loader, SnapshotHead};
 

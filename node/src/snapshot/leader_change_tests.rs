@@ -13,8 +13,8 @@ use super::tests::{new_node_of, snapshots_found};
 use super::{Done, Files, Jobs, Snapshots};
 use crate::consensus::Effects;
 use crate::data::clients::ClientId;
+use crate::disk::log_writer::Append;
 use crate::engine::Engine;
-use crate::log_writer::Append;
 use crate::wire::{PeerDisks, TransferMessage};
 use store::commands::ConnectionState;
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use paxos::{NodeId, Now, Replica, Slot};
 
 use super::{Job, PART_BYTES_MAX, PartSender, Snapshots};
-use crate::metrics::SnapshotKind;
+use crate::status::metrics::SnapshotKind;
 use crate::wire::{FileId, TransferMessage};
 
 /// Length of the first part. The length then adapts, so that a part takes at most about a second.

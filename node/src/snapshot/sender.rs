@@ -9,7 +9,7 @@ use paxos::{NodeId, Now, Replica, Slot};
 use super::file::name_of;
 use super::lagging::LaggingPeer;
 use super::{Check, Job, PART_BYTES_MAX, PartSender, Snapshots};
-use crate::metrics::SnapshotKind;
+use crate::status::metrics::SnapshotKind;
 use crate::wire::{FileId, TransferMessage};
 
 impl Snapshots {

@@ -14,11 +14,11 @@ use paxos::{
 use super::{Done, FileId, Files, Job, Jobs, PartSender, Snapshots, load_newest};
 use crate::consensus::Effects;
 use crate::consensus::RestoredState;
+use crate::disk::log_writer::{Append, Appender};
 use crate::engine::Engine;
 use crate::engine::tests::write as log_entry;
-use crate::log_writer::{Append, Appender};
-use crate::metrics::Metrics;
-use crate::order::ProcessId;
+use crate::log::order::ProcessId;
+use crate::status::metrics::Metrics;
 use crate::wire::{self, JournalRecord, PeerDisks, TransferMessage};
 use store::Store;
 

@@ -15,8 +15,8 @@ use super::durable::{DiskPacing, is_failed_sync};
 use super::file::{self, Writer, name_of};
 use super::partial_file::{self, PartialFile};
 use crate::consensus::RestoredState;
+use crate::os::{memory, threads};
 use crate::wire::FileId;
-use crate::{memory, threads};
 
 /// A snapshot that has to be written.
 pub struct NewSnapshot {

@@ -28,7 +28,7 @@ config::words!(Lane { Control = "control", Bulk = "bulk" });
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct Led {
-    /// The log time (see `clock.rs`) when the cluster last had an active leader.
+    /// The log time (see `log/time.rs`) when the cluster last had an active leader.
     pub log_ms: u64,
     /// Microseconds from the last activity of a leader until this message was sent.
     pub ago_us: u64,

@@ -7,10 +7,10 @@ use std::collections::{BTreeSet, VecDeque};
 use config::Behaviour;
 use node::consensus::{Effects, RestoredState};
 use node::data::clients::ClientId;
+use node::disk::log_writer::DiskFullPolicy;
+use node::disk::log_writer::{Settled, SyncState};
 use node::engine::Engine;
-use node::log_writer::DiskFullPolicy;
-use node::log_writer::{Settled, SyncState};
-use node::order::ProcessId;
+use node::log::order::ProcessId;
 use store::commands::{ConnectionState, Spec};
 use store::resp::Reply;
 

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use faulty_disk::FaultyDisk;
 use journal::{Disk, RealDisk};
-use node::batch::BatchBuilder;
 use node::consensus::RestoredState;
-use node::entry::{Entry, Head};
-use node::order::{BatchName, ProcessId};
+use node::log::batch::BatchBuilder;
+use node::log::entry::{Entry, Head};
+use node::log::order::{BatchName, ProcessId};
 use node::snapshot::{backup, load_newest};
 use paxos::{Ballot, BatchId, Configuration, Envelope, Message, NodeId, Slot, Value};
 

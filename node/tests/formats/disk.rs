@@ -11,11 +11,11 @@ use config::{Listen, Members, NodeConfig};
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Entry, Journal, Options};
 use node::consensus::RestoredState;
-use node::data_dir::identity::{self, FORMER_COUNT, Process};
-use node::data_dir::retired;
+use node::disk::identity::{self, FORMER_COUNT, Process};
+use node::disk::log_writer::{Append, Appender};
+use node::disk::retired;
 use node::loading::{Origin, load};
-use node::log_writer::{Append, Appender};
-use node::order::{BatchName, Order, ProcessId};
+use node::log::order::{BatchName, Order, ProcessId};
 use node::snapshot::{Done, Files, Job, load_newest};
 use node::wire::{self, JournalRecord, PeerDisk, RECORD_VERSION};
 use paxos::{Ballot, Configuration, NodeId, Position, Record, Slot, Value};
@@ -301,7 +301,7 @@ fn identity_file_keeps_its_format() {
         without_chance(&fresh),
         without_chance(&kept),
         "format writes another identity file under the same version: raise SCHEMA in \
-         node/src/data_dir/identity.rs, and keep the code that reads the old version"
+         node/src/disk/identity.rs, and keep the code that reads the old version"
     );
 
     fs::write(&path, &kept).unwrap();
@@ -328,7 +328,7 @@ fn starts_file_keeps_its_format() {
     let last = Process { starts: 5, nonce: 0xfeed, former };
     identity::count_process(directory.path(), &last).unwrap();
     let today = golden::files([("starts", fs::read(&path).unwrap())]);
-    golden::check("starts-2.hex", "STARTS_VERSION in node/src/data_dir/identity.rs", &today);
+    golden::check("starts-2.hex", "STARTS_VERSION in node/src/disk/identity.rs", &today);
 
     let next = identity::next_process(directory.path()).unwrap();
     assert_eq!((next.starts, next.ancestor(5), next.ancestor(4)), (6, Some(0xfeed), Some(0xbeef)));
@@ -350,7 +350,7 @@ fn tombstone_file_keeps_its_format() {
     let path = directory.path().join("tombstone");
     retired::mark_removed(directory.path(), 7).unwrap();
     let today = fs::read_to_string(&path).unwrap();
-    golden::check("tombstone-2.txt", "TOMBSTONE in node/src/data_dir/retired.rs", &today);
+    golden::check("tombstone-2.txt", "TOMBSTONE in node/src/disk/retired.rs", &today);
     let error = retired::refuse(directory.path(), "n3").unwrap_err().to_string();
     assert!(error.contains("removed by configuration 7. It does not start again"), "{error}");
     let newer = today.replace("version 2", "version 3");
@@ -368,7 +368,7 @@ fn outvoted_file_keeps_its_format() {
     refuse().expect("nobody has outvoted it");
     retired::mark_outvoted(directory.path(), "behind slot 64 the nodes differ").unwrap();
     let today = fs::read_to_string(&path).unwrap();
-    golden::check("outvoted-1.txt", "OUTVOTED in node/src/data_dir/retired.rs", &today);
+    golden::check("outvoted-1.txt", "OUTVOTED in node/src/disk/retired.rs", &today);
     fs::write(&path, golden::read("outvoted-1.txt")).unwrap();
     let error = refuse().unwrap_err().to_string();
     for words in
@@ -387,12 +387,12 @@ fn longest_lease_file_keeps_its_format() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("longest_lease_us");
     let longest =
-        |lease_us| node::data_dir::longest_lease::longest_lease_us(directory.path(), lease_us);
+        |lease_us| node::disk::longest_lease::longest_lease_us(directory.path(), lease_us);
     assert_eq!(longest(100_000).unwrap(), 100_000);
     let today = fs::read_to_string(&path).unwrap();
     golden::check(
         "longest_lease_us-2.txt",
-        "LONGEST_LEASE in node/src/data_dir/longest_lease.rs",
+        "LONGEST_LEASE in node/src/disk/longest_lease.rs",
         &today,
     );
     assert_eq!(longest(50_000).unwrap(), 100_000);

@@ -2,10 +2,10 @@
 //! batches of commands. Log entries are also stored in journals.
 
 use bytes::Bytes;
-use node::batch::BatchBuilder;
-use node::entry::{Entry, Head};
-use node::order::BatchName;
-use node::order::ProcessId;
+use node::log::batch::BatchBuilder;
+use node::log::entry::{Entry, Head};
+use node::log::order::BatchName;
+use node::log::order::ProcessId;
 use node::wire::{
     FRAME_BYTES_MAX, FileId, Frame, FrameDecoder, Hello, Lane, Led, Pulse, Refusal, RefusalCode,
     TransferMessage, Versions, WIRE_VERSION, WIRE_VERSION_OLDEST, WireError,
@@ -132,7 +132,7 @@ fn log_entries_keep_their_format() {
     let payload = Entry::encode(head, &batches);
     let version = payload[0];
     let name = format!("entry-{version}.hex");
-    let place = "VERSION in node/src/entry.rs";
+    let place = "VERSION in node/src/log/entry.rs";
     golden::check(&name, place, &golden::lines([("entry", payload.to_vec())]));
 
     let kept = Bytes::from(golden::read_lines(&name).remove(0).1);

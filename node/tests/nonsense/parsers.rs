@@ -7,7 +7,7 @@ use crate::rules::follower::{Follower, OPTIONS};
 use bytes::Bytes;
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Journal};
-use node::entry::Entry;
+use node::log::entry::Entry;
 use node::snapshot::load_newest;
 use node::wire::{self, FRAME_BYTES_MAX, FrameDecoder, HANDSHAKE_FRAME_BYTES_MAX};
 use store::resp::{RequestLimits, RequestParser};

@@ -135,7 +135,7 @@ fn restarted_node_learns_the_log_time_from_its_peer() {
         two.until(LinkEvent::Connected(NodeId(1))).await;
         assert_eq!(two.links.introduction(NodeId(1)).log_time, None, "it has measured nothing yet");
         two.end().await;
-        let mono_us = node::clock::now().mono_us;
+        let mono_us = node::os::clock::now().mono_us;
         let hour_ms = 3_600_000;
         let log_time = LogTimeSample::new(mono_us - 2_000_000, hour_ms);
         one.links.note_state(Some(log_time), None);

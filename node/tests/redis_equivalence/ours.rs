@@ -7,7 +7,7 @@ use node::consensus::Effects;
 use node::consensus::RestoredState;
 use node::data::clients::ClientId;
 use node::engine::Engine;
-use node::order::ProcessId;
+use node::log::order::ProcessId;
 use paxos::{Configuration, Member, NodeId, Now, OnDisk, Output, Replica, Settings};
 use store::commands::{self, CommandContext, ConnectionState, ServerFigures, ServerView, User};
 use store::resp::{Command, RequestLimits, RequestParser};

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Journal, Options};
 use node::consensus::Effects;
+use node::disk::log_writer::{Append, Appender};
 use node::engine::Engine;
-use node::entry::Head;
 use node::loading::{Origin, load};
-use node::log_writer::{Append, Appender};
-use node::metrics::Metrics;
-use node::order::ProcessId;
+use node::log::entry::Head;
+use node::log::order::ProcessId;
 use node::settings;
 use node::snapshot::{Files, Jobs, PartSender, Snapshots};
+use node::status::metrics::Metrics;
 use node::wire::{PeerDisks, TransferMessage};
 use paxos::{Configuration, Envelope, Member, Message, NodeId, Now, Slot};
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use faulty_disk::FaultyDisk;
 use journal::Entry;
-use node::data_dir::identity::Process;
+use node::disk::identity::Process;
 use node::peers::{DiskHistory, Remembered};
 use node::wire::{self, Hello, JournalRecord, Lane};
 use paxos::{Ballot, Configuration, Message, NodeId, Position, Record, Slot, Value};

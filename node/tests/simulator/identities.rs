@@ -6,7 +6,7 @@ use std::path::Path;
 
 use config::PeerSecurity;
 use faulty_disk::FaultyDisk;
-use node::data_dir::identity::{self, ClusterUuid, Process};
+use node::disk::identity::{self, ClusterUuid, Process};
 use node::peers;
 use paxos::NodeId;
 

@@ -2,7 +2,7 @@
 //! replies to deliver.
 
 use bytes::Bytes;
-use node::clock::LogTimeSample;
+use node::log::time::LogTimeSample;
 use node::wire::{FRAME_BYTES_MAX, FrameDecoder};
 use paxos::{NodeId, Now};
 

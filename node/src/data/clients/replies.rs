@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use super::{Client, Sequence};
-use crate::batch::Mode;
-use crate::metrics::Op;
+use crate::log::batch::Mode;
+use crate::status::metrics::Op;
 
 /// The node stops reading from a connection with this many unanswered requests.
 const PENDING_MAX: usize = 16 * 1024;

@@ -327,7 +327,7 @@ fn login_that_has_arrived_passes_the_strangers_of_its_address() {
 /// Users who log out count as strangers, so they cannot exceed the limit for strangers.
 #[test]
 fn logout_displaces_a_stranger_if_there_are_too_many() {
-    crate::descriptors::raise_limit().expect("enough open files");
+    crate::os::descriptors::raise_limit().expect("enough open files");
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
         let (mut user, mut strangers) = (log_in(address).await, Vec::new());

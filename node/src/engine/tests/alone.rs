@@ -8,10 +8,10 @@ use journal::{Error, Journal, Options};
 use paxos::{Change, Configuration, Member, NodeId, Now};
 
 use crate::consensus::Effects;
+use crate::disk::log_writer::{Append, Appender};
 use crate::engine::Engine;
 use crate::loading::{Origin, load};
-use crate::log_writer::{Append, Appender};
-use crate::order::ProcessId;
+use crate::log::order::ProcessId;
 use crate::wire::PeerDisks;
 use store::commands::ConnectionState;
 

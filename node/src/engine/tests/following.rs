@@ -5,7 +5,7 @@ use paxos::{Ballot, BatchId, Envelope, Heartbeat, Message, NodeId, Slot, Value};
 
 use super::{TestNode, entry};
 use crate::data::clients::ClientId;
-use crate::entry::{Entry, Head};
+use crate::log::entry::{Entry, Head};
 
 const BALLOT: Ballot = Ballot { configuration: 0, round: 1, node: NodeId(2) };
 

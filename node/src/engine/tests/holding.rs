@@ -3,7 +3,7 @@
 use paxos::{Ballot, Message, NodeId, Slot};
 
 use super::TestNode;
-use crate::metrics::Op;
+use crate::status::metrics::Op;
 use store::resp::Reply;
 
 const HOLD_US: u64 = 1_000_000;

@@ -2,8 +2,8 @@
 
 use bytes::{Bytes, BytesMut};
 use node::data::{self, clients::ClientId};
+use node::disk::log_writer::Append;
 use node::exchange::Event;
-use node::log_writer::Append;
 use node::peers::Remembered;
 use node::snapshot::{Done, Job};
 use node::wire::{Frame, PeerDisks};

@@ -26,7 +26,7 @@ use tokio::net::TcpListener;
 
 use self::connection::{Answer, Request};
 use self::latest_status::LatestStatus;
-use crate::sockets::{self, Places};
+use crate::os::sockets::{self, Places};
 use store::commands::split_address;
 
 /// A client must send the head of a request within this time after it has connected.
@@ -77,7 +77,7 @@ pub fn start(
         let listener = TcpListener::from_std(listener).expect("the listener does not block");
         serve(listener, header_timeout, pages).await;
     };
-    crate::threads::start("http", move || runtime.block_on(serve))?;
+    crate::os::threads::start("http", move || runtime.block_on(serve))?;
     Ok(local_address)
 }
 
@@ -302,7 +302,7 @@ mod tests {
     use monitoring::status::{Configuration, MemberRole, NodeStatus};
 
     use super::*;
-    use crate::metrics::Metrics;
+    use crate::status::metrics::Metrics;
 
     const STRANGER: &str = "198.51.100.9";
     const OWN_ADDRESS: &str = "192.0.2.1";

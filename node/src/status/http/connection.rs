@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::pages;
-use crate::sockets;
+use crate::os::sockets;
 
 /// Maximum length of a request without its body, in bytes.
 const HEADER_BYTES_MAX: usize = 8 << 10;

@@ -100,7 +100,7 @@ mod tests {
     fn lost_lines_are_counted_and_the_last_line_is_written() {
         let disk = Disk::default();
         let (queue, guard) = start_queue(disk.clone());
-        let filter = monitoring::trace::filter("off,node::trace=info").unwrap();
+        let filter = monitoring::trace::filter("off,node::status::trace=info").unwrap();
         LOST_LINES.get_or_init(|| queue.error_counter());
         let _ = monitoring::trace::start(filter, queue);
         let hanging = disk.0.lock().unwrap();

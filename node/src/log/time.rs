@@ -1,6 +1,4 @@
-//! The clocks of a node, and how the time in the log is computed.
-//!
-//! Durations are measured with CLOCK_BOOTTIME, which also runs during a suspend (PITFALLS 80).
+//! The time in the log, and how the leader computes it.
 //!
 //! The leader gives every entry two timestamps. All nodes use them and not
 //! their own clocks, so all nodes expire the same keys at the same slot.
@@ -22,38 +20,7 @@
 //! ([`LogTimeSample`]). A process that has just started gets both from its peers. The wall clocks
 //! are used only if no node was running.
 
-use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
-
-use paxos::Now;
 use rules::rule;
-use rustix::time::{ClockId, Timespec, clock_gettime};
-
-pub fn now() -> Now {
-    let wall = clock_gettime(ClockId::Realtime);
-    let wall_ms = wall.tv_sec as u64 * 1_000 + wall.tv_nsec as u64 / 1_000_000;
-    Now { mono_us: mono_us(), wall_ms: wall_ms.saturating_add_signed(WALL_OFF_MS.load(Relaxed)) }
-}
-
-pub fn mono_us() -> u64 {
-    micros(clock_gettime(ClockId::Boottime))
-}
-
-/// Returns the CPU time of this thread.
-pub(crate) fn processor_us() -> u64 {
-    micros(clock_gettime(ClockId::ThreadCPUTime))
-}
-
-fn micros(time: Timespec) -> u64 {
-    time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000
-}
-
-/// Offset that a test adds to the wall clock of this process.
-static WALL_OFF_MS: AtomicI64 = AtomicI64::new(0);
-
-/// Makes the wall clock of this process wrong, for tests (`consensus_thread/fault_injection.rs`).
-pub(crate) fn set_wall_off_ms(off_ms: i64) {
-    WALL_OFF_MS.store(off_ms, Relaxed);
-}
 
 /// A moment at which a leader was active, and the log time at that moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -257,32 +224,5 @@ mod tests {
     fn the_first_leader_takes_the_quorums_time() {
         let clock = LogClock::start(0, LogTime::default(), 1_700_000_000_000, None);
         assert_eq!(times(&clock, 0), (1_700_000_000_000, 1_700_000_000_000));
-    }
-
-    /// The test starts itself as a second process with this environment variable. The second
-    /// process only prints its clock.
-    const ASKED: &str = "PAXOS_TEST_PRINTS_THE_CLOCK";
-
-    /// PITFALLS 80: the node's monotonic clock continues while the machine is suspended. The test
-    /// uses a time namespace in which CLOCK_BOOTTIME is a day ahead and no other clock is changed.
-    #[test]
-    fn a_suspended_machine_is_a_day_older() {
-        if std::env::var_os(ASKED).is_some() {
-            return println!("boot time {}", mono_us());
-        }
-        let day_us = 24 * 3_600 * SECOND_US;
-        let before_us = mono_us();
-        let own = std::env::current_exe().expect("this test's program");
-        let mut asleep = std::process::Command::new("unshare");
-        asleep.args(["--time", "--boottime", "86400", "--monotonic", "0"]).arg(own);
-        asleep.args(["--exact", "clock::tests::a_suspended_machine_is_a_day_older", "--nocapture"]);
-        let printed = match asleep.env(ASKED, "1").output() {
-            Ok(output) if output.status.success() => output.stdout,
-            _ => return eprintln!("skipped: no time namespace can be made (needs root)"),
-        };
-        let printed = String::from_utf8(printed).expect("text");
-        let mut words = printed.split("boot time ").nth(1).expect("it prints").split_whitespace();
-        let there_us: u64 = words.next().and_then(|word| word.parse().ok()).expect("a number");
-        assert!(there_us >= before_us + day_us, "{there_us} µs there, {before_us} µs here before");
     }
 }

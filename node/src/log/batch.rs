@@ -9,7 +9,7 @@
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::order::BatchName;
+use crate::log::order::BatchName;
 use store::resp::{Command, CommandBuf, Protocol};
 
 /// A batch of this size takes no more requests.

@@ -18,7 +18,8 @@ use journal::{Error, Journal, Leeway};
 use paxos::{Message, Position, Replica};
 use tokio::sync::Notify;
 
-use crate::{clock, entry, threads};
+use crate::log::entry;
+use crate::os::{clock, threads};
 
 pub use self::appender::{Append, Appender, Settled};
 pub use self::disk_full::DiskFullPolicy;

@@ -1,7 +1,8 @@
-//! The data directory of a node, with its identity and small files. The journal and the snapshots
-//! have their own folders in it.
+//! The data directory of a node, with its identity, its small files and the writer of its journal.
+//! The journal and the snapshots have their own folders in it.
 
 pub mod identity;
+pub mod log_writer;
 pub mod longest_lease;
 pub mod recent_starts;
 pub mod retired;

@@ -7,7 +7,7 @@ use std::time::Instant;
 use monitoring::status::NodeStatus;
 use tokio::sync::watch;
 
-use crate::metrics::Metrics;
+use crate::status::metrics::Metrics;
 
 pub struct LatestStatus {
     pub metrics: Arc<Metrics>,

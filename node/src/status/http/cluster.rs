@@ -10,7 +10,7 @@ use monitoring::scrape::{self, Deadlines};
 use monitoring::status::{Member, NodeStatus};
 
 use super::Pages;
-use crate::memory;
+use crate::os::memory;
 use store::commands::split_address;
 
 const AGE_MAX: Duration = Duration::from_millis(800);
@@ -25,7 +25,7 @@ impl Pages {
         Ok(NodeStatus {
             memory_free_bytes: memory::left_bytes().unwrap_or(0),
             memory_total_bytes: memory::available_bytes().unwrap_or(0),
-            has_changed_program: crate::program::is_changed(),
+            has_changed_program: crate::os::program::is_changed(),
             events: self.history.lock().expect("no holder of this lock panics").events(),
             ..self.latest_status.newest()?
         })

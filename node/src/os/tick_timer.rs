@@ -31,7 +31,7 @@ impl TickTimer {
         // SAFETY: the `AsyncFd` owns the file descriptor, and nothing else closes or replaces it.
         let timer = unsafe { AsyncFd::register_with_interest(timer, Interest::READABLE) }?;
         let mut timer = TickTimer { timer, at_us: u64::MAX, last_tick_us: 0 };
-        timer.set(crate::clock::mono_us());
+        timer.set(crate::os::clock::mono_us());
         Ok(timer)
     }
 

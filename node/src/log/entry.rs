@@ -8,7 +8,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::{BufMut, Bytes};
 use paxos::{Ballot, Value};
 
-use crate::batch::Batch;
+use crate::log::batch::Batch;
 use crate::wire::{Versions, WireError};
 use store::Limits;
 
@@ -22,7 +22,7 @@ pub struct Head {
     /// The ballot of the leader that has created the entry. It stays the same if a later leader
     /// proposes the entry again.
     pub ballot: Ballot,
-    /// The log time (`clock.rs`).
+    /// The log time (`log/time.rs`).
     pub stamp_ms: u64,
     /// Wall time minus log time.
     pub behind_ms: i64,
@@ -74,8 +74,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::batch::BatchBuilder;
-    use crate::order::{BatchName, ProcessId};
+    use crate::log::batch::BatchBuilder;
+    use crate::log::order::{BatchName, ProcessId};
 
     proptest! {
         #[test]

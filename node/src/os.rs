@@ -1,0 +1,9 @@
+//! What the node needs from the operating system.
+
+pub mod clock;
+pub(crate) mod descriptors;
+pub mod memory;
+pub(crate) mod program;
+pub(crate) mod sockets;
+pub(crate) mod threads;
+pub mod tick_timer;
