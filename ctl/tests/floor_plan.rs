@@ -114,8 +114,9 @@ const APPLY: [&str; 5] = [
 ];
 
 /// The modules of `node` that the files in [`APPLY`] may import. This test does not search
-/// the last four for forbidden words, so only replies may depend on them, and never the store.
-const APPLY_MAY_NAME: [&str; 6] = ["wire", "log", "exchange", "clients", "batching", "requests"];
+/// the last five for forbidden words, so only replies may depend on them, and never the store.
+const APPLY_MAY_NAME: [&str; 7] =
+    ["wire", "log", "os", "exchange", "clients", "batching", "requests"];
 
 /// Words that the files in [`APPLY`] must not contain, except for the uses in [`ALLOWED`]. Each
 /// word names something, such as a clock, that could make two nodes compute different states from

@@ -7,6 +7,8 @@
 
 mod process;
 
+pub use process::ProcessUsage;
+
 use std::collections::BTreeMap;
 
 use prometheus::core::{MetricVec, MetricVecBuilder};

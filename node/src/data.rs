@@ -16,6 +16,7 @@ mod batching;
 pub mod clients;
 mod confirmed_reads;
 mod held_requests;
+mod monitors;
 mod reads;
 mod requests;
 pub mod transactions;
@@ -27,6 +28,7 @@ use rand::{SeedableRng, rngs::SmallRng};
 use self::batching::Batches;
 use self::clients::{ClientId, Clients, Stage};
 pub use self::confirmed_reads::{LongRead, ServedRead};
+use self::monitors::Monitors;
 use self::reads::{PendingReads, ReadPath, WaitingRead};
 use crate::exchange::{Event, Report, Standing, ToConsensus, ToData};
 use store::Store;
@@ -83,6 +85,7 @@ pub struct Data {
     reads: PendingReads,
     last_tick_us: u64,
     pub counts: Counts,
+    monitors: Monitors,
     behaviour: Behaviour,
     random: SmallRng,
     /// The store writes each reply here, so that a short one needs no new memory.
@@ -105,6 +108,7 @@ impl Data {
             reads: PendingReads::default(),
             last_tick_us: 0,
             counts: Counts::default(),
+            monitors: Monitors::default(),
             behaviour,
             random: SmallRng::seed_from_u64(seed),
             reply: ReplyWriter::default(),
@@ -142,7 +146,7 @@ impl Data {
     /// Runs one iteration. Both `now` and `news` must be taken after the last call of
     /// [`Data::command`], because they decide whether the lease confirms the reads.
     pub fn turn(&mut self, now: Now, news: &mut ToData, effects: &mut Effects) {
-        self.clients.now_us = now.mono_us;
+        self.clients.set_time(now);
         self.standing.clone_from(&news.standing);
         for event in news.events.drain(..) {
             self.handle(now, event, effects);
@@ -163,6 +167,7 @@ impl Data {
             self.tick(now, news.spare_bytes);
         }
         effects.more = self.reads.confirmed.has_ready();
+        self.monitors.send_lines(&mut self.clients);
         self.clients.take_dirty(&mut effects.dirty);
         self.to_consensus.report = Report {
             at_us: now.mono_us,

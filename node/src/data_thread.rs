@@ -29,6 +29,7 @@ use crate::os::tick_timer::TickTimer;
 use crate::os::{clock, memory, threads};
 use crate::status::http::latest_status::LatestStatus;
 use crate::status::metrics::raise;
+use store::activity::Activity;
 use store::commands::User;
 
 /// Minimum time between two updates of the metrics that no iteration needs to update.
@@ -93,6 +94,7 @@ impl Handle {
     pub fn new(setup: Setup) -> Rc<Handle> {
         let Setup { mut data, behaviour, users, latest_status, mailboxes } = setup;
         data.clients.metrics = Some(Arc::clone(&latest_status.metrics));
+        data.clients.activity = Activity::new(clock::mono_us);
         mailboxes.data_thread_id.store(rustix::thread::gettid().as_raw_pid(), Relaxed);
         let thread = DataThread {
             data,

@@ -205,6 +205,7 @@ fn live(config: &NodeConfig, node: impl Future<Output = Result<()>>) -> Result<(
     let trace_dir = config.trace.dir.clone().unwrap_or_else(|| config.data_dir.join("trace"));
     node::disk::create_private(&trace_dir)?;
     end_on_panic(node::status::trace::start(config, &trace_dir)?);
+    node::os::crash::name_slot_at_crash();
     break_rule()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -8,6 +8,7 @@ pub(crate) mod held;
 mod minority;
 pub(crate) mod order;
 pub(crate) mod pace;
+mod skipped;
 pub(crate) mod time;
 
 use cluster::Cluster;

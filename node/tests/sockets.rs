@@ -1,6 +1,7 @@
 //! Real nodes behind real sockets. The tests check every byte of the replies. If `redis-server` is
 //! installed, some tests also compare them with its replies.
 
+mod diagnostics;
 mod few_files;
 mod half_closed;
 mod limits;

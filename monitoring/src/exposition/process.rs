@@ -12,6 +12,31 @@ use super::metric_value;
 /// Unit of the CPU times in `/proc`. It is the same on every architecture that we support.
 const TICKS_PER_SECOND: f64 = 100.0;
 
+/// What this process uses now. A value is `None` if it cannot be read.
+pub struct ProcessUsage {
+    pub user_seconds: Option<f64>,
+    pub system_seconds: Option<f64>,
+    pub resident_bytes: Option<f64>,
+}
+
+impl ProcessUsage {
+    pub fn read() -> ProcessUsage {
+        ProcessUsage::of(&read("/proc/self/stat"), &read("/proc/self/status"))
+    }
+
+    fn of(stat: &str, status: &str) -> ProcessUsage {
+        ProcessUsage {
+            user_seconds: stat_field(stat, 14).map(|ticks| ticks / TICKS_PER_SECOND),
+            system_seconds: stat_field(stat, 15).map(|ticks| ticks / TICKS_PER_SECOND),
+            resident_bytes: metric_value(status, "VmRSS:").map(|kib| kib * 1024.0),
+        }
+    }
+}
+
+fn read(path: &str) -> String {
+    fs::read_to_string(path).unwrap_or_default()
+}
+
 pub(super) struct Process;
 
 impl Collector for Process {
@@ -21,18 +46,17 @@ impl Collector for Process {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let read = |path| fs::read_to_string(path).unwrap_or_default();
         let (stat, status) = (read("/proc/self/stat"), read("/proc/self/status"));
-        let bytes = |name| metric_value(&status, name).map(|kib| kib * 1024.0);
-        let ticks = stat_field(&stat, 14).zip(stat_field(&stat, 15));
-        let cpu = ticks.map(|(user, system)| (user + system) / TICKS_PER_SECOND);
+        let usage = ProcessUsage::of(&stat, &status);
+        let cpu = usage.user_seconds.zip(usage.system_seconds).map(|(user, system)| user + system);
         let started = metric_value(&read("/proc/stat"), "btime")
             .zip(stat_field(&stat, 22))
             .map(|(boot, ticks)| boot + (ticks / TICKS_PER_SECOND).floor());
         let max_files = metric_value(&read("/proc/self/limits"), "Max open files");
         let files = fs::read_dir("/proc/self/fd").map(|entries| entries.count() as f64).ok();
         let threads = metric_value(&status, "Threads:");
-        let (resident, size) = (bytes("VmRSS:"), bytes("VmSize:"));
+        let resident = usage.resident_bytes;
+        let size = metric_value(&status, "VmSize:").map(|kib| kib * 1024.0);
         [
             ("process_cpu_seconds_total", cpu, "Total user and system CPU time spent in seconds."),
             ("process_max_fds", max_files, "Maximum number of open file descriptors."),

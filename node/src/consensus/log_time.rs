@@ -100,13 +100,20 @@ impl Consensus {
         }
     }
 
-    /// Called at each tick. If the clocks of a quorum were set, the leader writes their time into the
-    /// log. After a pause, the heartbeats that report these clocks may be old.
+    /// Called at each tick. If the clocks of a quorum differ from the wall time, the leader writes their
+    /// time into the log.
     pub(super) fn follow_wall_clocks(&mut self, now: Now) {
-        if rule!(WallTimeFollowsClocks, now.mono_us >= self.log_time.doubts_until_us)
-            && let Some(clock) = &mut self.log_time.clock
-            && let Some(range_ms) = self.replica.wall_range_ms(now)
-            && clock.correct(now.mono_us, range_ms)
+        /// A smaller correction comes from rounding. It waits for the next entry.
+        const MARKED_MS_MIN: u64 = 2;
+        let Some(clock) = &mut self.log_time.clock else { return };
+        let Some((low_ms, mut high_ms)) = self.replica.wall_range_ms(now) else { return };
+        // After a pause, heartbeats may be old. They are no reason to set the time back.
+        if now.mono_us < self.log_time.doubts_until_us {
+            high_ms = u64::MAX;
+        }
+        if rule!(WallTimeFollowsClocks, true)
+            && clock.correct(now.mono_us, (low_ms, high_ms))
+            && clock.behind_ms.abs_diff(self.log.time.behind_ms) >= MARKED_MS_MIN
         {
             self.want_mark();
         }
@@ -117,6 +124,7 @@ impl Consensus {
         let quorum_ms = LogTimeSample::new(mono_us, wall_ms).ms(now.mono_us);
         let led = self.log_time.last_led();
         self.log_time.clock = Some(LogClock::start(now.mono_us, self.log.time, quorum_ms, led));
+        self.follow_wall_clocks(now);
     }
 
     /// Detects a pause of this process. Another node may have become leader during the pause. If

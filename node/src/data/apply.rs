@@ -1,6 +1,6 @@
 //! Applies chosen slots and answers the requests in them.
 
-use paxos::{Now, Slot};
+use paxos::{NodeId, Now, Slot};
 use rand::RngCore;
 use rules::rule;
 
@@ -10,6 +10,8 @@ use super::clients::{OUT_BYTES_REFUSE, OwnedCommand, RequestId};
 use super::requests::DISK_IS_FULL;
 use crate::exchange::ValidEntry;
 use crate::log::batch::{Batch, LoggedCommand};
+use crate::os::crash;
+use store::activity::Caller;
 use store::commands::Transaction;
 use store::resp::Reply;
 use store::{Applying, Reading, STEPS_MAX};
@@ -18,11 +20,15 @@ use store::{Applying, Reading, STEPS_MAX};
 const TOO_LONG: &str =
     "TRYAGAIN The command was not executed: read the earlier replies, then retry";
 
+const SKIPPED: &str = "ERR the command was not executed, because its slot of the log is listed in the \
+     setting skip_slots";
+
 impl Data {
     pub(super) fn apply(&mut self, now: Now, slot: Slot, entry: Option<ValidEntry>) {
         assert_eq!(slot, self.first_unapplied, "slots must be applied in order");
         if let Some(ValidEntry { head, batches }) = entry {
             let _timer = self.clients.metrics.as_ref().map(|it| it.apply_seconds.start_timer());
+            let _applying = crash::Applying::begin(slot.0);
             let log_time_ms = head.stamp_ms.max(rule!(LogTimeNeverGoesBack, self.store.time_ms()));
             let time_ms = rule!(ApplyUsesLogTime, log_time_ms, instead_of = now.wall_ms);
             let applying = Applying { slot: slot.0, time_ms, seed: head.seed };
@@ -33,6 +39,7 @@ impl Data {
                 let requests = if is_awaited { self.take_executed(now) } else { Vec::new() };
                 self.apply_batch(applying, &batch, requests);
             }
+            self.clients.activity.totals.expired_keys += self.store.take_expired_count();
         }
         self.first_unapplied = slot.next();
         self.reads.confirmed.retry_past_deadline();
@@ -41,6 +48,13 @@ impl Data {
 
     /// Executes the commands of a batch, and the reads between them.
     fn apply_batch(&mut self, applying: Applying, batch: &Batch, requests: Vec<BatchedRequest>) {
+        if self.behaviour.skip_slots.contains(&applying.slot) {
+            tracing::warn!("skipped commands in slot {}, because of skip_slots", applying.slot);
+            for request in requests {
+                self.clients.complete(request.id, &Reply::error(SKIPPED));
+            }
+            return;
+        }
         let is_read = |request: &BatchedRequest| matches!(request.kind, RequestKind::Read(_));
         let (mut requests, mut commands) = (requests.into_iter().peekable(), batch.commands());
         loop {
@@ -50,7 +64,7 @@ impl Data {
                 self.read_in_batch(applying, id, &read);
             }
             let Some(logged) = commands.next() else { break };
-            self.apply_command(applying, logged, requests.next());
+            self.apply_command(applying, (batch.name.node, logged), requests.next());
         }
         assert!(
             requests.next().is_none(),
@@ -63,7 +77,7 @@ impl Data {
     fn apply_command(
         &mut self,
         applying: Applying,
-        logged: LoggedCommand<'_>,
+        (from, logged): (NodeId, LoggedCommand<'_>),
         request: Option<BatchedRequest>,
     ) {
         let LoggedCommand { mode, command } = logged;
@@ -73,7 +87,7 @@ impl Data {
             RequestKind::Exec(exec) => Some(&exec.queue),
             _ => None,
         });
-        let reply = &mut self.reply;
+        let (log, reply) = (self.clients.activity.call_log(), &mut self.reply);
         reply.restart(mode.protocol, room_bytes);
         // The leader has refused a command without arguments.
         match (command.is_empty(), exec) {
@@ -81,10 +95,14 @@ impl Data {
             (true, None) => reply.error(DISK_IS_FULL),
             (false, _) => {
                 let answered = exec.map_or(&[][..], |queue| &queue.answered);
-                self.store.apply_command(applying, (mode.db, command), answered, reply);
+                self.store.apply_command(applying, (mode.db, command), answered, &log, reply);
             }
         }
-        let Some(BatchedRequest { id, .. }) = request else { return };
+        let id = request.as_ref().map(|request| request.id);
+        let Some(id) = id.filter(|id| self.clients.get(id.client_id).is_some()) else {
+            return self.clients.activity.add(log, Caller::Node(from.0));
+        };
+        self.clients.executed(id.client_id, log);
         if let Some(client) = self.clients.get_mut(id.client_id) {
             client.last_write_slot = applying.slot;
             if let Some(db) = exec.and_then(|queue| queue.selected_db).filter(|_| reply.is_array())
@@ -92,7 +110,7 @@ impl Data {
                 client.connection.db = db;
             }
         }
-        self.clients.complete_write(id, reply);
+        self.clients.complete_or_close(id, reply);
     }
 
     fn read_in_batch(&mut self, applying: Applying, id: RequestId, read: &OwnedCommand) {
@@ -104,9 +122,11 @@ impl Data {
         let mode = client.mode(id.sequence);
         let reading = Reading { clock_ms: applying.time_ms, seed: self.random.next_u64() };
         self.reply.restart(mode.protocol, self.store.reply_bytes_max());
+        let log = self.clients.activity.call_log();
         self.store
-            .read_command(reading, (mode.db, read.call().command), STEPS_MAX, &mut self.reply)
+            .read_command(reading, (mode.db, read.call().command), STEPS_MAX, &log, &mut self.reply)
             .expect("no key is past its deadline by log time");
+        self.clients.executed(id.client_id, log);
         self.counts.reads_served += 1;
         self.clients.complete_written(id, &mut self.reply);
     }

@@ -15,9 +15,11 @@ mod replies;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use paxos::Now;
 use rustc_hash::FxHashMap;
 
 use crate::status::metrics::{Code, Metrics, Op};
+use store::activity::{Activity, CallLog};
 use store::commands::{AuthenticatedUser, ConnectionState};
 use store::resp::{Command, Reply, ReplyWriter};
 
@@ -162,12 +164,37 @@ pub struct Clients {
     holding: VecDeque<ClientId>,
     /// `None` while the node loads its data, and in simulations.
     pub metrics: Option<Arc<Metrics>>,
+    /// What this node has executed, for `INFO`, `SLOWLOG` and `MONITOR`.
+    pub activity: Activity,
     pub(super) budget: MemoryLimit,
     /// When the data half was last called.
     pub(super) now_us: u64,
 }
 
 impl Clients {
+    pub(super) fn set_time(&mut self, now: Now) {
+        self.now_us = now.mono_us;
+        self.activity.set_time(now.wall_ms);
+    }
+
+    /// Counts the commands of a client's request, after their last execution.
+    pub(super) fn executed(&mut self, id: ClientId, log: CallLog) {
+        if let Some(client) = self.by_id.get(&id) {
+            self.activity.add(log, client.connection.caller());
+        }
+    }
+
+    /// Counts a command that the store does not execute, such as `WATCH`.
+    pub(super) fn executed_at_once(&mut self, id: ClientId, call: Call<'_>) {
+        let (log, db) = (self.activity.call_log(), self.selected_db(id));
+        log.note(call.spec, (db, call.command));
+        self.executed(id, log);
+    }
+
+    pub(super) fn selected_db(&self, id: ClientId) -> u8 {
+        self.get(id).map_or(0, |client| client.connection.db)
+    }
+
     pub fn open(&mut self, make: impl FnOnce(u64) -> ConnectionState) -> ClientId {
         self.next_id += 1;
         let id = ClientId(self.next_id);
@@ -200,7 +227,8 @@ impl Clients {
     }
 
     pub fn complete(&mut self, id: RequestId, reply: &Reply) {
-        self.finish(id, code_of(reply.error_code()), |client| {
+        let code = self.count_error(reply.error_code());
+        self.finish(id, code, |client| {
             let protocol = client.mode(id.sequence).protocol;
             client.complete(id.sequence, &reply.to_bytes(protocol));
         });
@@ -208,10 +236,18 @@ impl Clients {
 
     /// Like [`Clients::complete`], for a reply of the store. It must be complete.
     pub fn complete_written(&mut self, id: RequestId, reply: &mut ReplyWriter) {
-        self.finish(id, code_of(reply.error_code()), |client| match reply.as_short() {
+        let code = self.count_error(reply.error_code());
+        self.finish(id, code, |client| match reply.as_short() {
             Some(bytes) => client.complete(id.sequence, bytes),
             None => client.complete_long(id.sequence, reply.take_pieces()),
         });
+    }
+
+    fn count_error(&mut self, error_code: Option<&str>) -> Code {
+        if let Some(code) = error_code {
+            self.activity.add_error(code);
+        }
+        code_of(error_code)
     }
 
     fn finish(&mut self, id: RequestId, code: Code, complete: impl FnOnce(&mut Client)) {

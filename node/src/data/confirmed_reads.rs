@@ -12,6 +12,7 @@ use super::clients::{ClientId, OwnedCommand, SHORT_REPLY_BYTES};
 use super::transactions::is_watch;
 use super::{Data, WaitingRead};
 use crate::log::batch::Mode;
+use store::activity::CallLog;
 use store::resp::ReplyWriter;
 use store::{Reading, STEPS_MAX, Store, Unfinished};
 
@@ -49,16 +50,17 @@ pub struct LongRead {
     command: OwnedCommand,
     reading: Reading,
     mode: Mode,
+    log: CallLog,
 }
 
-pub struct ServedRead(Result<ReplyWriter, Unfinished>);
+pub struct ServedRead(Result<(ReplyWriter, CallLog), Unfinished>);
 
 impl LongRead {
     pub fn run(self) -> ServedRead {
         let mut reply = ReplyWriter::new(self.mode.protocol, self.store.reply_bytes_max());
         let read = (self.mode.db, self.command.call().command);
-        let steps = self.store.read_command(self.reading, read, STEPS_MAX, &mut reply);
-        ServedRead(steps.map(|_| reply))
+        let steps = self.store.read_command(self.reading, read, STEPS_MAX, &self.log, &mut reply);
+        ServedRead(steps.map(|_| (reply, self.log)))
     }
 }
 
@@ -195,14 +197,16 @@ impl Data {
         }
         let bytes_max =
             if self.clients.is_at_limit() { SHORT_REPLY_BYTES } else { SHORT_BYTES_MAX };
-        let reply = &mut self.reply;
+        let (log, reply) = (self.clients.activity.call_log(), &mut self.reply);
         reply.restart(mode.protocol, bytes_max);
-        let steps = self.store.read_command(reading, (mode.db, command), SHORT_STEPS_MAX, reply)?;
+        let steps =
+            self.store.read_command(reading, (mode.db, command), SHORT_STEPS_MAX, &log, reply)?;
         if !reply.is_complete() {
             return Err(Unfinished::OutOfSteps);
         }
         let steps = steps + reply.len_bytes() / STEP_REPLY_BYTES;
         self.counts.add_read(read.path);
+        self.clients.executed(read.id.client_id, log);
         self.clients.complete_written(read.id, reply);
         Ok(steps)
     }
@@ -222,7 +226,8 @@ impl Data {
             let (command, clock_ms) = (read.command.clone(), read.clock_ms);
             self.reads.long_began = self.first_unapplied;
             let (store, reading) = (self.store.clone(), self.reading(clock_ms));
-            return Some(LongRead { store, command, reading, mode });
+            let log = self.clients.activity.call_log();
+            return Some(LongRead { store, command, reading, mode, log });
         }
         None
     }
@@ -234,7 +239,8 @@ impl Data {
         let mut reads = confirmed.reads.remove(&id).unwrap_or_default();
         let read = reads.pop_front().expect("a long read stays first in its connection");
         match served.0 {
-            Ok(mut reply) => {
+            Ok((mut reply, log)) => {
+                self.clients.executed(id, log);
                 self.counts.add_read(read.path);
                 self.clients.complete_written(read.id, &mut reply);
             }

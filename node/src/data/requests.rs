@@ -12,6 +12,7 @@ use super::transactions::is_watch;
 use crate::exchange::Service;
 use crate::log::batch::Mode;
 use crate::status::metrics::Op;
+use store::activity::CallLog;
 use store::commands::{self, ConnectionEffect, Handler, Spec};
 use store::resp::{Command, Reply};
 use store::{MemoryIsFull, Reading};
@@ -32,7 +33,7 @@ impl Data {
         id: ClientId,
         command: Command<'_>,
     ) -> Option<&'static Spec> {
-        self.clients.now_us = now.mono_us;
+        self.clients.set_time(now);
         let connection = &mut self.clients.get_mut(id)?.connection;
         let allowed = commands::check(command).and_then(|spec| {
             connection.last_command = spec.name;
@@ -51,6 +52,7 @@ impl Data {
         } else if self.queue_of(id).is_some() && !is_never_queued {
             return (!self.queue_command(id, call)).then_some(spec);
         } else if let Err(reply) = commands::validate(spec, command) {
+            self.clients.activity.add_rejected(spec);
             self.answer(id, Op::Invalid, &reply);
         } else if spec.is_data() {
             self.request(id, call);
@@ -154,7 +156,9 @@ impl Data {
         }
         let (reading, read) = (Reading { clock_ms: 0, seed: 0 }, (mode.db, call.command));
         self.reply.restart(mode.protocol, LONG_REPLY_BYTES);
-        let trial = self.store.read_command(reading, read, BATCHED_READ_STEPS_MAX, &mut self.reply);
+        let log = &CallLog::default();
+        let trial =
+            self.store.read_command(reading, read, BATCHED_READ_STEPS_MAX, log, &mut self.reply);
         let (Ok(steps), true) = (trial, self.reply.is_complete()) else { return false };
         self.clients.set_stage(id, Stage::ValueInBatch, self.reply.len_bytes());
         let request = BatchedRequest { id, kind: RequestKind::Read(call.into_owned()) };

@@ -42,7 +42,10 @@ impl Data {
     /// Sends an error for an invalid or forbidden command. If the command is `EXEC`, this also ends
     /// the transaction.
     pub(super) fn refuse_command(&mut self, id: ClientId, command: Command<'_>, reply: &Reply) {
-        let spec = commands::lookup(command.name());
+        let spec = commands::find(command).ok();
+        if let Some(spec) = spec {
+            self.clients.activity.add_rejected(spec);
+        }
         let is_exec =
             spec.is_some_and(|spec| matches!(spec.handler, Handler::Transaction(Step::Exec)));
         match reply {
@@ -79,13 +82,21 @@ impl Data {
                 let queue = queue.take().unwrap_or_default();
                 if queue.refused {
                     let text = "EXECABORT Transaction discarded because of previous errors.";
+                    self.count_transaction_without_log(id);
                     return self.discard(id, Reply::error(text));
                 }
                 let exec = Exec { queue, watches: None };
                 return self.submit(id, ClientRequest::Exec(Box::new(exec)));
             }
-            (Step::Discard, true) => return self.discard(id, Reply::OK),
+            (Step::Discard, true) => {
+                let log = self.clients.activity.call_log();
+                Transaction::note_multi(&log, self.clients.selected_db(id));
+                self.clients.executed(id, log);
+                self.clients.executed_at_once(id, call);
+                return self.discard(id, Reply::OK);
+            }
             (Step::Watch, false) => {
+                self.clients.executed_at_once(id, call);
                 // `watch` refuses more than `WATCHED_KEYS_MAX` keys, so keep only one more.
                 let command = call.command.words().take_command(WATCHED_KEYS_MAX + 2);
                 return self.request(id, Call { command: command.unwrap_or(call.command), ..call });
@@ -94,10 +105,19 @@ impl Data {
             // it executes the queued commands.
             (Step::Unwatch, true) => return self.queue_answered(id, Reply::OK),
             (Step::Unwatch, false) => {
+                self.clients.executed_at_once(id, call);
                 return self.submit(id, ClientRequest::Unwatch(Reply::OK));
             }
         };
         self.answer(id, Op::Invalid, &Reply::error(error));
+    }
+
+    /// Counts `MULTI` and `EXEC`. For a transaction in the log, the store does this.
+    fn count_transaction_without_log(&mut self, id: ClientId) {
+        let (log, db) = (self.clients.activity.call_log(), self.clients.selected_db(id));
+        Transaction::note_multi(&log, db);
+        Transaction::note_exec(&log, db);
+        self.clients.executed(id, log);
     }
 
     /// Queues or refuses a command after `MULTI`. Returns false for a command that must be executed
@@ -123,7 +143,10 @@ impl Data {
     /// Sends the reply to a command that [`Data::command`] has left to the caller. After `MULTI`,
     /// the reply is queued, and `EXEC` returns it.
     pub fn answered(&mut self, now: Now, id: ClientId, spec: &'static Spec, reply: Reply) {
-        self.clients.now_us = now.mono_us;
+        self.clients.set_time(now);
+        if self.clients.get(id).is_some_and(|client| client.connection.is_monitor) {
+            self.monitors.add(id, &mut self.clients);
+        }
         match spec.connection_effect {
             ConnectionEffect::Resets => self.discard(id, reply),
             ConnectionEffect::Closes => self.answer(id, Op::Local, &reply),
@@ -260,6 +283,7 @@ impl Data {
         } else {
             Reply::Array(exec.queue.answered.drain(..).map(|it| it.reply).collect())
         };
+        self.count_transaction_without_log(id.client_id);
         self.clients.complete(id, &reply);
         true
     }

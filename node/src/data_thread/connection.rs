@@ -99,7 +99,13 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
     if !open && sockets::is_bloated(&stream) {
         return;
     }
-    let Some(stream) = thread.connections.admit(stream, peer, connections_max) else { return };
+    let admitted = thread.connections.admit(stream, peer, connections_max);
+    let totals = &mut thread.data.clients.activity.totals;
+    let Some(stream) = admitted else {
+        totals.connections_rejected += 1;
+        return;
+    };
+    totals.connections_received += 1;
     let local = stream.local_addr().map(|address| address.to_string()).unwrap_or_default();
     let now_ms = clock::now().wall_ms;
     let state = |id| ConnectionState::new(id, peer.to_string(), local, open, now_ms);
@@ -233,6 +239,7 @@ pub(super) fn parse_requests(
     bytes: &[u8],
 ) -> bool {
     let mut thread = handle.thread.borrow_mut();
+    thread.data.clients.activity.totals.received_bytes += bytes.len() as u64;
     let had_rest = !rest.is_empty();
     if had_rest {
         rest.extend_from_slice(bytes);
@@ -300,9 +307,12 @@ impl DataThread {
         let Some(spec) = self.data.command(now, id, command) else { return };
         let Some(client) = self.data.clients.get(id) else { return };
         let mut connection = client.connection.clone();
+        let mut activity = std::mem::take(&mut self.data.clients.activity);
         let view = NodeView { thread: self, client_id: id, now };
-        let mut context = CommandContext { connection: &mut connection, server: &view };
+        let mut context = CommandContext::new(&mut connection, &view, &mut activity);
         let reply: Reply = commands::answer(spec, &mut context, command);
+        let killed = context.killed;
+        self.data.clients.activity = activity;
         if let Some(client) = self.data.clients.get_mut(id) {
             let is_stranger = connection.is_stranger();
             let former = std::mem::replace(&mut client.connection, connection).identity;
@@ -317,8 +327,20 @@ impl DataThread {
             }
         }
         self.data.answered(now, id, spec, reply);
-        if spec.connection_effect == commands::ConnectionEffect::Closes {
+        if spec.connection_effect == commands::ConnectionEffect::Closes || killed.contains(&id.0) {
             self.data.clients.close_after_replies(id);
+        }
+        for other in killed.into_iter().map(ClientId).filter(|other| *other != id) {
+            self.kill(other);
+        }
+    }
+
+    /// Closes a connection at once. Otherwise its waiting requests would be executed when it reads, at
+    /// any time.
+    pub(super) fn kill(&mut self, id: ClientId) {
+        self.data.close(id);
+        if let Some(socket) = self.connections.sockets.get(&id) {
+            socket.ends_now.notify_one();
         }
     }
 }

@@ -56,8 +56,7 @@ pub(super) struct Connections {
     refused: Places,
     /// Set to true when the node must stop accepting clients.
     pub(super) stop_accepting: watch::Sender<bool>,
-    /// Number of client connections since the start of the process.
-    pub(super) received: u64,
+    /// Number of requests since the start of the process.
     pub(super) commands: u64,
 }
 
@@ -70,7 +69,6 @@ impl Connections {
         from: SocketAddr,
         connections_max: u64,
     ) -> Option<TcpStream> {
-        self.received += 1;
         let (count, clients_max) = (self.sockets.len() as u64, descriptors::for_clients());
         let limit = if count >= clients_max {
             Some(format!(

@@ -13,7 +13,7 @@ impl DataThread {
     pub fn flush_replies(&mut self, id: ClientId) {
         let Some(connection) = self.connections.sockets.get(&id) else { return };
         let Some(client) = self.data.clients.get_mut(id) else { return };
-        let mut has_written = false;
+        let mut written_bytes = 0;
         if client.has_unsent() && !connection.backlog.get() {
             if client.is_closing() {
                 // Let the kernel send the last reply together with the end of the stream. The
@@ -23,7 +23,7 @@ impl DataThread {
             match connection.stream.try_write(client.next_write()) {
                 Ok(count) => {
                     client.has_sent(count);
-                    has_written = count > 0;
+                    written_bytes = count;
                 }
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
                 Err(_) => client.close_now(),
@@ -35,9 +35,11 @@ impl DataThread {
         }
         connection.backlog.set(client.has_unsent());
         let closing = client.is_closing();
+        let has_written = written_bytes > 0;
         if has_written && client.has_ended() {
             let _ = SockRef::from(&connection.stream).shutdown(Shutdown::Write);
         }
+        self.data.clients.activity.totals.sent_bytes += written_bytes as u64;
         if has_written {
             self.data.clients.progressed(id);
         } else {

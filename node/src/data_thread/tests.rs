@@ -22,7 +22,10 @@ async fn until(handle: &Handle, holds: impl Fn(&DataThread) -> bool) {
 fn announced_length_of_a_value_takes_no_memory() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let _client = std::net::TcpStream::connect(alone.listen().await).expect("it listens");
-        until(&alone.handle, |thread| thread.connections.received == 1).await;
+        until(&alone.handle, |thread| {
+            thread.data.clients.activity.totals.connections_received == 1
+        })
+        .await;
         let first = alone.handle.thread.borrow().connections.sockets.clone().into_iter().next();
         let (id, socket) = first.expect("a connection");
         let bytes = [&b"*2\r\n$3\r\nGET\r\n$4000000\r\n"[..], &[b'k'; 70_000]].concat();
@@ -38,7 +41,10 @@ fn announced_length_of_a_value_takes_no_memory() {
 fn busy_event_loop_reads_requests_between_two_iterations() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let mut client = std::net::TcpStream::connect(alone.listen().await).expect("it listens");
-        until(&alone.handle, |thread| thread.connections.received == 1).await;
+        until(&alone.handle, |thread| {
+            thread.data.clients.activity.totals.connections_received == 1
+        })
+        .await;
         client.write_all(b"PING\r\n").expect("it is open");
         client.set_nonblocking(true).expect("it is open");
         (0..20).for_each(|_| alone.handle.mailboxes.order(Order::Sleep(Duration::from_millis(1))));
@@ -81,7 +87,10 @@ fn stopping_node_answers_requests_that_have_arrived() {
 fn stopping_node_closes_a_connection_together_with_its_last_reply() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let mut client = std::net::TcpStream::connect(alone.listen().await).expect("it listens");
-        until(&alone.handle, |thread| thread.connections.received == 1).await;
+        until(&alone.handle, |thread| {
+            thread.data.clients.activity.totals.connections_received == 1
+        })
+        .await;
         alone.handle.thread.borrow_mut().begin_stop(clock::now());
         client.write_all(b"PING\r\n").expect("it is open");
         client.set_nonblocking(true).expect("it is open");

@@ -20,9 +20,7 @@ impl DataThread {
         });
         let gone: Vec<ClientId> = gone.map(|(id, _)| id).collect();
         for id in &gone {
-            // Close it at once. Otherwise its waiting requests would be executed when it reads, at any time.
-            self.data.close(*id);
-            self.connections.sockets.get(id).inspect(|socket| socket.ends_now.notify_one());
+            self.kill(*id);
         }
         gone.len()
     }

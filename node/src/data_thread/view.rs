@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use monitoring::exposition::ProcessUsage;
 use monitoring::status::{MemberRole, NodeStatus};
 use paxos::Now;
 
@@ -63,18 +64,20 @@ impl ServerView for NodeView<'_> {
     }
 
     fn figures(&self) -> ServerFigures {
-        let DataThread { data, behaviour, connections, latest_status, .. } = self.thread;
+        let DataThread { data, behaviour, latest_status, .. } = self.thread;
+        let usage = ProcessUsage::read();
         ServerFigures {
             settings: behaviour.clone(),
             store: data.store.figures(),
-            key_counts: data.store.key_counts(),
+            databases: data.store.database_figures(),
             process_id: std::process::id(),
+            resident_bytes: usage.resident_bytes.unwrap_or_default() as u64,
+            user_seconds: usage.user_seconds.unwrap_or_default(),
+            system_seconds: usage.system_seconds.unwrap_or_default(),
             system: format!("{} {}", std::env::consts::OS, std::env::consts::ARCH),
             connection_count: data.clients.iter().count(),
             clients_bytes: data.clients.bytes(),
             clients_evicted: data.clients.evictions(),
-            commands_processed: connections.commands,
-            connections_received: connections.received,
             uptime: latest_status.started.elapsed(),
         }
     }

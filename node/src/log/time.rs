@@ -12,7 +12,8 @@
 //! **The wall time** is for commands with an absolute time: `PXAT`, `EXPIREAT`. It is the log time
 //! plus `behind_ms`, a number in each entry. A new leader adds the time without a leader, by the
 //! lower median of the wall clocks of its phase 1 quorum. Later, the leader corrects `behind_ms`
-//! if the clocks of a quorum differ from the wall time in the same direction.
+//! if the clocks of a quorum differ from the wall time in the same direction. The promises of phase 1
+//! wait for a sync, so their clocks are late, and the first correction follows at once.
 //!
 //! A new leader has to know when the last leader stopped. It cannot compute this from the wall
 //! clocks, because the log may have begun with a clock that was wrong by a year (PITFALLS 107). So
@@ -97,13 +98,15 @@ impl LogClock {
         )
     }
 
-    /// Moves the wall time into the range from `low_ms` to `high_ms`, if it is outside by more than
-    /// messages between nodes may take. Returns true if it has changed.
+    /// Moves the wall time into the range from `low_ms` to `high_ms`. Returns true if it has changed.
+    ///
+    /// The range comes from messages, so it is too early by their delay. Therefore the wall time follows
+    /// it forward at once, but back only if the difference is larger than any such delay.
     pub fn correct(&mut self, mono_us: u64, (low_ms, high_ms): (u64, u64)) -> bool {
-        const ERROR_MS_MAX: u64 = 1_000;
+        const DELAY_MS_MAX: u64 = 1_000;
         let wall_ms = self.ms(mono_us).saturating_add_signed(self.behind_ms);
         let right_ms = wall_ms.max(low_ms).min(high_ms);
-        let is_wrong = right_ms.abs_diff(wall_ms) > ERROR_MS_MAX;
+        let is_wrong = right_ms > wall_ms || wall_ms - right_ms > DELAY_MS_MAX;
         if is_wrong {
             self.behind_ms = right_ms.wrapping_sub(self.ms(mono_us)) as i64;
         }

@@ -12,6 +12,7 @@ mod client;
 pub mod cluster;
 mod connection;
 mod counter;
+mod diagnostics;
 mod dump;
 mod entry_points;
 mod execute;
@@ -19,6 +20,7 @@ mod expiry;
 mod geo;
 mod hash;
 mod hyperloglog;
+mod info;
 mod introspect;
 mod items;
 mod keys;
@@ -67,11 +69,13 @@ pub static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
         cluster::COMMANDS,
         connection::COMMANDS,
         counter::COMMANDS,
+        diagnostics::COMMANDS,
         dump::COMMANDS,
         expiry::COMMANDS,
         geo::COMMANDS,
         hash::COMMANDS,
         hyperloglog::COMMANDS,
+        info::COMMANDS,
         introspect::COMMANDS,
         keys::COMMANDS,
         lcs::COMMANDS,
@@ -184,11 +188,14 @@ pub fn answer(
     command: Command<'_>,
 ) -> Reply {
     let argv = &Vec::from_iter(command.words());
-    match spec.handler {
-        Handler::Answer(answer) => answer(context, argv).unwrap_or_else(|error| error),
-        Handler::Help => help(argv),
+    let log = context.activity.call_log();
+    let outcome = log.observe(spec, (context.connection.db, command), || match spec.handler {
+        Handler::Answer(answer) => answer(context, argv),
+        Handler::Help => Ok(help(argv)),
         _ => unreachable!("{} cannot be answered without the store or the log", spec.name),
-    }
+    });
+    context.activity.add(log, context.connection.caller());
+    outcome.unwrap_or_else(|error| error)
 }
 
 /// Finds the table entry of a command. If it has subcommands, returns that of the subcommand.

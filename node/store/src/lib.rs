@@ -5,8 +5,10 @@
 //! - `keyspace`: how keys and collections lie in memory, and how a change is undone.
 //! - `state`: the [`Store`] with its time, limits and snapshots, and its two faces for commands.
 //! - `spec`: what an entry of the command table holds.
+//! - [`activity`]: what a node has executed, for `INFO`, `SLOWLOG` and `MONITOR`.
 //! - [`commands`]: one file for each group of Redis commands. `commands/hash.rs` shows a whole type.
 
+pub mod activity;
 pub mod commands;
 mod glob;
 mod keyspace;
@@ -20,7 +22,7 @@ pub use keyspace::{DATABASES, HASH_SLOTS, hash_slot};
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules};
 pub use state::{
-    Applying, Limits, LoadError, Loader, MemoryIsFull, PastDeadline, Reading, STEP_BYTES,
-    STEPS_MAX, STORE_VERSION_FIRST, STORE_VERSION_NEWEST, SnapshotHead, Store, StoreFigures,
-    Unfinished,
+    Applying, DatabaseFigures, Limits, LoadError, Loader, MemoryIsFull, PastDeadline, Reading,
+    STEP_BYTES, STEPS_MAX, STORE_VERSION_FIRST, STORE_VERSION_NEWEST, SnapshotHead, Store,
+    StoreFigures, Unfinished,
 };

@@ -85,12 +85,18 @@ pub struct Spec {
     /// Whether a client may run the command before it has logged in. The reply must then be short,
     /// and must contain no information about the data or about other clients.
     pub serves_strangers: bool,
+    /// Whether a read-only user may not run the command, because it affects other clients.
+    pub needs_writer: bool,
+    /// Whether the arguments can hold a password, so that no log may show them.
+    pub has_secrets: bool,
     pub connection_effect: ConnectionEffect,
     /// Whether the command can add data (flag `denyoom`). It is refused if memory or disks are
     /// full.
     pub may_grow: bool,
     /// Whether the command is `ONCE`, whose last arguments are another command.
     pub carries_command: bool,
+    /// Whether the command belongs to scripts (category `@scripting`).
+    pub runs_script: bool,
 }
 
 impl Spec {
@@ -102,7 +108,11 @@ impl Spec {
     /// Like `may_grow`, but also true for scripts. They run when memory is full, because they may only
     /// release a lock.
     pub fn may_add_data(&self) -> bool {
-        self.may_grow || (self.is_write() && self.flags.ends_with("@scripting"))
+        self.may_grow || (self.is_write() && self.runs_script)
+    }
+
+    pub(crate) fn has_flag(&self, flag: &str) -> bool {
+        self.flags.split(' ').any(|own| own == flag)
     }
 
     pub fn is_read(&self) -> bool {
@@ -180,9 +190,12 @@ impl Spec {
             handler,
             subcommands: &[],
             serves_strangers: false,
+            needs_writer: false,
+            has_secrets: false,
             connection_effect: ConnectionEffect::None,
             may_grow: matches!(flags.as_bytes().first_chunk(), Some(b"write denyoom")),
             carries_command: false,
+            runs_script: matches!(flags.as_bytes().last_chunk(), Some(b"@scripting")),
         }
     }
 
@@ -200,6 +213,14 @@ impl Spec {
 
     pub(crate) const fn for_strangers(self) -> Spec {
         Spec { serves_strangers: true, ..self }
+    }
+
+    pub(crate) const fn for_writers(self) -> Spec {
+        Spec { needs_writer: true, ..self }
+    }
+
+    pub(crate) const fn with_secrets(self) -> Spec {
+        Spec { has_secrets: true, ..self }
     }
 
     pub(crate) const fn with_effect(self, connection_effect: ConnectionEffect) -> Spec {

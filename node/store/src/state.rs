@@ -35,7 +35,10 @@ pub(crate) use write::Db;
 use rules::rule;
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
-use crate::keyspace::{DATABASES, ENTRY_BYTES, ExpiresAt, Keyspace, SCRIPTS, SESSIONS, Secret};
+use crate::activity::CallLog;
+use crate::keyspace::{
+    DATABASES, Database, ENTRY_BYTES, ExpiresAt, Keyspace, SCRIPTS, SESSIONS, Secret,
+};
 
 /// The newest store version that this program supports (DESIGN §3, same log, same bytes). Increase
 /// it for a new command, if entries are applied in a new way, or if a constant that affects the
@@ -94,6 +97,14 @@ pub struct StoreFigures {
     left_to_copies_bytes: u64,
 }
 
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DatabaseFigures {
+    pub keys: usize,
+    /// The number of keys with a deadline, and an estimate of the mean time until their deadlines.
+    pub expiring: usize,
+    pub mean_ttl_ms: u64,
+}
+
 impl StoreFigures {
     /// Returns an upper estimate of the memory that only a copy of the store needs. `self` are the
     /// current figures of the store, and `copy` are those of the copy.
@@ -121,7 +132,9 @@ pub struct Store {
     /// The number of commands of this entry so far. It gives each command its own random numbers.
     command_count: u64,
     /// The steps that the writes of this entry have needed so far.
-    pub(crate) entry_steps: usize,
+    entry_steps: usize,
+    /// See [`Store::take_expired_count`]. It is not a part of the state.
+    expired_count: u64,
 }
 
 impl Store {
@@ -149,9 +162,18 @@ impl Store {
         }
     }
 
-    /// Returns the number of keys in each database, and how many of them have a deadline.
-    pub fn key_counts(&self) -> Vec<(usize, usize)> {
-        self.keyspace.visible().iter().map(|it| (it.table.len(), it.deadlines.len())).collect()
+    pub fn database_figures(&self) -> Vec<DatabaseFigures> {
+        let figures = |database: &Database| DatabaseFigures {
+            keys: database.table.len(),
+            expiring: database.deadlines.len(),
+            mean_ttl_ms: database.deadlines.mean_left_ms(self.time_ms, self.behind_ms),
+        };
+        self.keyspace.visible().iter().map(figures).collect()
+    }
+
+    /// Returns how many expired keys were removed since the last call.
+    pub fn take_expired_count(&mut self) -> u64 {
+        std::mem::take(&mut self.expired_count)
     }
 
     /// The store version for the next log entry.
@@ -232,11 +254,21 @@ impl Store {
     }
 
     /// Prepares the store for the next command of a log entry.
-    pub(crate) fn begin_command(&mut self, applying: Applying, db: u8) -> Execution {
+    pub(crate) fn begin_command<'a>(
+        &mut self,
+        applying: Applying,
+        db: u8,
+        log: &'a CallLog,
+    ) -> Execution<'a> {
         self.advance(applying, DUE_PER_COMMAND);
         self.command_count += 1;
         let seed = xxh3_64_with_seed(&self.command_count.to_le_bytes(), applying.seed);
-        Execution::new(db, self.time_ms, seed, self.steps_for_write())
+        Execution::new(db, self.time_ms, seed, self.steps_for_write(), log)
+    }
+
+    /// Call this after a write that began with `steps_max` steps.
+    pub(crate) fn end_write(&mut self, execution: &Execution<'_>, steps_max: usize) {
+        self.entry_steps += steps_max - execution.steps_left();
     }
 
     /// Returns the steps that the next write may take. If earlier writes of the entry were very long, it
@@ -260,7 +292,9 @@ impl Store {
         self.remove_expired_sessions();
         for db in 0..DATABASES {
             if self.keyspace.database(db).deadlines.len() > 0 {
-                due_max -= self.keyspace.remove_due(db, (self.time_ms, self.behind_ms), due_max);
+                let count = self.keyspace.remove_due(db, (self.time_ms, self.behind_ms), due_max);
+                due_max -= count;
+                self.expired_count += count as u64;
             }
         }
     }

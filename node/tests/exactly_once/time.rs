@@ -327,6 +327,28 @@ fn expireat_follows_the_clocks_of_a_quorum() {
     assert_eq!(cluster.ask(new, client, "GET k"), "$-1");
 }
 
+/// On a busy machine, a promise waits long for its sync. Its clock is late by this time.
+#[test]
+fn expireat_is_exact_after_an_election_with_slow_promises() {
+    let mut cluster = Cluster::new(3);
+    let old = cluster.leader();
+    cluster.lose(|envelope| matches!(envelope.message, paxos::Message::Promise { .. }));
+    cluster.cut_off(old);
+    while cluster.lost.is_empty() {
+        cluster.step();
+    }
+    cluster.wait(40);
+    let late = std::mem::take(&mut cluster.lost);
+    cluster.lose(|_| false);
+    late.into_iter().for_each(|promise| cluster.deliver(promise));
+    let (new, client) = cluster.client_of_leader();
+    let now_ms = cluster.now(new).wall_ms;
+    let requests = format!("SET k v PXAT {}; GET k", now_ms - 2);
+    assert_eq!(cluster.ask(new, client, &requests), "+OK $-1");
+    let requests = format!("SET k v PXAT {}; GET k", cluster.now(new).wall_ms + 30);
+    assert_eq!(cluster.ask(new, client, &requests), "+OK $v");
+}
+
 /// After a time without a leader, a new key must live as long as asked, and `PTTL` must show the
 /// right time.
 #[test]

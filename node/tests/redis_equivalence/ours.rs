@@ -153,8 +153,9 @@ impl Ours {
         let now = self.now();
         let Some(spec) = self.node.data.command(now, self.id, command) else { return };
         let session = self.node.data.clients.get_mut(self.id).expect("it is open");
-        let mut door = CommandContext { connection: &mut session.connection, server: &Alone };
-        let reply = commands::answer(spec, &mut door, command);
+        let activity = &mut store::activity::Activity::default();
+        let mut context = CommandContext::new(&mut session.connection, &Alone, activity);
+        let reply = commands::answer(spec, &mut context, command);
         self.close = spec.connection_effect == commands::ConnectionEffect::Closes;
         self.node.data.answered(now, self.id, spec, reply);
     }

@@ -23,7 +23,8 @@ fn follower_serves_plain_cluster_and_sentinel_clients_at_one_port() {
         let reply = text(follower, command);
         assert!(parts.iter().all(|part| reply.contains(part)), "{command}: {reply}");
     };
-    has("INFO", &["redis_mode:standalone", "cluster_enabled:1", "role:master", "loading:0"]);
+    has("INFO", &["redis_mode:standalone", "cluster_enabled:0", "role:master", "loading:0"]);
+    has("INFO cluster", &["cluster_enabled:1"]);
     has("HELLO 3", &["mode\r\n$10\r\nstandalone", "role\r\n$6\r\nmaster"]);
     has("ROLE", &["*3\r\n$6\r\nmaster"]);
     let requests = "READONLY\r\nSET k v\r\nGET k\r\nREADWRITE";

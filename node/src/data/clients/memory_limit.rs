@@ -133,7 +133,7 @@ impl Clients {
 
     /// Stores the reply to an executed write. It is too late to refuse the write. So if the reply had no
     /// room, the connection is closed, and the client knows that the outcome is unknown.
-    pub fn complete_write(&mut self, id: RequestId, reply: &mut ReplyWriter) {
+    pub fn complete_or_close(&mut self, id: RequestId, reply: &mut ReplyWriter) {
         if reply.is_complete() {
             return self.complete_written(id, reply);
         }
@@ -141,6 +141,19 @@ impl Clients {
             self.cut_off(id.client_id, "there is no memory for the reply to its next write");
         }
         self.complete(id, &Reply::Null);
+    }
+
+    /// Sends bytes that answer no request, or closes the connection if it has too many unread bytes. A
+    /// client gets them only after the replies to all its requests.
+    pub(in crate::data) fn send_unasked(&mut self, id: ClientId, bytes: &[u8]) {
+        let Some(client) = self.get(id).filter(|it| !it.has_pending() && !bytes.is_empty()) else {
+            return;
+        };
+        if client.takes_replies() && !self.is_far_above_limit() {
+            self.change(id, |client| client.push_unasked(bytes));
+        } else {
+            self.cut_off(id, "new messages for it keep arriving");
+        }
     }
 
     /// Whether the node may read more from this connection's socket.
@@ -197,7 +210,9 @@ impl Clients {
         self.budget.allows_one_reply |= most.is_none();
         let ((_, id), MemoryLimit { bytes, bytes_max, .. }) = (most?, &self.budget);
         let why_now = format!("all clients together use {bytes} of {bytes_max} allowed bytes");
-        Some((id, self.cut_off(id, &why_now)?))
+        let because = self.get(id)?.why_it_holds();
+        self.cut_off(id, &why_now);
+        Some((id, because))
     }
 
     /// Closes a client that has left many replies, or its last ones, unread for too long.
@@ -211,8 +226,8 @@ impl Clients {
         }
     }
 
-    /// Closes this client's connection, and frees the memory that it held. Returns why it held it.
-    fn cut_off(&mut self, id: ClientId, why_now: &str) -> Option<&'static str> {
+    /// Closes this client's connection, and frees the memory that it held.
+    pub(in crate::data) fn cut_off(&mut self, id: ClientId, why_now: &str) {
         self.budget.evictions += 1;
         self.change(id, |client| {
             let because = client.why_it_holds();
@@ -224,8 +239,7 @@ impl Clients {
             );
             (client.queue, client.watches) = Default::default();
             client.close_now();
-            because
-        })
+        });
     }
 
     /// Returns how many connections were closed to free memory.

@@ -72,6 +72,8 @@ pub(in crate::data) struct Pending {
     pub(in crate::data) arrived_us: u64,
     request_bytes: u32,
     mode: Mode,
+    /// False after `CLIENT REPLY OFF` or `SKIP`.
+    wants_reply: bool,
     stage: Stage,
     /// Expected size of the values in the reply.
     expected_bytes: usize,
@@ -116,6 +118,7 @@ impl Client {
             arrived_us,
             request_bytes: u32::try_from(bytes).expect("a request is smaller than 4 GiB"),
             mode: Mode { db: self.connection.db, protocol: self.connection.protocol },
+            wants_reply: self.connection.wants_next_reply(),
             stage: Stage::Waiting,
             expected_bytes: 0,
             reply: None,
@@ -156,6 +159,9 @@ impl Client {
 
     /// Stores the reply to a request. Replies are sent in the order of the requests.
     pub(super) fn complete(&mut self, sequence: Sequence, reply: &[u8]) {
+        if !self.unanswered(sequence).wants_reply {
+            return self.park(sequence, Vec::new());
+        }
         if !self.is_first(sequence) {
             return self.park(sequence, reply.to_vec());
         }
@@ -165,11 +171,18 @@ impl Client {
 
     /// Like [`Client::complete`], but does not copy a reply that can be sent now.
     pub(super) fn complete_long(&mut self, sequence: Sequence, pieces: Vec<Vec<u8>>) {
+        if !self.unanswered(sequence).wants_reply {
+            return self.park(sequence, Vec::new());
+        }
         if !self.is_first(sequence) {
             return self.park(sequence, pieces.concat());
         }
         pieces.into_iter().for_each(|piece| self.replies.ready.push(piece));
         self.park(sequence, Vec::new());
+    }
+
+    pub(super) fn push_unasked(&mut self, bytes: &[u8]) {
+        self.replies.ready.tail().extend_from_slice(bytes);
     }
 
     /// Marks a request as answered, and makes all replies ready that wait for no earlier one.

@@ -55,7 +55,10 @@ fn strangers_that_never_read_get_few_replies() {
         for _ in 0..STRANGERS {
             strangers.push(connect(address).await);
         }
-        until(&alone.handle, |thread| thread.connections.received == STRANGERS as u64).await;
+        until(&alone.handle, |thread| {
+            thread.data.clients.activity.totals.connections_received == STRANGERS as u64
+        })
+        .await;
         let are_closed = || {
             let thread = alone.handle.thread.borrow();
             let clients = thread.data.clients.iter();
@@ -155,7 +158,10 @@ fn many_new_connections_do_not_displace_an_old_one_of_another_address() {
         for _ in 0..30 {
             flood.push(connect(address).await);
         }
-        until(&alone.handle, |thread| thread.connections.received == 31).await;
+        until(&alone.handle, |thread| {
+            thread.data.clients.activity.totals.connections_received == 31
+        })
+        .await;
         assert_eq!(ask(&mut old, "PING\r\n").await, "+PONG\r\n");
     });
 }
@@ -233,7 +239,10 @@ fn new_connections_displace_idle_strangers_and_not_each_other() {
             socket.bind(([127, 0, 0, host], 0).into()).expect("a loopback address");
             idle.push(socket.connect(address).await.expect("it listens"));
         }
-        until(&alone.handle, |thread| thread.connections.received == 16).await;
+        until(&alone.handle, |thread| {
+            thread.data.clients.activity.totals.connections_received == 16
+        })
+        .await;
         tokio::time::sleep(Duration::from_millis(1_100)).await;
         let _pool = [(); 4].map(|()| std::net::TcpStream::connect(address).expect("it listens"));
         for stranger in &mut idle[..4] {
@@ -255,7 +264,10 @@ fn stranger_without_a_complete_request_is_disconnected() {
         let mut silent = connect(address).await;
         let (mut trickling, mut blank) = (connect(address).await, connect(address).await);
         let count = || alone.handle.thread.borrow().connections.sockets.len();
-        until(&alone.handle, |thread| thread.connections.received == 5).await;
+        until(&alone.handle, |thread| {
+            thread.data.clients.activity.totals.connections_received == 5
+        })
+        .await;
         // Let the time limit of a minute end after `IDLE_MAX`.
         for socket in alone.handle.thread.borrow().connections.sockets.values() {
             socket.last_request_at.update(|at| at + IDLE_MAX - Duration::from_secs(60));
@@ -283,7 +295,8 @@ fn new_connections_wait_for_the_event_loop_and_for_other_strangers() {
     const CONNECTIONS: u64 = 100;
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let (address, scheduler) = (listen_with_user(alone).await, &alone.handle.scheduler);
-        let received = || alone.handle.thread.borrow().connections.received;
+        let received =
+            || alone.handle.thread.borrow().data.clients.activity.totals.connections_received;
         let pass = scheduler.enter().await;
         let connect = |_| std::net::TcpStream::connect(address).expect("it listens");
         let stranger = async {
@@ -304,7 +317,10 @@ fn new_connections_wait_for_the_event_loop_and_for_other_strangers() {
             flood
         };
         let ((), _flood) = tokio::join!(biased; stranger, flood);
-        until(&alone.handle, |thread| thread.connections.received == CONNECTIONS).await;
+        until(&alone.handle, |thread| {
+            thread.data.clients.activity.totals.connections_received == CONNECTIONS
+        })
+        .await;
     });
 }
 
@@ -315,7 +331,10 @@ fn login_that_has_arrived_passes_the_strangers_of_its_address() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
         let _other = connect(address).await;
-        until(&alone.handle, |thread| thread.connections.received == 1).await;
+        until(&alone.handle, |thread| {
+            thread.data.clients.activity.totals.connections_received == 1
+        })
+        .await;
         let other = alone.handle.thread.borrow().connections.sockets.values().next().cloned();
         let _turn = other.as_ref().expect("a connection").turns[0].lock().await;
         let mut client = std::net::TcpStream::connect(address).expect("it listens");
@@ -334,7 +353,10 @@ fn logout_displaces_a_stranger_if_there_are_too_many() {
         for _ in 0..1_000 {
             strangers.push(connect(address).await);
         }
-        until(&alone.handle, |thread| thread.connections.received == 1_001).await;
+        until(&alone.handle, |thread| {
+            thread.data.clients.activity.totals.connections_received == 1_001
+        })
+        .await;
         assert_eq!(ask(&mut user, "RESET\r\n").await, "+RESET\r\n");
         assert_eq!(alone.handle.thread.borrow().connections.sockets.len(), 1_000);
     });

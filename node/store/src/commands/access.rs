@@ -62,7 +62,10 @@ pub fn authorize(connection: &ConnectionState, spec: &Spec) -> Result<(), Reply>
         None if spec.serves_strangers => return Ok(()),
         None => return Err(Reply::error("NOAUTH Authentication required.")),
     };
-    if role == UserRole::Ro && spec.is_write() {
+    if connection.is_monitor && spec.is_data() {
+        return Err(Reply::error("ERR a monitor cannot use keys: open another connection"));
+    }
+    if role == UserRole::Ro && (spec.is_write() || spec.needs_writer) {
         return Err(Reply::error(format!(
             "NOPERM this user has no permissions to run the '{}' command",
             spec.name
@@ -155,5 +158,6 @@ mod tests {
         let error = may(&connection, &[b"SET", b"k", b"v"]).unwrap_err();
         let text = "NOPERM this user has no permissions to run the 'set' command";
         assert_eq!(error, Reply::error(text));
+        assert!(may(&connection, &[b"CLIENT", b"KILL", b"ID", b"1"]).is_err());
     }
 }

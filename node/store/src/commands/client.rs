@@ -16,8 +16,12 @@ const SUBCOMMANDS: &[Spec] = &[
     answer("client|getname", 2, FLAGS, getname),
     answer("client|id", 2, FLAGS, |context, _| Ok(Reply::Integer(context.connection.id as i64))),
     answer("client|info", 2, FLAGS, info).tips("nondeterministic_output"),
+    answer("client|kill", -3, ADMIN_FLAGS, kill)
+        .for_writers()
+        .with_effect(ConnectionEffect::Changes),
     answer("client|list", -2, ADMIN_FLAGS, list).tips("nondeterministic_output"),
     answer("client|no-evict", 3, ADMIN_FLAGS, no_evict).with_effect(ConnectionEffect::Changes),
+    answer("client|reply", 3, FLAGS, reply).with_effect(ConnectionEffect::Changes),
     answer("client|setinfo", 4, FLAGS, setinfo)
         .for_strangers()
         .with_effect(ConnectionEffect::Changes),
@@ -87,11 +91,11 @@ fn list(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
     let mut connections = context.server.connections();
     match &argv[2..] {
         [] => {}
-        [option, kind] if option.eq_ignore_ascii_case(b"type") => match &keyword(kind)[..] {
-            b"normal" => {}
-            b"master" | b"replica" | b"slave" | b"pubsub" => connections.clear(),
-            _ => return Err(Reply::error(format!("ERR Unknown client type '{}'", shown(kind)))),
-        },
+        [option, kind] if option.eq_ignore_ascii_case(b"type") => {
+            if !is_normal(kind)? {
+                connections.clear();
+            }
+        }
         [option, ids @ ..] if option.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
             let ids: Option<Vec<_>> = ids.iter().map(|id| parse_i64(id)).collect();
             let ids = ids.ok_or(Reply::error("ERR Invalid client ID"))?;
@@ -103,11 +107,84 @@ fn list(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
     Ok(Reply::Verbatim(connections.iter().map(|connection| line(connection, now_ms)).collect()))
 }
 
+/// Parses a type of clients. All clients of a node have the type `normal`.
+fn is_normal(kind: &[u8]) -> Result<bool, Reply> {
+    match &keyword(kind)[..] {
+        b"normal" => Ok(true),
+        b"master" | b"replica" | b"slave" | b"pubsub" => Ok(false),
+        _ => Err(Reply::error(format!("ERR Unknown client type '{}'", shown(kind)))),
+    }
+}
+
+/// `CLIENT KILL address`, or `CLIENT KILL filter value [filter value …]` with the filters `ID`, `ADDR`,
+/// `LADDR`, `TYPE`, `USER` and `SKIPME`. It closes only connections to this node.
+fn kill(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+    let mut connections = context.server.connections();
+    if let [address] = argv[2..] {
+        let found = connections.iter().find(|it| it.address.as_bytes() == address);
+        context.killed.push(found.ok_or(Reply::error("ERR No such client"))?.id);
+        return Ok(Reply::OK);
+    }
+    let (filters, []) = argv[2..].as_chunks::<2>() else { return Err(syntax_error()) };
+    let mut skips_caller = true;
+    for &[filter, value] in filters {
+        match (&keyword(filter)[..], &keyword(value)[..]) {
+            (b"id", _) => {
+                let id = parse_i64(value).filter(|id| *id > 0);
+                let id = id.ok_or(Reply::error("ERR client-id should be greater than 0"))?;
+                connections.retain(|it| it.id == id as u64);
+            }
+            (b"addr", _) => connections.retain(|it| it.address.as_bytes() == value),
+            (b"laddr", _) => connections.retain(|it| it.local_address.as_bytes() == value),
+            (b"type", _) if is_normal(value)? => {}
+            (b"type", _) => connections.clear(),
+            (b"user", _) => {
+                let users = context.server.users();
+                if value != b"default" && users.iter().all(|it| it.name.as_bytes() != value) {
+                    return Err(Reply::error(format!("ERR No such user '{}'", shown(value))));
+                }
+                connections.retain(|it| user_name(it).as_bytes() == value);
+            }
+            (b"skipme", b"yes") => skips_caller = true,
+            (b"skipme", b"no") => skips_caller = false,
+            _ => return Err(syntax_error()),
+        }
+    }
+    let ids = connections.iter().map(|it| it.id);
+    context.killed.extend(ids.filter(|id| !skips_caller || *id != context.connection.id));
+    Ok(Reply::Integer(context.killed.len() as i64))
+}
+
+/// `CLIENT REPLY ON|OFF|SKIP`
+fn reply(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+    let connection = &mut *context.connection;
+    match &keyword(argv[2])[..] {
+        b"on" => {
+            connection.wants_no_replies = false;
+            connection.skipped_replies = 0;
+        }
+        b"off" => connection.wants_no_replies = true,
+        // This command and the next one.
+        b"skip" => connection.skipped_replies = 2,
+        _ => return Err(syntax_error()),
+    }
+    Ok(Reply::OK)
+}
+
+fn user_name(connection: &ConnectionState) -> &str {
+    connection.identity.as_ref().map_or("default", |identity| &identity.name)
+}
+
 fn line(connection: &ConnectionState, now_ms: u64) -> String {
     let age = now_ms.saturating_sub(connection.opened_ms) / 1000;
     let idle = now_ms.saturating_sub(connection.last_command_ms) / 1000;
-    let user = connection.identity.as_ref().map_or("default", |identity| &identity.name);
-    let flags = if connection.no_evict { "e" } else { "N" };
+    let user = user_name(connection);
+    let flags = match (connection.is_monitor, connection.no_evict) {
+        (true, true) => "Oe",
+        (true, false) => "O",
+        (false, true) => "e",
+        (false, false) => "N",
+    };
     let ConnectionState { id, address, local_address, name, last_command, .. } = connection;
     let ConnectionState { protocol, db, library_name, library_version, .. } = connection;
     format!(

@@ -13,9 +13,15 @@ const NO_AUTH: &str = "noscript loading stale fast no_auth allow_busy @connectio
 
 pub(super) const COMMANDS: &[Spec] = &[
     container("acl", ACL),
-    answer("auth", -2, NO_AUTH, auth).for_strangers().with_effect(ConnectionEffect::Changes),
+    answer("auth", -2, NO_AUTH, auth)
+        .for_strangers()
+        .with_secrets()
+        .with_effect(ConnectionEffect::Changes),
     answer("echo", 2, FAST, |_, argv| Ok(Reply::bulk(argv[1]))),
-    answer("hello", -1, NO_AUTH, hello).for_strangers().with_effect(ConnectionEffect::Changes),
+    answer("hello", -1, NO_AUTH, hello)
+        .for_strangers()
+        .with_secrets()
+        .with_effect(ConnectionEffect::Changes),
     answer("ping", -1, "fast @connection", ping)
         .tips("request_policy:all_shards response_policy:all_succeeded")
         .for_strangers(),
@@ -49,7 +55,11 @@ fn select(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Rep
 fn reset(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let connection = &mut *context.connection;
     connection.identity = context.server.users().is_empty().then(AuthenticatedUser::default_user);
-    (connection.protocol, connection.no_evict) = (Protocol::Resp2, false);
+    connection.protocol = Protocol::Resp2;
+    connection.no_evict = false;
+    connection.is_monitor = false;
+    connection.wants_no_replies = false;
+    connection.skipped_replies = 0;
     connection.db = 0;
     connection.name.clear();
     Ok(Reply::status("RESET"))

@@ -2,6 +2,7 @@
 
 use super::execute::{self, write_error};
 use super::transaction::{self, Answered, Transaction};
+use crate::activity::CallLog;
 use crate::resp::{Args, Command, CommandBuf, Protocol, Reply, ReplyWriter};
 use crate::state::{
     Applying, Execution, MemoryIsFull, PastDeadline, Reading, STEPS_MAX, Stop, Store, Unfinished,
@@ -16,15 +17,18 @@ impl Store {
         applying: Applying,
         (db, command): (u8, Command<'_>),
         answered: &[Answered],
+        log: &CallLog,
         reply: &mut ReplyWriter,
     ) {
-        let execution = self.begin_command(applying, db);
+        let execution = self.begin_command(applying, db, log);
         if command.name() == Transaction::NAME {
-            return transaction::execute(self, &execution, command, answered, reply);
+            Transaction::note_multi(log, db);
+            transaction::execute(self, &execution, command, answered, reply);
+            return Transaction::note_exec(log, execution.db.get());
         }
         let steps_max = execution.steps_left();
         let outcome = execute::run(self, &execution, command, reply);
-        self.entry_steps += steps_max - execution.steps_left();
+        self.end_write(&execution, steps_max);
         match write_error(outcome, reply) {
             Ok(()) => {}
             Err(Stop::MemoryIsFull) => reply.error(MemoryIsFull::TEXT),
@@ -39,9 +43,10 @@ impl Store {
         reading: Reading,
         (db, command): (u8, Command<'_>),
         steps_max: usize,
+        log: &CallLog,
         reply: &mut ReplyWriter,
     ) -> Result<usize, Unfinished> {
-        let execution = self.begin_read(reading, db, steps_max);
+        let execution = self.begin_read(reading, db, steps_max, log);
         let view = View { store: self, execution: &execution };
         let spec = execute::find(self, command).map_err(Stop::from);
         match spec.and_then(|spec| execute::read(view, spec, command, reply)) {
@@ -59,19 +64,32 @@ impl Store {
         db: u8,
         mut keys: Args<'_>,
     ) -> Result<(), PastDeadline> {
-        let execution = self.begin_read(reading, db, usize::MAX);
+        let log = CallLog::default();
+        let execution = self.begin_read(reading, db, usize::MAX, &log);
         let view = View { store: self, execution: &execution };
         if keys.all(|key| view.find(key).is_ok()) { Ok(()) } else { Err(PastDeadline) }
     }
 
-    fn begin_read(&self, reading: Reading, db: u8, steps_max: usize) -> Execution {
-        Execution::new(db, reading.clock_ms.max(self.time_ms()), reading.seed, steps_max)
+    fn begin_read<'a>(
+        &self,
+        reading: Reading,
+        db: u8,
+        steps_max: usize,
+        log: &'a CallLog,
+    ) -> Execution<'a> {
+        Execution::new(db, reading.clock_ms.max(self.time_ms()), reading.seed, steps_max, log)
     }
 
     /// For tests and tools: applies a command to database 0, and returns its reply in RESP2.
     pub fn apply(&mut self, applying: Applying, words: &[&[u8]]) -> Reply {
         let mut reply = ReplyWriter::new(Protocol::Resp2, usize::MAX);
-        self.apply_command(applying, (0, CommandBuf::of(words).as_command()), &[], &mut reply);
+        self.apply_command(
+            applying,
+            (0, CommandBuf::of(words).as_command()),
+            &[],
+            &CallLog::default(),
+            &mut reply,
+        );
         read_back(reply)
     }
 
@@ -79,7 +97,13 @@ impl Store {
     pub fn read(&self, reading: Reading, words: &[&[u8]]) -> Result<Reply, PastDeadline> {
         let (command, mut reply) =
             (CommandBuf::of(words), ReplyWriter::new(Protocol::Resp2, usize::MAX));
-        let read = self.read_command(reading, (0, command.as_command()), STEPS_MAX, &mut reply);
+        let read = self.read_command(
+            reading,
+            (0, command.as_command()),
+            STEPS_MAX,
+            &CallLog::default(),
+            &mut reply,
+        );
         read.map(|_| read_back(reply)).map_err(|_| PastDeadline)
     }
 }

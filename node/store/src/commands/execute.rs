@@ -24,9 +24,11 @@ pub(super) fn run(
         return read(View { store, execution }, spec, command, reply);
     };
     let start = reply.len_bytes();
-    let outcome = store.atomically(|store| {
-        write(spec.arguments(command), Access::to(Db { store, execution }), reply)?;
-        if spec.may_grow { store.check_memory() } else { Ok(()) }
+    let outcome = execution.log.observe(spec, (execution.db.get(), command), || {
+        store.atomically(|store| {
+            write(spec.arguments(command), Access::to(Db { store, execution }), reply)?;
+            if spec.may_grow { store.check_memory() } else { Ok(()) }
+        })
     });
     outcome.inspect_err(|_| reply.truncate(start))
 }
@@ -34,7 +36,7 @@ pub(super) fn run(
 /// Like [`run`], but returns an error for a write.
 pub(super) fn read(
     view: View<'_>,
-    spec: &Spec,
+    spec: &'static Spec,
     command: Command<'_>,
     reply: &mut ReplyWriter,
 ) -> Outcome {
@@ -42,7 +44,10 @@ pub(super) fn read(
         return Err(error(format!("ERR '{}' cannot be executed here", spec.name)));
     };
     let (start, bytes_max) = (reply.len_bytes(), view.store.reply_bytes_max());
-    let mut outcome = read(spec.arguments(command), Access::to(view), reply);
+    let Execution { log, db, .. } = view.execution;
+    let mut outcome = log.observe(spec, (db.get(), command), || {
+        read(spec.arguments(command), Access::to(view), reply)
+    });
     if outcome.is_ok() && reply.len_bytes() - start > bytes_max {
         outcome = Err(reply_is_too_long(bytes_max).into());
     }

@@ -50,6 +50,12 @@ const OBJECT: &[Spec] = &[
     read("object|encoding", 3, "readonly @keyspace", encoding)
         .keys_at(&[key(2, "RO")])
         .tips("nondeterministic_output"),
+    read("object|freq", 3, "readonly @keyspace", last_access)
+        .keys_at(&[key(2, "RO")])
+        .tips("nondeterministic_output"),
+    read("object|idletime", 3, "readonly @keyspace", last_access)
+        .keys_at(&[key(2, "RO")])
+        .tips("nondeterministic_output"),
     read("object|refcount", 3, "readonly @keyspace", refcount)
         .keys_at(&[key(2, "RO")])
         .tips("nondeterministic_output"),
@@ -73,6 +79,15 @@ fn refcount(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter)
         Some(_) => reply.integer(1),
         None => reply.null(),
     }
+    Ok(())
+}
+
+/// `OBJECT FREQ key` and `OBJECT IDLETIME key`. A read changes nothing, so no node knows of all reads.
+fn last_access(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
+    if view.open()?.find(args.word()?)?.is_some() {
+        return Err(error("ERR accesses to keys are not tracked, because keys are never evicted"));
+    }
+    reply.null();
     Ok(())
 }
 

@@ -52,7 +52,7 @@ pub(super) fn signed(bytes: &[u8]) -> i64 {
 
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
-    execution: &'a Execution,
+    execution: &'a Execution<'a>,
 }
 
 impl<'a> Reader<'a> {

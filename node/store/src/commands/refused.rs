@@ -9,7 +9,7 @@ pub(super) const COMMANDS: &[Spec] = &[
     answer("bgrewriteaof", -1, FLAGS, persistence),
     answer("bgsave", -1, FLAGS, persistence),
     answer("failover", -1, FLAGS, leadership),
-    answer("migrate", -1, FLAGS, migration),
+    answer("migrate", -1, FLAGS, migration).with_secrets(),
     container("module", MODULE),
     answer("psync", -1, FLAGS, replication),
     answer("replicaof", -1, FLAGS, replication),

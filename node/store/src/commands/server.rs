@@ -1,24 +1,14 @@
-//! Commands about the server: `TIME`, `ROLE`, `WAIT`, `CONFIG` and `INFO`.
-//!
-//! Every node describes itself as a standalone master without replicas, because it serves reads and
-//! writes. It also reports `cluster_enabled:1`, because some cluster clients require that.
-
-use std::fmt::Display;
+//! Commands about the server: `TIME`, `ROLE`, `WAIT` and `CONFIG`.
 
 use super::PATTERN_STEPS;
-use super::cluster::node_name;
-use super::connection::REDIS_VERSION;
+use crate::activity::{SlowLog, Totals};
 use crate::glob;
 use crate::resp::Reply;
 use crate::resp::number::{integer, parse_i64};
-use crate::spec::{
-    ClusterView, CommandContext, Spec, answer, container, has_option, help, shown, syntax_error,
-};
+use crate::spec::{CommandContext, Spec, answer, container, help, shown, syntax_error};
 
 pub(super) const COMMANDS: &[Spec] = &[
     container("config", CONFIG),
-    answer("info", -1, "loading stale @dangerous", info)
-        .tips("nondeterministic_output request_policy:all_shards response_policy:special"),
     answer("role", 1, "noscript loading stale fast @admin @dangerous", role),
     answer("time", 1, "loading stale fast", time).tips("nondeterministic_output"),
     answer("wait", 3, "noscript @connection", wait)
@@ -27,8 +17,10 @@ pub(super) const COMMANDS: &[Spec] = &[
 
 const CONFIG: &[Spec] = &[
     answer("config|get", -3, "admin noscript loading stale", config_get),
+    answer("config|resetstat", 2, "admin noscript loading stale", config_resetstat).for_writers(),
     answer("config|set", -4, "admin noscript loading stale", config_set)
-        .tips("request_policy:all_nodes response_policy:all_succeeded"),
+        .tips("request_policy:all_nodes response_policy:all_succeeded")
+        .for_writers(),
     help("config|help", "loading stale"),
 ];
 
@@ -53,13 +45,9 @@ fn wait(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
     }
 }
 
-fn own_port(cluster: &ClusterView) -> u16 {
-    cluster.member(cluster.own_id).map_or(0, |own| own.port)
-}
-
 /// Returns the parameters that `CONFIG GET` supports, sorted by name.
 fn parameters(context: &CommandContext<'_>) -> Vec<(&'static str, String)> {
-    let figures = context.server.figures();
+    let (figures, slow_log) = (context.server.figures(), &context.activity.slow_log);
     let parameters = [
         ("appendfsync", "always"),
         ("appendonly", "yes"),
@@ -75,12 +63,14 @@ fn parameters(context: &CommandContext<'_>) -> Vec<(&'static str, String)> {
         ("maxmemory-policy", "noeviction"),
         ("min-replicas-to-write", "0"),
         ("notify-keyspace-events", ""),
-        ("port", &*own_port(&context.server.cluster()).to_string()),
+        ("port", &*context.server.cluster().own_port().to_string()),
         ("proto-max-bulk-len", &*figures.settings.command_bytes_max.to_string()),
         ("replica-read-only", "yes"),
         ("replica-serve-stale-data", "no"),
         ("save", ""),
         ("slave-read-only", "yes"),
+        ("slowlog-log-slower-than", &*slow_log.slower_than_us.to_string()),
+        ("slowlog-max-len", &*slow_log.len_max().to_string()),
         ("timeout", "0"),
     ];
     parameters.map(|(name, value)| (name, value.to_owned())).into()
@@ -100,101 +90,46 @@ fn config_get(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply,
     Ok(Reply::map(found))
 }
 
-/// `CONFIG SET` cannot change parameters. But it succeeds if every parameter already has the given
-/// value, because some tools always set parameters.
+/// `CONFIG SET parameter value [parameter value …]` changes only the parameters of `SLOWLOG`, at this
+/// node and until its restart. It accepts the current value of any other parameter, because some tools
+/// always set parameters.
 fn config_set(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let (pairs, []) = argv[2..].as_chunks::<2>() else { return Err(syntax_error()) };
     let parameters = parameters(context);
-    for [name, value] in pairs {
+    let slow_log = &mut context.activity.slow_log;
+    let (mut slower_than_us, mut len_max) = (slow_log.slower_than_us, slow_log.len_max());
+    for &[name, value] in pairs {
         let known = parameters.iter().find(|(own, _)| name.eq_ignore_ascii_case(own.as_bytes()));
-        let name = shown(name);
-        let error = match known {
-            Some((_, known)) if known.as_bytes() == *value => continue,
-            Some(_) => format!(
-                "ERR CONFIG SET failed (possibly related to argument '{name}') - can't set \
-                 immutable config"
-            ),
-            None => {
-                format!("ERR Unknown option or number of arguments for CONFIG SET - '{name}'")
-            }
+        let Some((name, current)) = known else {
+            return Err(Reply::error(format!(
+                "ERR Unknown option or number of arguments for CONFIG SET - '{}'",
+                shown(name)
+            )));
         };
-        return Err(Reply::error(error));
+        let failed = |why: &str| {
+            Reply::error(format!(
+                "ERR CONFIG SET failed (possibly related to argument '{name}') - {why}"
+            ))
+        };
+        let number = |min: i64, max: i64| match parse_i64(value) {
+            Some(number) if (min..=max).contains(&number) => Ok(number),
+            Some(_) => Err(failed(&format!("argument must be between {min} and {max} inclusive"))),
+            None => Err(failed("argument couldn't be parsed into an integer")),
+        };
+        match *name {
+            "slowlog-log-slower-than" => slower_than_us = number(-1, i64::MAX)?,
+            "slowlog-max-len" => len_max = number(0, SlowLog::LEN_MAX as i64)? as usize,
+            _ if current.as_bytes() == value => {}
+            _ => return Err(failed("can't set immutable config")),
+        }
     }
+    slow_log.slower_than_us = slower_than_us;
+    slow_log.set_len_max(len_max);
     Ok(Reply::OK)
 }
 
-fn info(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
-    const TITLES: &str = "Server Clients Memory Persistence Stats Replication Cluster Keyspace";
-    let asked = |name| has_option(&argv[1..], name);
-    let all = argv.len() == 1 || ["all", "default", "everything"].into_iter().any(asked);
-    let titles = TITLES.split(' ').filter(|title| all || asked(title));
-    let sections = titles.map(|title| format!("# {title}\r\n{}", section(title, context)));
-    Ok(Reply::Verbatim(sections.collect::<Vec<_>>().join("\r\n")))
-}
-
-fn lines(fields: &[(&str, &dyn Display)]) -> String {
-    fields.iter().map(|(name, value)| format!("{name}:{value}\r\n")).collect()
-}
-
-fn section(title: &str, context: &CommandContext<'_>) -> String {
-    let server = context.server;
-    let (figures, cluster) = (server.figures(), &server.cluster());
-    match title {
-        "Server" => lines(&[
-            ("redis_version", &REDIS_VERSION),
-            ("redis_mode", &"standalone"),
-            ("paxos_node_version", &env!("CARGO_PKG_VERSION")),
-            ("os", &figures.system),
-            ("arch_bits", &usize::BITS),
-            ("process_id", &figures.process_id),
-            ("run_id", &node_name(cluster, cluster.own_id)),
-            ("tcp_port", &own_port(cluster)),
-            ("server_time_usec", &server.wall_clock().as_micros()),
-            ("uptime_in_seconds", &figures.uptime.as_secs()),
-            ("uptime_in_days", &(figures.uptime.as_secs() / 86_400)),
-        ]),
-        "Clients" => lines(&[
-            ("connected_clients", &figures.connection_count),
-            ("maxclients", &figures.settings.connections_max),
-            ("blocked_clients", &0),
-        ]),
-        "Memory" => lines(&[
-            ("used_memory", &figures.store.memory_bytes),
-            ("used_memory_dataset", &figures.store.memory_bytes),
-            ("mem_clients_normal", &figures.clients_bytes),
-            ("maxmemory", &figures.settings.store_bytes_max),
-            ("maxmemory_policy", &"noeviction"),
-        ]),
-        "Persistence" => lines(&[
-            // A node accepts clients only after it has read its disk. While it receives a snapshot,
-            // requests wait. With `loading:1`, ioredis would send no commands.
-            ("loading", &0),
-            ("async_loading", &0),
-            ("rdb_bgsave_in_progress", &0),
-            ("aof_enabled", &1),
-            ("aof_last_write_status", &"ok"),
-        ]),
-        "Stats" => lines(&[
-            ("total_connections_received", &figures.connections_received),
-            ("total_commands_processed", &figures.commands_processed),
-            ("evicted_clients", &figures.clients_evicted),
-        ]),
-        "Replication" => lines(&[
-            ("role", &"master"),
-            ("connected_slaves", &0),
-            ("master_failover_state", &"no-failover"),
-            ("master_replid", &node_name(cluster, 0)),
-            ("master_repl_offset", &cluster.chosen_slots),
-            ("repl_backlog_active", &0),
-        ]),
-        "Cluster" => lines(&[("cluster_enabled", &1)]),
-        "Keyspace" => {
-            let used = figures.key_counts.iter().enumerate().filter(|(_, (keys, _))| *keys > 0);
-            let line = |(db, (keys, expires)): (usize, &(usize, usize))| {
-                format!("db{db}:keys={keys},expires={expires},avg_ttl=0\r\n")
-            };
-            used.map(line).collect()
-        }
-        _ => String::new(),
-    }
+/// `CONFIG RESETSTAT`. The metrics for Prometheus stay.
+fn config_resetstat(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+    context.activity.totals = Totals::default();
+    Ok(Reply::OK)
 }

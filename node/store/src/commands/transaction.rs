@@ -12,6 +12,7 @@ use rules::rule;
 
 use super::execute::{find, run, write_error};
 use super::{ConnectionEffect, Handler, Spec, TransactionStep as Step, carried};
+use crate::activity::CallLog;
 use crate::resp::number::parse_u64;
 use crate::resp::{Command, CommandBuf, Reply, ReplyWriter};
 use crate::spec::{database, keys};
@@ -20,9 +21,12 @@ use crate::state::{Execution, MemoryIsFull, Outcome, STEPS_MAX, Store};
 const FLAGS: &str = "noscript loading stale fast allow_busy @transaction";
 const EXEC_FLAGS: &str = "noscript loading stale skip_slowlog @transaction";
 
+const MULTI: Spec = Spec::new("multi", 1, FLAGS, Handler::Transaction(Step::Multi));
+const EXEC: Spec = Spec::new("exec", 1, EXEC_FLAGS, Handler::Transaction(Step::Exec));
+
 pub(super) const COMMANDS: &[Spec] = &[
-    Spec::new("multi", 1, FLAGS, Handler::Transaction(Step::Multi)),
-    Spec::new("exec", 1, EXEC_FLAGS, Handler::Transaction(Step::Exec)),
+    MULTI,
+    EXEC,
     Spec::new("discard", 1, FLAGS, Handler::Transaction(Step::Discard)),
     Spec::new("watch", -2, FLAGS, Handler::Transaction(Step::Watch))
         .keys_at(&[keys(1, -1, 1, "RO")]),
@@ -57,6 +61,14 @@ impl<'a> Transaction<'a> {
     /// The reply to `EXEC` if none of the commands was executed.
     pub fn discarded(because: &str) -> Reply {
         Reply::error(format!("EXECABORT Transaction discarded because of: {because}"))
+    }
+
+    pub fn note_multi(log: &CallLog, db: u8) {
+        log.note(&MULTI, (db, Command::decode(b"\x05\0\0\0multi")));
+    }
+
+    pub fn note_exec(log: &CallLog, db: u8) {
+        log.note(&EXEC, (db, Command::decode(b"\x04\0\0\0exec")));
     }
 
     /// Encodes the log command up to its queued commands.
@@ -160,10 +172,11 @@ fn execute_one(
     reads: &mut Reads,
     reply: &mut ReplyWriter,
 ) -> Outcome {
-    // Each command has its own random numbers, so that a skipped read changes no later write.
-    let seed = whole.random();
     let spec = find(store, command)?;
+    let steps_max = if spec.is_read() { reads.steps_left } else { store.steps_for_write() };
+    let execution = whole.inner(whole.db.get(), steps_max);
     if spec.connection_effect == ConnectionEffect::Selects {
+        whole.log.note(spec, (whole.db.get(), command));
         whole.db.set(database(spec.arguments(command).word()?)?);
         reply.ok();
         return Ok(());
@@ -172,13 +185,11 @@ fn execute_one(
     // A read changes nothing. Skip it if its reply is not needed or would be too long.
     let is_skipped = is_read && (reply.room_bytes() == 0 || reads.bytes_left == 0);
     if !is_skipped {
-        let steps_max = if is_read { reads.steps_left } else { store.steps_for_write() };
-        let execution = Execution::new(whole.db.get(), whole.now_ms, seed, steps_max);
         let outcome = run(store, &execution, command, reply);
         if is_read {
             reads.steps_left = execution.steps_left();
         } else {
-            store.entry_steps += steps_max - execution.steps_left();
+            store.end_write(&execution, steps_max);
         }
         outcome?;
     }
@@ -293,7 +304,13 @@ mod tests {
         assert!(matches!(&replies[100], Reply::Error(text) if text.starts_with("EXECDONE ")));
         assert_eq!(replies[101], Reply::Integer(1));
         let (command, mut unwanted) = (CommandBuf::of(argv), ReplyWriter::new(Protocol::Resp2, 0));
-        other.apply_command(applying, (0, command.as_command()), &[], &mut unwanted);
+        other.apply_command(
+            applying,
+            (0, command.as_command()),
+            &[],
+            &CallLog::default(),
+            &mut unwanted,
+        );
         assert_eq!(unwanted.into_bytes(), b"");
         assert_eq!(asked.state_hash(), other.state_hash());
     }

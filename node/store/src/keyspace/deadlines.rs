@@ -48,6 +48,21 @@ impl Deadlines {
         firsts.map(|(first, ())| *first).min_by_key(|(expires, _)| expires.log_ms(behind_ms))
     }
 
+    /// Estimates the mean time from the log time `time_ms` to the deadlines, from evenly spread samples.
+    pub(crate) fn mean_left_ms(&self, time_ms: u64, behind_ms: i64) -> u64 {
+        const SAMPLES: usize = 32;
+        let mut sum_ms = 0;
+        for tree in &self.0 {
+            for sample in 0..SAMPLES {
+                let rank = tree.len() * (2 * sample + 1) / (2 * SAMPLES);
+                let Some(((expires, _), ())) = tree.iter_from(rank).next() else { break };
+                let left_ms = expires.log_ms(behind_ms).saturating_sub(time_ms);
+                sum_ms += u128::from(left_ms) * tree.len() as u128;
+            }
+        }
+        (sum_ms / (SAMPLES * self.len().max(1)) as u128) as u64
+    }
+
     /// Returns the log time of the first deadline that has not passed at the log time `time_ms`.
     pub(crate) fn next_ms(&self, time_ms: u64, behind_ms: i64) -> Option<u64> {
         let after_ms = time_ms.saturating_add(1);

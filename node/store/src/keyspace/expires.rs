@@ -1,6 +1,6 @@
 //! The time at which the key of a record expires (its deadline).
 //!
-//! There are two kinds of deadlines, with different clocks (see `clock.rs`). `EX 10` counts in *log
+//! There are two kinds of deadlines, with different clocks (see DESIGN §3). `EX 10` counts in *log
 //! time*, and `EXAT 1700000000` counts in wall time. A deadline is never converted to the other
 //! clock. So `EXPIRETIME` returns exactly the time of `EXPIREAT`, even after several elections.
 

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use config::{Behaviour, UserRole};
 
+use crate::activity::{Activity, Caller};
 use crate::resp::Protocol;
-use crate::state::StoreFigures;
+use crate::state::{DatabaseFigures, StoreFigures};
 
 /// A user from `node.toml`.
 #[derive(Clone, Debug)]
@@ -43,6 +44,12 @@ pub struct ConnectionState {
     pub library_name: String,
     pub library_version: String,
     pub no_evict: bool,
+    /// Whether the client has sent `MONITOR`.
+    pub is_monitor: bool,
+    /// Whether the client has sent `CLIENT REPLY OFF`.
+    pub wants_no_replies: bool,
+    /// The number of next requests that get no reply, because of `CLIENT REPLY SKIP`.
+    pub skipped_replies: u8,
     pub opened_ms: u64,
     pub last_command_ms: u64,
     /// Full name of the last command that the client has sent, such as `client|list`.
@@ -71,6 +78,17 @@ impl ConnectionState {
     /// without login would protect nothing.
     pub fn is_stranger(&self) -> bool {
         self.identity.is_none()
+    }
+
+    pub fn caller(&self) -> Caller<'_> {
+        Caller::Client { address: &self.address, name: &self.name }
+    }
+
+    /// Call this once for each request. Returns whether the client wants its reply.
+    pub fn wants_next_reply(&mut self) -> bool {
+        let is_skipped = self.skipped_replies > 0;
+        self.skipped_replies = self.skipped_replies.saturating_sub(1);
+        !is_skipped && !self.wants_no_replies
     }
 }
 
@@ -106,6 +124,11 @@ impl ClusterView {
     pub fn member(&self, id: u32) -> Option<&MemberView> {
         self.members.iter().find(|member| member.id == id)
     }
+
+    /// The port for clients of this node.
+    pub(crate) fn own_port(&self) -> u16 {
+        self.member(self.own_id).map_or(0, |own| own.port)
+    }
 }
 
 /// The values that `INFO` and `CONFIG` show.
@@ -113,9 +136,12 @@ impl ClusterView {
 pub struct ServerFigures {
     pub settings: Behaviour,
     pub store: StoreFigures,
-    /// See [`Store::key_counts`](crate::Store::key_counts).
-    pub key_counts: Vec<(usize, usize)>,
+    pub databases: Vec<DatabaseFigures>,
     pub process_id: u32,
+    /// The memory and the processor time of the process.
+    pub resident_bytes: u64,
+    pub user_seconds: f64,
+    pub system_seconds: f64,
     /// The operating system and the processor.
     pub system: String,
     pub connection_count: usize,
@@ -123,8 +149,6 @@ pub struct ServerFigures {
     /// Number of connections that were closed because all connections together took too much
     /// memory.
     pub clients_evicted: u64,
-    pub commands_processed: u64,
-    pub connections_received: u64,
     pub uptime: Duration,
 }
 
@@ -145,4 +169,17 @@ pub trait ServerView {
 pub struct CommandContext<'a> {
     pub connection: &'a mut ConnectionState,
     pub server: &'a dyn ServerView,
+    pub activity: &'a mut Activity,
+    /// The ids of the connections that the caller must close after the command.
+    pub killed: Vec<u64>,
+}
+
+impl<'a> CommandContext<'a> {
+    pub fn new(
+        connection: &'a mut ConnectionState,
+        server: &'a dyn ServerView,
+        activity: &'a mut Activity,
+    ) -> CommandContext<'a> {
+        CommandContext { connection, server, activity, killed: Vec::new() }
+    }
 }

@@ -4,6 +4,7 @@ use std::cell::Cell;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::activity::CallLog;
 use crate::keyspace::WrongType;
 use crate::resp::Reply;
 
@@ -12,13 +13,14 @@ use crate::resp::Reply;
 pub const STEPS_MAX: usize = 1 << 25;
 pub const STEP_BYTES: usize = 256;
 
-pub(crate) struct Execution {
+pub(crate) struct Execution<'a> {
     /// The selected database.
     pub(crate) db: Cell<u8>,
     /// For a write, the log time. For a read, the time by the leader's clock.
     pub(crate) now_ms: u64,
     seed: Cell<u64>,
     steps_left: Cell<usize>,
+    pub(crate) log: &'a CallLog,
 }
 
 pub(crate) type Outcome<T = ()> = Result<T, Stop>;
@@ -35,9 +37,15 @@ pub enum Stop {
     OutOfSteps,
 }
 
-impl Execution {
-    pub(crate) fn new(db: u8, now_ms: u64, seed: u64, steps_max: usize) -> Execution {
-        Execution { db: db.into(), now_ms, seed: seed.into(), steps_left: steps_max.into() }
+impl<'a> Execution<'a> {
+    pub(crate) fn new(db: u8, now_ms: u64, seed: u64, steps_max: usize, log: &'a CallLog) -> Self {
+        Execution { db: db.into(), now_ms, seed: seed.into(), steps_left: steps_max.into(), log }
+    }
+
+    /// Returns the execution of a command inside this transaction or script. It has its own random
+    /// numbers, so that a skipped read changes no later write.
+    pub(crate) fn inner(&self, db: u8, steps_max: usize) -> Execution<'a> {
+        Execution::new(db, self.now_ms, self.random(), steps_max, self.log)
     }
 
     pub(crate) fn steps_left(&self) -> usize {

@@ -12,7 +12,7 @@ use crate::keyspace::{Collection, Database, Kind, Place, Record};
 #[derive(Clone, Copy)]
 pub struct View<'a> {
     pub(crate) store: &'a Store,
-    pub(crate) execution: &'a Execution,
+    pub(crate) execution: &'a Execution<'a>,
 }
 
 impl<'a> View<'a> {
@@ -52,6 +52,7 @@ impl<'a> View<'a> {
         if rule!(ReadWaitsForTimeMark, live.is_some_and(is_past)) {
             return Err(Stop::PastDeadline);
         }
+        self.execution.log.looked_up(live.is_some());
         Ok(live)
     }
 

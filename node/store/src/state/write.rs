@@ -8,7 +8,7 @@ use crate::keyspace::{Editor, ExpiresAt, Kind, Parts, Record, WrongType};
 /// The selected database during one write command.
 pub struct Db<'a> {
     pub(crate) store: &'a mut Store,
-    pub(crate) execution: &'a Execution,
+    pub(crate) execution: &'a Execution<'a>,
 }
 
 impl Db<'_> {
@@ -102,6 +102,7 @@ impl Store {
             && self.keyspace.find(db, key).is_some_and(|it| self.has_expired(it.expires()))
         {
             self.keyspace.remove(db, key);
+            self.expired_count += 1;
         }
     }
 

@@ -3,6 +3,7 @@
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
+use store::activity::CallLog;
 use store::commands::{self, CommandContext, ConnectionState, Handler};
 use store::resp::{CommandBuf, Protocol, Reply, ReplyWriter};
 use store::{Applying, Reading, STEPS_MAX, Store};
@@ -158,15 +159,24 @@ impl Pair {
             (Err(error), _) => error.write(&mut reply),
             (_, Handler::Write(_)) => {
                 let applying = Applying { slot, time_ms: NOW_MS, seed: slot };
-                self.store.apply_command(applying, (0, command), &[], &mut reply);
+                self.store.apply_command(
+                    applying,
+                    (0, command),
+                    &[],
+                    &CallLog::default(),
+                    &mut reply,
+                );
             }
             (_, Handler::Read(_)) => {
                 let reading = Reading { clock_ms: NOW_MS, seed: slot };
-                self.store.read_command(reading, (0, command), STEPS_MAX, &mut reply).unwrap();
+                self.store
+                    .read_command(reading, (0, command), STEPS_MAX, &CallLog::default(), &mut reply)
+                    .unwrap();
             }
             _ => {
                 let connection = &mut ConnectionState::default();
-                let context = &mut CommandContext { connection, server: &NoServer };
+                let activity = &mut store::activity::Activity::default();
+                let context = &mut CommandContext::new(connection, &NoServer, activity);
                 commands::answer(spec, context, command).write(&mut reply);
             }
         }

@@ -1,3 +1,4 @@
+use store::activity::CallLog;
 use store::resp::{CommandBuf, Protocol, Reply, ReplyWriter};
 use store::{Applying, Store};
 
@@ -175,7 +176,7 @@ fn apply(store: &mut Store, time_ms: u64, line: &str) -> String {
     let command = CommandBuf::of(line.split(' '));
     let mut reply = ReplyWriter::new(Protocol::Resp2, usize::MAX);
     let applying = Applying { slot: time_ms, time_ms, seed: 0 };
-    store.apply_command(applying, (0, command.as_command()), &[], &mut reply);
+    store.apply_command(applying, (0, command.as_command()), &[], &CallLog::default(), &mut reply);
     String::from_utf8(reply.into_bytes()).unwrap().trim_end().replace("\r\n", " ")
 }
 

@@ -28,7 +28,7 @@ pub(super) enum Target<'a> {
 pub(super) struct Calls<'a> {
     target: Target<'a>,
     /// The execution of the command that has started the script.
-    outer: &'a Execution,
+    outer: &'a Execution<'a>,
     /// The selected database. A `SELECT` in a script does not affect the client.
     db: u8,
     has_written: bool,
@@ -43,7 +43,7 @@ pub(super) struct Calls<'a> {
 }
 
 impl<'a> Calls<'a> {
-    pub(super) fn new(target: Target<'a>, outer: &'a Execution) -> Calls<'a> {
+    pub(super) fn new(target: Target<'a>, outer: &'a Execution<'a>) -> Calls<'a> {
         Calls {
             target,
             outer,
@@ -80,11 +80,12 @@ impl<'a> Calls<'a> {
             return Err(error("ERR Wrong number of args calling Redis command from script"));
         }
         if !spec.is_data() || spec.flags.contains("noscript") {
-            return self.answer(spec, command, reply);
+            let log = self.outer.log;
+            return log.observe(spec, (self.db, command), || self.answer(spec, command, reply));
         }
         commands::check_size(spec, command)?;
         let steps_max = self.outer.steps_left();
-        let execution = Execution::new(self.db, self.outer.now_ms, self.outer.random(), steps_max);
+        let execution = self.outer.inner(self.db, steps_max);
         let outcome = if spec.is_write() {
             self.write(spec, command, &execution, reply)
         } else {

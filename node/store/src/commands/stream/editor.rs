@@ -16,7 +16,7 @@ const NAME_BYTES_PER_STEP: usize = 4;
 
 pub(super) struct StreamEditor<'a, 'b> {
     elements: &'a mut Editor<'b>,
-    execution: &'a Execution,
+    execution: &'a Execution<'a>,
     pub(super) clock: Clock,
 }
 

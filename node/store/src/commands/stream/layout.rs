@@ -89,7 +89,7 @@ pub(super) struct Clock {
 #[derive(Clone, Copy)]
 pub(super) struct Stream<'a> {
     pub(super) elements: Collection<'a>,
-    pub(super) execution: &'a Execution,
+    pub(super) execution: &'a Execution<'a>,
 }
 
 /// The facts from which Redis derives `entries-read` and `lag` of a group.

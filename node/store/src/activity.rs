@@ -1,0 +1,201 @@
+//! What a node has executed: the figures of `INFO`, the entries of `SLOWLOG`, and the lines of
+//! `MONITOR`. None of it is replicated state, and none of it affects a command on data.
+//!
+//! A node executes the writes of the whole cluster, and the other commands of its own clients. The
+//! store notes the commands of one request in a [`CallLog`]. The node passes this log to
+//! [`Activity::add`], or drops it if it executes the request again later.
+
+mod call_log;
+mod slow_log;
+
+use std::collections::BTreeMap;
+
+pub use call_log::{CallLog, CommandTotals};
+pub(crate) use slow_log::{SlowEntry, SlowLog};
+
+use self::call_log::{KeptCall, shortened};
+use crate::spec::Spec;
+
+/// If the lines for monitors take more memory than this, they are dropped.
+const MONITOR_BYTES_MAX: usize = 8 << 20;
+/// Maximum number of error codes that are counted apart. Scripts can invent codes.
+const ERROR_CODES_MAX: usize = 128;
+const ERROR_CODE_BYTES_MAX: usize = 32;
+
+pub struct Activity {
+    pub totals: Totals,
+    pub(crate) slow_log: SlowLog,
+    /// Whether a client waits for [`Activity::take_monitor_lines`].
+    pub is_monitored: bool,
+    monitor_lines: Vec<u8>,
+    has_dropped_lines: bool,
+    /// Measures how long commands take.
+    clock_us: fn() -> u64,
+    /// The time that new entries and lines show.
+    unix_ms: u64,
+    /// When the current measurement of `calls_per_second` began, and the calls until then.
+    rate_began: (u64, u64),
+    pub(crate) calls_per_second: u64,
+}
+
+/// The counters that `CONFIG RESETSTAT` sets to zero.
+#[derive(Debug, Default)]
+pub struct Totals {
+    pub connections_received: u64,
+    pub connections_rejected: u64,
+    pub received_bytes: u64,
+    pub sent_bytes: u64,
+    pub expired_keys: u64,
+    /// The keys that reads have found, and those that they have not found.
+    pub(crate) hits: u64,
+    pub(crate) misses: u64,
+    pub(crate) calls: u64,
+    pub(crate) commands: BTreeMap<&'static str, CommandTotals>,
+    pub(crate) error_replies: u64,
+    pub(crate) errors: BTreeMap<String, u64>,
+}
+
+/// Who has sent a request.
+#[derive(Clone, Copy)]
+pub enum Caller<'a> {
+    Client {
+        address: &'a str,
+        name: &'a str,
+    },
+    /// A client of the node with this id. The log does not have its address.
+    Node(u32),
+}
+
+impl Caller<'_> {
+    /// Libraries split an address into host and port, so that of a node has a port too.
+    fn address_and_name(self) -> (String, String) {
+        match self {
+            Caller::Client { address, name } => (address.to_owned(), name.to_owned()),
+            Caller::Node(id) => (format!("n{id}:0"), String::new()),
+        }
+    }
+}
+
+/// Without a clock, no command takes time.
+impl Default for Activity {
+    fn default() -> Activity {
+        Activity::new(|| 0)
+    }
+}
+
+impl Activity {
+    pub fn new(clock_us: fn() -> u64) -> Activity {
+        Activity {
+            totals: Totals::default(),
+            slow_log: SlowLog::default(),
+            is_monitored: false,
+            monitor_lines: Vec::new(),
+            has_dropped_lines: false,
+            clock_us,
+            unix_ms: 0,
+            rate_began: (0, 0),
+            calls_per_second: 0,
+        }
+    }
+
+    /// Call this at least once a second, and before requests are executed.
+    pub fn set_time(&mut self, unix_ms: u64) {
+        self.unix_ms = unix_ms;
+        let (began_ms, calls_before) = self.rate_began;
+        let took_ms = unix_ms.abs_diff(began_ms);
+        if took_ms >= 1_000 {
+            let calls = self.totals.calls.saturating_sub(calls_before);
+            self.calls_per_second = calls * 1_000 / took_ms;
+            self.rate_began = (unix_ms, self.totals.calls);
+        }
+    }
+
+    /// Returns an empty log for the next request.
+    pub fn call_log(&self) -> CallLog {
+        let keeps_from_us = if self.is_monitored { 0 } else { self.slow_log.threshold_us() };
+        CallLog::new(self.clock_us, keeps_from_us)
+    }
+
+    /// Adds the commands of an executed request.
+    pub fn add(&mut self, log: CallLog, caller: Caller<'_>) {
+        let calls = log.into_calls();
+        self.totals.hits += calls.hits;
+        self.totals.misses += calls.misses;
+        for (spec, more) in calls.totals {
+            self.totals.calls += more.calls;
+            self.totals.commands.entry(spec.name).or_default().add(more);
+        }
+        self.has_dropped_lines |= self.is_monitored && calls.has_dropped;
+        for call in &calls.kept {
+            if self.is_monitored && !call.spec.has_flag("admin") {
+                self.add_monitor_line(call, caller);
+            }
+            if call.took_us >= self.slow_log.threshold_us() && !call.spec.has_flag("skip_slowlog") {
+                let (address, name) = caller.address_and_name();
+                let words = call.words.as_command();
+                let words = if call.is_shortened { words.to_buf() } else { shortened(words) };
+                let (unix_ms, took_us) = (self.unix_ms, call.took_us);
+                self.slow_log.push(SlowEntry { unix_ms, took_us, words, address, name });
+            }
+        }
+    }
+
+    /// Counts a command that was refused before its execution.
+    pub fn add_rejected(&mut self, spec: &'static Spec) {
+        self.totals.commands.entry(spec.name).or_default().rejected_calls += 1;
+    }
+
+    /// Counts an error reply. `code` is its first word.
+    pub fn add_error(&mut self, code: &str) {
+        let Totals { error_replies, errors, .. } = &mut self.totals;
+        *error_replies += 1;
+        let is_plain = code.len() <= ERROR_CODE_BYTES_MAX
+            && code.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+        if let Some(count) = errors.get_mut(code) {
+            *count += 1;
+        } else if is_plain && errors.len() < ERROR_CODES_MAX {
+            errors.insert(code.to_owned(), 1);
+        }
+    }
+
+    /// Returns the new lines for monitors, in RESP. Returns `None` if some of them were dropped.
+    pub fn take_monitor_lines(&mut self) -> Option<Vec<u8>> {
+        let lines = std::mem::take(&mut self.monitor_lines);
+        (!std::mem::take(&mut self.has_dropped_lines)).then_some(lines)
+    }
+
+    /// Adds a line such as `+1700000000.123000 [0 10.0.0.5:4711] "get" "key"`.
+    fn add_monitor_line(&mut self, call: &KeptCall, caller: Caller<'_>) {
+        if self.monitor_lines.len() >= MONITOR_BYTES_MAX {
+            self.has_dropped_lines = true;
+            return;
+        }
+        let address =
+            if call.is_in_script { "lua".to_owned() } else { caller.address_and_name().0 };
+        let (seconds, micros) = (self.unix_ms / 1_000, self.unix_ms % 1_000 * 1_000);
+        let line = &mut self.monitor_lines;
+        line.extend(format!("+{seconds}.{micros:06} [{} {address}]", call.db).bytes());
+        for word in call.words.as_command().words() {
+            line.push(b' ');
+            put_quoted(line, word);
+        }
+        line.extend(b"\r\n");
+    }
+}
+
+/// Writes a word as `redis-cli` would read it.
+fn put_quoted(line: &mut Vec<u8>, word: &[u8]) {
+    line.push(b'"');
+    for byte in word {
+        match byte {
+            0x07 => line.extend(b"\\a"),
+            0x08 => line.extend(b"\\b"),
+            b'\'' => line.push(*byte),
+            _ => line.extend(byte.escape_ascii()),
+        }
+    }
+    line.push(b'"');
+}
+
+#[cfg(test)]
+mod tests;

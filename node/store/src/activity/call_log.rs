@@ -1,0 +1,170 @@
+//! The commands that one request has executed. A transaction or a script executes several.
+
+use std::cell::RefCell;
+
+use smallvec::SmallVec;
+
+use crate::resp::{Command, CommandBuf};
+use crate::spec::Spec;
+
+/// A longer command is kept only in its [`shortened`] form.
+const WHOLE_BYTES_MAX: usize = 64 << 10;
+/// If the kept commands of a request take this much memory, further ones of scripts are dropped.
+const KEPT_BYTES_MAX: usize = 2 << 20;
+/// The limits of a shortened command, as in the `SLOWLOG` of Redis.
+const WORDS_MAX: usize = 32;
+const WORD_BYTES_MAX: usize = 128;
+
+pub struct CallLog {
+    clock_us: fn() -> u64,
+    /// The words of a command are kept if it takes at least this long.
+    keeps_from_us: u64,
+    calls: RefCell<Calls>,
+}
+
+#[derive(Default)]
+pub(super) struct Calls {
+    pub(super) totals: SmallVec<[(&'static Spec, CommandTotals); 3]>,
+    pub(super) hits: u64,
+    pub(super) misses: u64,
+    /// In the order in which the commands began.
+    pub(super) kept: Vec<KeptCall>,
+    kept_bytes: usize,
+    pub(super) has_dropped: bool,
+    /// Whether a script is running.
+    is_in_script: bool,
+    /// Whether the running command is a read.
+    is_in_read: bool,
+}
+
+pub(super) struct KeptCall {
+    pub(super) spec: &'static Spec,
+    pub(super) db: u8,
+    pub(super) words: CommandBuf,
+    pub(super) is_shortened: bool,
+    pub(super) is_in_script: bool,
+    pub(super) took_us: u64,
+}
+
+/// The figures of one command in `INFO commandstats`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CommandTotals {
+    pub(crate) calls: u64,
+    pub(crate) took_us: u64,
+    pub(crate) rejected_calls: u64,
+    pub(crate) failed_calls: u64,
+}
+
+impl CommandTotals {
+    pub(super) fn add(&mut self, more: CommandTotals) {
+        self.calls += more.calls;
+        self.took_us += more.took_us;
+        self.failed_calls += more.failed_calls;
+    }
+}
+
+/// For a request whose commands nobody counts.
+impl Default for CallLog {
+    fn default() -> CallLog {
+        CallLog::new(|| 0, u64::MAX)
+    }
+}
+
+impl CallLog {
+    pub(super) fn new(clock_us: fn() -> u64, keeps_from_us: u64) -> CallLog {
+        CallLog { clock_us, keeps_from_us, calls: RefCell::default() }
+    }
+
+    pub(super) fn into_calls(self) -> Calls {
+        self.calls.into_inner()
+    }
+
+    /// Notes a command that `run` executes. `run` may note further commands.
+    pub(crate) fn observe<T, E>(
+        &self,
+        spec: &'static Spec,
+        (db, command): (u8, Command<'_>),
+        run: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
+        let mut calls = self.calls.borrow_mut();
+        let (position, is_in_script) = (calls.kept.len(), calls.is_in_script);
+        let is_in_read = std::mem::replace(&mut calls.is_in_read, spec.is_read());
+        calls.is_in_script |= spec.runs_script;
+        drop(calls);
+
+        let began_us = (self.clock_us)();
+        let outcome = run();
+        let took_us = (self.clock_us)().saturating_sub(began_us);
+
+        let mut calls = self.calls.borrow_mut();
+        calls.is_in_script = is_in_script;
+        calls.is_in_read = is_in_read;
+        let failed_calls = outcome.is_err().into();
+        calls.count(spec, CommandTotals { calls: 1, took_us, rejected_calls: 0, failed_calls });
+        if took_us < self.keeps_from_us {
+            return outcome;
+        }
+        if is_in_script && calls.kept_bytes >= KEPT_BYTES_MAX {
+            calls.has_dropped = true;
+            return outcome;
+        }
+        let is_shortened = spec.has_secrets || command.encoded().len() > WHOLE_BYTES_MAX;
+        let words = match (spec.has_secrets, is_shortened) {
+            (true, _) => redacted(command),
+            (false, true) => shortened(command),
+            (false, false) => command.to_buf(),
+        };
+        calls.kept_bytes += size_of::<KeptCall>() + words.memory_bytes();
+        let call = KeptCall { spec, db, words, is_shortened, is_in_script, took_us };
+        calls.kept.insert(position, call);
+        outcome
+    }
+
+    /// Notes a command that has needed no work.
+    pub fn note(&self, spec: &'static Spec, call: (u8, Command<'_>)) {
+        let _ = self.observe(spec, call, || Ok::<(), ()>(()));
+    }
+
+    /// Notes that the running command has looked for a key. As in Redis, only reads count.
+    pub(crate) fn looked_up(&self, is_found: bool) {
+        let mut calls = self.calls.borrow_mut();
+        match (calls.is_in_read, is_found) {
+            (true, true) => calls.hits += 1,
+            (true, false) => calls.misses += 1,
+            (false, _) => {}
+        }
+    }
+}
+
+impl Calls {
+    fn count(&mut self, spec: &'static Spec, more: CommandTotals) {
+        match self.totals.iter_mut().find(|(known, _)| std::ptr::eq(*known, spec)) {
+            Some((_, totals)) => totals.add(more),
+            None => self.totals.push((spec, more)),
+        }
+    }
+}
+
+/// Returns the first words of a command, and the first bytes of each. It says what is left out.
+pub(super) fn shortened(command: Command<'_>) -> CommandBuf {
+    let count = if command.len() > WORDS_MAX { WORDS_MAX - 1 } else { command.len() };
+    let mut short = CommandBuf::default();
+    for word in command.words().take(count) {
+        match word.split_at_checked(WORD_BYTES_MAX) {
+            Some((first, rest)) if !rest.is_empty() => {
+                short
+                    .push(&[first, format!("... ({} more bytes)", rest.len()).as_bytes()].concat());
+            }
+            _ => short.push(word),
+        }
+    }
+    if count < command.len() {
+        short.push(format!("... ({} more arguments)", command.len() - count).as_bytes());
+    }
+    short
+}
+
+fn redacted(command: Command<'_>) -> CommandBuf {
+    let hidden = std::iter::repeat_n(&b"(redacted)"[..], command.len().min(WORDS_MAX) - 1);
+    CommandBuf::of(std::iter::once(command.name()).chain(hidden))
+}

@@ -1,0 +1,65 @@
+//! The newest commands that took long to execute.
+
+use std::collections::VecDeque;
+
+use crate::resp::CommandBuf;
+
+pub(crate) struct SlowLog {
+    /// The newest entry comes first.
+    entries: VecDeque<SlowEntry>,
+    /// The number of entries since the start of the process.
+    pushed_count: u64,
+    /// The parameter `slowlog-log-slower-than`. If it is negative, no command is logged.
+    pub(crate) slower_than_us: i64,
+    /// The parameter `slowlog-max-len`.
+    len_max: usize,
+}
+
+pub(crate) struct SlowEntry {
+    pub(crate) unix_ms: u64,
+    pub(crate) took_us: u64,
+    pub(crate) words: CommandBuf,
+    /// The address and the name of the client.
+    pub(crate) address: String,
+    pub(crate) name: String,
+}
+
+/// The defaults are those of Redis.
+impl Default for SlowLog {
+    fn default() -> SlowLog {
+        SlowLog { entries: VecDeque::new(), pushed_count: 0, slower_than_us: 10_000, len_max: 128 }
+    }
+}
+
+impl SlowLog {
+    /// The highest value of `slowlog-max-len`. An entry takes up to 5 kB, which no limit counts.
+    pub(crate) const LEN_MAX: usize = 1_024;
+
+    pub(super) fn threshold_us(&self) -> u64 {
+        u64::try_from(self.slower_than_us).unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn push(&mut self, entry: SlowEntry) {
+        self.pushed_count += 1;
+        self.entries.push_front(entry);
+        self.entries.truncate(self.len_max);
+    }
+
+    /// Returns the entries with their ids, the newest first.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (u64, &SlowEntry)> {
+        (0..self.pushed_count).rev().zip(&self.entries)
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.entries.clear();
+    }
+
+    pub(crate) fn len_max(&self) -> usize {
+        self.len_max
+    }
+
+    pub(crate) fn set_len_max(&mut self, len_max: usize) {
+        self.len_max = len_max;
+        self.entries.truncate(len_max);
+    }
+}

@@ -1,0 +1,194 @@
+//! `INFO`: the state and the figures of this node, with the names that Redis uses.
+//!
+//! Every node describes itself as a standalone master without replicas, because it serves reads and
+//! writes.
+
+use std::fmt::Display;
+
+use super::cluster::node_name;
+use super::connection::REDIS_VERSION;
+use crate::activity::{Activity, CommandTotals, Totals};
+use crate::resp::Reply;
+use crate::spec::{ClusterView, CommandContext, ServerFigures, Spec, answer, has_option};
+use crate::state::DatabaseFigures;
+
+pub(super) const COMMANDS: &[Spec] = &[answer("info", -1, "loading stale @dangerous", info)
+    .tips("nondeterministic_output request_policy:all_shards response_policy:special")];
+
+/// What the sections show.
+struct Facts<'a> {
+    figures: ServerFigures,
+    cluster: ClusterView,
+    activity: &'a Activity,
+    unix_us: u128,
+    /// Whether the client has named the section `cluster`.
+    asks_for_cluster: bool,
+}
+
+type Section = fn(&Facts<'_>) -> String;
+
+const SECTIONS: [(&str, Section); 11] = [
+    ("Server", server),
+    ("Clients", clients),
+    ("Memory", memory),
+    ("Persistence", persistence),
+    ("Stats", stats),
+    ("Replication", replication),
+    ("CPU", cpu),
+    ("Commandstats", command_stats),
+    ("Errorstats", error_stats),
+    ("Cluster", cluster),
+    ("Keyspace", keyspace),
+];
+
+/// `INFO [section …]`
+fn info(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+    let is_asked = |name| has_option(&argv[1..], name);
+    let facts = Facts {
+        figures: context.server.figures(),
+        cluster: context.server.cluster(),
+        activity: context.activity,
+        unix_us: context.server.wall_clock().as_micros(),
+        asks_for_cluster: is_asked("cluster"),
+    };
+    let wants_all = is_asked("all") || is_asked("everything");
+    let wants_default = argv.len() == 1 || is_asked("default");
+    let mut sections = Vec::new();
+    for (title, section) in SECTIONS {
+        if wants_all || is_asked(title) || (wants_default && title != "Commandstats") {
+            sections.push(format!("# {title}\r\n{}", section(&facts)));
+        }
+    }
+    Ok(Reply::Verbatim(sections.join("\r\n")))
+}
+
+fn lines(fields: &[(&str, &dyn Display)]) -> String {
+    fields.iter().map(|(name, value)| format!("{name}:{value}\r\n")).collect()
+}
+
+/// Returns a size such as `1.50M`.
+fn human(bytes: u64) -> String {
+    let units = [(40, 'T'), (30, 'G'), (20, 'M'), (10, 'K')];
+    match units.into_iter().find(|(bits, _)| bytes >> bits > 0) {
+        Some((bits, unit)) => format!("{:.2}{unit}", bytes as f64 / (1_u64 << bits) as f64),
+        None => format!("{bytes}B"),
+    }
+}
+
+fn server(Facts { figures, cluster, unix_us, .. }: &Facts<'_>) -> String {
+    lines(&[
+        ("redis_version", &REDIS_VERSION),
+        ("redis_mode", &"standalone"),
+        ("paxos_node_version", &env!("CARGO_PKG_VERSION")),
+        ("os", &figures.system),
+        ("arch_bits", &usize::BITS),
+        ("process_id", &figures.process_id),
+        ("run_id", &node_name(cluster, cluster.own_id)),
+        ("tcp_port", &cluster.own_port()),
+        ("server_time_usec", unix_us),
+        ("uptime_in_seconds", &figures.uptime.as_secs()),
+        ("uptime_in_days", &(figures.uptime.as_secs() / 86_400)),
+    ])
+}
+
+fn clients(Facts { figures, .. }: &Facts<'_>) -> String {
+    lines(&[
+        ("connected_clients", &figures.connection_count),
+        ("maxclients", &figures.settings.connections_max),
+        ("blocked_clients", &0),
+    ])
+}
+
+fn memory(Facts { figures, .. }: &Facts<'_>) -> String {
+    let (used_bytes, bytes_max) =
+        (figures.store.memory_bytes as u64, figures.settings.store_bytes_max);
+    lines(&[
+        ("used_memory", &used_bytes),
+        ("used_memory_human", &human(used_bytes)),
+        ("used_memory_rss", &figures.resident_bytes),
+        ("used_memory_rss_human", &human(figures.resident_bytes)),
+        ("used_memory_dataset", &used_bytes),
+        ("mem_clients_normal", &figures.clients_bytes),
+        ("maxmemory", &bytes_max),
+        ("maxmemory_human", &human(bytes_max)),
+        ("maxmemory_policy", &"noeviction"),
+    ])
+}
+
+fn persistence(_: &Facts<'_>) -> String {
+    lines(&[
+        // A node accepts clients only after it has read its disk. While it receives a snapshot,
+        // requests wait. With `loading:1`, ioredis would send no commands.
+        ("loading", &0),
+        ("async_loading", &0),
+        ("rdb_bgsave_in_progress", &0),
+        ("aof_enabled", &1),
+        ("aof_last_write_status", &"ok"),
+    ])
+}
+
+fn stats(Facts { figures, activity, .. }: &Facts<'_>) -> String {
+    let totals = &activity.totals;
+    lines(&[
+        ("total_connections_received", &totals.connections_received),
+        ("total_commands_processed", &totals.calls),
+        ("instantaneous_ops_per_sec", &activity.calls_per_second),
+        ("total_net_input_bytes", &totals.received_bytes),
+        ("total_net_output_bytes", &totals.sent_bytes),
+        ("rejected_connections", &totals.connections_rejected),
+        ("expired_keys", &totals.expired_keys),
+        ("evicted_keys", &0),
+        ("evicted_clients", &figures.clients_evicted),
+        ("keyspace_hits", &totals.hits),
+        ("keyspace_misses", &totals.misses),
+        ("total_error_replies", &totals.error_replies),
+    ])
+}
+
+fn replication(Facts { cluster, .. }: &Facts<'_>) -> String {
+    lines(&[
+        ("role", &"master"),
+        ("connected_slaves", &0),
+        ("master_failover_state", &"no-failover"),
+        ("master_replid", &node_name(cluster, 0)),
+        ("master_repl_offset", &cluster.chosen_slots),
+        ("repl_backlog_active", &0),
+    ])
+}
+
+fn cpu(Facts { figures, .. }: &Facts<'_>) -> String {
+    lines(&[
+        ("used_cpu_sys", &format!("{:.6}", figures.system_seconds)),
+        ("used_cpu_user", &format!("{:.6}", figures.user_seconds)),
+    ])
+}
+
+fn command_stats(facts: &Facts<'_>) -> String {
+    let line = |(name, totals): (&&str, &CommandTotals)| {
+        let CommandTotals { calls, took_us, rejected_calls, failed_calls } = *totals;
+        let mean_us = took_us as f64 / calls.max(1) as f64;
+        format!(
+            "cmdstat_{name}:calls={calls},usec={took_us},usec_per_call={mean_us:.2},\
+             rejected_calls={rejected_calls},failed_calls={failed_calls}\r\n"
+        )
+    };
+    facts.activity.totals.commands.iter().map(line).collect()
+}
+
+fn error_stats(facts: &Facts<'_>) -> String {
+    let Totals { errors, .. } = &facts.activity.totals;
+    errors.iter().map(|(code, count)| format!("errorstat_{code}:count={count}\r\n")).collect()
+}
+
+fn cluster(facts: &Facts<'_>) -> String {
+    lines(&[("cluster_enabled", &u8::from(facts.asks_for_cluster))])
+}
+
+fn keyspace(facts: &Facts<'_>) -> String {
+    let used = facts.figures.databases.iter().enumerate().filter(|(_, it)| it.keys > 0);
+    let line = |(db, figures): (usize, &DatabaseFigures)| {
+        let DatabaseFigures { keys, expiring, mean_ttl_ms } = figures;
+        format!("db{db}:keys={keys},expires={expiring},avg_ttl={mean_ttl_ms}\r\n")
+    };
+    used.map(line).collect()
+}

@@ -1,0 +1,88 @@
+//! The commands with which tools watch and control the clients of a node.
+
+use std::io::{Read, Write};
+
+use super::{Cluster, ask, connect, read_line, text};
+use crate::processes::{Site, until};
+
+#[test]
+fn monitor_at_a_follower_shows_all_writes_and_its_own_reads_but_no_password() {
+    let cluster = Cluster::start(Site::format());
+    let follower = cluster.client_address(cluster.follower());
+    assert!(text(follower, "GET first").starts_with("$-1"));
+    let mut monitor = connect(follower);
+    monitor.write_all(b"MONITOR\r\nGET k\r\n").unwrap();
+    assert_eq!(read_line(&mut monitor), "+OK\r\n");
+    assert!(read_line(&mut monitor).starts_with("-ERR a monitor cannot use keys"));
+
+    text(cluster.leader_address(), "GET elsewhere\r\nSET k 1");
+    // The second read runs twice: as a trial, and in the batch of the write.
+    for requests in ["GET k", "INCR k\r\nGET k", "AUTH app secret", "MULTI\r\nDISCARD"] {
+        text(follower, requests);
+    }
+    let leader = format!(r#"[0 n{}:0] "SET" "k" "1""#, cluster.leader);
+    let (get, auth) = (r#""GET" "k""#, r#""AUTH" "(redacted)" "(redacted)""#);
+    for end in [&leader, get, r#""INCR" "k""#, get, auth, r#""multi""#, r#""DISCARD""#] {
+        let line = read_line(&mut monitor);
+        assert!(line.trim_end().ends_with(end), "{line} instead of {end}");
+    }
+}
+
+#[test]
+fn monitor_that_does_not_read_is_closed() {
+    let cluster = Cluster::start(Site::format());
+    let leader = cluster.leader_address();
+    let mut monitor = connect(leader);
+    monitor.write_all(b"MONITOR\r\n").unwrap();
+    assert_eq!(read_line(&mut monitor), "+OK\r\n");
+    let echoes = format!("ECHO {}\r\n", "\u{1}".repeat(50_000)).repeat(10);
+    until("a closed monitor", || {
+        text(leader, &echoes);
+        text(leader, "INFO stats").contains("evicted_clients:1")
+    });
+    monitor.read_to_end(&mut Vec::new()).expect("the connection ends");
+}
+
+#[test]
+fn info_and_slowlog_count_what_the_node_has_executed() {
+    let cluster = Cluster::start(Site::format());
+    let leader = cluster.leader_address();
+    text(leader, "CONFIG RESETSTAT\r\nCONFIG SET slowlog-log-slower-than 0 slowlog-max-len 2");
+    text(leader, "SET k v EX 1000\r\nSET short v PX 1\r\nMGET k k none\r\nINCR k\r\nGET");
+    let slow = text(leader, "SLOWLOG GET");
+    assert!(slow.starts_with("*2\r\n") && slow.contains("INCR") && slow.contains("MGET"), "{slow}");
+    until("an expired key", || text(leader, "INFO").contains("expired_keys:1\r\n"));
+    let info = text(leader, "INFO all");
+    for part in [
+        "keyspace_hits:2\r\nkeyspace_misses:1\r\ntotal_error_replies:2\r\n",
+        "cmdstat_set:calls=2,",
+        "cmdstat_get:calls=0,usec=0,usec_per_call=0.00,rejected_calls=1,failed_calls=0",
+        "rejected_calls=0,failed_calls=1",
+        "errorstat_ERR:count=2",
+        "db0:keys=2,expires=1,avg_ttl=9",
+        "used_cpu_user:",
+    ] {
+        assert!(info.contains(part), "{part}: {info}");
+    }
+    assert!(!info.contains("used_memory_rss:0"), "{info}");
+}
+
+#[test]
+fn client_reply_leaves_out_replies_and_client_kill_closes_connections() {
+    let cluster = Cluster::start(Site::format());
+    let follower = cluster.client_address(cluster.follower());
+    let requests = "CLIENT REPLY OFF\r\nINCR n\r\nGET n\r\nNOSUCH\r\nCLIENT REPLY ON\r\n\
+                    CLIENT REPLY SKIP\r\nINCR n\r\nINCR n";
+    assert_eq!(text(follower, requests), "+OK\r\n:3\r\n");
+
+    let mut victim = connect(follower);
+    victim.write_all(b"CLIENT ID\r\n").unwrap();
+    let id = read_line(&mut victim);
+    let kill = format!("CLIENT KILL ID {}", &id[1..]);
+    assert_eq!(ask(follower, kill.as_bytes()).unwrap(), ":1\r\n");
+    assert_eq!(read_line(&mut victim), "");
+    assert_eq!(ask(follower, kill.as_bytes()).unwrap(), ":0\r\n");
+    // A client that closes itself gets its reply first.
+    let replies = text(follower, "CLIENT KILL TYPE normal SKIPME no\r\nPING");
+    assert!(replies.starts_with(':') && !replies.contains("PONG"), "{replies}");
+}
