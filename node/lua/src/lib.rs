@@ -6,7 +6,7 @@
 //! 1. **One block of memory.** Each thread has a block from which Lua allocates. Before each script,
 //!    the block is restored to its first state. So a script sees nothing of earlier scripts,
 //!    and each call of a function first runs the body of its library again.
-//! 2. **No garbage collector.** A script may allocate [`MEMORY_BYTES`] in total.
+//! 2. **No garbage collector.** A script may allocate [`Budget::memory_bytes`] in total.
 //! 3. **All work costs steps.** `c/patches.h` makes each loop in Lua's C source count its rounds.
 //!    A step takes a few nanoseconds.
 //! 4. **The end of the budget jumps out of Lua**, past every `pcall`. Nothing needs to be cleaned
@@ -33,4 +33,4 @@ pub use flags::Flags;
 pub use host::{Answer, Host, Protocol, Stop};
 pub use library::{INVALID_NAME, is_valid_name, sha1_hex};
 pub use script::{CompileError, Function, Input, Kind, LoadError, Outcome, Script};
-pub use vm::MEMORY_BYTES;
+pub use vm::{Budget, MEMORY_BYTES};

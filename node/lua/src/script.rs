@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use crate::flags::Flags;
 use crate::host::{Host, Protocol, Stop};
 use crate::library::Registered;
-use crate::vm::{Bytecode, Lua, Machine, Session, Value};
+use crate::vm::{Budget, Bytecode, Lua, Machine, Session, Value};
 use crate::{library, replies};
 
 /// The budget of the compiler. It is enough for a text of some megabytes.
@@ -13,6 +13,7 @@ const COMPILE_STEPS_MAX: u64 = 100_000_000;
 /// A shorter text gets a smaller budget, because the compiler needs quadratic time for some texts.
 const COMPILE_STEPS_PER_BYTE: u64 = 200;
 const COMPILE_STEPS_MIN: u64 = 200_000;
+const COMPILE_MEMORY_BYTES: usize = 16 << 20;
 
 thread_local! {
     static MACHINE: RefCell<Machine> = RefCell::new(Machine::new(library::install));
@@ -67,8 +68,7 @@ pub struct Input<'a> {
     pub protocol: Protocol,
     /// The seed of `math.random`.
     pub seed: u64,
-    /// The budget.
-    pub steps: u64,
+    pub budget: Budget,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -96,8 +96,9 @@ impl Script {
         let session = Session::new(None, 0);
         let steps = (COMPILE_STEPS_PER_BYTE * text.len() as u64)
             .clamp(COMPILE_STEPS_MIN, COMPILE_STEPS_MAX);
+        let budget = Budget { steps, memory_bytes: COMPILE_MEMORY_BYTES };
         let (stop, compile_steps) =
-            MACHINE.with_borrow_mut(|machine| machine.run(&session, steps, &mut body));
+            MACHINE.with_borrow_mut(|machine| machine.run(&session, budget, &mut body));
         match (stop, message) {
             (Some(_), _) => Err(CompileError::TooLarge),
             (None, Some(message)) => Err(CompileError::Syntax(message)),
@@ -116,7 +117,7 @@ impl Script {
     }
 
     /// Runs the body of a library with a budget. Returns its functions, and the used steps.
-    pub fn functions(&self, steps: u64) -> (Result<Vec<Function>, LoadError>, u64) {
+    pub fn functions(&self, budget: Budget) -> (Result<Vec<Function>, LoadError>, u64) {
         let mut functions = Vec::new();
         let mut message = None;
         let mut body = |lua: Lua| match self.register(lua) {
@@ -142,7 +143,7 @@ impl Script {
         };
         let session = Session::new(None, 0);
         let (stop, steps) =
-            MACHINE.with_borrow_mut(|machine| machine.run(&session, steps, &mut body));
+            MACHINE.with_borrow_mut(|machine| machine.run(&session, budget, &mut body));
         let result = match (stop, message) {
             (Some(stop), _) => Err(LoadError::Stopped(stop)),
             (None, Some(message)) => Err(LoadError::Failed(message)),
@@ -156,7 +157,7 @@ impl Script {
         let mut body = |lua: Lua| reply = self.execute(lua, input).to_vec();
         let session = Session::new(Some(host), input.seed);
         let (stop, steps) =
-            MACHINE.with_borrow_mut(|machine| machine.run(&session, input.steps, &mut body));
+            MACHINE.with_borrow_mut(|machine| machine.run(&session, input.budget, &mut body));
         // Integers and single strings are equal in both protocols.
         if input.protocol == Protocol::Resp2 && !matches!(reply.first(), Some(b':' | b'$' | b'+')) {
             reply = replies::to_resp2(&reply).expect("the encoder writes valid RESP3");

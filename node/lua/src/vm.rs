@@ -8,6 +8,6 @@ mod value;
 
 pub(crate) use buffer::Buffer;
 pub(crate) use handle::{Bytecode, JsonSettings, Lua, Native, Session};
-pub use machine::MEMORY_BYTES;
 pub(crate) use machine::Machine;
+pub use machine::{Budget, MEMORY_BYTES};
 pub(crate) use value::{Table, Text, Value};

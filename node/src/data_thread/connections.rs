@@ -12,9 +12,11 @@ use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
 
 use crate::data::clients::ClientId;
-use crate::descriptors;
-use crate::sockets::{Places, first_to_close, lift_limits, limit_stranger, network, say_goodbye};
-use crate::trace::LogLimiter;
+use crate::os::descriptors;
+use crate::os::sockets::{
+    Places, first_to_close, lift_limits, limit_stranger, network, say_goodbye,
+};
+use crate::status::trace::LogLimiter;
 
 /// Maximum number of clients that have not logged in. If one more connects, it gets the place of an
 /// older one.
@@ -54,8 +56,7 @@ pub(super) struct Connections {
     refused: Places,
     /// Set to true when the node must stop accepting clients.
     pub(super) stop_accepting: watch::Sender<bool>,
-    /// Number of client connections since the start of the process.
-    pub(super) received: u64,
+    /// Number of requests since the start of the process.
     pub(super) commands: u64,
 }
 
@@ -68,7 +69,6 @@ impl Connections {
         from: SocketAddr,
         connections_max: u64,
     ) -> Option<TcpStream> {
-        self.received += 1;
         let (count, clients_max) = (self.sockets.len() as u64, descriptors::for_clients());
         let limit = if count >= clients_max {
             Some(format!(

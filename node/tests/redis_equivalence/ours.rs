@@ -7,7 +7,7 @@ use node::consensus::Effects;
 use node::consensus::RestoredState;
 use node::data::clients::ClientId;
 use node::engine::Engine;
-use node::order::ProcessId;
+use node::log::order::ProcessId;
 use paxos::{Configuration, Member, NodeId, Now, OnDisk, Output, Replica, Settings};
 use store::commands::{self, CommandContext, ConnectionState, ServerFigures, ServerView, User};
 use store::resp::{Command, RequestLimits, RequestParser};
@@ -153,8 +153,9 @@ impl Ours {
         let now = self.now();
         let Some(spec) = self.node.data.command(now, self.id, command) else { return };
         let session = self.node.data.clients.get_mut(self.id).expect("it is open");
-        let mut door = CommandContext { connection: &mut session.connection, server: &Alone };
-        let reply = commands::answer(spec, &mut door, command);
+        let activity = &mut store::activity::Activity::default();
+        let mut context = CommandContext::new(&mut session.connection, &Alone, activity);
+        let reply = commands::answer(spec, &mut context, command);
         self.close = spec.connection_effect == commands::ConnectionEffect::Closes;
         self.node.data.answered(now, self.id, spec, reply);
     }

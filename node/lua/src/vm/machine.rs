@@ -7,8 +7,20 @@ use super::ffi::{self, Limits, State};
 use super::handle::{Lua, SESSION, Session};
 use crate::host::Stop;
 
-/// The memory that one script may allocate in total, including its garbage and its reply.
+/// The size of the block. A higher [`Budget::memory_bytes`] has no effect.
 pub const MEMORY_BYTES: usize = 64 << 20;
+
+/// What one run may use.
+#[derive(Clone, Copy, Debug)]
+pub struct Budget {
+    pub steps: u64,
+    /// All memory that it allocates, including its garbage and its reply.
+    pub memory_bytes: usize,
+}
+
+impl Budget {
+    const UNLIMITED: Budget = Budget { steps: u64::MAX, memory_bytes: MEMORY_BYTES };
+}
 
 /// This part of the block stays resident between scripts. It is a multiple of every page size.
 const RESIDENT_BYTES: usize = 1 << 20;
@@ -27,16 +39,17 @@ impl Machine {
         let mut machine = Machine { block: map_block(), state: ptr::null_mut(), image: Vec::new() };
         let mut state = ptr::null_mut();
         // SAFETY: This runs inside `sandbox_enter`. A new state has room for some values.
-        let (stop, limits) = machine.enter(&Session::new(None, 0), u64::MAX, &mut || unsafe {
-            state = ffi::lua_newstate(ffi::sandbox_allocate, ptr::null_mut());
-            for open in
-                [ffi::luaopen_base, ffi::luaopen_table, ffi::luaopen_string, ffi::luaopen_math]
-            {
-                ffi::lua_pushcclosure(state, open, 0);
-                ffi::lua_call(state, 0, 0);
-            }
-            install(Lua::new(state));
-        });
+        let (stop, limits) =
+            machine.enter(&Session::new(None, 0), Budget::UNLIMITED, &mut || unsafe {
+                state = ffi::lua_newstate(ffi::sandbox_allocate, ptr::null_mut());
+                for open in
+                    [ffi::luaopen_base, ffi::luaopen_table, ffi::luaopen_string, ffi::luaopen_math]
+                {
+                    ffi::lua_pushcclosure(state, open, 0);
+                    ffi::lua_call(state, 0, 0);
+                }
+                install(Lua::new(state));
+            });
         assert_eq!(stop, None, "the libraries of Lua do not fit into its memory");
         machine.state = state;
         // SAFETY: These bytes are inside the block.
@@ -48,20 +61,20 @@ impl Machine {
     pub(crate) fn run(
         &mut self,
         session: &Session,
-        steps: u64,
+        budget: Budget,
         body: &mut dyn FnMut(Lua),
     ) -> (Option<Stop>, u64) {
         let state = self.state;
         // SAFETY: This runs inside `sandbox_enter`.
-        let (stop, limits) = self.enter(session, steps, &mut || body(unsafe { Lua::new(state) }));
+        let (stop, limits) = self.enter(session, budget, &mut || body(unsafe { Lua::new(state) }));
         self.restore(limits.used_bytes);
-        (stop, steps.min(i64::MAX as u64) - limits.steps_left.max(0) as u64)
+        (stop, budget.steps.min(i64::MAX as u64) - limits.steps_left.max(0) as u64)
     }
 
     fn enter(
         &mut self,
         session: &Session,
-        steps: u64,
+        budget: Budget,
         mut body: &mut dyn FnMut(),
     ) -> (Option<Stop>, Limits) {
         unsafe extern "C" fn call(body: *mut c_void) {
@@ -70,9 +83,9 @@ impl Machine {
         }
         assert!(SESSION.get().is_null(), "a script has started another script");
         let limits = Limits {
-            steps_left: steps.try_into().unwrap_or(i64::MAX),
+            steps_left: budget.steps.try_into().unwrap_or(i64::MAX),
             block: self.block,
-            block_bytes: MEMORY_BYTES,
+            block_bytes: budget.memory_bytes.clamp(RESIDENT_BYTES, MEMORY_BYTES),
             used_bytes: self.image.len(),
             sealed_bytes: self.image.len(),
         };
@@ -157,7 +170,7 @@ mod tests {
         }
         let fill = |machine: &mut Machine| {
             let block = machine.block.addr();
-            machine.run(&Session::new(None, 0), u64::MAX, &mut |lua| {
+            machine.run(&Session::new(None, 0), Budget::UNLIMITED, &mut |lua| {
                 lua.table(MEMORY_BYTES / 2 / size_of::<ffi::Slot>());
                 assert!(resident_bytes(block) >= Some(MEMORY_BYTES / 2));
             });

@@ -31,8 +31,9 @@ pub(crate) fn run(text: &[u8], steps: u64) -> String {
         }
         Err(error) => return format!("{error:?}"),
     };
+    let budget = lua::Budget { steps, memory_bytes: lua::MEMORY_BYTES };
     if kind == Kind::Library {
-        match script.functions(steps) {
+        match script.functions(budget) {
             (Ok(_), _) => {}
             (Err(LoadError::Stopped(stop)), used) => return format!("{used} steps, load {stop:?}"),
             (Err(LoadError::Failed(message)), used) => {
@@ -46,7 +47,7 @@ pub(crate) fn run(text: &[u8], steps: u64) -> String {
         arguments: &[b"1"],
         protocol: Protocol::Resp3,
         seed: 7,
-        steps,
+        budget,
     };
     let outcome = script.run(&input, &mut Echo(Vec::new()));
     match outcome.reply {

@@ -48,7 +48,7 @@ fn run(text: &[u8]) -> Vec<(String, u128)> {
         let protocol = if text.len().is_multiple_of(2) { Protocol::Resp2 } else { Protocol::Resp3 };
         let mut reply = ReplyWriter::new(protocol, usize::MAX);
         store.leave_steps(STEPS);
-        store.apply_command(APPLYING, (0, CommandBuf::of(words).as_command()), &[], &mut reply);
+        store.apply_command(APPLYING, (0, CommandBuf::of(words).as_command()), &[], &Default::default(), &mut reply);
         results.push((reply.into_bytes().escape_ascii().to_string(), store.state_hash()));
     }
     results

@@ -18,7 +18,7 @@ use self::run::{Arguments, Callee, run};
 use super::prelude::*;
 use crate::keyspace::{FUNCTIONS, LIBRARIES, SCRIPTS};
 use crate::spec::{Begin, Find, answer, container, help};
-use crate::state::{Execution, Store};
+use crate::state::{Execution, ScriptCounts, Store};
 
 const WRITES: &str = "noscript stale skip_monitor no_mandatory_keys movablekeys @scripting";
 const READS: &str = "readonly noscript stale skip_monitor no_mandatory_keys movablekeys @scripting";
@@ -83,15 +83,6 @@ const fn kill(name: &'static str) -> Spec {
         Err(Reply::error("NOTBUSY No scripts in execution right now."))
     })
     .tips("request_policy:all_shards response_policy:one_succeeded")
-}
-
-/// How much Lua code the store has.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ScriptCounts {
-    /// The texts of `SCRIPT LOAD` and `EVAL`.
-    pub scripts: usize,
-    pub libraries: usize,
-    pub functions: usize,
 }
 
 impl Store {

@@ -67,6 +67,14 @@ impl Store {
         (share.max(value_bytes_max) as usize).clamp(16 << 20, REPLY_BYTES_MAX) + HEADER_BYTES
     }
 
+    /// The memory that a script may allocate. It follows the smallest member, because every node runs
+    /// the script. With its commands and replies, a script needs up to four times as much.
+    pub(crate) fn script_bytes_max(&self) -> usize {
+        /// Small changes of the limit for data do not change the result.
+        const UNIT_BYTES: usize = 1 << 20;
+        (self.reply_bytes_max() / UNIT_BYTES * UNIT_BYTES).min(lua::MEMORY_BYTES)
+    }
+
     /// Calls `change`, and undoes all its changes if it returns an error. Calls can be nested.
     pub(crate) fn atomically<T>(
         &mut self,

@@ -24,11 +24,20 @@ pub(super) enum Target<'a> {
     Writable(&'a mut Store),
 }
 
+impl Target<'_> {
+    pub(super) fn store(&self) -> &Store {
+        match self {
+            Target::ReadOnly(store) => store,
+            Target::Writable(store) => store,
+        }
+    }
+}
+
 /// The connection of one script to the store.
 pub(super) struct Calls<'a> {
     target: Target<'a>,
     /// The execution of the command that has started the script.
-    outer: &'a Execution,
+    outer: &'a Execution<'a>,
     /// The selected database. A `SELECT` in a script does not affect the client.
     db: u8,
     has_written: bool,
@@ -43,7 +52,7 @@ pub(super) struct Calls<'a> {
 }
 
 impl<'a> Calls<'a> {
-    pub(super) fn new(target: Target<'a>, outer: &'a Execution) -> Calls<'a> {
+    pub(super) fn new(target: Target<'a>, outer: &'a Execution<'a>) -> Calls<'a> {
         Calls {
             target,
             outer,
@@ -61,16 +70,9 @@ impl<'a> Calls<'a> {
         self.failure
     }
 
-    fn store(&self) -> &Store {
-        match &self.target {
-            Target::ReadOnly(store) => store,
-            Target::Writable(store) => store,
-        }
-    }
-
     /// A command of a later store version is unknown, as it is for a node of an older release.
     fn find(&self, command: Command<'_>) -> Option<&'static Spec> {
-        commands::find(command).ok().filter(|spec| spec.since <= self.store().version())
+        commands::find(command).ok().filter(|spec| spec.since <= self.target.store().version())
     }
 
     fn execute(&mut self, command: Command<'_>, reply: &mut ReplyWriter) -> Outcome {
@@ -80,15 +82,21 @@ impl<'a> Calls<'a> {
             return Err(error("ERR Wrong number of args calling Redis command from script"));
         }
         if !spec.is_data() || !spec.serves_scripts {
-            return self.answer(spec, command, reply);
+            let log = self.outer.log;
+            return log.observe(spec, (self.db, command), || self.answer(spec, command, reply));
         }
         commands::check_size(spec, command)?;
         let steps_max = self.outer.steps_left();
-        let execution = Execution::new(self.db, self.outer.now_ms, self.outer.random(), steps_max);
+        let execution = self.outer.inner(self.db, steps_max);
         let outcome = if spec.is_write() {
             self.write(spec, command, &execution, reply)
         } else {
-            execute::read(View { store: self.store(), execution: &execution }, spec, command, reply)
+            execute::read(
+                View { store: self.target.store(), execution: &execution },
+                spec,
+                command,
+                reply,
+            )
         };
         self.steps += COMMAND_STEPS * (steps_max - execution.steps_left());
         outcome
@@ -136,7 +144,7 @@ impl<'a> Calls<'a> {
             ("ping" | "echo", 1) => reply.bulk(args.word()?),
             ("ping", _) => return Err(wrong_number_of_arguments("ping").into()),
             ("time", _) => {
-                let ms = self.outer.now_ms.saturating_add_signed(self.store().behind_ms());
+                let ms = self.outer.now_ms.saturating_add_signed(self.target.store().behind_ms());
                 let parts = [(ms / 1000).to_string(), (ms % 1000 * 1000).to_string()];
                 Reply::Array(Reply::bulks(parts)).write(reply);
             }
@@ -154,7 +162,7 @@ impl lua::Host for Calls<'_> {
     ) -> Result<lua::Answer<'_>, lua::Stop> {
         // Many words can refer to the same long string, so their sum can exceed the memory of Lua.
         let bytes: usize = words.iter().map(|word| word.len()).sum();
-        if bytes > lua::MEMORY_BYTES / 2 {
+        if bytes > self.target.store().script_bytes_max() / 2 {
             return Err(lua::Stop::OutOfMemory);
         }
         let mut command = std::mem::take(&mut self.command);
@@ -168,7 +176,7 @@ impl lua::Host for Calls<'_> {
             lua::Protocol::Resp3 => Protocol::Resp3,
         };
         let mut reply = std::mem::take(&mut self.reply);
-        reply.restart(protocol, self.store().reply_bytes_max());
+        reply.restart(protocol, self.target.store().reply_bytes_max());
         self.steps = CALL_STEPS + WORD_STEPS * words.len();
         match self.execute(command.as_command(), &mut reply) {
             Ok(()) if reply.is_complete() => {}

@@ -76,7 +76,7 @@ pub(super) fn load(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWrit
     if !replaces && libraries::library(db.store, &name).is_some() {
         return Err(library_exists(&name));
     }
-    let library = prepare(db.execution, name, text)?;
+    let library = prepare(db.view(), name, text)?;
     libraries::remove(&mut db, &library.name)?;
     libraries::insert(&mut db, &library)?;
     reply.bulk(library.name);
@@ -124,10 +124,10 @@ fn library_name(text: &[u8]) -> Outcome<Vec<u8>> {
 }
 
 /// Compiles a library, and runs its body.
-fn prepare<'a>(execution: &Execution, name: Vec<u8>, text: &'a [u8]) -> Outcome<NewLibrary<'a>> {
+fn prepare<'a>(view: View<'_>, name: Vec<u8>, text: &'a [u8]) -> Outcome<NewLibrary<'a>> {
     let sha = lua::sha1_hex(text);
     let functions =
-        register(&*compiled::get(execution, lua::Kind::Library, sha, text)?, execution)?;
+        register(&*compiled::get(view.execution, lua::Kind::Library, sha, text)?, view)?;
     if functions.is_empty() {
         return Err(error("ERR No functions registered"));
     }
@@ -298,7 +298,7 @@ pub(super) fn restore(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyW
         restored.push((name, text));
     }
     for (name, text) in restored {
-        let library = prepare(db.execution, name, &text)?;
+        let library = prepare(db.view(), name, &text)?;
         libraries::insert(&mut db, &library)?;
     }
     reply.ok();

@@ -6,7 +6,7 @@ use super::calls::{Calls, Target};
 use super::compiled::Compiled;
 use crate::commands::prelude::*;
 use crate::resp::Protocol;
-use crate::state::{Execution, STEPS_MAX};
+use crate::state::{Execution, STEPS_MAX, Store};
 
 /// A script may use this many steps of Lua for each step of its command: 100 million in total.
 const LUA_STEPS_PER_STEP: usize = 3;
@@ -60,6 +60,7 @@ pub(super) fn run(
     let steps_max = execution.steps_left();
     let words = SmallVec::<[_; 8]>::from_iter(arguments.words);
     let (keys, arguments) = words.split_at(arguments.key_count);
+    let budget = budget(target.store(), execution);
     let input = lua::Input {
         name: str::from_utf8(callee.name).unwrap_or_default(),
         keys,
@@ -69,44 +70,52 @@ pub(super) fn run(
             Protocol::Resp3 => lua::Protocol::Resp3,
         },
         seed: execution.random(),
-        steps: budget(execution),
+        budget,
     };
     let mut calls = Calls::new(target, execution);
     let outcome = callee.code.run(&input, &mut calls);
     let paid = pay(execution, outcome.steps);
     match outcome.reply {
         Ok(encoded) => paid.map(|()| reply.encoded(&encoded)),
-        Err(limit) => Err(calls.into_failure().unwrap_or_else(|| exceeded(limit, steps_max))),
+        Err(limit) => {
+            Err(calls.into_failure().unwrap_or_else(|| exceeded(limit, steps_max, budget)))
+        }
     }
 }
 
 /// Runs the body of a library, and returns the functions that it registers.
-pub(super) fn register(library: &Compiled, execution: &Execution) -> Outcome<Vec<lua::Function>> {
+pub(super) fn register(library: &Compiled, view: View<'_>) -> Outcome<Vec<lua::Function>> {
+    let View { store, execution } = view;
     // One `FUNCTION RESTORE` can compile many libraries from a short payload.
     pay(execution, library.code.compile_steps())?;
-    let (functions, steps) = library.code.functions(budget(execution));
+    let budget = budget(store, execution);
+    let (functions, steps) = library.code.functions(budget);
     pay(execution, steps)?;
     functions.map_err(|problem| {
         let reason = match problem {
             lua::LoadError::Failed(message) => shown(&message),
             lua::LoadError::Stopped(lua::Stop::OutOfSteps) => "ERR FUNCTION LOAD timeout".into(),
             lua::LoadError::Stopped(lua::Stop::OutOfMemory) => {
-                format!("ERR the library allocated more than {} bytes in total", lua::MEMORY_BYTES)
+                format!(
+                    "ERR the library allocated more than {} bytes in total",
+                    budget.memory_bytes
+                )
             }
         };
         error(format!("ERR Error registering functions: {reason}"))
     })
 }
 
-fn budget(execution: &Execution) -> u64 {
-    execution.steps_left().saturating_mul(LUA_STEPS_PER_STEP) as u64
+fn budget(store: &Store, execution: &Execution) -> lua::Budget {
+    let steps = execution.steps_left().saturating_mul(LUA_STEPS_PER_STEP) as u64;
+    lua::Budget { steps, memory_bytes: store.script_bytes_max() }
 }
 
 fn pay(execution: &Execution, lua_steps: u64) -> Outcome {
     execution.spend(lua_steps as usize / LUA_STEPS_PER_STEP)
 }
 
-fn exceeded(limit: lua::Stop, steps_max: usize) -> Stop {
+fn exceeded(limit: lua::Stop, steps_max: usize, budget: lua::Budget) -> Stop {
     match limit {
         // A read first gets a small budget. The node then repeats it with the whole budget.
         lua::Stop::OutOfSteps if steps_max < STEPS_MAX / 2 => Stop::OutOfSteps,
@@ -117,7 +126,7 @@ fn exceeded(limit: lua::Stop, steps_max: usize) -> Stop {
         lua::Stop::OutOfMemory => error(format!(
             "ERR the script was stopped and has changed nothing, because it allocated more than {} \
              bytes in total: do less work in one script",
-            lua::MEMORY_BYTES
+            budget.memory_bytes
         )),
     }
 }
