@@ -161,7 +161,7 @@ mutants: ## break each rule of the protocol, journal, node, disks and clients, a
 nemesis: ## inject all faults into real nodes for SECONDS (needs root); BROKEN=ReportedValuesAreAdopted tests nodes that break this rule
 	@$(SCRIPTS)/nemesis '$(or $(SECONDS),75)' '$(BROKEN)'
 
-fuzz: ## fuzz TARGET=resp, wire, journal, snapshot, inventory, … for SECONDS (needs cargo-fuzz)
+fuzz: ## fuzz TARGET=resp, wire, journal, restore, inventory, … for SECONDS (needs cargo-fuzz)
 	@$(SCRIPTS)/fuzz '$(if $(filter command line,$(origin TARGET)),$(TARGET))' '$(or $(SECONDS),60)'
 
 compat: compile ## run the Tcl tests of Redis 7.0 against a follower, and print a table; ONLY='type/set geo' selects groups

@@ -205,3 +205,28 @@ fn mutated_payload_is_refused_or_gives_a_value_that_redis_accepts() {
         assert!((100..6_000).contains(&accepted_count), "{accepted_count}");
     }
 }
+
+/// Writes values in all forms for the fuzzer, below the folder that the environment variable
+/// `FUZZ_SEEDS` names.
+#[test]
+fn seeds_for_the_fuzzer() {
+    let Some(folder) = std::env::var_os("FUZZ_SEEDS") else { return };
+    let folder = std::path::Path::new(&folder).join("restore");
+    let real = Real::start().expect("the seeds need redis-server: apt-get install redis-server");
+    let (mut pair, mut values) = (strict_pair(&real), Vec::new());
+    for (compresses, count, longest) in [("no", 4, 30), ("yes", 4, 200), ("no", 140, 4)] {
+        assert_eq!(pair.theirs(&["CONFIG", "SET", "rdbcompression", compresses]), OK);
+        fill(&mut pair, count, longest);
+        for key in KEYS {
+            let theirs = bulk(&pair.theirs(&["DUMP", key]));
+            assert_eq!(pair.ours(&restore(&theirs)), OK);
+            for payload in [theirs, bulk(&pair.ours(&["DUMP", "k"]))] {
+                values.push(payload[..payload.len() - 10].to_vec());
+            }
+        }
+    }
+    std::fs::create_dir_all(&folder).unwrap();
+    for (number, value) in values.iter().enumerate() {
+        std::fs::write(folder.join(format!("sample-{number}")), value).unwrap();
+    }
+}

@@ -1,0 +1,113 @@
+//! Restores any bytes as a value. A refused value must change nothing. An accepted value must work like
+//! one that commands have built.
+
+#![no_main]
+
+use crc::{CRC_64_REDIS, Crc};
+use store::resp::Reply;
+use store::{Applying, Limits, Loader, Reading, Store};
+
+const APPLYING: Applying = Applying { slot: 1, time_ms: 1_700_000_000_000, seed: 1 };
+/// The limits are low, so that a short payload cannot expand to a value that takes seconds.
+const LIMITS: Limits = Limits { data_bytes_max: 1 << 20, value_bytes_max: 64 << 10 };
+
+libfuzzer_sys::fuzz_target!(|value: &[u8]| {
+    let mut store = Store::new();
+    store.set_limits(LIMITS);
+    run(&mut store, "SET k old");
+    let hash_before = store.state_hash();
+    if restore(&mut store, &sealed(value)).is_error() {
+        assert_eq!(store.state_hash(), hash_before, "a refused payload has changed the store");
+        return;
+    }
+    store.set_limits(Limits::default());
+    check_copies(&store);
+    for line in commands_for(&run(&mut store, "TYPE k")) {
+        // A payload can have the highest ID, so that no entry can follow.
+        if let Reply::Error(text) = run(&mut store, line) {
+            assert!(text.contains("exhausted the last possible ID"), "{line}: {text}");
+        }
+    }
+    check_copies(&store);
+});
+
+/// Appends the RDB version and the checksum.
+fn sealed(value: &[u8]) -> Vec<u8> {
+    static CHECKSUM: Crc<u64> = Crc::<u64>::new(&CRC_64_REDIS);
+    let checked = [value, &[10, 0]].concat();
+    [&checked[..], &CHECKSUM.checksum(&checked).to_le_bytes()].concat()
+}
+
+fn restore(store: &mut Store, payload: &[u8]) -> Reply {
+    store.apply(APPLYING, &[b"RESTORE", b"k", b"0", payload, b"REPLACE"])
+}
+
+fn run(store: &mut Store, line: &str) -> Reply {
+    store.apply(APPLYING, &Vec::from_iter(line.split(' ').map(str::as_bytes)))
+}
+
+fn dump(store: &Store) -> Reply {
+    let reading = Reading { clock_ms: APPLYING.time_ms, seed: 1 };
+    store.read(reading, &[b"DUMP", b"k"]).expect("the key has no deadline")
+}
+
+/// Copies the value through a snapshot, and through `DUMP` and `RESTORE`.
+fn check_copies(store: &Store) {
+    let mut loader = Loader::new(store.snapshot_head(), store.version());
+    store.snapshot_chunks(|chunk| loader.add(chunk)).expect("the snapshot is readable");
+    let mut copy = loader.finish().expect("the snapshot matches its state hash");
+    assert_eq!(copy.state_hash(), store.state_hash());
+    assert_eq!(copy.memory_bytes(), store.memory_bytes());
+    match dump(store) {
+        Reply::Bulk(payload) => {
+            let reply = restore(&mut copy, &payload);
+            assert!(!reply.is_error(), "our own payload is refused: {reply:?}");
+            // Only the length is compared, because the order of a hash depends on its history.
+            assert!(matches!(dump(&copy), Reply::Bulk(again) if again.len() == payload.len()));
+        }
+        reply => assert_eq!(reply, Reply::Null),
+    }
+}
+
+/// Returns reads and writes that succeed on every value of a type.
+fn commands_for(type_reply: &Reply) -> &'static [&'static str] {
+    match type_reply.to_bytes(store::resp::Protocol::Resp2).trim_ascii() {
+        b"+string" => &["GET k", "APPEND k a", "SETRANGE k 3 b", "BITCOUNT k"],
+        b"+list" => &[
+            "LRANGE k 0 -1",
+            "LSET k -1 a",
+            "LPUSH k b",
+            "LINSERT k BEFORE a c",
+            "LREM k 0 5",
+            "LTRIM k 1 -2",
+            "RPOP k 2",
+        ],
+        b"+set" => &["SMEMBERS k", "SADD k a 5", "SSCAN k 0", "SREM k 5", "SPOP k 2"],
+        b"+hash" => &["HGETALL k", "HSET k a 1", "HSCAN k 0", "HRANDFIELD k -3", "HDEL k 5"],
+        b"+zset" => &[
+            "ZRANGE k 0 -1 WITHSCORES",
+            "ZADD k 0 a",
+            "ZRANK k a",
+            "ZRANGEBYLEX k - [m",
+            "ZREMRANGEBYSCORE k 0 5",
+            "ZPOPMAX k 2",
+        ],
+        b"+stream" => &[
+            "XINFO STREAM k FULL COUNT 0",
+            "XINFO GROUPS k",
+            "XREVRANGE k + -",
+            // The seeds have this group. `XGROUP DESTROY` visits its consumers and pending entries.
+            "XGROUP DESTROY k busy",
+            "XGROUP CREATE k busy 0",
+            "XREADGROUP GROUP busy ann COUNT 5 STREAMS k >",
+            "XADD k * a 1",
+            "XDEL k 1-9 3-7",
+            "XTRIM k MAXLEN ~ 3",
+            "XTRIM k MAXLEN 2",
+            "XAUTOCLAIM k busy bob 0 0",
+            "XPENDING k busy - + 10",
+            "XINFO STREAM k",
+        ],
+        other => panic!("an accepted payload has created the type {}", other.escape_ascii()),
+    }
+}
