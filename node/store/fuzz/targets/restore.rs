@@ -4,7 +4,7 @@
 #![no_main]
 
 use crc::{CRC_64_REDIS, Crc};
-use store::resp::Reply;
+use store::resp::{Protocol, Reply};
 use store::{Applying, Limits, Loader, Reading, Store};
 
 const APPLYING: Applying = Applying { slot: 1, time_ms: 1_700_000_000_000, seed: 1 };
@@ -22,7 +22,7 @@ libfuzzer_sys::fuzz_target!(|value: &[u8]| {
     }
     store.set_limits(Limits::default());
     check_copies(&store);
-    for line in commands_for(&run(&mut store, "TYPE k")) {
+    for line in commands_for(&store) {
         // A payload can have the highest ID, so that no entry can follow.
         if let Reply::Error(text) = run(&mut store, line) {
             assert!(text.contains("exhausted the last possible ID"), "{line}: {text}");
@@ -46,9 +46,17 @@ fn run(store: &mut Store, line: &str) -> Reply {
     store.apply(APPLYING, &Vec::from_iter(line.split(' ').map(str::as_bytes)))
 }
 
-fn dump(store: &Store) -> Reply {
+fn read(store: &Store, line: &str) -> Reply {
     let reading = Reading { clock_ms: APPLYING.time_ms, seed: 1 };
-    store.read(reading, &[b"DUMP", b"k"]).expect("the key has no deadline")
+    let words = Vec::from_iter(line.split(' ').map(str::as_bytes));
+    store.read(reading, &words).expect("the key has no deadline")
+}
+
+/// Returns the bytes of the whole value in sorted order, because a set or a hash has no fixed order.
+fn content(store: &Store) -> Vec<u8> {
+    let mut bytes = read(store, commands_for(store)[0]).to_bytes(Protocol::Resp2);
+    bytes.sort_unstable();
+    bytes
 }
 
 /// Copies the value through a snapshot, and through `DUMP` and `RESTORE`.
@@ -58,20 +66,19 @@ fn check_copies(store: &Store) {
     let mut copy = loader.finish().expect("the snapshot matches its state hash");
     assert_eq!(copy.state_hash(), store.state_hash());
     assert_eq!(copy.memory_bytes(), store.memory_bytes());
-    match dump(store) {
+    match read(store, "DUMP k") {
         Reply::Bulk(payload) => {
             let reply = restore(&mut copy, &payload);
             assert!(!reply.is_error(), "our own payload is refused: {reply:?}");
-            // Only the length is compared, because the order of a hash depends on its history.
-            assert!(matches!(dump(&copy), Reply::Bulk(again) if again.len() == payload.len()));
+            assert!(content(&copy) == content(store), "DUMP and RESTORE have changed the value");
         }
         reply => assert_eq!(reply, Reply::Null),
     }
 }
 
-/// Returns reads and writes that succeed on every value of a type.
-fn commands_for(type_reply: &Reply) -> &'static [&'static str] {
-    match type_reply.to_bytes(store::resp::Protocol::Resp2).trim_ascii() {
+/// Returns reads and writes that succeed on every value of the key's type. The first one reads all of it.
+fn commands_for(store: &Store) -> &'static [&'static str] {
+    match read(store, "TYPE k").to_bytes(Protocol::Resp2).trim_ascii() {
         b"+string" => &["GET k", "APPEND k a", "SETRANGE k 3 b", "BITCOUNT k"],
         b"+list" => &[
             "LRANGE k 0 -1",

@@ -1,5 +1,6 @@
-//! `DUMP` and `RESTORE`, with the payloads of Redis 7.0 (`rdb.rs`). `DUMP` writes the plainest form of
-//! each type. `RESTORE` also reads the compact forms.
+//! `DUMP` and `RESTORE` (`rdb.rs`). `DUMP` writes the plainest form of each type that Redis 7.0 reads.
+//! `RESTORE` reads all forms that `DUMP` writes in Redis 2.6 to 7.2. Later releases still use
+//! most of them. `paxosctl import` knows the highest form and the versions too.
 
 use std::borrow::Cow;
 
@@ -7,9 +8,9 @@ use super::expiry::{TimeForm, invalid_time};
 use super::list::chunks::{self, End, List};
 use super::prelude::*;
 use super::rdb::listpack::Items;
-use super::rdb::{BYTES_PER_STEP, Reader, Writer, bad_format, decimal, require, signed};
+use super::rdb::{BYTES_PER_STEP, Reader, Writer, bad_format, decimal, require, signed, ziplist};
 use super::scores::parse_rounded;
-use super::stream::payload as stream;
+use super::stream::payload::{self as stream, Release};
 use crate::keyspace::Value;
 
 pub(super) const COMMANDS: &[Spec] = &[
@@ -24,13 +25,21 @@ pub(super) const COMMANDS: &[Spec] = &[
 const STRING: u8 = 0;
 const LIST: u8 = 1;
 const SET: u8 = 2;
+const SORTED_SET_WITH_TEXT_SCORES: u8 = 3;
 const HASH: u8 = 4;
 const SORTED_SET: u8 = 5;
+const LIST_IN_ZIPLIST: u8 = 10;
 const SET_OF_INTEGERS: u8 = 11;
+const SORTED_SET_IN_ZIPLIST: u8 = 12;
+const HASH_IN_ZIPLIST: u8 = 13;
+const LIST_OF_ZIPLISTS: u8 = 14;
+const STREAM_OF_REDIS_5: u8 = 15;
 const HASH_IN_LISTPACK: u8 = 16;
 const SORTED_SET_IN_LISTPACK: u8 = 17;
 const LIST_OF_NODES: u8 = 18;
 const STREAM: u8 = 19;
+const SET_IN_LISTPACK: u8 = 20;
+const STREAM_OF_REDIS_7_2: u8 = 21;
 
 // A node of a list holds one long item, or a listpack.
 const PLAIN_NODE: u64 = 1;
@@ -141,19 +150,32 @@ fn read_value(db: &mut Db<'_>, key: &[u8], input: &mut Reader<'_>) -> Outcome {
             db.put(natural(key, &value, ExpiresAt::NEVER));
             return Ok(());
         }
-        STREAM => return stream::restore(db, key, input),
-        LIST | LIST_OF_NODES => Kind::List,
-        SET | SET_OF_INTEGERS => Kind::Set,
-        HASH | HASH_IN_LISTPACK => Kind::Hash,
-        SORTED_SET | SORTED_SET_IN_LISTPACK => Kind::SortedSet,
+        STREAM_OF_REDIS_5 => return stream::restore(db, key, Release::Redis5, input),
+        STREAM => return stream::restore(db, key, Release::Redis7, input),
+        STREAM_OF_REDIS_7_2 => return stream::restore(db, key, Release::Redis7_2, input),
+        LIST | LIST_IN_ZIPLIST | LIST_OF_ZIPLISTS | LIST_OF_NODES => Kind::List,
+        SET | SET_OF_INTEGERS | SET_IN_LISTPACK => Kind::Set,
+        HASH | HASH_IN_ZIPLIST | HASH_IN_LISTPACK => Kind::Hash,
+        SORTED_SET | SORTED_SET_WITH_TEXT_SCORES => Kind::SortedSet,
+        SORTED_SET_IN_ZIPLIST | SORTED_SET_IN_LISTPACK => Kind::SortedSet,
         _ => return Err(bad_format()),
     };
     let mut builder = Builder { db, key, kind, waiting: Vec::new(), waiting_steps: 0 };
     match form {
         SET_OF_INTEGERS => builder.add_integers(&input.string()?)?,
-        HASH_IN_LISTPACK | SORTED_SET_IN_LISTPACK => builder.add_listpack(&input.string()?)?,
+        SET_IN_LISTPACK | HASH_IN_LISTPACK | SORTED_SET_IN_LISTPACK => {
+            builder.add_listpack(&input.string()?)?;
+        }
+        LIST_IN_ZIPLIST | HASH_IN_ZIPLIST | SORTED_SET_IN_ZIPLIST => {
+            builder.add_ziplist(&input.string()?)?;
+        }
+        LIST_OF_ZIPLISTS => {
+            for _ in 0..input.number()? {
+                builder.add_ziplist(&input.string()?)?;
+            }
+        }
         LIST_OF_NODES => builder.add_nodes(input)?,
-        _ => builder.add_plain(input)?,
+        _ => builder.add_plain(form, input)?,
     }
     builder.flush()
 }
@@ -175,13 +197,24 @@ fn score_value(score: f64) -> Outcome<Vec<u8>> {
     Ok((score + 0.0).to_le_bytes().to_vec())
 }
 
+/// Reads a score as text, behind its length. The two highest lengths stand for the infinite scores.
+fn read_text_score(input: &mut Reader<'_>) -> Outcome<f64> {
+    match input.bytes()? {
+        [255] => Ok(f64::NEG_INFINITY),
+        [254] => Ok(f64::INFINITY),
+        [length @ ..=252] => parse_rounded(input.take(length.into())?).ok_or_else(bad_format),
+        _ => Err(bad_format()),
+    }
+}
+
 impl Builder<'_, '_> {
-    fn add_plain(&mut self, input: &mut Reader<'_>) -> Outcome {
+    fn add_plain(&mut self, form: u8, input: &mut Reader<'_>) -> Outcome {
         for _ in 0..input.number()? {
             let name = input.string()?;
-            let value = match self.kind {
-                Kind::Hash => input.string()?.into_owned(),
-                Kind::SortedSet => score_value(f64::from_le_bytes(input.bytes()?))?,
+            let value = match form {
+                HASH => input.string()?.into_owned(),
+                SORTED_SET => score_value(f64::from_le_bytes(input.bytes()?))?,
+                SORTED_SET_WITH_TEXT_SCORES => score_value(read_text_score(input)?)?,
                 _ => Vec::new(),
             };
             self.add(name, value)?;
@@ -191,11 +224,19 @@ impl Builder<'_, '_> {
 
     fn add_listpack(&mut self, listpack: &[u8]) -> Outcome {
         let mut items = Items::of(listpack).ok_or_else(bad_format)?;
-        while let Some(name) = items.string() {
+        self.add_items(std::iter::from_fn(|| items.string()))
+    }
+
+    fn add_ziplist(&mut self, bytes: &[u8]) -> Outcome {
+        self.add_items(ziplist::items(bytes).ok_or_else(bad_format)?)
+    }
+
+    fn add_items<'i>(&mut self, mut items: impl Iterator<Item = Cow<'i, [u8]>>) -> Outcome {
+        while let Some(name) = items.next() {
             let value = match self.kind {
-                Kind::Hash => items.string().ok_or_else(bad_format)?.into_owned(),
+                Kind::Hash => items.next().ok_or_else(bad_format)?.into_owned(),
                 Kind::SortedSet => {
-                    let score = items.string().and_then(|text| parse_rounded(&text));
+                    let score = items.next().and_then(|text| parse_rounded(&text));
                     score_value(score.ok_or_else(bad_format)?)?
                 }
                 _ => Vec::new(),

@@ -6,6 +6,7 @@
 
 pub(super) mod listpack;
 mod lzf;
+pub(super) mod ziplist;
 
 use std::borrow::Cow;
 
@@ -17,6 +18,9 @@ use crate::state::Execution;
 
 /// The RDB version of Redis 7.0.
 const VERSION: u16 = 10;
+/// The newest RDB versions that we read. A version adds forms of values, but never changes a form.
+const VERSION_OF_REDIS_8: u16 = 14;
+const VERSION_OF_VALKEY_9: u16 = 80;
 static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 /// The maximum length of one compressed string after decompression.
 const EXPANDED_BYTES_MAX: u64 = 64 << 20;
@@ -62,7 +66,7 @@ impl<'a> Reader<'a> {
         execution.spend(payload.len() / BYTES_PER_STEP)?;
         let (checked, checksum) = payload.split_last_chunk().ok_or_else(wrong)?;
         let (rest, version) = checked.split_last_chunk().ok_or_else(wrong)?;
-        if u16::from_le_bytes(*version) > VERSION
+        if !matches!(u16::from_le_bytes(*version), 0..=VERSION_OF_REDIS_8 | VERSION_OF_VALKEY_9)
             || u64::from_le_bytes(*checksum) != CHECKSUM.checksum(checked)
         {
             return Err(wrong());
@@ -70,7 +74,7 @@ impl<'a> Reader<'a> {
         Ok(Reader { rest, execution })
     }
 
-    fn take(&mut self, length: u64) -> Outcome<&'a [u8]> {
+    pub(super) fn take(&mut self, length: u64) -> Outcome<&'a [u8]> {
         self.rest.split_off(..length as usize).ok_or_else(bad_format)
     }
 

@@ -1,5 +1,6 @@
 //! The commands on streams. `layout.rs` explains how one collection holds a whole stream.
 
+mod block;
 mod claim;
 mod editor;
 mod entries;

@@ -86,6 +86,13 @@ impl Store {
         outcome
     }
 
+    /// Whether the data exceeds its limit by more than a sixteenth. This *reserve* is for commands that
+    /// help to empty a full store, but first need some memory.
+    pub(crate) fn exceeds_reserve(&self) -> bool {
+        let bytes_max = self.limits.data_bytes_max;
+        bytes_max != 0 && (self.memory_bytes() as u64).saturating_sub(bytes_max) > bytes_max / 16
+    }
+
     /// Returns an error if the changes in the outermost [`Store::atomically`] need more memory, and
     /// exceed the limit. Old values count too, because they stay in memory until its end. A command
     /// that makes many changes can call this function to stop early.

@@ -166,6 +166,10 @@ fn invalid_value_is_refused_and_keeps_the_old_one() {
         b"\x00\x81\xff\xff\xff\xff\xff\xff\xff\xff",
         b"\x00\xc3\x02\x81\x7f\xff\xff\xff\xff\xff\xff\xff\x00a",
         b"\x00\xc3\x02\x03\x20\x00",
+        // A score that is no number, a hash field without a value, and a wrong number of items.
+        b"\x03\x01\x01a\xfd",
+        b"\x0d\x0d\x0d\0\0\0\x0a\0\0\0\x01\0\0\xf2\xff",
+        b"\x0a\x0d\x0d\0\0\0\x0a\0\0\0\x02\0\0\xf2\xff",
     ] {
         assert_eq!(pair.ours(&restore(&sealed(value))), BAD_FORMAT, "{}", value.escape_ascii());
         pair.check_line("GET k");
@@ -206,6 +210,53 @@ fn mutated_payload_is_refused_or_gives_a_value_that_redis_accepts() {
     }
 }
 
+/// One value in `payloads.txt`.
+struct Sample {
+    title: &'static str,
+    commands: Vec<&'static str>,
+    payload: Vec<u8>,
+}
+
+fn samples() -> Vec<Sample> {
+    let mut samples = Vec::new();
+    for paragraph in include_str!("payloads.txt").split("\n\n").skip(1) {
+        let mut lines = paragraph.lines();
+        let mut sample =
+            Sample { title: lines.next().unwrap(), commands: Vec::new(), payload: Vec::new() };
+        for line in lines {
+            match line.strip_prefix("> ") {
+                Some(command) => sample.commands.push(command),
+                None => sample.payload.extend(
+                    (0..line.len() / 2)
+                        .map(|at| u8::from_str_radix(&line[2 * at..][..2], 16).unwrap()),
+                ),
+            }
+        }
+        samples.push(sample);
+    }
+    samples
+}
+
+#[test]
+fn values_of_older_and_newer_releases_are_restored() {
+    let Some(real) = Real::start() else { return };
+    for Sample { title, commands, payload } in samples() {
+        let mut pair = strict_pair(&real);
+        assert_eq!(pair.ours(&restore(&payload)), OK, "{title}");
+        if commands.is_empty() {
+            assert_eq!(pair.theirs(&restore(&payload)), OK, "{title}");
+        }
+        for command in commands {
+            pair.theirs(&words(command));
+        }
+        let read = reader(&pair.theirs(&["TYPE", "k"]));
+        pair.check(&read, |words, reply| {
+            comparable(words, crate::stream::comparable(words, reply))
+        });
+        check_our_payload(&mut pair);
+    }
+}
+
 /// Writes values in all forms for the fuzzer, below the folder that the environment variable
 /// `FUZZ_SEEDS` names.
 #[test]
@@ -224,6 +275,9 @@ fn seeds_for_the_fuzzer() {
                 values.push(payload[..payload.len() - 10].to_vec());
             }
         }
+    }
+    for Sample { payload, .. } in samples() {
+        values.push(payload[..payload.len() - 10].to_vec());
     }
     std::fs::create_dir_all(&folder).unwrap();
     for (number, value) in values.iter().enumerate() {

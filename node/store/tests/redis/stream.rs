@@ -1,5 +1,7 @@
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
 use store::resp::{CommandBuf, Protocol, Reply, ReplyWriter};
-use store::{Applying, Store};
+use store::{Applying, Limits, Store};
 
 use crate::compare::{Grammar, Pair, compare};
 use crate::real::Real;
@@ -77,7 +79,7 @@ const STREAMS: Grammar = Grammar {
     comparable,
 };
 
-fn comparable(words: &[String], reply: Reply) -> Reply {
+pub(crate) fn comparable(words: &[String], reply: Reply) -> Reply {
     match (words[0].as_str(), reply) {
         ("XPENDING", Reply::Array(rows)) if words.len() > 3 => {
             Reply::Array(rows.into_iter().map(without_idle_time).collect())
@@ -196,12 +198,126 @@ fn streams_take_ids_and_idle_times_from_the_log_time() {
 }
 
 #[test]
-fn streams_respect_the_limit_of_approximate_trimming() {
-    let store = &mut Store::new();
-    for _ in 0..10_020 {
-        apply(store, 1, "XADD s * a 1");
+fn short_entries_are_trimmed_in_the_same_blocks_as_in_redis() {
+    let Some(real) = Real::start() else { return };
+    let mut pair = Pair::new(&real, Protocol::Resp2);
+    for number in 1..=11_020 {
+        pair.check_line(&format!("XADD s {number}-0 a 1"));
     }
-    assert_eq!(apply(store, 1, "XTRIM s MAXLEN ~ 5 LIMIT 3"), ":3");
-    assert_eq!(apply(store, 1, "XTRIM s MINID ~ 2"), ":10000");
-    assert_eq!(apply(store, 1, "XTRIM s MAXLEN ~ 5 LIMIT 0"), ":12");
+    for trim in [
+        "MAXLEN ~ 5 LIMIT 99",
+        "MAXLEN ~ 5 LIMIT 250",
+        "MINID ~ 11000",
+        "MAXLEN 775",
+        "MINID ~ 10300",
+        "MINID ~ 10301",
+        "MAXLEN ~ 444",
+        "MAXLEN ~ 5 LIMIT 0",
+        "MAXLEN ~ 0",
+    ] {
+        pair.check_line(&format!("XTRIM s {trim}"));
+        pair.check_line("XRANGE s - + COUNT 1");
+    }
+}
+
+/// The blocks have from one to dozens of entries. Deletions empty some of them, also the last one.
+#[test]
+fn entries_of_all_lengths_behave_as_in_redis() {
+    let Some(real) = Real::start() else { return };
+    let (mut pair, mut random) = (Pair::new(&real, Protocol::Resp2), SmallRng::seed_from_u64(1));
+    for top in 1..3_000_u64 {
+        let mut text = |letter: &str| {
+            let lengths = [1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 63, 127, 128, 900, 17_000];
+            letter.repeat(lengths[random.random_range(0..lengths.len())])
+        };
+        let fields = format!("{} {} g {top}", text("f"), text("v"));
+        pair.check_line(&format!("XADD s {}-{} {fields}", top << 40, u64::MAX >> (top % 64)));
+        let [a, b, c] = [(); 3].map(|()| {
+            let near = top.saturating_sub(random.random_range(0..40));
+            format!("{}-{}", near << 40, u64::MAX >> (near % 64))
+        });
+        pair.check_line(&match random.random_range(0..100) {
+            0 => format!("XTRIM s MINID {a}"),
+            1 => format!("XTRIM s MAXLEN {}", top % 90),
+            2..40 => format!("XDEL s {a} {b} {a} {c}"),
+            40..60 => format!("XRANGE s {a} {b}"),
+            60..80 => format!("XREVRANGE s {a} ({b} COUNT 5"),
+            80..90 => format!("XREAD COUNT 3 STREAMS s {a}"),
+            _ => "XLEN s".to_owned(),
+        });
+    }
+}
+
+#[test]
+fn long_stream_takes_about_as_much_memory_as_in_redis() {
+    let Some(real) = Real::start() else { return };
+    let many_names: String = (0..50).map(|it| format!("temperature_of_room_{it} 7 ")).collect();
+    let long_value = format!("job {}", "v".repeat(500));
+    for fields in
+        ["field value", "sensor 17 temperature 21 unit C", many_names.trim_end(), &long_value]
+    {
+        let mut pair = Pair::new(&real, Protocol::Resp2);
+        for number in 0..3_000 {
+            pair.check_line(&format!("XADD s {}-* {fields}", 1 + number / 20));
+        }
+        let usage = ["MEMORY", "USAGE", "s", "SAMPLES", "0"];
+        let replies = [pair.ours(&usage), pair.theirs(&usage)].map(|it| Reply::take(&mut &it[..]));
+        let [Some(Reply::Integer(ours)), Some(Reply::Integer(theirs))] = replies else { panic!() };
+        assert!(2 * ours <= 3 * theirs, "{ours} bytes, and {theirs} in Redis, for {fields}");
+    }
+}
+
+/// Returns a store at its memory limit. The group `g` has not read the 20 000 entries of the stream `s`.
+fn full_store() -> Store {
+    let mut store = Store::new();
+    apply(&mut store, 1, "XGROUP CREATE s g 0 MKSTREAM");
+    for _ in 0..20_000 {
+        apply(&mut store, 1, "XADD s * field value");
+    }
+    store.set_limits(Limits { data_bytes_max: store.memory_bytes() as u64, value_bytes_max: 0 });
+    store
+}
+
+#[test]
+fn consumer_can_empty_a_full_store() {
+    let store = &mut full_store();
+    for first in (0..20_000).step_by(50) {
+        let reply = apply(store, 1, "XREADGROUP GROUP g c COUNT 50 STREAMS s >");
+        assert!(reply.starts_with("*1 *2 $1 s *50 "), "{reply}");
+        let ids: String = (first..first + 50).map(|sequence| format!(" 1-{sequence}")).collect();
+        assert_eq!(apply(store, 1, &format!("XACK s g{ids}")), ":50");
+    }
+    assert_eq!(apply(store, 1, "XTRIM s MAXLEN 0"), ":20000");
+}
+
+#[test]
+fn consumers_that_never_acknowledge_stop_at_the_reserve() {
+    for line in [
+        "XREADGROUP GROUP g c COUNT 1 STREAMS s >",
+        "XREADGROUP GROUP g c# STREAMS s 0",
+        "XCLAIM s g c 0 1-# FORCE",
+        "XAUTOCLAIM s g c# 0 0 COUNT 1",
+    ] {
+        let store = &mut full_store();
+        let bytes_max = store.memory_bytes() + store.memory_bytes() / 16;
+        apply(store, 1, "XREADGROUP GROUP g c COUNT 1 STREAMS s >");
+        let mut reply = String::new();
+        for number in 0..1_000 {
+            reply = apply(store, 1, &line.replace('#', &number.to_string()));
+        }
+        assert!(reply.starts_with("-OOM") && store.memory_bytes() <= bytes_max, "{line}: {reply}");
+        // Commands that add nothing work even far beyond the limit.
+        store.set_limits(Limits { data_bytes_max: 1, value_bytes_max: 0 });
+        assert_eq!(apply(store, 2, "XCLAIM s g c 0 1-0 JUSTID"), "*1 $3 1-0");
+        assert!(apply(store, 2, "XREADGROUP GROUP g c NOACK COUNT 1 STREAMS s >").starts_with('*'));
+    }
+}
+
+#[test]
+fn refused_read_of_a_group_changes_nothing_and_keeps_the_rest_of_its_transaction() {
+    let store = &mut full_store();
+    apply(store, 1, "XREADGROUP GROUP g c COUNT 1 STREAMS s >");
+    let reply = apply(store, 1, "MULTI 0 4 XACK s g 1-0 7 XREADGROUP GROUP g c STREAMS s >");
+    assert!(reply.starts_with("*2 :1 -OOM"), "{reply}");
+    assert!(apply(store, 1, "XREADGROUP GROUP g c COUNT 1 STREAMS s >").contains(" 1-1 "));
 }

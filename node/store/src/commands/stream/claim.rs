@@ -1,6 +1,6 @@
 //! `XCLAIM` and `XAUTOCLAIM`, which give pending entries to another consumer.
 
-use super::editor::{StreamEditor, edit};
+use super::editor::{StreamEditor, edit_as_consumer};
 use super::groups::key_and_group;
 use super::id::Id;
 use super::layout::{Clock, Group, Pending, Stream};
@@ -110,7 +110,7 @@ fn number(args: &mut Args<'_>, what: &str, command: &str) -> Outcome<i64> {
 /// [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]`. As in Redis, a missing group is the first error.
 pub(super) fn xclaim(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let [key, name, consumer] = args.words()?;
-    edit(&mut db.open()?, key, |editor| {
+    edit_as_consumer(&mut db.open()?, key, |editor| {
         let group = key_and_group(editor.view(), key, name, "")?;
         let idle_ms_min = number(&mut args, "min-idle-time", "XCLAIM")?;
         let mut claim = Claim { consumer, idle_ms_min, ..Claim::default() };
@@ -150,7 +150,7 @@ pub(super) fn xautoclaim(
             _ => return Err(syntax_error()),
         }
     }
-    edit(&mut db.open()?, key, |editor| {
+    edit_as_consumer(&mut db.open()?, key, |editor| {
         let group = key_and_group(editor.view(), key, name, "")?;
         claim_from(editor, group, &claim, start, count, reply)
     })

@@ -1,13 +1,13 @@
 //! Changes a stream, and keeps the sections of `layout.rs` consistent with each other.
 
-use std::ops::Range;
-
 use borsh::BorshSerialize;
 
+use super::block::BlockBuf;
 use super::id::Id;
 use super::layout::{Clock, Consumer, Group, Header, Name, Pending, Section, Stream};
 use crate::commands::prelude::*;
 use crate::keyspace::Editor;
+use crate::resp::Command;
 use crate::state::Execution;
 
 /// Setting an element costs one step for this many bytes of its name. The price is high, because
@@ -28,6 +28,26 @@ pub(super) fn edit<T>(
 ) -> Outcome<T> {
     let (execution, clock) = (db.execution, Clock::of(db.view()));
     db.edit(key, Kind::Stream, |elements| change(&mut StreamEditor { elements, execution, clock }))
+}
+
+/// Like [`edit`], for the commands of consumers. They must work when memory is full, so that consumers can
+/// empty a stream. But they add consumers and pending entries, so they may use only a reserve.
+///
+/// The error is an ordinary one, because a transaction with only such commands cannot be undone.
+pub(super) fn edit_as_consumer<T>(
+    db: &mut Db<'_>,
+    key: &[u8],
+    change: impl FnOnce(&mut StreamEditor<'_, '_>) -> Outcome<T>,
+) -> Outcome<T> {
+    let bytes_before = db.store.memory_bytes();
+    let result = edit(db, key, change)?;
+    if db.store.memory_bytes() > bytes_before && db.store.exceeds_reserve() {
+        return Err(error(
+            "OOM there is no memory for more pending entries or consumers: acknowledge entries \
+             with XACK, or read fewer with COUNT",
+        ));
+    }
+    Ok(result)
 }
 
 impl StreamEditor<'_, '_> {
@@ -55,20 +75,49 @@ impl StreamEditor<'_, '_> {
         self.encode(&Section::Header.name(), header)
     }
 
-    pub(super) fn add_entry(&mut self, id: Id, fields: &[u8]) -> Outcome {
-        self.set(&Section::Entries.name().and_id(id), fields)
-    }
-
-    /// Returns false if there is no such entry. A pending entry stays pending.
-    pub(super) fn remove_entry(&mut self, id: Id) -> Outcome<bool> {
-        self.remove(&Section::Entries.name().and_id(id))
-    }
-
-    pub(super) fn remove_entries(&mut self, ranks: Range<usize>) -> Outcome {
-        for id in self.view().first_ids(ranks, usize::MAX)? {
-            self.remove_entry(id)?;
+    /// Removes the block if it has no entries. The caller must update [`Header::len`].
+    pub(super) fn set_block(&mut self, block: &BlockBuf) -> Outcome {
+        let block = block.as_block();
+        if block.len() == 0 {
+            return self.remove_block(block.base);
         }
+        self.set(&Section::Entries.name().and_id(block.base), block.bytes)
+    }
+
+    /// The caller must update [`Header::len`].
+    pub(super) fn remove_block(&mut self, base: Id) -> Outcome {
+        self.remove(&Section::Entries.name().and_id(base))?;
         Ok(())
+    }
+
+    /// Appends an entry with the highest ID. The caller must update [`Header::len`].
+    pub(super) fn add_entry(&mut self, id: Id, fields: Command<'_>) -> Outcome {
+        let mut block = match self.view().block_of(id)? {
+            Some(last) if last.has_room(fields) => last.to_buf(),
+            _ => BlockBuf::new(id, fields),
+        };
+        block.push(id, fields);
+        self.set_block(&block)
+    }
+
+    /// Removes the entries with these sorted IDs, and returns the IDs that existed. A pending entry stays
+    /// pending. Writes each block only once, because the undo keeps every copy. The caller must update
+    /// [`Header::len`].
+    pub(super) fn remove_entries(&mut self, mut ids: &[Id]) -> Outcome<Vec<Id>> {
+        let mut removed = Vec::new();
+        while let Some((&first, later)) = ids.split_first() {
+            let has_first = self.view().has_entry(first)?;
+            let Some(block) = self.view().block_of(first)?.filter(|_| has_first) else {
+                ids = later;
+                continue;
+            };
+            let is_named = |id: &Id| ids.binary_search(id).is_ok();
+            removed.extend(block.entries().map(|entry| entry.id).filter(is_named));
+            let rest = block.filtered(|id| !is_named(&id));
+            self.set_block(&rest)?;
+            ids = &ids[ids.partition_point(|id| Some(id) <= removed.last())..];
+        }
+        Ok(removed)
     }
 
     /// Returns a number that no group or consumer of this stream has had.

@@ -1,8 +1,9 @@
 //! The commands that add, remove and list the entries of a stream.
 
+use super::block::Block;
 use super::editor::{StreamEditor, edit};
 use super::id::{Id, NewId};
-use super::layout::{Section, Stream};
+use super::layout::{BLOCK_STEPS, Header, Stream, damaged};
 use crate::commands::prelude::*;
 
 /// The most entries that one command with `~` removes if it has no `LIMIT`, as in Redis.
@@ -15,7 +16,17 @@ enum Threshold {
     MinId(Id),
 }
 
-/// The options `MAXLEN|MINID [=|~] threshold [LIMIT count]`. `~` trims exactly, up to the limit.
+impl Threshold {
+    /// Returns how many entries at the beginning of the first block are beyond the threshold.
+    fn surplus(self, first: Block<'_>, stream_len: usize) -> usize {
+        match self {
+            Threshold::MaxLen(len) => stream_len.saturating_sub(len).min(first.len()),
+            Threshold::MinId(id) => first.entries().take_while(|entry| entry.id < id).count(),
+        }
+    }
+}
+
+/// The options `MAXLEN|MINID [=|~] threshold [LIMIT count]`. `~` removes only whole blocks.
 #[derive(Default)]
 struct Trim {
     threshold: Option<Threshold>,
@@ -68,21 +79,34 @@ impl Trim {
         Err(error(format!("ERR syntax error, {fault}")))
     }
 
-    /// Returns the number of removed entries.
-    fn apply(&self, editor: &mut StreamEditor<'_, '_>) -> Outcome<usize> {
+    /// Returns the number of removed entries, and subtracts it in `header`.
+    fn apply(&self, editor: &mut StreamEditor<'_, '_>, header: &mut Header) -> Outcome<usize> {
         let Some(threshold) = self.threshold else { return Ok(0) };
-        let stream = editor.view();
-        let ranks = stream.entry_ranks();
-        let kept = match threshold {
-            Threshold::MaxLen(len) => len,
-            Threshold::MinId(id) => stream.ranks_of(&Section::Entries.name(), id..=Id::MAX).len(),
+        let limit = match self.limit {
+            Some(limit @ 1..) => limit,
+            None if self.is_approximate => DEFAULT_LIMIT,
+            _ => usize::MAX,
         };
-        let mut count = ranks.len().saturating_sub(kept);
-        if self.is_approximate && self.limit != Some(0) {
-            count = count.min(self.limit.unwrap_or(DEFAULT_LIMIT));
+        let mut removed = 0;
+        loop {
+            editor.view().execution.spend(BLOCK_STEPS)?;
+            let Some(block) = editor.view().blocks().next() else { break };
+            let (base, len) = (block.base, block.len());
+            let surplus = threshold.surplus(block, header.len.saturating_sub(removed));
+            if surplus == len && removed + len <= limit {
+                editor.remove_block(base)?;
+                removed += len;
+                continue;
+            }
+            if surplus > 0 && !self.is_approximate {
+                let first_kept = block.entries().nth(surplus).ok_or_else(damaged)?.id;
+                editor.set_block(&block.filtered(|id| id >= first_kept))?;
+                removed += surplus;
+            }
+            break;
         }
-        editor.remove_entries(ranks.start..ranks.start + count)?;
-        Ok(count)
+        header.len = header.len.saturating_sub(removed);
+        Ok(removed)
     }
 }
 
@@ -117,11 +141,11 @@ pub(super) fn xadd(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWrit
         let mut header = editor.view().header()?;
         header.last_id = new_id.after(header.last_id, editor.clock.wall_now_ms().unsigned_abs())?;
         header.entries_added = header.entries_added.wrapping_add(1);
-        editor.set_header(header)?;
-        editor.add_entry(header.last_id, args.rest().encoded())?;
-        trim.apply(editor)?;
+        header.len += 1;
+        editor.add_entry(header.last_id, args.rest())?;
+        trim.apply(editor, &mut header)?;
         header.last_id.write(reply);
-        Ok(())
+        editor.set_header(header)
     })
 }
 
@@ -131,8 +155,12 @@ pub(super) fn xtrim(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWri
     while trim.read_option(&mut args)? {}
     args.end()?;
     trim.check(true)?;
-    reply.count(edit(&mut db.open()?, key, |editor| trim.apply(editor))?);
-    Ok(())
+    edit(&mut db.open()?, key, |editor| {
+        let mut header = editor.view().header()?;
+        let count = trim.apply(editor, &mut header)?;
+        reply.count(count);
+        if count > 0 { editor.set_header(header) } else { Ok(()) }
+    })
 }
 
 /// `XDEL key id [id …]`. As in Redis, an invalid ID is an error only if the key exists.
@@ -141,18 +169,16 @@ pub(super) fn xdel(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWrit
         if !editor.view().exists() {
             return Ok(0);
         }
-        let (mut header, mut count) = (editor.view().header()?, 0);
-        for id in args {
-            let id = Id::parse(id)?;
-            if editor.remove_entry(id)? {
-                header.max_deleted_id = header.max_deleted_id.max(id);
-                count += 1;
-            }
-        }
-        if count > 0 {
+        let mut ids = args.map(Id::parse).collect::<Outcome<Vec<Id>>>()?;
+        ids.sort_unstable();
+        let removed = editor.remove_entries(&ids)?;
+        if let Some(&highest) = removed.last() {
+            let mut header = editor.view().header()?;
+            header.len = header.len.saturating_sub(removed.len());
+            header.max_deleted_id = header.max_deleted_id.max(highest);
             editor.set_header(header)?;
         }
-        Ok(count)
+        Ok(removed.len())
     })?;
     reply.count(count);
     Ok(())
@@ -183,13 +209,13 @@ pub(super) fn xsetid(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWr
         if !stream.exists() {
             return Err(error("ERR no such key"));
         }
-        if !stream.ranks_after(&Section::Entries.name(), last_id).is_empty() {
+        if stream.entries_after(last_id)?.next().is_some() {
             return Err(too_small("ID", "target stream top item"));
         }
-        if entries_added.is_some_and(|count| count < stream.entry_ranks().len() as i64) {
+        let mut header = stream.header()?;
+        if entries_added.is_some_and(|count| count < header.len as i64) {
             return Err(too_small("entries_added", "target stream length"));
         }
-        let mut header = stream.header()?;
         header.last_id = last_id;
         header.entries_added = entries_added.unwrap_or(header.entries_added);
         if max_deleted_id != Id::ZERO {
@@ -202,7 +228,7 @@ pub(super) fn xsetid(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWr
 
 /// `XLEN key`
 pub(super) fn xlen(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    reply.count(Stream::open(view.open()?, args.word()?)?.entry_ranks().len());
+    reply.count(Stream::open(view.open()?, args.word()?)?.header()?.len);
     Ok(())
 }
 
@@ -240,7 +266,7 @@ fn range(
         reply.null_array();
         return Ok(());
     }
-    let entries = stream.elements.range(stream.ranks_of(&Section::Entries.name(), ids));
+    let entries = stream.entries(ids)?;
     if is_reversed {
         stream.write_entries(entries.rev().take(count), reply)
     } else {

@@ -1,11 +1,11 @@
 //! The subcommands of `XINFO`.
 
+use super::block::ENTRIES_MAX;
 use super::groups::{group_of_key, subcommand_error};
+use super::id::Id;
 use super::layout::{Clock, Consumer, Counters, Group, Name, Section, Stream, damaged};
 use crate::commands::prelude::*;
 
-/// Redis keeps up to this many entries in one node of its radix tree.
-const ENTRIES_PER_NODE: usize = 100;
 /// The length of the lists of `XINFO STREAM key FULL` without `COUNT`.
 const DEFAULT_COUNT: usize = 10;
 
@@ -84,7 +84,7 @@ pub(super) fn stream(
         return Full { stream, counters, clock: Clock::of(view), count }.write(reply);
     }
     field(reply, "groups").count(stream.ranks(&Section::Groups.name()).len());
-    let last_id = stream.ids(stream.entry_ranks()).next_back();
+    let last_id = stream.entries(Id::ZERO..=Id::MAX)?.next_back().map(|entry| entry.id);
     let first_id = last_id.and(Some(counters.first_id));
     for (name, id) in [("first-entry", first_id), ("last-entry", last_id)] {
         match id {
@@ -110,8 +110,8 @@ fn read_full_count(mut args: Args<'_>) -> Outcome<Option<usize>> {
 
 fn write_counters(counters: &Counters, reply: &mut ReplyWriter) {
     // There is no radix tree here. Clients expect its two fields, so they get estimates.
-    let node_count = counters.len.div_ceil(ENTRIES_PER_NODE);
-    field(reply, "length").count(counters.len);
+    let node_count = counters.header.len.div_ceil(ENTRIES_MAX);
+    field(reply, "length").count(counters.header.len);
     field(reply, "radix-tree-keys").count(node_count);
     field(reply, "radix-tree-nodes").count(node_count + 1);
     counters.header.last_id.write(field(reply, "last-generated-id"));
@@ -131,7 +131,7 @@ struct Full<'a> {
 
 impl Full<'_> {
     fn write(&self, reply: &mut ReplyWriter) -> Outcome {
-        let entries = self.stream.elements.range(self.stream.entry_ranks()).take(self.count);
+        let entries = self.stream.entries(Id::ZERO..=Id::MAX)?.take(self.count);
         self.stream.write_entries(entries, field(reply, "entries"))?;
         let groups = self.stream.named::<Group>(&Section::Groups.name())?;
         field(reply, "groups").array(groups.len());

@@ -4,7 +4,7 @@
 //! | section | rest of the name | value |
 //! |---|---|---|
 //! | `Header` | nothing | [`Header`] |
-//! | `Entries` | ID | fields and values, encoded like a [`Command`] |
+//! | `Entries` | ID | a [`Block`] of entries, which have this ID or higher ones |
 //! | `Groups` | name of the group | [`Group`] |
 //! | `Consumers` | number of the group, name of the consumer | [`Consumer`] |
 //! | `ConsumerNames` | number of the consumer | name of the consumer |
@@ -20,10 +20,15 @@ use std::ops::{Range, RangeInclusive};
 use borsh::{BorshDeserialize, BorshSerialize};
 use smallvec::SmallVec;
 
+use super::block::{Block, Entry};
 use super::id::Id;
 use crate::commands::prelude::*;
-use crate::resp::Command;
 use crate::state::Execution;
+
+/// The steps for finding a block, and for reading the IDs in it.
+pub(super) const BLOCK_STEPS: usize = 16;
+/// Redis writes this number for an unknown [`Group::entries_read`].
+pub(super) const UNKNOWN: i64 = -1;
 
 /// Snapshots store these numbers.
 #[derive(Clone, Copy)]
@@ -43,6 +48,8 @@ pub(super) struct Name(SmallVec<[u8; 32]>);
 
 #[derive(Clone, Copy, Default, BorshSerialize, BorshDeserialize)]
 pub(super) struct Header {
+    /// The number of entries.
+    pub(super) len: usize,
     /// A new entry must have a higher ID.
     pub(super) last_id: Id,
     /// The highest ID that `XDEL` has removed.
@@ -95,7 +102,6 @@ pub(super) struct Stream<'a> {
 /// The facts from which Redis derives `entries-read` and `lag` of a group.
 pub(super) struct Counters {
     pub(super) header: Header,
-    pub(super) len: usize,
     /// [`Id::ZERO`] if the stream has no entries.
     pub(super) first_id: Id,
 }
@@ -191,8 +197,51 @@ impl<'a> Stream<'a> {
         Ok(self.decoded(&Section::Header.name())?.unwrap_or_default())
     }
 
+    pub(super) fn blocks(self) -> impl ExactSizeIterator<Item = Block<'a>> {
+        self.elements.range(self.ranks(&Section::Entries.name())).map(Block::of)
+    }
+
+    /// Returns the number of elements up to the last block whose base is not higher than `id`.
+    fn rank_behind_block_of(self, id: Id) -> usize {
+        let last = Section::Entries.name().and_id(id);
+        self.elements.partition_point(|[name, _]| name <= last.bytes())
+    }
+
+    /// Returns the only block that can have this ID.
+    pub(super) fn block_of(self, id: Id) -> Outcome<Option<Block<'a>>> {
+        self.execution.spend(BLOCK_STEPS)?;
+        let element = self.elements.at(self.rank_behind_block_of(id).saturating_sub(1));
+        let is_block = |[name, _]: &Element<'_>| name.starts_with(Section::Entries.name().bytes());
+        Ok(element.filter(is_block).map(Block::of))
+    }
+
+    /// Returns the entries with these IDs. The caller pays for each entry that it takes.
+    pub(super) fn entries(
+        self,
+        ids: RangeInclusive<Id>,
+    ) -> Outcome<impl DoubleEndedIterator<Item = Entry<'a>> + use<'a>> {
+        self.execution.spend(BLOCK_STEPS)?;
+        // Only the header comes before the blocks.
+        let start = self.rank_behind_block_of(*ids.start()).saturating_sub(1).max(1);
+        let blocks = self.elements.range(start..self.rank_behind_block_of(*ids.end()).max(start));
+        Ok(blocks.map(Block::of).flat_map(move |block| {
+            Vec::from_iter(block.entries().filter(|entry| ids.contains(&entry.id)))
+        }))
+    }
+
+    pub(super) fn entries_after(
+        self,
+        id: Id,
+    ) -> Outcome<impl Iterator<Item = Entry<'a>> + use<'a>> {
+        Ok(self.entries(id..=Id::MAX)?.filter(move |entry| entry.id > id))
+    }
+
+    fn entry(self, id: Id) -> Outcome<Option<Entry<'a>>> {
+        Ok(self.block_of(id)?.and_then(|block| block.entries().find(|entry| entry.id == id)))
+    }
+
     pub(super) fn has_entry(self, id: Id) -> Outcome<bool> {
-        Ok(self.get(&Section::Entries.name().and_id(id))?.is_some())
+        Ok(self.entry(id)?.is_some())
     }
 
     pub(super) fn group(self, name: &[u8]) -> Outcome<Option<Group>> {
@@ -234,10 +283,6 @@ impl<'a> Stream<'a> {
         start..end.max(start)
     }
 
-    pub(super) fn entry_ranks(self) -> Range<usize> {
-        self.ranks(&Section::Entries.name())
-    }
-
     /// Returns the IDs with which the names of these elements end. It costs no steps.
     pub(super) fn ids(self, ranks: Range<usize>) -> impl DoubleEndedIterator<Item = Id> + use<'a> {
         self.elements.range(ranks).map(|[name, _]| Id::at_end_of(name))
@@ -260,40 +305,41 @@ impl<'a> Stream<'a> {
     }
 
     pub(super) fn counters(self) -> Outcome<Counters> {
-        let ranks = self.entry_ranks();
-        let first_id = self.ids(ranks.clone()).next().unwrap_or_default();
-        Ok(Counters { header: self.header()?, len: ranks.len(), first_id })
+        let first = self.blocks().next().and_then(|block| block.entries().next());
+        Ok(Counters { header: self.header()?, first_id: first.map_or(Id::ZERO, |entry| entry.id) })
     }
 
     /// Writes the ID and the fields of an entry. The fields of a deleted entry are null.
     pub(super) fn write_entry(self, id: Id, reply: &mut ReplyWriter) -> Outcome {
-        self.write_fields(id, self.get(&Section::Entries.name().and_id(id))?, reply)
+        self.write_fields(id, self.entry(id)?, reply)
     }
 
     /// Writes an array of entries.
     pub(super) fn write_entries(
         self,
-        entries: impl ExactSizeIterator<Item = Element<'a>>,
+        entries: impl Iterator<Item = Entry<'a>>,
         reply: &mut ReplyWriter,
     ) -> Outcome {
-        self.execution.spend(entries.len())?;
-        reply.array(entries.len());
-        for [name, fields] in entries {
-            self.write_fields(Id::at_end_of(name), Some(fields), reply)?;
+        let (position, mut count) = (reply.len_bytes(), 0);
+        for entry in entries {
+            self.write_fields(entry.id, Some(entry), reply)?;
+            count += 1;
         }
+        reply.insert_array(position, count);
         Ok(())
     }
 
-    fn write_fields(self, id: Id, fields: Option<&[u8]>, reply: &mut ReplyWriter) -> Outcome {
+    fn write_fields(self, id: Id, entry: Option<Entry<'_>>, reply: &mut ReplyWriter) -> Outcome {
         reply.array(2);
         id.write(reply);
-        let Some(fields) = fields.map(Command::decode) else {
+        let Some(entry) = entry else {
             reply.null_array();
             return Ok(());
         };
-        self.execution.spend(fields.len() + fields.encoded().len() / STEP_BYTES)?;
-        reply.array(fields.len());
-        for word in fields.words() {
+        let word_count = 2 * entry.fields().count();
+        self.execution.spend(1 + word_count + entry.len_bytes() / STEP_BYTES)?;
+        reply.array(word_count);
+        for word in entry.fields().flatten() {
             reply.bulk(word);
         }
         Ok(())
@@ -304,29 +350,30 @@ impl<'a> Stream<'a> {
 impl Counters {
     /// Whether `XDEL` has left a gap between the entries, at `id` or later.
     fn has_gap_from(&self, id: Id) -> bool {
-        self.len > 0 && self.header.max_deleted_id >= id.max(self.first_id)
+        self.header.len > 0 && self.header.max_deleted_id >= id.max(self.first_id)
     }
 
     /// Returns how many entries were ever added up to `id`. This is known only at the two ends.
-    fn added_up_to(&self, id: Id) -> Option<i64> {
+    pub(super) fn added_up_to(&self, id: Id) -> Option<i64> {
         let Header { last_id, entries_added, .. } = self.header;
-        if entries_added == 0 || id == last_id || (self.len == 0 && id < last_id) {
+        if entries_added == 0 || id == last_id || (self.header.len == 0 && id < last_id) {
             return Some(entries_added);
         }
         if id > last_id || id > self.first_id || self.has_gap_from(Id::ZERO) {
             return None;
         }
-        let removed = entries_added.wrapping_sub(self.len as i64);
+        let removed = entries_added.wrapping_sub(self.header.len as i64);
         Some(removed.wrapping_add((id == self.first_id).into()))
     }
 
     /// Moves a group to the next entry, which has this ID.
     pub(super) fn advance(&self, group: &mut Group, id: Id) {
         group.last_id = id;
-        group.entries_read = match group.entries_read {
+        let entries_read = match group.entries_read {
             Some(count) if !self.has_gap_from(id) => Some(count.wrapping_add(1)),
             _ => self.added_up_to(id),
         };
+        group.entries_read = entries_read.filter(|count| *count != UNKNOWN);
     }
 
     /// Returns the number of entries that the group has not yet read, if it is known.

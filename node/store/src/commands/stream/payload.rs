@@ -7,9 +7,10 @@
 
 use std::collections::BTreeMap;
 
+use super::block::{Block, BlockBuf};
 use super::editor::{StreamEditor, edit};
 use super::id::Id;
-use super::layout::{Clock, Consumer, Group, Header, Pending, Section, Stream, damaged};
+use super::layout::{Clock, Consumer, Group, Header, Pending, Section, Stream, UNKNOWN, damaged};
 use crate::commands::prelude::*;
 use crate::commands::rdb::listpack::{Items, Listpack};
 use crate::commands::rdb::{BYTES_PER_STEP, Reader, Writer, bad_format, require};
@@ -18,11 +19,16 @@ use crate::resp::{Command, CommandBuf};
 // The flags of an entry.
 const DELETED: i64 = 1;
 const SHARED_NAMES: i64 = 2;
-/// Stands for an unknown `entries_read`.
-const UNKNOWN: i64 = -1;
-const NODE_ENTRIES_MAX: usize = 100;
-/// Only a node with a single entry has longer fields.
-const NODE_BYTES_MAX: usize = 4096;
+
+/// The first release of Redis that writes a form of streams.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::commands) enum Release {
+    Redis5,
+    /// Adds the counters for `entries-read` and `lag`.
+    Redis7,
+    /// Adds a second time to each consumer.
+    Redis7_2,
+}
 
 pub(in crate::commands) fn dump(
     view: View<'_>,
@@ -30,14 +36,13 @@ pub(in crate::commands) fn dump(
     out: &mut Writer<'_>,
 ) -> Outcome {
     let stream = Stream { elements, execution: view.execution };
-    let lengths = node_lengths(stream)?;
-    let mut entries = elements.range(stream.entry_ranks());
-    out.count(lengths.len());
-    for length in lengths {
-        write_node(&Vec::from_iter(entries.by_ref().take(length)), out)?;
+    out.count(stream.blocks().len());
+    for block in stream.blocks() {
+        view.spend(2 * block.len())?;
+        write_node(block, out)?;
     }
     let counters = stream.counters()?;
-    out.count(counters.len);
+    out.count(counters.header.len);
     for id in [counters.header.last_id, counters.first_id, counters.header.max_deleted_id] {
         write_id(id, out);
     }
@@ -51,46 +56,26 @@ pub(in crate::commands) fn dump(
     Ok(())
 }
 
-/// Divides the entries into nodes. Returns the number of entries in each node.
-fn node_lengths(stream: Stream<'_>) -> Outcome<Vec<usize>> {
-    let (mut lengths, mut node_bytes) = (Vec::new(), 0);
-    for [_, fields] in stream.elements.range(stream.entry_ranks()) {
-        stream.execution.spend(2 + fields.len() / STEP_BYTES)?;
-        node_bytes += fields.len();
-        match lengths.last_mut() {
-            Some(last) if *last < NODE_ENTRIES_MAX && node_bytes <= NODE_BYTES_MAX => *last += 1,
-            _ => {
-                lengths.push(1);
-                node_bytes = fields.len();
-            }
-        }
-    }
-    Ok(lengths)
-}
-
-/// The names of the first entry are the shared names.
-fn write_node(entries: &[Element<'_>], out: &mut Writer<'_>) -> Outcome {
-    let [first_name, first_fields] = *entries.first().ok_or_else(damaged)?;
-    let (base, shared) = (Id::at_end_of(first_name), Command::decode(first_fields));
-    let mut node = Listpack::default();
-    for number in [entries.len(), 0, shared.len() / 2] {
+/// Each block becomes one node.
+fn write_node(block: Block<'_>, out: &mut Writer<'_>) -> Outcome {
+    let (base, mut node) = (block.base, Listpack::default());
+    for number in [block.len(), 0, block.shared_names().count()] {
         node.integer(number as i64);
     }
-    for name in shared.words().step_by(2) {
+    for name in block.shared_names() {
         node.string(name);
     }
     node.integer(0);
-    for [name, fields] in entries {
-        let (id, fields) = (Id::at_end_of(name), Command::decode(fields));
-        let shares = fields.words().step_by(2).eq(shared.words().step_by(2));
-        let pair_count = fields.len() as i64 / 2;
+    for entry in block.entries() {
+        let (id, shares) = (entry.id, entry.has_shared_names());
+        let pair_count = entry.fields().count() as i64;
         node.integer(if shares { SHARED_NAMES } else { 0 });
         node.integer(id.ms().wrapping_sub(base.ms()) as i64);
         node.integer(id.sequence().wrapping_sub(base.sequence()) as i64);
         if !shares {
             node.integer(pair_count);
         }
-        for [name, value] in fields.words().groups().ok_or_else(damaged)? {
+        for [name, value] in entry.fields() {
             if !shares {
                 node.string(name);
             }
@@ -133,17 +118,27 @@ fn write_group(stream: Stream<'_>, group: Group, clock: Clock, out: &mut Writer<
 }
 
 /// Creates the stream of a key that does not exist.
-pub(in crate::commands) fn restore(db: &mut Db<'_>, key: &[u8], input: &mut Reader<'_>) -> Outcome {
-    let mut builder = Builder { db, key, top_id: Id::ZERO, len: 0 };
+pub(in crate::commands) fn restore(
+    db: &mut Db<'_>,
+    key: &[u8],
+    release: Release,
+    input: &mut Reader<'_>,
+) -> Outcome {
+    let mut builder = Builder { db, key, release, last_block: None, top_id: Id::ZERO, len: 0 };
     for _ in 0..input.number()? {
         let base = input.string()?;
         require(base.len() == size_of::<Id>())?;
         builder.add_node(Id::at_end_of(&base), &input.string()?)?;
     }
-    let (len, last_id, _first_id) = (input.number()?, read_id(input)?, read_id(input)?);
-    let (max_deleted_id, entries_added) = (read_id(input)?, input.number()? as i64);
+    builder.finish_block()?;
+    let (len, last_id) = (input.number()? as usize, read_id(input)?);
     require(len == builder.len && last_id >= builder.top_id)?;
-    let header = Header { last_id, max_deleted_id, entries_added, last_number: 0 };
+    let mut header = Header { len, last_id, entries_added: len as i64, ..Header::default() };
+    if release >= Release::Redis7 {
+        let _first_id = read_id(input)?;
+        header.max_deleted_id = read_id(input)?;
+        header.entries_added = input.number()? as i64;
+    }
     builder.edit(|editor| editor.set_header(header))?;
     for _ in 0..input.number()? {
         builder.add_group(input)?;
@@ -166,9 +161,12 @@ fn read_integer(items: &mut Items<'_>) -> Outcome<i64> {
 struct Builder<'a, 'b> {
     db: &'a mut Db<'b>,
     key: &'a [u8],
+    release: Release,
+    /// The block that gets the next entry. It is stored only when it is complete.
+    last_block: Option<BlockBuf>,
     /// The ID of the last entry so far.
     top_id: Id,
-    len: u64,
+    len: usize,
 }
 
 impl Builder<'_, '_> {
@@ -205,13 +203,26 @@ impl Builder<'_, '_> {
             };
             let _item_count = read_integer(items)?;
             if flags & DELETED == 0 {
-                require(id > self.top_id)?;
-                self.edit(|editor| editor.add_entry(id, fields.as_command().encoded()))?;
-                self.top_id = id;
-                self.len += 1;
+                self.add_entry(id, fields.as_command())?;
             }
         }
-        require(u64::try_from(live_count) == Ok(self.len - len_before))
+        require(usize::try_from(live_count) == Ok(self.len - len_before))
+    }
+
+    fn add_entry(&mut self, id: Id, fields: Command<'_>) -> Outcome {
+        require(id > self.top_id)?;
+        if self.last_block.as_ref().is_some_and(|block| !block.as_block().has_room(fields)) {
+            self.finish_block()?;
+        }
+        self.last_block.get_or_insert_with(|| BlockBuf::new(id, fields)).push(id, fields);
+        self.top_id = id;
+        self.len += 1;
+        Ok(())
+    }
+
+    fn finish_block(&mut self) -> Outcome {
+        let Some(block) = self.last_block.take() else { return Ok(()) };
+        self.edit(|editor| editor.set_block(&block))
     }
 
     /// Without shared `names`, `items` has a name before each value.
@@ -238,7 +249,11 @@ impl Builder<'_, '_> {
     /// Each pending entry of the group must belong to exactly one consumer.
     fn add_group(&mut self, input: &mut Reader<'_>) -> Outcome {
         let (name, last_id) = (input.string()?, read_id(input)?);
-        let entries_read = Some(input.number()? as i64).filter(|count| *count != UNKNOWN);
+        let entries_read = if self.release >= Release::Redis7 {
+            Some(input.number()? as i64).filter(|count| *count != UNKNOWN)
+        } else {
+            Stream::open(self.db.view(), self.key)?.counters()?.added_up_to(last_id)
+        };
         let group = self.edit(|editor| {
             require(editor.view().group(&name)?.is_none())?;
             let group = Group { number: editor.new_number()?, last_id, entries_read };
@@ -254,6 +269,9 @@ impl Builder<'_, '_> {
         }
         for _ in 0..input.number()? {
             let (name, seen_ms) = (input.string()?, self.read_time(input)?);
+            if self.release >= Release::Redis7_2 {
+                let _active_ms = self.read_time(input)?;
+            }
             self.edit(|editor| {
                 require(editor.view().consumer(group, &name)?.is_none())?;
                 // A new consumer gets the time of this clock.

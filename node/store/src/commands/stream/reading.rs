@@ -1,10 +1,13 @@
 //! `XREAD` and `XREADGROUP`, which read several streams at once.
 
-use super::editor::{StreamEditor, edit};
+use super::editor::{StreamEditor, edit_as_consumer};
 use super::groups::key_and_group;
 use super::id::Id;
-use super::layout::{Group, Pending, Section, Stream, damaged};
+use super::layout::{Group, Pending, Stream, damaged};
 use crate::commands::prelude::*;
+
+/// `XREADGROUP` checks the memory whenever it has made this many entries pending.
+const DELIVERIES_PER_CHECK: usize = 1024;
 
 struct Request<'a> {
     /// The most entries from each stream.
@@ -132,9 +135,8 @@ pub(super) fn xread(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWri
             }
             _ => Id::parse(id)?,
         };
-        let ranks = stream.ranks_after(&Section::Entries.name(), after);
-        if !ranks.is_empty() {
-            let entries = stream.elements.range(ranks).take(request.count);
+        let mut entries = stream.entries_after(after)?.take(request.count).peekable();
+        if entries.peek().is_some() {
             stream.write_entries(entries, served.begin(key))?;
         }
     }
@@ -147,22 +149,26 @@ pub(super) fn xreadgroup(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWr
     let request = Request::read(args, true)?;
     let (mut db, mut served) = (db.open()?, Served::new(reply));
     for (key, id) in request.streams() {
-        edit(&mut db, key, |editor| {
-            let suffix = " in XREADGROUP with GROUP option";
-            let group = key_and_group(editor.view(), key, request.group, suffix)?;
-            if let Some(after) = history_start(id)? {
-                return deliver_again(editor, &request, group, after, served.begin(key));
-            }
-            let stream = editor.view();
-            let ranks = stream.ranks_after(&Section::Entries.name(), group.last_id);
-            if ranks.is_empty() {
-                return Ok(());
-            }
-            let ids = stream.first_ids(ranks.clone(), request.count)?;
-            stream
-                .write_entries(stream.elements.range(ranks).take(ids.len()), served.begin(key))?;
-            record_delivery(editor, &request, group, &ids)
-        })?;
+        let stream = Stream::open(db.view(), key)?;
+        let suffix = " in XREADGROUP with GROUP option";
+        let mut group = key_and_group(stream, key, request.group, suffix)?;
+        if let Some(after) = history_start(id)? {
+            edit_as_consumer(&mut db, key, |editor| {
+                deliver_again(editor, &request, group, after, served.begin(key))
+            })?;
+            continue;
+        }
+        let mut entries = stream.entries_after(group.last_id)?.take(request.count).peekable();
+        if entries.peek().is_none() {
+            continue;
+        }
+        let mut ids = Vec::new();
+        stream.write_entries(entries.inspect(|entry| ids.push(entry.id)), served.begin(key))?;
+        for ids in ids.chunks(DELIVERIES_PER_CHECK) {
+            edit_as_consumer(&mut db, key, |editor| {
+                record_delivery(editor, &request, &mut group, ids)
+            })?;
+        }
     }
     served.finish(&request, reply)
 }
@@ -185,19 +191,19 @@ fn history_start(text: &[u8]) -> Outcome<Option<Id>> {
 fn record_delivery(
     editor: &mut StreamEditor<'_, '_>,
     request: &Request<'_>,
-    mut group: Group,
+    group: &mut Group,
     ids: &[Id],
 ) -> Outcome {
-    let owner = editor.see_consumer(group, request.consumer)?.number;
+    let owner = editor.see_consumer(*group, request.consumer)?.number;
     let pending = Pending { owner, delivered_ms: editor.clock.now_ms, delivery_count: 1 };
     let counters = editor.view().counters()?;
     for &id in ids {
-        counters.advance(&mut group, id);
+        counters.advance(group, id);
         if request.needs_ack {
-            editor.set_pending(group, id, pending)?;
+            editor.set_pending(*group, id, pending)?;
         }
     }
-    editor.set_group(request.group, group)
+    editor.set_group(request.group, *group)
 }
 
 /// Writes the pending entries of the consumer that follow `after`.

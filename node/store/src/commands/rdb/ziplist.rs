@@ -1,0 +1,54 @@
+//! A *ziplist* is the compact list that Redis used before 7.0. It has its length in bytes and the offset
+//! of its last item, each as a u32, the number of its items as a u16, the items, and an end mark. Each
+//! item begins with the length of the item before it.
+
+use std::borrow::Cow;
+
+use bytes::Buf;
+
+const END: u8 = 0xff;
+/// The number in the header if there are too many items for a u16.
+const MANY: u16 = u16::MAX;
+/// Says that the length of the item before follows as a u32.
+const LONG_PREVIOUS: u8 = 0xfe;
+
+/// Returns `None` if the ziplist is damaged.
+pub(in crate::commands) fn items(ziplist: &[u8]) -> Option<impl Iterator<Item = Cow<'_, [u8]>>> {
+    let mut rest = ziplist.strip_suffix(&[END])?;
+    let (length, _last_offset) = (rest.try_get_u32_le().ok()?, rest.try_get_u32_le().ok()?);
+    let count = rest.try_get_u16_le().ok()?;
+    let (mut unchecked, mut found) = (rest, 0);
+    while !unchecked.is_empty() {
+        take_item(&mut unchecked)?;
+        found += 1;
+    }
+    let has_count = count == MANY || usize::from(count) == found;
+    let is_whole = has_count && length as usize == ziplist.len();
+    is_whole.then(|| std::iter::from_fn(move || take_item(&mut rest)))
+}
+
+fn take_item<'a>(rest: &mut &'a [u8]) -> Option<Cow<'a, [u8]>> {
+    if rest.try_get_u8().ok()? == LONG_PREVIOUS {
+        rest.try_get_u32_le().ok()?;
+    }
+    let length = match rest.try_get_u8().ok()? {
+        short @ ..0x40 => short.into(),
+        high @ ..0x80 => u16::from_be_bytes([high & 0x3f, rest.try_get_u8().ok()?]).into(),
+        0x80 => rest.try_get_u32().ok()? as usize,
+        first => return Some(Cow::Owned(take_integer(first, rest)?.to_string().into_bytes())),
+    };
+    rest.split_off(..length).map(Cow::Borrowed)
+}
+
+fn take_integer(first: u8, rest: &mut &[u8]) -> Option<i64> {
+    Some(match first {
+        0xc0 => rest.try_get_i16_le().ok()?.into(),
+        0xd0 => rest.try_get_i32_le().ok()?.into(),
+        0xe0 => rest.try_get_i64_le().ok()?,
+        // The shifts extend the sign of a number with 24 bits.
+        0xf0 => (rest.try_get_uint_le(3).ok()? as i64) << 40 >> 40,
+        small @ 0xf1..=0xfd => (small - 0xf1).into(),
+        0xfe => rest.try_get_i8().ok()?.into(),
+        _ => return None,
+    })
+}

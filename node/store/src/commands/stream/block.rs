@@ -1,0 +1,210 @@
+//! A *block* holds neighbouring entries of a stream, and is one element of its collection. The name of
+//! the element ends with the *base*: the ID of the entry with which the block began.
+//!
+//! The value has the number of entries as a u8, the *shared names*, and the entries. The shared names
+//! are the field names of the entry with which the block began. An entry has these parts:
+//!
+//! 1. The milliseconds of its ID minus those of the base, and its sequence number.
+//! 2. Twice the length of part 3, plus 1 if the entry has the shared names.
+//! 3. Its values. Without the shared names, each value follows its name.
+//!
+//! Each byte of a number has 7 of its bits, the lowest ones first. A string follows its length.
+
+use bytes::Buf;
+
+use super::id::Id;
+use crate::keyspace::Element;
+use crate::resp::Command;
+
+/// The same as in Redis, because clients see it when they trim with `~`.
+pub(super) const ENTRIES_MAX: usize = 100;
+/// Only a block with a single entry or with long shared names is longer, because each `XADD` copies
+/// and hashes one block. With its name, such a block fills an allocation of 1 KiB.
+const BYTES_MAX: usize = 995;
+/// Long shared names need more entries to pay off.
+const BYTES_WITH_LONG_NAMES_MAX: usize = BYTES_MAX + (3 << 10);
+/// Marks each byte of a number except the last one.
+const MORE: u8 = 0x80;
+
+#[derive(Clone, Copy)]
+pub(super) struct Block<'a> {
+    pub(super) base: Id,
+    pub(super) bytes: &'a [u8],
+}
+
+/// A [`Block`] that owns its bytes.
+pub(super) struct BlockBuf {
+    base: Id,
+    bytes: Vec<u8>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Entry<'a> {
+    pub(super) id: Id,
+    shared_names: Option<&'a [u8]>,
+    strings: &'a [u8],
+}
+
+fn put_number(out: &mut Vec<u8>, mut number: u64) {
+    while number >= MORE.into() {
+        out.push(number as u8 | MORE);
+        number >>= 7;
+    }
+    out.push(number as u8);
+}
+
+fn take_number(rest: &mut &[u8]) -> Option<u64> {
+    let mut number = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let byte = rest.try_get_u8().ok()?;
+        number |= u64::from(byte & !MORE) << shift;
+        if byte < MORE {
+            return Some(number);
+        }
+    }
+    None
+}
+
+fn put_string(out: &mut Vec<u8>, string: &[u8]) {
+    put_number(out, string.len() as u64);
+    out.extend_from_slice(string);
+}
+
+fn take_string<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = take_number(rest)?;
+    rest.split_off(..length as usize)
+}
+
+/// Returns the number of bytes that [`put_string`] writes.
+fn encoded_len(string: &[u8]) -> usize {
+    1 + string.len().max(1).ilog2() as usize / 7 + string.len()
+}
+
+fn strings(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> + Clone {
+    std::iter::from_fn(move || take_string(&mut rest))
+}
+
+impl<'a> Block<'a> {
+    pub(super) fn of([name, bytes]: Element<'a>) -> Block<'a> {
+        Block { base: Id::at_end_of(name), bytes }
+    }
+
+    pub(super) fn len(self) -> usize {
+        self.bytes.first().map_or(0, |len| (*len).into())
+    }
+
+    /// Returns the bytes of the shared names, and those of the entries.
+    fn parts(self) -> (&'a [u8], &'a [u8]) {
+        let mut rest = self.bytes.get(1..).unwrap_or_default();
+        (take_string(&mut rest).unwrap_or_default(), rest)
+    }
+
+    pub(super) fn shared_names(self) -> impl Iterator<Item = &'a [u8]> + Clone {
+        strings(self.parts().0)
+    }
+
+    pub(super) fn entries(self) -> impl Iterator<Item = Entry<'a>> {
+        let (names, mut rest) = self.parts();
+        std::iter::from_fn(move || {
+            let ms = self.base.ms().wrapping_add(take_number(&mut rest)?);
+            let id = Id::new(ms, take_number(&mut rest)?);
+            let head = take_number(&mut rest)?;
+            let strings = rest.split_off(..head as usize / 2)?;
+            Some(Entry { id, shared_names: (head % 2 == 1).then_some(names), strings })
+        })
+    }
+
+    /// Whether one more entry fits. `fields` has names and values in turn.
+    pub(super) fn has_room(self, fields: Command<'_>) -> bool {
+        /// The usual length of the three numbers of an entry.
+        const NUMBERS_BYTES: usize = 8;
+        let bytes_max = (8 * self.parts().0.len()).clamp(BYTES_MAX, BYTES_WITH_LONG_NAMES_MAX);
+        let values_bytes: usize = fields.words().skip(1).step_by(2).map(encoded_len).sum();
+        let names_bytes = match self.shares_names(fields) {
+            true => 0,
+            false => fields.words().step_by(2).map(encoded_len).sum(),
+        };
+        let bytes = self.bytes.len() + NUMBERS_BYTES + names_bytes + values_bytes;
+        self.len() < ENTRIES_MAX && bytes <= bytes_max
+    }
+
+    fn shares_names(self, fields: Command<'_>) -> bool {
+        fields.words().step_by(2).eq(self.shared_names())
+    }
+
+    /// Returns a copy, with capacity for one more entry.
+    pub(super) fn to_buf(self) -> BlockBuf {
+        let mut bytes = Vec::with_capacity(BYTES_MAX);
+        bytes.extend_from_slice(self.bytes);
+        BlockBuf { base: self.base, bytes }
+    }
+
+    /// Returns a copy that has only the entries for which `stays` is true.
+    pub(super) fn filtered(self, mut stays: impl FnMut(Id) -> bool) -> BlockBuf {
+        let mut copy = BlockBuf::with_names(self.base, self.parts().0);
+        for entry in self.entries().filter(|entry| stays(entry.id)) {
+            copy.begin_entry(entry.id, entry.strings.len(), entry.has_shared_names());
+            copy.bytes.extend_from_slice(entry.strings);
+        }
+        copy
+    }
+}
+
+impl BlockBuf {
+    /// Returns a block without entries, which is made for this first entry.
+    pub(super) fn new(id: Id, fields: Command<'_>) -> BlockBuf {
+        let mut names = Vec::new();
+        for name in fields.words().step_by(2) {
+            put_string(&mut names, name);
+        }
+        BlockBuf::with_names(id, &names)
+    }
+
+    fn with_names(base: Id, names: &[u8]) -> BlockBuf {
+        let mut bytes = Vec::with_capacity(BYTES_MAX);
+        bytes.push(0);
+        put_string(&mut bytes, names);
+        BlockBuf { base, bytes }
+    }
+
+    pub(super) fn as_block(&self) -> Block<'_> {
+        Block { base: self.base, bytes: &self.bytes }
+    }
+
+    /// Appends an entry. Its ID must be the highest.
+    pub(super) fn push(&mut self, id: Id, fields: Command<'_>) {
+        let shares = self.as_block().shares_names(fields);
+        let stored = fields.words().skip(shares.into()).step_by(1 + usize::from(shares));
+        self.begin_entry(id, stored.clone().map(encoded_len).sum(), shares);
+        for string in stored {
+            put_string(&mut self.bytes, string);
+        }
+    }
+
+    fn begin_entry(&mut self, id: Id, strings_bytes: usize, has_shared_names: bool) {
+        self.bytes[0] += 1;
+        put_number(&mut self.bytes, id.ms().wrapping_sub(self.base.ms()));
+        put_number(&mut self.bytes, id.sequence());
+        put_number(&mut self.bytes, 2 * strings_bytes as u64 + u64::from(has_shared_names));
+    }
+}
+
+impl<'a> Entry<'a> {
+    pub(super) fn has_shared_names(self) -> bool {
+        self.shared_names.is_some()
+    }
+
+    /// Returns each name with its value.
+    pub(super) fn fields(self) -> impl Iterator<Item = Element<'a>> {
+        let (mut names, mut rest) = (self.shared_names, self.strings);
+        std::iter::from_fn(move || {
+            let name = take_string(names.as_mut().unwrap_or(&mut rest))?;
+            Some([name, take_string(&mut rest)?])
+        })
+    }
+
+    /// About the length of all names and values.
+    pub(super) fn len_bytes(self) -> usize {
+        self.shared_names.map_or(0, <[u8]>::len) + self.strings.len()
+    }
+}
