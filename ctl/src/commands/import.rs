@@ -19,7 +19,7 @@ use crate::ui::Unit;
 
 /// Copy the data of a Redis server into the cluster.
 ///
-/// Copies keys of all types, with their expiry times. Lists and streams must come from Redis 7.0.
+/// Copies keys of all types, with their expiry times. Streams of Redis 8.6 and later are not supported.
 /// Each string, list and stream must fit into one command. If a key cannot be copied, nothing is
 /// imported, unless `--skip-unsupported` leaves such keys out. Stop the writers first, because keys
 /// that change during the import may have their old or their new value.
@@ -261,13 +261,13 @@ impl Survey {
 
 /// Returns the reason why a key cannot be copied. `value` is the reply to `STRLEN` or `DUMP`.
 fn obstacle(kind: &str, value: Option<Reply>, value_bytes_max: usize) -> Option<String> {
-    /// A payload of Redis 7.0 ends with this version, and a checksum of 8 bytes.
-    const RDB_VERSION: [u8; 2] = [10, 0];
     let value_bytes = match value {
         Some(Reply::Integer(length)) => length as usize,
         Some(Reply::Bulk(payload)) => {
-            if !payload.last_chunk::<10>().is_some_and(|end| end.starts_with(&RDB_VERSION)) {
-                return Some(format!("keys of type {kind} can be copied only from Redis 7.0"));
+            if !has_known_form(&payload) {
+                return Some(format!(
+                    "the server has keys of type {kind} in a form that is too new"
+                ));
             }
             payload.len()
         }
@@ -281,6 +281,12 @@ fn obstacle(kind: &str, value: Option<Reply>, value_bytes_max: usize) -> Option<
     };
     (value_bytes > value_bytes_max)
         .then(|| format!("a {kind} must fit into one command, whose limit is `command_bytes_max`"))
+}
+
+/// Whether `RESTORE` in the cluster reads this reply to `DUMP` (`node/store/src/commands/dump.rs`). The
+/// first byte names the form. The last bytes are the RDB version, and a checksum of 8 bytes.
+fn has_known_form(payload: &[u8]) -> bool {
+    matches!(payload, [0..=21, .., 0..=14 | 80, 0, _, _, _, _, _, _, _, _])
 }
 
 fn of_types(keys: &[(Vec<u8>, String)], kinds: &[&str]) -> Vec<Vec<u8>> {
@@ -491,11 +497,15 @@ mod tests {
 
     #[test]
     fn keys_that_cannot_be_copied_have_a_reason() {
-        let dump = |version| Some(Reply::Bulk(vec![1, version, 0, 7, 7, 7, 7, 7, 7, 7, 7].into()));
-        assert_eq!(obstacle("list", dump(10), 11), None);
+        let dump = |form, version| {
+            Some(Reply::Bulk(vec![form, version, 0, 7, 7, 7, 7, 7, 7, 7, 7].into()))
+        };
+        assert_eq!(obstacle("list", dump(14, 9), 11), None);
+        assert_eq!(obstacle("stream", dump(21, 80), 11), None);
         assert_eq!(obstacle("zset", None, 0), None);
-        assert!(obstacle("list", dump(10), 10).unwrap().contains("one command"));
-        assert!(obstacle("stream", dump(11), 11).unwrap().contains("only from Redis 7.0"));
+        assert!(obstacle("list", dump(18, 10), 10).unwrap().contains("one command"));
+        assert!(obstacle("stream", dump(27, 14), 11).unwrap().contains("too new"));
+        assert!(obstacle("list", dump(18, 15), 11).unwrap().contains("too new"));
         assert!(obstacle("ReJSON-RL", None, 11).unwrap().contains("type ReJSON-RL"));
     }
 }
