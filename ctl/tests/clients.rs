@@ -147,15 +147,14 @@ pub(crate) fn node_js(argument: &str) -> Option<Command> {
     is_installed("node-redis", "sh", &["-c", test]).then_some(command)
 }
 
-/// Finds a Python with redis-py. Tries `python3` from PATH first, then `/usr/bin/python3`, because
-/// only the latter finds the packages of Debian.
+/// Returns the Python with redis-py that `.ci/setup` installs.
 pub(crate) fn python() -> Option<&'static str> {
-    let has_redis = |python: &&str| works(python, &["-c", "import redis.cluster"]);
-    let found = ["python3", "/usr/bin/python3"].into_iter().find(has_redis);
-    if found.is_none() {
-        skipped("no python3 has redis (Debian: apt-get install python3-redis)");
+    let python = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/python/bin/python3");
+    let has_redis = works(python, &["-c", "import redis"]);
+    if !has_redis {
+        skipped("redis-py is not installed (make test-setup)");
     }
-    found
+    has_redis.then_some(python)
 }
 
 /// Runs `redis-cli`, and returns its output without the last line break.
@@ -181,17 +180,7 @@ pub(crate) fn redis_rs_builder(nodes: impl IntoIterator<Item = String>) -> Clust
 #[tokio::test]
 async fn redis_py() {
     let Some(python) = python() else { return };
-    // After the leader was killed, redis-py must refresh its list of nodes. Versions before 4.4
-    // cannot do this while the first node is down: they fail with "cannot pickle '_thread.lock'
-    // object". The cluster cannot prevent this, so the test restarts the killed leader for these
-    // versions.
-    let can_ask =
-        "import redis; assert tuple(map(int, redis.__version__.split('.')[:2])) >= (4, 4)";
-    let killed = match works(python, &["-c", can_ask]) {
-        true => Killed::StaysAway,
-        false => Killed::ComesBack,
-    };
-    through_a_leader_change("redis-py", script(python, "redis_py.py"), killed).await;
+    through_a_leader_change("redis-py", script(python, "redis_py.py"), Killed::StaysAway).await;
 }
 
 #[tokio::test]

@@ -140,7 +140,7 @@ async fn redis_cli_sees_a_standalone_redis_at_every_node() {
         assert_eq!(with(&["ROLE"]).lines().next(), Some("master"));
         assert!(with(&["INFO", "server"]).contains("redis_mode:standalone"));
         assert!(with(&["INFO", "replication"]).contains("role:master"));
-        assert!(with(&["INFO", "cluster"]).contains("cluster_enabled:1"));
+        assert!(with(&["INFO", "cluster"]).contains("cluster_enabled:0"));
         assert!(with(&["CLUSTER", "INFO"]).contains("cluster_state:ok"));
         assert_eq!(with(&["SELECT", "0"]), "OK");
         assert_eq!(with(&["SELECT", "15"]), "OK");

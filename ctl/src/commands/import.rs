@@ -12,7 +12,7 @@ use proof::resp::Reply;
 use serde_json::json;
 
 use self::functions::Functions;
-use self::source::{Database, REPLY_WITHIN, Source, ask, cannot_read, is_from_redis_7_0};
+use self::source::{Database, REPLY_WITHIN, Source, ask, cannot_read};
 use super::call::unless_blocked;
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
@@ -21,8 +21,8 @@ use crate::ui::Unit;
 
 /// Copy the data of a Redis server into the cluster.
 ///
-/// Copies keys of all types, with their expiry times, and functions. Lists, streams and functions
-/// must come from Redis 7.0.
+/// Copies keys of all types, with their expiry times, and functions. Streams of Redis 8.6 and later
+/// are not supported.
 /// Each string, list and stream must fit into one command. If a key cannot be copied, nothing is
 /// imported, unless `--skip-unsupported` leaves such keys out. Stop the writers first, because keys
 /// that change during the import may have their old or their new value.
@@ -282,8 +282,10 @@ fn obstacle(kind: &str, value: Option<Reply>, value_bytes_max: usize) -> Option<
     let value_bytes = match value {
         Some(Reply::Integer(length)) => length as usize,
         Some(Reply::Bulk(payload)) => {
-            if !is_from_redis_7_0(&payload) {
-                return Some(format!("keys of type {kind} can be copied only from Redis 7.0"));
+            if !has_known_form(&payload) {
+                return Some(format!(
+                    "the server has keys of type {kind} in a form that is too new"
+                ));
             }
             payload.len()
         }
@@ -297,6 +299,12 @@ fn obstacle(kind: &str, value: Option<Reply>, value_bytes_max: usize) -> Option<
     };
     (value_bytes > value_bytes_max)
         .then(|| format!("a {kind} must fit into one command, whose limit is `command_bytes_max`"))
+}
+
+/// Whether `RESTORE` in the cluster reads this reply to `DUMP` (`node/store/src/commands/dump.rs`). The
+/// first byte names the form. The last bytes are the RDB version, and a checksum of 8 bytes.
+fn has_known_form(payload: &[u8]) -> bool {
+    matches!(payload, [0..=21, .., 0..=14 | 80, 0, _, _, _, _, _, _, _, _])
 }
 
 fn of_types(keys: &[(Vec<u8>, String)], kinds: &[&str]) -> Vec<Vec<u8>> {
@@ -510,11 +518,15 @@ mod tests {
 
     #[test]
     fn keys_that_cannot_be_copied_have_a_reason() {
-        let dump = |version| Some(Reply::Bulk(vec![1, version, 0, 7, 7, 7, 7, 7, 7, 7, 7].into()));
-        assert_eq!(obstacle("list", dump(10), 11), None);
+        let dump = |form, version| {
+            Some(Reply::Bulk(vec![form, version, 0, 7, 7, 7, 7, 7, 7, 7, 7].into()))
+        };
+        assert_eq!(obstacle("list", dump(14, 9), 11), None);
+        assert_eq!(obstacle("stream", dump(21, 80), 11), None);
         assert_eq!(obstacle("zset", None, 0), None);
-        assert!(obstacle("list", dump(10), 10).unwrap().contains("one command"));
-        assert!(obstacle("stream", dump(11), 11).unwrap().contains("only from Redis 7.0"));
+        assert!(obstacle("list", dump(18, 10), 10).unwrap().contains("one command"));
+        assert!(obstacle("stream", dump(27, 14), 11).unwrap().contains("too new"));
+        assert!(obstacle("list", dump(18, 15), 11).unwrap().contains("too new"));
         assert!(obstacle("ReJSON-RL", None, 11).unwrap().contains("type ReJSON-RL"));
     }
 }

@@ -23,6 +23,6 @@ pub use keyspace::{DATABASES, HASH_SLOTS, hash_slot};
 pub use rule::{Rule, break_rules, broken_rules};
 pub use state::{
     Applying, DatabaseFigures, Limits, LoadError, Loader, MemoryIsFull, PastDeadline, Reading,
-    STEP_BYTES, STEPS_MAX, STORE_VERSION_FIRST, STORE_VERSION_NEWEST, SnapshotHead, Store,
-    StoreFigures, Unfinished,
+    STEP_BYTES, STEPS_MAX, STORE_VERSION_FIRST, STORE_VERSION_NEWEST, ScriptCounts, SnapshotHead,
+    Store, StoreFigures, Unfinished,
 };

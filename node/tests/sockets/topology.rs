@@ -24,7 +24,6 @@ fn follower_serves_plain_cluster_and_sentinel_clients_at_one_port() {
         assert!(parts.iter().all(|part| reply.contains(part)), "{command}: {reply}");
     };
     has("INFO", &["redis_mode:standalone", "cluster_enabled:0", "role:master", "loading:0"]);
-    has("INFO cluster", &["cluster_enabled:1"]);
     has("HELLO 3", &["mode\r\n$10\r\nstandalone", "role\r\n$6\r\nmaster"]);
     has("ROLE", &["*3\r\n$6\r\nmaster"]);
     let requests = "READONLY\r\nSET k v\r\nGET k\r\nREADWRITE";
@@ -59,6 +58,7 @@ fn ipv6_addresses_have_no_brackets_in_redirections() {
     site.configs.iter_mut().for_each(|config| config.behaviour.redirect = true);
     let cluster = Cluster::start(site);
     let port = cluster.leader_address().port();
+    assert!(text(cluster.leader_address(), "INFO").contains("cluster_enabled:1"));
     let follower = cluster.client_address(cluster.follower());
     assert_eq!(ask(follower, b"GET foo\r\n").unwrap(), format!("-MOVED 12182 ::1:{port}\r\n"));
 

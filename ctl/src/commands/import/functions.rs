@@ -3,7 +3,7 @@
 use proof::connection::{Command, Connection, command};
 use proof::resp::Reply;
 
-use super::source::{cannot_read, is_from_redis_7_0};
+use super::source::cannot_read;
 use crate::error::Result;
 
 /// A payload without libraries has only its version and its checksum.
@@ -28,9 +28,7 @@ impl Functions {
     fn of(reply: Option<Reply>, bytes_max: usize) -> Functions {
         match reply {
             Some(Reply::Bulk(payload)) if payload.len() > EMPTY_PAYLOAD_BYTES => {
-                if !is_from_redis_7_0(&payload) {
-                    Functions::Unsupported("functions can be copied only from Redis 7.0")
-                } else if payload.len() > bytes_max {
+                if payload.len() > bytes_max {
                     Functions::Unsupported(
                         "all functions must fit into one command, whose limit is `command_bytes_max`",
                     )
@@ -61,7 +59,7 @@ mod tests {
         assert_eq!(dump(b"", 11), Functions::None);
         assert_eq!(error("ERR unknown command 'FUNCTION'"), Functions::None);
         assert!(matches!(dump(b"ab", 10), Functions::Copied(_)));
-        for functions in [dump(b"ab", 11), dump(b"abc", 10), error("NOPERM no permissions")] {
+        for functions in [dump(b"abc", 10), error("NOPERM no permissions")] {
             assert!(matches!(functions, Functions::Unsupported(_)), "{functions:?}");
         }
     }

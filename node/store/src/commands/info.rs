@@ -21,8 +21,6 @@ struct Facts<'a> {
     cluster: ClusterView,
     activity: &'a Activity,
     unix_us: u128,
-    /// Whether the client has named the section `cluster`.
-    asks_for_cluster: bool,
 }
 
 type Section = fn(&Facts<'_>) -> String;
@@ -49,7 +47,6 @@ fn info(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
         cluster: context.server.cluster(),
         activity: context.activity,
         unix_us: context.server.wall_clock().as_micros(),
-        asks_for_cluster: is_asked("cluster"),
     };
     let wants_all = is_asked("all") || is_asked("everything");
     let wants_default = argv.len() == 1 || is_asked("default");
@@ -183,8 +180,10 @@ fn error_stats(facts: &Facts<'_>) -> String {
     errors.iter().map(|(code, count)| format!("errorstat_{code}:count={count}\r\n")).collect()
 }
 
+/// Many programs switch to a cluster client if they read 1, and lose `SELECT` and commands with several
+/// keys. Only the setting `redirect` needs such a client. Current cluster clients ignore the field.
 fn cluster(facts: &Facts<'_>) -> String {
-    lines(&[("cluster_enabled", &u8::from(facts.asks_for_cluster))])
+    lines(&[("cluster_enabled", &u8::from(facts.figures.settings.redirect))])
 }
 
 fn keyspace(facts: &Facts<'_>) -> String {

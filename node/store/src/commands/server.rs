@@ -52,7 +52,7 @@ fn parameters(context: &CommandContext<'_>) -> Vec<(&'static str, String)> {
         ("appendfsync", "always"),
         ("appendonly", "yes"),
         ("client-output-buffer-limit", ""),
-        ("cluster-enabled", "yes"),
+        ("cluster-enabled", if figures.settings.redirect { "yes" } else { "no" }),
         ("cluster-require-full-coverage", "yes"),
         ("databases", &*crate::DATABASES.to_string()),
         ("hash-max-listpack-entries", "128"),
