@@ -164,8 +164,8 @@ nemesis: ## inject all faults into real nodes for SECONDS (needs root); BROKEN=R
 fuzz: ## fuzz TARGET=resp, wire, journal, snapshot, inventory, … for SECONDS (needs cargo-fuzz)
 	@$(SCRIPTS)/fuzz '$(if $(filter command line,$(origin TARGET)),$(TARGET))' '$(or $(SECONDS),60)'
 
-compat: compile ## run the Tcl tests of Redis 7.0 against a follower, and print a table; ONLY='type/set geo' selects groups
-	@$(SCRIPTS)/compat '$(BIN)' '$(or $(BASE_PORT),23379)' $(ONLY)
+compat: compile ## run the tests of Redis 7.0, redis-py and Python libraries against a follower; ONLY='geo libraries' selects groups, SERVER=redis compares
+	@$(SCRIPTS)/compat '$(or $(SERVER),$(BIN))' '$(or $(BASE_PORT),23379)' $(ONLY)
 
 style: ## check the format of the code
 	cargo fmt --all --check
