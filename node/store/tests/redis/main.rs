@@ -11,6 +11,7 @@ mod frames;
 mod real;
 
 mod bitmap;
+mod differences;
 mod dump;
 mod geo;
 mod hash;
