@@ -27,7 +27,10 @@ def test_redis_om(url):
         class Meta:
             database = get_redis_connection(url=url)
 
-    key = Customer(name="Ada", age=36).save().pk
+    # Without a pipeline, `save` sends HTTL, a command of Redis 7.4.
+    with Customer.db().pipeline() as pipeline:
+        key = Customer(name="Ada", age=36).save(pipeline).pk
+        pipeline.execute()
     assert Customer.get(key).age == 36
     assert list(Customer.all_pks()) == [key]
     Customer.delete(key)
