@@ -4,6 +4,7 @@ import multiprocessing
 import os
 import signal
 import subprocess
+from dataclasses import dataclass
 
 import pytest
 import redis
@@ -11,16 +12,22 @@ import redis
 PROCESSES = 4
 
 
+@dataclass
+class Cluster:
+    leader_pid: int
+    follower_url: str
+
+
 @pytest.fixture
-def leader_pid(client, port):
-    """The process of the leader. The test must kill it. Afterwards, the fixture starts it again."""
+def cluster(client):
+    """Finds the current roles. The test must kill the leader, and then this fixture starts it again."""
     if "PAXOSCTL" not in os.environ:
         pytest.skip("redis-server has no leader")
-    leader_host, leader_port, *_ = client.execute_command("CLUSTER", "SLOTS")[0][2]
-    assert leader_port != port, "the clients must be at a follower"
-    leader = redis.Redis(leader_host, leader_port)
+    nodes = client.execute_command("CLUSTER", "SLOTS")[0][2:]
+    leader_url, follower_url, *_ = [f"redis://{host.decode()}:{port}" for host, port, *_ in nodes]
+    leader = redis.Redis.from_url(leader_url)
     pid = leader.info("server")["process_id"]
-    yield pid
+    yield Cluster(pid, follower_url)
     subprocess.run([os.environ["PAXOSCTL"], "start"], check=True)
     assert leader.info("server")["process_id"] != pid, "the test has not killed the leader"
 
@@ -42,20 +49,24 @@ def run_in_processes(work):
     assert [process.exitcode for process in processes] == [0] * PROCESSES
 
 
-def test_incr_through_failover(django_caches, leader_pid):
-    cache = django_caches["django-redis"]
+@pytest.mark.usefixtures("django_caches")
+def test_incr_through_failover(cluster):
+    from django_redis.cache import RedisCache
+
+    cache = RedisCache(cluster.follower_url, {})
     cache.set("counter", 0, None)
 
     def work():
         for _ in range(200):
             if cache.incr("counter") == 300:
-                os.kill(leader_pid, signal.SIGKILL)
+                os.kill(cluster.leader_pid, signal.SIGKILL)
 
     run_in_processes(work)
     assert cache.get("counter") == 800
 
 
-def test_lock_through_failover(client, leader_pid, tmp_path):
+def test_lock_through_failover(cluster, tmp_path):
+    client = redis.Redis.from_url(cluster.follower_url)
     # The file system is the witness: `mkdir` fails while another holder has the folder.
     held = tmp_path / "held"
 
@@ -65,7 +76,7 @@ def test_lock_through_failover(client, leader_pid, tmp_path):
                 held.mkdir()
                 turn = int(client.get("turns") or 0) + 1
                 if turn == 70:
-                    os.kill(leader_pid, signal.SIGKILL)
+                    os.kill(cluster.leader_pid, signal.SIGKILL)
                 client.set("turns", turn)
                 held.rmdir()
 
