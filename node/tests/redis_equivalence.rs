@@ -373,11 +373,10 @@ fn harmful_patterns_for_names_are_refused() {
 
 /// Commands that the installed version of Redis does not have. Some of them are newer, the others
 /// exist only in our server.
-const YOUNGER: &[&str] = &["client|setinfo", "delex", "delifeq", "once", "setnext"];
+const YOUNGER: &[&str] = &["client|setinfo", "delex", "delifeq", "once", "setnext", "waitaof"];
 
 /// Commands that a node only refuses.
-const REFUSED: &str =
-    "bgrewriteaof bgsave failover migrate module|load psync replicaof save shutdown slaveof sync";
+const REFUSED: &str = "bgrewriteaof bgsave debug failover migrate module|load psync replicaof save shutdown slaveof sync";
 
 /// `COMMAND INFO` must reply with the same information as Redis, because client libraries use it to
 /// route commands.

@@ -17,6 +17,7 @@ pub struct ProcessUsage {
     pub user_seconds: Option<f64>,
     pub system_seconds: Option<f64>,
     pub resident_bytes: Option<f64>,
+    pub resident_peak_bytes: Option<f64>,
 }
 
 impl ProcessUsage {
@@ -29,6 +30,7 @@ impl ProcessUsage {
             user_seconds: stat_field(stat, 14).map(|ticks| ticks / TICKS_PER_SECOND),
             system_seconds: stat_field(stat, 15).map(|ticks| ticks / TICKS_PER_SECOND),
             resident_bytes: metric_value(status, "VmRSS:").map(|kib| kib * 1024.0),
+            resident_peak_bytes: metric_value(status, "VmHWM:").map(|kib| kib * 1024.0),
         }
     }
 }

@@ -73,6 +73,7 @@ impl ServerView for NodeView<'_> {
             scripts: data.store.script_counts(),
             process_id: std::process::id(),
             resident_bytes: usage.resident_bytes.unwrap_or_default() as u64,
+            resident_peak_bytes: usage.resident_peak_bytes.unwrap_or_default() as u64,
             user_seconds: usage.user_seconds.unwrap_or_default(),
             system_seconds: usage.system_seconds.unwrap_or_default(),
             system: format!("{} {}", std::env::consts::OS, std::env::consts::ARCH),

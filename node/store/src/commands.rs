@@ -28,6 +28,7 @@ mod lcs;
 mod list;
 mod listing;
 mod long_double;
+mod memory;
 #[cfg(any(test, feature = "mutants"))]
 mod next_release;
 mod once;
@@ -80,6 +81,7 @@ pub static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
         keys::COMMANDS,
         lcs::COMMANDS,
         list::COMMANDS,
+        memory::COMMANDS,
         #[cfg(any(test, feature = "mutants"))]
         next_release::COMMANDS,
         once::COMMANDS,

@@ -46,6 +46,19 @@ fn follower_serves_plain_cluster_and_sentinel_clients_at_one_port() {
     until("this node as the master", || master() == named(follower));
 }
 
+/// Libraries load a script once, call it in transactions, and ask for a replica after they take a lock.
+#[test]
+fn script_is_known_at_every_node_after_the_loss_of_the_leader_and_wait_finds_a_replica() {
+    let mut cluster = Cluster::start(Site::format());
+    let loaded = text(cluster.leader_address(), "SCRIPT LOAD \"return redis.call('incr', 'n')\"");
+    let sha = loaded.lines().nth(1).unwrap().to_owned();
+    cluster.nodes[cluster.leader as usize - 1] = None;
+    let follower = cluster.client_address(cluster.follower());
+    until("a new leader", || text(follower, "SET lock me") == "+OK\r\n");
+    let requests = format!("MULTI\r\nEVALSHA {sha} 0\r\nEXEC\r\nWAIT 1 100\r\nWAITAOF 1 1 100");
+    assert_eq!(text(follower, &requests), "+OK\r\n+QUEUED\r\n*1\r\n:1\r\n:1\r\n*2\r\n:1\r\n:1\r\n");
+}
+
 /// With the setting `redirect`, a follower names the leader instead of serving a client. In a
 /// redirection, Redis writes IPv6 addresses without brackets, such as `MOVED 12182 ::1:6379`.
 /// Clients split the address at the last colon.

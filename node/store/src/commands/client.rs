@@ -21,6 +21,11 @@ const SUBCOMMANDS: &[Spec] = &[
         .with_effect(ConnectionEffect::Changes),
     answer("client|list", -2, ADMIN_FLAGS, list).tips("nondeterministic_output"),
     answer("client|no-evict", 3, ADMIN_FLAGS, no_evict).with_effect(ConnectionEffect::Changes),
+    answer("client|pause", -3, ADMIN_FLAGS, |_, _| {
+        Err(Reply::error(
+            "ERR CLIENT PAUSE is not supported: `paxosctl member lead` moves the leader without a pause",
+        ))
+    }),
     answer("client|reply", 3, FLAGS, reply).with_effect(ConnectionEffect::Changes),
     answer("client|setinfo", 4, FLAGS, setinfo)
         .for_strangers()
@@ -28,6 +33,7 @@ const SUBCOMMANDS: &[Spec] = &[
     answer("client|setname", 3, FLAGS, setname)
         .for_strangers()
         .with_effect(ConnectionEffect::Changes),
+    answer("client|unpause", 2, ADMIN_FLAGS, |_, _| Ok(Reply::OK)),
     help("client|help", "loading stale @connection"),
 ];
 

@@ -32,8 +32,12 @@ pub(super) const COMMANDS: &[Spec] = &[
     answer("select", 2, FAST, select).with_effect(ConnectionEffect::Selects),
 ];
 
-const ACL: &[Spec] =
-    &[answer("acl|whoami", 2, "noscript loading stale", whoami), help("acl|help", "loading stale")];
+const ACL: &[Spec] = &[
+    answer("acl|cat", -2, "noscript loading stale", super::introspect::acl_cat),
+    help("acl|help", "loading stale"),
+    answer("acl|users", 2, "admin noscript loading stale", users).for_writers(),
+    answer("acl|whoami", 2, "noscript loading stale", whoami),
+];
 
 /// The Redis version that this node reports to clients.
 pub(super) const REDIS_VERSION: &str = "7.0.15";
@@ -121,6 +125,14 @@ fn auth(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
     };
     context.connection.identity = Some(identity?);
     Ok(Reply::OK)
+}
+
+/// `ACL USERS`
+fn users(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+    Ok(Reply::Array(match context.server.users() {
+        [] => vec![Reply::bulk("default")],
+        users => Reply::bulks(users.iter().map(|user| &user.name)),
+    }))
 }
 
 fn whoami(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {

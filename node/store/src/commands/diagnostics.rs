@@ -1,4 +1,4 @@
-//! `SLOWLOG` and `MONITOR`. They show what one node has executed (`activity.rs`).
+//! `SLOWLOG` and `MONITOR`, which show what one node has executed (`activity.rs`), and `LATENCY`.
 
 use crate::activity::SlowEntry;
 use crate::resp::Reply;
@@ -6,6 +6,7 @@ use crate::resp::number::parse_i64;
 use crate::spec::{CommandContext, ConnectionEffect, Spec, answer, container, help};
 
 pub(super) const COMMANDS: &[Spec] = &[
+    container("latency", LATENCY),
     answer("monitor", 1, "admin noscript loading stale", monitor)
         .for_writers()
         .with_effect(ConnectionEffect::Changes),
@@ -22,6 +23,23 @@ const SLOWLOG: &[Spec] = &[
     answer("slowlog|reset", 2, FLAGS, reset)
         .tips("request_policy:all_nodes response_policy:all_succeeded")
         .for_writers(),
+];
+
+const LATENCY_FLAGS: &str = "admin noscript loading stale";
+const LATENCY_TIPS: &str =
+    "nondeterministic_output request_policy:all_nodes response_policy:special";
+
+/// The replies are those of a Redis that records no latencies. Here the metrics have them.
+const LATENCY: &[Spec] = &[
+    help("latency|help", "loading stale"),
+    answer("latency|histogram", -2, LATENCY_FLAGS, |_, _| Ok(Reply::Map(Vec::new())))
+        .tips(LATENCY_TIPS),
+    answer("latency|history", 3, LATENCY_FLAGS, |_, _| Ok(Reply::Array(Vec::new())))
+        .tips(LATENCY_TIPS),
+    answer("latency|latest", 2, LATENCY_FLAGS, |_, _| Ok(Reply::Array(Vec::new())))
+        .tips(LATENCY_TIPS),
+    answer("latency|reset", -2, LATENCY_FLAGS, |_, _| Ok(Reply::Integer(0)))
+        .tips("request_policy:all_nodes response_policy:all_succeeded"),
 ];
 
 /// `MONITOR`

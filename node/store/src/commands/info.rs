@@ -104,6 +104,8 @@ fn memory(Facts { figures, .. }: &Facts<'_>) -> String {
         ("used_memory_human", &human(used_bytes)),
         ("used_memory_rss", &figures.resident_bytes),
         ("used_memory_rss_human", &human(figures.resident_bytes)),
+        ("used_memory_peak", &figures.resident_peak_bytes),
+        ("used_memory_peak_human", &human(figures.resident_peak_bytes)),
         ("used_memory_dataset", &used_bytes),
         ("number_of_cached_scripts", &figures.scripts.scripts),
         ("number_of_functions", &figures.scripts.functions),

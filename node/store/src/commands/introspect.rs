@@ -5,7 +5,7 @@
 use super::{PATTERN_STEPS, carried, find};
 use crate::glob;
 use crate::resp::{Command, CommandBuf, Reply};
-use crate::spec::{Begin, CommandContext, Find, Keys, Spec, answer, help, syntax_error};
+use crate::spec::{Begin, CommandContext, Find, Keys, Spec, answer, help, shown, syntax_error};
 
 const FLAGS: &str = "loading stale @connection";
 const ANY_ORDER: &str = "nondeterministic_output_order";
@@ -134,12 +134,29 @@ fn key_specification(keys: &Keys) -> Reply {
     Reply::map(fields)
 }
 
-/// Returns all ACL categories of a command, in the order of Redis.
+/// The ACL categories, in the order of Redis.
+const CATEGORIES: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo \
+    stream pubsub admin fast slow blocking dangerous connection transaction scripting";
+
+/// `ACL CAT [category]`
+pub(super) fn acl_cat(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+    let name = match argv[2..] {
+        [] => return Ok(Reply::Array(Reply::bulks(words(CATEGORIES)))),
+        [name] => name,
+        _ => return Err(syntax_error()),
+    };
+    let category = words(CATEGORIES).find(|known| name.eq_ignore_ascii_case(known.as_bytes()));
+    let category =
+        category.ok_or_else(|| Reply::error(format!("ERR Unknown category '{}'", shown(name))))?;
+    let all = super::COMMANDS.iter().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
+    let members = all.filter(|spec| categories(spec).any(|own| own == category));
+    Ok(Reply::Array(Reply::bulks(members.map(|spec| spec.name))))
+}
+
+/// Returns all ACL categories of a command.
 fn categories(spec: &Spec) -> impl Iterator<Item = &'static str> {
-    const ORDER: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo \
-        stream pubsub admin fast slow blocking dangerous connection transaction scripting";
-    let has_flag = |flag| words(spec.flags).any(|own| own == flag);
-    words(ORDER).filter(move |name| match *name {
+    let has_flag = |flag| spec.has_flag(flag);
+    words(CATEGORIES).filter(move |name| match *name {
         "read" => has_flag("readonly") && !has_flag("@scripting"),
         "write" | "fast" | "blocking" => has_flag(name),
         "slow" => !has_flag("fast"),

@@ -25,7 +25,6 @@ pub(super) const COMMANDS: &[Spec] = &[
     write("flushdb", -1, "write @keyspace @dangerous", flushdb).tips(ON_ALL_SHARDS),
     read("keys", 2, "readonly @keyspace @dangerous", matching_keys)
         .tips("request_policy:all_shards nondeterministic_output_order"),
-    container("memory", MEMORY),
     write("move", 3, "write fast @keyspace", move_key).keys_at(&[key(1, "RW access update")]),
     container("object", OBJECT),
     read("randomkey", 1, "readonly @keyspace", randomkey)
@@ -60,11 +59,6 @@ const OBJECT: &[Spec] = &[
         .keys_at(&[key(2, "RO")])
         .tips("nondeterministic_output"),
     help("object|help", "loading stale @keyspace"),
-];
-
-const MEMORY: &[Spec] = &[
-    read("memory|usage", -3, "readonly", memory_usage).keys_at(&[key(2, "RO")]),
-    help("memory|help", "loading stale"),
 ];
 
 /// `TYPE key`
@@ -112,21 +106,6 @@ fn encoding(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter)
         },
     });
     reply.bulk_or_null(encoding.map(str::as_bytes));
-    Ok(())
-}
-
-/// `MEMORY USAGE key [SAMPLES count]`. The store counts all elements, so it needs no samples.
-fn memory_usage(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    let key = args.word()?;
-    while !args.is_empty() {
-        if !args.flag("samples") || args.integer()? < 0 {
-            return Err(syntax_error());
-        }
-    }
-    match view.open()?.find(key)? {
-        Some(record) => reply.count(record.memory_bytes() + crate::keyspace::ENTRY_BYTES),
-        None => reply.null(),
-    }
     Ok(())
 }
 

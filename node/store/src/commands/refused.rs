@@ -8,6 +8,7 @@ const FLAGS: &str = "admin noscript";
 pub(super) const COMMANDS: &[Spec] = &[
     answer("bgrewriteaof", -1, FLAGS, persistence),
     answer("bgsave", -1, FLAGS, persistence),
+    answer("debug", -1, FLAGS, debugging),
     answer("failover", -1, FLAGS, leadership),
     answer("migrate", -1, FLAGS, migration).with_secrets(),
     container("module", MODULE),
@@ -35,6 +36,10 @@ fn refuse(argv: &[&[u8]], advice: &str) -> Answer {
 
 fn persistence(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Answer {
     refuse(argv, "each write is on disk before its reply. For a copy, run `paxosctl backup`")
+}
+
+fn debugging(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Answer {
+    refuse(argv, "to look into nodes, run `paxosctl status` or `paxosctl debug bundle`")
 }
 
 fn leadership(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Answer {

@@ -1,6 +1,7 @@
-//! Commands about the server: `TIME`, `ROLE`, `WAIT` and `CONFIG`.
+//! Commands about the server, such as `TIME`, `WAIT` and `CONFIG`.
 
 use super::PATTERN_STEPS;
+use super::connection::REDIS_VERSION;
 use crate::activity::{SlowLog, Totals};
 use crate::glob;
 use crate::resp::Reply;
@@ -9,9 +10,16 @@ use crate::spec::{CommandContext, Spec, answer, container, help, shown, syntax_e
 
 pub(super) const COMMANDS: &[Spec] = &[
     container("config", CONFIG),
+    answer("lastsave", 1, "loading stale fast @admin @dangerous", lastsave)
+        .tips("nondeterministic_output"),
+    answer("lolwut", -1, "readonly fast", |_, _| {
+        Ok(Reply::Verbatim(format!("Redis ver. {REDIS_VERSION}\n")))
+    }),
     answer("role", 1, "noscript loading stale fast @admin @dangerous", role),
     answer("time", 1, "loading stale fast", time).tips("nondeterministic_output"),
     answer("wait", 3, "noscript @connection", wait)
+        .tips("request_policy:all_shards response_policy:agg_min"),
+    answer("waitaof", 4, "noscript @connection", waitaof)
         .tips("request_policy:all_shards response_policy:agg_min"),
 ];
 
@@ -27,6 +35,11 @@ const CONFIG: &[Spec] = &[
 fn time(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let now = context.server.wall_clock();
     Ok(Reply::Array(Reply::bulks([now.as_secs().to_string(), now.subsec_micros().to_string()])))
+}
+
+/// `LASTSAVE` is the current time, because every acknowledged write is saved.
+fn lastsave(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+    Ok(Reply::Integer(context.server.wall_clock().as_secs() as i64))
 }
 
 fn role(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
@@ -45,6 +58,13 @@ fn wait(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
     }
 }
 
+/// `WAITAOF numlocal numreplicas timeout`, of Redis 7.2. The disks of a quorum count as one local disk
+/// and those of the replicas.
+fn waitaof(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+    integer(argv[1])?;
+    Ok(Reply::Array(vec![Reply::Integer(1), wait(context, &argv[1..])?]))
+}
+
 /// Returns the parameters that `CONFIG GET` supports, sorted by name.
 fn parameters(context: &CommandContext<'_>) -> Vec<(&'static str, String)> {
     let (figures, slow_log) = (context.server.figures(), &context.activity.slow_log);
@@ -56,6 +76,8 @@ fn parameters(context: &CommandContext<'_>) -> Vec<(&'static str, String)> {
         ("cluster-require-full-coverage", "yes"),
         ("databases", &*crate::DATABASES.to_string()),
         ("hash-max-listpack-entries", "128"),
+        ("latency-monitor-threshold", "0"),
+        ("latency-tracking", "no"),
         ("lazyfree-lazy-user-del", "yes"),
         ("maxclients", &*figures.settings.connections_max.to_string()),
         ("maxmemory", &*figures.settings.store_bytes_max.to_string()),

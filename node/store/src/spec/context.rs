@@ -141,6 +141,7 @@ pub struct ServerFigures {
     pub process_id: u32,
     /// The memory and the processor time of the process.
     pub resident_bytes: u64,
+    pub resident_peak_bytes: u64,
     pub user_seconds: f64,
     pub system_seconds: f64,
     /// The operating system and the processor.

@@ -1,0 +1,84 @@
+"""Four processes use a library at a follower, and one of them kills the leader with SIGKILL."""
+
+import multiprocessing
+import os
+import signal
+import subprocess
+from dataclasses import dataclass
+
+import pytest
+import redis
+
+PROCESSES = 4
+
+
+@dataclass
+class Cluster:
+    leader_pid: int
+    follower_url: str
+
+
+@pytest.fixture
+def cluster(client):
+    """Finds the current roles. The test must kill the leader, and then this fixture starts it again."""
+    if "PAXOSCTL" not in os.environ:
+        pytest.skip("redis-server has no leader")
+    nodes = client.execute_command("CLUSTER", "SLOTS")[0][2:]
+    leader_url, follower_url, *_ = [f"redis://{host.decode()}:{port}" for host, port, *_ in nodes]
+    leader = redis.Redis.from_url(leader_url)
+    pid = leader.info("server")["process_id"]
+    yield Cluster(pid, follower_url)
+    subprocess.run([os.environ["PAXOSCTL"], "start"], check=True)
+    assert leader.info("server")["process_id"] != pid, "the test has not killed the leader"
+
+
+def run_in_processes(work):
+    """Calls `work` in all processes at the same time, and fails if it fails in one of them."""
+    context = multiprocessing.get_context("fork")
+    start = context.Barrier(PROCESSES)
+
+    def wait_and_work():
+        start.wait()
+        work()
+
+    processes = [context.Process(target=wait_and_work, daemon=True) for _ in range(PROCESSES)]
+    for process in processes:
+        process.start()
+    for process in processes:
+        process.join()
+    assert [process.exitcode for process in processes] == [0] * PROCESSES
+
+
+@pytest.mark.usefixtures("django_caches")
+def test_incr_through_failover(cluster):
+    from django_redis.cache import RedisCache
+
+    cache = RedisCache(cluster.follower_url, {})
+    cache.set("counter", 0, None)
+
+    def work():
+        for _ in range(200):
+            if cache.incr("counter") == 300:
+                os.kill(cluster.leader_pid, signal.SIGKILL)
+
+    run_in_processes(work)
+    assert cache.get("counter") == 800
+
+
+def test_lock_through_failover(cluster, tmp_path):
+    client = redis.Redis.from_url(cluster.follower_url)
+    # The file system is the witness: `mkdir` fails while another holder has the folder.
+    held = tmp_path / "held"
+
+    def work():
+        for _ in range(50):
+            with client.lock("lock", timeout=600, sleep=0.001, blocking_timeout=60):
+                held.mkdir()
+                turn = int(client.get("turns") or 0) + 1
+                if turn == 70:
+                    os.kill(cluster.leader_pid, signal.SIGKILL)
+                client.set("turns", turn)
+                held.rmdir()
+
+    run_in_processes(work)
+    assert client.get("turns") == b"200"

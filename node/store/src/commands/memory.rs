@@ -1,0 +1,53 @@
+//! The `MEMORY` command.
+
+use super::prelude::*;
+use crate::spec::{CommandContext, answer, container, help};
+
+pub(super) const COMMANDS: &[Spec] = &[container("memory", SUBCOMMANDS)];
+
+const TIPS: &str = "nondeterministic_output request_policy:all_shards response_policy:special";
+
+const SUBCOMMANDS: &[Spec] = &[
+    help("memory|help", "loading stale"),
+    answer("memory|malloc-stats", 2, "", |_, _| {
+        Ok(Reply::Verbatim("Stats not supported for the current allocator".to_owned()))
+    })
+    .tips(TIPS),
+    answer("memory|stats", 2, "", stats).tips(TIPS),
+    read("memory|usage", -3, "readonly", usage).keys_at(&[key(2, "RO")]),
+];
+
+/// `MEMORY USAGE key [SAMPLES count]`. The store counts all elements, so it needs no samples.
+fn usage(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
+    let key = args.word()?;
+    while !args.is_empty() {
+        if !args.flag("samples") || args.integer()? < 0 {
+            return Err(syntax_error());
+        }
+    }
+    match view.open()?.find(key)? {
+        Some(record) => reply.count(record.memory_bytes() + crate::keyspace::ENTRY_BYTES),
+        None => reply.null(),
+    }
+    Ok(())
+}
+
+/// `MEMORY STATS`. The total is the resident memory of the process, which includes the log.
+fn stats(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+    let figures = context.server.figures();
+    let (total_bytes, peak_bytes) = (figures.resident_bytes, figures.resident_peak_bytes);
+    let (data_bytes, clients_bytes) =
+        (figures.store.memory_bytes as u64, figures.clients_bytes as u64);
+    let number = |number: u64| Reply::Integer(number as i64);
+    let ratio = |part: u64, whole: u64| Reply::Double(part as f64 / whole.max(1) as f64);
+    Ok(Reply::map([
+        ("peak.allocated", number(peak_bytes)),
+        ("total.allocated", number(total_bytes)),
+        ("clients.normal", number(clients_bytes)),
+        ("keys.count", number(figures.store.keys as u64)),
+        ("dataset.bytes", number(data_bytes)),
+        ("dataset.percentage", ratio(100 * data_bytes, total_bytes)),
+        ("peak.percentage", ratio(100 * total_bytes, peak_bytes)),
+        ("fragmentation", ratio(total_bytes, data_bytes + clients_bytes)),
+    ]))
+}
