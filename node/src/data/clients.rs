@@ -187,7 +187,7 @@ impl Clients {
     /// Counts a command that the store does not execute, such as `WATCH`.
     pub(super) fn executed_at_once(&mut self, id: ClientId, call: Call<'_>) {
         let (log, db) = (self.activity.call_log(), self.selected_db(id));
-        log.note(call.spec, (db, call.command));
+        log.note(call.spec.label(), (db, call.command));
         self.executed(id, log);
     }
 

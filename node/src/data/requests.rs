@@ -52,7 +52,7 @@ impl Data {
         } else if self.queue_of(id).is_some() && !is_never_queued {
             return (!self.queue_command(id, call)).then_some(spec);
         } else if let Err(reply) = commands::validate(spec, command) {
-            self.clients.activity.add_rejected(spec);
+            self.clients.activity.add_rejected(spec.name);
             self.answer(id, Op::Invalid, &reply);
         } else if spec.is_data() {
             self.request(id, call);

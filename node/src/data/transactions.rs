@@ -44,7 +44,7 @@ impl Data {
     pub(super) fn refuse_command(&mut self, id: ClientId, command: Command<'_>, reply: &Reply) {
         let spec = commands::find(command).ok();
         if let Some(spec) = spec {
-            self.clients.activity.add_rejected(spec);
+            self.clients.activity.add_rejected(spec.name);
         }
         let is_exec =
             spec.is_some_and(|spec| matches!(spec.handler, Handler::Transaction(Step::Exec)));

@@ -10,11 +10,10 @@ mod slow_log;
 
 use std::collections::BTreeMap;
 
-pub use call_log::{CallLog, CommandTotals};
+pub use call_log::{CallLog, CommandTotals, Label};
 pub(crate) use slow_log::{SlowEntry, SlowLog};
 
 use self::call_log::{KeptCall, shortened};
-use crate::spec::Spec;
 
 /// If the lines for monitors take more memory than this, they are dropped.
 const MONITOR_BYTES_MAX: usize = 8 << 20;
@@ -121,16 +120,17 @@ impl Activity {
         let calls = log.into_calls();
         self.totals.hits += calls.hits;
         self.totals.misses += calls.misses;
-        for (spec, more) in calls.totals {
+        for (name, more) in calls.totals {
             self.totals.calls += more.calls;
-            self.totals.commands.entry(spec.name).or_default().add(more);
+            self.totals.commands.entry(name).or_default().add(more);
         }
         self.has_dropped_lines |= self.is_monitored && calls.has_dropped;
         for call in &calls.kept {
-            if self.is_monitored && !call.spec.has_flag("admin") {
+            if self.is_monitored && !call.label.has_flag("admin") {
                 self.add_monitor_line(call, caller);
             }
-            if call.took_us >= self.slow_log.threshold_us() && !call.spec.has_flag("skip_slowlog") {
+            if call.took_us >= self.slow_log.threshold_us() && !call.label.has_flag("skip_slowlog")
+            {
                 let (address, name) = caller.address_and_name();
                 let words = call.words.as_command();
                 let words = if call.is_shortened { words.to_buf() } else { shortened(words) };
@@ -141,8 +141,8 @@ impl Activity {
     }
 
     /// Counts a command that was refused before its execution.
-    pub fn add_rejected(&mut self, spec: &'static Spec) {
-        self.totals.commands.entry(spec.name).or_default().rejected_calls += 1;
+    pub fn add_rejected(&mut self, name: &'static str) {
+        self.totals.commands.entry(name).or_default().rejected_calls += 1;
     }
 
     /// Counts an error reply. `code` is its first word.

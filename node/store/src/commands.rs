@@ -203,11 +203,12 @@ pub fn answer(
 ) -> Reply {
     let argv = &Vec::from_iter(command.words());
     let log = context.activity.call_log();
-    let outcome = log.observe(spec, (context.connection.db, command), || match spec.handler {
-        Handler::Answer(answer) => answer(context, argv),
-        Handler::Help => Ok(help(argv)),
-        _ => unreachable!("{} cannot be answered without the store or the log", spec.name),
-    });
+    let outcome =
+        log.observe(spec.label(), (context.connection.db, command), || match spec.handler {
+            Handler::Answer(answer) => answer(context, argv),
+            Handler::Help => Ok(help(argv)),
+            _ => unreachable!("{} cannot be answered without the store or the log", spec.name),
+        });
     context.activity.add(log, context.connection.caller());
     outcome.unwrap_or_else(|error| error)
 }

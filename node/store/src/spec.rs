@@ -16,6 +16,7 @@ pub use context::{
 };
 pub(crate) use keys::{Begin, Find, Keys, key, keys};
 
+use crate::activity::Label;
 use crate::resp::{Args, Command, Reply, ReplyWriter};
 use crate::state::{Db, Outcome, STORE_VERSION_FIRST, View};
 
@@ -113,8 +114,9 @@ impl Spec {
         self.may_grow || (self.is_write() && self.runs_script)
     }
 
-    pub(crate) fn has_flag(&self, flag: &str) -> bool {
-        self.flags.split(' ').any(|own| own == flag)
+    pub fn label(&self) -> Label {
+        let Spec { name, flags, runs_script, has_secrets, .. } = *self;
+        Label { name, flags, is_read: self.is_read(), runs_script, has_secrets }
     }
 
     pub fn is_read(&self) -> bool {

@@ -38,7 +38,9 @@ fn every_build_computes_the_same_states() {
         }
         assert!(changes > 200, "{changes} entries change the state, which proves little");
         let place = "STORE_VERSION_NEWEST in node/store/src/state.rs";
-        if std::env::var_os("FORMATS").is_some() && version == STORE_VERSION_NEWEST {
+        // `FORMATS=rewrite` also changes older versions. That is allowed only before the first release.
+        let wish = std::env::var("FORMATS").unwrap_or_default();
+        if wish == "rewrite" || (wish == "write" && version == STORE_VERSION_NEWEST) {
             std::fs::write(golden::path(&name), &today).unwrap();
         }
         golden::check(&name, place, &today);

@@ -71,7 +71,7 @@ fn records() -> Vec<Vec<u8>> {
 }
 
 fn snapshots() -> Vec<Vec<u8>> {
-    let newest = golden::read_files("snapshot-3.hex").remove(0);
+    let newest = golden::read_files("snapshot-4.hex").remove(0);
     let older = ("snapshot-00000000000000000003".to_owned(), newest.1.clone());
     vec![joined(std::slice::from_ref(&newest)), joined(&[older, newest])]
 }

@@ -5,7 +5,6 @@ use std::cell::RefCell;
 use smallvec::SmallVec;
 
 use crate::resp::{Command, CommandBuf};
-use crate::spec::Spec;
 
 /// A longer command is kept only in its [`shortened`] form.
 const WHOLE_BYTES_MAX: usize = 64 << 10;
@@ -14,6 +13,22 @@ const KEPT_BYTES_MAX: usize = 2 << 20;
 /// The limits of a shortened command, as in the `SLOWLOG` of Redis.
 const WORDS_MAX: usize = 32;
 const WORD_BYTES_MAX: usize = 128;
+
+/// What the log needs to know about a command. It comes from the command table.
+#[derive(Clone, Copy)]
+pub struct Label {
+    pub(crate) name: &'static str,
+    pub(crate) flags: &'static str,
+    pub(crate) is_read: bool,
+    pub(crate) runs_script: bool,
+    pub(crate) has_secrets: bool,
+}
+
+impl Label {
+    pub(crate) fn has_flag(self, flag: &str) -> bool {
+        self.flags.split(' ').any(|own| own == flag)
+    }
+}
 
 pub struct CallLog {
     clock_us: fn() -> u64,
@@ -24,7 +39,7 @@ pub struct CallLog {
 
 #[derive(Default)]
 pub(super) struct Calls {
-    pub(super) totals: SmallVec<[(&'static Spec, CommandTotals); 3]>,
+    pub(super) totals: SmallVec<[(&'static str, CommandTotals); 3]>,
     pub(super) hits: u64,
     pub(super) misses: u64,
     /// In the order in which the commands began.
@@ -38,7 +53,7 @@ pub(super) struct Calls {
 }
 
 pub(super) struct KeptCall {
-    pub(super) spec: &'static Spec,
+    pub(super) label: Label,
     pub(super) db: u8,
     pub(super) words: CommandBuf,
     pub(super) is_shortened: bool,
@@ -82,14 +97,14 @@ impl CallLog {
     /// Notes a command that `run` executes. `run` may note further commands.
     pub(crate) fn observe<T, E>(
         &self,
-        spec: &'static Spec,
+        label: Label,
         (db, command): (u8, Command<'_>),
         run: impl FnOnce() -> Result<T, E>,
     ) -> Result<T, E> {
         let mut calls = self.calls.borrow_mut();
         let (position, is_in_script) = (calls.kept.len(), calls.is_in_script);
-        let is_in_read = std::mem::replace(&mut calls.is_in_read, spec.is_read());
-        calls.is_in_script |= spec.runs_script;
+        let is_in_read = std::mem::replace(&mut calls.is_in_read, label.is_read);
+        calls.is_in_script |= label.runs_script;
         drop(calls);
 
         let began_us = (self.clock_us)();
@@ -100,7 +115,10 @@ impl CallLog {
         calls.is_in_script = is_in_script;
         calls.is_in_read = is_in_read;
         let failed_calls = outcome.is_err().into();
-        calls.count(spec, CommandTotals { calls: 1, took_us, rejected_calls: 0, failed_calls });
+        calls.count(
+            label.name,
+            CommandTotals { calls: 1, took_us, rejected_calls: 0, failed_calls },
+        );
         if took_us < self.keeps_from_us {
             return outcome;
         }
@@ -108,21 +126,21 @@ impl CallLog {
             calls.has_dropped = true;
             return outcome;
         }
-        let is_shortened = spec.has_secrets || command.encoded().len() > WHOLE_BYTES_MAX;
-        let words = match (spec.has_secrets, is_shortened) {
+        let is_shortened = label.has_secrets || command.encoded().len() > WHOLE_BYTES_MAX;
+        let words = match (label.has_secrets, is_shortened) {
             (true, _) => redacted(command),
             (false, true) => shortened(command),
             (false, false) => command.to_buf(),
         };
         calls.kept_bytes += size_of::<KeptCall>() + words.memory_bytes();
-        let call = KeptCall { spec, db, words, is_shortened, is_in_script, took_us };
+        let call = KeptCall { label, db, words, is_shortened, is_in_script, took_us };
         calls.kept.insert(position, call);
         outcome
     }
 
     /// Notes a command that has needed no work.
-    pub fn note(&self, spec: &'static Spec, call: (u8, Command<'_>)) {
-        let _ = self.observe(spec, call, || Ok::<(), ()>(()));
+    pub fn note(&self, label: Label, call: (u8, Command<'_>)) {
+        let _ = self.observe(label, call, || Ok::<(), ()>(()));
     }
 
     /// Notes that the running command has looked for a key. As in Redis, only reads count.
@@ -137,10 +155,10 @@ impl CallLog {
 }
 
 impl Calls {
-    fn count(&mut self, spec: &'static Spec, more: CommandTotals) {
-        match self.totals.iter_mut().find(|(known, _)| std::ptr::eq(*known, spec)) {
+    fn count(&mut self, name: &'static str, more: CommandTotals) {
+        match self.totals.iter_mut().find(|(known, _)| *known == name) {
             Some((_, totals)) => totals.add(more),
-            None => self.totals.push((spec, more)),
+            None => self.totals.push((name, more)),
         }
     }
 }

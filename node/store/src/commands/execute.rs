@@ -24,7 +24,7 @@ pub(super) fn run(
         return read(View { store, execution }, spec, command, reply);
     };
     let start = reply.len_bytes();
-    let outcome = execution.log.observe(spec, (execution.db.get(), command), || {
+    let outcome = execution.log.observe(spec.label(), (execution.db.get(), command), || {
         store.atomically(|store| {
             write(spec.arguments(command), Access::to(Db { store, execution }), reply)?;
             if spec.may_grow { store.check_memory() } else { Ok(()) }
@@ -36,7 +36,7 @@ pub(super) fn run(
 /// Like [`run`], but returns an error for a write.
 pub(super) fn read(
     view: View<'_>,
-    spec: &'static Spec,
+    spec: &Spec,
     command: Command<'_>,
     reply: &mut ReplyWriter,
 ) -> Outcome {
@@ -45,7 +45,7 @@ pub(super) fn read(
     };
     let (start, bytes_max) = (reply.len_bytes(), view.store.reply_bytes_max());
     let Execution { log, db, .. } = view.execution;
-    let mut outcome = log.observe(spec, (db.get(), command), || {
+    let mut outcome = log.observe(spec.label(), (db.get(), command), || {
         read(spec.arguments(command), Access::to(view), reply)
     });
     if outcome.is_ok() && reply.len_bytes() - start > bytes_max {

@@ -155,7 +155,7 @@ pub(super) fn acl_cat(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Repl
 
 /// Returns all ACL categories of a command.
 fn categories(spec: &Spec) -> impl Iterator<Item = &'static str> {
-    let has_flag = |flag| spec.has_flag(flag);
+    let has_flag = |flag| spec.label().has_flag(flag);
     words(CATEGORIES).filter(move |name| match *name {
         "read" => has_flag("readonly") && !has_flag("@scripting"),
         "write" | "fast" | "blocking" => has_flag(name),

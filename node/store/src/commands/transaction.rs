@@ -64,11 +64,11 @@ impl<'a> Transaction<'a> {
     }
 
     pub fn note_multi(log: &CallLog, db: u8) {
-        log.note(&MULTI, (db, Command::decode(b"\x05\0\0\0multi")));
+        log.note(MULTI.label(), (db, Command::decode(b"\x05\0\0\0multi")));
     }
 
     pub fn note_exec(log: &CallLog, db: u8) {
-        log.note(&EXEC, (db, Command::decode(b"\x04\0\0\0exec")));
+        log.note(EXEC.label(), (db, Command::decode(b"\x04\0\0\0exec")));
     }
 
     /// Encodes the log command up to its queued commands.
@@ -176,7 +176,7 @@ fn execute_one(
     let steps_max = if spec.is_read() { reads.steps_left } else { store.steps_for_write() };
     let execution = whole.inner(whole.db.get(), steps_max);
     if spec.connection_effect == ConnectionEffect::Selects {
-        whole.log.note(spec, (whole.db.get(), command));
+        whole.log.note(spec.label(), (whole.db.get(), command));
         whole.db.set(database(spec.arguments(command).word()?)?);
         reply.ok();
         return Ok(());

@@ -83,7 +83,8 @@ impl<'a> Calls<'a> {
         }
         if !spec.is_data() || !spec.serves_scripts {
             let log = self.outer.log;
-            return log.observe(spec, (self.db, command), || self.answer(spec, command, reply));
+            return log
+                .observe(spec.label(), (self.db, command), || self.answer(spec, command, reply));
         }
         commands::check_size(spec, command)?;
         let steps_max = self.outer.steps_left();
