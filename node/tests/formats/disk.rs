@@ -235,7 +235,7 @@ fn snapshot_files_keep_their_format() {
 fn older_journal_and_snapshot_are_refused_and_not_changed() {
     for (journal, snapshots, words) in [
         (golden::read_files("older-journal.hex"), vec![], "format version 1, but"),
-        (vec![], golden::read_files("older-snapshot.hex"), "file version 1 is older than 3"),
+        (vec![], golden::read_files("older-snapshot.hex"), "file version 1 is older than 4"),
     ] {
         let disks = [disk_with(&journal), disk_with(&snapshots)];
         let origin = Origin {
