@@ -213,6 +213,7 @@ impl Consensus {
     /// the time that [`Consensus::next_due_us`] returns, but not more often than every 5 ms.
     pub fn tick(&mut self, now: Now) {
         self.detect_pause(now);
+        self.replica.set_wants_reports(self.report.has_listeners);
         self.replica.set_store_lags(self.store_lags() || self.waits_for_snapshot);
         let stamp = rule!(
             HeartbeatIsStampedBeforeSending,

@@ -10,12 +10,16 @@
 //!   of its connection is not applied yet, it joins a batch instead, so that it sees the write.
 //! - While there is no leader, a new request waits, by default for at most one second. Then the
 //!   client gets an error, which means that the request was not executed (`held_requests.rs`).
+//! - A command such as `BLPOP` sleeps until a log entry changes its key (`blocking.rs`). Subscribers get
+//!   the messages of each log entry (`messages.rs`).
 
 mod apply;
 mod batching;
+mod blocking;
 pub mod clients;
 mod confirmed_reads;
 mod held_requests;
+mod messages;
 mod monitors;
 mod reads;
 mod requests;
@@ -26,8 +30,10 @@ use paxos::{Now, Slot};
 use rand::{SeedableRng, rngs::SmallRng};
 
 use self::batching::Batches;
+use self::blocking::{TouchedKeys, Waiters};
 use self::clients::{ClientId, Clients, Stage};
 pub use self::confirmed_reads::{LongRead, ServedRead};
+use self::messages::Messages;
 use self::monitors::Monitors;
 use self::reads::{PendingReads, ReadPath, WaitingRead};
 use crate::exchange::{Event, Report, Standing, ToConsensus, ToData};
@@ -38,6 +44,10 @@ use store::resp::ReplyWriter;
 const TICK_US: u64 = 5_000;
 /// Time between two ticks of an idle data half.
 const IDLE_TICK_US: u64 = 1_000_000;
+
+/// A node still counts as having listeners for this long, because a worker waits again after its job.
+const LISTENS_US: u64 = 10_000_000;
+const SNAPSHOT: &str = "this node gets a snapshot instead of the log";
 
 /// The work with sockets and threads that has to be done after one iteration.
 #[derive(Default)]
@@ -86,6 +96,13 @@ pub struct Data {
     last_tick_us: u64,
     pub counts: Counts,
     monitors: Monitors,
+    waiters: Waiters,
+    touched_keys: TouchedKeys,
+    messages: Messages,
+    /// When this node has last been able to serve its clients.
+    served_us: u64,
+    /// See [`Report::has_listeners`].
+    listens_until_us: u64,
     behaviour: Behaviour,
     random: SmallRng,
     /// The store writes each reply here, so that a short one needs no new memory.
@@ -109,6 +126,11 @@ impl Data {
             last_tick_us: 0,
             counts: Counts::default(),
             monitors: Monitors::default(),
+            waiters: Waiters::default(),
+            touched_keys: TouchedKeys::default(),
+            messages: Messages::default(),
+            served_us: 0,
+            listens_until_us: 0,
             behaviour,
             random: SmallRng::seed_from_u64(seed),
             reply: ReplyWriter::default(),
@@ -120,9 +142,19 @@ impl Data {
     /// Removes a connection. Drops its waiting requests too, because the memory limit no longer counts
     /// them. Its requests in batches may still be executed, without a reply.
     pub fn close(&mut self, id: ClientId) {
-        if self.clients.remove(id).is_some_and(|client| client.count_in(Stage::Read) > 0) {
+        let Some(client) = self.clients.remove(id) else { return };
+        if client.count_in(Stage::Read) > 0 {
             self.reads.forget(id);
         }
+        self.forget_waiter(id);
+        if !self.batches.has_update_of(id) {
+            self.unsubscribe_all(id);
+        }
+    }
+
+    /// Whether clients wait for the writes of other nodes.
+    fn has_listeners(&self) -> bool {
+        self.waiters.has_queues() || self.messages.has_subscribers()
     }
 
     pub fn first_unapplied(&self) -> Slot {
@@ -139,25 +171,33 @@ impl Data {
         let waits = is_stopping
             || self.clients.holding_count() > 0
             || self.clients.wait_for_tick()
-            || self.reads.count() > 0;
-        self.last_tick_us + if waits { TICK_US } else { IDLE_TICK_US }
+            || self.reads.count() > 0
+            || (self.has_listeners() && !self.standing.service.serves());
+        let tick_us = self.last_tick_us + if waits { TICK_US } else { IDLE_TICK_US };
+        self.waiters.first_deadline().map_or(tick_us, |(deadline_us, _)| tick_us.min(deadline_us))
     }
 
     /// Runs one iteration. Both `now` and `news` must be taken after the last call of
     /// [`Data::command`], because they decide whether the lease confirms the reads.
     pub fn turn(&mut self, now: Now, news: &mut ToData, effects: &mut Effects) {
         self.clients.set_time(now);
+        if self.standing.service.serves() {
+            self.served_us = now.mono_us;
+        }
         self.standing.clone_from(&news.standing);
         for event in news.events.drain(..) {
             self.handle(now, event, effects);
         }
+        self.wake_waiters();
+        self.log_own_update();
         self.retry_held();
         let mut reply_bytes_left = confirmed_reads::ITERATION_BYTES;
         loop {
             let sent = self.send_batch(now);
             let confirmed = self.confirm_reads(now, news.lease);
             let served = self.serve_confirmed(&mut reply_bytes_left);
-            if !(sent || confirmed || served) {
+            let woken = self.wake_waiters();
+            if !(sent || confirmed || served || woken) {
                 break;
             }
             self.retry_held();
@@ -166,9 +206,15 @@ impl Data {
         if now.mono_us >= self.last_tick_us + TICK_US {
             self.tick(now, news.spare_bytes);
         }
-        effects.more = self.reads.confirmed.has_ready();
+        // The tick may have refused a blocking command, whose element another client can get now.
+        self.forget_answered_waiters();
+        let may_wake = !self.touched_keys.is_empty() && !self.has_dropped_store;
+        effects.more = self.reads.confirmed.has_ready() || may_wake;
         self.monitors.send_lines(&mut self.clients);
         self.clients.take_dirty(&mut effects.dirty);
+        if self.has_listeners() {
+            self.listens_until_us = now.mono_us + LISTENS_US;
+        }
         self.to_consensus.report = Report {
             at_us: now.mono_us,
             first_unapplied: self.first_unapplied,
@@ -178,6 +224,7 @@ impl Data {
             last_closed_round: self.reads.last_closed_round(),
             pending_count: self.pending_count(),
             client_bytes: self.clients.bytes() as u64,
+            has_listeners: now.mono_us < self.listens_until_us,
         };
     }
 
@@ -193,6 +240,7 @@ impl Data {
             Event::CopyStore => self.to_consensus.store_copy = Some(self.store.clone()),
             Event::DropStore => {
                 self.restart_reads();
+                self.close_subscribers(SNAPSHOT);
                 // New requests are still checked against the version.
                 let version = std::mem::take(&mut self.store).version();
                 self.store.set_version(version);
@@ -205,6 +253,15 @@ impl Data {
     fn install(&mut self, below: Slot, store: Store) {
         (self.first_unapplied, self.store, self.has_dropped_store) = (below, store, false);
         self.to_consensus.states.push((below.previous(), self.store.state_hash()));
+        self.close_subscribers(SNAPSHOT);
+        self.look_at_all_keys();
+    }
+
+    /// How long blocked clients and subscribers stay at a node that cannot serve. It is longer than the
+    /// time in which the leadership moves to a node that reaches all others.
+    fn patience_us(&self) -> u64 {
+        const PATIENCE_MS_MIN: u64 = 5_000;
+        self.behaviour.hold_ms.max(PATIENCE_MS_MIN) * 1_000
     }
 
     fn tick(&mut self, now: Now, spare_bytes: Option<u64>) {
@@ -212,6 +269,11 @@ impl Data {
         self.reads.confirmed.retry_set_aside();
         self.restart_overdue_reads(now);
         self.refuse_overdue(now, self.behaviour.hold_ms * 1_000);
+        if self.has_listeners() && now.mono_us > self.served_us + self.patience_us() {
+            let because = "this node has lost the contact to the cluster";
+            self.unblock_all(because);
+            self.close_subscribers(because);
+        }
         if let Some(spare_bytes) = spare_bytes {
             // The limit always leaves enough memory for the longest command and its reply.
             let Behaviour { clients_bytes_max, command_bytes_max, .. } = self.behaviour;

@@ -148,6 +148,8 @@ pub struct Report {
     pub pending_count: usize,
     /// Memory of all client connections.
     pub client_bytes: u64,
+    /// Whether blocked clients or subscribers have recently waited for the writes of other nodes.
+    pub has_listeners: bool,
 }
 
 impl Service {

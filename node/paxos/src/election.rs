@@ -66,6 +66,7 @@ pub(crate) struct Health {
     pub(crate) data_bytes_max: u64,
     /// Whether the store is far behind the log.
     pub(crate) store_lags: bool,
+    pub(crate) wants_reports: bool,
 }
 
 /// How long this node waits before its next candidacy, and how often phase 1 has failed.
@@ -135,6 +136,7 @@ impl Election {
                 disk_full: false,
                 data_bytes_max: 0,
                 store_lags: false,
+                wants_reports: false,
             },
             peers: BTreeMap::new(),
             followed: None,

@@ -110,6 +110,8 @@ pub struct Heartbeat {
     pub wall_ms: u64,
     /// True if the sender's store is far behind its log, or needs time for a snapshot.
     pub store_lags: bool,
+    /// True if the sender wants to learn of each chosen slot at once, also if it has no proposal in it.
+    pub wants_reports: bool,
     /// Maximum size of the data in the sender's memory; 0 for no limit.
     pub data_bytes_max: u64,
     /// True if the sender reaches a quorum that can accept, and does not have to catch up first.

@@ -270,6 +270,12 @@ impl Replica {
         self.election.health.data_bytes_max = bytes;
     }
 
+    /// Sets whether this node wants to learn of each chosen slot at once. Heartbeats tell the leader: see
+    /// [`Replica::peers_that_want_reports`].
+    pub fn set_wants_reports(&mut self, wants: bool) {
+        self.election.health.wants_reports = wants;
+    }
+
     /// Sets whether this node's store is far behind its log. Heartbeats tell the other nodes: see
     /// [`Replica::needs_lagging_stores`].
     pub fn set_store_lags(&mut self, lags: bool) {

@@ -136,6 +136,7 @@ impl Consensus {
         !self.log.unapplied.is_empty()
             && (std::mem::take(&mut self.log.has_ticked)
                 || self.log.unapplied_bytes >= WAKE_BYTES
+                || self.report.has_listeners
                 || self.memory_is_full())
     }
 
@@ -215,6 +216,7 @@ impl Consensus {
                 true => to_report.extend(self.replica.configuration().members.keys()),
                 false => to_report.extend(entry.batches().map(|batch| batch.name.node)),
             }
+            to_report.extend(self.replica.peers_that_want_reports(now));
         }
         let time = &mut self.log.time;
         time.ms = head.stamp_ms.max(rule!(LogTimeNeverGoesBack, time.ms));

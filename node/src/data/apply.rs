@@ -12,7 +12,7 @@ use crate::exchange::ValidEntry;
 use crate::log::batch::{Batch, LoggedCommand};
 use crate::os::crash;
 use store::activity::Caller;
-use store::commands::Transaction;
+use store::commands::{SubscriberUpdate, Transaction};
 use store::resp::Reply;
 use store::{Applying, Reading, STEPS_MAX};
 
@@ -39,6 +39,7 @@ impl Data {
                 let requests = if is_awaited { self.take_executed(now) } else { Vec::new() };
                 self.apply_batch(applying, &batch, requests);
             }
+            self.note_changed_keys(None);
             self.clients.activity.totals.expired_keys += self.store.take_expired_count();
         }
         self.first_unapplied = slot.next();
@@ -51,6 +52,7 @@ impl Data {
         if self.behaviour.skip_slots.contains(&applying.slot) {
             tracing::warn!("skipped commands in slot {}, because of skip_slots", applying.slot);
             for request in requests {
+                self.give_up_update(&request);
                 self.clients.complete(request.id, &Reply::error(SKIPPED));
             }
             return;
@@ -64,7 +66,15 @@ impl Data {
                 self.read_in_batch(applying, id, &read);
             }
             let Some(logged) = commands.next() else { break };
-            self.apply_command(applying, (batch.name.node, logged), requests.next());
+            let (from, request) = (batch.name.node, requests.next());
+            if logged.command.name() == SubscriberUpdate::NAME {
+                self.apply_update(applying, (from, logged.command), request);
+                continue;
+            }
+            let client = request.as_ref().map(|request| request.id.client_id);
+            self.apply_command(applying, (from, logged), request);
+            self.note_changed_keys(client);
+            self.deliver_messages();
         }
         assert!(
             requests.next().is_none(),
@@ -110,7 +120,11 @@ impl Data {
                 client.connection.db = db;
             }
         }
-        self.clients.complete_or_close(id, reply);
+        let mut reply = std::mem::take(&mut self.reply);
+        if !self.sleeps_after(id, &reply) {
+            self.clients.complete_or_close(id, &mut reply);
+        }
+        self.reply = reply;
     }
 
     fn read_in_batch(&mut self, applying: Applying, id: RequestId, read: &OwnedCommand) {

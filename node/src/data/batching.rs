@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use paxos::Now;
 
 use super::Data;
-use super::clients::{Exec, OwnedCommand, RequestId};
+use super::clients::{ClientId, Exec, OwnedCommand, RequestId};
 use crate::log::batch::BatchBuilder;
 use store::resp::Reply;
 
@@ -34,6 +34,15 @@ pub(super) enum RequestKind {
     Read(OwnedCommand),
     /// A transaction. The batch contains it as one command.
     Exec(Box<Exec>),
+    Update(Update),
+}
+
+/// A change of this node's numbers of subscribers (`messages.rs`).
+#[derive(Debug)]
+pub(super) struct Update {
+    pub(super) epoch: u64,
+    /// The client's command. `None` if the node has sent the update by itself.
+    pub(super) command: Option<OwnedCommand>,
 }
 
 /// What this node remembers about one of its batches.
@@ -92,6 +101,11 @@ impl Batches {
     /// Whether a batch contains the `ONCE` command with this session and number.
     pub(super) fn has_once(&self, once: (u64, u64)) -> bool {
         self.all().any(|batch| batch.once.contains(&once))
+    }
+
+    pub(super) fn has_update_of(&self, id: ClientId) -> bool {
+        let mut requests = self.all().flat_map(|batch| &batch.requests);
+        requests.any(|it| it.id.client_id == id && matches!(it.kind, RequestKind::Update(_)))
     }
 
     /// Whether a write of this size has to wait until earlier large writes are executed.
@@ -153,6 +167,7 @@ impl Data {
     pub(super) fn close_oldest_batch(&mut self) {
         let sent = self.batches.sent.pop_front().expect("a lost batch of this node was sent");
         for request in sent.requests {
+            self.give_up_update(&request);
             self.clients.close_with_unknown_outcome(request.id);
         }
     }
@@ -178,7 +193,9 @@ impl Data {
     /// them.
     fn refuse_batched(&mut self, requests: Vec<BatchedRequest>) {
         let reply = Reply::error(self.why_overdue());
-        for BatchedRequest { id, .. } in requests {
+        for request in requests {
+            self.give_up_update(&request);
+            let id = request.id;
             self.clients.complete(id, &reply);
             for held in self.clients.take_held(id.client_id) {
                 self.refuse_held(&held, &reply);

@@ -84,6 +84,10 @@ pub struct Client {
     /// The commands that the client has sent since `MULTI`. `None` outside a transaction.
     pub queue: Option<Queue>,
     pub watches: Watches,
+    /// The memory of its subscriptions.
+    pub(super) subscribed_bytes: usize,
+    /// The unanswered request of [`Clients::await_alone`].
+    alone: Option<Sequence>,
     /// Slot of the client's last write; 0 before its first write.
     pub last_write_slot: u64,
     held: VecDeque<HeldRequest>,
@@ -117,6 +121,10 @@ const STRANGER_OUT_BYTES_PAUSE: usize = 4 << 10;
 pub(super) const OUT_BYTES_REFUSE: usize = OUT_BYTES_PAUSE + VALUES_MAX as usize * LONG_REPLY_BYTES;
 
 impl Client {
+    pub(super) fn awaits_alone(&self, sequence: Sequence) -> bool {
+        self.alone == Some(sequence)
+    }
+
     pub fn has_held(&self) -> bool {
         !self.held.is_empty()
     }
@@ -162,6 +170,8 @@ pub struct Clients {
     dirty: Vec<ClientId>,
     /// Connections with waiting requests, each once, in the order in which they are retried.
     holding: VecDeque<ClientId>,
+    /// See [`Clients::take_answered_alone`].
+    answered_alone: Vec<ClientId>,
     /// `None` while the node loads its data, and in simulations.
     pub metrics: Option<Arc<Metrics>>,
     /// What this node has executed, for `INFO`, `SLOWLOG` and `MONITOR`.
@@ -259,7 +269,51 @@ impl Clients {
         if client.is_some_and(|client| !client.is_modest()) {
             self.budget.since_us = self.budget.since_us.map(|_| now_us);
         }
-        self.change(id.client_id, complete);
+        let was_alone = self.change(id.client_id, |client| {
+            complete(client);
+            client.alone.take_if(|alone| *alone == id.sequence).is_some()
+        });
+        if was_alone == Some(true) {
+            self.answered_alone.push(id.client_id);
+        }
+    }
+
+    /// Makes a request the only one that its connection executes: it begins after all earlier replies, and
+    /// the node reads no further request until it is answered.
+    pub(super) fn await_alone(&mut self, id: RequestId) {
+        self.update(id.client_id, |client| {
+            client.pause_behind(id.sequence);
+            client.alone = Some(id.sequence);
+        });
+    }
+
+    /// Returns the connections whose request of [`Clients::await_alone`] was answered since the last call.
+    pub(super) fn take_answered_alone(&mut self) -> Vec<ClientId> {
+        std::mem::take(&mut self.answered_alone)
+    }
+
+    /// Sets whether a request sleeps. Its time of sleep counts neither as a latency, nor as a wait for a
+    /// leader.
+    pub(super) fn set_blocked(&mut self, id: RequestId, is_blocked: bool) {
+        let now_us = self.now_us;
+        self.change(id.client_id, |client| {
+            client.connection.is_blocked = is_blocked;
+            client.restart_request(id.sequence, now_us);
+        });
+    }
+
+    /// Answers the first request of a connection with bytes that `CLIENT REPLY` cannot switch off.
+    pub(super) fn complete_with_unasked(&mut self, id: RequestId, bytes: &[u8]) {
+        self.finish(id, Code::Ok, |client| {
+            client.push_unasked(bytes);
+            client.complete(id.sequence, b"");
+        });
+    }
+
+    /// Closes a connection when the replies that are ready have been sent.
+    pub(super) fn close_after_ready_replies(&mut self, id: ClientId) {
+        self.change(id, |client| client.closing = true);
+        self.progressed(id);
     }
 
     /// Answers invalid bytes with an error, then closes the connection.

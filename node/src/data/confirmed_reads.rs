@@ -137,7 +137,7 @@ impl Data {
     fn serve_connection(&mut self, id: ClientId, bytes_left: &mut usize) {
         let mut reads = self.reads.confirmed.reads.remove(&id).unwrap_or_default();
         let mut turn_bytes = TURN_BYTES;
-        while let Some(read) = reads.pop_front() {
+        while let Some(mut read) = reads.pop_front() {
             let Some(client) = self.clients.get(id) else { return };
             let takes_reply = client.takes_reply_to(read.id.sequence);
             let (mode, confirmed) = (client.mode(read.id.sequence), &mut self.reads.confirmed);
@@ -161,6 +161,9 @@ impl Data {
                 reads.push_front(read);
                 confirmed.reads.insert(id, reads);
                 return;
+            }
+            if let Some(command) = self.join_queues(read.id) {
+                read.command = command;
             }
             let steps = match self.serve_read(&read, mode) {
                 Ok(steps) => steps,
@@ -195,6 +198,11 @@ impl Data {
             self.clients.complete(read.id, &reply.map_err(|_| Unfinished::PastDeadline)?);
             return Ok(command.len());
         }
+        // A blocking pop has only looked.
+        if read.command.spec.is_write() {
+            self.end_look(read.id);
+            return Ok(command.len());
+        }
         let bytes_max =
             if self.clients.is_at_limit() { SHORT_REPLY_BYTES } else { SHORT_BYTES_MAX };
         let (log, reply) = (self.clients.activity.call_log(), &mut self.reply);
@@ -205,10 +213,18 @@ impl Data {
             return Err(Unfinished::OutOfSteps);
         }
         let steps = steps + reply.len_bytes() / STEP_REPLY_BYTES;
-        self.counts.add_read(read.path);
-        self.clients.executed(read.id.client_id, log);
-        self.clients.complete_written(read.id, reply);
+        let mut reply = std::mem::take(&mut self.reply);
+        self.answer_read(read, log, &mut reply);
+        self.reply = reply;
         Ok(steps)
+    }
+
+    fn answer_read(&mut self, read: &WaitingRead, log: CallLog, reply: &mut ReplyWriter) {
+        if !self.sleeps_after(read.id, reply) {
+            self.counts.add_read(read.path);
+            self.clients.executed(read.id.client_id, log);
+            self.clients.complete_written(read.id, reply);
+        }
     }
 
     /// Returns the next long read, if the other thread is free and there is memory for the reply.
@@ -239,11 +255,7 @@ impl Data {
         let mut reads = confirmed.reads.remove(&id).unwrap_or_default();
         let read = reads.pop_front().expect("a long read stays first in its connection");
         match served.0 {
-            Ok((mut reply, log)) => {
-                self.clients.executed(id, log);
-                self.counts.add_read(read.path);
-                self.clients.complete_written(read.id, &mut reply);
-            }
+            Ok((mut reply, log)) => self.answer_read(&read, log, &mut reply),
             Err(_) => {
                 reads.push_front(WaitingRead { retry_after: Some(self.reads.long_began), ..read });
             }

@@ -71,7 +71,8 @@ impl Data {
             // Unless the node stops (`hold_us` is 0), they may also wait until the client reads
             // earlier replies, or until other large writes are executed.
             let is_patient = !client.takes_reply_to(sequence)
-                || self.batches.holds_back(first.request.len_bytes());
+                || self.batches.holds_back(first.request.len_bytes())
+                || self.waiters.is_cause(client_id);
             let is_due = client.unanswered(sequence).arrived_us + hold_us <= now.mono_us;
             if client.is_at_work() || (hold_us > 0 && is_patient) || !is_due {
                 self.clients.put_back(client_id, requests);

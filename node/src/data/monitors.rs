@@ -1,6 +1,6 @@
 //! Sends the executed commands to the clients that have sent `MONITOR`.
 
-use super::clients::{ClientId, Clients};
+use super::clients::{Client, ClientId, Clients};
 
 #[derive(Debug, Default)]
 pub(super) struct Monitors(Vec<ClientId>);
@@ -24,6 +24,9 @@ impl Monitors {
         });
         for id in &self.0 {
             match &lines {
+                // A monitor gets lines only after the replies to its earlier requests.
+                Some(lines)
+                    if lines.is_empty() || clients.get(*id).is_some_and(Client::has_pending) => {}
                 Some(lines) => clients.send_unasked(*id, lines),
                 None => clients.cut_off(*id, "commands are executed too fast for a monitor"),
             }

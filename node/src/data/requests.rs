@@ -5,15 +5,17 @@ use rules::rule;
 
 use super::Data;
 use super::batching::{BatchedRequest, LARGE_BYTES, RequestKind, own_steps};
+use super::blocking::Attempt;
 use super::clients::{
     Call, ClientId, ClientRequest, HeldRequest, LONG_REPLY_BYTES, RequestId, Stage, request_bytes,
 };
+use super::messages::change_of;
 use super::transactions::is_watch;
 use crate::exchange::Service;
 use crate::log::batch::Mode;
 use crate::status::metrics::Op;
 use store::activity::CallLog;
-use store::commands::{self, ConnectionEffect, Handler, Spec};
+use store::commands::{self, BlockingCall, ConnectionEffect, Handler, Spec};
 use store::resp::{Command, Reply};
 use store::{MemoryIsFull, Reading};
 
@@ -54,6 +56,11 @@ impl Data {
         } else if let Err(reply) = commands::validate(spec, command) {
             self.clients.activity.add_rejected(spec.name);
             self.answer(id, Op::Invalid, &reply);
+        } else if let Some(timeout_ms) = BlockingCall::timeout_ms(spec, command) {
+            self.forget_answered_waiters();
+            self.request_blocking(id, call, timeout_ms);
+        } else if change_of(spec).is_some() {
+            self.request_subscription(id, call);
         } else if spec.is_data() {
             self.request(id, call);
         } else {
@@ -89,11 +96,16 @@ impl Data {
         }
         let Some(client) = self.clients.get(id.client_id) else { return false };
         let is_large = bytes > LARGE_BYTES;
-        !self.standing.service.serves()
-            || match spec.is_write() {
-                true => self.waits_for_batch(id, bytes),
-                false => is_large && client.count_in_batches() > 0,
-            }
+        if !self.standing.service.serves() {
+            true
+        } else if client.awaits_alone(id.sequence) {
+            !client.is_first(id.sequence) || self.waits_for_batch(id, bytes)
+        } else if spec.is_write() {
+            self.waits_for_batch(id, bytes)
+        } else {
+            // In Redis, a push and the pops that it wakes are one step. So the pusher must see them.
+            (is_large && client.count_in_batches() > 0) || self.waiters.is_cause(id.client_id)
+        }
     }
 
     /// Accepts or refuses a command that has passed [`Data::has_to_wait`]. Returns false if it has
@@ -107,13 +119,15 @@ impl Data {
         }
         let Some(client) = self.clients.get(id.client_id) else { return true };
         let mode = client.mode(id.sequence);
-        if call.spec.is_write() {
-            return self.take_write(id, mode, call);
+        let is_behind_write = rule!(ReadWaitsForEarlierWrites, client.count_in_batches() > 0);
+        match (self.next_attempt(id), change_of(call.spec)) {
+            (Some(Attempt::Sleep), _) => self.sleep(id),
+            (Some(Attempt::Look), _) => self.accept_read(id, call),
+            (_, Some(change)) => self.take_subscription(id, call, change),
+            _ if call.spec.is_write() => return self.take_write(id, mode, call),
+            _ if is_behind_write => return self.take_read_in_batch(id, mode, call),
+            _ => self.accept_read(id, call),
         }
-        if rule!(ReadWaitsForEarlierWrites, client.count_in_batches() > 0) {
-            return self.take_read_in_batch(id, mode, call);
-        }
-        self.accept_read(id, call);
         true
     }
 

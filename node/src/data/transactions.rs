@@ -148,7 +148,10 @@ impl Data {
             self.monitors.add(id, &mut self.clients);
         }
         match spec.connection_effect {
-            ConnectionEffect::Resets => self.discard(id, reply),
+            ConnectionEffect::Resets => {
+                self.unsubscribe_all(id);
+                self.discard(id, reply);
+            }
             ConnectionEffect::Closes => self.answer(id, Op::Local, &reply),
             _ if self.queue_of(id).is_some() => self.queue_answered(id, reply),
             _ => self.answer(id, Op::Local, &reply),

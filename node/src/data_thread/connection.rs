@@ -120,6 +120,8 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
             // Before login, commands must be short, so the node ignores only few bytes.
             let ignored_bytes_max = 4 * handle.thread.borrow().request_limits(id).command_bytes_max;
             handle.thread.borrow_mut().data.close(id);
+            // Other clients may get the element of a blocked one, and the log counts a subscriber.
+            handle.mailboxes.wake_data.notify_one();
             if ended_here {
                 sockets::say_goodbye(&connection.stream, PATIENCE, ignored_bytes_max).await;
             }
@@ -145,14 +147,16 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
     // node would accept faster than clients can log in, and they would displace each other.
     let mut is_early = rustix::io::ioctl_fionread(&connection.stream).is_ok_and(|bytes| bytes > 0);
     loop {
-        let (has_room, is_stranger, needs_checks) = {
+        let (has_room, is_stranger, is_blocked, needs_checks) = {
             let thread = handle.thread.borrow();
             let Some(client) = thread.data.clients.get(id) else { return false };
             if client.has_ended() {
                 return true;
             }
             let is_stranger = client.connection.is_stranger();
-            (thread.data.clients.has_room(id), is_stranger, is_stranger || !client.has_room())
+            let is_blocked = client.connection.is_blocked && !client.is_ending();
+            let is_stuck = if is_blocked { !client.takes_replies() } else { !client.has_room() };
+            (thread.data.clients.has_room(id), is_stranger, is_blocked, is_stranger || is_stuck)
         };
         if needs_checks && check_at <= Instant::now() {
             if is_stranger && connection.last_request_at.get().elapsed() >= STRANGER_IDLE_MAX {
@@ -204,6 +208,12 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
                     _ => {}
                 }
             }
+            ready = connection.stream.readable(), if is_blocked && rest.len() < READ_BYTES => {
+                if ready.and_then(|()| read_while_blocked(handle, id, connection, &mut rest)).is_err() {
+                    return false;
+                }
+                has_requests = !rest.is_empty();
+            }
             ready = connection.stream.writable(), if connection.backlog.get() => {
                 if ready.is_err() {
                     return false;
@@ -216,6 +226,33 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
             () = async { sleep_until(check_at).await }, if needs_checks => {}
         }
     }
+}
+
+/// Keeps the next requests of a blocked client in `rest`. The node reads them only to notice the end of
+/// the connection. Otherwise it would take an element for a client that is gone.
+fn read_while_blocked(
+    handle: &Rc<Handle>,
+    id: ClientId,
+    connection: &ClientSocket,
+    rest: &mut BytesMut,
+) -> std::io::Result<()> {
+    let mut bytes = [0; SHORT_READ_BYTES];
+    let mut thread = handle.thread.borrow_mut();
+    match connection.stream.try_read(&mut bytes) {
+        Ok(0) if thread.data.is_blocked(id) => {
+            thread.data.unblock(id, &Reply::NullArray);
+            drop(thread);
+            end_of_input(handle, id, rest);
+        }
+        Ok(count) => {
+            rest.extend_from_slice(&bytes[..count]);
+            thread.data.clients.activity.totals.received_bytes += count as u64;
+            thread.data.clients.received(id, rest.len());
+        }
+        Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
+        Err(error) => return Err(error),
+    }
+    Ok(())
 }
 
 /// Called when the client has closed its sending side. The client may still read, as `nc -N` does,
@@ -311,7 +348,7 @@ impl DataThread {
         let view = NodeView { thread: self, client_id: id, now };
         let mut context = CommandContext::new(&mut connection, &view, &mut activity);
         let reply: Reply = commands::answer(spec, &mut context, command);
-        let killed = context.killed;
+        let CommandContext { killed, unblocked, .. } = context;
         self.data.clients.activity = activity;
         if let Some(client) = self.data.clients.get_mut(id) {
             let is_stranger = connection.is_stranger();
@@ -329,6 +366,9 @@ impl DataThread {
         self.data.answered(now, id, spec, reply);
         if spec.connection_effect == commands::ConnectionEffect::Closes || killed.contains(&id.0) {
             self.data.clients.close_after_replies(id);
+        }
+        if let Some((other, reply)) = unblocked {
+            self.data.unblock(ClientId(other), &reply);
         }
         for other in killed.into_iter().map(ClientId).filter(|other| *other != id) {
             self.kill(other);

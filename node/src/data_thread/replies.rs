@@ -34,7 +34,7 @@ impl DataThread {
             client.close_now();
         }
         connection.backlog.set(client.has_unsent());
-        let closing = client.is_closing();
+        let (closing, is_blocked) = (client.is_closing(), client.connection.is_blocked);
         let has_written = written_bytes > 0;
         if has_written && client.has_ended() {
             let _ = SockRef::from(&connection.stream).shutdown(Shutdown::Write);
@@ -46,7 +46,7 @@ impl DataThread {
             self.data.clients.recount(id);
         }
         let has_room_again = connection.paused.get() && self.data.clients.has_room(id);
-        if connection.backlog.get() || closing || has_room_again {
+        if connection.backlog.get() || closing || has_room_again || is_blocked {
             connection.wake.notify_one();
         }
     }

@@ -65,6 +65,7 @@ impl ServerView for NodeView<'_> {
 
     fn figures(&self) -> ServerFigures {
         let DataThread { data, behaviour, latest_status, .. } = self.thread;
+        let (subscriber_count, subscribed_names) = data.subscriber_counts();
         let usage = ProcessUsage::read();
         ServerFigures {
             settings: behaviour.clone(),
@@ -78,6 +79,9 @@ impl ServerView for NodeView<'_> {
             system_seconds: usage.system_seconds.unwrap_or_default(),
             system: format!("{} {}", std::env::consts::OS, std::env::consts::ARCH),
             connection_count: data.clients.iter().count(),
+            blocked_count: data.blocked_count(),
+            subscriber_count,
+            subscribed_names,
             clients_bytes: data.clients.bytes(),
             clients_evicted: data.clients.evictions(),
             uptime: latest_status.started.elapsed(),

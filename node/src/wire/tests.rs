@@ -99,6 +99,7 @@ fn heartbeats() -> impl Strategy<Value = Heartbeat> {
             full: lease.2,
             wall_ms: lease.3 / 2,
             store_lags: lease.3 % 2 == 1,
+            wants_reports: lease.3 % 3 == 1,
             data_bytes_max: lease.3,
         })
 }

@@ -8,6 +8,7 @@
 
 mod access;
 mod bitmap;
+mod blocking;
 mod client;
 pub mod cluster;
 mod connection;
@@ -33,6 +34,7 @@ mod memory;
 mod next_release;
 mod once;
 mod prelude;
+mod pubsub;
 mod rdb;
 mod refused;
 mod scores;
@@ -44,21 +46,25 @@ mod sort;
 mod sorted_set;
 mod stream;
 mod string;
+mod timeout;
 mod transaction;
 
 use std::sync::LazyLock;
 
 pub use access::{authenticate, authorize};
+pub use blocking::{Awaited, BlockingCall, Readiness};
 pub use cluster::{moved, split_address};
 pub use execute::reply_is_too_long;
 pub use once::once_number;
+pub use pubsub::SubscriberUpdate;
 pub use transaction::{Answered, Transaction, Watch};
 
 use crate::resp::{Command, Reply, ReplyWriter};
 use crate::spec::{Access, shown, wrong_number_of_arguments};
 pub use crate::spec::{
     AuthenticatedUser, ClusterView, CommandContext, ConnectionEffect, ConnectionState, Handler,
-    MemberView, ServerFigures, ServerView, Spec, TransactionStep, User, database,
+    MemberView, ServerFigures, ServerView, Spec, SubscriptionChange, TransactionStep, User,
+    database,
 };
 use crate::state::Stop;
 
@@ -85,6 +91,7 @@ pub static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
         #[cfg(any(test, feature = "mutants"))]
         next_release::COMMANDS,
         once::COMMANDS,
+        pubsub::COMMANDS,
         refused::COMMANDS,
         scripting::COMMANDS,
         sentinel::COMMANDS,

@@ -7,6 +7,7 @@ mod collection;
 mod database;
 mod deadlines;
 mod editor;
+mod effects;
 mod element;
 mod expires;
 mod key_hash_slot;
@@ -25,6 +26,8 @@ use rules::rule;
 pub(crate) use self::collection::Collection;
 pub(crate) use self::database::Database;
 pub(crate) use self::editor::Editor;
+use self::effects::Effects;
+pub use self::effects::{ChangedKeys, KeyId, Message, Topic};
 pub(crate) use self::element::Element;
 pub(crate) use self::expires::ExpiresAt;
 pub use self::key_hash_slot::{HASH_SLOTS, hash_slot};
@@ -43,8 +46,10 @@ pub(crate) const SCRIPTS: u8 = DATABASES;
 /// Two such databases for the libraries of `FUNCTION LOAD`, and for their functions.
 pub(crate) const LIBRARIES: u8 = DATABASES + 1;
 pub(crate) const FUNCTIONS: u8 = DATABASES + 2;
+/// One for the numbers of subscribers.
+pub(crate) const SUBSCRIBERS: u8 = DATABASES + 3;
 /// A hidden database for the sessions of `ONCE`. It has its own limits, and does not count as data.
-pub(crate) const SESSIONS: u8 = DATABASES + 3;
+pub(crate) const SESSIONS: u8 = DATABASES + 4;
 
 #[derive(Clone, Default)]
 pub(crate) struct Keyspace {
@@ -52,6 +57,7 @@ pub(crate) struct Keyspace {
     databases: Box<[Database; SESSIONS as usize + 1]>,
     pub(crate) key_versions: KeyVersions,
     undo: Undo,
+    pub(crate) effects: Effects,
     /// The number of changes of records and elements since this store was created or loaded.
     pub(crate) change_count: u64,
     /// The memory of the old values of these changes that a copy of the store may have kept.
@@ -84,6 +90,15 @@ impl Keyspace {
     /// The key may have expired.
     pub(crate) fn find(&self, db: u8, key: &[u8]) -> Option<&Record> {
         self.database(db).table.get(self.secret.place_of_key(key), key)
+    }
+
+    pub(crate) fn key_id(&self, db: u8, key: &[u8]) -> KeyId {
+        KeyId { db, place: self.secret.place_of_key(key) }
+    }
+
+    /// The message joins the [`Effects`], unless its command is undone.
+    pub(crate) fn publish(&mut self, message: Message) {
+        self.changed(SUBSCRIBERS, Place(0), Change::Published(Box::new(message)));
     }
 
     /// `key` is the key of the record.

@@ -18,7 +18,7 @@ mod rule;
 mod spec;
 mod state;
 
-pub use keyspace::{DATABASES, HASH_SLOTS, hash_slot};
+pub use keyspace::{ChangedKeys, DATABASES, HASH_SLOTS, KeyId, Message, Topic, hash_slot};
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules};
 pub use state::{

@@ -17,6 +17,7 @@ pub use context::{
 pub(crate) use keys::{Begin, Find, Keys, key, keys};
 
 use crate::activity::Label;
+use crate::keyspace::{Kind, Topic};
 use crate::resp::{Args, Command, Reply, ReplyWriter};
 use crate::state::{Db, Outcome, STORE_VERSION_FIRST, View};
 
@@ -38,6 +39,8 @@ pub enum Handler {
     /// The node to which the client is connected executes the command, because only this node knows
     /// the queued commands and the watched keys.
     Transaction(TransactionStep),
+    /// The client's node executes the command, and writes its new numbers of subscribers into the log.
+    Subscription(SubscriptionChange),
     /// The command only has subcommands, like `CLIENT`.
     Container,
     /// The subcommand `HELP`, which lists the subcommands.
@@ -51,6 +54,22 @@ pub enum TransactionStep {
     Discard,
     Watch,
     Unwatch,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SubscriptionChange {
+    pub topic: Topic,
+    /// False if the client unsubscribes.
+    pub subscribes: bool,
+}
+
+/// For which kind of key a blocking command waits, and where its timeout is.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Blocks {
+    TimeoutLast(Kind),
+    TimeoutFirst(Kind),
+    /// The option `BLOCK` has the timeout.
+    Streams,
 }
 
 /// What a command does to its connection.
@@ -100,6 +119,11 @@ pub struct Spec {
     pub carries_command: bool,
     /// Whether the command belongs to scripts (category `@scripting`).
     pub runs_script: bool,
+    /// Whether the command publishes a message.
+    pub publishes: bool,
+    /// Whether a subscriber may run the command in RESP2, where replies and messages look alike.
+    pub serves_subscribers: bool,
+    pub(crate) blocks: Option<Blocks>,
 }
 
 impl Spec {
@@ -108,10 +132,10 @@ impl Spec {
         self.is_read() || self.is_write()
     }
 
-    /// Like `may_grow`, but also true for scripts. They run when memory is full, because they may only
-    /// release a lock.
+    /// Like `may_grow`, but also true for messages and scripts. They run when memory is full, because
+    /// they may only release a lock.
     pub fn may_add_data(&self) -> bool {
-        self.may_grow || (self.is_write() && self.runs_script)
+        self.may_grow || self.publishes || (self.is_write() && self.runs_script)
     }
 
     pub fn label(&self) -> Label {
@@ -211,6 +235,9 @@ impl Spec {
             connection_effect: ConnectionEffect::None,
             may_grow: matches!(flags.as_bytes().first_chunk(), Some(b"write denyoom")),
             carries_command: false,
+            publishes: false,
+            serves_subscribers: false,
+            blocks: None,
             runs_script: matches!(flags.as_bytes().last_chunk(), Some(b"@scripting")),
         }
     }
@@ -229,6 +256,14 @@ impl Spec {
 
     pub(crate) const fn for_strangers(self) -> Spec {
         Spec { serves_strangers: true, ..self }
+    }
+
+    pub(crate) const fn for_subscribers(self) -> Spec {
+        Spec { serves_subscribers: true, ..self }
+    }
+
+    pub(crate) const fn blocking(self, blocks: Blocks) -> Spec {
+        Spec { blocks: Some(blocks), ..self }
     }
 
     pub(crate) const fn for_writers(self) -> Spec {

@@ -36,7 +36,9 @@ use rules::rule;
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
 use crate::activity::CallLog;
-use crate::keyspace::{DATABASES, Database, ENTRY_BYTES, ExpiresAt, Keyspace, SESSIONS, Secret};
+use crate::keyspace::{
+    ChangedKeys, DATABASES, Database, ENTRY_BYTES, ExpiresAt, Keyspace, Message, SESSIONS, Secret,
+};
 
 /// The newest store version that this program supports (DESIGN §3, same log, same bytes). Increase
 /// it for a new command, if entries are applied in a new way, or if a constant that affects the
@@ -176,6 +178,21 @@ impl Store {
             mean_ttl_ms: database.deadlines.mean_left_ms(self.time_ms, self.behind_ms),
         };
         self.keyspace.visible().iter().map(figures).collect()
+    }
+
+    /// Begins or ends the recording for [`Store::take_changed_keys`].
+    pub fn record_changed_keys(&mut self, records: bool) {
+        self.keyspace.effects.changed = records.then(ChangedKeys::default);
+    }
+
+    /// Returns the keys that have changed since the last call.
+    pub fn take_changed_keys(&mut self) -> ChangedKeys {
+        self.keyspace.effects.changed.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Returns the messages that were published since the last call, in their order.
+    pub fn take_messages(&mut self) -> Vec<Message> {
+        std::mem::take(&mut self.keyspace.effects.messages)
     }
 
     /// Returns how many expired keys were removed since the last call.

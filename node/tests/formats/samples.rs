@@ -92,6 +92,7 @@ pub(crate) fn one_of_each(configuration: Configuration) -> Vec<Message> {
             full: false,
             wall_ms: 1_700_000_000_000,
             store_lags: true,
+            wants_reports: true,
             data_bytes_max: 1 << 30,
             quorum_connected: false,
             connected: vec![NodeId(1), NodeId(3)],

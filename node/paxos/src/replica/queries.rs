@@ -106,6 +106,12 @@ impl Replica {
         Some((clocks[clocks.len().checked_sub(quorum_size)?], clocks[quorum_size - 1]))
     }
 
+    /// Returns the connected nodes that want a [`Replica::report_chosen`] after each chosen slot.
+    pub fn peers_that_want_reports(&self, now: Now) -> impl Iterator<Item = NodeId> {
+        let connected = self.election.connected(now.mono_us);
+        connected.filter(|(_, peer)| peer.heartbeat.wants_reports).map(|(node, _)| node)
+    }
+
     /// Returns the lowest limit for the data that a connected node has reported.
     pub fn data_bytes_max_of_others(&self, now: Now) -> Option<u64> {
         let connected = self.election.connected(now.mono_us);

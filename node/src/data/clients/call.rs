@@ -50,6 +50,10 @@ pub struct OwnedCommand {
 }
 
 impl OwnedCommand {
+    pub fn new(spec: &'static Spec, words: CommandBuf) -> OwnedCommand {
+        OwnedCommand { spec, words }
+    }
+
     pub fn call(&self) -> Call<'_> {
         Call { spec: self.spec, command: self.words.as_command() }
     }

@@ -32,6 +32,8 @@ const EVICTED_BYTES_MIN: usize = 512;
 const STRANGER_BYTES: usize = 32 << 10;
 /// A reply may always have this length.
 pub(in crate::data) const SHORT_REPLY_BYTES: usize = 4 << 10;
+/// A subscriber or monitor with this many unread bytes is closed, as in Redis.
+const UNASKED_BYTES_MAX: usize = 32 << 20;
 /// A client that holds no more memory than this is modest.
 const MODEST_BYTES_MAX: usize = 8 << 10;
 
@@ -76,7 +78,15 @@ impl Client {
 
     /// Memory that the client must free, by reading replies or completing a command or transaction.
     fn held_by_client_bytes(&self) -> usize {
-        self.unread_bytes() + self.memory.rest_bytes + self.transaction_bytes()
+        self.unread_bytes()
+            + self.memory.rest_bytes
+            + self.transaction_bytes()
+            + self.subscribed_bytes
+    }
+
+    /// The memory that closing the connection would free. A blocked request may never end by itself.
+    fn evictable_bytes(&self) -> usize {
+        if self.connection.is_blocked { self.bytes() } else { self.held_by_client_bytes() }
     }
 
     fn transaction_bytes(&self) -> usize {
@@ -90,6 +100,8 @@ impl Client {
     fn why_it_holds(&self) -> &'static str {
         let (unread, rest) = (self.unread_bytes(), self.memory.rest_bytes);
         match unread.max(rest).max(self.transaction_bytes()) {
+            most if most < self.subscribed_bytes => "the client has many subscriptions",
+            0 => "the client waits with a long command",
             most if most == unread => "the client does not read its replies",
             most if most == rest => "the client has sent only a part of a command",
             _ => "the client keeps a transaction open",
@@ -143,13 +155,11 @@ impl Clients {
         self.complete(id, &Reply::Null);
     }
 
-    /// Sends bytes that answer no request, or closes the connection if it has too many unread bytes. A
-    /// client gets them only after the replies to all its requests.
+    /// Sends bytes that answer no request. Closes the connection instead if the client reads too slowly,
+    /// because the sender cannot wait for it.
     pub(in crate::data) fn send_unasked(&mut self, id: ClientId, bytes: &[u8]) {
-        let Some(client) = self.get(id).filter(|it| !it.has_pending() && !bytes.is_empty()) else {
-            return;
-        };
-        if client.takes_replies() && !self.is_far_above_limit() {
+        let Some(client) = self.get(id).filter(|client| !client.is_closing()) else { return };
+        if client.reply_bytes() < UNASKED_BYTES_MAX && self.takes_short_reply(id) {
             self.change(id, |client| client.push_unasked(bytes));
         } else {
             self.cut_off(id, "new messages for it keep arriving");
@@ -205,7 +215,7 @@ impl Clients {
                 && now_us.saturating_sub(client.memory.progress_us) >= NO_PROGRESS_US
         };
         let idle = self.by_id.iter().filter(|(_, client)| is_idle(client));
-        let held = idle.map(|(id, client)| (client.held_by_client_bytes(), *id));
+        let held = idle.map(|(id, client)| (client.evictable_bytes(), *id));
         let most = held.filter(|(bytes, _)| *bytes >= EVICTED_BYTES_MIN).max();
         self.budget.allows_one_reply |= most.is_none();
         let ((_, id), MemoryLimit { bytes, bytes_max, .. }) = (most?, &self.budget);

@@ -126,6 +126,11 @@ impl Client {
         sequence
     }
 
+    pub(super) fn restart_request(&mut self, sequence: Sequence, now_us: u64) {
+        let queue = &mut self.replies;
+        queue.pending[(sequence.0 - queue.front.0) as usize].arrived_us = now_us;
+    }
+
     /// Counts more memory for a request, until it is answered.
     pub(in crate::data) fn count_for(&mut self, sequence: Sequence, bytes: usize) {
         let queue = &mut self.replies;

@@ -62,6 +62,13 @@ pub fn authorize(connection: &ConnectionState, spec: &Spec) -> Result<(), Reply>
         None if spec.serves_strangers => return Ok(()),
         None => return Err(Reply::error("NOAUTH Authentication required.")),
     };
+    if connection.expects_only_messages() && !spec.serves_subscribers {
+        return Err(Reply::error(format!(
+            "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
+             are allowed in this context",
+            spec.name
+        )));
+    }
     if connection.is_monitor && spec.is_data() {
         return Err(Reply::error("ERR a monitor cannot use keys: open another connection"));
     }

@@ -1,7 +1,7 @@
 //! The `CLIENT` command.
 
 use crate::resp::Reply;
-use crate::resp::number::parse_i64;
+use crate::resp::number::{integer, parse_i64};
 use crate::spec::{
     CommandContext, ConnectionEffect, ConnectionState, Spec, answer, container, help, keyword,
     shown, syntax_error,
@@ -32,6 +32,9 @@ const SUBCOMMANDS: &[Spec] = &[
         .with_effect(ConnectionEffect::Changes),
     answer("client|setname", 3, FLAGS, setname)
         .for_strangers()
+        .with_effect(ConnectionEffect::Changes),
+    answer("client|unblock", -3, ADMIN_FLAGS, unblock)
+        .for_writers()
         .with_effect(ConnectionEffect::Changes),
     answer("client|unpause", 2, ADMIN_FLAGS, |_, _| Ok(Reply::OK)),
     help("client|help", "loading stale @connection"),
@@ -98,9 +101,7 @@ fn list(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
     match &argv[2..] {
         [] => {}
         [option, kind] if option.eq_ignore_ascii_case(b"type") => {
-            if !is_normal(kind)? {
-                connections.clear();
-            }
+            connections.retain(has_type(kind)?);
         }
         [option, ids @ ..] if option.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
             let ids: Option<Vec<_>> = ids.iter().map(|id| parse_i64(id)).collect();
@@ -113,13 +114,31 @@ fn list(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
     Ok(Reply::Verbatim(connections.iter().map(|connection| line(connection, now_ms)).collect()))
 }
 
-/// Parses a type of clients. All clients of a node have the type `normal`.
-fn is_normal(kind: &[u8]) -> Result<bool, Reply> {
+/// Parses a type of clients, and returns a test for it.
+fn has_type(kind: &[u8]) -> Result<fn(&ConnectionState) -> bool, Reply> {
     match &keyword(kind)[..] {
-        b"normal" => Ok(true),
-        b"master" | b"replica" | b"slave" | b"pubsub" => Ok(false),
+        b"normal" => Ok(|connection| !connection.is_subscriber()),
+        b"pubsub" => Ok(ConnectionState::is_subscriber),
+        b"master" | b"replica" | b"slave" => Ok(|_| false),
         _ => Err(Reply::error(format!("ERR Unknown client type '{}'", shown(kind)))),
     }
+}
+
+/// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`, for a client of this node.
+fn unblock(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+    let reply = match argv[3..] {
+        [] => Reply::NullArray,
+        [reason] => match &keyword(reason)[..] {
+            b"timeout" => Reply::NullArray,
+            b"error" => Reply::error("UNBLOCKED client unblocked via CLIENT UNBLOCK"),
+            _ => return Err(Reply::error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
+        },
+        _ => return Err(syntax_error()),
+    };
+    let id = integer(argv[2])? as u64;
+    let is_blocked = context.server.connections().iter().any(|it| it.id == id && it.is_blocked);
+    context.unblocked = is_blocked.then_some((id, reply));
+    Ok(Reply::Integer(is_blocked.into()))
 }
 
 /// `CLIENT KILL address`, or `CLIENT KILL filter value [filter value …]` with the filters `ID`, `ADDR`,
@@ -142,8 +161,7 @@ fn kill(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
             }
             (b"addr", _) => connections.retain(|it| it.address.as_bytes() == value),
             (b"laddr", _) => connections.retain(|it| it.local_address.as_bytes() == value),
-            (b"type", _) if is_normal(value)? => {}
-            (b"type", _) => connections.clear(),
+            (b"type", _) => connections.retain(has_type(value)?),
             (b"user", _) => {
                 let users = context.server.users();
                 if value != b"default" && users.iter().all(|it| it.name.as_bytes() != value) {
@@ -185,17 +203,20 @@ fn line(connection: &ConnectionState, now_ms: u64) -> String {
     let age = now_ms.saturating_sub(connection.opened_ms) / 1000;
     let idle = now_ms.saturating_sub(connection.last_command_ms) / 1000;
     let user = user_name(connection);
-    let flags = match (connection.is_monitor, connection.no_evict) {
-        (true, true) => "Oe",
-        (true, false) => "O",
-        (false, true) => "e",
-        (false, false) => "N",
-    };
+    let flags = [
+        (connection.is_monitor, 'O'),
+        (connection.is_subscriber(), 'P'),
+        (connection.is_blocked, 'b'),
+        (connection.no_evict, 'e'),
+    ];
+    let flags: String = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).collect();
+    let flags = if flags.is_empty() { "N" } else { &flags };
+    let [sub, psub, ssub] = connection.subscription_counts;
     let ConnectionState { id, address, local_address, name, last_command, .. } = connection;
     let ConnectionState { protocol, db, library_name, library_version, .. } = connection;
     format!(
         "id={id} addr={address} laddr={local_address} fd=-1 name={name} age={age} idle={idle} \
-         flags={flags} db={db} sub=0 psub=0 ssub=0 multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 \
+         flags={flags} db={db} sub={sub} psub={psub} ssub={ssub} multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 \
          rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={last_command} user={user} redir=-1 \
          resp={} lib-name={library_name} lib-ver={library_version}\n",
         *protocol as u8,

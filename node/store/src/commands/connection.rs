@@ -24,11 +24,16 @@ pub(super) const COMMANDS: &[Spec] = &[
         .with_effect(ConnectionEffect::Changes),
     answer("ping", -1, "fast @connection", ping)
         .tips("request_policy:all_shards response_policy:all_succeeded")
+        .for_subscribers()
         .for_strangers(),
     answer("quit", -1, NO_AUTH, |_, _| Ok(Reply::OK))
+        .for_subscribers()
         .for_strangers()
         .with_effect(ConnectionEffect::Closes),
-    answer("reset", 1, NO_AUTH, reset).for_strangers().with_effect(ConnectionEffect::Resets),
+    answer("reset", 1, NO_AUTH, reset)
+        .for_subscribers()
+        .for_strangers()
+        .with_effect(ConnectionEffect::Resets),
     answer("select", 2, FAST, select).with_effect(ConnectionEffect::Selects),
 ];
 
@@ -42,8 +47,11 @@ const ACL: &[Spec] = &[
 /// The Redis version that this node reports to clients.
 pub(super) const REDIS_VERSION: &str = "7.0.15";
 
-fn ping(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+fn ping(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+    let as_message = |text: &[u8]| Ok(Reply::Array(Reply::bulks([b"pong", text])));
     match argv {
+        [_] if context.connection.expects_only_messages() => as_message(b""),
+        [_, text] if context.connection.expects_only_messages() => as_message(text),
         [_] => Ok(Reply::status("PONG")),
         [_, message] => Ok(Reply::bulk(message)),
         _ => Err(wrong_number_of_arguments("ping")),

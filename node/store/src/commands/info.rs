@@ -92,7 +92,8 @@ fn clients(Facts { figures, .. }: &Facts<'_>) -> String {
     lines(&[
         ("connected_clients", &figures.connection_count),
         ("maxclients", &figures.settings.connections_max),
-        ("blocked_clients", &0),
+        ("blocked_clients", &figures.blocked_count),
+        ("pubsub_clients", &figures.subscriber_count),
     ])
 }
 
@@ -131,6 +132,7 @@ fn persistence(_: &Facts<'_>) -> String {
 
 fn stats(Facts { figures, activity, .. }: &Facts<'_>) -> String {
     let totals = &activity.totals;
+    let [channels, patterns, shard_channels] = figures.subscribed_names;
     lines(&[
         ("total_connections_received", &totals.connections_received),
         ("total_commands_processed", &totals.calls),
@@ -143,6 +145,9 @@ fn stats(Facts { figures, activity, .. }: &Facts<'_>) -> String {
         ("evicted_clients", &figures.clients_evicted),
         ("keyspace_hits", &totals.hits),
         ("keyspace_misses", &totals.misses),
+        ("pubsub_channels", &channels),
+        ("pubsub_patterns", &patterns),
+        ("pubsubshard_channels", &shard_channels),
         ("total_error_replies", &totals.error_replies),
     ])
 }

@@ -7,7 +7,8 @@ use std::ops::Range;
 use self::chunks::{End, List};
 use super::items::{at_least, copies, pay, positive_count};
 use super::prelude::*;
-use crate::spec::{Begin, Find};
+use super::timeout::{keys_before_timeout, timeout_ms};
+use crate::spec::{Begin, Blocks, Find};
 
 const PUSHES: &str = "write denyoom fast @list";
 const GROWS: &str = "write denyoom @list";
@@ -17,7 +18,19 @@ const POP: &[Keys] = &[key(1, "RW access delete")];
 const MOVE: &[Keys] = &[key(1, "RW access delete"), key(2, "RW insert")];
 const POP_ANY: &[Keys] = &[Keys::new(Begin::At(1), Find::Counted, "RW access delete")];
 
+const WAITS: &str = "write noscript blocking @list";
+const WAITS_TO_MOVE: &str = "write denyoom noscript blocking @list";
+const POP_FIRST: &[Keys] = &[keys(1, -2, 1, "RW access delete")];
+const TIMEOUT_LAST: Blocks = Blocks::TimeoutLast(Kind::List);
+
 pub(super) const COMMANDS: &[Spec] = &[
+    write("blmove", 6, WAITS_TO_MOVE, lmove).keys_at(MOVE).blocking(TIMEOUT_LAST),
+    write("blmpop", -5, "write blocking movablekeys @list", blmpop)
+        .keys_at(&[Keys::new(Begin::At(2), Find::Counted, "RW access delete")])
+        .blocking(Blocks::TimeoutFirst(Kind::List)),
+    write("blpop", -3, WAITS, blpop).keys_at(POP_FIRST).blocking(TIMEOUT_LAST),
+    write("brpop", -3, WAITS, brpop).keys_at(POP_FIRST).blocking(TIMEOUT_LAST),
+    write("brpoplpush", 4, WAITS_TO_MOVE, rpoplpush).keys_at(MOVE).blocking(TIMEOUT_LAST),
     read("lindex", 3, "readonly @list", lindex).keys_at(READ),
     write("linsert", 5, GROWS, linsert).keys_at(INSERT),
     read("llen", 2, "readonly fast @list", llen).keys_at(&[key(1, "RO")]),
@@ -265,14 +278,42 @@ fn lmpop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
         count = at_least(1, args.word()?, "ERR count should be greater than 0")?;
     }
     args.end()?;
-    let mut db = db.open()?;
-    let Some(key) = keys.words().find(|key| db.exists(key)) else {
+    pop_from_first(db.open()?, keys.words(), end, Some(count), reply)
+}
+
+/// `BLMPOP timeout numkeys key [key …] LEFT | RIGHT [COUNT count]`
+fn blmpop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
+    timeout_ms(args.word()?)?;
+    lmpop(args, db, reply)
+}
+
+/// `BLPOP key [key …] timeout`
+fn blpop(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
+    let keys = keys_before_timeout(args)?;
+    pop_from_first(db.open()?, keys, End::Left, None, reply)
+}
+
+/// `BRPOP key [key …] timeout`
+fn brpop(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
+    let keys = keys_before_timeout(args)?;
+    pop_from_first(db.open()?, keys, End::Right, None, reply)
+}
+
+/// Pops from the first of these keys that exists. The reply begins with this key.
+fn pop_from_first(
+    mut db: Db<'_>,
+    mut keys: Args<'_>,
+    end: End,
+    count: Option<usize>,
+    reply: &mut ReplyWriter,
+) -> Outcome {
+    let Some(key) = keys.find(|key| db.exists(key)) else {
         reply.null_array();
         return Ok(());
     };
     reply.array(2);
     reply.bulk(key);
-    pop_items(&mut db, key, end, Some(count), reply)
+    pop_items(&mut db, key, end, count, reply)
 }
 
 fn move_item(
@@ -297,15 +338,18 @@ fn move_item(
     })
 }
 
-/// `LMOVE source destination LEFT | RIGHT LEFT | RIGHT`
+/// `LMOVE source destination LEFT | RIGHT LEFT | RIGHT`, and `BLMOVE`, which ends with a timeout.
 fn lmove(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let (keys, ends) = (args.words()?, [end(&mut args)?, end(&mut args)?]);
+    args.next().map(timeout_ms).transpose()?;
     move_item(db.open()?, keys, ends, reply)
 }
 
-/// `RPOPLPUSH source destination`
+/// `RPOPLPUSH source destination`, and `BRPOPLPUSH`, which ends with a timeout.
 fn rpoplpush(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    move_item(db.open()?, args.words()?, [End::Right, End::Left], reply)
+    let keys = args.words()?;
+    args.next().map(timeout_ms).transpose()?;
+    move_item(db.open()?, keys, [End::Right, End::Left], reply)
 }
 
 /// `LSET key index element`. As in Redis, the index is checked only if the key exists.

@@ -12,7 +12,7 @@ use super::scores::{
     AddOptions, NOT_A_FLOAT, add_members, double, member, score_of, write_members, write_score,
 };
 use crate::resp::format_double;
-use crate::spec::{Begin, Find};
+use crate::spec::{Begin, Blocks, Find};
 
 const GROWS: &str = "write denyoom fast @sortedset";
 const SHRINKS: &str = "write fast @sortedset";
@@ -30,8 +30,17 @@ const INPUTS: &[Keys] = &[Keys::new(Begin::At(1), Find::Counted, "RO access")];
 const OUTPUT_AND_INPUTS: &[Keys] =
     &[key(1, "OW update"), Keys::new(Begin::At(2), Find::Counted, "RO access")];
 const POP_ANY: &[Keys] = &[Keys::new(Begin::At(1), Find::Counted, "RW access delete")];
+const POP_FIRST: &[Keys] = &[keys(1, -2, 1, "RW access delete")];
+
+const WAITS: &str = "write noscript blocking fast @sortedset";
+const TIMEOUT_LAST: Blocks = Blocks::TimeoutLast(Kind::SortedSet);
 
 pub(super) const COMMANDS: &[Spec] = &[
+    write("bzmpop", -5, "write blocking movablekeys @sortedset", remove::bzmpop)
+        .keys_at(&[Keys::new(Begin::At(2), Find::Counted, "RW access delete")])
+        .blocking(Blocks::TimeoutFirst(Kind::SortedSet)),
+    write("bzpopmax", -3, WAITS, remove::bzpopmax).keys_at(POP_FIRST).blocking(TIMEOUT_LAST),
+    write("bzpopmin", -3, WAITS, remove::bzpopmin).keys_at(POP_FIRST).blocking(TIMEOUT_LAST),
     write("zadd", -4, GROWS, zadd).keys_at(&[key(1, "RW update")]),
     read("zcard", 2, FAST, zcard).keys_at(&[key(1, "RO")]),
     read("zcount", 4, FAST, range::zcount).keys_at(READ),

@@ -10,10 +10,10 @@ mod info;
 mod layout;
 pub(super) mod payload;
 mod pending;
-mod reading;
+pub(super) mod reading;
 
 use super::prelude::*;
-use crate::spec::{Begin, Find, container, help};
+use crate::spec::{Begin, Blocks, Find, container, help};
 
 const GROWS: &str = "write denyoom fast @stream";
 const FAST_WRITE: &str = "write fast @stream";
@@ -39,9 +39,11 @@ pub(super) const COMMANDS: &[Spec] = &[
     read("xpending", -3, READ, pending::xpending).keys_at(&[key(1, "RO access")]).tips(VARIES),
     read("xrange", -4, READ, entries::xrange).keys_at(&[key(1, "RO access")]),
     read("xread", -4, "readonly blocking movablekeys @stream", reading::xread)
-        .keys_at(&[keys_after_streams(1)]),
+        .keys_at(&[keys_after_streams(1)])
+        .blocking(Blocks::Streams),
     write("xreadgroup", -7, "write blocking movablekeys @stream", reading::xreadgroup)
-        .keys_at(&[keys_after_streams(4)]),
+        .keys_at(&[keys_after_streams(4)])
+        .blocking(Blocks::Streams),
     read("xrevrange", -4, READ, entries::xrevrange).keys_at(&[key(1, "RO access")]),
     write("xsetid", -3, GROWS, entries::xsetid).keys_at(&[key(1, "RW update")]),
     write("xtrim", -4, WRITE, entries::xtrim).keys_at(&[key(1, "RW delete")]).tips(VARIES),

@@ -6,6 +6,7 @@
 
 use super::database::Database;
 use super::editor::Former;
+use super::effects::{KeyId, Message};
 use super::expires::ExpiresAt;
 use super::record::{Form, Record, Value};
 use super::table::{Place, free};
@@ -42,6 +43,7 @@ pub(super) enum Change {
     Swapped {
         other: u8,
     },
+    Published(Box<Message>),
 }
 
 impl Change {
@@ -57,6 +59,7 @@ impl Change {
             Change::Written { bytes, .. } => bytes.len(),
             Change::Elements { formers, .. } => formers.iter().map(of_element).sum(),
             Change::Cleared(old) => old.table.totals().memory_bytes,
+            Change::Published(message) => message.memory_bytes(),
         }
     }
 }
@@ -143,6 +146,7 @@ impl Keyspace {
             }),
             Change::Cleared(old) => *database = *old,
             Change::Swapped { other } => self.databases.swap(db.into(), other.into()),
+            Change::Published(_) => {}
         }
     }
 
@@ -152,9 +156,18 @@ impl Keyspace {
         self.change_count += 1;
         match &change {
             _ if db >= DATABASES => {}
-            Change::Cleared(old) => self.key_versions.touch_table(db, &old.table),
-            Change::Swapped { .. } => self.key_versions.touch_all(),
-            _ => self.key_versions.touch(db, place),
+            Change::Cleared(old) => {
+                self.key_versions.touch_table(db, &old.table);
+                self.effects.touch_all();
+            }
+            Change::Swapped { .. } => {
+                self.key_versions.touch_all();
+                self.effects.touch_all();
+            }
+            _ => {
+                self.key_versions.touch(db, place);
+                self.effects.touch(KeyId { db, place });
+            }
         }
         match change {
             Change::Replaced(old) => {
@@ -178,6 +191,7 @@ impl Keyspace {
                 self.left_to_copies_bytes += old.memory_bytes() as u64;
                 free(old.memory_bytes(), old);
             }
+            Change::Published(message) => self.effects.messages.push(*message),
             _ => {}
         }
     }

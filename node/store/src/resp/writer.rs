@@ -74,6 +74,10 @@ impl ReplyWriter {
         matches!(self.beginning(), [b'*', b'0'..=b'9', ..])
     }
 
+    pub fn is_null(&self) -> bool {
+        matches!(self.beginning(), [b'_', ..] | [b'*' | b'$', b'-', ..])
+    }
+
     fn beginning(&self) -> &[u8] {
         self.full.first().unwrap_or(&self.last)
     }
@@ -173,6 +177,11 @@ impl ReplyWriter {
     /// Begins an array. Its `count` items must follow.
     pub fn array(&mut self, count: usize) {
         self.number(b'*', count as i64);
+    }
+
+    /// Begins a message that answers no request.
+    pub fn push(&mut self, count: usize) {
+        self.number(if self.is_resp3() { b'>' } else { b'*' }, count as i64);
     }
 
     pub fn set(&mut self, count: usize) {

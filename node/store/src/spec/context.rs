@@ -5,7 +5,7 @@ use std::time::Duration;
 use config::{Behaviour, UserRole};
 
 use crate::activity::{Activity, Caller};
-use crate::resp::Protocol;
+use crate::resp::{Protocol, Reply};
 use crate::state::{DatabaseFigures, ScriptCounts, StoreFigures};
 
 /// A user from `node.toml`.
@@ -44,6 +44,10 @@ pub struct ConnectionState {
     pub library_name: String,
     pub library_version: String,
     pub no_evict: bool,
+    /// Whether the client waits for a key, as in `BLPOP`.
+    pub is_blocked: bool,
+    /// The number of subscriptions for each [`Topic`](crate::Topic).
+    pub subscription_counts: [usize; 3],
     /// Whether the client has sent `MONITOR`.
     pub is_monitor: bool,
     /// Whether the client has sent `CLIENT REPLY OFF`.
@@ -78,6 +82,15 @@ impl ConnectionState {
     /// without login would protect nothing.
     pub fn is_stranger(&self) -> bool {
         self.identity.is_none()
+    }
+
+    pub fn is_subscriber(&self) -> bool {
+        self.subscription_counts != [0; 3]
+    }
+
+    /// Whether the client could not tell the reply to an ordinary command from a message.
+    pub fn expects_only_messages(&self) -> bool {
+        self.is_subscriber() && self.protocol == Protocol::Resp2
     }
 
     pub fn caller(&self) -> Caller<'_> {
@@ -147,6 +160,10 @@ pub struct ServerFigures {
     /// The operating system and the processor.
     pub system: String,
     pub connection_count: usize,
+    pub blocked_count: usize,
+    pub subscriber_count: usize,
+    /// The number of names that the clients of this node have subscribed to, for each topic.
+    pub subscribed_names: [usize; 3],
     pub clients_bytes: usize,
     /// Number of connections that were closed because all connections together took too much
     /// memory.
@@ -174,6 +191,8 @@ pub struct CommandContext<'a> {
     pub activity: &'a mut Activity,
     /// The ids of the connections that the caller must close after the command.
     pub killed: Vec<u64>,
+    /// The id of a blocked connection whose waiting the caller must end, and the reply for it.
+    pub unblocked: Option<(u64, Reply)>,
 }
 
 impl<'a> CommandContext<'a> {
@@ -182,6 +201,6 @@ impl<'a> CommandContext<'a> {
         server: &'a dyn ServerView,
         activity: &'a mut Activity,
     ) -> CommandContext<'a> {
-        CommandContext { connection, server, activity, killed: Vec::new() }
+        CommandContext { connection, server, activity, killed: Vec::new(), unblocked: None }
     }
 }

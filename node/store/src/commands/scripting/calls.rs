@@ -2,7 +2,7 @@
 
 use crate::commands::{self, execute};
 use crate::resp::{Command, CommandBuf, Protocol, Reply, ReplyWriter};
-use crate::spec::{ConnectionEffect, Spec, database, wrong_number_of_arguments};
+use crate::spec::{Blocks, ConnectionEffect, Spec, database, wrong_number_of_arguments};
 use crate::state::{Execution, MemoryIsFull, Outcome, Stop, Store, View, error};
 
 const CALL_STEPS: usize = 200;
@@ -86,6 +86,14 @@ impl<'a> Calls<'a> {
             return log
                 .observe(spec.label(), (self.db, command), || self.answer(spec, command, reply));
         }
+        if matches!(spec.blocks, Some(Blocks::Streams))
+            && commands::BlockingCall::timeout_ms(spec, command).is_some()
+        {
+            let name = spec.name;
+            return Err(error(format!(
+                "ERR {name} command is not allowed with BLOCK option from scripts"
+            )));
+        }
         commands::check_size(spec, command)?;
         let steps_max = self.outer.steps_left();
         let execution = self.outer.inner(self.db, steps_max);
@@ -113,7 +121,7 @@ impl<'a> Calls<'a> {
         let Target::Writable(store) = &mut self.target else {
             return Err(error("ERR Write commands are not allowed from read-only scripts."));
         };
-        if spec.keys.is_empty() {
+        if spec.keys.is_empty() && !spec.publishes {
             self.steps += DATABASE_STEPS;
         }
         let bytes_before = store.keyspace.bytes_with_old_values();

@@ -3,6 +3,7 @@
 use super::interval::{By, Interval};
 use crate::commands::prelude::*;
 use crate::commands::scores::{OwnedMember, copy_members, member};
+use crate::commands::timeout::{keys_before_timeout, timeout_ms};
 
 /// The end of a sorted set from which a command pops.
 #[derive(Clone, Copy)]
@@ -73,6 +74,42 @@ pub(super) fn zmpop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWri
     reply.array(members.len());
     for (name, score) in members {
         reply.array(2);
+        reply.bulk(name);
+        reply.double(score);
+    }
+    Ok(())
+}
+
+/// `BZMPOP timeout numkeys key [key …] MIN | MAX [COUNT count]`
+pub(super) fn bzmpop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
+    timeout_ms(args.word()?)?;
+    zmpop(args, db, reply)
+}
+
+/// `BZPOPMIN key [key …] timeout`
+pub(super) fn bzpopmin(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
+    pop_from_first(args, End::Min, db, reply)
+}
+
+/// `BZPOPMAX key [key …] timeout`
+pub(super) fn bzpopmax(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
+    pop_from_first(args, End::Max, db, reply)
+}
+
+fn pop_from_first(
+    args: Args<'_>,
+    end: End,
+    db: Access<Db<'_>>,
+    reply: &mut ReplyWriter,
+) -> Outcome {
+    let (mut keys, mut db) = (keys_before_timeout(args)?, db.open()?);
+    let Some(key) = keys.find(|key| db.exists(key)) else {
+        reply.null_array();
+        return Ok(());
+    };
+    reply.array(3);
+    reply.bulk(key);
+    for (name, score) in pop(&mut db, key, end, 1)? {
         reply.bulk(name);
         reply.double(score);
     }

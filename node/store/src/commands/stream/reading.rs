@@ -5,17 +5,20 @@ use super::groups::key_and_group;
 use super::id::Id;
 use super::layout::{Group, Pending, Stream, damaged};
 use crate::commands::prelude::*;
+use crate::resp::{Command, CommandBuf};
 
 /// `XREADGROUP` checks the memory whenever it has made this many entries pending.
 const DELIVERIES_PER_CHECK: usize = 1024;
 
-struct Request<'a> {
+pub(in crate::commands) struct Request<'a> {
     /// The most entries from each stream.
     count: usize,
-    blocks: bool,
+    /// The option `BLOCK`.
+    pub(in crate::commands) timeout_ms: Option<u64>,
     /// False with `NOACK`: delivered entries then do not become pending.
     needs_ack: bool,
-    group: &'a [u8],
+    has_group: bool,
+    pub(in crate::commands) group: &'a [u8],
     consumer: &'a [u8],
     /// The keys, and then as many IDs.
     keys_and_ids: Args<'a>,
@@ -28,15 +31,12 @@ struct Served {
 }
 
 impl<'a> Request<'a> {
-    fn read(mut args: Args<'a>, has_group: bool) -> Outcome<Request<'a>> {
-        let (mut count, mut blocks, mut needs_ack, mut names) = (0, false, true, None);
+    pub(in crate::commands) fn read(mut args: Args<'a>, has_group: bool) -> Outcome<Request<'a>> {
+        let (mut count, mut timeout_ms, mut needs_ack, mut names) = (0, None, true, None);
         loop {
             match &args.keyword().ok_or_else(syntax_error)?[..] {
                 b"count" => count = args.integer()?.try_into().unwrap_or(0),
-                b"block" => {
-                    check_timeout(args.word()?)?;
-                    blocks = true;
-                }
+                b"block" => timeout_ms = Some(parse_timeout_ms(args.word()?)?),
                 b"group" => {
                     names = Some(args.words()?);
                     check_group_option("GROUP", has_group)?;
@@ -60,21 +60,23 @@ impl<'a> Request<'a> {
         }
         let [group, consumer] = names.unwrap_or_default();
         let count = if count == 0 { usize::MAX } else { count };
-        Ok(Request { count, blocks, needs_ack, group, consumer, keys_and_ids: args })
+        Ok(Request { count, timeout_ms, needs_ack, has_group, group, consumer, keys_and_ids: args })
     }
 
     /// Returns each key with its ID.
-    fn streams(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
+    pub(in crate::commands) fn streams(
+        &self,
+    ) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
         let words = &self.keys_and_ids;
         words.clone().zip(words.clone().skip(words.len() / 2))
     }
 }
 
-fn check_timeout(text: &[u8]) -> Outcome {
+fn parse_timeout_ms(text: &[u8]) -> Outcome<u64> {
     match parse_i64(text) {
         None => Err(error("ERR timeout is not an integer or out of range")),
         Some(..0) => Err(error("ERR timeout is negative")),
-        Some(_) => Ok(()),
+        Some(ms) => Ok(ms as u64),
     }
 }
 
@@ -102,14 +104,8 @@ impl Served {
         &mut self.body
     }
 
-    fn finish(self, request: &Request<'_>, reply: &mut ReplyWriter) -> Outcome {
+    fn finish(self, reply: &mut ReplyWriter) -> Outcome {
         match self.stream_count {
-            0 if request.blocks => {
-                return Err(error(
-                    "ERR there are no new entries, and waiting for them is not supported yet: \
-                     repeat the command without BLOCK",
-                ));
-            }
             0 => reply.null_array(),
             count if reply.is_resp3() => reply.map(count),
             count => reply.array(count),
@@ -140,7 +136,7 @@ pub(super) fn xread(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWri
             stream.write_entries(entries, served.begin(key))?;
         }
     }
-    served.finish(&request, reply)
+    served.finish(reply)
 }
 
 /// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK]
@@ -170,7 +166,51 @@ pub(super) fn xreadgroup(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWr
             })?;
         }
     }
-    served.finish(&request, reply)
+    served.finish(reply)
+}
+
+/// Returns how many requests like this one would get something from one stream. The errors are those
+/// for a client that already waits.
+pub(in crate::commands) fn ready_count(
+    view: View<'_>,
+    request: &Request<'_>,
+    key: &[u8],
+    id: &[u8],
+) -> Outcome<usize> {
+    /// More consumers are woken after these have taken their entries.
+    const CONSUMERS_MAX: usize = 64;
+    if !request.has_group {
+        let has_entry = Stream::open(view, key)?.entries_after(Id::parse(id)?)?.next().is_some();
+        return Ok(if has_entry { usize::MAX } else { 0 });
+    }
+    let stream = Stream::open(view, key).ok().filter(|stream| stream.exists());
+    let stream = stream.ok_or(error("UNBLOCKED the stream key no longer exists"))?;
+    let group = stream.group(request.group)?;
+    let group = group
+        .ok_or(error("NOGROUP the consumer group this client was blocked on no longer exists"))?;
+    match history_start(id)? {
+        Some(_) => Ok(usize::MAX),
+        None => Ok(stream.entries_after(group.last_id)?.take(CONSUMERS_MAX).count()),
+    }
+}
+
+/// Returns the `XREAD` with the last ID of each stream in the place of `$`. `None` if it would fail.
+pub(in crate::commands) fn pinned(
+    view: View<'_>,
+    command: Command<'_>,
+    request: &Request<'_>,
+) -> Option<CommandBuf> {
+    let id_count = request.keys_and_ids.len() / 2;
+    let mut pinned = CommandBuf::of(command.words().take(command.len() - id_count));
+    for (key, id) in request.streams() {
+        if id == b"$" {
+            let last = Stream::open(view, key).ok()?.header().ok()?.last_id;
+            pinned.push(format!("{}-{}", last.ms(), last.sequence()).as_bytes());
+        } else {
+            pinned.push(id);
+        }
+    }
+    Some(pinned)
 }
 
 /// Returns the ID after which a consumer wants its pending entries. `None` if it wants new entries.

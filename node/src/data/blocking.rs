@@ -1,0 +1,221 @@
+//! Commands that wait for a key, such as `BLPOP`. A waiting client is not replicated state. Otherwise a
+//! push could give its element to a client of a dead node.
+//!
+//! 1. A blocking command is an ordinary request that may be executed several times. The node reads no
+//!    further request from its connection until it is answered.
+//! 2. If the store has something for a pop, the pop joins a batch. Otherwise a confirmed read looks at its
+//!    keys. If they are empty, the command *sleeps*. This costs no log entry.
+//! 3. After each log entry, the changed keys wake their oldest sleepers, one for each element. A woken
+//!    command begins again. If another client was faster, it sleeps again with its old place and deadline.
+//! 4. Only a sleeping command can time out, so no element is taken for a client that gets no reply.
+
+mod waiters;
+
+use std::collections::BTreeMap;
+
+use store::KeyId;
+use store::commands::{BlockingCall, Spec};
+use store::resp::{Reply, ReplyWriter};
+
+pub(super) use self::waiters::Waiters;
+use super::Data;
+use super::clients::{
+    Call, ClientId, ClientRequest, HeldRequest, OwnedCommand, RequestId, Stage, request_bytes,
+};
+use crate::status::metrics::Op;
+
+/// Maximum number of keys for which one command waits. Each attempt looks at all of them.
+const KEYS_MAX: usize = 1_000;
+/// The memory of one place in a queue.
+const PLACE_BYTES: usize = 96;
+
+/// The keys whose queues must be looked at, each with the client whose write has changed it.
+pub(super) type TouchedKeys = BTreeMap<KeyId, Option<ClientId>>;
+
+/// What a blocking command does next.
+pub(super) enum Attempt {
+    /// The store executes it.
+    Execute,
+    /// A confirmed read must look at its keys first.
+    Look,
+    Sleep,
+}
+
+impl Data {
+    /// Begins a blocking command. `timeout_ms` is 0 for no limit.
+    pub(super) fn request_blocking(
+        &mut self,
+        client_id: ClientId,
+        call: Call<'_>,
+        timeout_ms: u64,
+    ) {
+        let (spec, db) = (call.spec, self.clients.selected_db(client_id));
+        let key_count = BlockingCall { spec, db, command: call.command }.keys().count();
+        if key_count > KEYS_MAX {
+            let error = format!("ERR a command can wait for at most {KEYS_MAX} keys");
+            return self.answer(client_id, Op::Invalid, &Reply::error(error));
+        }
+        let bytes = 2 * request_bytes(call.command) + key_count * PLACE_BYTES;
+        let Some(id) = self.clients.add_request(client_id, op_of(spec), bytes) else { return };
+        let deadline_us = match timeout_ms {
+            0 => u64::MAX,
+            _ => self.clients.now_us.saturating_add(timeout_ms.saturating_mul(1_000)),
+        };
+        self.waiters.add(id, (db, call.into_owned()), deadline_us);
+        self.clients.await_alone(id);
+        self.clients.hold(HeldRequest { id, request: ClientRequest::Command(call.into_owned()) });
+    }
+
+    /// Returns `None` if the request is no blocking command.
+    pub(super) fn next_attempt(&self, id: RequestId) -> Option<Attempt> {
+        let waiter = self.waiters.get(id)?;
+        let (call, is_in_queues) = (waiter.call(), waiter.is_in_queues());
+        Some(match (self.store.would_wait(call), is_in_queues) {
+            (true, true) => Attempt::Sleep,
+            (false, _) if call.spec.is_write() => Attempt::Execute,
+            _ => Attempt::Look,
+        })
+    }
+
+    /// Call this when a blocking command is served as a confirmed read, or has found nothing in the log.
+    /// Returns the command from now on.
+    pub(super) fn join_queues(&mut self, id: RequestId) -> Option<OwnedCommand> {
+        if !self.waiters.get(id)?.is_in_queues() {
+            if !self.waiters.has_queues() {
+                self.store.record_changed_keys(true);
+            }
+            self.waiters.enqueue(id.client_id, &self.store);
+        }
+        self.waiters.get(id).map(|waiter| waiter.command.clone())
+    }
+
+    /// Continues a pop after a confirmed read has looked at its keys.
+    pub(super) fn end_look(&mut self, id: RequestId) {
+        let Some(waiter) = self.waiters.get(id) else { return };
+        if self.store.would_wait(waiter.call()) {
+            return self.sleep(id);
+        }
+        let request = ClientRequest::Command(waiter.command.clone());
+        self.clients.set_stage(id, Stage::Waiting, 0);
+        self.clients.hold(HeldRequest { id, request });
+    }
+
+    /// Lets a blocking command sleep if the store has found nothing for it. Returns false if the client
+    /// must get this reply.
+    pub(super) fn sleeps_after(&mut self, id: RequestId, reply: &ReplyWriter) -> bool {
+        let sleeps = reply.is_null() && self.waiters.get(id).is_some();
+        if sleeps {
+            self.sleep(id);
+        }
+        sleeps
+    }
+
+    pub(super) fn sleep(&mut self, id: RequestId) {
+        self.join_queues(id);
+        let Some(waiter) = self.waiters.get(id) else { return };
+        // The keys may have changed since the command was executed.
+        self.touched_keys.extend(waiter.keys().map(|key| (key, None)));
+        self.waiters.put_to_sleep(id.client_id);
+        self.clients.set_stage(id, Stage::Waiting, 0);
+        self.clients.set_blocked(id, true);
+    }
+
+    /// Call this after each command of a log entry. `client` has sent it, if it is a client of this node.
+    pub(super) fn note_changed_keys(&mut self, client: Option<ClientId>) {
+        if !self.waiters.has_queues() {
+            return self.store.record_changed_keys(false);
+        }
+        // If a woken `BLMOVE` fills another list, the first pusher has caused that too.
+        let woken = client.and_then(|id| self.waiters.of_client(id));
+        let cause = woken.map_or(client, |waiter| waiter.cause);
+        let changed = self.store.take_changed_keys();
+        let all = if changed.are_all { self.waiters.all_keys() } else { Default::default() };
+        self.touched_keys.extend(changed.keys.into_iter().chain(all).map(|key| (key, cause)));
+    }
+
+    /// Call this when a snapshot has replaced the store.
+    pub(super) fn look_at_all_keys(&mut self) {
+        self.store.record_changed_keys(self.waiters.has_queues());
+        self.touched_keys.extend(self.waiters.all_keys().into_iter().map(|key| (key, None)));
+    }
+
+    /// Forgets the blocking command of a connection. Others may get the element that it has left.
+    pub(super) fn forget_waiter(&mut self, id: ClientId) {
+        let Some(waiter) = self.waiters.remove(id) else { return };
+        for key in waiter.keys() {
+            self.touched_keys.entry(key).or_default();
+        }
+    }
+
+    /// Wakes the sleepers whose keys are ready, and answers those whose time is over. Returns false if
+    /// no command was woken.
+    pub(super) fn wake_waiters(&mut self) -> bool {
+        self.forget_answered_waiters();
+        let mut has_woken = false;
+        while !self.has_dropped_store
+            && let Some((key, cause)) = self.touched_keys.pop_first()
+        {
+            for (id, error) in self.waiters.woken_by(key, &self.store) {
+                match error {
+                    Some(error) => self.unblock(id, &error),
+                    None => has_woken |= self.wake(id, cause),
+                }
+            }
+        }
+        while let Some((deadline_us, id)) = self.waiters.first_deadline()
+            && deadline_us <= self.clients.now_us
+        {
+            self.unblock(id, &Reply::NullArray);
+        }
+        has_woken
+    }
+
+    pub(super) fn forget_answered_waiters(&mut self) {
+        for id in self.clients.take_answered_alone() {
+            self.forget_waiter(id);
+        }
+    }
+
+    /// Makes a sleeping command an ordinary request again. Returns false if it is not asleep.
+    fn wake(&mut self, id: ClientId, cause: Option<ClientId>) -> bool {
+        if !self.is_blocked(id) {
+            return false;
+        }
+        let Some(waiter) = self.waiters.wake(id, cause) else { return false };
+        let (id, request) = (waiter.id, ClientRequest::Command(waiter.command.clone()));
+        self.clients.set_blocked(id, false);
+        self.clients.hold(HeldRequest { id, request });
+        true
+    }
+
+    pub fn is_blocked(&self, id: ClientId) -> bool {
+        self.clients.get(id).is_some_and(|client| client.connection.is_blocked)
+    }
+
+    pub fn blocked_count(&self) -> usize {
+        self.waiters.sleeping_count()
+    }
+
+    /// Gives a sleeping command this reply.
+    pub fn unblock(&mut self, id: ClientId, reply: &Reply) {
+        let Some(waiter) = self.waiters.of_client(id).filter(|_| self.is_blocked(id)) else {
+            return;
+        };
+        let request = waiter.id;
+        self.clients.executed_at_once(id, waiter.command.call());
+        self.clients.set_blocked(request, false);
+        self.clients.complete(request, reply);
+        self.forget_answered_waiters();
+    }
+
+    /// Gives all sleeping commands an error that tells their clients to try another node.
+    pub fn unblock_all(&mut self, because: &str) {
+        while let Some((_, id)) = self.waiters.first_deadline() {
+            self.unblock(id, &Reply::error(format!("UNBLOCKED {because}: use another node")));
+        }
+    }
+}
+
+fn op_of(spec: &Spec) -> Op {
+    if spec.is_write() { Op::Write } else { Op::Read }
+}

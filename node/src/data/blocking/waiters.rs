@@ -1,0 +1,177 @@
+//! The blocking commands of this node's clients, in a queue for each key.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rustc_hash::FxHashMap;
+use store::commands::{Awaited, BlockingCall, Readiness};
+use store::resp::Reply;
+use store::{KeyId, Store};
+
+use crate::data::clients::{ClientId, OwnedCommand, RequestId};
+
+/// A blocking command, from its arrival to its reply. A connection has at most one.
+#[derive(Debug)]
+pub(in crate::data) struct Waiter {
+    pub(super) id: RequestId,
+    pub(super) command: OwnedCommand,
+    db: u8,
+    /// `u64::MAX` if the command has no timeout.
+    pub(super) deadline_us: u64,
+    /// Waiters with lower numbers have arrived earlier.
+    ticket: u64,
+    /// Its places in the queues. Empty until a confirmed read has looked at its keys.
+    awaited: Vec<Awaited>,
+    /// False while the command is an ordinary request, which is held, read or in a batch.
+    is_asleep: bool,
+    /// The client whose write has woken it.
+    pub(super) cause: Option<ClientId>,
+}
+
+#[derive(Debug, Default)]
+pub(in crate::data) struct Waiters {
+    by_client: FxHashMap<ClientId, Waiter>,
+    /// For each key and ticket: the client, and the position of the key in its command. A waiter keeps
+    /// its places while it is awake.
+    queues: BTreeMap<(Awaited, u64), (ClientId, usize)>,
+    /// The sleeping waiters.
+    deadlines: BTreeSet<(u64, ClientId)>,
+    /// For each client that has woken waiters: how many of them are still awake.
+    caused_counts: FxHashMap<ClientId, usize>,
+    last_ticket: u64,
+}
+
+impl Waiter {
+    pub(super) fn call(&self) -> BlockingCall<'_> {
+        BlockingCall { spec: self.command.spec, db: self.db, command: self.command.call().command }
+    }
+
+    pub(super) fn is_in_queues(&self) -> bool {
+        !self.awaited.is_empty()
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = KeyId> {
+        self.awaited.iter().map(|awaited| awaited.key)
+    }
+}
+
+impl Waiters {
+    pub(super) fn add(
+        &mut self,
+        id: RequestId,
+        (db, command): (u8, OwnedCommand),
+        deadline_us: u64,
+    ) {
+        self.last_ticket += 1;
+        let (ticket, awaited) = (self.last_ticket, Vec::new());
+        let waiter =
+            Waiter { id, command, db, deadline_us, ticket, awaited, is_asleep: false, cause: None };
+        let former = self.by_client.insert(id.client_id, waiter);
+        assert!(former.is_none(), "a request was read from a connection that is blocked");
+    }
+
+    pub(super) fn of_client(&self, id: ClientId) -> Option<&Waiter> {
+        self.by_client.get(&id)
+    }
+
+    /// Returns `None` if the request is no blocking command.
+    pub(in crate::data) fn get(&self, id: RequestId) -> Option<&Waiter> {
+        self.of_client(id.client_id).filter(|waiter| waiter.id == id)
+    }
+
+    pub(in crate::data) fn has_queues(&self) -> bool {
+        !self.queues.is_empty()
+    }
+
+    pub(in crate::data) fn sleeping_count(&self) -> usize {
+        self.deadlines.len()
+    }
+
+    /// Returns the sleeping waiter with the earliest deadline.
+    pub(in crate::data) fn first_deadline(&self) -> Option<(u64, ClientId)> {
+        self.deadlines.first().copied()
+    }
+
+    /// Whether a waiter that this client has woken is still awake.
+    pub(in crate::data) fn is_cause(&self, id: ClientId) -> bool {
+        self.caused_counts.contains_key(&id)
+    }
+
+    /// Puts a waiter into the queues of its keys. `store` must have all writes before its arrival.
+    pub(super) fn enqueue(&mut self, id: ClientId, store: &Store) {
+        let Some(waiter) = self.by_client.get_mut(&id) else { return };
+        if waiter.command.spec.is_read() {
+            waiter.command = OwnedCommand::new(waiter.command.spec, store.pinned(waiter.call()));
+        }
+        waiter.awaited = store.awaited(waiter.call());
+        for (position, awaited) in waiter.awaited.iter().enumerate() {
+            self.queues.insert((*awaited, waiter.ticket), (id, position));
+        }
+    }
+
+    pub(super) fn put_to_sleep(&mut self, id: ClientId) {
+        let Some(waiter) = self.by_client.get_mut(&id) else { return };
+        waiter.is_asleep = true;
+        self.deadlines.insert((waiter.deadline_us, id));
+        let cause = waiter.cause.take();
+        self.forget_cause(cause);
+    }
+
+    pub(super) fn wake(&mut self, id: ClientId, cause: Option<ClientId>) -> Option<&Waiter> {
+        let waiter = self.by_client.get_mut(&id)?;
+        waiter.is_asleep = false;
+        waiter.cause = cause;
+        self.deadlines.remove(&(waiter.deadline_us, id));
+        if let Some(cause) = cause {
+            *self.caused_counts.entry(cause).or_default() += 1;
+        }
+        Some(waiter)
+    }
+
+    pub(super) fn remove(&mut self, id: ClientId) -> Option<Waiter> {
+        let waiter = self.by_client.remove(&id)?;
+        for awaited in &waiter.awaited {
+            self.queues.remove(&(*awaited, waiter.ticket));
+        }
+        self.deadlines.remove(&(waiter.deadline_us, id));
+        self.forget_cause(waiter.cause);
+        Some(waiter)
+    }
+
+    fn forget_cause(&mut self, cause: Option<ClientId>) {
+        let Some(cause) = cause else { return };
+        let count = self.caused_counts.get_mut(&cause).expect("`wake` has counted the cause");
+        *count -= 1;
+        if *count == 0 {
+            self.caused_counts.remove(&cause);
+        }
+    }
+
+    /// Returns each key that has a queue.
+    pub(super) fn all_keys(&self) -> BTreeSet<KeyId> {
+        self.queues.keys().map(|(awaited, _)| awaited.key).collect()
+    }
+
+    /// Returns the sleeping waiters that a key wakes: the oldest ones, and at most one for each element.
+    /// A waiter that comes with an error gets this error.
+    pub(super) fn woken_by(&self, key: KeyId, store: &Store) -> Vec<(ClientId, Option<Reply>)> {
+        let mut woken = Vec::new();
+        let mut next_pool = Some(0);
+        while let Some(pool) = next_pool
+            && let Some((&(awaited, _), &(first, position))) =
+                self.queues.range((Awaited { key, pool }, 0)..).next()
+            && awaited.key == key
+        {
+            next_pool = awaited.pool.checked_add(1);
+            let (count, error) = match store.readiness(self.by_client[&first].call(), position) {
+                Readiness::For(count) => (count, None),
+                Readiness::WrongType => (0, None),
+                Readiness::Gone(error) => (usize::MAX, Some(error)),
+            };
+            // A waiter that is awake will take one of the elements.
+            let queue = self.queues.range((awaited, 0)..=(awaited, u64::MAX)).take(count);
+            let asleep = queue.map(|(_, (id, _))| *id).filter(|id| self.by_client[id].is_asleep);
+            woken.extend(asleep.map(|id| (id, error.clone())));
+        }
+        woken
+    }
+}

@@ -1,0 +1,295 @@
+//! Subscriptions, and the delivery of messages.
+//!
+//! Every node applies each `PUBLISH`, and delivers it to its own subscribers. A subscription takes effect
+//! at a slot of the log too: the node logs the change of its numbers of subscribers, and answers the client
+//! when it applies this *update*. So the reply of `PUBLISH` counts exactly the clients that get the message,
+//! and a change of leader loses no message.
+//!
+//! If this node may have missed messages or an update, it closes all its subscribers, and begins again
+//! with numbers of zero. So no subscriber has a gap in silence.
+
+mod subscribers;
+
+use std::collections::{BTreeSet, VecDeque};
+
+use paxos::NodeId;
+use store::commands::{Handler, Spec, SubscriberUpdate, SubscriptionChange};
+use store::resp::{Command, Protocol, Reply, ReplyWriter, longer_than};
+use store::{Applying, Message, Topic};
+
+use self::subscribers::{Subscribers, subscription_bytes};
+use super::Data;
+use super::batching::{BatchedRequest, LARGE_BYTES, RequestKind, Update, own_steps};
+use super::clients::{
+    Call, ClientId, ClientRequest, HeldRequest, RequestId, Sequence, Stage, request_bytes,
+};
+use crate::log::batch::Mode;
+use crate::status::metrics::Op;
+
+/// A node with subscribers renews the lease of their numbers three times in each lease.
+const RENEWAL_US: u64 = SubscriberUpdate::LEASE_MS * 1_000 / 3;
+/// Stands for the client of an update that the node sends by itself.
+const NOBODY: RequestId = RequestId { client_id: ClientId(0), sequence: Sequence(0) };
+
+#[derive(Debug, Default)]
+pub(super) struct Messages {
+    subscribers: Subscribers,
+    /// Subscriptions of closed connections that the log still counts.
+    departed: VecDeque<(Topic, Vec<u8>)>,
+    /// Increases whenever the node begins again with numbers of zero.
+    epoch: u64,
+    /// Whether the log has numbers of this epoch, or will have them after the updates in flight.
+    has_numbers: bool,
+    in_flight_count: usize,
+    last_update_us: u64,
+}
+
+impl Messages {
+    pub(super) fn has_subscribers(&self) -> bool {
+        self.subscribers.clients().len() > 0
+    }
+}
+
+pub(super) fn change_of(spec: &Spec) -> Option<SubscriptionChange> {
+    match spec.handler {
+        Handler::Subscription(change) => Some(change),
+        _ => None,
+    }
+}
+
+impl Data {
+    /// Returns the number of subscribers, and the number of their names for each topic.
+    pub fn subscriber_counts(&self) -> (usize, [usize; 3]) {
+        let subscribers = &self.messages.subscribers;
+        (subscribers.clients().len(), subscribers.name_counts())
+    }
+
+    /// Begins a command such as `SUBSCRIBE`. The next request waits for its reply, because a subscriber
+    /// may send only a few commands.
+    pub(super) fn request_subscription(&mut self, client_id: ClientId, call: Call<'_>) {
+        let added = self.clients.add_request(client_id, Op::Write, request_bytes(call.command));
+        let Some(id) = added else { return };
+        self.clients.await_alone(id);
+        self.clients.hold(HeldRequest { id, request: ClientRequest::Command(call.into_owned()) });
+    }
+
+    /// Adds the update for a client's command to the open batch, or answers the command.
+    pub(super) fn take_subscription(
+        &mut self,
+        id: RequestId,
+        call: Call<'_>,
+        change: SubscriptionChange,
+    ) {
+        let subscribers = &self.messages.subscribers;
+        let own = subscribers.of_client(id.client_id);
+        let mut names = BTreeSet::new();
+        if call.command.len() == 1 {
+            names.extend(own.into_iter().flat_map(|own| own.names(change.topic)));
+        }
+        // An update has fewer bytes than its subscriptions, so it fits into a command.
+        let bytes_max = self.behaviour.command_bytes_max as usize;
+        let mut bytes = own.map_or(0, |own| own.bytes);
+        for name in call.command.words_after(1) {
+            let is_changed = subscribers.has(id.client_id, change.topic, name) != change.subscribes;
+            if is_changed && names.insert(name) && change.subscribes {
+                bytes += subscription_bytes(name);
+            }
+            if bytes > bytes_max {
+                let error = format!("ERR the subscriptions would be {}", longer_than(bytes_max));
+                return self.clients.complete(id, &Reply::error(error));
+            }
+        }
+        if names.is_empty() {
+            return self.change_subscriptions(id, call, change);
+        }
+        let mut update = SubscriberUpdate::new(self.begins_numbers());
+        names.into_iter().for_each(|name| update.push(change, name));
+        self.clients.set_stage(id, Stage::InBatch, 0);
+        self.log_update(id, &update, Some(call));
+    }
+
+    /// Whether the next update begins with numbers of zero.
+    fn begins_numbers(&self) -> bool {
+        let Messages { departed, has_numbers, in_flight_count, .. } = &self.messages;
+        // Without subscribers, the node has not renewed its lease.
+        let is_idle =
+            !self.messages.has_subscribers() && *in_flight_count == 0 && departed.is_empty();
+        !has_numbers || is_idle
+    }
+
+    fn log_update(&mut self, id: RequestId, update: &SubscriberUpdate, call: Option<Call<'_>>) {
+        let command = update.as_command();
+        self.batches.add_command(None, |batch| {
+            batch.push_encoded(Mode::default(), &[command.encoded()], false);
+        });
+        let update = Update { epoch: self.messages.epoch, command: call.map(Call::into_owned) };
+        let request = BatchedRequest { id, kind: RequestKind::Update(update) };
+        self.batches.add_request(request, own_steps(command.len(), command.encoded().len()));
+        self.messages.has_numbers = true;
+        self.messages.in_flight_count += 1;
+        self.messages.last_update_us = self.clients.now_us;
+    }
+
+    /// Logs the subscriptions that have ended without a command, and renews the lease.
+    pub(super) fn log_own_update(&mut self) {
+        let messages = &self.messages;
+        let is_old = self.clients.now_us >= messages.last_update_us + RENEWAL_US;
+        let is_due = !messages.departed.is_empty() || (is_old && messages.has_subscribers());
+        if !is_due || !self.standing.service.serves() || self.batch_is_full() {
+            return;
+        }
+        let mut update = SubscriberUpdate::new(self.begins_numbers());
+        while update.as_command().encoded().len() < LARGE_BYTES
+            && let Some((topic, name)) = self.messages.departed.pop_front()
+        {
+            update.push(SubscriptionChange { topic, subscribes: false }, &name);
+        }
+        self.log_update(NOBODY, &update, None);
+    }
+
+    /// Applies an update of the node `from`. `request` is `None` if this process has not sent it.
+    pub(super) fn apply_update(
+        &mut self,
+        applying: Applying,
+        (from, command): (NodeId, Command<'_>),
+        request: Option<BatchedRequest>,
+    ) {
+        let is_applied = self.store.update_subscribers(applying, from.0, command);
+        let Some(BatchedRequest { id, kind: RequestKind::Update(update) }) = request else {
+            return;
+        };
+        self.messages.in_flight_count -= 1;
+        if !is_applied && update.epoch == self.messages.epoch {
+            self.close_subscribers("the cluster has not heard from this node for too long");
+        }
+        let Some(call) = update.command.as_ref().map(|command| command.call()) else { return };
+        let change = change_of(call.spec).expect("only subscriptions have updates");
+        if update.epoch != self.messages.epoch {
+            self.clients.close_with_unknown_outcome(id);
+        } else {
+            self.change_subscriptions(id, call, change);
+            if self.clients.get(id.client_id).is_none() {
+                self.unsubscribe_all(id.client_id);
+            }
+        }
+    }
+
+    /// Executes a client's command, and sends one confirmation for each name.
+    fn change_subscriptions(&mut self, id: RequestId, call: Call<'_>, change: SubscriptionChange) {
+        let (client_id, SubscriptionChange { topic, subscribes }) = (id.client_id, change);
+        let protocol = self.clients.get(client_id).map(|client| client.connection.protocol);
+        let mut confirmations = ReplyWriter::new(protocol.unwrap_or_default(), usize::MAX);
+        let subscribers = &mut self.messages.subscribers;
+        let mut confirm = |subscribers: &Subscribers, name: Option<&[u8]>| {
+            let counts = subscribers.of_client(client_id).map(|own| own.counts());
+            let [channels, patterns, shard_channels] = counts.unwrap_or_default();
+            confirmations.push(3);
+            confirmations.bulk(call.spec.name);
+            confirmations.bulk_or_null(name);
+            let is_shard = topic == Topic::ShardChannel;
+            confirmations.count(if is_shard { shard_channels } else { channels + patterns });
+        };
+        let mut all = Vec::new();
+        if call.command.len() == 1 {
+            let own = subscribers.of_client(client_id).into_iter();
+            all.extend(own.flat_map(|own| own.names(topic)).map(<[u8]>::to_vec));
+            if all.is_empty() {
+                confirm(subscribers, None);
+            }
+        }
+        for name in call.command.words_after(1).chain(all.iter().map(Vec::as_slice)) {
+            match subscribes {
+                true => subscribers.add(client_id, topic, name),
+                false => subscribers.remove(client_id, topic, name),
+            }
+            confirm(subscribers, Some(name));
+        }
+        self.count_subscriptions(client_id);
+        self.clients.executed_at_once(client_id, call);
+        self.clients.complete_with_unasked(id, &confirmations.into_bytes());
+    }
+
+    fn count_subscriptions(&mut self, id: ClientId) {
+        let own = self.messages.subscribers.of_client(id);
+        self.clients.update(id, |client| {
+            client.connection.subscription_counts = own.map(|own| own.counts()).unwrap_or_default();
+            client.subscribed_bytes = own.map_or(0, |own| own.bytes);
+        });
+    }
+
+    /// Ends all subscriptions of a client without a reply, because it was closed or has sent `RESET`. If
+    /// an update of the client is in flight, wait for it.
+    pub(super) fn unsubscribe_all(&mut self, id: ClientId) {
+        let Some(own) = self.messages.subscribers.remove_client(id) else { return };
+        self.count_subscriptions(id);
+        for topic in Topic::ALL {
+            self.messages.departed.extend(own.names(topic).map(|name| (topic, name.to_vec())));
+        }
+    }
+
+    /// Call this for each request of a batch that will not be applied here.
+    pub(super) fn give_up_update(&mut self, request: &BatchedRequest) {
+        let RequestKind::Update(update) = &request.kind else { return };
+        self.messages.in_flight_count -= 1;
+        if update.epoch == self.messages.epoch {
+            self.close_subscribers("this node could not reach a leader");
+        }
+    }
+
+    /// Closes all subscribers after the messages that they have got, and begins again with numbers of zero.
+    pub(super) fn close_subscribers(&mut self, because: &str) {
+        let Messages { subscribers, epoch, in_flight_count, .. } =
+            std::mem::take(&mut self.messages);
+        self.messages = Messages { epoch: epoch + 1, in_flight_count, ..Messages::default() };
+        let count = subscribers.clients().len();
+        if count > 0 {
+            tracing::warn!(count, "closed all subscribers, which could miss messages: {because}");
+        }
+        for id in subscribers.clients() {
+            self.clients.close_after_ready_replies(id);
+        }
+    }
+
+    /// Call this after each command of a log entry.
+    pub(super) fn deliver_messages(&mut self) {
+        for message in self.store.take_messages() {
+            self.deliver(&message, None);
+            for pattern in &message.patterns {
+                self.deliver(&message, Some(pattern));
+            }
+        }
+    }
+
+    /// Sends a message to the subscribers of its channel, or to those of one pattern.
+    fn deliver(&mut self, message: &Message, pattern: Option<&[u8]>) {
+        let (topic, name) = match pattern {
+            Some(pattern) => (Topic::Pattern, pattern),
+            None => (message.topic, &message.channel[..]),
+        };
+        let (mut in_resp2, mut in_resp3) = (None, None);
+        for id in self.messages.subscribers.of_name(topic, name) {
+            let Some(protocol) = self.clients.get(id).map(|it| it.connection.protocol) else {
+                continue;
+            };
+            let bytes = if protocol == Protocol::Resp2 { &mut in_resp2 } else { &mut in_resp3 };
+            let bytes = bytes.get_or_insert_with(|| encode(message, pattern, protocol));
+            self.clients.send_unasked(id, bytes);
+        }
+    }
+}
+
+fn encode(message: &Message, pattern: Option<&[u8]>, protocol: Protocol) -> Vec<u8> {
+    let mut writer = ReplyWriter::new(protocol, usize::MAX);
+    writer.push(3 + usize::from(pattern.is_some()));
+    match pattern {
+        Some(pattern) => {
+            writer.bulk("pmessage");
+            writer.bulk(pattern);
+        }
+        None if message.topic == Topic::ShardChannel => writer.bulk("smessage"),
+        None => writer.bulk("message"),
+    }
+    writer.bulk(&message.channel);
+    writer.bulk(&message.payload);
+    writer.into_bytes()
+}
