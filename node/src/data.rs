@@ -147,7 +147,7 @@ impl Data {
             self.reads.forget(id);
         }
         self.forget_waiter(id);
-        if !self.batches.has_update_of(id) {
+        if client.subscribed_bytes > 0 && !self.batches.has_update_of(id) {
             self.unsubscribe_all(id);
         }
     }

@@ -127,7 +127,7 @@ impl Data {
         }
         // If a woken `BLMOVE` fills another list, the first pusher has caused that too.
         let woken = client.and_then(|id| self.waiters.of_client(id));
-        let cause = woken.map_or(client, |waiter| waiter.cause);
+        let cause = woken.and_then(|waiter| waiter.cause).or(client);
         let changed = self.store.take_changed_keys();
         let all = if changed.are_all { self.waiters.all_keys() } else { Default::default() };
         self.touched_keys.extend(changed.keys.into_iter().chain(all).map(|key| (key, cause)));

@@ -150,7 +150,7 @@ impl Data {
                 Some(&mut confirmed.set_aside)
             } else if read.is_long {
                 Some(&mut confirmed.long)
-            } else if !self.clients.takes_short_reply(id) && !is_watch(read.command.spec) {
+            } else if !self.clients.takes_short_reply(id) && read.command.spec.is_read() {
                 // `begin_long_read` decides which read gets memory first.
                 Some(&mut confirmed.long)
             } else {

@@ -9,7 +9,7 @@
 //! Then the node closes the connections that hold the most memory, until half of the limit is free.
 //! With less free memory, the limit would soon be reached again.
 
-use super::{Client, ClientId, Clients, OUT_BYTES_MAX, RequestId};
+use super::{Client, ClientId, Clients, LONG_REPLY_BYTES, OUT_BYTES_MAX, RequestId};
 use store::resp::{Reply, ReplyWriter};
 
 /// The node closes connections if the memory limit is reached and no request is finished for this
@@ -159,7 +159,9 @@ impl Clients {
     /// because the sender cannot wait for it.
     pub(in crate::data) fn send_unasked(&mut self, id: ClientId, bytes: &[u8]) {
         let Some(client) = self.get(id).filter(|client| !client.is_closing()) else { return };
-        if client.reply_bytes() < UNASKED_BYTES_MAX && self.takes_short_reply(id) {
+        let unread_max = if self.is_at_limit() { LONG_REPLY_BYTES } else { UNASKED_BYTES_MAX };
+        let is_short = bytes.len() <= SHORT_REPLY_BYTES;
+        if client.reply_bytes() < unread_max && (is_short || !self.is_far_above_limit()) {
             self.change(id, |client| client.push_unasked(bytes));
         } else {
             self.cut_off(id, "new messages for it keep arriving");
