@@ -96,6 +96,29 @@ fn paxos_is_measured_without_other_servers() {
     assert!(servers["paxos"]["per_second"].as_f64().unwrap() > 0.0, "{report}");
 }
 
+/// An error reply fails a measurement, so this also shows that the servers execute the commands.
+#[test]
+fn other_commands_are_compared_with_set() {
+    let dir = tempfile::tempdir().unwrap();
+    let only = "HSET|LPUSH|ZADD|XADD|lock";
+    let report = json(&bench(&std::env::var("PATH").unwrap(), dir.path(), only));
+    let (set, others) = report["workloads"].as_array().unwrap().split_first().unwrap();
+    assert_eq!((set["name"].as_str(), others.len()), (Some("64 x pipeline 16"), 5), "{report}");
+    for other in others {
+        let servers = other["servers"].as_object().unwrap();
+        assert!(servers.contains_key("paxos") && !servers.contains_key("etcd"), "{other}");
+        for (server, figures) in servers {
+            let speed = |figures: &Value| figures["per_second"].as_f64().unwrap();
+            let Some(of_set) = figures["of_set"].as_f64() else {
+                assert_eq!(speed(&set["servers"][server]), 0.0, "{other}");
+                continue;
+            };
+            let expected = speed(figures) / speed(&set["servers"][server]);
+            assert!((of_set - expected).abs() < 1e-9, "{other}");
+        }
+    }
+}
+
 #[test]
 fn unknown_measurement_is_refused_with_a_list_of_all() {
     let mut command = Command::new(dev_binary());

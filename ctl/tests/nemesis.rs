@@ -1,7 +1,8 @@
 //! Tests real nodes on separate hosts (network namespaces, each with an sshd), with all kinds of
-//! clients and all kinds of faults in random order. At the end, the history of the clients must be
-//! linearizable, and all nodes must have the same state. Every fault must prove that it had an
-//! effect. Otherwise the result is *unknown*, and the test fails (PITFALLS 53).
+//! clients, types and scripts, and all kinds of faults in random order. At the end, the history of
+//! the clients must be linearizable, and all nodes must have the same state. Every fault and every
+//! command must prove that it had an effect. Otherwise the result is *unknown*, and the test fails
+//! (PITFALLS 53).
 //!
 //! `NEMESIS_SEED=7 NEMESIS_SECONDS=600 cargo test -p ctl --test all -- --nocapture nemesis::`
 //! repeats a schedule, or runs for longer. The seed decides which fault hits which node, and when.
@@ -82,6 +83,7 @@ fn history_is_linearizable_under_all_faults() {
     writes_come(&fleet, &clients, "before the first fault");
 
     let acted = torment(&mut fleet, &clients, Duration::from_secs(seconds));
+    let missing = clients.shared.missing();
 
     fleet.eventually("full replication", || replicated(&fleet));
     let runtime = fleet.runtime.handle().clone();
@@ -103,6 +105,8 @@ fn history_is_linearizable_under_all_faults() {
         shared.followed(),
         fleet.all.len()
     ));
+    let (encoded, varied) = (shared.encoded(), shared.varied());
+    show(&format!("checked writes of other types: {encoded:?}; random commands {varied}"));
     assert_eq!(
         shared.strange(),
         Vec::<String>::new(),
@@ -119,6 +123,10 @@ fn history_is_linearizable_under_all_faults() {
     for kind in KINDS {
         let count = succeeded.get(kind).copied().unwrap_or(0);
         assert!(count >= OK_MIN, "unknown: only {count} {kind} succeeded, {OK_MIN} are needed");
+    }
+    assert!(missing.is_empty(), "unknown: these had no effect during the faults: {missing:?}");
+    for (suffix, count) in encoded {
+        assert!(count >= OK_MIN as u64, "unknown: only {count} writes to keys {suffix} succeeded");
     }
     let idle: Vec<&Fault> = Fault::ALL.iter().filter(|fault| !acted.contains(fault)).collect();
     assert!(idle.is_empty(), "unknown: these faults had no visible effect: {idle:?}");

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ::bench::floor::{self, Floor};
-use ::bench::{Measured, Workload, etcd, resp};
+use ::bench::{Measured, Workload, Write, etcd, resp};
 use monitoring::format::grouped;
 use serde_json::{Value, json};
 
@@ -24,7 +24,8 @@ pub struct Args {
     /// Duration of each measurement, after a warm-up of one second.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "5s")]
     duration: Duration,
-    /// Run only the measurements whose name contains this text.
+    /// Run only the measurements whose name contains this text, or one of several texts with `|`
+    /// between them. Other commands than SET also get the measurement of SET, for comparison.
     #[arg(long, value_name = "TEXT", default_value = "")]
     only: String,
     /// Settings of the Paxos nodes: the name of a preset, or a TOML file.
@@ -40,16 +41,25 @@ pub struct Args {
     program: NodeProgram,
 }
 
-const WORKLOADS: [(&str, Workload); 5] = [
+const WORKLOADS: [(&str, Workload); 10] = [
     ("1 client", workload(1, 1, 0)),
     ("64 clients", workload(64, 1, 0)),
     ("256 clients", workload(256, 1, 0)),
-    ("64 x pipeline 16", workload(64, 16, 0)),
+    ("64 x pipeline 16", BASE),
     ("64, 90 % reads", workload(64, 1, 90)),
+    ("HSET", Workload { write: Write::Hset, ..BASE }),
+    ("LPUSH", Workload { write: Write::Lpush, ..BASE }),
+    ("ZADD", Workload { write: Write::Zadd, ..BASE }),
+    ("XADD", Workload { write: Write::Xadd, ..BASE }),
+    ("lock script", Workload { write: Write::Lock, ..BASE }),
 ];
 
+/// The load of `SET` that the other commands are compared with. With pipelines, the work for a command
+/// limits the speed, and not the network.
+const BASE: Workload = workload(64, 16, 0);
+
 const fn workload(clients: usize, pipeline: usize, reads_percent: u32) -> Workload {
-    Workload { clients, pipeline, reads_percent, value_bytes: 100 }
+    Workload { clients, pipeline, reads_percent, value_bytes: 100, write: Write::Set }
 }
 
 /// The results of one measurement: as JSON, and as the last cells of a table row. The error is the
@@ -59,12 +69,12 @@ type Figures = Result<(Value, Vec<Cell>), String>;
 struct Column {
     server: &'static str,
     version: String,
-    results: Vec<Figures>,
+    /// One entry for each chosen workload. It is `None` if the server lacks the command.
+    results: Vec<Option<Figures>>,
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let chosen: Vec<(&str, Workload)> =
-        WORKLOADS.into_iter().filter(|(name, _)| name.contains(&args.only)).collect();
+    let chosen = choose(&args.only);
     if chosen.is_empty() {
         let names = WORKLOADS.map(|(name, _)| format!("`{name}`")).join(", ");
         return Err(Error::usage(format!("`--only {}` matches no measurement", args.only))
@@ -94,6 +104,13 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     report(floor, &chosen, &columns, context)
 }
 
+fn choose(only: &str) -> Vec<(&'static str, Workload)> {
+    let is_named = |name: &str| only.split('|').any(|text| name.contains(text));
+    let needs_base = WORKLOADS.iter().any(|(name, it)| is_named(name) && it.write != Write::Set);
+    let is_chosen = |(name, it): &(&str, Workload)| is_named(name) || (needs_base && *it == BASE);
+    WORKLOADS.into_iter().filter(is_chosen).collect()
+}
+
 /// Measures a server with all chosen workloads. For the Paxos cluster, appends the speed in each
 /// workload to `ours`.
 async fn measure(
@@ -102,12 +119,20 @@ async fn measure(
     chosen: &[(&str, Workload)],
     ours: &mut Vec<f64>,
     context: &Context,
-) -> Result<Vec<Figures>> {
+) -> Result<Vec<Option<Figures>>> {
     context.ui.step(server.name, "start");
     let mut running = server.start(args).await?;
     let mut results = Vec::new();
+    let mut base_speed = None;
     for (index, (name, workload)) in chosen.iter().enumerate() {
+        let is_set = workload.write == Write::Set;
+        if !is_set && server.product == Product::Etcd {
+            results.push(None);
+            continue;
+        }
         context.ui.step(server.name, name);
+        // The data of earlier measurements would make the snapshots larger than they were for `SET`.
+        let reset = if is_set { Ok(()) } else { running.reset().await };
         let (address, workload, lasts) = (running.address.clone(), *workload, args.duration);
         let before = running.usage().await;
         let measure = move || match server.product {
@@ -115,13 +140,21 @@ async fn measure(
             Product::Redis { replicas } => resp::measure(&address, workload, lasts, replicas),
             Product::Etcd => etcd::measure(&address, workload, lasts),
         };
-        let measured = tokio::task::spawn_blocking(measure).await.expect("no measurement panics");
+        let measured = match reset {
+            Ok(()) => tokio::task::spawn_blocking(measure).await.expect("no measurement panics"),
+            Err(error) => Err(error),
+        };
+        if workload == BASE {
+            base_speed = measured.as_ref().ok().map(Measured::per_second);
+        }
         let after = running.usage().await;
         if server.product == Product::Paxos {
             ours.push(measured.as_ref().map_or(f64::NAN, Measured::per_second));
         }
-        let figures = measured.map(|it| figures(&it, ours.get(index).copied(), before, after));
-        results.push(figures.map_err(|error| format!("{}: {error}", running.address)));
+        let base_speed = base_speed.filter(|_| !is_set);
+        let figures =
+            measured.map(|it| figures(&it, ours.get(index).copied(), base_speed, before, after));
+        results.push(Some(figures.map_err(|error| format!("{}: {error}", running.address))));
     }
     context.ui.step(server.name, "done");
     Ok(results)
@@ -139,8 +172,9 @@ fn report(
         let mut servers = json!({});
         for (place, Column { server, version, results }) in columns.iter().enumerate() {
             let (json, figures) = match &results[index] {
-                Ok(figures) => figures.clone(),
-                Err(failed) => {
+                None => continue,
+                Some(Ok(figures)) => figures.clone(),
+                Some(Err(failed)) => {
                     failures.push(format!("{server}: {failed}"));
                     (json!({ "failed": failed }), vec![Cell::new("failed", Style::Bad)])
                 }
@@ -173,6 +207,7 @@ fn report(
         "p50 ms",
         "p99 ms",
         "paxos / server",
+        "of SET",
         "wake-ups/command",
         "commands/sync",
     ];
@@ -181,7 +216,8 @@ fn report(
         "{table}\nOne sync of this disk takes {sync_us} µs, one round trip on loopback \
          {round_trip_us} µs (medians).\n\
          redis-replicated: every write is synced, and the client waits until one replica has it \
-         (appendfsync always, WAIT 1).\nredis: one process with nothing on disk.\n"
+         (appendfsync always, WAIT 1).\nredis: one process with nothing on disk.\n\
+         of SET: the speed compared with SET on the same server, both with 64 x pipeline 16.\n"
     );
     context.print(json, text);
     if failures.is_empty() {
@@ -191,10 +227,11 @@ fn report(
 }
 
 /// Converts a measurement into JSON and table cells. `ours` is the speed of the Paxos cluster in
-/// the same workload, for comparison.
+/// the same workload. `base_speed` is the speed of the same server in [`BASE`].
 fn figures(
     measured: &Measured,
     ours: Option<f64>,
+    base_speed: Option<f64>,
     before: Usage,
     after: Usage,
 ) -> (Value, Vec<Cell>) {
@@ -204,12 +241,14 @@ fn figures(
     let commands_per_sync = (syncs > 0.0).then(|| commands / syncs);
     let speed = measured.per_second();
     let ratio = ours.map(|ours| ours / speed).filter(|ratio| ratio.is_finite());
+    let of_set = base_speed.map(|base| speed / base).filter(|share| share.is_finite());
     let [p50, p99] = [50.0, 99.0].map(|percent| measured.latencies.percentile(percent));
     let json = json!({
         "per_second": speed,
         "p50_us": p50.as_micros() as u64,
         "p99_us": p99.as_micros() as u64,
         "ratio": ratio,
+        "of_set": of_set,
         "wakes_per_command": wakes_per_command,
         "commands_per_sync": commands_per_sync,
     });
@@ -220,6 +259,7 @@ fn figures(
         ms(p50),
         ms(p99),
         or_dash(ratio.map(|ratio| format!("{ratio:.2}"))),
+        or_dash(of_set.map(|share| format!("{:.0} %", share * 100.0))),
         format!("{wakes_per_command:.2}"),
         or_dash(commands_per_sync.map(|commands| format!("{commands:.1}"))),
     ];

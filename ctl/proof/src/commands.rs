@@ -1,13 +1,18 @@
 //! Translates the actions of the linearizability checker into Redis commands, and the replies back.
+//! A key holds a string, unless its name ends like one of the [`encodings`].
 
 use bytes::Bytes;
 
 use crate::client::Command;
+use crate::encodings;
 use crate::history::{Action, Answer};
 use crate::resp::Reply;
 
 /// Returns the command for an action. Panics for [`Action::All`], which is not a single command.
 pub fn command(key: &Bytes, action: &Action) -> Command {
+    if let Some(encoding) = encodings::of(key) {
+        return encoding.command(key, action);
+    }
     let word = Bytes::from_static;
     let key = key.clone();
     match action {
@@ -24,7 +29,10 @@ pub fn command(key: &Bytes, action: &Action) -> Command {
 }
 
 /// Translates `reply` into the answer to `action`. Returns `None` for an impossible reply.
-pub fn answer(action: &Action, reply: &Reply) -> Option<Answer> {
+pub fn answer(key: &[u8], action: &Action, reply: &Reply) -> Option<Answer> {
+    if let Some(encoding) = encodings::of(key) {
+        return encoding.answer(action, reply);
+    }
     match (action, reply) {
         (Action::Set(_) | Action::SetIfEq(..), Reply::Simple(ok)) if ok == "OK" => {
             Some(Answer::Stored)
@@ -36,7 +44,7 @@ pub fn answer(action: &Action, reply: &Reply) -> Option<Answer> {
         }
         (Action::All(actions), Reply::Array(replies)) if actions.len() == replies.len() => {
             let each = actions.iter().zip(replies);
-            let answers = each.map(|((_, action), reply)| answer(action, reply));
+            let answers = each.map(|((key, action), reply)| answer(key, action, reply));
             answers.collect::<Option<Vec<Answer>>>().map(Answer::All)
         }
         _ => None,

@@ -9,6 +9,8 @@
 //!   history holds every operation with its times, for short runs.
 //! * [`mixed_load`]: clients that use all kinds of commands, also transactions ([`transactions`]),
 //!   writes that may be retried ([`once`]) and reads at followers.
+//! * [`encodings`], [`variety`]: commands of all types, and scripts. The first have results that
+//!   the checker knows. The second are random, and test that all nodes reach the same state.
 //! * [`check`], [`verify`]: the linearizability check, and the final check of all acknowledged
 //!   writes. The verdict is *unknown*, never *holds*, if too few operations succeeded or if the
 //!   search reached its limit.
@@ -17,6 +19,7 @@ pub mod check;
 pub mod client;
 pub mod commands;
 pub mod connection;
+pub mod encodings;
 pub mod history;
 pub mod latencies;
 pub mod ledger;
@@ -26,4 +29,5 @@ pub mod once;
 pub mod resp;
 pub mod stats;
 pub mod transactions;
+pub mod variety;
 pub mod verify;

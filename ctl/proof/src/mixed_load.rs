@@ -2,9 +2,9 @@
 //! seconds, and is read once more at the end. So each key has few operations with an unknown
 //! outcome, and the checker needs little time.
 
-use std::collections::HashMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,15 +16,23 @@ use tokio::task::JoinSet;
 use crate::client::{Client, CommandResult, Target};
 use crate::commands;
 use crate::connection::Connection;
+use crate::encodings::{self, COUNTERS, Encoding, REGISTERS};
 use crate::history::{Action, Answer, History, Operation, Outcome};
-use crate::once::{OnceClient, OnceError};
+use crate::once::{OnceClient, OnceError, may_pass};
 use crate::resp::Reply;
 use crate::stats::Stats;
 use crate::transactions;
+use crate::variety::Variety;
 
 /// After this time, the clients switch to new keys.
 const KEYS_LAST: Duration = Duration::from_secs(5);
 const THINKS_MS: u64 = 20;
+/// After the end of a short run, a client sends the commands that are still missing. It gives up after
+/// this many requests, or after this many requests without an answer.
+const LATE_REQUESTS_MAX: usize = 5_000;
+const LATE_FAILURES_MAX: usize = 10;
+/// Our own word for a transaction that was not executed, because its watched key had changed.
+const ABORTED: &str = "ABORTED";
 
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
@@ -33,10 +41,12 @@ pub enum Kind {
     Transactions,
     Once,
     Followers,
+    /// Counters and registers in all [`encodings`], and the commands of [`Variety`].
+    AllTypes,
 }
 
 /// One entry for each client.
-pub const KINDS: [Kind; 14] = [
+pub const KINDS: [Kind; 18] = [
     Kind::Registers,
     Kind::Registers,
     Kind::Registers,
@@ -51,6 +61,10 @@ pub const KINDS: [Kind; 14] = [
     Kind::Once,
     Kind::Followers,
     Kind::Followers,
+    Kind::AllTypes,
+    Kind::AllTypes,
+    Kind::AllTypes,
+    Kind::AllTypes,
 ];
 
 /// State that all clients share.
@@ -63,7 +77,7 @@ pub struct Shared {
     stopping: AtomicBool,
     writes_ok: AtomicU64,
     /// Replies that are impossible for their command. They are errors of the cluster.
-    strange: std::sync::Mutex<Vec<String>>,
+    strange: Mutex<Vec<String>>,
     /// Number of answered writes with the command `ONCE`, which executes a write only once even if
     /// the client retries it.
     once: AtomicU64,
@@ -71,6 +85,9 @@ pub struct Shared {
     repeated: AtomicU64,
     /// Number of successful reads from a randomly chosen node, which may be a follower.
     followed: AtomicU64,
+    variety: Mutex<Variety>,
+    /// Number of acknowledged writes for each encoding, by its suffix.
+    encoded: Mutex<BTreeMap<&'static str, u64>>,
 }
 
 impl Shared {
@@ -98,12 +115,41 @@ impl Shared {
     }
 
     pub fn strange(&self) -> Vec<String> {
-        self.strange.lock().expect("nobody panics with it").clone()
+        lock(&self.strange).clone()
+    }
+
+    /// Returns the number of acknowledged writes for each encoding, by its suffix.
+    pub fn encoded(&self) -> BTreeMap<&'static str, u64> {
+        lock(&self.encoded).clone()
+    }
+
+    /// Returns the number of requests of [`Variety`] that had an effect.
+    pub fn varied(&self) -> u64 {
+        lock(&self.variety).effects()
+    }
+
+    /// Names the encodings and the commands of [`Variety`] that had no effect yet. The run proves
+    /// nothing about them.
+    pub fn missing(&self) -> Vec<String> {
+        let encoded = self.encoded();
+        let unused = encodings::all().filter(|encoding| !encoded.contains_key(encoding.suffix));
+        let mut missing = lock(&self.variety).missing();
+        missing.extend(unused.map(|encoding| format!("a write to a key {}", encoding.suffix)));
+        missing
     }
 
     fn age(&self) -> u64 {
         (self.clock.elapsed().as_millis() / KEYS_LAST.as_millis()) as u64
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no client panics while it holds a lock")
+}
+
+/// Returns true if a correct command can be refused with this word during a fault.
+fn is_caused_by_fault(word: &str) -> bool {
+    may_pass(word) || matches!(word, "CLOSED" | "TIMEOUT" | "BROKEN" | ABORTED)
 }
 
 /// Running clients. When this value is dropped, they stop immediately.
@@ -132,6 +178,8 @@ impl Clients {
             once: AtomicU64::new(0),
             repeated: AtomicU64::new(0),
             followed: AtomicU64::new(0),
+            variety: Default::default(),
+            encoded: Default::default(),
         });
         let mut tasks = JoinSet::new();
         for (index, kind) in KINDS.into_iter().enumerate() {
@@ -174,8 +222,18 @@ impl Worker {
         let mut once = None;
         while !self.shared.stopping.load(SeqCst) {
             match kind {
-                Kind::Registers => self.register().await,
-                Kind::Counters => self.counter().await,
+                Kind::Registers => {
+                    let key = self.key("r", 3);
+                    self.register(key).await;
+                }
+                Kind::Counters => {
+                    let key = self.key("c", 2);
+                    self.counter(key).await;
+                }
+                Kind::AllTypes => {
+                    self.encoded().await;
+                    self.varied().await;
+                }
                 Kind::Transactions => self.transaction().await,
                 Kind::Followers => self.read_anywhere(&target).await,
                 Kind::Once => once = self.write_once(once, &target).await,
@@ -183,7 +241,54 @@ impl Worker {
             let pause = Duration::from_millis(self.rng.random_range(0..THINKS_MS));
             tokio::time::sleep(pause).await;
         }
+        if matches!(kind, Kind::AllTypes) {
+            self.send_missing().await;
+        }
         self.history
+    }
+
+    async fn send_missing(&mut self) {
+        let mut failures = 0;
+        for _ in 0..LATE_REQUESTS_MAX {
+            if failures == LATE_FAILURES_MAX || self.shared.missing().is_empty() {
+                return;
+            }
+            self.encoded().await;
+            failures += usize::from(!self.varied().await);
+        }
+    }
+
+    /// Executes a random operation on a counter or a register with one of the [`encodings`].
+    async fn encoded(&mut self) {
+        if self.rng.random_bool(0.7) {
+            let key = self.encoded_key(COUNTERS);
+            self.counter(key).await;
+        } else {
+            let key = self.encoded_key(REGISTERS);
+            self.register(key).await;
+        }
+    }
+
+    fn encoded_key(&mut self, encodings: &[Encoding]) -> Bytes {
+        let suffix = encodings[self.rng.random_range(0..encodings.len())].suffix;
+        format!("e:{}:0{suffix}", self.shared.age()).into()
+    }
+
+    /// Sends one request of [`Variety`]. Returns false if a fault has prevented an answer.
+    async fn varied(&mut self) -> bool {
+        let request = lock(&self.shared.variety).draw(&mut |end| self.rng.random_range(0..end));
+        let result = match &request.commands[..] {
+            [_] => self.client.run(&request.commands).await.remove(0),
+            several => transactions::run(&mut self.client, several).await,
+        };
+        let reply = match result {
+            CommandResult::Done(reply) => reply,
+            CommandResult::Refused(word) if !is_caused_by_fault(&word) => Reply::Error(word),
+            CommandResult::Refused(_) | CommandResult::Unknown(_) => return false,
+        };
+        let checked = lock(&self.shared.variety).answered(&request, &reply);
+        lock(&self.shared.strange).extend(checked.err());
+        true
     }
 
     fn key(&mut self, family: &str, count: u32) -> Bytes {
@@ -197,8 +302,7 @@ impl Worker {
         format!("{}.{}", self.index, self.values).into()
     }
 
-    async fn register(&mut self) {
-        let key = self.key("r", 3);
+    async fn register(&mut self, key: Bytes) {
         let known = self.seen.get(&key).cloned();
         let action = match (self.rng.random_range(0..20), known) {
             (0, _) => Action::Del,
@@ -209,8 +313,7 @@ impl Worker {
         self.one(key, action).await;
     }
 
-    async fn counter(&mut self) {
-        let key = self.key("c", 2);
+    async fn counter(&mut self, key: Bytes) {
         let action = if self.rng.random_bool(0.7) { Action::Incr } else { Action::Get };
         self.one(key, action).await;
     }
@@ -220,7 +323,8 @@ impl Worker {
     async fn transaction(&mut self) {
         let object = self.key("t", 2);
         let part = |part: &str| Bytes::from([&object[..], b":", part.as_bytes()].concat());
-        let (x, y, n) = (part("x"), part("y"), part("n"));
+        let suffix = COUNTERS[self.shared.age() as usize % COUNTERS.len()].suffix;
+        let (x, y, n) = (part("x"), part("y"), part(&format!("n{suffix}")));
         let value = self.value();
         let set = |key: &Bytes| (key.clone(), Action::Set(value.clone()));
         let get = |key: &Bytes| (key.clone(), Action::Get);
@@ -249,11 +353,12 @@ impl Worker {
             Some(once) => once,
             None => OnceClient::open(target.clone(), patience).await.ok()?,
         };
-        let (key, action) = match self.rng.random_range(0..4) {
+        let (key, action) = match self.rng.random_range(0..5) {
             // Other clients also increment this key, without `ONCE`.
             0 => (self.key("c", 2), Action::Incr),
             1 => (self.key("o", 1), Action::Incr),
             2 => (self.key("a", 1), Action::Append(self.value())),
+            3 => (self.encoded_key(COUNTERS), Action::Incr),
             _ => (self.key("r", 3), Action::Set(self.value())),
         };
         let command = commands::command(&key, &action);
@@ -276,16 +381,19 @@ impl Worker {
     /// Reads from a randomly chosen node. A follower must return a value that is as new as the
     /// leader's.
     async fn read_anywhere(&mut self, target: &Target) {
-        let key = match self.rng.random_bool(0.5) {
-            true => self.key("r", 3),
-            false => self.key("c", 2),
+        let key = match self.rng.random_range(0..3) {
+            0 => self.key("r", 3),
+            1 => self.key("c", 2),
+            _ => self.encoded_key(COUNTERS),
         };
+        let get = [commands::command(&key, &Action::Get)];
         let address = &target.nodes[self.rng.random_range(0..target.nodes.len())];
         let Ok(mut connection) = Connection::open(address, target.patience).await else { return };
         // Send several reads on one connection, so that some are pending when a fault begins.
         for _ in 0..20 {
             let invoked_ns = self.shared.now_ns();
-            let Ok(reply) = connection.call(&[b"GET", &key]).await else { return };
+            let Ok(mut replies) = connection.call_all(&get).await else { return };
+            let reply = replies.remove(0);
             if reply.error_word().is_some() {
                 return;
             }
@@ -316,9 +424,7 @@ impl Worker {
         let (seen, result) =
             transactions::guarded(&mut self.client, Some(watched), |_| commands.clone()).await;
         let result = match result {
-            CommandResult::Done(Reply::Nil) => {
-                CommandResult::Refused("another client changed the key".to_owned())
-            }
+            CommandResult::Done(Reply::Nil) => CommandResult::Refused(ABORTED.to_owned()),
             CommandResult::Done(Reply::Array(replies)) => {
                 let seen = seen.map_or(Reply::Nil, Reply::Bulk);
                 CommandResult::Done(Reply::Array(std::iter::once(seen).chain(replies).collect()))
@@ -338,13 +444,19 @@ impl Worker {
     fn record(&mut self, key: Bytes, action: Action, invoked_ns: u64, result: CommandResult) {
         let returned_ns = self.shared.now_ns();
         let outcome = match result {
-            CommandResult::Refused(_) => Outcome::Failed,
+            CommandResult::Refused(word) if is_caused_by_fault(&word) => Outcome::Failed,
+            CommandResult::Refused(word) => {
+                lock(&self.shared.strange)
+                    .push(format!("{action:?} of {key:?} was refused: {word}"));
+                // A script may have written before its error.
+                Outcome::Unknown
+            }
             CommandResult::Unknown(_) => Outcome::Unknown,
-            CommandResult::Done(reply) => match commands::answer(&action, &reply) {
+            CommandResult::Done(reply) => match commands::answer(&key, &action, &reply) {
                 Some(answer) => Outcome::Ok(answer),
                 None => {
                     let strange = format!("{action:?} of {key:?} was answered {reply:?}");
-                    self.shared.strange.lock().expect("nobody panics with it").push(strange);
+                    lock(&self.shared.strange).push(strange);
                     Outcome::Unknown
                 }
             },
@@ -360,6 +472,11 @@ impl Worker {
             }
             (_, Outcome::Ok(_)) => drop(self.shared.writes_ok.fetch_add(1, SeqCst)),
             (_, Outcome::Failed | Outcome::Unknown) => {}
+        }
+        if let (Some(encoding), Action::Incr | Action::Set(_), Outcome::Ok(_)) =
+            (encodings::of(&key), &action, &outcome)
+        {
+            *lock(&self.shared.encoded).entry(encoding.suffix).or_default() += 1;
         }
         let client = self.index as u32;
         let operation = Operation { client, key, action, invoked_ns, returned_ns, outcome };

@@ -153,7 +153,7 @@ async fn repeat<T>(
 /// Returns true for temporary errors, after which a retry may succeed. A node reports such an error
 /// before it checks whether an earlier attempt was executed. Therefore the error says nothing about
 /// earlier attempts.
-fn may_pass(word: &str) -> bool {
+pub(crate) fn may_pass(word: &str) -> bool {
     const BY_STATE: [&str; 5] = ["CLUSTERDOWN", "TRYAGAIN", "MOVED", "OOM", "CONNECT"];
     const BY_ACCESS: [&str; 5] = ["MAXCLIENTS", "NOAUTH", "WRONGPASS", "NOPERM", "AUTH"];
     BY_STATE.contains(&word) || BY_ACCESS.contains(&word)

@@ -9,10 +9,10 @@ use tokio::time::Instant;
 
 use crate::check::{self, Limits, Verdict};
 use crate::client::{Client, Command, CommandResult, Target};
+use crate::commands;
 use crate::history::{Action, Answer, History, Operation, Outcome};
 use crate::ledger::Audit;
 use crate::load::Finished;
-use crate::resp::Reply;
 
 /// After the workload, all keys are read once more. These reads have this client number in the
 /// history.
@@ -94,13 +94,16 @@ async fn read(
     let mut values = HashMap::new();
     while !missing.is_empty() {
         let keys = missing.split_off(missing.len().saturating_sub(PIPELINE));
-        let get = |key: &Bytes| vec![Bytes::from_static(b"GET"), key.clone()];
+        let get = |key: &Bytes| commands::command(key, &Action::Get);
         let commands: Vec<Command> = keys.iter().map(get).collect();
         let left = missing.len();
         for (key, result) in keys.into_iter().zip(client.run(&commands).await) {
-            match result {
-                CommandResult::Done(Reply::Bulk(value)) => drop(values.insert(key, Some(value))),
-                CommandResult::Done(Reply::Nil) => drop(values.insert(key, None)),
+            let answer = match result {
+                CommandResult::Done(reply) => commands::answer(&key, &Action::Get, &reply),
+                _ => None,
+            };
+            match answer {
+                Some(Answer::Value(value)) => drop(values.insert(key, value)),
                 _ if Instant::now() < deadline => missing.push(key),
                 _ => {}
             }

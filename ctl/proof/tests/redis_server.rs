@@ -11,12 +11,15 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use proof::check::{Limits, Verdict};
+use proof::check::{Limits, Verdict, linearizable};
 use proof::client::{Client, CommandResult, Target};
+use proof::commands;
+use proof::encodings::{COUNTERS, REGISTERS};
+use proof::history::{Action, History, Operation, Outcome};
 use proof::load::{Load, Mix, Spec};
 use proof::resp::Reply;
 use proof::transactions;
-use proof::verify::Proof;
+use proof::verify::{Proof, read_back};
 
 struct Redis {
     child: Child,
@@ -129,6 +132,51 @@ async fn a_server_that_dies_leaves_unknown_fates() {
     assert!(counts.unknown <= 4, "each client loses one operation at most: {:?}", counts.words);
     let proof = finished.verify(&redis.target, Duration::from_millis(200), Limits::default()).await;
     assert!(matches!(proof.verdict, Verdict::Unknown(_)), "{}", proof.verdict);
+}
+
+/// Each encoding must behave like a counter or a register. If one write is not in the history, the
+/// checker must notice it.
+#[tokio::test]
+async fn encodings_behave_like_the_model_and_show_a_doubled_or_late_write() {
+    let Some(redis) = redis_server().await else { return };
+    let mut client = Client::new(redis.target.clone(), 0);
+    let set = |value: &'static str| Action::Set(value.into());
+    let swap = |old: &'static str, new: &'static str| Action::SetIfEq(old.into(), new.into());
+    let (get, incr) = (Action::Get, Action::Incr);
+    let counting = vec![get.clone(), incr.clone(), incr.clone(), get.clone(), incr];
+    let mut setting = vec![get.clone(), swap("a", "b"), set("a"), swap("x", "y"), get.clone()];
+    setting.extend([swap("a", "b"), get, Action::Del, Action::Del, set("c")]);
+    let cases = [(COUNTERS, counting, Action::Incr), (REGISTERS, setting, set("a"))];
+    for (encodings, actions, unrecorded) in cases {
+        for encoding in encodings {
+            let key = Bytes::from(format!("key{}", encoding.suffix));
+            let mut history = History::default();
+            for (time, action) in (0..).zip(&actions) {
+                let result = client.run(&[commands::command(&key, action)]).await.remove(0);
+                let CommandResult::Done(reply) = result else { panic!("{key:?}: {result:?}") };
+                let answer = commands::answer(&key, action, &reply).expect("a possible reply");
+                history.operations.push(Operation {
+                    client: 0,
+                    key: key.clone(),
+                    action: action.clone(),
+                    invoked_ns: 2 * time,
+                    returned_ns: 2 * time + 1,
+                    outcome: Outcome::Ok(answer),
+                });
+            }
+            assert_eq!(final_verdict(&redis, history.clone()).await, Verdict::Holds, "{key:?}");
+            client.run(&[commands::command(&key, &unrecorded)]).await;
+            let verdict = final_verdict(&redis, history).await;
+            assert!(matches!(verdict, Verdict::Violated(_)), "{key:?}: {verdict}");
+        }
+    }
+}
+
+/// Reads the keys of a short history once more, and checks it.
+async fn final_verdict(redis: &Redis, mut history: History) -> Verdict {
+    let patience = Duration::from_secs(60);
+    read_back(&mut history, Default::default(), &redis.target, patience, || 1_000).await;
+    linearizable(&history, Limits { ok_min: 1, ..Limits::default() })
 }
 
 /// A transaction of the client must execute all its commands or none of them.

@@ -131,10 +131,12 @@ pub async fn run(
     let Run { strikes, problems: of_nodes, gave_up, .. } = run;
     // The errors in the data come first, because they show the harm to users.
     let mut problems = errors_in_data(&proof, &finished);
+    problems.extend(impossible_replies(&shared.strange()));
     problems.extend(of_nodes);
 
     let violation = problems.first().map(|problem| Verdict::Violated(problem.title.clone()));
-    let unknown = gave_up.map(Verdict::Unknown);
+    let missing = shared.missing().first().map(|first| format!("`{first}` never had an effect"));
+    let unknown = gave_up.or(missing).map(Verdict::Unknown);
     let verdict = violation.into_iter().chain(unknown).fold(proof.verdict.clone(), Verdict::and);
     if let Verdict::Unknown(reason) = &verdict {
         let title = "Why there is no result".to_owned();
@@ -150,6 +152,7 @@ pub async fn run(
         clients: clients + KINDS.len(),
         nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
         seconds,
+        varied: shared.varied(),
         numbers: numbers(&proof, shared.writes_ok()),
         problems,
         samples,
@@ -384,6 +387,16 @@ fn errors_in_data(proof: &Proof, finished: &Finished) -> Vec<Problem> {
         });
     }
     problems
+}
+
+fn impossible_replies(replies: &[String]) -> Option<Problem> {
+    (!replies.is_empty()).then(|| Problem {
+        title: format!("Impossible answers: {}", grouped(replies.len() as u64)),
+        story: replies.iter().take(5).map(|reply| (String::new(), reply.clone())).collect(),
+        conclusion: "A correct database never gives these answers. For example, NOSCRIPT means \
+                     that it has lost a script that it had confirmed."
+            .to_owned(),
+    })
 }
 
 fn outcome(verdict: &Verdict) -> Outcome {

@@ -31,6 +31,7 @@ fn chaos_run_passes_and_its_report_lists_the_faults() {
     assert!(out.lines().last().unwrap().starts_with("No confirmed write was lost."), "{out}");
     assert!(html.contains("No confirmed write was lost."), "{html}");
     assert!(html.contains("--seed 7 --duration 10s"), "{html}");
+    assert!(html.contains(" random commands") && !html.contains("sent 0 random"), "{html}");
     let faults = html.matches("class=\"noticed\"").count();
     assert_eq!(faults, 4, "{out}");
     assert_eq!(nodes_of(dir.path()), Vec::<u32>::new(), "no process is left");

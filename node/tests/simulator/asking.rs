@@ -1,13 +1,15 @@
 //! The requests of the simulated clients, drawn at random: single commands, transactions with and
-//! without `WATCH`, writes through `ONCE`, and keys with a time to live.
+//! without `WATCH`, writes through `ONCE`, keys with a time to live, and commands of all types.
 
 use bytes::{Bytes, BytesMut};
+use proof::client::Command;
+use proof::encodings::{COUNTERS, Encoding, REGISTERS};
 use proof::history::{Action, Operation, Outcome};
 use proof::resp;
 
 use super::broken::Broken;
 use super::chance::Chance;
-use super::clients::{Asked, Clients, What};
+use super::clients::{Asked, Clients, What, object};
 use super::coverage::Rare;
 use super::plan::Plan;
 
@@ -50,24 +52,27 @@ impl Clients {
     ) {
         let number = chance.below(plan.keys);
         if self.all[index].roams && chance.one_in(2) {
-            let key = *chance.pick(&[counter, register, text]);
-            return self.single(index, time_us, key(number), Action::Get, out);
+            let keys = [counter(plan, number), register(plan, number), text(number)];
+            return self.single(index, time_us, chance.pick(&keys).clone(), Action::Get, out);
+        }
+        if plan.types.is_some() && chance.one_in(2) {
+            return self.varied(index, chance, out);
         }
         if chance.one_in(8) {
             return self.with_deadline(index, time_us, chance, out);
         }
         if plan.once && chance.one_in(4) {
-            return self.once(index, time_us, number, chance, out);
+            return self.once(index, time_us, number, plan, chance, out);
         }
         if plan.transactions && chance.one_in(3) {
             return self.transaction(index, time_us, number, plan, chance, out);
         }
         let (key, action) = match chance.below(10) {
-            0..=2 => (counter(number), Action::Incr),
-            3 => (counter(number), Action::Get),
-            4..=5 => (register(number), Action::Set(self.value(plan))),
-            6..=7 => (register(number), Action::Get),
-            8 => (register(number), Action::Del),
+            0..=2 => (counter(plan, number), Action::Incr),
+            3 => (counter(plan, number), Action::Get),
+            4..=5 => (register(plan, number), Action::Set(self.value(plan))),
+            6..=7 => (register(plan, number), Action::Get),
+            8 => (register(plan, number), Action::Del),
             _ => (text(number), Action::Append(token(chance))),
         };
         let action = if self.may_write(&key) { action } else { Action::Get };
@@ -110,6 +115,22 @@ impl Clients {
         self.push(index, What::Recorded(place), argv, out);
     }
 
+    /// Sends a random command of any type, or a transaction of them.
+    fn varied(&mut self, index: usize, chance: &mut Chance, out: &mut BytesMut) {
+        let request = self.variety.draw(&mut |end| chance.below(end));
+        let owned = |command: &Command| command.iter().map(|word| word.to_vec()).collect();
+        if let [command] = &request.commands[..] {
+            let argv = owned(command);
+            return self.push(index, What::Varied { request, may_abort: false }, argv, out);
+        }
+        self.push(index, What::Queue("OK"), words(&["MULTI"]), out);
+        for command in &request.commands {
+            self.push(index, What::Queue("QUEUED"), owned(command), out);
+        }
+        let may_abort = std::mem::take(&mut self.all[index].watching);
+        self.push(index, What::Varied { request, may_abort }, words(&["EXEC"]), out);
+    }
+
     // ---- ONCE ---------------------------------------------------------------------------------
 
     fn once(
@@ -117,6 +138,7 @@ impl Clients {
         index: usize,
         time_us: u64,
         number: u64,
+        plan: &Plan,
         chance: &mut Chance,
         out: &mut BytesMut,
     ) {
@@ -124,7 +146,7 @@ impl Clients {
             return self.push(index, What::OpenSession, words(&["ONCE", "OPEN"]), out);
         };
         let (key, action) = match chance.one_in(2) {
-            true => (counter(number), Action::Incr),
+            true => (counter(plan, number), Action::Incr),
             false => (text(number), Action::Append(token(chance))),
         };
         let command = argv(&key, &action);
@@ -161,7 +183,7 @@ impl Clients {
         chance: &mut Chance,
         out: &mut BytesMut,
     ) {
-        let (counter, register) = (counter(number), register(number));
+        let (counter, register) = (counter(plan, number), register(plan, number));
         let look = vec![(counter.clone(), Action::Get), (register.clone(), Action::Get)];
         if !self.may_write(&counter) {
             return self.exec(index, time_us, None, look, out);
@@ -183,8 +205,9 @@ impl Clients {
         if self.broken != Some(Broken::WatchesNothing) {
             self.push(index, What::Watch, words(&["WATCH", &name]), out);
         }
+        let get = argv(&key, &Action::Get);
         let place = self.record(index, time_us, key, Action::Get);
-        self.push(index, What::LookWatched(place), words(&["GET", &name]), out);
+        self.push(index, What::LookWatched(place), get, out);
     }
 
     /// Sends a transaction that depends on the value of the watched key.
@@ -197,8 +220,7 @@ impl Clients {
         out: &mut BytesMut,
     ) {
         let Some((key, held)) = self.all[index].watched.take() else { return };
-        let number = String::from_utf8_lossy(&key).trim_start_matches("register").parse();
-        let counter = counter(number.expect("registers are numbered"));
+        let counter = counter(plan, object(&key).parse().expect("registers are numbered"));
         let write = match chance.one_in(3) {
             true => Action::Del,
             false => Action::Set(self.value(plan)),
@@ -251,12 +273,16 @@ impl Clients {
     }
 }
 
-fn counter(number: u64) -> Bytes {
-    format!("counter{number}").into()
+fn counter(plan: &Plan, number: u64) -> Bytes {
+    format!("counter{number}{}", suffix(plan, number, COUNTERS)).into()
 }
 
-fn register(number: u64) -> Bytes {
-    format!("register{number}").into()
+fn register(plan: &Plan, number: u64) -> Bytes {
+    format!("register{number}{}", suffix(plan, number, REGISTERS)).into()
+}
+
+fn suffix(plan: &Plan, number: u64, encodings: &[Encoding]) -> &'static str {
+    plan.types.map_or("", |first| encodings[(first + number) as usize % encodings.len()].suffix)
 }
 
 fn text(number: u64) -> Bytes {

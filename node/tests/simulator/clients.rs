@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Bytes, BytesMut};
 use paxos::{Ballot, NodeId};
-use proof::commands;
 use proof::history::{Action, Answer, Operation, Outcome};
 use proof::resp::{self, Reply};
+use proof::variety::{Request, Variety};
+use proof::{commands, encodings};
 
 use super::broken::Broken;
 use super::coverage::{Coverage, Rare};
@@ -97,6 +98,11 @@ pub(super) enum What {
         may_abort: bool,
         guard: Option<Option<Bytes>>,
     },
+    /// A random command, or the `EXEC` of several. It is not in the history.
+    Varied {
+        request: Request,
+        may_abort: bool,
+    },
 }
 
 /// A key that a client has successfully set with a time to live.
@@ -114,6 +120,7 @@ pub struct Clients {
     /// Number of successful operations in the history.
     pub acknowledged_count: usize,
     pub coverage: Coverage,
+    pub variety: Variety,
     pub violation: Option<String>,
     pub broken: Option<Broken>,
     pub(super) deadlines: BTreeMap<String, Deadline>,
@@ -217,9 +224,12 @@ impl Clients {
         let action = match what {
             What::Recorded(place) | What::LookWatched(place) => &self.history[*place].action,
             What::Look { .. } => &Action::Get,
-            What::Store { .. } | What::Once(_) | What::OpenSession | What::Exec { .. } => {
-                &Action::Incr
-            }
+            What::Varied { request, .. } if request.is_read() => &Action::Get,
+            What::Store { .. }
+            | What::Once(_)
+            | What::OpenSession
+            | What::Exec { .. }
+            | What::Varied { .. } => &Action::Incr,
             What::Watch | What::Queue(_) => return,
         };
         let is_read = *action == Action::Get;
@@ -241,11 +251,13 @@ impl Clients {
     fn check_counter(&mut self, index: usize, what: &What, reply: &Reply) {
         let What::Recorded(place) = what else { return };
         let Operation { key, action, .. } = &self.history[*place];
-        let count = match reply {
+        let count = match commands::answer(key, action, reply) {
             _ if !key.starts_with(b"counter") => return,
-            Reply::Integer(count) => *count as u64,
-            Reply::Bulk(text) => String::from_utf8_lossy(text).parse().expect("it is a number"),
-            Reply::Nil => 0,
+            Some(Answer::Number(count)) => count as u64,
+            Some(Answer::Value(Some(text))) => {
+                String::from_utf8_lossy(&text).parse().expect("it is a number")
+            }
+            Some(Answer::Value(None)) => 0,
             _ => return,
         };
         let before = self.all[index].seen.insert(key.clone(), count).unwrap_or(0);
@@ -286,7 +298,11 @@ impl Clients {
                 ("MOVED", _) => Rare::Moved,
                 ("CLUSTERDOWN" | "TRYAGAIN", _) => Rare::Overdue,
                 ("OOM", _) => Rare::FullRefused,
-                ("EXECABORT", What::Exec { .. }) => Rare::TransactionRefused,
+                ("EXECABORT", What::Exec { .. } | What::Varied { .. }) => Rare::TransactionRefused,
+                (_, What::Varied { request, .. }) => {
+                    self.varied(request, reply);
+                    return None;
+                }
                 _ => {
                     self.violation = Some(format!("{:?} was answered {reply:?}", asked.what));
                     return None;
@@ -326,6 +342,8 @@ impl Clients {
                 self.done(time_us, *place, reply);
             }
             What::Watch => {}
+            What::Varied { may_abort: true, .. } if *reply == Reply::Nil => {}
+            What::Varied { request, .. } => self.varied(request, reply),
             What::LookWatched(place) => {
                 self.done(time_us, *place, reply);
                 let Operation { key, outcome, .. } = &self.history[*place];
@@ -356,6 +374,13 @@ impl Clients {
         None
     }
 
+    fn varied(&mut self, request: &Request, reply: &Reply) {
+        match self.variety.answered(request, reply) {
+            Ok(()) => self.coverage.count(Rare::VariedDone),
+            Err(text) => self.violation = Some(text),
+        }
+    }
+
     fn done(&mut self, time_us: u64, place: usize, reply: &Reply) {
         let operation = &mut self.history[place];
         operation.returned_ns = time_us * 1_000;
@@ -364,14 +389,16 @@ impl Clients {
             // key. The reply has no result for this read, so skip it.
             (Action::All(actions), Reply::Array(replies)) if actions.len() > replies.len() => {
                 let asked = actions[actions.len() - replies.len()..].to_vec();
-                commands::answer(&Action::All(asked), reply)
+                commands::answer(&operation.key, &Action::All(asked), reply)
             }
-            (action, reply) => commands::answer(action, reply),
+            (action, reply) => commands::answer(&operation.key, action, reply),
         };
         match answer {
             Some(answer) => {
                 operation.outcome = Outcome::Ok(answer);
                 self.acknowledged_count += 1;
+                self.coverage
+                    .add(Rare::EncodedDone, encodings::of(&operation.key).is_some().into());
             }
             None => {
                 let action = &operation.action;
@@ -472,10 +499,10 @@ impl Clients {
 /// Returns the name of the key's group. The checker checks each group of keys separately. Keys with
 /// the same number are one group, because transactions use them together. Each `text` key is a
 /// group of its own.
-fn object(key: &Bytes) -> String {
+pub(super) fn object(key: &Bytes) -> String {
     let key = String::from_utf8_lossy(key);
     match key.starts_with("text") {
         true => key.into_owned(),
-        false => key.trim_start_matches(char::is_alphabetic).to_owned(),
+        false => key.matches(char::is_numeric).collect(),
     }
 }

@@ -72,6 +72,8 @@ rare! {
     TransactionRefused: "a transaction was refused because one of its commands was refused",
     OnceDone: "a `ONCE` command got its reply",
     OnceAgain: "a `ONCE` command was retried",
+    EncodedDone: "a checked command on another type than a string was executed",
+    VariedDone: "a random command of any type, or a script, was executed",
     MemberAdded: "a new learner was requested",
     LearnerPromoted: "the promotion of a learner was requested",
     MembersSwapped: "the replacement of members was requested",

@@ -42,7 +42,7 @@ use broken::{Broken, SEEDS_MAX};
 use coverage::{LEFT_TO_PROTOCOL, Rare};
 use plan::TRAITS;
 use seeds::{Less, Simulator, check, describe, shrink};
-use simulation::{Run, run};
+use simulation::{Run, missing_commands, run};
 
 /// The same allocator as in `paxos-node`.
 #[global_allocator]
@@ -82,6 +82,17 @@ const SIMULATOR: Simulator<Rare> = Simulator {
 #[test]
 fn seeds() {
     SIMULATOR.check_seeds(SEEDS_QUICK, SEEDS_OF_FULL_COVERAGE);
+}
+
+/// The seeds of a quick run are enough to execute every command of all types, and every script.
+#[test]
+fn every_command_has_an_effect_in_a_quick_run() {
+    let mut seeds = (0..SEEDS_QUICK).filter(|seed| plan::types_of(*seed).is_some());
+    let mut missing = missing_commands(seeds.next().expect("some runs use all types"));
+    while !missing.is_empty() {
+        let seed = seeds.next().unwrap_or_else(|| panic!("these had no effect: {missing:?}"));
+        missing = &missing & &missing_commands(seed);
+    }
 }
 
 #[test]

@@ -66,6 +66,8 @@ pub struct Plan {
     pub value_bytes: u64,
     /// Whether some clients often change their node.
     pub roaming: bool,
+    /// If set, the clients use all types and scripts. The number selects the encodings of the keys.
+    pub types: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -159,7 +161,7 @@ pub const CHUNK_BYTES: usize = 256 << 10;
 
 /// Properties of a run, such as lost messages or clock drift. When a failing run is shortened, each
 /// of them is switched off if the run still fails without it.
-pub const TRAITS: [&str; 14] = [
+pub const TRAITS: [&str; 15] = [
     "loss",
     "changes",
     "duplicates",
@@ -173,6 +175,7 @@ pub const TRAITS: [&str; 14] = [
     "once",
     "pipeline",
     "roaming",
+    "types",
     "trial",
 ];
 
@@ -193,6 +196,7 @@ impl Plan {
                 "once" => self.once = false,
                 "pipeline" => self.pipeline = 1,
                 "roaming" => self.roaming = false,
+                "types" => self.types = None,
                 _kind_of_fault => {}
             }
         }
@@ -241,6 +245,7 @@ impl Plan {
             keys: chance.between(1, 4),
             value_bytes: *chance.pick(&[0, 0, 0, 100, 100, 1_000, 1_000, 1_000, 60_000]),
             roaming: !chance.one_in(4),
+            types: None,
         };
         if chance.one_in(4) {
             plan.bulk_bytes_per_s = *chance.pick(&[10_000, 40_000, 160_000]);
@@ -268,6 +273,11 @@ impl Plan {
         }
         plan
     }
+}
+
+/// Returns [`Plan::types`] for a seed. The other runs use only strings, because they are faster.
+pub fn types_of(seed: u64) -> Option<u64> {
+    (seed % 3 == 2).then_some(seed / 3)
 }
 
 /// Chooses about half of the fault kinds at random. The result contains frequent kinds several

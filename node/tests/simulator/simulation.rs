@@ -9,7 +9,8 @@ use bytes::Bytes;
 use node::snapshot::Done;
 use paxos::{Configuration, NodeId, Now};
 use proof::check::{Limits, Verdict, linearizable};
-use proof::history::History;
+use proof::encodings;
+use proof::history::{self, Action, History};
 
 use super::MS;
 use super::broken::Broken;
@@ -18,7 +19,7 @@ use super::checker::Checker;
 use super::clients::Clients;
 use super::coverage::{Coverage, Rare};
 use super::machine::{Connection, Machine, Process};
-use super::plan::Plan;
+use super::plan::{Plan, types_of};
 use super::seeds::{Less, Life, Strike, panic_of};
 use super::setup::{configuration, formatted};
 use super::turns::describe;
@@ -223,6 +224,22 @@ pub fn run(run: Run) -> Outcome {
     }
 }
 
+/// Runs a seed, and names the encodings and the random commands that had no effect in this run.
+pub fn missing_commands(seed: u64) -> BTreeSet<String> {
+    let mut simulation = Simulation::new(Run { seed, ..Run::default() });
+    simulation.live();
+    let mut missing = BTreeSet::from_iter(simulation.clients.variety.missing());
+    missing.extend(encodings::all().map(|encoding| encoding.suffix.to_owned()));
+    for operation in &simulation.clients.history {
+        if let (Some(encoding), Action::Incr | Action::Set(_), history::Outcome::Ok(_)) =
+            (encodings::of(&operation.key), &operation.action, &operation.outcome)
+        {
+            missing.remove(encoding.suffix);
+        }
+    }
+    missing
+}
+
 impl Simulation {
     fn new(run: Run) -> Simulation {
         let mut chance = Chance::new(run.seed);
@@ -234,6 +251,7 @@ impl Simulation {
         if matches!(run.seed % 8, 1 | 6) {
             plan.chunk_bytes = 1_000;
         }
+        plan.types = types_of(run.seed);
         plan.leave_out(&run.less);
         // The simulation of these three defects can handle only one open request of each client. So
         // clients must wait for each reply, and must not send pipelines.
@@ -244,6 +262,7 @@ impl Simulation {
             plan.pipeline = 1;
             plan.transactions = false;
             plan.once = false;
+            plan.types = None;
         }
         let configuration = configuration(plan.nodes);
         let mut machines = BTreeMap::new();

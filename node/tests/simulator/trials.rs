@@ -253,7 +253,8 @@ impl Simulation {
     /// flight. No administrator frees space.
     fn expect_deletion(&mut self, voters: &[NodeId]) {
         let plan = &self.plan;
-        let in_flight_bytes = u64::from(plan.clients) * plan.pipeline * (plan.value_bytes + 100);
+        let command_bytes = plan.value_bytes + if plan.types.is_some() { 1_000 } else { 100 };
+        let in_flight_bytes = u64::from(plan.clients) * plan.pipeline * command_bytes;
         // The node reserves some space for the time when its disk is full. Skip the trial if this
         // space is too small for the writes in flight and the deletions. This happens only with
         // very small segments, which real settings do not allow.

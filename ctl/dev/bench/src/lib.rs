@@ -10,6 +10,7 @@
 pub mod etcd;
 pub mod floor;
 pub mod greedy;
+mod requests;
 pub mod resp;
 
 use std::time::{Duration, Instant};
@@ -28,6 +29,23 @@ pub struct Workload {
     pub pipeline: usize,
     pub reads_percent: u32,
     pub value_bytes: usize,
+    pub write: Write,
+}
+
+/// The command with which a workload writes. The collections are 1 000 keys with about 100 elements
+/// each. So they hold as many values as the keys of `SET`, however long a measurement takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Write {
+    Set,
+    Hset,
+    /// One request in 100 is an `LTRIM` instead.
+    Lpush,
+    Zadd,
+    /// With `MAXLEN ~ 100`.
+    Xadd,
+    /// Two scripts in turn, through `EVALSHA`. One takes a lock with `SET NX PX`. The other compares the
+    /// token and deletes the lock. Each call counts as a request.
+    Lock,
 }
 
 /// Duration of the warm-up before a measurement. Latencies in this time are not recorded.

@@ -6,13 +6,12 @@ use bytes::BytesMut;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
-use crate::{Measured, Result, Stopwatch, Workload, is_read, random_key, run_all};
+use crate::requests::{RELEASE, Requests, TAKE};
+use crate::{Measured, Result, Stopwatch, Workload, is_read, run_all};
 use proof::connection::Connection;
 use proof::resp::{self, Reply};
 
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Position of the key in an encoded `GET` or `SET`.
-const KEY_AT: usize = b"*2\r\n$3\r\nGET\r\n$16\r\n".len();
 
 /// Measures the server at `address`. A redirect is an error. If `replicas` is not 0, a write counts
 /// as answered when this number of Redis replicas has received it.
@@ -32,6 +31,19 @@ pub async fn has_replicas(address: &str, replicas: u16) -> Result<()> {
     succeeded(connection.call(&[b"SET", b"bench:probe", b"1"]).await?)?;
     let reply = connection.call(&[b"WAIT", replicas.to_string().as_bytes(), b"1000"]).await?;
     confirmed(&reply, replicas)
+}
+
+/// Removes all keys and loads the scripts. Logs in first if `login` has a user and a password.
+pub async fn reset(address: &str, login: Option<(&str, &str)>) -> Result<()> {
+    let mut connection = Connection::open(address, PATIENCE).await?;
+    if let Some((user, password)) = login {
+        succeeded(connection.call(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await?)?;
+    }
+    succeeded(connection.call(&[b"FLUSHALL"]).await?)?;
+    for script in [TAKE, RELEASE] {
+        succeeded(connection.call(&[b"SCRIPT", b"LOAD", script.text.as_bytes()]).await?)?;
+    }
+    Ok(())
 }
 
 fn succeeded(reply: Reply) -> Result<()> {
@@ -57,11 +69,8 @@ async fn client(
 ) -> Result<Stopwatch> {
     let mut connection = Connection::open(&address, PATIENCE).await?;
     let mut rng = SmallRng::seed_from_u64(seed);
-    // All requests of one kind differ only in the key. So replace the key in copies of one request.
-    let (mut get, mut set, mut wait) = (BytesMut::new(), BytesMut::new(), BytesMut::new());
-    let (key, value) = ([0; 16], vec![b'v'; workload.value_bytes]);
-    resp::encode(&mut get, &[&b"GET"[..], &key]);
-    resp::encode(&mut set, &[&b"SET"[..], &key, &value]);
+    let mut requests = Requests::new(workload, seed);
+    let mut wait = BytesMut::new();
     resp::encode(&mut wait, &["WAIT", &replicas.to_string(), "10000"]);
     let mut out = BytesMut::new();
     let mut stopwatch = Stopwatch::start(lasts);
@@ -69,12 +78,12 @@ async fn client(
         out.clear();
         let mut has_written = false;
         for _ in 0..workload.pipeline {
-            let key = random_key(&mut rng);
-            let is_read = is_read(&mut rng, workload);
-            has_written |= !is_read;
-            let start = out.len();
-            out.extend_from_slice(if is_read { &get } else { &set });
-            out[start + KEY_AT..][..key.len()].copy_from_slice(&key);
+            if is_read(&mut rng, workload) {
+                requests.append_read(&mut out, &mut rng);
+            } else {
+                requests.append_write(&mut out, &mut rng);
+                has_written = true;
+            }
         }
         let waits = has_written && replicas > 0;
         if waits {

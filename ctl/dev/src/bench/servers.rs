@@ -1,7 +1,9 @@
 //! The servers that `bench` measures: how to find, start and stop them.
 
 use std::fs::{self, File};
+use std::io::{self, Read, Write};
 use std::net::SocketAddr;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -16,6 +18,8 @@ use ctl::local::{self, ChildProcess, LocalCluster, LocalNode, Spec, last_lines, 
 use ctl::local_setup::{self, check_ports};
 
 const MEMBERS: u16 = 3;
+/// The only user of Redis that may load scripts.
+const OWNER: &str = "owner";
 const START_WITHIN: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug)]
@@ -67,9 +71,17 @@ pub(super) struct Running {
     /// The Paxos cluster and the id of its leader. `None` if Redis or etcd is running.
     paxos: Option<(LocalCluster, u32)>,
     processes: Vec<ChildProcess>,
+    /// The password of [`OWNER`]. Only Redis has one.
+    password: Option<String>,
 }
 
 impl Running {
+    /// Removes all keys and loads the scripts. Not for etcd.
+    pub(super) async fn reset(&self) -> bench::Result<()> {
+        let login = self.password.as_deref().map(|password| (OWNER, password));
+        bench::resp::reset(&self.address, login).await
+    }
+
     pub(super) async fn usage(&mut self) -> Usage {
         let mut pids: Vec<u32> = self.processes.iter().map(|process| process.0.id()).collect();
         let mut syncs = 0.0;
@@ -135,7 +147,7 @@ async fn start_paxos(args: &Args, dir: &Path) -> Result<Running> {
     let mut cluster = LocalCluster::start(spec)?;
     let leader = cluster.wait_until_caught_up(START_WITHIN).await?;
     let address = cluster.node(leader).listen.client.to_string();
-    Ok(Running { address, paxos: Some((cluster, leader)), processes: Vec::new() })
+    Ok(Running { address, paxos: Some((cluster, leader)), processes: Vec::new(), password: None })
 }
 
 /// Uses etcd's default settings, except for addresses and folders.
@@ -160,7 +172,7 @@ async fn start_etcd(args: &Args, dir: &Path) -> Result<Running> {
     let members: Vec<String> = (0..MEMBERS).map(|i| client(i).to_string()).collect();
     let leader = async || bench::etcd::leader(&members).await;
     let address = until_ready("etcd", &dir.join("e0.log"), leader).await?;
-    Ok(Running { address, paxos: None, processes })
+    Ok(Running { address, paxos: None, processes, password: None })
 }
 
 async fn start_redis(args: &Args, replicas: u16, dir: &Path) -> Result<Running> {
@@ -173,16 +185,16 @@ async fn start_redis(args: &Args, replicas: u16, dir: &Path) -> Result<Running> 
     check_ports(&(0..=replicas).map(address).collect::<Vec<_>>())?;
     local_setup::remove_old_data(dir, &["0/redis.log"])?;
     let mut processes = Vec::new();
+    let password = new_password().map_err(internal("create a password for Redis"))?;
     for number in 0..=replicas {
         let (port, dir) = (first_port + number, dir.join(number.to_string()));
         fs::create_dir_all(&dir).map_err(file_error("create the folder", &dir))?;
+        let users = dir.join("users.conf");
+        write_users(&users, &password).map_err(file_error("write", &users))?;
         let mut command = Command::new("redis-server");
+        command.arg(&users);
         command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
         command.args(["--repl-diskless-sync-delay", "0", "--dir"]).arg(&dir).args(settings);
-        // Every account of this machine can connect. So allow only the commands of the benchmark:
-        // `CONFIG SET`, for example, would let such an account write our files.
-        command
-            .args("--user default on nopass ~* +get +set +wait +ping +psync +replconf".split(' '));
         if number > 0 {
             command.args(["--replicaof", "127.0.0.1", &first_port.to_string()]);
         }
@@ -192,7 +204,22 @@ async fn start_redis(args: &Args, replicas: u16, dir: &Path) -> Result<Running> 
     let log = dir.join(format!("{replicas}/redis.log"));
     let is_ready = async || bench::resp::has_replicas(&address, replicas).await;
     until_ready("redis", &log, is_ready).await?;
-    Ok(Running { address, paxos: None, processes })
+    Ok(Running { address, paxos: None, processes, password: Some(password) })
+}
+
+fn new_password() -> io::Result<String> {
+    let mut bytes = [0; 16];
+    File::open("/dev/urandom")?.read_exact(&mut bytes)?;
+    Ok(format!("{:032x}", u128::from_le_bytes(bytes)))
+}
+
+/// Every account of this machine can connect to Redis. So allow only the commands of the benchmark:
+/// `CONFIG SET` or a hostile script would let such an account write our files.
+fn write_users(path: &Path, password: &str) -> io::Result<()> {
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+    let data = "+get +set +del +hset +lpush +ltrim +zadd +xadd +evalsha";
+    writeln!(file, "user default on nopass ~* {data} +wait +ping +psync +replconf")?;
+    writeln!(file, "user {OWNER} on >{password} ~* +flushall +script|load")
 }
 
 fn start_process(mut command: Command, log: &Path) -> Result<ChildProcess> {

@@ -4,6 +4,7 @@
 mod picture;
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
+use monitoring::format::grouped;
 
 /// What was done to nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,6 +99,8 @@ pub struct Report {
     pub clients: usize,
     pub nodes: Vec<String>,
     pub seconds: f64,
+    /// Number of random commands that had an effect. Their results are not in the history.
+    pub varied: u64,
     /// The most important numbers: each a value, its name, and whether it is as it should be.
     pub numbers: Vec<(String, &'static str, bool)>,
     pub problems: Vec<Problem>,
@@ -146,8 +149,10 @@ impl Report {
                 p.lead {
                     (clients) " clients wrote to and read from a database of " (nodes)
                     " nodes for " (format!("{:.0}", self.seconds)) " seconds. Meanwhile, "
-                    (faults) " faults hit the nodes. At the end, all data was read and compared \
-                    with every answer that the clients had got."
+                    (faults) " faults hit the nodes. At the end, the data was read and compared \
+                    with the answers that the clients had got. The clients also sent "
+                    (grouped(self.varied)) " random commands of all types and scripts. For these, \
+                    the data of the nodes was compared with each other."
                 }
                 dl {
                     @for (value, name, is_good) in &self.numbers {
@@ -242,6 +247,7 @@ mod tests {
             clients: 1,
             nodes: vec![evil()],
             seconds: 3.0,
+            varied: 4,
             numbers: vec![(evil(), "lost", false)],
             problems: vec![Problem { title: evil(), story, conclusion: evil() }],
             samples: vec![Sample { at_s: 1.0, leader: Some(0), ..Sample::default() }],

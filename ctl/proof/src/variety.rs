@@ -1,0 +1,178 @@
+//! Random commands of all types, and scripts. The simulator, the nemesis and `run --chaos` send
+//! them, and then compare the state hashes of the nodes.
+//!
+//! No model predicts the replies; [`crate::encodings`] has the commands whose results are checked.
+//! But an unexpected error is a violation, and [`Variety::missing`] names the commands that never
+//! had an effect. The commands use few keys, so the data stays small.
+
+mod table;
+
+use bytes::Bytes;
+
+use crate::client::Command;
+use crate::resp::Reply;
+use table::{Expect, Learn, ROWS, Row};
+
+/// Returns a random number below its argument.
+pub type Below<'a> = &'a mut dyn FnMut(u64) -> u64;
+
+/// The generator. All clients of a run share it, so one client calls the scripts that another client
+/// has loaded, usually at another node.
+#[derive(Debug)]
+pub struct Variety {
+    /// For each row of the table: how often it had an effect.
+    effects: Vec<u64>,
+    /// The SHA-1 of each script whose `SCRIPT LOAD` was acknowledged. No `EVAL` has their texts.
+    shas: Vec<Bytes>,
+    /// The newest reply to `DUMP`.
+    payload: Option<Bytes>,
+    /// Whether a `FUNCTION LOAD` was acknowledged.
+    has_library: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct Request {
+    row: usize,
+    /// Several commands must be sent as one transaction.
+    pub commands: Vec<Command>,
+}
+
+impl Request {
+    pub fn is_read(&self) -> bool {
+        ROWS[self.row].is_read
+    }
+}
+
+impl Default for Variety {
+    fn default() -> Variety {
+        Variety {
+            effects: vec![0; ROWS.len()],
+            shas: Vec::new(),
+            payload: None,
+            has_library: false,
+        }
+    }
+}
+
+impl Variety {
+    /// Draws a request. Prefers rows that had no effect yet, so that short runs cover the table too.
+    pub fn draw(&self, below: Below<'_>) -> Request {
+        let mut rows: Vec<usize> = self.rows_without_effect().collect();
+        if rows.is_empty() || below(2) == 0 {
+            rows = (0..ROWS.len()).collect();
+        }
+        let row = rows[below(rows.len() as u64) as usize];
+        let command = |text: &'static str| -> Option<Command> {
+            text.split_whitespace().map(|word| self.fill(&ROWS[row], word, below)).collect()
+        };
+        match ROWS[row].text.split(';').map(command).collect() {
+            Some(commands) => Request { row, commands },
+            None => self.draw(below),
+        }
+    }
+
+    /// Replaces a placeholder. Returns `None` if it needs a reply that has not come yet.
+    fn fill(&self, row: &Row, word: &'static str, below: Below<'_>) -> Option<Bytes> {
+        let text = match word {
+            "$script" => row.script.replace("$number", &below(200).to_string()),
+            "$sha" => return self.shas.get(below(self.shas.len().max(1) as u64) as usize).cloned(),
+            "$payload" => return self.payload.clone(),
+            "$function" => return self.has_library.then(|| Bytes::from("shuffle")),
+            "$member" => format!("m{}", below(8)),
+            "$value" => "v".repeat(below(80) as usize),
+            "$small" => (1 + below(4)).to_string(),
+            "$number" => below(2_000).to_string(),
+            "$float" => format!("{}.{}", below(60), below(1_000)),
+            "$ms" => (1 + below(2_000)).to_string(),
+            "$any" => {
+                let types = ["hash", "list", "set", "zset", "stream", "bitmap", "hll", "geo"];
+                format!("v:{}:{}", types[below(types.len() as u64) as usize], below(2))
+            }
+            _ => match word.strip_prefix('@') {
+                Some(family) => format!("v:{family}:{}", below(2)),
+                None => return Some(Bytes::from(word)),
+            },
+        };
+        Some(text.into())
+    }
+
+    /// Records the reply to a request, or to its `EXEC`. Do not pass the refusals of a cluster, such as
+    /// `CLUSTERDOWN`. Returns an error if a correct server never gives this reply.
+    pub fn answered(&mut self, request: &Request, reply: &Reply) -> Result<(), String> {
+        let row = &ROWS[request.row];
+        let replies = match reply {
+            Reply::Array(replies) if request.commands.len() > 1 => &replies[..],
+            reply => std::slice::from_ref(reply),
+        };
+        let has_effect = match (row.expect, replies.iter().find_map(Reply::error_word)) {
+            (Expect::Success | Expect::SuccessOr(_), None) => replies.iter().all(shows_effect),
+            (Expect::SuccessOr(allowed), Some(word)) if word == allowed => false,
+            (Expect::Error(expected), Some(word)) if word == expected => true,
+            _ => return Err(format!("`{}` was answered {reply:?}", row.name())),
+        };
+        self.effects[request.row] += u64::from(has_effect);
+        match (row.learns, reply) {
+            (Some(Learn::Sha), Reply::Bulk(sha)) if !self.shas.contains(sha) => {
+                self.shas.push(sha.clone());
+            }
+            (Some(Learn::Payload), Reply::Bulk(payload)) => self.payload = Some(payload.clone()),
+            (Some(Learn::Library), _) => self.has_library = true,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Returns the number of requests that had an effect.
+    pub fn effects(&self) -> u64 {
+        self.effects.iter().sum()
+    }
+
+    /// Names the rows of the table that had no effect yet.
+    pub fn missing(&self) -> Vec<String> {
+        self.rows_without_effect().map(|row| ROWS[row].name()).collect()
+    }
+
+    fn rows_without_effect(&self) -> impl Iterator<Item = usize> {
+        (0..ROWS.len()).filter(|row| self.effects[*row] == 0)
+    }
+}
+
+/// Returns false for the replies with which commands say that they have found or changed nothing.
+fn shows_effect(reply: &Reply) -> bool {
+    match reply {
+        Reply::Nil => false,
+        Reply::Integer(number) => *number > 0,
+        Reply::Array(elements) => !elements.is_empty(),
+        _ => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(beginning: &str) -> Request {
+        let row = ROWS.iter().position(|row| row.text.starts_with(beginning)).unwrap();
+        Request { row, commands: vec![Vec::new(); ROWS[row].text.split(';').count()] }
+    }
+
+    #[test]
+    fn unexpected_errors_and_unexpected_successes_are_reported() {
+        let mut variety = Variety::default();
+        let error = |text: &str| Reply::Error(text.to_owned());
+        assert!(variety.answered(&request("EVALSHA"), &error("NOSCRIPT No matching")).is_err());
+        let in_transaction = Reply::Array(vec![Reply::Integer(1), error("ERR syntax error")]);
+        assert!(variety.answered(&request("SELECT"), &in_transaction).is_err());
+        assert!(variety.answered(&request("EVAL $script 1 @list $value"), &Reply::Nil).is_err());
+    }
+
+    #[test]
+    fn only_replies_that_show_an_effect_count() {
+        let mut variety = Variety::default();
+        variety.answered(&request("SPOP"), &Reply::Array(Vec::new())).unwrap();
+        variety.answered(&request("XREADGROUP"), &Reply::Error("NOGROUP".to_owned())).unwrap();
+        assert_eq!(variety.missing().len(), ROWS.len());
+        variety.answered(&request("SPOP"), &Reply::Array(vec![Reply::Integer(1)])).unwrap();
+        assert_eq!(variety.missing().len(), ROWS.len() - 1);
+    }
+}

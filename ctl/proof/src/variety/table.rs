@@ -1,0 +1,163 @@
+//! The commands that [`super::Variety`] draws from.
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Row {
+    /// The words of a command, or of the commands of a transaction with `;` between them. `@list`
+    /// stands for one of two keys with a list. `Variety::fill` replaces the words with a `$`.
+    pub(super) text: &'static str,
+    /// The text for `$script`.
+    pub(super) script: &'static str,
+    pub(super) is_read: bool,
+    pub(super) expect: Expect,
+    pub(super) learns: Option<Learn>,
+}
+
+/// The correct replies. An error is given by its first word.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Expect {
+    Success,
+    SuccessOr(&'static str),
+    Error(&'static str),
+}
+
+/// What later requests can use after the reply.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Learn {
+    Sha,
+    Payload,
+    Library,
+}
+
+const fn write(text: &'static str) -> Row {
+    script(text, "")
+}
+
+const fn script(text: &'static str, script: &'static str) -> Row {
+    Row { text, script, is_read: false, expect: Expect::Success, learns: None }
+}
+
+impl Row {
+    const fn read(self) -> Row {
+        Row { is_read: true, ..self }
+    }
+
+    const fn or(self, error: &'static str) -> Row {
+        Row { expect: Expect::SuccessOr(error), ..self }
+    }
+
+    const fn fails(self, error: &'static str) -> Row {
+        Row { expect: Expect::Error(error), ..self }
+    }
+
+    const fn learns(self, what: Learn) -> Row {
+        Row { learns: Some(what), ..self }
+    }
+
+    pub(super) fn name(&self) -> String {
+        self.text.replace("$script", self.script.lines().next().unwrap_or_default())
+    }
+}
+
+pub(super) const ROWS: &[Row] = &[
+    write("HSET @hash $member $value $number $value"),
+    write("HINCRBYFLOAT @hash sum $float"),
+    write("HDEL @hash $member $member $member"),
+    write("LPUSH @list $member $value"),
+    write("RPUSH @list $member $member $number"),
+    write("LINSERT @list BEFORE $member $number"),
+    write("LREM @list 2 $member"),
+    write("LMOVE @list @list LEFT RIGHT"),
+    write("LMPOP 2 @list @list RIGHT COUNT $small"),
+    write("LTRIM @list 0 150"),
+    write("SADD @set $member $member $number"),
+    write("SPOP @set $small"),
+    write("SMOVE @set @set $member"),
+    write("SUNIONSTORE @set @set @set"),
+    write("ZADD @zset $small $member $float $number"),
+    write("ZINCRBY @zset $float $member"),
+    write("ZPOPMIN @zset $small"),
+    write("ZREMRANGEBYRANK @zset 1 $small"),
+    write("ZUNIONSTORE @zset 2 @zset @set WEIGHTS 0.3 $float"),
+    write("ZRANGESTORE @zset @zset 0 150 REV"),
+    write("XADD @stream MAXLEN ~ 40 * $member $value"),
+    write("XGROUP CREATE @stream readers 0 MKSTREAM").or("BUSYGROUP"),
+    write("XREADGROUP GROUP readers $member COUNT $small STREAMS @stream >").or("NOGROUP"),
+    write("XAUTOCLAIM @stream readers $member $small 0 COUNT $small").or("NOGROUP"),
+    write("XGROUP DELCONSUMER @stream readers $member").or("NOGROUP"),
+    script("EVAL $script 1 @stream", ACKNOWLEDGE),
+    write("SETBIT @bitmap $number 1; BITCOUNT @bitmap"),
+    write("BITFIELD @bitmap OVERFLOW SAT INCRBY i13 $number $number"),
+    write("BITOP XOR @bitmap @bitmap @bitmap"),
+    write("PFADD @hll $number $number $member"),
+    write("PFMERGE @hll @hll @hll"),
+    write("GEOADD @geo $float $float $member"),
+    write("GEOSEARCHSTORE @near @geo FROMLONLAT $float $float BYRADIUS 4000 km STOREDIST"),
+    write("SORT @list ALPHA LIMIT 0 20 STORE @sorted"),
+    write("SORT @set BY nosort LIMIT 0 20 STORE @sorted"),
+    write("DUMP $any").read().learns(Learn::Payload),
+    write("RESTORE @copy 0 $payload REPLACE"),
+    write("COPY $any @copy DB $small REPLACE"),
+    write("PEXPIRE $any $ms"),
+    write("UNLINK $any"),
+    write("SELECT $small; SADD @other $member $number; SPOP @other; SELECT 0"),
+    write("SELECT $small; FLUSHDB; SELECT 0"),
+    write("SWAPDB $small $small"),
+    script("EVAL $script 4 @hash @list @set @zset $number", GROW),
+    script("EVAL $script 4 @hash @set @zset @seen", STORE_CHOICES),
+    script("EVAL $script 3 $any @copy @seen", STORE_PAYLOAD),
+    script("EVAL $script 1 @seen $value", STORE_TIME_AND_CHANCE),
+    script("EVAL $script 1 @list $value", FAIL_AFTER_WRITE).fails("ERR"),
+    script("EVAL $script 2 @set @list $number", EXCEED_MEMORY).fails("ERR"),
+    script("SCRIPT LOAD $script", LOADED).learns(Learn::Sha),
+    write("EVALSHA $sha 1 @zset write"),
+    write("EVALSHA_RO $sha 1 @zset").read(),
+];
+
+const ACKNOWLEDGE: &str = "-- acknowledge
+    local oldest = redis.pcall('XPENDING', KEYS[1], 'readers')[2]
+    return oldest and redis.call('XACK', KEYS[1], 'readers', oldest)";
+
+/// A node stores a collection with more than 128 elements in another form.
+const GROW: &str = "-- grow
+    local key = ARGV[1] % 4 + 1
+    for i = 1, 140 do
+        local words = ({{'HSET', i, i}, {'RPUSH', i}, {'SADD', i}, {'ZADD', i % 7, i}})[key]
+        redis.call(words[1], KEYS[key], unpack(words, 2))
+    end
+    return redis.call('LTRIM', KEYS[2], 0, 200)";
+
+/// Stores the results of reads whose order or choice is free. They must be equal on all nodes, also if
+/// a node has built its state from a snapshot.
+const STORE_CHOICES: &str = "-- store choices
+    local seen = {
+        redis.call('HGETALL', KEYS[1]), redis.call('HRANDFIELD', KEYS[1], 3),
+        redis.call('SSCAN', KEYS[2], 0), redis.call('SRANDMEMBER', KEYS[2], -3),
+        redis.call('ZRANDMEMBER', KEYS[3], 3), redis.call('SCAN', 0), redis.call('RANDOMKEY'),
+    }
+    return redis.call('RPUSH', KEYS[4], redis.sha1hex(cmsgpack.pack(seen))),
+        redis.call('LTRIM', KEYS[4], -20, -1)";
+
+const STORE_PAYLOAD: &str = "-- store payload
+    local payload = redis.call('DUMP', KEYS[1])
+    if not payload then return end
+    redis.call('RPUSH', KEYS[3], redis.sha1hex(payload))
+    return redis.call('RESTORE', KEYS[2], 0, payload, 'REPLACE')";
+
+const STORE_TIME_AND_CHANCE: &str = "-- store time and chance
+    local seen = {time = redis.call('TIME'), chance = math.random(1e9), [ARGV[1]] = tostring({})}
+    return redis.call('RPUSH', KEYS[1], cjson.encode(seen))";
+
+/// The write stays.
+const FAIL_AFTER_WRITE: &str = "-- fail after a write
+    redis.call('LPUSH', KEYS[1], ARGV[1])
+    return redis.call('INCR', KEYS[1], 'too many arguments')";
+
+/// The writes are undone.
+const EXCEED_MEMORY: &str = "-- exceed the memory
+    redis.call('SADD', KEYS[1], ARGV[1])
+    redis.call('DEL', KEYS[2])
+    return #string.rep('x', 2^27)";
+
+/// The number makes the texts differ, so that a later `SCRIPT LOAD` rarely hides a lost one.
+const LOADED: &str = "-- loaded
+    return ARGV[1] and redis.call('ZINCRBY', KEYS[1], $number, 'loaded') or 1";
