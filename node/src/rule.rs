@@ -13,6 +13,7 @@ rules::names! {
     ApplyUsesLogTime,
     HeartbeatIsStampedBeforeSending,
     ReadWaitsForEarlierWrites,
+    RequestWaitsForQueuedSelect,
     TrimStopsAtSecondSnapshot,
     OfferedSumIsVerified,
     FailedSyncIsReported,

@@ -30,6 +30,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     ApplyUsesLogTime: time::keys_and_sessions_expire_only_by_log_time,
     HeartbeatIsStampedBeforeSending: time::heartbeat_gets_its_timestamp_before_it_is_sent,
     ReadWaitsForEarlierWrites: exactly_once::pipeline_sees_its_own_writes_and_gets_replies_in_order,
+    RequestWaitsForQueuedSelect: exactly_once::request_behind_a_queued_select_uses_the_new_database,
     TrimStopsAtSecondSnapshot: rules::damaged_newest_snapshot_loses_no_slot,
     OfferedSumIsVerified: rules::received_file_that_differs_from_the_offer_is_not_installed,
     FailedSyncIsReported: rules::data_of_a_failed_sync_is_never_reported_as_durable,
@@ -77,6 +78,7 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
     StateHashIsVerified: rules::snapshot_with_a_wrong_state_hash_gets_no_name,
     ExpiredKeyNeverReturns: time::expired_keys_do_not_return_if_the_clocks_are_set_back,
     ReadWaitsForTimeMark: time::read_of_an_expired_key_waits_for_the_time_mark,
+    WritesOfAnEntryShareSteps: exactly_once::long_write_behind_endless_scripts_is_stopped,
 });
 
 #[cfg(feature = "mutants")]

@@ -32,6 +32,36 @@ pub(crate) fn pipeline_sees_its_own_writes_and_gets_replies_in_order() {
     cluster.assert_equal();
 }
 
+#[test]
+pub(crate) fn request_behind_a_queued_select_uses_the_new_database() {
+    let (mut cluster, leader, client) = Cluster::with_client(3);
+    cluster.send(leader, client, "MULTI; SELECT 1; INCR k; EXEC");
+    // A real node reads the next request as soon as the connection has room.
+    for _ in 0..1_000 {
+        if cluster.nodes[leader].data.clients.get(client).expect("it is open").has_room() {
+            break;
+        }
+        cluster.step();
+    }
+    let replies = cluster.ask(leader, client, "INCR k");
+    assert_eq!(replies, "+OK +QUEUED +QUEUED *2 +OK :1 :2");
+    cluster.assert_equal();
+}
+
+/// `FLUSHALL` costs a script many steps, but little time.
+#[test]
+pub(crate) fn long_write_behind_endless_scripts_is_stopped() {
+    let (mut cluster, leader, client) = Cluster::with_client(3);
+    let endless = "EVAL repeat(redis.call)('flushall')until(false) 0";
+    let long = "EVAL return(redis.call('flushall')) 0";
+    let pipeline = format!("{endless}; {endless}; {endless}; {long}; INCR n");
+    let replies = cluster.ask(leader, client, &pipeline);
+    assert_eq!(replies.matches("-ERR").count(), 4, "{replies}");
+    assert!(replies.ends_with(":1"), "a short write still has enough steps: {replies}");
+    assert_eq!(cluster.ask(leader, client, long), "+OK", "the next entry has new steps");
+    cluster.assert_equal();
+}
+
 /// PITFALLS 37: a transaction is aborted if another connection writes a watched key, or if a
 /// watched key expires.
 #[test]

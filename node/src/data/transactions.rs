@@ -5,6 +5,7 @@
 //! a transaction survives a change of leader (DESIGN §6).
 
 use paxos::Now;
+use rules::rule;
 
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind, own_steps};
@@ -157,7 +158,7 @@ impl Data {
         let Some(client) = self.clients.get_mut(client_id) else { return };
         // The database of the next request depends on whether this transaction is executed.
         if matches!(&request, ClientRequest::Exec(exec) if exec.queue.selected_db.is_some()) {
-            client.pause_behind(id.sequence);
+            rule!(RequestWaitsForQueuedSelect, client.pause_behind(id.sequence));
         }
         let held = HeldRequest { id, request };
         let left = if client.has_held() { Some(held) } else { self.take_held(held) };

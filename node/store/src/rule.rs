@@ -13,4 +13,5 @@ rules::names! {
     StateHashIsVerified,
     ExpiredKeyNeverReturns,
     ReadWaitsForTimeMark,
+    WritesOfAnEntryShareSteps,
 }

@@ -243,7 +243,8 @@ impl Store {
     /// gets only enough for ordinary work. So no entry stops the nodes for long.
     pub(crate) fn steps_for_write(&self) -> usize {
         const ORDINARY_STEPS: usize = 2_048;
-        (2 * STEPS_MAX).saturating_sub(self.entry_steps).clamp(ORDINARY_STEPS, STEPS_MAX)
+        let used = rule!(WritesOfAnEntryShareSteps, self.entry_steps);
+        (2 * STEPS_MAX).saturating_sub(used).clamp(ORDINARY_STEPS, STEPS_MAX)
     }
 
     /// For fuzzers: leaves only `steps` for the remaining writes of this entry.

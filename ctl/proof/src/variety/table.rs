@@ -111,6 +111,8 @@ pub(super) const ROWS: &[Row] = &[
     script("SCRIPT LOAD $script", LOADED).learns(Learn::Sha),
     write("EVALSHA $sha 1 @zset write"),
     write("EVALSHA_RO $sha 1 @zset").read(),
+    script("FUNCTION LOAD REPLACE $script", LIBRARY).learns(Learn::Library),
+    write("FCALL $function 2 @list @seen $value"),
 ];
 
 const ACKNOWLEDGE: &str = "-- acknowledge
@@ -161,3 +163,12 @@ const EXCEED_MEMORY: &str = "-- exceed the memory
 /// The number makes the texts differ, so that a later `SCRIPT LOAD` rarely hides a lost one.
 const LOADED: &str = "-- loaded
     return ARGV[1] and redis.call('ZINCRBY', KEYS[1], $number, 'loaded') or 1";
+
+/// `calls` must not survive a call, because a restarted node would have another value.
+const LIBRARY: &str = "#!lua name=variety
+    local calls = $number
+    redis.register_function('shuffle', function(keys, args)
+        calls = calls + 1
+        redis.call('RPUSH', keys[2], calls)
+        return redis.call(math.random(2) == 1 and 'LPUSH' or 'RPUSH', keys[1], args[1])
+    end)";
