@@ -300,7 +300,7 @@ impl Clients {
                 ("OOM", _) => Rare::FullRefused,
                 ("EXECABORT", What::Exec { .. } | What::Varied { .. }) => Rare::TransactionRefused,
                 (_, What::Varied { request, .. }) => {
-                    self.varied(request, reply);
+                    self.check_varied(request, reply);
                     return None;
                 }
                 _ => {
@@ -343,7 +343,7 @@ impl Clients {
             }
             What::Watch => {}
             What::Varied { may_abort: true, .. } if *reply == Reply::Nil => {}
-            What::Varied { request, .. } => self.varied(request, reply),
+            What::Varied { request, .. } => self.check_varied(request, reply),
             What::LookWatched(place) => {
                 self.done(time_us, *place, reply);
                 let Operation { key, outcome, .. } = &self.history[*place];
@@ -374,7 +374,7 @@ impl Clients {
         None
     }
 
-    fn varied(&mut self, request: &Request, reply: &Reply) {
+    fn check_varied(&mut self, request: &Request, reply: &Reply) {
         match self.variety.answered(request, reply) {
             Ok(()) => self.coverage.count(Rare::VariedDone),
             Err(text) => self.violation = Some(text),

@@ -83,9 +83,9 @@ pub(super) const ROWS: &[Row] = &[
     write("XGROUP CREATE @stream readers 0 MKSTREAM").or("BUSYGROUP"),
     write("XREADGROUP GROUP readers $member COUNT $small STREAMS @stream >").or("NOGROUP"),
     write("XAUTOCLAIM @stream readers $member $small 0 COUNT $small").or("NOGROUP"),
-    write("XGROUP DELCONSUMER @stream readers $member").or("NOGROUP"),
+    script("EVAL $script 1 @stream $member", REMOVE_CONSUMER).or("NOGROUP"),
     script("EVAL $script 1 @stream", ACKNOWLEDGE),
-    write("SETBIT @bitmap $number 1; BITCOUNT @bitmap"),
+    write("SETBIT @bitmap $small 1"),
     write("BITFIELD @bitmap OVERFLOW SAT INCRBY i13 $number $number"),
     write("BITOP XOR @bitmap @bitmap @bitmap"),
     write("PFADD @hll $number $number $member"),
@@ -118,6 +118,10 @@ pub(super) const ROWS: &[Row] = &[
 const ACKNOWLEDGE: &str = "-- acknowledge
     local oldest = redis.pcall('XPENDING', KEYS[1], 'readers')[2]
     return oldest and redis.call('XACK', KEYS[1], 'readers', oldest)";
+
+const REMOVE_CONSUMER: &str = "-- remove a consumer
+    if redis.call('EXISTS', KEYS[1]) == 0 then return end
+    return redis.pcall('XGROUP', 'DELCONSUMER', KEYS[1], 'readers', ARGV[1])";
 
 /// A node stores a collection with more than 128 elements in another form.
 const GROW: &str = "-- grow
