@@ -158,11 +158,14 @@ const FAIL_AFTER_WRITE: &str = "-- fail after a write
     redis.call('LPUSH', KEYS[1], ARGV[1])
     return redis.call('INCR', KEYS[1], 'too many arguments')";
 
-/// The writes are undone.
+/// The last command is too large, so the writes are undone. This takes far less time than filling the
+/// memory.
 const EXCEED_MEMORY: &str = "-- exceed the memory
     redis.call('SADD', KEYS[1], ARGV[1])
     redis.call('DEL', KEYS[2])
-    return #string.rep('x', 2^27)";
+    local word, words = string.rep('x', 2^16), {}
+    for i = 1, 600 do words[i] = word end
+    return redis.call('EXISTS', unpack(words))";
 
 /// The number makes the texts differ, so that a later `SCRIPT LOAD` rarely hides a lost one.
 const LOADED: &str = "-- loaded
