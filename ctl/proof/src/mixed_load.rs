@@ -147,9 +147,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("no client panics while it holds a lock")
 }
 
-/// Returns true if a correct command can be refused with this word during a fault.
+/// Returns true if a correct command can be refused with this word during a fault. A refused `EXEC`
+/// always gets `EXECABORT`. A wrong command in a transaction gets its own error before that.
 fn is_caused_by_fault(word: &str) -> bool {
-    may_pass(word) || matches!(word, "CLOSED" | "TIMEOUT" | "BROKEN" | ABORTED)
+    may_pass(word) || matches!(word, "CLOSED" | "TIMEOUT" | "BROKEN" | "EXECABORT" | ABORTED)
 }
 
 /// Running clients. When this value is dropped, they stop immediately.
