@@ -57,22 +57,22 @@ impl Broken {
     /// All defects, each with a seed whose run shows the defect. The seeds only save time: if one
     /// of them no longer shows its defect, the test searches for another seed.
     pub const ALL: [(Broken, u64); 17] = [
-        (Broken::JournalNotSynced, 5),
-        (Broken::SnapshotsNotSynced, 11),
-        (Broken::SpeaksBeforeSync, 1),
+        (Broken::JournalNotSynced, 0),
+        (Broken::SnapshotsNotSynced, 0),
+        (Broken::SpeaksBeforeSync, 3),
         (Broken::ForgetsLastSync, 5),
-        (Broken::RepliesBeforeApply, 0),
-        (Broken::ReadsWithoutRound, 100),
+        (Broken::RepliesBeforeApply, 1),
+        (Broken::ReadsWithoutRound, 3),
         (Broken::LostDiskStarts, 13),
-        (Broken::ForeignDiskStarts, 4),
+        (Broken::ForeignDiskStarts, 0),
         (Broken::CopiesAdmitted, 17),
         (Broken::StaleTakenForNew, 0),
         (Broken::SlowDiskTakesPart, 9),
-        (Broken::FullDiskTakesPart, 5),
-        (Broken::StopsWithoutHandover, 57),
-        (Broken::ContentForEver, 0),
+        (Broken::FullDiskTakesPart, 7),
+        (Broken::StopsWithoutHandover, 22),
+        (Broken::ContentForEver, 2),
         (Broken::ResendsBlindly, 0),
-        (Broken::OnceNumbersAnew, 2),
+        (Broken::OnceNumbersAnew, 0),
         (Broken::WatchesNothing, 1),
     ];
 

@@ -65,7 +65,7 @@ const SEEDS_KEPT: [u64; 4] = [77_334, 45_669, 32_890, 49_948];
 /// With this seed, `log_time_mutant_is_detected` finds the broken rule immediately. Without it, the
 /// test would have to try many seeds.
 #[cfg(feature = "mutants")]
-const SEED_OF_LOG_TIME: u64 = 0;
+const SEED_OF_LOG_TIME: u64 = 3;
 /// Number of trace lines that a replay shows.
 const TRACE_LINES: usize = 300;
 
@@ -164,9 +164,9 @@ fn log_time_mutant_is_detected() {
 fn every_mutant_of_forwarding_is_detected() {
     use node::Rule::*;
     for (rule, known) in [
-        (BatchIsExecutedOnce, 3),
+        (BatchIsExecutedOnce, 9),
         (NoBatchIsSkipped, 3),
-        (ProcessBeginsWithFirstBatch, 34),
+        (ProcessBeginsWithFirstBatch, 66),
         (SnapshotContainsOrder, 0),
         (BatchesAreSentAgain, 0),
     ] {
