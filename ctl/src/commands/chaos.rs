@@ -210,6 +210,7 @@ impl Run<'_> {
             if let Err(error) = self.strike(&step).await {
                 return self.give_up(&error);
             }
+            self.ask_for_snapshot().await;
         }
         self.interrupted_within(lasts.saturating_sub(self.stats.elapsed())).await;
     }
@@ -277,6 +278,17 @@ impl Run<'_> {
         self.context.print_json(json);
         self.strikes[number].noticed = format!("Clients: {noticed}.");
         Ok(())
+    }
+
+    /// Asks the nodes in turn for a snapshot, because a short run writes too little to cause one. So
+    /// after a later kill, some nodes load a snapshot, and others apply more of their log.
+    async fn ask_for_snapshot(&mut self) {
+        let index = self.strikes.len() % self.cluster.nodes.len();
+        if let Some(status) = &self.cluster.statuses().await[index] {
+            // Ignore an error: the next fault finds a node that has ended.
+            let _ = self.cluster.nodes[index]
+                .command(&format!("admin snapshot {}", status.applied_slot));
+        }
     }
 
     async fn wait_for_write(&mut self) -> Result<()> {
