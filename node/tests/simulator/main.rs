@@ -42,7 +42,7 @@ use broken::{Broken, SEEDS_MAX};
 use coverage::{LEFT_TO_PROTOCOL, Rare};
 use plan::TRAITS;
 use seeds::{Less, Simulator, check, describe, shrink};
-use simulation::{Run, run};
+use simulation::{Run, missing_commands, run};
 
 /// The same allocator as in `paxos-node`.
 #[global_allocator]
@@ -65,7 +65,7 @@ const SEEDS_KEPT: [u64; 4] = [77_334, 45_669, 32_890, 49_948];
 /// With this seed, `log_time_mutant_is_detected` finds the broken rule immediately. Without it, the
 /// test would have to try many seeds.
 #[cfg(feature = "mutants")]
-const SEED_OF_LOG_TIME: u64 = 0;
+const SEED_OF_LOG_TIME: u64 = 3;
 /// Number of trace lines that a replay shows.
 const TRACE_LINES: usize = 300;
 
@@ -82,6 +82,17 @@ const SIMULATOR: Simulator<Rare> = Simulator {
 #[test]
 fn seeds() {
     SIMULATOR.check_seeds(SEEDS_QUICK, SEEDS_OF_FULL_COVERAGE);
+}
+
+/// The seeds of a quick run are enough to execute every command of all types, and every script.
+#[test]
+fn every_command_has_an_effect_in_a_quick_run() {
+    let mut seeds = (0..SEEDS_QUICK).filter(|seed| plan::types_of(*seed).is_some());
+    let mut missing = missing_commands(seeds.next().expect("some runs use all types"));
+    while !missing.is_empty() {
+        let seed = seeds.next().unwrap_or_else(|| panic!("these had no effect: {missing:?}"));
+        missing = &missing & &missing_commands(seed);
+    }
 }
 
 #[test]
@@ -153,9 +164,9 @@ fn log_time_mutant_is_detected() {
 fn every_mutant_of_forwarding_is_detected() {
     use node::Rule::*;
     for (rule, known) in [
-        (BatchIsExecutedOnce, 3),
+        (BatchIsExecutedOnce, 9),
         (NoBatchIsSkipped, 3),
-        (ProcessBeginsWithFirstBatch, 34),
+        (ProcessBeginsWithFirstBatch, 66),
         (SnapshotContainsOrder, 0),
         (BatchesAreSentAgain, 0),
     ] {
