@@ -26,6 +26,11 @@ pub(super) const COMMANDS: &[Spec] = &[
 const CONFIG: &[Spec] = &[
     answer("config|get", -3, "admin noscript loading stale", config_get),
     answer("config|resetstat", 2, "admin noscript loading stale", config_resetstat).for_writers(),
+    answer("config|rewrite", 2, "admin noscript loading stale", |_, _| {
+        Err(Reply::error(
+            "ERR CONFIG REWRITE is not supported: change the settings, and run `paxosctl up`",
+        ))
+    }),
     answer("config|set", -4, "admin noscript loading stale", config_set)
         .tips("request_policy:all_nodes response_policy:all_succeeded")
         .for_writers(),
