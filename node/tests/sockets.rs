@@ -8,6 +8,7 @@ mod limits;
 mod loading;
 mod planned_stop;
 mod topology;
+mod waiting;
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};

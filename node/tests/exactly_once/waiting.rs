@@ -1,0 +1,214 @@
+//! Blocked clients and subscribers, across nodes and changes of the leader.
+
+use std::collections::BTreeSet;
+
+use node::data::clients::ClientId;
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+
+use super::cluster::Cluster;
+
+/// Connects a client that sends a blocking command, and waits until it sleeps.
+fn blocked(cluster: &mut Cluster, place: usize, command: &str) -> ClientId {
+    let client = cluster.client(place);
+    cluster.send(place, client, command);
+    cluster.wait(50);
+    assert!(cluster.nodes[place].data.is_blocked(client), "{}", cluster.replies(place, client));
+    client
+}
+
+fn subscribed(cluster: &mut Cluster, place: usize, command: &str) -> ClientId {
+    let client = cluster.client(place);
+    cluster.ask(place, client, command);
+    client
+}
+
+/// Sends commands with a new client, and lets their effects reach all nodes.
+fn tell(cluster: &mut Cluster, place: usize, commands: &str) -> String {
+    let client = cluster.client(place);
+    let replies = cluster.ask(place, client, commands);
+    cluster.wait(10);
+    replies
+}
+
+#[test]
+fn waiting_costs_no_log_entry_and_a_push_wakes_only_the_oldest_client() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let slot = cluster.nodes[leader].first_unapplied().0;
+    let workers = [0; 5].map(|_| blocked(&mut cluster, follower, "BLPOP other jobs 0"));
+    let impatient = blocked(&mut cluster, follower, "BLPOP jobs 0.5");
+    cluster.wait(20_000);
+    assert_eq!(cluster.replies(follower, impatient), "*-1");
+    assert_eq!(cluster.nodes[leader].first_unapplied().0, slot);
+
+    tell(&mut cluster, leader, "RPUSH jobs a b");
+    let replies = workers.map(|worker| cluster.replies(follower, worker));
+    assert_eq!(replies, ["*2 $jobs $a", "*2 $jobs $b", "", "", ""]);
+    cluster.wait(100);
+    assert_eq!(cluster.nodes[leader].first_unapplied().0, slot + 2, "the push, and both pops");
+}
+
+#[test]
+fn client_that_loses_an_element_to_another_node_keeps_its_place_and_its_deadline() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let first = blocked(&mut cluster, follower, "BLPOP jobs 0");
+    let second = blocked(&mut cluster, follower, "BLPOP jobs 1");
+    for _ in 0..2 {
+        let rival = blocked(&mut cluster, leader, "BLPOP jobs 0");
+        tell(&mut cluster, leader, "RPUSH jobs a");
+        assert_eq!(cluster.replies(leader, rival), "*2 $jobs $a");
+    }
+    tell(&mut cluster, leader, "RPUSH jobs b");
+    assert_eq!(cluster.replies(follower, first), "*2 $jobs $b");
+    cluster.wait(900);
+    assert_eq!(cluster.replies(follower, second), "*-1");
+}
+
+#[test]
+fn element_goes_to_the_next_client_if_the_woken_one_takes_another() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let gone = blocked(&mut cluster, follower, "BLPOP b 0");
+    let first = blocked(&mut cluster, follower, "BLPOP a b 0");
+    let second = blocked(&mut cluster, follower, "BLPOP b 0");
+    cluster.nodes[follower].data.close(gone);
+    tell(&mut cluster, leader, "MULTI; RPUSH b 2; RPUSH a 1; EXEC");
+    assert_eq!(cluster.replies(follower, first), "*2 $a $1");
+    assert_eq!(cluster.replies(follower, second), "*2 $b $2");
+}
+
+#[test]
+fn each_kind_of_waiter_on_one_key_is_woken_by_its_own_kind() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    tell(&mut cluster, leader, "XGROUP CREATE k g $ MKSTREAM; XGROUP CREATE k h $; XADD k 1 f v");
+    tell(&mut cluster, leader, "XGROUP SETID k g $; XGROUP SETID k h $");
+    let readers = [
+        "XREAD BLOCK 0 STREAMS k $",
+        "XREADGROUP GROUP g c BLOCK 0 STREAMS k >",
+        "XREADGROUP GROUP h c BLOCK 0 STREAMS k >",
+    ];
+    let readers = readers.map(|command| blocked(&mut cluster, follower, command));
+    let late = blocked(&mut cluster, follower, "XREADGROUP GROUP g d BLOCK 0 STREAMS k >");
+    tell(&mut cluster, leader, "XADD k 2 f w");
+    for reader in readers {
+        assert_eq!(cluster.replies(follower, reader), "*1 *2 $k *1 *2 $2-0 *2 $f $w");
+    }
+    tell(&mut cluster, leader, "DEL k");
+    assert_eq!(cluster.replies(follower, late), "-UNBLOCKED the stream key no longer exists");
+
+    let list = blocked(&mut cluster, follower, "BLPOP k 0");
+    let sorted = blocked(&mut cluster, follower, "BZPOPMIN k 0");
+    tell(&mut cluster, leader, "ZADD k 1 m");
+    assert_eq!(cluster.replies(follower, sorted), "*3 $k $m $1");
+    assert_eq!(cluster.replies(follower, list), "");
+}
+
+#[test]
+fn waiter_survives_a_snapshot_but_a_subscriber_is_closed() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let worker = blocked(&mut cluster, follower, "BRPOP jobs 0");
+    let subscriber = subscribed(&mut cluster, follower, "SUBSCRIBE news");
+    cluster.cut_off(follower);
+    assert_eq!(tell(&mut cluster, leader, "RPUSH jobs a; PUBLISH news lost"), ":1 :1");
+    cluster.hand_snapshot(leader, follower);
+    cluster.heal();
+    cluster.wait(1_000);
+    assert_eq!(cluster.replies(follower, worker), "*2 $jobs $a");
+    assert!(cluster.is_closing(follower, subscriber));
+    subscribed(&mut cluster, follower, "SUBSCRIBE news");
+    assert_eq!(tell(&mut cluster, leader, "PUBLISH news found"), ":1");
+    cluster.assert_equal();
+}
+
+#[test]
+fn isolated_node_sends_its_waiters_and_subscribers_away() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let worker = blocked(&mut cluster, follower, "BLPOP jobs 0");
+    let subscriber = subscribed(&mut cluster, follower, "PSUBSCRIBE n*");
+    cluster.wait(60_000);
+    assert_eq!(tell(&mut cluster, leader, "PUBSUB NUMPAT"), ":1", "the lease was renewed");
+    cluster.cut_off(follower);
+    cluster.wait(4_000);
+    assert_eq!(cluster.replies(follower, worker), "");
+    cluster.wait(2_000);
+    assert!(cluster.replies(follower, worker).starts_with("-UNBLOCKED"));
+    assert!(cluster.is_closing(follower, subscriber));
+    cluster.wait(30_000);
+    assert_eq!(tell(&mut cluster, leader, "PUBSUB NUMPAT; PUBLISH news 1"), ":0 :0");
+}
+
+#[test]
+fn publish_counts_the_subscribers_of_all_nodes_and_an_undone_script_publishes_nothing() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let here = subscribed(&mut cluster, leader, "SUBSCRIBE news sport");
+    let there = subscribed(&mut cluster, follower, "PSUBSCRIBE n*");
+    let shard = subscribed(&mut cluster, follower, "SSUBSCRIBE news");
+    assert_eq!(tell(&mut cluster, follower, "PUBLISH news 1; SPUBLISH news 2"), ":2 :1");
+    let greedy = "EVAL redis.call('publish','news',3)string.rep('x',1e9) 0";
+    assert!(tell(&mut cluster, leader, greedy).contains("has changed nothing"));
+    assert_eq!(cluster.replies(leader, here), "*3 $message $news $1");
+    assert_eq!(cluster.replies(follower, there), "*4 $pmessage $n* $news $1");
+    assert_eq!(cluster.replies(follower, shard), "*3 $smessage $news $2");
+
+    // Each of these clients is closed while its update is in flight.
+    let late = cluster.client(leader);
+    for (client, command) in [(here, "UNSUBSCRIBE news"), (late, "SUBSCRIBE news sport")] {
+        cluster.send(leader, client, command);
+        let now = cluster.now(leader);
+        cluster.nodes[leader].turn_data(now, &mut Default::default());
+        cluster.nodes[leader].data.close(client);
+    }
+    subscribed(&mut cluster, leader, "SUBSCRIBE news");
+    cluster.wait(50);
+    assert_eq!(tell(&mut cluster, follower, "PUBSUB NUMSUB news sport"), "*4 $news :1 $sport :0");
+}
+
+/// Workers and subscribers are at all nodes. One node after the other is cut off for a short time.
+#[test]
+fn no_job_and_no_message_is_lost_or_doubled_while_leaders_change() {
+    for seed in 0..10 {
+        let (mut cluster, mut random) = (Cluster::new(3), SmallRng::seed_from_u64(seed));
+        cluster.leader();
+        cluster.wait(200);
+        let subscribers = [0, 1, 2].map(|place| subscribed(&mut cluster, place, "SUBSCRIBE c"));
+        let workers = Vec::from_iter((0..6).map(|index| (index % 3, cluster.client(index % 3))));
+        let pushers = [0, 1, 2].map(|place| cluster.client(place));
+        let (mut pushed, mut taken) = (0, Vec::new());
+        for step in 0..3_200 {
+            match step % 300 {
+                _ if step >= 3_000 => cluster.heal(),
+                0 => cluster.cut_off(random.random_range(0..3)),
+                100 => cluster.heal(),
+                _ => {}
+            }
+            if step < 3_000 && random.random_ratio(1, 8) {
+                let (place, job) = (random.random_range(0..3), format!("job{pushed}"));
+                let commands = format!("RPUSH jobs {job}; PUBLISH c {job}");
+                cluster.send(place, pushers[place], &commands);
+                pushed += 1;
+            }
+            for &(place, worker) in &workers {
+                if !cluster.nodes[place].data.clients.get(worker).unwrap().has_pending() {
+                    let reply = cluster.replies(place, worker);
+                    assert!(!reply.starts_with('-'), "seed {seed}: {reply}");
+                    taken.extend(reply.strip_prefix("*2 $jobs $").map(str::to_owned));
+                    let timeout = ["0", "0.02"][random.random_range(0..2)];
+                    cluster.send(place, worker, &format!("BLPOP jobs {timeout}"));
+                }
+            }
+            cluster.step();
+        }
+        for (place, pusher) in pushers.into_iter().enumerate() {
+            assert!(!cluster.replies(place, pusher).contains('-'), "seed {seed}");
+        }
+        assert_eq!(
+            (taken.len(), BTreeSet::from_iter(&taken).len()),
+            (pushed, pushed),
+            "seed {seed}"
+        );
+        let messages = [0, 1, 2].map(|place| cluster.replies(place, subscribers[place]));
+        assert!(messages.iter().all(|own| *own == messages[0]), "seed {seed}");
+        let jobs = Vec::from_iter(messages[0].split(' ').filter(|word| word.starts_with("$job")));
+        assert_eq!((jobs.len(), BTreeSet::from_iter(&jobs).len()), (pushed, pushed), "seed {seed}");
+        cluster.assert_equal();
+    }
+}
