@@ -261,6 +261,7 @@ impl Data {
             }
         }
         if !reads.is_empty() {
+            let confirmed = &mut self.reads.confirmed;
             confirmed.reads.insert(id, reads);
             confirmed.ready.push_back(id);
         }

@@ -36,10 +36,11 @@ def test_sherlock(client):
 
 
 def test_python_redis_lock(client):
-    """Waiting for this lock needs BLPOP, so this test does not wait."""
     from redis_lock import Lock
 
     check_lock(Lock(client, "lock", expire=600), Lock(client, "lock", expire=600))
+    with Lock(client, "held", expire=600):
+        assert not Lock(client, "held", expire=600).acquire(timeout=1)
 
 
 def test_pottery(client):

@@ -61,10 +61,9 @@ def test_celery_redbeat(url):
 
 
 def test_huey(url):
-    """By default, a worker waits with BRPOP. With `blocking=False`, it polls."""
     from huey import RedisHuey
 
-    huey = RedisHuey(url=url, blocking=False)
+    huey = RedisHuey(url=url)
     add = huey.task(name="add")(lambda a, b: a + b)
     result = add(1, 2)
     add.schedule((3, 4), delay=600)
