@@ -162,8 +162,8 @@ pub(crate) fn live(disk: &FaultyDisk, course: impl AsyncFnOnce(&Alone, JoinHandl
     within_patience(async {
         let (alone, ended) = Alone::start(disk, &FaultyDisk::new(9), 1 << 30);
         let status = async || alone.administer("status", &[]).await.expect("a status");
-        // The first entries of a leader are a no-op and a time mark.
-        while status().await["applied_slot"] != "2" {
+        // The first entries of a leader are a no-op and a time mark. More marks may correct its clock.
+        while ["0", "1"].contains(&status().await["applied_slot"].as_str().expect("a slot")) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         course(&alone, ended).await;

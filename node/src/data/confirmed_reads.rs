@@ -13,6 +13,7 @@ use super::transactions::is_watch;
 use super::{Data, WaitingRead};
 use crate::log::batch::Mode;
 use store::activity::CallLog;
+use store::commands::reply_is_too_long;
 use store::resp::ReplyWriter;
 use store::{Reading, STEPS_MAX, Store, Unfinished};
 
@@ -50,6 +51,8 @@ pub struct LongRead {
     command: OwnedCommand,
     reading: Reading,
     mode: Mode,
+    /// The limit for the reply. It is never more than the memory for all clients.
+    bytes_max: usize,
     log: CallLog,
 }
 
@@ -57,9 +60,13 @@ pub struct ServedRead(Result<(ReplyWriter, CallLog), Unfinished>);
 
 impl LongRead {
     pub fn run(self) -> ServedRead {
-        let mut reply = ReplyWriter::new(self.mode.protocol, self.store.reply_bytes_max());
+        let mut reply = ReplyWriter::new(self.mode.protocol, self.bytes_max);
         let read = (self.mode.db, self.command.call().command);
         let steps = self.store.read_command(self.reading, read, STEPS_MAX, &self.log, &mut reply);
+        if !reply.is_complete() {
+            reply.truncate(0);
+            reply_is_too_long(self.bytes_max).write(&mut reply);
+        }
         ServedRead(steps.map(|_| (reply, self.log)))
     }
 }
@@ -227,7 +234,11 @@ impl Data {
             self.reads.long_began = self.first_unapplied;
             let (store, reading) = (self.store.clone(), self.reading(clock_ms));
             let log = self.clients.activity.call_log();
-            return Some(LongRead { store, command, reading, mode, log });
+            let bytes_max = match self.behaviour.clients_bytes_max as usize {
+                0 => store.reply_bytes_max(),
+                clients_bytes_max => store.reply_bytes_max().min(clients_bytes_max),
+            };
+            return Some(LongRead { store, command, reading, mode, bytes_max, log });
         }
         None
     }

@@ -13,7 +13,7 @@ fn monitor_at_a_follower_shows_all_writes_and_its_own_reads_but_no_password() {
     let mut monitor = connect(follower);
     monitor.write_all(b"MONITOR\r\nGET k\r\n").unwrap();
     assert_eq!(read_line(&mut monitor), "+OK\r\n");
-    assert!(read_line(&mut monitor).starts_with("-ERR a monitor cannot use keys"));
+    assert!(read_line(&mut monitor).starts_with("-ERR a monitor cannot run 'get'"));
 
     text(cluster.leader_address(), "GET elsewhere\r\nSET k 1");
     // The second read runs twice: as a trial, and in the batch of the write.
@@ -47,14 +47,18 @@ fn monitor_that_does_not_read_is_closed() {
 fn info_and_slowlog_count_what_the_node_has_executed() {
     let cluster = Cluster::start(Site::format());
     let leader = cluster.leader_address();
-    text(leader, "CONFIG RESETSTAT\r\nCONFIG SET slowlog-log-slower-than 0 slowlog-max-len 2");
+    text(leader, "CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 2");
+    let slow = text(leader, "CONFIG SET requirepass secret\r\nSLOWLOG GET 1");
+    assert!(slow.contains("(redacted)") && !slow.contains("secret"), "{slow}");
+    text(leader, "CONFIG RESETSTAT");
     text(leader, "SET k v EX 1000\r\nSET short v PX 1\r\nMGET k k none\r\nINCR k\r\nGET");
     let slow = text(leader, "SLOWLOG GET");
     assert!(slow.starts_with("*2\r\n") && slow.contains("INCR") && slow.contains("MGET"), "{slow}");
     until("an expired key", || text(leader, "INFO").contains("expired_keys:1\r\n"));
     let info = text(leader, "INFO all");
     for part in [
-        "keyspace_hits:2\r\nkeyspace_misses:1\r\ntotal_error_replies:2\r\n",
+        "keyspace_hits:2\r\nkeyspace_misses:1\r\n",
+        "total_error_replies:2\r\n",
         "cmdstat_set:calls=2,",
         "cmdstat_get:calls=0,usec=0,usec_per_call=0.00,rejected_calls=1,failed_calls=0",
         "rejected_calls=0,failed_calls=1",
@@ -65,6 +69,16 @@ fn info_and_slowlog_count_what_the_node_has_executed() {
         assert!(info.contains(part), "{part}: {info}");
     }
     assert!(!info.contains("used_memory_rss:0"), "{info}");
+}
+
+#[test]
+fn read_whose_reply_exceeds_the_memory_for_all_clients_gets_an_error() {
+    let mut site = Site::format();
+    site.configs.iter_mut().for_each(|config| config.behaviour.clients_bytes_max = 32 << 20);
+    let cluster = Cluster::start(site);
+    text(cluster.leader_address(), "SETRANGE b 7000000 x");
+    let reply = text(cluster.leader_address(), "MGET b b b b b");
+    assert!(reply.starts_with("-ERR the reply would have more than 33554432"), "{reply:.80}");
 }
 
 #[test]

@@ -4,9 +4,13 @@ use std::collections::VecDeque;
 
 use crate::resp::CommandBuf;
 
+/// The oldest entries go if all words together are longer. So the reply to `SLOWLOG GET` stays short.
+const BYTES_MAX: usize = 256 << 10;
+
 pub(crate) struct SlowLog {
     /// The newest entry comes first.
     entries: VecDeque<SlowEntry>,
+    bytes: usize,
     /// The number of entries since the start of the process.
     pushed_count: u64,
     /// The parameter `slowlog-log-slower-than`. If it is negative, no command is logged.
@@ -27,12 +31,18 @@ pub(crate) struct SlowEntry {
 /// The defaults are those of Redis.
 impl Default for SlowLog {
     fn default() -> SlowLog {
-        SlowLog { entries: VecDeque::new(), pushed_count: 0, slower_than_us: 10_000, len_max: 128 }
+        SlowLog {
+            entries: VecDeque::new(),
+            bytes: 0,
+            pushed_count: 0,
+            slower_than_us: 10_000,
+            len_max: 128,
+        }
     }
 }
 
 impl SlowLog {
-    /// The highest value of `slowlog-max-len`. An entry takes up to 5 kB, which no limit counts.
+    /// The highest value of `slowlog-max-len`.
     pub(crate) const LEN_MAX: usize = 1_024;
 
     pub(super) fn threshold_us(&self) -> u64 {
@@ -41,8 +51,17 @@ impl SlowLog {
 
     pub(super) fn push(&mut self, entry: SlowEntry) {
         self.pushed_count += 1;
+        self.bytes += entry.words.memory_bytes();
         self.entries.push_front(entry);
-        self.entries.truncate(self.len_max);
+        self.trim(self.len_max);
+    }
+
+    fn trim(&mut self, len_max: usize) {
+        while (self.entries.len() > len_max || self.bytes > BYTES_MAX)
+            && let Some(oldest) = self.entries.pop_back()
+        {
+            self.bytes -= oldest.words.memory_bytes();
+        }
     }
 
     /// Returns the entries with their ids, the newest first.
@@ -51,7 +70,7 @@ impl SlowLog {
     }
 
     pub(crate) fn clear(&mut self) {
-        self.entries.clear();
+        self.trim(0);
     }
 
     pub(crate) fn len_max(&self) -> usize {
@@ -60,6 +79,6 @@ impl SlowLog {
 
     pub(crate) fn set_len_max(&mut self, len_max: usize) {
         self.len_max = len_max;
-        self.entries.truncate(len_max);
+        self.trim(len_max);
     }
 }

@@ -72,3 +72,15 @@ fn slow_log_has_only_slow_commands_in_a_short_form() {
     assert!(words[3].ends_with(b"v... (2 more bytes)"));
     assert_eq!(words[31], b"... (3 more arguments)");
 }
+
+#[test]
+fn slow_log_keeps_fewer_entries_if_they_are_long() {
+    let (store, activity) = (&mut Store::new(), &mut Activity::default());
+    activity.slow_log.slower_than_us = 0;
+    let key = "k".repeat(200);
+    for _ in 0..128 {
+        execute(store, activity, &[&["del"][..], &[key.as_str(); 40]].concat());
+    }
+    let count = activity.slow_log.entries().count();
+    assert!((20..64).contains(&count), "{count}");
+}

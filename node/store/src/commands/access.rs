@@ -62,8 +62,11 @@ pub fn authorize(connection: &ConnectionState, spec: &Spec) -> Result<(), Reply>
         None if spec.serves_strangers => return Ok(()),
         None => return Err(Reply::error("NOAUTH Authentication required.")),
     };
-    if connection.is_monitor && spec.is_data() {
-        return Err(Reply::error("ERR a monitor cannot use keys: open another connection"));
+    if connection.is_monitor && (spec.is_data() || spec.has_secrets) {
+        let name = spec.name;
+        return Err(Reply::error(format!(
+            "ERR a monitor cannot run '{name}': open another connection"
+        )));
     }
     if role == UserRole::Ro && (spec.is_write() || spec.needs_writer) {
         return Err(Reply::error(format!(

@@ -30,7 +30,7 @@ pub(super) fn run(
             if spec.may_grow { store.check_memory() } else { Ok(()) }
         })
     });
-    outcome.inspect_err(|_| reply.truncate(start))
+    outcome.inspect_err(|_| discard(View { store, execution }, start, reply))
 }
 
 /// Like [`run`], but returns an error for a write.
@@ -51,7 +51,17 @@ pub(super) fn read(
     if outcome.is_ok() && reply.len_bytes() - start > bytes_max {
         outcome = Err(reply_is_too_long(bytes_max).into());
     }
-    outcome.inspect_err(|_| reply.truncate(start))
+    outcome.inspect_err(|_| discard(view, start, reply))
+}
+
+/// Removes the reply of a failed command from `start` on, and pays for it. The limits for replies do not
+/// see these bytes. So a script or a transaction could otherwise copy them again and again.
+fn discard(view: View<'_>, start: usize, reply: &mut ReplyWriter) {
+    const BYTES_PER_STEP: usize = 32;
+    let bytes = (reply.len_bytes() - start).min(view.store.reply_bytes_max());
+    reply.truncate(start);
+    // The command keeps its own error, even if no steps are left.
+    let _ = view.spend(bytes / BYTES_PER_STEP);
 }
 
 /// Writes the error of a command as its reply. Returns only the reasons that concern the caller: full

@@ -33,6 +33,7 @@ const CONFIG: &[Spec] = &[
     }),
     answer("config|set", -4, "admin noscript loading stale", config_set)
         .tips("request_policy:all_nodes response_policy:all_succeeded")
+        .with_secrets()
         .for_writers(),
     help("config|help", "loading stale"),
 ];

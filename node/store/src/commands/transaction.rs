@@ -182,10 +182,13 @@ fn execute_one(
         return Ok(());
     }
     let (start, is_read) = (reply.len_bytes(), spec.is_read());
+    /// Shorter replies, such as `OK`, are never left out.
+    const SHORT_BYTES: usize = 32;
+    let bytes_max = reads.bytes_left.max(SHORT_BYTES);
     // A read changes nothing. Skip it if its reply is not needed or would be too long.
     let is_skipped = is_read && (reply.room_bytes() == 0 || reads.bytes_left == 0);
     if !is_skipped {
-        let outcome = run(store, &execution, command, reply);
+        let outcome = reply.with_room(bytes_max, |reply| run(store, &execution, command, reply));
         if is_read {
             reads.steps_left = execution.steps_left();
         } else {
@@ -193,10 +196,8 @@ fn execute_one(
         }
         outcome?;
     }
-    /// Shorter replies, such as `OK`, are never left out.
-    const SHORT_BYTES: usize = 32;
     let bytes = reply.len_bytes() - start;
-    if is_skipped || bytes > reads.bytes_left.max(SHORT_BYTES) {
+    if is_skipped || bytes > bytes_max {
         let code = if is_read { "ERR" } else { "EXECDONE executed, but" };
         reply.truncate(start);
         reply.error(&format!(

@@ -229,6 +229,16 @@ impl ReplyWriter {
         self.len_bytes = position;
     }
 
+    /// Calls `write`, and keeps at most `bytes_max` more bytes. If it writes more, the caller must
+    /// [truncate](Self::truncate) them.
+    pub fn with_room<T>(&mut self, bytes_max: usize, write: impl FnOnce(&mut Self) -> T) -> T {
+        let outer_max = self.bytes_max;
+        self.bytes_max = outer_max.min(self.len_bytes.saturating_add(bytes_max));
+        let result = write(self);
+        self.bytes_max = outer_max;
+        result
+    }
+
     /// Appends the reply of another writer, whose limit is at least [`Self::room_bytes`].
     pub fn append(&mut self, mut other: ReplyWriter) {
         if other.len_bytes > self.room_bytes() {

@@ -211,10 +211,24 @@ fn read_only_script_asks_for_more_steps_or_a_time_mark() {
 #[test]
 fn script_gets_less_memory_if_a_member_is_small() {
     let mut store = Store::new();
-    let words = ["EVAL", "return #string.rep('x', 12e6) + #string.rep('y', 6e6)", "0"];
-    assert_eq!(apply(&mut store, &words), Reply::Integer(18_000_000));
+    let words = [
+        "EVAL",
+        "local s = string.rep(1, 1e5) for i = 1, 100 do local t = s .. i .. s end return 1",
+        "0",
+    ];
+    assert_eq!(apply(&mut store, &words), Reply::Integer(1));
     store.set_limits(store::Limits { data_bytes_max: 64 << 20, value_bytes_max: 8 << 20 });
     assert_error(&apply(&mut store, &words), "allocated more than 16777216 bytes");
+}
+
+/// Each `MGET` copies 16 MiB before it fails. Without a price for that, the loop would take minutes.
+#[test]
+fn script_pays_for_replies_that_are_too_long() {
+    let mut store = Store::new();
+    store.set_limits(store::Limits { data_bytes_max: 64 << 20, value_bytes_max: 8 << 20 });
+    apply(&mut store, &["SETRANGE", "b", "7000000", "x"]);
+    let script = "for i = 1, 100 do redis.pcall('mget', 'b', 'b', 'b') end";
+    assert_error(&apply(&mut store, &["EVAL", script, "0"]), "ran too long");
 }
 
 #[test]
