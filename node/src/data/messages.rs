@@ -15,7 +15,7 @@ use std::collections::{BTreeSet, VecDeque};
 use paxos::NodeId;
 use store::commands::{Handler, Spec, SubscriberUpdate, SubscriptionChange};
 use store::resp::{Command, Protocol, Reply, ReplyWriter, longer_than};
-use store::{Applying, Message, Topic};
+use store::{Applying, Publication, Topic};
 
 use self::subscribers::{Subscribers, subscription_bytes};
 use super::Data;
@@ -261,7 +261,7 @@ impl Data {
     }
 
     /// Sends a message to the subscribers of its channel, or to those of one pattern.
-    fn deliver(&mut self, message: &Message, pattern: Option<&[u8]>) {
+    fn deliver(&mut self, message: &Publication, pattern: Option<&[u8]>) {
         let (topic, name) = match pattern {
             Some(pattern) => (Topic::Pattern, pattern),
             None => (message.topic, &message.channel[..]),
@@ -278,7 +278,7 @@ impl Data {
     }
 }
 
-fn encode(message: &Message, pattern: Option<&[u8]>, protocol: Protocol) -> Vec<u8> {
+fn encode(message: &Publication, pattern: Option<&[u8]>, protocol: Protocol) -> Vec<u8> {
     let mut writer = ReplyWriter::new(protocol, usize::MAX);
     writer.push(3 + usize::from(pattern.is_some()));
     match pattern {

@@ -372,7 +372,7 @@ fn newer_versions_are_named() {
     let error = decode_in_pieces(&bytes, 99).expect_err("newer");
     assert_eq!(
         error.to_string(),
-        "frame version 7 is newer than 6, the newest that this release reads"
+        "frame version 8 is newer than 7, the newest that this release reads"
     );
     let next = RECORD_VERSION + 1;
     let error = decode_records(&[next, 0, 0, 0, 0, 1]).expect_err("newer");
@@ -413,10 +413,10 @@ fn unknown_refusal_is_read() {
 #[test]
 fn versions_are_agreed_on() {
     let agree = |oldest, newest| Versions::OURS.agree(Versions { oldest, newest });
-    assert_eq!(agree(6, 6), Some(6));
-    assert_eq!(agree(6, 7), Some(6));
-    assert_eq!(agree(7, 8), None);
-    assert_eq!(agree(5, 5), None);
+    assert_eq!(agree(7, 7), Some(7));
+    assert_eq!(agree(7, 8), Some(7));
+    assert_eq!(agree(8, 9), None);
+    assert_eq!(agree(6, 6), None);
 }
 
 /// The decoder does not copy a long payload, but returns a slice of the receive buffer. A slice

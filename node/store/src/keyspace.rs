@@ -27,7 +27,7 @@ pub(crate) use self::collection::Collection;
 pub(crate) use self::database::Database;
 pub(crate) use self::editor::Editor;
 use self::effects::Effects;
-pub use self::effects::{ChangedKeys, KeyId, Message, Topic};
+pub use self::effects::{ChangedKeys, KeyId, Publication, Topic};
 pub(crate) use self::element::Element;
 pub(crate) use self::expires::ExpiresAt;
 pub use self::key_hash_slot::{HASH_SLOTS, hash_slot};
@@ -97,7 +97,7 @@ impl Keyspace {
     }
 
     /// The message joins the [`Effects`], unless its command is undone.
-    pub(crate) fn publish(&mut self, message: Message) {
+    pub(crate) fn publish(&mut self, message: Publication) {
         self.changed(SUBSCRIBERS, Place(0), Change::Published(Box::new(message)));
     }
 

@@ -37,7 +37,8 @@ use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
 use crate::activity::CallLog;
 use crate::keyspace::{
-    ChangedKeys, DATABASES, Database, ENTRY_BYTES, ExpiresAt, Keyspace, Message, SESSIONS, Secret,
+    ChangedKeys, DATABASES, Database, ENTRY_BYTES, ExpiresAt, Keyspace, Publication, SESSIONS,
+    Secret,
 };
 
 /// The newest store version that this program supports (DESIGN §3, same log, same bytes). Increase
@@ -191,7 +192,7 @@ impl Store {
     }
 
     /// Returns the messages that were published since the last call, in their order.
-    pub fn take_messages(&mut self) -> Vec<Message> {
+    pub fn take_messages(&mut self) -> Vec<Publication> {
         std::mem::take(&mut self.keyspace.effects.messages)
     }
 

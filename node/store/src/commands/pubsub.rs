@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use super::prelude::*;
 use crate::activity::CallLog;
 use crate::glob;
-use crate::keyspace::{Form, Message, SUBSCRIBERS, Topic};
+use crate::keyspace::{Form, Publication, SUBSCRIBERS, Topic};
 use crate::resp::{Command, CommandBuf};
 use crate::spec::{ConnectionEffect, Handler, SubscriptionChange, container, help};
 use crate::state::{Applying, Store};
@@ -192,7 +192,8 @@ fn send(topic: Topic, mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyW
     reply.count(count);
     if count > 0 {
         let patterns = patterns.into_iter().map(Box::from).collect();
-        let message = Message { topic, channel: channel.into(), payload: payload.into(), patterns };
+        let message =
+            Publication { topic, channel: channel.into(), payload: payload.into(), patterns };
         db.store.keyspace.publish(message);
     }
     Ok(())

@@ -30,7 +30,7 @@ pub enum Topic {
 
 /// A message of `PUBLISH` or `SPUBLISH`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Message {
+pub struct Publication {
     pub topic: Topic,
     pub channel: Box<[u8]>,
     pub payload: Box<[u8]>,
@@ -42,14 +42,14 @@ pub struct Message {
 pub(crate) struct Effects {
     /// `None` while no client waits for a key.
     pub(crate) changed: Option<ChangedKeys>,
-    pub(crate) messages: Vec<Message>,
+    pub(crate) messages: Vec<Publication>,
 }
 
 impl Topic {
     pub const ALL: [Topic; 3] = [Topic::Channel, Topic::Pattern, Topic::ShardChannel];
 }
 
-impl Message {
+impl Publication {
     pub(super) fn memory_bytes(&self) -> usize {
         /// About the memory of a message or a pattern without its bytes.
         const PART_BYTES: usize = 64;

@@ -6,7 +6,7 @@
 
 use super::database::Database;
 use super::editor::Former;
-use super::effects::{KeyId, Message};
+use super::effects::{KeyId, Publication};
 use super::expires::ExpiresAt;
 use super::record::{Form, Record, Value};
 use super::table::{Place, free};
@@ -43,7 +43,7 @@ pub(super) enum Change {
     Swapped {
         other: u8,
     },
-    Published(Box<Message>),
+    Published(Box<Publication>),
 }
 
 impl Change {

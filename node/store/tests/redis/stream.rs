@@ -195,7 +195,7 @@ fn streams_take_ids_and_idle_times_from_the_log_time() {
     let reply = apply(store, 2600, "XAUTOCLAIM s g three 500 0 JUSTID");
     assert_eq!(reply, "*3 $3 0-0 *2 $6 1000-0 $6 1001-0 *0");
     let reply = apply(store, 2600, "XREADGROUP GROUP g one BLOCK 5 STREAMS s >");
-    assert!(reply.starts_with("-ERR there are no new entries"), "{reply}");
+    assert_eq!(reply, "*-1", "only a node lets a client wait");
 }
 
 #[test]
