@@ -63,7 +63,7 @@ impl Data {
         };
         self.waiters.add(id, (db, call.into_owned()), deadline_us);
         self.clients.await_alone(id);
-        self.clients.hold(HeldRequest { id, request: ClientRequest::Command(call.into_owned()) });
+        self.take_or_hold(id, call);
     }
 
     /// Returns `None` if the request is no blocking command.
@@ -202,7 +202,13 @@ impl Data {
             return;
         };
         let request = waiter.id;
-        self.clients.executed_at_once(id, waiter.command.call());
+        let (log, BlockingCall { spec, db, command }) =
+            (self.clients.activity.call_log(), waiter.call());
+        match reply.is_error() {
+            true => log.note_failed(spec.label(), (db, command)),
+            false => log.note(spec.label(), (db, command)),
+        }
+        self.clients.executed(id, log);
         self.clients.set_blocked(request, false);
         self.clients.complete(request, reply);
         self.forget_answered_waiters();

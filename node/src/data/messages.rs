@@ -20,9 +20,7 @@ use store::{Applying, Publication, Topic};
 use self::subscribers::{Subscribers, subscription_bytes};
 use super::Data;
 use super::batching::{BatchedRequest, LARGE_BYTES, RequestKind, Update, own_steps};
-use super::clients::{
-    Call, ClientId, ClientRequest, HeldRequest, RequestId, Sequence, Stage, request_bytes,
-};
+use super::clients::{Call, ClientId, RequestId, Sequence, Stage, request_bytes};
 use crate::log::batch::Mode;
 use crate::status::metrics::Op;
 
@@ -70,7 +68,7 @@ impl Data {
         let added = self.clients.add_request(client_id, Op::Write, request_bytes(call.command));
         let Some(id) = added else { return };
         self.clients.await_alone(id);
-        self.clients.hold(HeldRequest { id, request: ClientRequest::Command(call.into_owned()) });
+        self.take_or_hold(id, call);
     }
 
     /// Adds the update for a client's command to the open batch, or answers the command.

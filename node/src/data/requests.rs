@@ -73,7 +73,11 @@ impl Data {
         let op = if call.spec.is_write() { Op::Write } else { Op::Read };
         let added = self.clients.add_request(client_id, op, request_bytes(call.command));
         let Some(id) = added else { return };
-        let Some(client) = self.clients.get(client_id) else { return };
+        self.take_or_hold(id, call);
+    }
+
+    pub(super) fn take_or_hold(&mut self, id: RequestId, call: Call<'_>) {
+        let Some(client) = self.clients.get(id.client_id) else { return };
         let waits = client.has_held() || self.has_to_wait(id, call.spec, call.len_bytes());
         if waits || !self.take(id, call) {
             let request = ClientRequest::Command(call.into_owned());

@@ -143,6 +143,11 @@ impl CallLog {
         let _ = self.observe(label, call, || Ok::<(), ()>(()));
     }
 
+    /// Like [`Self::note`], for a command that has got an error.
+    pub fn note_failed(&self, label: Label, call: (u8, Command<'_>)) {
+        let _ = self.observe(label, call, || Err::<(), ()>(()));
+    }
+
     /// Notes that the running command has looked for a key. As in Redis, only reads count.
     pub(crate) fn looked_up(&self, is_found: bool) {
         let mut calls = self.calls.borrow_mut();

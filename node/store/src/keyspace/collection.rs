@@ -109,6 +109,18 @@ impl<'a> Collection<'a> {
         }
     }
 
+    /// Returns the number of elements whose names are not higher than `name`. The collection must be
+    /// ordered by name. This is faster than [`Self::partition_point`], because it loads few elements.
+    pub(crate) fn rank_behind(self, name: &[u8]) -> usize {
+        let Collection::Trees(trees) = self else {
+            return self.partition_point(|[own, _]| own <= name);
+        };
+        let place = Place::in_order_of(name);
+        trees.in_order().partition_point(&|(own, element)| {
+            *own < place || (*own == place && element.get()[0] <= name)
+        })
+    }
+
     /// Returns the next cursor, and about `count` elements from `cursor` on. A packed collection
     /// returns all its elements, as in Redis. Not for kinds that are ordered by name.
     pub(crate) fn scan(self, cursor: u64, count: usize) -> (u64, Vec<Element<'a>>) {

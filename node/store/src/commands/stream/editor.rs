@@ -63,7 +63,9 @@ impl StreamEditor<'_, '_> {
     }
 
     fn encode(&mut self, name: &Name, value: impl BorshSerialize) -> Outcome {
-        self.set(name, &borsh::to_vec(&value).expect("a vector accepts all bytes"))
+        let mut bytes = Vec::with_capacity(64);
+        value.serialize(&mut bytes).expect("a vector accepts all bytes");
+        self.set(name, &bytes)
     }
 
     fn remove(&mut self, name: &Name) -> Outcome<bool> {

@@ -198,13 +198,13 @@ impl<'a> Stream<'a> {
     }
 
     pub(super) fn blocks(self) -> impl ExactSizeIterator<Item = Block<'a>> {
-        self.elements.range(self.ranks(&Section::Entries.name())).map(Block::of)
+        // Only the header comes before the blocks.
+        self.elements.range(1..self.rank_behind_block_of(Id::MAX).max(1)).map(Block::of)
     }
 
     /// Returns the number of elements up to the last block whose base is not higher than `id`.
     fn rank_behind_block_of(self, id: Id) -> usize {
-        let last = Section::Entries.name().and_id(id);
-        self.elements.partition_point(|[name, _]| name <= last.bytes())
+        self.elements.rank_behind(Section::Entries.name().and_id(id).bytes())
     }
 
     /// Returns the only block that can have this ID.
