@@ -26,6 +26,9 @@ use crate::status::metrics::Op;
 
 /// Maximum number of keys for which one command waits. Each attempt looks at all of them.
 const KEYS_MAX: usize = 1_000;
+/// Limits for the whole command, because each look at a key parses it.
+const WORDS_MAX: usize = 2 * KEYS_MAX + 16;
+const BYTES_MAX: usize = 128 << 10;
 /// The memory of one place in a queue.
 const PLACE_BYTES: usize = 96;
 
@@ -51,8 +54,10 @@ impl Data {
     ) {
         let (spec, db) = (call.spec, self.clients.selected_db(client_id));
         let key_count = BlockingCall { spec, db, command: call.command }.keys().count();
-        if key_count > KEYS_MAX {
-            let error = format!("ERR a command can wait for at most {KEYS_MAX} keys");
+        if key_count > KEYS_MAX || call.command.len() > WORDS_MAX || call.len_bytes() > BYTES_MAX {
+            let error = format!(
+                "ERR a command that waits can have at most {KEYS_MAX} keys and {BYTES_MAX} bytes"
+            );
             return self.answer(client_id, Op::Invalid, &Reply::error(error));
         }
         let bytes = 2 * request_bytes(call.command) + key_count * PLACE_BYTES;
@@ -98,6 +103,15 @@ impl Data {
         let request = ClientRequest::Command(waiter.command.clone());
         self.clients.set_stage(id, Stage::Waiting, 0);
         self.clients.hold(HeldRequest { id, request });
+    }
+
+    /// Lets a woken command sleep again if it finds no leader. Returns false for any other request.
+    pub(super) fn sleeps_instead_of_refusal(&mut self, id: RequestId) -> bool {
+        let sleeps = self.waiters.get(id).is_some_and(|waiter| waiter.is_in_queues());
+        if sleeps {
+            self.sleep(id);
+        }
+        sleeps
     }
 
     /// Lets a blocking command sleep if the store has found nothing for it. Returns false if the client

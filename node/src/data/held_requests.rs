@@ -86,6 +86,9 @@ impl Data {
     /// Refuses a waiting request. `reply` says that it was not executed.
     pub(super) fn refuse_held(&mut self, held: &HeldRequest, reply: &Reply) {
         let HeldRequest { id, request } = held;
+        if self.sleeps_instead_of_refusal(*id) {
+            return;
+        }
         self.counts.held_refused += 1;
         match request {
             ClientRequest::Command(command) => {

@@ -38,6 +38,8 @@ pub(super) struct Messages {
     epoch: u64,
     /// Whether the log has numbers of this epoch, or will have them after the updates in flight.
     has_numbers: bool,
+    /// Whether the log still counts closed subscribers of the former epoch.
+    has_stale_numbers: bool,
     in_flight_count: usize,
     last_update_us: u64,
 }
@@ -124,6 +126,7 @@ impl Data {
         let request = BatchedRequest { id, kind: RequestKind::Update(update) };
         self.batches.add_request(request, own_steps(command.len(), command.encoded().len()));
         self.messages.has_numbers = true;
+        self.messages.has_stale_numbers = false;
         self.messages.in_flight_count += 1;
         self.messages.last_update_us = self.clients.now_us;
     }
@@ -132,7 +135,9 @@ impl Data {
     pub(super) fn log_own_update(&mut self) {
         let messages = &self.messages;
         let is_old = self.clients.now_us >= messages.last_update_us + RENEWAL_US;
-        let is_due = !messages.departed.is_empty() || (is_old && messages.has_subscribers());
+        let is_due = messages.has_stale_numbers
+            || !messages.departed.is_empty()
+            || (is_old && messages.has_subscribers());
         if !is_due || !self.standing.service.serves() || self.batch_is_full() {
             return;
         }
@@ -236,9 +241,16 @@ impl Data {
 
     /// Closes all subscribers after the messages that they have got, and begins again with numbers of zero.
     pub(super) fn close_subscribers(&mut self, because: &str) {
-        let Messages { subscribers, epoch, in_flight_count, .. } =
-            std::mem::take(&mut self.messages);
-        self.messages = Messages { epoch: epoch + 1, in_flight_count, ..Messages::default() };
+        let former = std::mem::take(&mut self.messages);
+        let has_stale_numbers =
+            former.has_stale_numbers || former.has_subscribers() || !former.departed.is_empty();
+        let Messages { subscribers, epoch, in_flight_count, .. } = former;
+        self.messages = Messages {
+            epoch: epoch + 1,
+            has_stale_numbers,
+            in_flight_count,
+            ..Messages::default()
+        };
         let count = subscribers.clients().len();
         if count > 0 {
             tracing::warn!(count, "closed all subscribers, which could miss messages: {because}");
@@ -266,9 +278,11 @@ impl Data {
         };
         let (mut in_resp2, mut in_resp3) = (None, None);
         for id in self.messages.subscribers.of_name(topic, name) {
-            let Some(protocol) = self.clients.get(id).map(|it| it.connection.protocol) else {
+            if !self.clients.takes_unasked(id, message.channel.len() + message.payload.len()) {
                 continue;
-            };
+            }
+            let protocol =
+                self.clients.get(id).map(|it| it.connection.protocol).unwrap_or_default();
             let bytes = if protocol == Protocol::Resp2 { &mut in_resp2 } else { &mut in_resp3 };
             let bytes = bytes.get_or_insert_with(|| encode(message, pattern, protocol));
             self.clients.send_unasked(id, bytes);

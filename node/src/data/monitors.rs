@@ -27,7 +27,10 @@ impl Monitors {
                 // A monitor gets lines only after the replies to its earlier requests.
                 Some(lines)
                     if lines.is_empty() || clients.get(*id).is_some_and(Client::has_pending) => {}
-                Some(lines) => clients.send_unasked(*id, lines),
+                Some(lines) if clients.takes_unasked(*id, lines.len()) => {
+                    clients.send_unasked(*id, lines)
+                }
+                Some(_) => {}
                 None => clients.cut_off(*id, "commands are executed too fast for a monitor"),
             }
         }

@@ -95,7 +95,7 @@ impl Data {
     /// Whether a command of this size certainly has to wait. This check needs no arguments, because
     /// a waiting command may have a million of them, and it is tried again in each iteration.
     pub(super) fn has_to_wait(&self, id: RequestId, spec: &Spec, bytes: usize) -> bool {
-        if self.redirects() {
+        if self.redirects() && change_of(spec).is_none() {
             return self.standing.redirect_to.is_none();
         }
         let Some(client) = self.clients.get(id.client_id) else { return false };
@@ -115,7 +115,7 @@ impl Data {
     /// Accepts or refuses a command that has passed [`Data::has_to_wait`]. Returns false if it has
     /// to wait nevertheless.
     pub(super) fn take(&mut self, id: RequestId, call: Call<'_>) -> bool {
-        if self.redirects() {
+        if self.redirects() && change_of(call.spec).is_none() {
             if is_watch(call.spec) {
                 self.watch_failed(id.client_id);
             }
@@ -149,7 +149,9 @@ impl Data {
             self.clients.complete(id, &settled.unwrap_or(Reply::error(why)));
             return true;
         }
-        if self.clients.get(id.client_id).is_some_and(|it| !it.takes_reply_to(id.sequence)) {
+        // A woken pop does not wait until its client reads, because other clients wait behind it.
+        let client = self.clients.get(id.client_id).filter(|it| !it.awaits_alone(id.sequence));
+        if client.is_some_and(|it| !it.takes_reply_to(id.sequence)) {
             return false;
         }
         self.clients.set_stage(id, Stage::InBatch, 0);

@@ -28,6 +28,8 @@ const READ_BYTES: usize = 64 << 10;
 /// Like `READ_BYTES`, for a client that has not logged in. It is enough for `HELLO 3 AUTH …`, and
 /// other strangers need not wait for long. It also applies to all clients at the memory limit.
 const SHORT_READ_BYTES: usize = 1 << 10;
+/// The node reads at most this much of the requests behind a blocked one.
+const BLOCKED_BYTES_MAX: usize = 1 << 20;
 /// A client that has not logged in is disconnected after this time without a complete request. A
 /// client of Redis Sentinel, which never logs in, stays connected as long as it asks often enough.
 const STRANGER_IDLE_MAX: Duration = Duration::from_secs(60);
@@ -171,6 +173,8 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
             true => handle.scheduler.enter_as_stranger(&connection.turns).await,
             false => handle.scheduler.enter().await,
         };
+        let is_at_limit = is_blocked && handle.thread.borrow().data.clients.is_at_limit();
+        let blocked_bytes_max = if is_at_limit { SHORT_READ_BYTES } else { BLOCKED_BYTES_MAX };
         connection.paused.set(!has_room);
         tokio::select! {
             () = std::future::ready(()), if has_room && has_requests => {
@@ -208,7 +212,7 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
                     _ => {}
                 }
             }
-            ready = connection.stream.readable(), if is_blocked && rest.len() < READ_BYTES => {
+            ready = connection.stream.readable(), if is_blocked && rest.len() < blocked_bytes_max => {
                 if ready.and_then(|()| read_while_blocked(handle, id, connection, &mut rest)).is_err() {
                     return false;
                 }

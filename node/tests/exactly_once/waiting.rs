@@ -114,9 +114,46 @@ fn waiter_survives_a_snapshot_but_a_subscriber_is_closed() {
     cluster.wait(1_000);
     assert_eq!(cluster.replies(follower, worker), "*2 $jobs $a");
     assert!(cluster.is_closing(follower, subscriber));
+    assert_eq!(tell(&mut cluster, leader, "PUBSUB NUMSUB news"), "*2 $news :0");
     subscribed(&mut cluster, follower, "SUBSCRIBE news");
     assert_eq!(tell(&mut cluster, leader, "PUBLISH news found"), ":1");
     cluster.assert_equal();
+}
+
+#[test]
+fn woken_reader_keeps_waiting_while_the_leader_does_not_answer_it() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let reader = blocked(&mut cluster, follower, "XREAD BLOCK 0 STREAMS s $");
+    cluster.lose(|envelope| matches!(envelope.message, paxos::Message::ReadFrom { .. }));
+    tell(&mut cluster, leader, "XADD s 1 f v");
+    cluster.wait(2_500);
+    cluster.lose(|_| false);
+    cluster.wait(1_500);
+    assert_eq!(cluster.replies(follower, reader), "*1 *2 $s *1 *2 $1-0 *2 $f $v");
+}
+
+#[test]
+fn waiter_that_does_not_read_delays_no_other_client() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let lazy = subscribed(&mut cluster, follower, "SUBSCRIBE big");
+    let connection = &mut cluster.nodes[follower].data.clients.get_mut(lazy).unwrap().connection;
+    connection.protocol = store::resp::Protocol::Resp3;
+    cluster.send(follower, lazy, "BLPOP jobs 0");
+    for _ in 0..3 {
+        tell(&mut cluster, leader, &format!("PUBLISH big {}", "x".repeat(4 << 20)));
+    }
+    let other = blocked(&mut cluster, follower, "BLPOP jobs 0");
+    let pusher = cluster.client(follower);
+    cluster.ask(follower, pusher, "RPUSH jobs a b");
+    assert_eq!(cluster.ask(follower, pusher, "LLEN jobs"), ":0");
+    assert_eq!(cluster.replies(follower, other), "*2 $jobs $b");
+}
+
+#[test]
+fn blocking_command_with_endless_options_is_refused() {
+    let (mut cluster, leader, client) = Cluster::with_client(3);
+    let command = format!("XREAD {}BLOCK 0 STREAMS s $", "COUNT 1 ".repeat(2_000));
+    assert!(cluster.ask(leader, client, &command).starts_with("-ERR a command that waits"));
 }
 
 #[test]

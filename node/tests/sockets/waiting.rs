@@ -29,7 +29,8 @@ fn no_element_is_taken_for_a_client_that_has_left() {
     let cluster = Cluster::start(Site::format());
     let follower = cluster.client_address(cluster.follower());
     let mut worker = connect(follower);
-    worker.write_all(b"BLPOP jobs 0\r\nPING\r\n").unwrap();
+    worker.write_all(b"BLPOP jobs 0\r\n").unwrap();
+    worker.write_all(&b"PING\r\n".repeat(20_000)).unwrap();
     until_info(follower, "blocked_clients:1");
     drop(worker);
     until_info(follower, "blocked_clients:0");

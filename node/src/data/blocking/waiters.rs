@@ -119,6 +119,8 @@ impl Waiters {
     pub(super) fn wake(&mut self, id: ClientId, cause: Option<ClientId>) -> Option<&Waiter> {
         let waiter = self.by_client.get_mut(&id)?;
         waiter.is_asleep = false;
+        // A read changes nothing that its cause should see.
+        let cause = cause.filter(|_| waiter.command.spec.is_write());
         waiter.cause = cause;
         self.deadlines.remove(&(waiter.deadline_us, id));
         if let Some(cause) = cause {

@@ -155,17 +155,22 @@ impl Clients {
         self.complete(id, &Reply::Null);
     }
 
-    /// Sends bytes that answer no request. Closes the connection instead if the client reads too slowly,
-    /// because the sender cannot wait for it.
-    pub(in crate::data) fn send_unasked(&mut self, id: ClientId, bytes: &[u8]) {
-        let Some(client) = self.get(id).filter(|client| !client.is_closing()) else { return };
+    /// Whether a client takes about this many bytes that answer no request. If it reads too slowly, this
+    /// function closes it, because the sender cannot wait for it.
+    pub(in crate::data) fn takes_unasked(&mut self, id: ClientId, len_bytes: usize) -> bool {
+        let Some(client) = self.get(id).filter(|client| !client.is_closing()) else { return false };
         let unread_max = if self.is_at_limit() { LONG_REPLY_BYTES } else { UNASKED_BYTES_MAX };
-        let is_short = bytes.len() <= SHORT_REPLY_BYTES;
-        if client.reply_bytes() < unread_max && (is_short || !self.is_far_above_limit()) {
-            self.change(id, |client| client.push_unasked(bytes));
-        } else {
+        let is_short = len_bytes <= SHORT_REPLY_BYTES;
+        let takes = client.reply_bytes() < unread_max && (is_short || !self.is_far_above_limit());
+        if !takes {
             self.cut_off(id, "new messages for it keep arriving");
         }
+        takes
+    }
+
+    /// Call [`Clients::takes_unasked`] first.
+    pub(in crate::data) fn send_unasked(&mut self, id: ClientId, bytes: &[u8]) {
+        self.change(id, |client| client.push_unasked(bytes));
     }
 
     /// Whether the node may read more from this connection's socket.

@@ -35,7 +35,7 @@ pub struct Awaited {
 pub enum Readiness {
     /// At most this many commands would get something. It may be 0.
     For(usize),
-    /// The command would fail, but a client that already waits continues to wait.
+    /// The command would fail, but this does not wake a client that already waits.
     WrongType,
     /// The command would fail, and a client that already waits gets this error.
     Gone(Reply),

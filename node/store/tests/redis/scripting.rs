@@ -231,6 +231,19 @@ fn script_pays_for_replies_that_are_too_long() {
     assert_error(&apply(&mut store, &["EVAL", script, "0"]), "ran too long");
 }
 
+/// The first scripts use up the steps of the log entry. Without a limit for the replies of their
+/// commands, the others would copy 500 GB.
+#[test]
+fn scripts_in_a_long_transaction_copy_only_what_they_can_pay_for() {
+    let mut store = Store::new();
+    apply(&mut store, &["SETRANGE", "b", "7000000", "x"]);
+    let script =
+        ["3", "EVAL", "return #redis.call('mget', 'b', 'b', 'b', 'b', 'b', 'b', 'b')", "0"];
+    let words = [&["MULTI", "0"][..], &script.repeat(10_000)].concat();
+    let Reply::Array(replies) = apply(&mut store, &words) else { panic!("no array") };
+    assert_error(&replies[9_999], "follows very long commands");
+}
+
 #[test]
 fn text_that_compiles_slowly_is_refused() {
     let text = format!("local a, b b = {}a", "a or ".repeat(12_000));

@@ -5,6 +5,8 @@ use crate::resp::{Command, CommandBuf, Protocol, Reply, ReplyWriter};
 use crate::spec::{Blocks, ConnectionEffect, Spec, database, wrong_number_of_arguments};
 use crate::state::{Execution, MemoryIsFull, Outcome, Stop, Store, View, error};
 
+/// A script may use this many steps of Lua for each step of its command: 100 million in total.
+pub(super) const LUA_STEPS_PER_STEP: usize = 3;
 const CALL_STEPS: usize = 200;
 /// A word can cause a search through a packed collection.
 const WORD_STEPS: usize = 100;
@@ -185,17 +187,27 @@ impl lua::Host for Calls<'_> {
             lua::Protocol::Resp3 => Protocol::Resp3,
         };
         let mut reply = std::mem::take(&mut self.reply);
-        reply.restart(protocol, self.target.store().reply_bytes_max());
+        // The script pays for a reply afterwards. So do not even copy one that it could never pay for.
+        let bytes_max = self.target.store().reply_bytes_max();
+        let paid_bytes_max = self.outer.steps_left() * LUA_STEPS_PER_STEP * BYTES_PER_STEP;
+        reply.restart(protocol, bytes_max.min(paid_bytes_max));
         self.steps = CALL_STEPS + WORD_STEPS * words.len();
         match self.execute(command.as_command(), &mut reply) {
-            Ok(()) if reply.is_complete() => {}
-            Ok(()) => return Err(lua::Stop::OutOfMemory),
+            Ok(()) => {}
             Err(Stop::Error(error)) => error.write(&mut reply),
             Err(Stop::OutOfSteps) => return Err(lua::Stop::OutOfSteps),
             Err(other) => {
                 self.failure = Some(other);
                 return Err(lua::Stop::OutOfMemory);
             }
+        }
+        if !reply.is_complete() {
+            // The script ends now, so it pays here for the bytes that were copied.
+            let _ = self
+                .outer
+                .spend(bytes_max.min(paid_bytes_max) / BYTES_PER_STEP / LUA_STEPS_PER_STEP);
+            let is_unpaid = paid_bytes_max < bytes_max;
+            return Err(if is_unpaid { lua::Stop::OutOfSteps } else { lua::Stop::OutOfMemory });
         }
         self.command = command;
         self.reply = reply;

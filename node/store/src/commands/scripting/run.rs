@@ -2,14 +2,11 @@
 
 use smallvec::SmallVec;
 
-use super::calls::{Calls, Target};
+use super::calls::{Calls, LUA_STEPS_PER_STEP, Target};
 use super::compiled::Compiled;
 use crate::commands::prelude::*;
 use crate::resp::Protocol;
 use crate::state::{Execution, STEPS_MAX, Store};
-
-/// A script may use this many steps of Lua for each step of its command: 100 million in total.
-const LUA_STEPS_PER_STEP: usize = 3;
 
 /// The script or the function that a command calls.
 pub(super) struct Callee<'a> {
