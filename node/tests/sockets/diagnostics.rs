@@ -74,11 +74,11 @@ fn info_and_slowlog_count_what_the_node_has_executed() {
 #[test]
 fn read_whose_reply_exceeds_the_memory_for_all_clients_gets_an_error() {
     let mut site = Site::format();
-    site.configs.iter_mut().for_each(|config| config.behaviour.clients_bytes_max = 32 << 20);
+    site.configs.iter_mut().for_each(|config| config.behaviour.clients_bytes_max = 4 << 20);
     let cluster = Cluster::start(site);
-    text(cluster.leader_address(), "SETRANGE b 7000000 x");
+    text(cluster.leader_address(), "SETRANGE b 1000000 x");
     let reply = text(cluster.leader_address(), "MGET b b b b b");
-    assert!(reply.starts_with("-ERR the reply would have more than 33554432"), "{reply:.80}");
+    assert!(reply.starts_with("-ERR the reply would have more than 4194304"), "{reply:.80}");
 }
 
 #[test]
