@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::BytesMut;
+use paxos::Now;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep_until};
 
@@ -288,6 +289,8 @@ pub(super) fn parse_requests(
     let buffer: &[u8] = if had_rest { rest } else { bytes };
     let (mut consumed, mut stops) = (0, false);
     let commands_before = thread.connections.commands;
+    // This loop ends after about a millisecond, so one look at the clocks is enough.
+    let now = clock::now();
     while !stops {
         let limits = thread.request_limits(id);
         match parser.parse(&buffer[consumed..], &limits) {
@@ -295,7 +298,7 @@ pub(super) fn parse_requests(
             Ok(Some(request)) => {
                 consumed += request.consumed;
                 if !request.command.is_empty() {
-                    thread.command(id, request.command);
+                    thread.command(now, id, request.command);
                 }
                 stops = handle.scheduler.is_over() || !thread.data.clients.has_room(id);
                 // Requests after a `QUIT` are not executed.
@@ -342,9 +345,8 @@ impl DataThread {
     }
 
     /// Passes a request to the data half, or answers it here if it does not need the store.
-    fn command(&mut self, id: ClientId, command: Command<'_>) {
+    fn command(&mut self, now: Now, id: ClientId, command: Command<'_>) {
         self.connections.commands += 1;
-        let now = clock::now();
         let Some(spec) = self.data.command(now, id, command) else { return };
         let Some(client) = self.data.clients.get(id) else { return };
         let mut connection = client.connection.clone();
