@@ -198,8 +198,9 @@ impl<'a> Stream<'a> {
     }
 
     pub(super) fn blocks(self) -> impl ExactSizeIterator<Item = Block<'a>> {
-        // Only the header comes before the blocks.
-        self.elements.range(1..self.rank_behind_block_of(Id::MAX).max(1)).map(Block::of)
+        // Only the header comes before the blocks. A stream that is being created has none yet.
+        let start = self.elements.rank_behind(Section::Header.name().bytes());
+        self.elements.range(start..self.rank_behind_block_of(Id::MAX)).map(Block::of)
     }
 
     /// Returns the number of elements up to the last block whose base is not higher than `id`.
