@@ -28,7 +28,7 @@ settings!(Behaviour {
     window_slots: u64 = 256, integer(1..=65_536);
     window_bytes: u64 = 16 << 20, integer(64 << 10..=1 << 30);
     /// How long a command waits for a leader before the node answers `-CLUSTERDOWN`.
-    hold_ms: u64 = 1_000, integer(0..=MINUTE_MS);
+    hold_ms: u64 = 5_000, integer(0..=MINUTE_MS);
     /// True if a follower answers `-MOVED` and names the leader, instead of serving its clients.
     redirect: bool = false, boolean();
     /// Maximum size of a client command with its key and value.

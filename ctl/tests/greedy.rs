@@ -67,20 +67,3 @@ async fn held_data_threads_cause_no_election() {
     let after = cluster.node(leader).status().await.expect("it runs");
     assert_eq!(after.ballot, ballot, "there was an election");
 }
-
-/// The data thread of the leader never continues. The node must hand over its leadership and stop
-/// with an error, so that its watcher starts it again.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_with_a_blocked_data_thread_stops() {
-    let mut cluster = start(3, |spec| spec.behaviour.chaos = true).await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
-    admin(&cluster, leader, "chaos data 600").unwrap();
-    until("the stop", async || cluster.node(leader).has_ended()).await;
-    let node = cluster.node(leader);
-    assert!(node.exit_status().is_some_and(|status| !status.success()));
-    let said = last_lines(&node.log_path(), 40);
-    assert!(said.contains("the data thread is blocked"), "{said}");
-    let other = &cluster.client_addresses()[leader as usize % 3];
-    let mut connection = Connection::open(other, SOON).await.unwrap();
-    assert_eq!(connection.call(&[b"INCR", b"n"]).await.unwrap(), Reply::Integer(1));
-}

@@ -5,6 +5,7 @@
 mod backup;
 mod bad_input;
 mod bench;
+mod cannot_serve;
 mod chaos;
 mod clients;
 mod compose;
@@ -51,6 +52,7 @@ mod plain_clients;
 mod root_logins;
 mod run;
 mod service;
+mod short_outages;
 mod skips;
 mod small_machines;
 mod snapshots;

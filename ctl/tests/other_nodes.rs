@@ -37,7 +37,8 @@ fn paxosctl(ports: [u16; 2], args: &[&str]) -> Said {
     inventory::paxosctl(&[&["-i", path.to_str().unwrap()], args].concat())
 }
 
-const NO_LEADER: &str = "-CLUSTERDOWN The cluster has no leader, the command was not executed\r\n";
+const NO_LEADER: &str =
+    "-CLUSTERDOWN This node reaches no leader, the command was not executed\r\n";
 
 #[test]
 fn call_tries_the_next_node_only_if_the_command_was_not_executed() {

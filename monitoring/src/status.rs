@@ -75,6 +75,9 @@ pub struct NodeStatus {
     /// Remaining time of the lease that allows this node to serve reads alone.
     pub lease_remaining_us: u64,
     pub peers: Vec<Peer>,
+    /// Why new clients should not use this node. `None` if it serves them. `/readyz` shows the same.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cannot_serve: Option<String>,
     /// Whether this node leads and knows all chosen entries of earlier leaders, so that it serves
     /// requests. `None` in older releases.
     pub is_ready_to_serve: Option<bool>,
@@ -383,7 +386,8 @@ impl NodeStatus {
         self.age_ms > AGE_MS_MAX
     }
 
-    /// Returns an error with the reason if requests to this node would probably fail.
+    /// Returns an error with the reason if this node does not serve clients, or if the cluster should not
+    /// rely on it as a voter.
     pub fn readiness(&self, lag_slots_max: u64) -> Result<(), String> {
         self.readiness_for(lag_slots_max, self.can_accept)
     }
@@ -433,7 +437,7 @@ impl NodeStatus {
                 self.stalled_ms, self.proposals_pending
             ));
         }
-        Ok(())
+        self.cannot_serve.clone().map_or(Ok(()), Err)
     }
 }
 

@@ -13,13 +13,13 @@ mod leading;
 mod log_time;
 mod own_batches;
 mod read_rounds;
+mod service;
 mod snapshots;
 
 use config::Behaviour;
-use monitoring::status::LAG_SLOTS_MAX;
 use paxos::{
     Ballot, BatchId, Change, ChangeRefusal, Configuration, Envelope, HandoverRefusal, NodeId, Note,
-    Now, Output, Position, Record, Replica, Slot,
+    Now, Output, Position, Record, Replica,
 };
 use rand::{RngCore, SeedableRng, rngs::SmallRng};
 use rules::rule;
@@ -32,8 +32,9 @@ use self::leading::{Leading, WriteThrottle};
 use self::log_time::LogTimeTracker;
 use self::own_batches::OwnBatches;
 use self::read_rounds::ReadRounds;
+use self::service::Lag;
 pub use self::snapshots::RestoredState;
-use crate::exchange::{Event, Report, Service, Standing, ToConsensus, ToData};
+use crate::exchange::{Event, Report, Standing, ToConsensus, ToData};
 use crate::log::order::{BatchName, ProcessId};
 
 /// The work with files, sockets and threads that has to be done after one iteration.
@@ -92,8 +93,9 @@ pub struct Consensus {
     copy: Option<(RestoredState, bool)>,
     /// Whether the memory is too full for more writes until this node's snapshot is complete.
     pub waits_for_snapshot: bool,
-    /// Whether the leader has chosen more slots than this node can learn soon.
-    is_far_behind: bool,
+    lag: Lag,
+    /// When this node could last serve its clients.
+    served_us: u64,
     /// The new outcomes of this node's proposals.
     outcomes: Vec<(BatchId, ProposalOutcome)>,
     log_time: LogTimeTracker,
@@ -131,7 +133,8 @@ impl Consensus {
             throttle: None,
             copy: None,
             waits_for_snapshot: false,
-            is_far_behind: false,
+            lag: Lag::default(),
+            served_us: 0,
             outcomes: Vec::new(),
             log_time: LogTimeTracker::new(now),
             data_limit: DataLimit::default(),
@@ -223,10 +226,6 @@ impl Consensus {
         self.replica.tick(stamp, &mut self.output);
         self.update_data_limit(now);
         self.update_leader_seen(now);
-        // With a full disk, this node may have no space even for one missing entry.
-        let lag_slots = if self.data_limit.own_disk_is_full { 0 } else { LAG_SLOTS_MAX };
-        let lag_max = Slot(self.replica.first_unchosen().0 + lag_slots);
-        self.is_far_behind = self.replica.leader_first_unchosen() > lag_max;
         self.forget_rounds_up_to(self.report.last_closed_round);
         self.check_own_batches(now);
         self.follow_wall_clocks(now);
@@ -258,18 +257,6 @@ impl Consensus {
             }
         };
         (serves && self.replica.has_store()).then_some(ballot)
-    }
-
-    fn service(&self, now: Now) -> Service {
-        let me = self.replica.id();
-        match self.serving_leader(now) {
-            Some(leader) if leader.node == me => Service::Leads,
-            _ if self.configuration().removed.contains(&me) => Service::Removed,
-            _ if self.replica.happy_with(now).is_none_or(|id| id == me) => Service::NoLeader,
-            _ if self.data_limit.is_stuck_on_full_disk => Service::DiskIsFull,
-            Some(_) if !self.is_far_behind => Service::Follows,
-            _ => Service::Behind,
-        }
     }
 
     fn standing(&self, now: Now) -> Standing {
@@ -317,7 +304,11 @@ impl Consensus {
             }
         }
         self.report_chosen(&mut effects.sends);
+        self.measure_lag(now);
         let standing = self.standing(now);
+        if standing.service.serves() {
+            self.served_us = now.mono_us;
+        }
         effects.wakes_data |= standing != self.to_data.standing || self.has_slots_to_wake_for();
         effects.wakes_data |= std::mem::take(&mut self.wakes_data);
         (self.to_data.standing, self.to_data.lease) = (standing, self.lease(now));

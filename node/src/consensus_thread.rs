@@ -14,7 +14,6 @@ mod polling;
 pub mod shutdown;
 mod status;
 mod status_tracker;
-mod watchdog;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -33,7 +32,6 @@ use self::membership::Membership;
 pub use self::metrics::woke_up;
 use self::shutdown::NodeShutdown;
 use self::status_tracker::StatusTracker;
-use self::watchdog::Watchdog;
 use crate::consensus::{Consensus, Effects};
 use crate::disk::ADMIN_SOCKET;
 use crate::disk::identity::Identity;
@@ -44,6 +42,7 @@ use crate::mailboxes::{Mailboxes, Order};
 use crate::os::clock;
 use crate::os::memory::MemoryGuard;
 use crate::os::tick_timer::TickTimer;
+use crate::os::watchdog::Watchdog;
 use crate::peers::{LinkEvent, LinkEvents, Links};
 use crate::snapshot::Snapshots;
 use crate::status::http::ScrapeFrom;
@@ -79,11 +78,12 @@ pub struct ConsensusThread {
     pub memory_guard: MemoryGuard,
     pub restarts: Restarts,
     faults: Faults,
-    watchdog: Watchdog,
     polling: polling::Polling,
 }
 
 const PUBLISH_US: u64 = 100_000;
+/// Even with rare heartbeats, the event loop must run this often. Otherwise it would count as blocked.
+const TICK_US_MAX: u64 = 1_000_000;
 
 impl ConsensusThread {
     /// Also publishes the first status, which the data thread needs.
@@ -113,7 +113,6 @@ impl ConsensusThread {
             memory_guard: MemoryGuard::default(),
             restarts: Restarts::default(),
             faults: Faults::new(),
-            watchdog: Watchdog::default(),
             polling: Default::default(),
             consensus,
             log_writer,
@@ -186,7 +185,8 @@ impl ConsensusThread {
         let waits = self.requested_transfer.is_some()
             || self.shutdown.is_under_way()
             || self.snapshots.is_under_way();
-        if waits { now.mono_us } else { self.consensus.next_due_us(now) }
+        let due_us = self.consensus.next_due_us(now).min(now.mono_us + TICK_US_MAX);
+        if waits { now.mono_us } else { due_us }
     }
 
     fn on_tick(&mut self, now: Now) {
@@ -201,7 +201,6 @@ impl ConsensusThread {
         let journal_bytes = self.log_writer.state.written_bytes.load(Relaxed);
         self.snapshots.tick(now, &mut self.consensus, &self.links, journal_bytes);
         if now.mono_us >= self.tracker.next_publish_us {
-            self.watch_data_thread(now);
             self.publish(now);
         }
     }
@@ -220,17 +219,6 @@ impl ConsensusThread {
         let (is_short, client_bytes) =
             (self.memory_guard.is_short(), self.consensus.report.client_bytes);
         self.snapshots.log_share.note_memory(is_short, unsynced_bytes, client_bytes);
-    }
-
-    fn watch_data_thread(&mut self, now: Now) {
-        let thread_id = self.setup.mailboxes.data_thread_id.load(Relaxed);
-        let processor_ticks = || watchdog::processor_ticks(thread_id);
-        if self.watchdog.is_blocked(self.consensus.report.at_us, processor_ticks)
-            && !std::mem::replace(&mut self.shutdown.is_blocked, true)
-        {
-            tracing::error!("the data thread has been blocked for 10 s");
-            self.begin_shutdown(now);
-        }
     }
 
     /// Runs one iteration of the event loop. Returns `Break` if the node must stop, with an error
@@ -278,6 +266,7 @@ impl ConsensusThread {
     fn turn(&mut self, effects: &mut Effects) -> bool {
         let now = clock::now();
         self.take_synced(now);
+        let former_service = self.consensus.to_data.standing.service;
         self.consensus.turn(now, effects);
         // Leased reads rely on this order: first the data thread, then the peers (`exchange.rs`).
         self.consensus.to_data.move_to(&mut self.setup.mailboxes.to_data());
@@ -293,7 +282,7 @@ impl ConsensusThread {
         for peer in effects.snapshot_for.drain(..) {
             self.snapshots.wanted(now, peer, &self.consensus.replica, &self.links);
         }
-        let mut status_is_old = false;
+        let mut status_is_old = self.consensus.to_data.standing.service != former_service;
         for note in effects.notes.drain(..) {
             if let Note::Elected { .. } | Note::Deposed { .. } | Note::Following { .. } = note {
                 (self.tracker.chosen_history, status_is_old) = (Default::default(), true);
@@ -337,7 +326,9 @@ pub async fn run(
     let (mut effects, mut more) = (Effects::default(), false);
     let wake = Arc::clone(&thread.setup.mailboxes.wake_consensus);
     thread.tracker.iteration_ended_us = (clock::mono_us(), clock::processor_us());
+    let watchdog = Watchdog::start("consensus").context("cannot start the watchdog")?;
     let ended = loop {
+        watchdog.note_iteration();
         let tick_due_us = tick_timer.due_us();
         tokio::select! {
             biased;
@@ -362,6 +353,7 @@ pub async fn run(
             tokio::task::yield_now().await;
         }
     };
+    drop(watchdog);
     thread.setup.mailboxes.order(Order::End);
     let _ = std::fs::remove_file(thread.setup.config.data_dir.join(ADMIN_SOCKET));
     ended.map_err(shutdown::record_failure)?;

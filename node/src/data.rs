@@ -8,7 +8,7 @@
 //!   store executes it, and the client gets its reply (`apply.rs`).
 //! - A read is confirmed by the leader, and served from the store (`reads.rs`). If an earlier write
 //!   of its connection is not applied yet, it joins a batch instead, so that it sees the write.
-//! - While there is no leader, a new request waits, by default for at most one second. Then the
+//! - While there is no leader, a new request waits, by default for at most five seconds. Then the
 //!   client gets an error, which means that the request was not executed (`held_requests.rs`).
 //! - A command such as `BLPOP` sleeps until a log entry changes its key (`blocking.rs`). Subscribers get
 //!   the messages of each log entry (`messages.rs`).
@@ -24,6 +24,8 @@ mod monitors;
 mod reads;
 mod requests;
 pub mod transactions;
+
+use std::collections::BTreeSet;
 
 use config::Behaviour;
 use paxos::{Now, Slot};
@@ -54,6 +56,9 @@ const SNAPSHOT: &str = "this node gets a snapshot instead of the log";
 pub struct Effects {
     /// Connections with replies to write.
     pub dirty: Vec<ClientId>,
+    /// Connections that were refused because this node cannot serve. Close them after their replies: most
+    /// libraries look for another node only when their connection ends.
+    pub sent_away: BTreeSet<ClientId>,
     /// Run this read on another thread, then pass the result to [`Data::finish_long_read`].
     pub long_read: Option<LongRead>,
     /// Whether the store was dropped, so that its memory can go back to the kernel.
@@ -99,6 +104,8 @@ pub struct Data {
     waiters: Waiters,
     touched_keys: TouchedKeys,
     messages: Messages,
+    /// See [`Effects::sent_away`].
+    sent_away: BTreeSet<ClientId>,
     /// When this node has last been able to serve its clients.
     served_us: u64,
     /// See [`Report::has_listeners`].
@@ -129,6 +136,7 @@ impl Data {
             waiters: Waiters::default(),
             touched_keys: TouchedKeys::default(),
             messages: Messages::default(),
+            sent_away: BTreeSet::new(),
             served_us: 0,
             listens_until_us: 0,
             behaviour,
@@ -212,6 +220,7 @@ impl Data {
         effects.more = self.reads.confirmed.has_ready() || may_wake;
         self.monitors.send_lines(&mut self.clients);
         self.clients.take_dirty(&mut effects.dirty);
+        effects.sent_away = std::mem::take(&mut self.sent_away);
         if self.has_listeners() {
             self.listens_until_us = now.mono_us + LISTENS_US;
         }
@@ -269,7 +278,8 @@ impl Data {
         self.reads.confirmed.retry_set_aside();
         self.restart_overdue_reads(now);
         self.refuse_overdue(now, self.behaviour.hold_ms * 1_000);
-        if self.has_listeners() && now.mono_us > self.served_us + self.patience_us() {
+        let has_waiting = self.has_listeners() || self.messages.has_strangers();
+        if has_waiting && now.mono_us > self.served_us + self.patience_us() {
             let because = "this node has lost the contact to the cluster";
             self.unblock_all(because);
             self.close_subscribers(because);

@@ -18,6 +18,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use anyhow::{Context, Result};
 use config::Behaviour;
 use monitoring::metrics as table;
+use paxos::NodeId;
 use tokio::sync::mpsc;
 
 use self::connection_scheduler::ConnectionScheduler;
@@ -26,6 +27,7 @@ use crate::data::{Data, Effects, LongRead, ServedRead};
 use crate::exchange::ToData;
 use crate::mailboxes::{Mailboxes, Order};
 use crate::os::tick_timer::TickTimer;
+use crate::os::watchdog::Watchdog;
 use crate::os::{clock, memory, threads};
 use crate::status::http::latest_status::LatestStatus;
 use crate::status::metrics::raise;
@@ -58,6 +60,8 @@ pub struct DataThread {
     publish_us: Option<u64>,
     /// When the node began to close the connections, because it stops.
     stopping_since_us: Option<u64>,
+    /// The leader under which this node has last served.
+    announced_leader: Option<NodeId>,
 }
 
 pub struct Handle {
@@ -95,7 +99,6 @@ impl Handle {
         let Setup { mut data, behaviour, users, latest_status, mailboxes } = setup;
         data.clients.metrics = Some(Arc::clone(&latest_status.metrics));
         data.clients.activity = Activity::new(clock::mono_us);
-        mailboxes.data_thread_id.store(rustix::thread::gettid().as_raw_pid(), Relaxed);
         let thread = DataThread {
             data,
             news: ToData::default(),
@@ -106,6 +109,7 @@ impl Handle {
             latest_status,
             publish_us: None,
             stopping_since_us: None,
+            announced_leader: None,
         };
         Rc::new(Handle { thread: RefCell::new(thread), mailboxes, scheduler: Default::default() })
     }
@@ -118,7 +122,9 @@ pub async fn run(
 ) {
     let (mailboxes, mut more) = (&handle.mailboxes, false);
     let (send_served, mut served) = mpsc::unbounded_channel();
+    let watchdog = Watchdog::start("data").expect("the watchdog cannot be started");
     loop {
+        watchdog.note_iteration();
         tokio::select! {
             biased;
             Some(order) = orders.recv() => match order {
@@ -176,7 +182,10 @@ impl DataThread {
         if is_urgent {
             mailboxes.wake_consensus.notify_one();
         }
+        self.announce_new_leader();
+        self.close_sent_away();
         let mut dirty = std::mem::take(&mut self.effects.dirty);
+        self.data.clients.take_dirty(&mut dirty);
         dirty.drain(..).for_each(|id| self.flush_replies(id));
         self.effects.dirty = dirty;
         let publish_us = *self.publish_us.get_or_insert(now.mono_us + PUBLISH_US);

@@ -95,11 +95,13 @@ pub struct Standing {
     pub batch_bytes_max: usize,
 }
 
-/// Whether this node serves its clients, or why not.
+/// Whether this node serves its clients, or why not (`consensus/service.rs`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Service {
     Leads,
     Follows,
+    /// This node has just lost its leader, but it reaches a quorum. So it will soon have the next one.
+    Electing,
     #[default]
     NoLeader,
     /// The writes of this follower would be executed, but it could not answer them soon.
@@ -155,6 +157,22 @@ pub struct Report {
 impl Service {
     pub fn serves(self) -> bool {
         matches!(self, Service::Leads | Service::Follows)
+    }
+
+    /// Whether the clients of this node should move to another node.
+    pub fn sends_clients_away(self) -> bool {
+        !self.serves() && self != Service::Electing
+    }
+
+    /// Returns `None` if this node serves.
+    pub fn why_not(self) -> Option<&'static str> {
+        match self {
+            Service::Leads | Service::Follows => None,
+            Service::Electing | Service::NoLeader => Some("This node reaches no leader"),
+            Service::Behind => Some("This node is behind the leader"),
+            Service::DiskIsFull => Some("The disk of this node is full"),
+            Service::Removed => Some("This node was removed from the cluster"),
+        }
     }
 }
 

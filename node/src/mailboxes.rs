@@ -1,7 +1,7 @@
 //! What the consensus thread and the data thread share. A thread holds a lock only to move a
 //! message, so neither thread ever waits for the work of the other.
 
-use std::sync::atomic::{AtomicBool, AtomicI32};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -20,8 +20,6 @@ pub struct Mailboxes {
     pub wake_data: Notify,
     /// The threads that write to the disk use this too.
     pub wake_consensus: Arc<Notify>,
-    /// The kernel's id of the data thread.
-    pub data_thread_id: AtomicI32,
     /// Set when the data thread has finished [`Order::CloseConnections`].
     pub has_closed_connections: AtomicBool,
 }
@@ -46,7 +44,6 @@ impl Mailboxes {
             orders,
             wake_data: Notify::new(),
             wake_consensus,
-            data_thread_id: AtomicI32::new(0),
             has_closed_connections: AtomicBool::new(false),
         };
         (Arc::new(mailboxes), received)

@@ -8,3 +8,4 @@ pub(crate) mod program;
 pub(crate) mod sockets;
 pub(crate) mod threads;
 pub mod tick_timer;
+pub(crate) mod watchdog;

@@ -230,6 +230,9 @@ impl Links {
             let Remembered { promised, last_slot } = self.shared.reports.durable.get();
             peer.lane(Lane::Control).push_short(Frame::Durable { promised, last_slot });
             peer.lane(Lane::Control).push_short(self.shared.pulse(to));
+            for lane in Lane::ALL.into_iter().filter(|lane| peer.lane(*lane).is_stalled(*lane)) {
+                peer.lane(lane).stalled.notify_waiters();
+            }
         }
         // Forwarded batches must arrive in order, so short and long ones use the same lane.
         let is_bulk = matches!(message, Message::Chosen { .. } | Message::Forward { .. });

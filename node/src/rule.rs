@@ -30,7 +30,7 @@ rules::names! {
     LeaderTakesOnlyNextBatch,
     FullLeaderRefusesCommands,
     GivenUpBatchIsEmptied,
-    UnheardNodeKeepsNewBatches,
+    UnheardNodeDoesNotServe,
     RefusedBatchIsNotSent,
     LeaderWaitsForStores,
     LeaseIsCheckedAfterArrival,

@@ -49,7 +49,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     FullLeaderRefusesCommands:
         full::full_leader_refuses_only_the_growing_commands_of_a_forwarded_batch,
     GivenUpBatchIsEmptied: forwarding::end_of_the_waiting_time_closes_clients_and_drops_writes,
-    UnheardNodeKeepsNewBatches:
+    UnheardNodeDoesNotServe:
         forwarding::write_is_refused_if_it_arrives_when_the_leader_no_longer_hears_its_node,
     RefusedBatchIsNotSent: held::batch_that_crosses_the_end_of_the_waiting_time_is_not_executed,
     LeaderWaitsForStores: held::leader_waits_for_lagging_stores,

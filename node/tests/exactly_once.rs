@@ -112,7 +112,7 @@ fn follower_with_the_setting_redirect_names_the_leader() {
     (0..3).for_each(|place| cluster.cut_off(place));
     cluster.wait(500);
     let reply = cluster.ask(follower, client, "GET k");
-    assert!(reply.starts_with("-CLUSTERDOWN The cluster has no leader"), "{reply}");
+    assert!(reply.starts_with("-CLUSTERDOWN This node reaches no leader"), "{reply}");
 }
 
 /// The leader is replaced while a client watches a key. The next leader changes the key. This must

@@ -129,7 +129,7 @@ fn follower_read_without_a_leader_is_held_and_then_refused() {
         cluster.wait(Behaviour::default().hold_ms - 100);
         assert_eq!(cluster.replies(follower, reader), "");
         cluster.wait(200);
-        let refused = "-CLUSTERDOWN The cluster has no leader, the command was not executed";
+        let refused = "-CLUSTERDOWN This node reaches no leader, the command was not executed: use another node";
         assert_eq!(cluster.replies(follower, reader), format!("{refused} {refused}"));
     }
     // A read is served if the node reaches its leader again before the time limit.

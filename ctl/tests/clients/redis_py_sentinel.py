@@ -14,7 +14,7 @@ nodes = [tuple(node.rsplit(":", 1)) for node in sys.argv[3:]]
 sentinel = Sentinel(nodes, socket_timeout=5)
 assert len(sentinel.sentinels[0].sentinel_sentinels("mymaster")) == 2
 assert sentinel.discover_slaves("mymaster") == []
-master = sentinel.master_for("mymaster", socket_timeout=5)
+master = sentinel.master_for("mymaster", socket_timeout=None)
 assert sentinel.slave_for("mymaster", socket_timeout=5).get("nothing") is None
 
 acknowledged = 0

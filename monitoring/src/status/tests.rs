@@ -36,6 +36,7 @@ fn each_reason_makes_a_node_not_ready() {
     check(|s| s.highest_known_slot = 1_101, Err("1001 slots behind; the limit is 1000"));
     check(|s| s.chosen_slot = 1_101, Err("1001 slots behind; the limit is 1000"));
     check(|s| s.applied_slot = 105, Ok(()));
+    check(|s| s.cannot_serve = Some("it is stopping".into()), Err("it is stopping"));
     check(
         |s| {
             s.can_accept = false;

@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 
 use paxos::{Ballot, Envelope, Message, NodeId, Now};
-use rules::{required, rule};
+use rules::rule;
 
 use super::Consensus;
 use crate::exchange::Event;
@@ -49,8 +49,6 @@ pub(super) struct OwnBatches {
     sent_us: u64,
     /// How often the timeout for sending again was doubled, because no batch was executed.
     doublings: u32,
-    /// When this node was last in contact with a leader that reached a quorum.
-    contact_us: u64,
     /// Number of [`Event::GaveUp`] so far.
     give_ups: u64,
 }
@@ -103,11 +101,7 @@ impl Consensus {
                 self.send_batch(leader, self.own.sent[index].batch.clone());
             }
         }
-        // If the leader does not hear this node, new batches stay here. Then they can still be
-        // refused, and their clients are not left in doubt.
-        while required!(UnheardNodeKeepsNewBatches, self.replica.is_heard_by_leader(now))
-            && let Some((builder, awaited_since_us)) = self.own.unsent.pop_front()
-        {
+        while let Some((builder, awaited_since_us)) = self.own.unsent.pop_front() {
             let own = &mut self.own;
             let batch = builder.finish(own.next);
             own.next.number += 1;
@@ -143,12 +137,9 @@ impl Consensus {
         let oldest_sent_us = own.sent.iter().find_map(|sent| sent.awaited_since_us);
         let since_us = oldest_sent_us.or(own.unsent.iter().find_map(|(_, since_us)| *since_us));
         let waiting_us = WAITING_US_MIN.max(self.behaviour.hold_ms * 1_000);
-        if since_us.is_some_and(|since_us| now.mono_us >= since_us.max(own.contact_us) + waiting_us)
+        if since_us.is_some_and(|since_us| now.mono_us >= since_us.max(self.served_us) + waiting_us)
         {
             self.give_up_batches();
-        }
-        if self.service(now).serves() && self.replica.is_heard_by_leader(now) {
-            self.own.contact_us = now.mono_us;
         }
     }
 

@@ -57,6 +57,13 @@ impl ConsensusThread {
                 let time = Duration::from_secs(number("SECONDS", seconds, 1..=SECONDS_MAX)?);
                 self.setup.mailboxes.order(Order::Sleep(time));
             }
+            ["consensus", seconds] => {
+                std::thread::sleep(Duration::from_secs(number(
+                    "SECONDS",
+                    seconds,
+                    1..=SECONDS_MAX,
+                )?));
+            }
             ["heal"] => self.heal(u64::MAX),
             _ => return Err(invalid("chaos")),
         }

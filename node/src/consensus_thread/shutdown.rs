@@ -37,8 +37,6 @@ pub struct NodeShutdown {
     pub(super) removed_by: Option<u32>,
     /// When the node began to close the connections of its clients.
     closes_since_us: Option<u64>,
-    /// Whether the node stops because its data thread is blocked.
-    pub(super) is_blocked: bool,
 }
 
 impl NodeShutdown {
@@ -122,8 +120,8 @@ fn others_are_enough(consensus: &Consensus, now: Now) -> bool {
 impl ConsensusThread {
     pub(super) fn begin_shutdown(&mut self, now: Now) {
         tracing::info!("stopping; if this node leads, it first transfers its leadership");
-        self.setup.latest_status.is_stopping.store(true, Relaxed);
         self.shutdown.begin(&self.consensus, now);
+        self.publish(now);
     }
 
     pub(super) fn transfer_before_stop(&mut self, now: Now) {
@@ -148,8 +146,6 @@ impl ConsensusThread {
             return false;
         }
         let since_us = *self.shutdown.closes_since_us.get_or_insert_with(|| {
-            // A removed node stops without a call of `begin_shutdown`.
-            self.setup.latest_status.is_stopping.store(true, Relaxed);
             self.setup.mailboxes.order(Order::CloseConnections);
             now.mono_us
         });
@@ -199,11 +195,6 @@ impl ConsensusThread {
             tracing::warn!(
                 number,
                 "this node was removed from the cluster; it stops and will not start again"
-            );
-        } else if self.shutdown.is_blocked {
-            bail!(
-                "the data thread is blocked, so this node answers no client and stops. Start it \
-                 again. If this happens again, check the memory and the swap space of this machine"
             );
         } else {
             recent_starts::note_planned_stop(data_dir);

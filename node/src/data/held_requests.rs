@@ -37,27 +37,18 @@ impl Data {
     }
 
     /// Returns the error for a request that has waited too long.
-    pub(super) fn why_overdue(&self) -> &'static str {
-        match self.standing.service {
-            Service::Follows if !self.batch_is_full() => {
-                "CLUSTERDOWN The leader does not answer this node, the command was not executed"
+    pub(super) fn why_overdue(&self) -> String {
+        let service = self.standing.service;
+        let why = match service.why_not() {
+            Some(why) => why,
+            None if service == Service::Follows && !self.batch_is_full() => {
+                "The leader does not answer this node"
             }
-            Service::Leads | Service::Follows => {
-                "TRYAGAIN The cluster is overloaded, the command was not executed"
+            None => {
+                return "TRYAGAIN The cluster is overloaded, the command was not executed".into();
             }
-            Service::NoLeader => {
-                "CLUSTERDOWN The cluster has no leader, the command was not executed"
-            }
-            Service::Behind => {
-                "CLUSTERDOWN This node is behind the leader, the command was not executed: use another node"
-            }
-            Service::DiskIsFull => {
-                "CLUSTERDOWN The disk of this node is full, the command was not executed: use another node"
-            }
-            Service::Removed => {
-                "CLUSTERDOWN This node was removed from the cluster, the command was not executed"
-            }
-        }
+        };
+        format!("CLUSTERDOWN {why}, the command was not executed: use another node")
     }
 
     /// Refuses requests that have waited for `hold_us`, and all later ones of their connections.
@@ -90,6 +81,9 @@ impl Data {
             return;
         }
         self.counts.held_refused += 1;
+        if self.standing.service.sends_clients_away() {
+            self.sent_away.insert(id.client_id);
+        }
         match request {
             ClientRequest::Command(command) => {
                 if is_watch(command.spec) {

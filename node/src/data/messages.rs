@@ -8,6 +8,7 @@
 //! If this node may have missed messages or an update, it closes all its subscribers, and begins again
 //! with numbers of zero. So no subscriber has a gap in silence.
 
+mod sentinel;
 mod subscribers;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -20,7 +21,7 @@ use store::{Applying, Publication, Topic};
 use self::subscribers::{Subscribers, subscription_bytes};
 use super::Data;
 use super::batching::{BatchedRequest, LARGE_BYTES, RequestKind, Update, own_steps};
-use super::clients::{Call, ClientId, RequestId, Sequence, Stage, request_bytes};
+use super::clients::{Call, ClientId, Clients, RequestId, Sequence, Stage, request_bytes};
 use crate::log::batch::Mode;
 use crate::status::metrics::Op;
 
@@ -32,6 +33,8 @@ const NOBODY: RequestId = RequestId { client_id: ClientId(0), sequence: Sequence
 #[derive(Debug, Default)]
 pub(super) struct Messages {
     subscribers: Subscribers,
+    /// The subscribers that have not logged in (`sentinel.rs`).
+    strangers: Subscribers,
     /// Subscriptions of closed connections that the log still counts.
     departed: VecDeque<(Topic, Vec<u8>)>,
     /// Increases whenever the node begins again with numbers of zero.
@@ -47,6 +50,10 @@ pub(super) struct Messages {
 impl Messages {
     pub(super) fn has_subscribers(&self) -> bool {
         self.subscribers.clients().len() > 0
+    }
+
+    pub(super) fn has_strangers(&self) -> bool {
+        self.strangers.clients().len() > 0
     }
 }
 
@@ -80,6 +87,9 @@ impl Data {
         call: Call<'_>,
         change: SubscriptionChange,
     ) {
+        if self.is_stranger(id.client_id) {
+            return self.take_stranger_subscription(id, call, change);
+        }
         let subscribers = &self.messages.subscribers;
         let own = subscribers.of_client(id.client_id);
         let mut names = BTreeSet::new();
@@ -106,6 +116,10 @@ impl Data {
         names.into_iter().for_each(|name| update.push(change, name));
         self.clients.set_stage(id, Stage::InBatch, 0);
         self.log_update(id, &update, Some(call));
+    }
+
+    fn is_stranger(&self, id: ClientId) -> bool {
+        self.clients.get(id).is_some_and(|client| client.connection.is_stranger())
     }
 
     /// Whether the next update begins with numbers of zero.
@@ -182,7 +196,10 @@ impl Data {
         let (client_id, SubscriptionChange { topic, subscribes }) = (id.client_id, change);
         let protocol = self.clients.get(client_id).map(|client| client.connection.protocol);
         let mut confirmations = ReplyWriter::new(protocol.unwrap_or_default(), usize::MAX);
-        let subscribers = &mut self.messages.subscribers;
+        let subscribers = match self.is_stranger(client_id) {
+            true => &mut self.messages.strangers,
+            false => &mut self.messages.subscribers,
+        };
         let mut confirm = |subscribers: &Subscribers, name: Option<&[u8]>| {
             let counts = subscribers.of_client(client_id).map(|own| own.counts());
             let [channels, patterns, shard_channels] = counts.unwrap_or_default();
@@ -213,7 +230,8 @@ impl Data {
     }
 
     fn count_subscriptions(&mut self, id: ClientId) {
-        let own = self.messages.subscribers.of_client(id);
+        let Messages { subscribers, strangers, .. } = &self.messages;
+        let own = subscribers.of_client(id).or(strangers.of_client(id));
         self.clients.update(id, |client| {
             client.connection.subscription_counts = own.map(|own| own.counts()).unwrap_or_default();
             client.subscribed_bytes = own.map_or(0, |own| own.bytes);
@@ -223,8 +241,10 @@ impl Data {
     /// Ends all subscriptions of a client without a reply, because it was closed or has sent `RESET`. If
     /// an update of the client is in flight, wait for it.
     pub(super) fn unsubscribe_all(&mut self, id: ClientId) {
-        let Some(own) = self.messages.subscribers.remove_client(id) else { return };
+        self.messages.strangers.remove_client(id);
+        let own = self.messages.subscribers.remove_client(id);
         self.count_subscriptions(id);
+        let Some(own) = own else { return };
         for topic in Topic::ALL {
             self.messages.departed.extend(own.names(topic).map(|name| (topic, name.to_vec())));
         }
@@ -244,7 +264,7 @@ impl Data {
         let former = std::mem::take(&mut self.messages);
         let has_stale_numbers =
             former.has_stale_numbers || former.has_subscribers() || !former.departed.is_empty();
-        let Messages { subscribers, epoch, in_flight_count, .. } = former;
+        let Messages { subscribers, strangers, epoch, in_flight_count, .. } = former;
         self.messages = Messages {
             epoch: epoch + 1,
             has_stale_numbers,
@@ -255,37 +275,39 @@ impl Data {
         if count > 0 {
             tracing::warn!(count, "closed all subscribers, which could miss messages: {because}");
         }
-        for id in subscribers.clients() {
+        for id in subscribers.clients().chain(strangers.clients()) {
             self.clients.close_after_ready_replies(id);
         }
     }
 
     /// Call this after each command of a log entry.
     pub(super) fn deliver_messages(&mut self) {
+        let subscribers = &self.messages.subscribers;
         for message in self.store.take_messages() {
-            self.deliver(&message, None);
+            subscribers.deliver(&message, None, &mut self.clients);
             for pattern in &message.patterns {
-                self.deliver(&message, Some(pattern));
+                subscribers.deliver(&message, Some(pattern), &mut self.clients);
             }
         }
     }
+}
 
+impl Subscribers {
     /// Sends a message to the subscribers of its channel, or to those of one pattern.
-    fn deliver(&mut self, message: &Publication, pattern: Option<&[u8]>) {
+    fn deliver(&self, message: &Publication, pattern: Option<&[u8]>, clients: &mut Clients) {
         let (topic, name) = match pattern {
             Some(pattern) => (Topic::Pattern, pattern),
             None => (message.topic, &message.channel[..]),
         };
         let (mut in_resp2, mut in_resp3) = (None, None);
-        for id in self.messages.subscribers.of_name(topic, name) {
-            if !self.clients.takes_unasked(id, message.channel.len() + message.payload.len()) {
+        for id in self.of_name(topic, name) {
+            if !clients.takes_unasked(id, message.channel.len() + message.payload.len()) {
                 continue;
             }
-            let protocol =
-                self.clients.get(id).map(|it| it.connection.protocol).unwrap_or_default();
+            let protocol = clients.get(id).map(|it| it.connection.protocol).unwrap_or_default();
             let bytes = if protocol == Protocol::Resp2 { &mut in_resp2 } else { &mut in_resp3 };
             let bytes = bytes.get_or_insert_with(|| encode(message, pattern, protocol));
-            self.clients.send_unasked(id, bytes);
+            clients.send_unasked(id, bytes);
         }
     }
 }

@@ -32,7 +32,8 @@ const SHORT_READ_BYTES: usize = 1 << 10;
 /// The node reads at most this much of the requests behind a blocked one.
 const BLOCKED_BYTES_MAX: usize = 1 << 20;
 /// A client that has not logged in is disconnected after this time without a complete request. A
-/// client of Redis Sentinel, which never logs in, stays connected as long as it asks often enough.
+/// client of Redis Sentinel, which never logs in, stays connected as long as it asks often enough, or
+/// has subscribed.
 const STRANGER_IDLE_MAX: Duration = Duration::from_secs(60);
 /// Time between two checks of a stranger, or of a client that leaves replies unread.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -162,10 +163,13 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
             (thread.data.clients.has_room(id), is_stranger, is_blocked, is_stranger || is_stuck)
         };
         if needs_checks && check_at <= Instant::now() {
-            if is_stranger && connection.last_request_at.get().elapsed() >= STRANGER_IDLE_MAX {
+            let clients = &mut handle.thread.borrow_mut().data.clients;
+            let is_idle = connection.last_request_at.get().elapsed() >= STRANGER_IDLE_MAX
+                && clients.get(id).is_some_and(|client| !client.connection.is_subscriber());
+            if is_stranger && is_idle {
                 return false;
             }
-            handle.thread.borrow_mut().data.clients.close_if_unread(id, clock::mono_us());
+            clients.close_if_unread(id, clock::mono_us());
             check_at = Instant::now() + CHECK_INTERVAL;
             continue;
         }
@@ -356,6 +360,7 @@ impl DataThread {
         let reply: Reply = commands::answer(spec, &mut context, command);
         let CommandContext { killed, unblocked, .. } = context;
         self.data.clients.activity = activity;
+        let mut closes = spec.connection_effect == commands::ConnectionEffect::Closes;
         if let Some(client) = self.data.clients.get_mut(id) {
             let is_stranger = connection.is_stranger();
             let former = std::mem::replace(&mut client.connection, connection).identity;
@@ -365,12 +370,14 @@ impl DataThread {
                     .former_users
                     .extend(former.filter(|user| !client.former_users.contains(user)));
             }
+            // The subscriptions of a stranger would miss the messages of the log in silence.
+            closes |= was_stranger && !is_stranger && client.connection.is_subscriber();
             if is_stranger != was_stranger {
                 self.connections.set_stranger(id, is_stranger);
             }
         }
         self.data.answered(now, id, spec, reply);
-        if spec.connection_effect == commands::ConnectionEffect::Closes || killed.contains(&id.0) {
+        if closes || killed.contains(&id.0) {
             self.data.clients.close_after_replies(id);
         }
         if let Some((other, reply)) = unblocked {

@@ -27,8 +27,10 @@ impl DataThread {
     pub(super) fn continue_stop(&mut self, now: Now) -> bool {
         let Some(since_us) = self.stopping_since_us else { return false };
         let closing_us = now.mono_us.saturating_sub(since_us);
-        let has_no_leader =
-            matches!(self.news.standing.service, Service::NoLeader | Service::Removed);
+        let has_no_leader = matches!(
+            self.news.standing.service,
+            Service::Electing | Service::NoLeader | Service::Removed
+        );
         if has_no_leader || closing_us >= REFUSES_AFTER_US {
             // The clients then know that these requests were not executed.
             self.data.refuse_unsent(now);
@@ -42,6 +44,15 @@ impl DataThread {
         }
         let is_listening = self.connections.stop_accepting.receiver_count() > 0;
         self.connections.sockets.is_empty() && !is_listening
+    }
+
+    /// See [`Effects::sent_away`](crate::data::Effects::sent_away).
+    pub(super) fn close_sent_away(&mut self) {
+        for id in std::mem::take(&mut self.effects.sent_away) {
+            if let Some(socket) = self.connections.sockets.get(&id) {
+                close_if_all_is_read(&mut self.data.clients, id, socket);
+            }
+        }
     }
 }
 

@@ -77,7 +77,8 @@ fn stopping_node_answers_requests_that_have_arrived() {
         unread.clear();
         at_the_door.read_to_string(&mut unread).expect("it is not reset");
         assert_eq!(unread, "+PONG\r\n");
-        assert!(alone.handle.thread.borrow().latest_status.is_stopping.load(Relaxed));
+        let verdict = alone.handle.thread.borrow().latest_status.check_service();
+        assert_eq!(verdict, Err("this node is stopping".to_owned()));
     });
 }
 

@@ -12,6 +12,7 @@ use super::DataThread;
 use crate::data::clients::ClientId;
 use store::commands::{
     ClusterView, ConnectionState, MemberView, ServerFigures, ServerView, User, split_address,
+    switch_master_texts,
 };
 
 pub(super) struct NodeView<'a> {
@@ -20,35 +21,54 @@ pub(super) struct NodeView<'a> {
     pub(super) now: Now,
 }
 
-impl NodeView<'_> {
+impl DataThread {
     fn status(&self) -> Arc<NodeStatus> {
-        let status = self.thread.latest_status.published();
-        status.expect("the data thread starts after the first status")
+        self.latest_status.published().expect("the data thread starts after the first status")
     }
-}
 
-impl ServerView for NodeView<'_> {
     fn cluster(&self) -> ClusterView {
-        let status = self.status();
+        let (status, standing) = (self.status(), &self.data.standing);
+        // If the consensus thread hangs, this node knows nothing about the cluster.
+        let is_current = self.latest_status.check_age().is_ok();
+        let is_usable = is_current && !standing.service.sends_clients_away();
         let members = status.configuration.members.iter().map(|member| {
             let (id, (host, port)) = (member.id, split_address(&member.client));
             let is_connected = status.peers.iter().any(|peer| peer.id == id && peer.connected);
-            let reachable = id == status.id || is_connected;
+            let reachable = if id == status.id { is_usable } else { is_connected };
             let peer_port = split_address(&member.peer).1;
             MemberView { id, host: host.to_owned(), port, peer_port, reachable }
         });
         let mut members: Vec<_> = members.collect();
-        let last_leader = self.thread.data.standing.leader.map(|id| id.0);
-        members.sort_by_key(|member| (Some(member.id) != last_leader, member.id));
+        let last_leader = standing.leader.map(|id| id.0);
+        members.sort_by_key(|member| {
+            (member.id == status.id && !is_usable, Some(member.id) != last_leader, member.id)
+        });
         ClusterView {
             uuid: status.cluster_uuid.clone(),
             name: status.cluster.clone(),
             own_id: status.id,
             members,
-            leader: last_leader.filter(|_| status.leader.is_some()),
+            leader: last_leader.filter(|_| is_current && status.leader.is_some()),
             round: status.ballot.round,
-            chosen_slots: self.thread.data.first_unapplied().previous().0,
+            chosen_slots: self.data.first_unapplied().previous().0,
         }
+    }
+
+    /// Tells the Sentinel clients if this node serves under another leader than before.
+    pub(super) fn announce_new_leader(&mut self) {
+        let standing = &self.data.standing;
+        let Some(leader) = standing.leader.filter(|_| standing.service.serves()) else { return };
+        if let Some(former) = self.announced_leader.replace(leader).filter(|id| *id != leader) {
+            for text in switch_master_texts(&self.cluster(), former.0, leader.0) {
+                self.data.announce_master(&text);
+            }
+        }
+    }
+}
+
+impl ServerView for NodeView<'_> {
+    fn cluster(&self) -> ClusterView {
+        self.thread.cluster()
     }
 
     fn users(&self) -> &[User] {
@@ -94,7 +114,7 @@ impl ServerView for NodeView<'_> {
 
     fn followers_with_last_write(&self) -> usize {
         let Some(client) = self.thread.data.clients.get(self.client_id) else { return 0 };
-        let NodeStatus { configuration, peers, .. } = &*self.status();
+        let NodeStatus { configuration, peers, .. } = &*self.thread.status();
         // The client gets the reply to its last write only when a quorum has this write on disk. So
         // at least `certain` other nodes have it.
         let voters = configuration.members.iter().filter(|member| member.role == MemberRole::Voter);

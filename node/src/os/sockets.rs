@@ -75,6 +75,18 @@ fn received_memory_bytes(stream: &TcpStream) -> usize {
     bytes as usize
 }
 
+/// Returns true if the kernel has sent data again after a timeout, and still has no acknowledgement.
+#[expect(unsafe_code, reason = "no socket library has a function for `TCP_INFO`")]
+pub(crate) fn is_retransmitting(stream: &TcpStream) -> bool {
+    // These are the first fields of `tcp_info`: the state, the congestion state, and the retransmissions.
+    let (fd, mut fields, mut size) = (stream.as_raw_fd(), [0_u8; 3], 3);
+    // SAFETY: the kernel writes at most `size` bytes.
+    unsafe {
+        libc::getsockopt(fd, libc::SOL_TCP, libc::TCP_INFO, fields.as_mut_ptr().cast(), &mut size)
+    };
+    fields[2] > 0
+}
+
 /// Undoes [`limit_stranger`] after a login. The kernel resets the connection if the other side takes no
 /// bytes for `time_max`.
 #[expect(unsafe_code, reason = "no socket library has a function for `SO_BUF_LOCK`")]

@@ -28,6 +28,8 @@ pub(super) enum LinkError {
     TimedOut,
     #[error("the peer has sent nothing for {0:?}")]
     Silent(Duration),
+    #[error("its packets were lost, and a new connection is quicker than their retransmission")]
+    Stalled,
     #[error("an injected fault cuts this node off from the peer")]
     Deaf,
     #[error("the peer refuses this node: {0}")]

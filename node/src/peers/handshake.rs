@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use paxos::NodeId;
 use tokio::net::{TcpSocket, TcpStream};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::Shared;
 use super::admission::{KnownPeer, admit};
@@ -26,21 +26,22 @@ use crate::wire::{FRAME_BYTES_MAX, Frame, Hello, Lane, Led, Refusal, RefusalCode
 
 /// Time limit for one attempt to establish a TCP connection. The kernel's own retries are slower.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
+/// Time limit for the short attempts beside it. They notice soon that a nearby peer is back.
+const SHORT_CONNECT_MAX: Duration = Duration::from_millis(100);
 
 impl Shared {
-    /// Connects to `peer`, sends this node's identity, and checks the answer. `from` is the local
-    /// address for the connection. If it is `None` or cannot be used, the kernel chooses one.
+    /// Waits for the connection to `peer`, sends this node's identity, and checks the answer.
     pub(super) async fn dial(
         &self,
         peer: &Peer,
         lane: Lane,
-        from: Option<IpAddr>,
+        connected: impl Future<Output = Result<TcpStream, LinkError>>,
     ) -> Result<Connection, LinkError> {
         if let Some(refusal) = self.twins.borrow().refusal() {
             return Err(LinkError::Refused(refusal));
         }
         let dial = async {
-            let socket = connect(&peer.address(), from).await?;
+            let socket = connected.await?;
             // A socket can connect to itself if the kernel picks the same port for both ends.
             if socket.local_addr().ok() == socket.peer_addr().ok() {
                 return Err(LinkError::Unexpected("a connection to itself"));
@@ -131,15 +132,30 @@ impl Shared {
     }
 }
 
-async fn connect(address: &str, from: Option<IpAddr>) -> Result<TcpStream, LinkError> {
+/// `from` is the local address for the connection. If it is `None` or cannot be used, the kernel chooses.
+pub(super) async fn connect(address: &str, from: Option<IpAddr>) -> Result<TcpStream, LinkError> {
     let found = tokio::net::lookup_host(address).await.map_err(io_error("look up the address"))?;
     let mut failure = io::Error::new(ErrorKind::NotFound, "the host name has no address");
     for address in found {
-        let connect = async {
+        let attempt = async || {
             let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
             // If this fails, the kernel chooses the address.
             let _ = from.map(|from| socket.bind((from, 0).into()));
             socket.connect(address).await
+        };
+        let short_attempts = async {
+            sleep(SHORT_CONNECT_MAX).await;
+            loop {
+                if let Ok(outcome) = timeout(SHORT_CONNECT_MAX, attempt()).await {
+                    return outcome;
+                }
+            }
+        };
+        let connect = async {
+            tokio::select! {
+                outcome = attempt() => outcome,
+                outcome = short_attempts => outcome,
+            }
         };
         match timeout(CONNECT_MAX, connect).await {
             Ok(Ok(socket)) => return Ok(socket),

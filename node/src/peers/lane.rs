@@ -7,13 +7,14 @@ use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::ReadBuf;
+use tokio::sync::Notify;
 
 use super::Sent;
 use super::channel::Stream;
 use super::error::LinkError;
 use crate::log::time::LogTimeSample;
-use crate::os::clock;
-use crate::wire::{EncodedFrame, Frame, Hello, Led};
+use crate::os::{clock, sockets};
+use crate::wire::{EncodedFrame, Frame, Hello, Lane, Led};
 
 /// Approximate maximum size of one write. A larger write would delay heartbeats.
 const WRITE_BYTES_MAX: usize = 256 << 10;
@@ -26,6 +27,8 @@ pub(super) struct OutLane {
     pub(super) connection: RefCell<Option<Connection>>,
     /// Whether something was sent since the last keep-alive check.
     pub(super) active: Cell<bool>,
+    /// Notified at each heartbeat while [`OutLane::is_stalled`].
+    pub(super) stalled: Notify,
 }
 
 pub(super) struct Connection {
@@ -96,6 +99,15 @@ impl OutLane {
 
     pub(super) fn bytes_queued(&self) -> usize {
         self.get(|connection| connection.out.len_bytes).unwrap_or(0)
+    }
+
+    /// Whether packets are lost, and a new connection would help. A long frame on a link that loses some
+    /// packets would never arrive if it began again each time. So the bulk lane keeps such a connection.
+    pub(super) fn is_stalled(&self, lane: Lane) -> bool {
+        self.connection.borrow_mut().as_mut().is_some_and(|connection| {
+            (lane == Lane::Control || connection.out.len_bytes == 0)
+                && sockets::is_retransmitting(connection.stream.receiver().get_ref().as_ref())
+        })
     }
 
     /// Appends a frame. An empty buffer accepts a frame above the limit, because it

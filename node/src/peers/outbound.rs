@@ -1,14 +1,19 @@
 //! Keeps connections to peers open. If a socket does not take all bytes, writes the rest later.
+//!
+//! The kernel doubles its pause after each lost packet. So a connection would stay silent for about as long
+//! again as its link was down. Therefore a new connection replaces a stalled one as soon as it is possible.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use tokio::time::MissedTickBehavior;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, MissedTickBehavior, sleep, sleep_until};
 
 use super::Shared;
 use super::error::LinkError;
+use super::handshake::connect;
 use super::lane::{Connection, OutLane};
 use super::members::Peer;
 use crate::wire::{Frame, Lane};
@@ -30,28 +35,41 @@ async fn keep_connected(shared: &Shared, peer: &Peer, lane: Lane) {
     let limits = &shared.settings.limits;
     let mut pause = limits.retry_min;
     let mut kernel_chooses = false;
+    let mut replacement = None;
     loop {
         // Connect from the address that the peer knows. It may be out of date, so the kernel chooses
         // the address in every second attempt.
         let from = peer.knows_us_at.get().filter(|_| !kernel_chooses);
-        let dialled = shared.dial(peer, lane, from).await;
+        let began = Instant::now();
+        let connected = async {
+            match replacement.take() {
+                Some(socket) => Ok(socket),
+                None => connect(&peer.address(), from).await,
+            }
+        };
+        let dialled = shared.dial(peer, lane, connected).await;
         kernel_chooses = dialled.is_err() && from.is_some();
         let is_refused = dialled.as_ref().is_err_and(|error| error.refusal().is_some());
+        // An attempt without an answer has already waited.
+        let mut pause_begins = began;
         match dialled {
             Ok(connection) => {
-                let since = Instant::now();
-                use_connection(shared, peer, lane, connection).await;
-                if since.elapsed() >= STEADY {
+                replacement = use_connection(shared, peer, lane, connection).await;
+                pause_begins = Instant::now();
+                if began.elapsed() >= STEADY {
                     pause = limits.retry_min;
                 }
             }
             Err(error) => trouble(shared, peer, lane, error),
         }
+        if replacement.is_some() {
+            continue;
+        }
         if is_refused {
-            tokio::time::sleep(shared.jittered(limits.retry_max)).await;
+            sleep(shared.jittered(limits.retry_max)).await;
         } else {
             tokio::select! {
-                () = tokio::time::sleep(shared.jittered(pause)) => {}
+                () = sleep_until(pause_begins + shared.jittered(pause)) => {}
                 () = peer.alive.notified() => {}
             }
         }
@@ -59,7 +77,13 @@ async fn keep_connected(shared: &Shared, peer: &Peer, lane: Lane) {
     }
 }
 
-async fn use_connection(shared: &Shared, peer: &Peer, lane: Lane, connection: Connection) {
+/// Uses a connection until it ends. Returns the socket that replaces it, if it was stalled.
+async fn use_connection(
+    shared: &Shared,
+    peer: &Peer,
+    lane: Lane,
+    connection: Connection,
+) -> Option<TcpStream> {
     let (id, address) = (peer.id, peer.address());
     peer.lane(lane).connection.replace(Some(connection));
     // A removed member must learn nothing about newer data, not even its hash.
@@ -72,12 +96,28 @@ async fn use_connection(shared: &Shared, peer: &Peer, lane: Lane, connection: Co
         tracing::info!(peer = %id, address, %lane, "connected{more}");
     });
     peer.connected(shared).await;
-    let Err(ended) = watch(peer.lane(lane), shared.settings.limits.idle).await;
+    let (ended, replacement) = tokio::select! {
+        Err(ended) = watch(peer.lane(lane), shared.settings.limits.idle) => (ended, None),
+        socket = replace_if_stalled(peer, lane) => (LinkError::Stalled, Some(socket)),
+    };
     peer.disconnected(shared, lane).await;
     shared.quiet.trace(format!("{id} {lane} {ended}"), |more| {
         tracing::warn!(peer = %id, %lane, "lost the connection to the peer: {ended}{more}");
     });
     peer.counters.set_trouble(Some(ended));
+    replacement
+}
+
+/// Returns a new socket as soon as the peer answers it while the current connection is stalled.
+async fn replace_if_stalled(peer: &Peer, lane: Lane) -> TcpStream {
+    loop {
+        peer.lane(lane).stalled.notified().await;
+        if let Ok(socket) = connect(&peer.address(), peer.knows_us_at.get()).await
+            && peer.lane(lane).is_stalled(lane)
+        {
+            return socket;
+        }
+    }
 }
 
 /// Watches a connection until it ends. Returns the reason.

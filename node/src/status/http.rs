@@ -15,12 +15,11 @@ mod pages;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::{Duration, Instant};
 
 use config::validate::Cidr;
-use monitoring::status::{LAG_SLOTS_MAX, Member};
+use monitoring::status::Member;
 use monitoring::timeline::History;
 use tokio::net::TcpListener;
 
@@ -31,8 +30,6 @@ use store::commands::split_address;
 
 /// A client must send the head of a request within this time after it has connected.
 pub const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// After this time without a new status, `/healthz` reports that the event loop has stopped.
-const SILENCE_MS_MAX: u64 = 2_000;
 /// Maximum number of connections from known addresses. A further one replaces an older one.
 const CONNECTIONS_MAX: usize = 64;
 /// Like `CONNECTIONS_MAX`, for unknown addresses. They cannot take the places of Prometheus.
@@ -215,21 +212,15 @@ impl Pages {
     }
 
     fn healthz(&self) -> Answer {
-        match self.latest_status.newest() {
-            Err(loading) => Answer::plain(200, format!("ok: {loading}\n")),
-            Ok(status) if status.age_ms > SILENCE_MS_MAX => {
-                let text = format!("the event loop has not run for {} ms\n", status.age_ms);
-                Answer::plain(503, text)
-            }
-            Ok(_) => Answer::plain(200, "ok\n"),
+        match (self.latest_status.check_age(), self.latest_status.published()) {
+            (Err(reason), _) => Answer::plain(503, reason + "\n"),
+            (Ok(()), None) => Answer::plain(200, format!("ok: {}\n", self.latest_status.loading())),
+            (Ok(()), Some(_)) => Answer::plain(200, "ok\n"),
         }
     }
 
     fn readyz(&self) -> Answer {
-        if self.latest_status.is_stopping.load(Relaxed) {
-            return Answer::plain(503, "not ready: this node is stopping\n");
-        }
-        match self.latest_status.newest().and_then(|status| status.readiness(LAG_SLOTS_MAX)) {
+        match self.latest_status.check_service() {
             Ok(()) => Answer::plain(200, "ready\n"),
             Err(reason) => Answer::plain(503, format!("not ready: {reason}\n")),
         }
@@ -253,7 +244,7 @@ const PAGES: &str = "/         the whole cluster, for people\n\
                      /cluster  the whole cluster as JSON\n\
                      /status   this node as JSON\n\
                      /healthz  200 while the event loop runs, with or without a leader\n\
-                     /readyz   200 while requests to this node are likely to succeed\n";
+                     /readyz   200 while this node serves clients\n";
 
 /// Looks up the addresses of new members within a second, and of all members again every minute.
 async fn follow_members(pages: Arc<Pages>) {
@@ -344,15 +335,6 @@ mod tests {
             can_accept: true,
             ..NodeStatus::default()
         }
-    }
-
-    #[test]
-    fn stopping_node_is_healthy_but_not_ready() {
-        let pages = pages(&[]);
-        pages.latest_status.store(ready());
-        assert_eq!(pages.readyz().status, 200);
-        pages.latest_status.is_stopping.store(true, Relaxed);
-        assert_eq!((pages.healthz().status, pages.readyz().status), (200, 503));
     }
 
     #[test]
@@ -499,11 +481,12 @@ mod tests {
     #[test]
     fn without_a_leader_a_node_is_healthy_and_not_ready() {
         let pages = pages(&[]);
-        pages.latest_status.store(NodeStatus { leader: None, ..ready() });
+        let cannot_serve = Some("this node reaches no leader".to_owned());
+        pages.latest_status.store(NodeStatus { cannot_serve, ..ready() });
         assert_eq!(ask(&pages, STRANGER, "GET", "/healthz"), (200, "ok\n".into()));
         let (code, text) = ask(&pages, STRANGER, "GET", "/readyz");
         assert_eq!(code, 503);
-        assert_eq!(text, "not ready: no leader known (0 of 0 peers connected)\n");
+        assert_eq!(text, "not ready: this node reaches no leader\n");
     }
 
     /// PITFALLS 87: the event loop has stopped, but the process still runs. `/healthz` must report
@@ -512,7 +495,7 @@ mod tests {
     fn a_core_that_stopped_publishing_is_unhealthy() {
         let pages = pages(&[]);
         pages.latest_status.store(ready());
-        std::thread::sleep(Duration::from_millis(SILENCE_MS_MAX + 10));
+        std::thread::sleep(Duration::from_millis(latest_status::SILENCE_MS_MAX as u64 + 10));
         let (code, text) = ask(&pages, STRANGER, "GET", "/healthz");
         assert_eq!(code, 503);
         assert!(text.starts_with("the event loop has not run for "), "{text}");

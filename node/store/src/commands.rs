@@ -57,6 +57,7 @@ pub use cluster::{moved, split_address};
 pub use execute::reply_is_too_long;
 pub use once::once_number;
 pub use pubsub::SubscriberUpdate;
+pub use sentinel::switch_master_texts;
 pub use transaction::{Answered, Transaction, Watch};
 
 use crate::resp::{Command, Reply, ReplyWriter};

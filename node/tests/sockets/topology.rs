@@ -43,7 +43,7 @@ fn follower_serves_plain_cluster_and_sentinel_clients_at_one_port() {
     }
 
     others.iter().for_each(|id| cluster.nodes[*id as usize - 1] = None);
-    until("this node as the master", || master() == named(follower));
+    until("no master", || master() == "*-1\r\n");
 }
 
 /// Libraries load a script once, call it in transactions, and ask for a replica after they take a lock.

@@ -64,6 +64,11 @@ impl Replica {
         }
     }
 
+    /// True if this node reaches, in both directions, a quorum of voters that can accept proposals.
+    pub fn reaches_quorum(&self, now: Now) -> bool {
+        self.election.is_quorum_connected(now.mono_us, &self.configuration)
+    }
+
     /// True if the leader should propose only requests that free disk space. This is so if its own
     /// disk is nearly full, or if it has no quorum without nodes whose disks are nearly full.
     /// Requests that add data might never be chosen, and would block all later ones.

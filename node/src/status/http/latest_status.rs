@@ -1,7 +1,6 @@
 //! The newest status of the node. Other threads hold its lock only to copy one pointer.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use monitoring::status::NodeStatus;
@@ -9,21 +8,22 @@ use tokio::sync::watch;
 
 use crate::status::metrics::Metrics;
 
+/// After this time without a new status, the event loop counts as stopped.
+pub(super) const SILENCE_MS_MAX: u128 = 2_000;
+
 pub struct LatestStatus {
     pub metrics: Arc<Metrics>,
     pub started: Instant,
     newest: watch::Sender<Option<(Instant, Arc<NodeStatus>)>>,
-    /// Set when the node begins a planned stop. From then on, the page `/readyz` fails.
-    pub is_stopping: AtomicBool,
 }
 
 impl LatestStatus {
     pub fn new(metrics: Arc<Metrics>) -> LatestStatus {
-        let (newest, is_stopping) = Default::default();
-        LatestStatus { metrics, started: Instant::now(), newest, is_stopping }
+        LatestStatus { metrics, started: Instant::now(), newest: Default::default() }
     }
 
-    /// Stores a new status. The consensus thread calls this every 100 ms, and if the leader changes.
+    /// Stores a new status. The consensus thread calls this every 100 ms, and if the leader or the
+    /// verdict changes.
     pub fn store(&self, status: NodeStatus) {
         self.newest.send_replace(Some((Instant::now(), Arc::new(status))));
     }
@@ -37,6 +37,23 @@ impl LatestStatus {
         let (stored, status) = self.newest.borrow().clone().ok_or_else(|| self.loading())?;
         let age_ms = stored.elapsed().as_millis() as u64;
         Ok(NodeStatus { age_ms, ..NodeStatus::clone(&status) })
+    }
+
+    /// Returns an error if the event loop has published a status before, but no longer does.
+    pub fn check_age(&self) -> Result<(), String> {
+        match self.newest.borrow().as_ref().map(|(stored, _)| stored.elapsed().as_millis()) {
+            Some(age_ms) if age_ms > SILENCE_MS_MAX => {
+                Err(format!("the event loop has not run for {age_ms} ms"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns an error with the reason if new clients should not use this node.
+    pub fn check_service(&self) -> Result<(), String> {
+        self.check_age()?;
+        let status = self.published().ok_or_else(|| self.loading())?;
+        status.cannot_serve.clone().map_or(Ok(()), Err)
     }
 
     pub fn loading(&self) -> String {

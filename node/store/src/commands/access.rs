@@ -58,8 +58,8 @@ pub fn authenticate(
 /// Returns an error if the user of this connection is not allowed to run this command.
 pub fn authorize(connection: &ConnectionState, spec: &Spec) -> Result<(), Reply> {
     let role = match &connection.identity {
-        Some(identity) => identity.role,
-        None if spec.serves_strangers => return Ok(()),
+        Some(identity) => Some(identity.role),
+        None if spec.serves_strangers => None,
         None => return Err(Reply::error("NOAUTH Authentication required.")),
     };
     if connection.expects_only_messages() && !spec.serves_subscribers {
@@ -75,7 +75,7 @@ pub fn authorize(connection: &ConnectionState, spec: &Spec) -> Result<(), Reply>
             "ERR a monitor cannot run '{name}': open another connection"
         )));
     }
-    if role == UserRole::Ro && (spec.is_write() || spec.needs_writer) {
+    if role == Some(UserRole::Ro) && (spec.is_write() || spec.needs_writer) {
         return Err(Reply::error(format!(
             "NOPERM this user has no permissions to run the '{}' command",
             spec.name

@@ -120,7 +120,8 @@ fn myid(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Repl
 
 fn info(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let cluster = context.server.cluster();
-    let state = if cluster.leader.is_some() { "ok" } else { "fail" };
+    let is_usable = cluster.member(cluster.own_id).is_some_and(|own| own.reachable);
+    let state = if cluster.leader.is_some() && is_usable { "ok" } else { "fail" };
     let known = cluster.members.len();
     let round = cluster.round;
     Ok(Reply::Verbatim(format!(

@@ -1,6 +1,6 @@
 //! The `SENTINEL` command, which gives clients the address of the master. The master is the leader.
-//! If the leader cannot be reached, the master is this node, because every node serves all
-//! commands.
+//! During an election, the master is this node, because every node serves all commands. A node that is
+//! cut off names no master, so that the client asks the next node.
 
 use super::cluster::node_name;
 use crate::resp::Reply;
@@ -33,11 +33,19 @@ fn check_name<'a>(cluster: &'a ClusterView, name: &[u8]) -> Result<&'a str, Repl
     known.ok_or(Reply::error(NO_SUCH_MASTER))
 }
 
-/// Returns the node to which clients should connect. Returns `None` if this node is no member and
-/// reaches no leader.
+/// Returns the node to which clients should connect.
 fn serving(cluster: &ClusterView) -> Option<&MemberView> {
-    let leader = cluster.leader.and_then(|id| cluster.member(id));
-    leader.filter(|leader| leader.reachable).or(cluster.member(cluster.own_id))
+    let candidates = cluster.leader.into_iter().chain([cluster.own_id]);
+    candidates.filter_map(|id| cluster.member(id)).find(|member| member.reachable)
+}
+
+/// Returns the texts of `+switch-master` for a change of the leader: one for each name of the master.
+pub fn switch_master_texts(cluster: &ClusterView, former_id: u32, new_id: u32) -> Vec<String> {
+    let Some(new) = cluster.member(new_id) else { return Vec::new() };
+    // The former leader may have been removed. Clients use only the new address.
+    let former = cluster.member(former_id).unwrap_or(new);
+    let addresses = format!("{} {} {} {}", former.host, former.port, new.host, new.port);
+    names(cluster).into_iter().map(|name| format!("{name} {addresses}")).collect()
 }
 
 fn others(cluster: &ClusterView) -> impl Iterator<Item = &MemberView> {

@@ -48,6 +48,7 @@ fn the_shortest_call_is_validated() {
 fn strangers_may_run_only_a_few_commands() {
     let open = with_subcommands().filter(|spec| spec.serves_strangers).map(|spec| spec.name);
     let open: Vec<_> = open.filter(|name| !name.starts_with("sentinel|")).collect();
-    let expected = ["auth", "client|setinfo", "client|setname", "hello", "ping", "quit", "reset"];
-    assert_eq!(open, expected);
+    let expected = "auth client|setinfo client|setname hello ping psubscribe punsubscribe quit reset \
+                    subscribe unsubscribe";
+    assert_eq!(open.join(" "), expected);
 }

@@ -112,7 +112,8 @@ pub struct MemberView {
     /// Port for clients.
     pub port: u16,
     pub peer_port: u16,
-    /// Whether this node currently receives messages from the member, or is the member.
+    /// Whether this node currently receives messages from the member. For this node itself: whether
+    /// clients should use it.
     pub reachable: bool,
 }
 
@@ -123,7 +124,8 @@ pub struct ClusterView {
     pub uuid: String,
     pub name: String,
     pub own_id: u32,
-    /// The leader or the last known leader is the first one. The others are sorted by id.
+    /// The leader or the last known leader is the first one. The others are sorted by id. But this node is
+    /// the last one if clients should not use it.
     pub members: Vec<MemberView>,
     /// `None` if there is no leader now.
     pub leader: Option<u32>,

@@ -1,0 +1,70 @@
+//! Decides whether this node can serve its clients. Requests, `/readyz`, `SENTINEL` and `CLUSTER` all
+//! follow this one verdict, the [`Service`].
+
+use monitoring::status::LAG_SLOTS_MAX;
+use paxos::{Now, Slot};
+use rules::required;
+
+use super::Consensus;
+use crate::exchange::Service;
+
+/// A node without a leader expects one for this long. The leadership moves earlier if only the link to
+/// the leader is down.
+const ELECTION_US_MAX: u64 = 5_000_000;
+/// A follower may always lag by this time, even if `hold_ms` is short.
+const LAG_US_MIN: u64 = 1_000_000;
+
+/// Measures the lag of a follower as a time, because a few slots can hold hundreds of megabytes.
+#[derive(Debug, Default)]
+pub(super) struct Lag {
+    /// The first unchosen slot of the leader, and when this node has heard of it.
+    goal: Option<(Slot, u64)>,
+    /// This node has all slots that were chosen at this time. `None` until it has caught up once.
+    current_at_us: Option<u64>,
+    is_too_long: bool,
+}
+
+impl Lag {
+    fn check_goal(&mut self, first_missing: Slot) {
+        if let Some((_, heard_us)) = self.goal.take_if(|(slot, _)| *slot <= first_missing) {
+            self.current_at_us = Some(heard_us);
+        }
+    }
+}
+
+impl Consensus {
+    pub(super) fn measure_lag(&mut self, now: Now) {
+        let (lag, of_leader) = (&mut self.lag, self.replica.leader_first_unchosen());
+        lag.check_goal(self.log.next);
+        if lag.goal.is_none() && self.replica.is_heard_by_leader(now) {
+            lag.goal = Some((of_leader, now.mono_us));
+            lag.check_goal(self.log.next);
+        }
+        // A read needs about as long as the lag, and must end well within `hold_ms`.
+        let lag_us_max = LAG_US_MIN.max(self.behaviour.hold_ms * 1_000 / 2);
+        // With a full disk, this node may have no space even for one missing entry.
+        let lag_slots_max = if self.data_limit.own_disk_is_full { 0 } else { LAG_SLOTS_MAX };
+        lag.is_too_long = lag.current_at_us.is_none_or(|at_us| now.mono_us > at_us + lag_us_max)
+            || of_leader.0 > self.replica.first_unchosen().0 + lag_slots_max;
+    }
+
+    pub(super) fn service(&self, now: Now) -> Service {
+        let me = self.replica.id();
+        // A write to a leader that does not hear this node would leave its client in doubt.
+        let has_leader = self.replica.happy_with(now).is_some_and(|leader| leader != me)
+            && required!(UnheardNodeDoesNotServe, self.replica.is_heard_by_leader(now));
+        match self.serving_leader(now) {
+            Some(leader) if leader.node == me => Service::Leads,
+            _ if self.configuration().removed.contains(&me) => Service::Removed,
+            _ if !has_leader && self.expects_leader(now) => Service::Electing,
+            _ if !has_leader => Service::NoLeader,
+            _ if self.data_limit.is_stuck_on_full_disk => Service::DiskIsFull,
+            Some(_) if !self.lag.is_too_long => Service::Follows,
+            _ => Service::Behind,
+        }
+    }
+
+    fn expects_leader(&self, now: Now) -> bool {
+        now.mono_us < self.served_us + ELECTION_US_MAX && self.replica.reaches_quorum(now)
+    }
+}
