@@ -42,7 +42,8 @@ pub struct Target {
 impl Target {
     /// Returns a target for a cluster without authentication.
     pub fn open(nodes: Vec<String>) -> Target {
-        Target { nodes, redirects: None, credentials: None, patience: Duration::from_secs(5) }
+        // This is longer than the default of `hold_ms`, so that a refusal arrives in time.
+        Target { nodes, redirects: None, credentials: None, patience: Duration::from_secs(6) }
     }
 }
 
