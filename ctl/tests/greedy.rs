@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
-use crate::local_cluster::{SOON, admin, as_by_default, start, until};
+use crate::local_cluster::{SOON, admin, as_by_default, start};
 use bench::greedy::{self, KINDS};
 use config::Behaviour;
-use ctl::local::last_lines;
 use proof::connection::Connection;
 use proof::resp::Reply;
 

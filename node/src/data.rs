@@ -280,9 +280,8 @@ impl Data {
         self.refuse_overdue(now, self.behaviour.hold_ms * 1_000);
         let has_waiting = self.has_listeners() || self.messages.has_strangers();
         if has_waiting && now.mono_us > self.served_us + self.patience_us() {
-            let because = "this node has lost the contact to the cluster";
-            self.unblock_all(because);
-            self.close_subscribers(because);
+            self.close_sleepers();
+            self.close_subscribers("this node has lost the contact to the cluster");
         }
         if let Some(spare_bytes) = spare_bytes {
             // The limit always leaves enough memory for the longest command and its reply.

@@ -30,7 +30,7 @@ pub struct Args {
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 /// Maximum time to wait for a reply. A node without a leader returns an error earlier.
-const REPLY_WITHIN: Duration = Duration::from_secs(10);
+const REPLY_WITHIN: Duration = Duration::from_secs(15);
 /// Enough for the longest value, and for a million keys. An attacker may control the node.
 const REPLY_BYTES_MAX: usize = 16 << 20;
 

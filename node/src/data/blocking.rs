@@ -228,10 +228,12 @@ impl Data {
         self.forget_answered_waiters();
     }
 
-    /// Gives all sleeping commands an error that tells their clients to try another node.
-    pub fn unblock_all(&mut self, because: &str) {
+    /// Closes the connections of all sleeping commands. All libraries then connect again, but an error
+    /// would end the workers of Celery and RQ.
+    pub fn close_sleepers(&mut self) {
         while let Some((_, id)) = self.waiters.first_deadline() {
-            self.unblock(id, &Reply::error(format!("UNBLOCKED {because}: use another node")));
+            self.forget_waiter(id);
+            self.clients.close_after_ready_replies(id);
         }
     }
 }

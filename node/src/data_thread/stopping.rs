@@ -35,7 +35,7 @@ impl DataThread {
             // The clients then know that these requests were not executed.
             self.data.refuse_unsent(now);
         }
-        self.data.unblock_all("this node stops");
+        self.data.close_sleepers();
         let clients = &mut self.data.clients;
         for (id, socket) in &self.connections.sockets {
             if closing_us >= NEXT_REQUEST_US || clients.get(*id).is_some_and(Client::has_pending) {

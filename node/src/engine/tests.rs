@@ -59,7 +59,7 @@ impl TestNode {
     }
 
     fn seeded(voters: u32, seed: u64) -> TestNode {
-        let behaviour = config::Behaviour::default();
+        let behaviour = config::Behaviour { hold_ms: 1_000, ..Default::default() };
         let members = (1..=voters).map(|id| {
             let client_address = format!("10.0.0.{id}:7379");
             (NodeId(id), Member { client_address, ..Member::default() })

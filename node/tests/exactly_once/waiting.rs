@@ -167,7 +167,7 @@ fn isolated_node_sends_its_waiters_and_subscribers_away() {
     cluster.wait(4_000);
     assert_eq!(cluster.replies(follower, worker), "");
     cluster.wait(2_000);
-    assert!(cluster.replies(follower, worker).starts_with("-UNBLOCKED"));
+    assert!(cluster.is_closing(follower, worker));
     assert!(cluster.is_closing(follower, subscriber));
     cluster.wait(30_000);
     assert_eq!(tell(&mut cluster, leader, "PUBSUB NUMPAT; PUBLISH news 1"), ":0 :0");
