@@ -12,6 +12,7 @@
 //!   client gets an error, which means that the request was not executed (`held_requests.rs`).
 //! - A command such as `BLPOP` sleeps until a log entry changes its key (`blocking.rs`). Subscribers get
 //!   the messages of each log entry (`messages.rs`).
+//! - Clients that cache replies are told when their keys change (`tracking.rs`).
 
 mod apply;
 mod batching;
@@ -21,8 +22,10 @@ mod confirmed_reads;
 mod held_requests;
 mod messages;
 mod monitors;
+mod name_index;
 mod reads;
 mod requests;
+mod tracking;
 pub mod transactions;
 
 use config::Behaviour;
@@ -36,6 +39,7 @@ pub use self::confirmed_reads::{LongRead, ServedRead};
 use self::messages::Messages;
 use self::monitors::Monitors;
 use self::reads::{PendingReads, ReadPath, WaitingRead};
+use self::tracking::Trackers;
 use crate::exchange::{Event, Report, Standing, ToConsensus, ToData};
 use store::Store;
 use store::resp::ReplyWriter;
@@ -99,6 +103,7 @@ pub struct Data {
     waiters: Waiters,
     touched_keys: TouchedKeys,
     messages: Messages,
+    trackers: Trackers,
     /// When this node has last been able to serve its clients.
     served_us: u64,
     /// See [`Report::has_listeners`].
@@ -129,6 +134,7 @@ impl Data {
             waiters: Waiters::default(),
             touched_keys: TouchedKeys::default(),
             messages: Messages::default(),
+            trackers: Trackers::default(),
             served_us: 0,
             listens_until_us: 0,
             behaviour,
@@ -147,6 +153,7 @@ impl Data {
             self.reads.forget(id);
         }
         self.forget_waiter(id);
+        self.update_tracker(id);
         if client.subscribed_bytes > 0 && !self.batches.has_update_of(id) {
             self.unsubscribe_all(id);
         }
@@ -154,7 +161,7 @@ impl Data {
 
     /// Whether clients wait for the writes of other nodes.
     fn has_listeners(&self) -> bool {
-        self.waiters.has_queues() || self.messages.has_subscribers()
+        self.waiters.has_queues() || self.messages.has_subscribers() || !self.trackers.is_empty()
     }
 
     pub fn first_unapplied(&self) -> Slot {

@@ -182,7 +182,8 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let (peer, http) = (config.listen.peer, config.listen.http);
     tracing::info!(name = config.name, id = config.id, %client, %peer, %http, "node started");
     let (mailboxes, orders) = Mailboxes::new(wake);
-    let Engine { consensus, data } = engine;
+    let Engine { consensus, mut data } = engine;
+    data.clients.use_ids_of(config.id);
     let of_data = data_thread::Setup {
         data,
         behaviour: config.behaviour.clone(),

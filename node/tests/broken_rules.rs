@@ -10,7 +10,9 @@
 mod caught;
 
 #[cfg(feature = "mutants")]
-use crate::exactly_once::{self, forwarding, full, held, order, pace, time};
+use crate::exactly_once::tracking::caches;
+#[cfg(feature = "mutants")]
+use crate::exactly_once::{self, forwarding, full, held, order, pace, time, tracking};
 #[cfg(feature = "mutants")]
 use crate::{follower_reads, rules};
 #[cfg(feature = "mutants")]
@@ -31,6 +33,13 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     HeartbeatIsStampedBeforeSending: time::heartbeat_gets_its_timestamp_before_it_is_sent,
     ReadWaitsForEarlierWrites: exactly_once::pipeline_sees_its_own_writes_and_gets_replies_in_order,
     RequestWaitsForQueuedSelect: exactly_once::request_behind_a_queued_select_uses_the_new_database,
+    ReadInBatchIsTracked: caches::caches_equal_the_store_when_writes_and_faults_have_ended,
+    ReadInWriteIsTracked: caches::caches_equal_the_store_when_writes_and_faults_have_ended,
+    OldReplyIsInvalidated: caches::caches_equal_the_store_when_writes_and_faults_have_ended,
+    MessageFollowsEarlierReplies:
+        tracking::invalidation_follows_the_replies_that_wait_behind_a_write,
+    TrackerThatMissesWritesIsClosed:
+        caches::caches_equal_the_store_when_writes_and_faults_have_ended,
     TrimStopsAtSecondSnapshot: rules::damaged_newest_snapshot_loses_no_slot,
     OfferedSumIsVerified: rules::received_file_that_differs_from_the_offer_is_not_installed,
     FailedSyncIsReported: rules::data_of_a_failed_sync_is_never_reported_as_durable,

@@ -10,6 +10,7 @@ pub(crate) mod order;
 pub(crate) mod pace;
 mod skipped;
 pub(crate) mod time;
+pub(crate) mod tracking;
 mod waiting;
 
 use cluster::Cluster;

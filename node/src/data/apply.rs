@@ -6,7 +6,7 @@ use rules::rule;
 
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind};
-use super::clients::{OUT_BYTES_REFUSE, OwnedCommand, RequestId};
+use super::clients::{ClientId, OUT_BYTES_REFUSE, OwnedCommand, RequestId};
 use super::requests::DISK_IS_FULL;
 use crate::exchange::ValidEntry;
 use crate::log::batch::{Batch, LoggedCommand};
@@ -14,7 +14,7 @@ use crate::os::crash;
 use store::activity::Caller;
 use store::commands::{SubscriberUpdate, Transaction};
 use store::resp::Reply;
-use store::{Applying, Reading, STEPS_MAX};
+use store::{Applying, Reading, Recording, STEPS_MAX};
 
 /// The reply to a read that is not executed, because there are too many unread replies.
 const TOO_LONG: &str =
@@ -35,16 +35,47 @@ impl Data {
             self.store.set_behind_ms(head.behind_ms);
             self.store.set_limits(head.limits);
             self.store.mark_time(applying);
+            self.note_changed_keys(None);
             for (batch, is_awaited) in batches {
                 let requests = if is_awaited { self.take_executed(now) } else { Vec::new() };
                 self.apply_batch(applying, &batch, requests);
             }
             self.note_changed_keys(None);
-            self.clients.activity.totals.expired_keys += self.store.take_expired_count();
+            self.count_expired_keys();
         }
         self.first_unapplied = slot.next();
         self.reads.confirmed.retry_past_deadline();
         self.to_consensus.states.push((slot, self.store.state_hash()));
+    }
+
+    /// Returns how many expired keys the store has removed since the last call.
+    pub(super) fn count_expired_keys(&mut self) -> u64 {
+        let count = self.store.take_expired_count();
+        self.clients.activity.totals.expired_keys += count;
+        count
+    }
+
+    /// Lets the store record as much about changed keys as the clients of this node need.
+    pub(super) fn choose_recording(&mut self) {
+        self.store.record_changed_keys(
+            match (self.trackers.is_empty(), self.waiters.has_queues()) {
+                (false, _) => Recording::IdsAndNames,
+                (true, true) => Recording::Ids,
+                (true, false) => Recording::Nothing,
+            },
+        );
+    }
+
+    /// Call this after each command of a log entry. `client` has sent it, if it is a client of this node.
+    fn note_changed_keys(&mut self, client: Option<ClientId>) {
+        let Some(changed) = self.store.take_changed_keys() else { return };
+        if !self.trackers.is_empty() {
+            self.invalidate(&changed, client);
+        }
+        if self.waiters.has_queues() {
+            self.touch_queues(&changed, client);
+        }
+        self.choose_recording();
     }
 
     /// Executes the commands of a batch, and the reads between them.
@@ -97,7 +128,11 @@ impl Data {
             RequestKind::Exec(exec) => Some(&exec.queue),
             _ => None,
         });
-        let (log, reply) = (self.clients.activity.call_log(), &mut self.reply);
+        let mut log = match &request {
+            Some(request) => self.call_log_for(request.id),
+            None => self.clients.activity.call_log(),
+        };
+        let reply = &mut self.reply;
         reply.restart(mode.protocol, room_bytes);
         // The leader has refused a command without arguments.
         match (command.is_empty(), exec) {
@@ -112,6 +147,7 @@ impl Data {
         let Some(id) = id.filter(|id| self.clients.get(id.client_id).is_some()) else {
             return self.clients.activity.add(log, Caller::Node(from.0));
         };
+        let read_keys = log.take_read_keys();
         self.clients.executed(id.client_id, log);
         if let Some(client) = self.clients.get_mut(id.client_id) {
             client.last_write_slot = applying.slot;
@@ -125,6 +161,9 @@ impl Data {
             self.clients.complete_or_close(id, &mut reply);
         }
         self.reply = reply;
+        if let Some(keys) = rule!(ReadInWriteIsTracked, read_keys) {
+            self.track(id.client_id, &keys, self.first_unapplied);
+        }
     }
 
     fn read_in_batch(&mut self, applying: Applying, id: RequestId, read: &OwnedCommand) {
@@ -136,12 +175,16 @@ impl Data {
         let mode = client.mode(id.sequence);
         let reading = Reading { clock_ms: applying.time_ms, seed: self.random.next_u64() };
         self.reply.restart(mode.protocol, self.store.reply_bytes_max());
-        let log = self.clients.activity.call_log();
+        let mut log = self.call_log_for(id);
         self.store
             .read_command(reading, (mode.db, read.call().command), STEPS_MAX, &log, &mut self.reply)
             .expect("no key is past its deadline by log time");
+        let read_keys = log.take_read_keys();
         self.clients.executed(id.client_id, log);
         self.counts.reads_served += 1;
         self.clients.complete_written(id, &mut self.reply);
+        if let Some(keys) = rule!(ReadInBatchIsTracked, read_keys) {
+            self.track(id.client_id, &keys, self.first_unapplied);
+        }
     }
 }

@@ -13,9 +13,9 @@ mod waiters;
 
 use std::collections::BTreeMap;
 
-use store::KeyId;
 use store::commands::{BlockingCall, Spec};
 use store::resp::{Reply, ReplyWriter};
+use store::{KeyId, KeyList};
 
 pub(super) use self::waiters::Waiters;
 use super::Data;
@@ -86,10 +86,8 @@ impl Data {
     /// Returns the command from now on.
     pub(super) fn join_queues(&mut self, id: RequestId) -> Option<OwnedCommand> {
         if !self.waiters.get(id)?.is_in_queues() {
-            if !self.waiters.has_queues() {
-                self.store.record_changed_keys(true);
-            }
             self.waiters.enqueue(id.client_id, &self.store);
+            self.choose_recording();
         }
         self.waiters.get(id).map(|waiter| waiter.command.clone())
     }
@@ -134,22 +132,18 @@ impl Data {
         self.clients.set_blocked(id, true);
     }
 
-    /// Call this after each command of a log entry. `client` has sent it, if it is a client of this node.
-    pub(super) fn note_changed_keys(&mut self, client: Option<ClientId>) {
-        if !self.waiters.has_queues() {
-            return self.store.record_changed_keys(false);
-        }
+    /// Notes the keys that a command has changed. `client` has sent it, if it is a client of this node.
+    pub(super) fn touch_queues(&mut self, changed: &KeyList, client: Option<ClientId>) {
         // If a woken `BLMOVE` fills another list, the first pusher has caused that too.
         let woken = client.and_then(|id| self.waiters.of_client(id));
         let cause = woken.and_then(|waiter| waiter.cause).or(client);
-        let changed = self.store.take_changed_keys();
-        let all = if changed.are_all { self.waiters.all_keys() } else { Default::default() };
-        self.touched_keys.extend(changed.keys.into_iter().chain(all).map(|key| (key, cause)));
+        let all = if changed.are_all() { self.waiters.all_keys() } else { Default::default() };
+        self.touched_keys.extend(changed.ids().chain(all).map(|key| (key, cause)));
     }
 
     /// Call this when a snapshot has replaced the store.
     pub(super) fn look_at_all_keys(&mut self) {
-        self.store.record_changed_keys(self.waiters.has_queues());
+        self.choose_recording();
         self.touched_keys.extend(self.waiters.all_keys().into_iter().map(|key| (key, None)));
     }
 

@@ -86,6 +86,8 @@ pub struct Client {
     pub watches: Watches,
     /// The memory of its subscriptions.
     pub(super) subscribed_bytes: usize,
+    /// The memory of the keys and prefixes that it tracks.
+    pub(super) tracked_bytes: usize,
     /// The unanswered request of [`Clients::await_alone`].
     alone: Option<Sequence>,
     /// Slot of the client's last write; 0 before its first write.
@@ -203,6 +205,12 @@ impl Clients {
 
     pub(super) fn selected_db(&self, id: ClientId) -> u8 {
         self.get(id).map_or(0, |client| client.connection.db)
+    }
+
+    /// Gives this node its own range of ids. So the id of a connection to another node, as in `CLIENT
+    /// TRACKING ON REDIRECT`, does not name a connection here.
+    pub fn use_ids_of(&mut self, node: u32) {
+        self.next_id = u64::from(node) * 1_000_000_000;
     }
 
     pub fn open(&mut self, make: impl FnOnce(u64) -> ConnectionState) -> ClientId {

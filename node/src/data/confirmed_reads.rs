@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 
+use paxos::Slot;
 use rand::RngCore;
 use rustc_hash::FxHashMap;
 
@@ -212,7 +213,7 @@ impl Data {
         }
         let bytes_max =
             if self.clients.is_at_limit() { SHORT_REPLY_BYTES } else { SHORT_BYTES_MAX };
-        let (log, reply) = (self.clients.activity.call_log(), &mut self.reply);
+        let (log, reply) = (self.call_log_for(read.id), &mut self.reply);
         reply.restart(mode.protocol, bytes_max);
         let steps =
             self.store.read_command(reading, (mode.db, command), SHORT_STEPS_MAX, &log, reply)?;
@@ -221,16 +222,27 @@ impl Data {
         }
         let steps = steps + reply.len_bytes() / STEP_REPLY_BYTES;
         let mut reply = std::mem::take(&mut self.reply);
-        self.answer_read(read, log, &mut reply);
+        self.answer_read(read, self.first_unapplied, log, &mut reply);
         self.reply = reply;
         Ok(steps)
     }
 
-    fn answer_read(&mut self, read: &WaitingRead, log: CallLog, reply: &mut ReplyWriter) {
+    /// The read has seen the slots below `below`.
+    fn answer_read(
+        &mut self,
+        read: &WaitingRead,
+        below: Slot,
+        mut log: CallLog,
+        reply: &mut ReplyWriter,
+    ) {
         if !self.sleeps_after(read.id, reply) {
+            let read_keys = log.take_read_keys();
             self.counts.add_read(read.path);
             self.clients.executed(read.id.client_id, log);
             self.clients.complete_written(read.id, reply);
+            if let Some(keys) = read_keys {
+                self.track(read.id.client_id, &keys, below);
+            }
         }
     }
 
@@ -246,10 +258,10 @@ impl Data {
             }
             confirmed.serving = Some(id);
             let mode = self.clients.get(id)?.mode(read.id.sequence);
-            let (command, clock_ms) = (read.command.clone(), read.clock_ms);
+            let (request, command, clock_ms) = (read.id, read.command.clone(), read.clock_ms);
             self.reads.long_began = self.first_unapplied;
             let (store, reading) = (self.store.clone(), self.reading(clock_ms));
-            let log = self.clients.activity.call_log();
+            let log = self.call_log_for(request);
             let bytes_max = match self.behaviour.clients_bytes_max as usize {
                 0 => store.reply_bytes_max(),
                 clients_bytes_max => store.reply_bytes_max().min(clients_bytes_max),
@@ -266,7 +278,7 @@ impl Data {
         let mut reads = confirmed.reads.remove(&id).unwrap_or_default();
         let read = reads.pop_front().expect("a long read stays first in its connection");
         match served.0 {
-            Ok((mut reply, log)) => self.answer_read(&read, log, &mut reply),
+            Ok((mut reply, log)) => self.answer_read(&read, self.reads.long_began, log, &mut reply),
             Err(_) => {
                 reads.push_front(WaitingRead { retry_after: Some(self.reads.long_began), ..read });
             }

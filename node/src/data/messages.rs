@@ -13,14 +13,16 @@ mod subscribers;
 use std::collections::{BTreeSet, VecDeque};
 
 use paxos::NodeId;
+use rules::rule;
 use store::commands::{Handler, Spec, SubscriberUpdate, SubscriptionChange};
 use store::resp::{Command, Protocol, Reply, ReplyWriter, longer_than};
 use store::{Applying, Publication, Topic};
 
-use self::subscribers::{Subscribers, subscription_bytes};
+use self::subscribers::Subscribers;
 use super::Data;
 use super::batching::{BatchedRequest, LARGE_BYTES, RequestKind, Update, own_steps};
 use super::clients::{Call, ClientId, RequestId, Sequence, Stage, request_bytes};
+use super::name_index::{Name, entry_bytes};
 use crate::log::batch::Mode;
 use crate::status::metrics::Op;
 
@@ -33,7 +35,7 @@ const NOBODY: RequestId = RequestId { client_id: ClientId(0), sequence: Sequence
 pub(super) struct Messages {
     subscribers: Subscribers,
     /// Subscriptions of closed connections that the log still counts.
-    departed: VecDeque<(Topic, Vec<u8>)>,
+    departed: VecDeque<(Topic, Name)>,
     /// Increases whenever the node begins again with numbers of zero.
     epoch: u64,
     /// Whether the log has numbers of this epoch, or will have them after the updates in flight.
@@ -46,7 +48,7 @@ pub(super) struct Messages {
 
 impl Messages {
     pub(super) fn has_subscribers(&self) -> bool {
-        self.subscribers.clients().len() > 0
+        !self.subscribers.is_empty()
     }
 }
 
@@ -81,18 +83,18 @@ impl Data {
         change: SubscriptionChange,
     ) {
         let subscribers = &self.messages.subscribers;
-        let own = subscribers.of_client(id.client_id);
+        let index = subscribers.of(change.topic);
         let mut names = BTreeSet::new();
         if call.command.len() == 1 {
-            names.extend(own.into_iter().flat_map(|own| own.names(change.topic)));
+            names.extend(index.names_of(id.client_id));
         }
         // An update has fewer bytes than its subscriptions, so it fits into a command.
         let bytes_max = self.behaviour.command_bytes_max as usize;
-        let mut bytes = own.map_or(0, |own| own.bytes);
+        let mut bytes = subscribers.bytes_of(id.client_id);
         for name in call.command.words_after(1) {
-            let is_changed = subscribers.has(id.client_id, change.topic, name) != change.subscribes;
+            let is_changed = index.has(id.client_id, name) != change.subscribes;
             if is_changed && names.insert(name) && change.subscribes {
-                bytes += subscription_bytes(name);
+                bytes += entry_bytes(name);
             }
             if bytes > bytes_max {
                 let error = format!("ERR the subscriptions would be {}", longer_than(bytes_max));
@@ -184,8 +186,7 @@ impl Data {
         let mut confirmations = ReplyWriter::new(protocol.unwrap_or_default(), usize::MAX);
         let subscribers = &mut self.messages.subscribers;
         let mut confirm = |subscribers: &Subscribers, name: Option<&[u8]>| {
-            let counts = subscribers.of_client(client_id).map(|own| own.counts());
-            let [channels, patterns, shard_channels] = counts.unwrap_or_default();
+            let [channels, patterns, shard_channels] = subscribers.counts_of(client_id);
             confirmations.push(3);
             confirmations.bulk(call.spec.name);
             confirmations.bulk_or_null(name);
@@ -194,16 +195,15 @@ impl Data {
         };
         let mut all = Vec::new();
         if call.command.len() == 1 {
-            let own = subscribers.of_client(client_id).into_iter();
-            all.extend(own.flat_map(|own| own.names(topic)).map(<[u8]>::to_vec));
+            all.extend(subscribers.of(topic).names_of(client_id).map(<[u8]>::to_vec));
             if all.is_empty() {
                 confirm(subscribers, None);
             }
         }
         for name in call.command.words_after(1).chain(all.iter().map(Vec::as_slice)) {
             match subscribes {
-                true => subscribers.add(client_id, topic, name),
-                false => subscribers.remove(client_id, topic, name),
+                true => subscribers.of_mut(topic).add(client_id, name),
+                false => subscribers.of_mut(topic).remove(client_id, name),
             }
             confirm(subscribers, Some(name));
         }
@@ -213,21 +213,21 @@ impl Data {
     }
 
     fn count_subscriptions(&mut self, id: ClientId) {
-        let own = self.messages.subscribers.of_client(id);
+        let subscribers = &self.messages.subscribers;
         self.clients.update(id, |client| {
-            client.connection.subscription_counts = own.map(|own| own.counts()).unwrap_or_default();
-            client.subscribed_bytes = own.map_or(0, |own| own.bytes);
+            client.connection.subscription_counts = subscribers.counts_of(id);
+            client.subscribed_bytes = subscribers.bytes_of(id);
         });
     }
 
     /// Ends all subscriptions of a client without a reply, because it was closed or has sent `RESET`. If
     /// an update of the client is in flight, wait for it.
     pub(super) fn unsubscribe_all(&mut self, id: ClientId) {
-        let Some(own) = self.messages.subscribers.remove_client(id) else { return };
-        self.count_subscriptions(id);
         for topic in Topic::ALL {
-            self.messages.departed.extend(own.names(topic).map(|name| (topic, name.to_vec())));
+            let names = self.messages.subscribers.of_mut(topic).remove_client(id);
+            self.messages.departed.extend(names.into_iter().map(|name| (topic, name)));
         }
+        self.count_subscriptions(id);
     }
 
     /// Call this for each request of a batch that will not be applied here.
@@ -239,7 +239,8 @@ impl Data {
         }
     }
 
-    /// Closes all subscribers after the messages that they have got, and begins again with numbers of zero.
+    /// Closes all subscribers and trackers after the messages that they have got, and begins again with
+    /// numbers of zero.
     pub(super) fn close_subscribers(&mut self, because: &str) {
         let former = std::mem::take(&mut self.messages);
         let has_stale_numbers =
@@ -251,11 +252,16 @@ impl Data {
             in_flight_count,
             ..Messages::default()
         };
-        let count = subscribers.clients().len();
+        let mut closed = subscribers.clients();
+        closed.extend(rule!(TrackerThatMissesWritesIsClosed, self.take_trackers()));
+        let count = closed.len();
         if count > 0 {
-            tracing::warn!(count, "closed all subscribers, which could miss messages: {because}");
+            tracing::warn!(
+                count,
+                "closed all subscribers and tracking clients, which could miss messages: {because}"
+            );
         }
-        for id in subscribers.clients() {
+        for id in closed {
             self.clients.close_after_ready_replies(id);
         }
     }
@@ -277,7 +283,7 @@ impl Data {
             None => (message.topic, &message.channel[..]),
         };
         let (mut in_resp2, mut in_resp3) = (None, None);
-        for id in self.messages.subscribers.of_name(topic, name) {
+        for id in self.messages.subscribers.of(topic).clients_of(name) {
             if !self.clients.takes_unasked(id, message.channel.len() + message.payload.len()) {
                 continue;
             }

@@ -37,6 +37,7 @@ impl Data {
     ) -> Option<&'static Spec> {
         self.clients.set_time(now);
         let connection = &mut self.clients.get_mut(id)?.connection;
+        connection.last_command = "NULL";
         let allowed = commands::check(command).and_then(|spec| {
             connection.last_command = spec.name;
             connection.last_command_ms = now.wall_ms;

@@ -148,6 +148,9 @@ impl Data {
         if self.clients.get(id).is_some_and(|client| client.connection.is_monitor) {
             self.monitors.add(id, &mut self.clients);
         }
+        if spec.connection_effect != ConnectionEffect::None {
+            self.update_tracker(id);
+        }
         match spec.connection_effect {
             ConnectionEffect::Resets => {
                 self.unsubscribe_all(id);

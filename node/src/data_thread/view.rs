@@ -82,6 +82,7 @@ impl ServerView for NodeView<'_> {
             blocked_count: data.blocked_count(),
             subscriber_count,
             subscribed_names,
+            tracking: data.tracking_figures(),
             clients_bytes: data.clients.bytes(),
             clients_evicted: data.clients.evictions(),
             uptime: latest_status.started.elapsed(),

@@ -47,6 +47,7 @@ mod sorted_set;
 mod stream;
 mod string;
 mod timeout;
+mod tracking;
 mod transaction;
 
 use std::sync::LazyLock;
@@ -63,8 +64,8 @@ use crate::resp::{Command, Reply, ReplyWriter};
 use crate::spec::{Access, shown, wrong_number_of_arguments};
 pub use crate::spec::{
     AuthenticatedUser, ClusterView, CommandContext, ConnectionEffect, ConnectionState, Handler,
-    MemberView, ServerFigures, ServerView, Spec, SubscriptionChange, TransactionStep, User,
-    database,
+    MemberView, ServerFigures, ServerView, Spec, SubscriptionChange, Tracking, TrackingFigures,
+    TrackingMode, TransactionStep, User, database,
 };
 use crate::state::Stop;
 

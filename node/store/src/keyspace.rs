@@ -27,7 +27,7 @@ pub(crate) use self::collection::Collection;
 pub(crate) use self::database::Database;
 pub(crate) use self::editor::Editor;
 use self::effects::Effects;
-pub use self::effects::{ChangedKeys, KeyId, Publication, Topic};
+pub use self::effects::{KeyId, KeyList, Publication, Recording, Topic};
 pub(crate) use self::element::Element;
 pub(crate) use self::expires::ExpiresAt;
 pub use self::key_hash_slot::{HASH_SLOTS, hash_slot};
@@ -94,6 +94,11 @@ impl Keyspace {
 
     pub(crate) fn key_id(&self, db: u8, key: &[u8]) -> KeyId {
         KeyId { db, place: self.secret.place_of_key(key) }
+    }
+
+    /// Returns the last log slot that has changed this key, or another key of its bucket.
+    pub(crate) fn last_change(&self, key: KeyId) -> u64 {
+        self.key_versions.last(key.db, key.place)
     }
 
     /// The message joins the [`Effects`], unless its command is undone.

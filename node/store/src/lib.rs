@@ -18,7 +18,9 @@ mod rule;
 mod spec;
 mod state;
 
-pub use keyspace::{ChangedKeys, DATABASES, HASH_SLOTS, KeyId, Publication, Topic, hash_slot};
+pub use keyspace::{
+    DATABASES, HASH_SLOTS, KeyId, KeyList, Publication, Recording, Topic, hash_slot,
+};
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules};
 pub use state::{

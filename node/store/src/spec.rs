@@ -12,7 +12,7 @@ pub use arguments::database;
 pub(crate) use arguments::{has_option, keyword, shown, syntax_error, wrong_number_of_arguments};
 pub use context::{
     AuthenticatedUser, ClusterView, CommandContext, ConnectionState, MemberView, ServerFigures,
-    ServerView, User,
+    ServerView, Tracking, TrackingFigures, TrackingMode, User,
 };
 pub(crate) use keys::{Begin, Find, Keys, key, keys};
 

@@ -37,8 +37,8 @@ use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
 use crate::activity::CallLog;
 use crate::keyspace::{
-    ChangedKeys, DATABASES, Database, ENTRY_BYTES, ExpiresAt, Keyspace, Publication, SESSIONS,
-    Secret,
+    DATABASES, Database, ENTRY_BYTES, ExpiresAt, KeyId, KeyList, Keyspace, Publication, Recording,
+    SESSIONS, Secret,
 };
 
 /// The newest store version that this program supports (DESIGN §3, same log, same bytes). Increase
@@ -181,14 +181,20 @@ impl Store {
         self.keyspace.visible().iter().map(figures).collect()
     }
 
-    /// Begins or ends the recording for [`Store::take_changed_keys`].
-    pub fn record_changed_keys(&mut self, records: bool) {
-        self.keyspace.effects.changed = records.then(ChangedKeys::default);
+    /// Sets what [`Store::take_changed_keys`] returns about further changes.
+    pub fn record_changed_keys(&mut self, recording: Recording) {
+        self.keyspace.effects.recording = recording;
     }
 
-    /// Returns the keys that have changed since the last call.
-    pub fn take_changed_keys(&mut self) -> ChangedKeys {
-        self.keyspace.effects.changed.as_mut().map(std::mem::take).unwrap_or_default()
+    /// Returns the keys that have changed since the last call. `None` while nothing is recorded.
+    pub fn take_changed_keys(&mut self) -> Option<KeyList> {
+        let effects = &mut self.keyspace.effects;
+        (effects.recording != Recording::Nothing).then(|| std::mem::take(&mut effects.changed))
+    }
+
+    /// Whether a key was changed after the log slot `slot`. Sometimes also true if another key was changed.
+    pub fn may_have_changed_after(&self, key: KeyId, slot: u64) -> bool {
+        self.keyspace.last_change(key) > slot
     }
 
     /// Returns the messages that were published since the last call, in their order.

@@ -62,3 +62,28 @@ fn subscriber_that_does_not_read_is_closed_and_another_gets_every_message() {
     assert!(is_alone);
     lazy.read_to_end(&mut Vec::new()).expect("the connection ends");
 }
+
+#[test]
+fn invalidations_are_redirected_only_to_a_connection_of_the_same_node() {
+    let cluster = Cluster::start(Site::format());
+    let follower = cluster.client_address(cluster.follower());
+    let [(mut target, id), (_elsewhere, foreign_id)] =
+        [follower, cluster.leader_address()].map(|address| {
+            let mut stream = connect(address);
+            stream.write_all(b"CLIENT ID\r\nSUBSCRIBE __redis__:invalidate\r\n").unwrap();
+            let id: u64 = read_line(&mut stream)[1..].trim().parse().unwrap();
+            while read_line(&mut stream) != ":1\r\n" {}
+            (stream, id)
+        });
+    assert!(id.abs_diff(foreign_id) > 1_000_000, "each node has its own range of ids");
+    let mut client = connect(follower);
+    let on = "CLIENT TRACKING ON REDIRECT";
+    client.write_all(format!("{on} {foreign_id}\r\n{on} {id}\r\nGET k\r\n").as_bytes()).unwrap();
+    assert!(read_line(&mut client).contains("does not exist at this node"));
+    assert_eq!([0; 2].map(|_| read_line(&mut client)), ["+OK\r\n", "$-1\r\n"]);
+    let line = text(follower, "CLIENT LIST");
+    assert!(line.contains(" flags=t ") && line.contains(&format!(" redir={id} ")), "{line}");
+    text(cluster.leader_address(), "SET k v");
+    let message = [0; 8].map(|_| read_line(&mut target)).concat();
+    assert_eq!(message, "*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n*1\r\n$1\r\nk\r\n");
+}

@@ -32,7 +32,7 @@ const EVICTED_BYTES_MIN: usize = 512;
 const STRANGER_BYTES: usize = 32 << 10;
 /// A reply may always have this length.
 pub(in crate::data) const SHORT_REPLY_BYTES: usize = 4 << 10;
-/// A subscriber or monitor with this many unread bytes is closed, as in Redis.
+/// A subscriber, tracker or monitor with this many unread bytes is closed, as in Redis.
 const UNASKED_BYTES_MAX: usize = 32 << 20;
 /// A client that holds no more memory than this is modest.
 const MODEST_BYTES_MAX: usize = 8 << 10;
@@ -82,6 +82,7 @@ impl Client {
             + self.memory.rest_bytes
             + self.transaction_bytes()
             + self.subscribed_bytes
+            + self.tracked_bytes
     }
 
     /// The memory that closing the connection would free. A blocked request may never end by itself.
@@ -101,6 +102,7 @@ impl Client {
         let (unread, rest) = (self.unread_bytes(), self.memory.rest_bytes);
         match unread.max(rest).max(self.transaction_bytes()) {
             most if most < self.subscribed_bytes => "the client has many subscriptions",
+            most if most < self.tracked_bytes => "the client tracks many keys",
             0 => "the client waits with a long command",
             most if most == unread => "the client does not read its replies",
             most if most == rest => "the client has sent only a part of a command",

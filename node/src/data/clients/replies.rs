@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use rules::rule;
+
 use super::{Client, Sequence};
 use crate::log::batch::Mode;
 use crate::status::metrics::Op;
@@ -74,6 +76,8 @@ pub(in crate::data) struct Pending {
     mode: Mode,
     /// False after `CLIENT REPLY OFF` or `SKIP`.
     wants_reply: bool,
+    /// Whether the client may cache the reply, because of `CLIENT TRACKING`.
+    may_cache_reply: bool,
     stage: Stage,
     /// Expected size of the values in the reply.
     expected_bytes: usize,
@@ -87,6 +91,8 @@ pub(super) struct ReplyQueue {
     front: Sequence,
     /// The node does not read from the connection until `front` has reached this number.
     resumes_at: Sequence,
+    /// The number behind the highest answered request.
+    answered_below: Sequence,
     /// Number of requests without a reply, for each [`Stage`].
     stages: [u32; 4],
     /// Size of the requests that have no reply yet.
@@ -101,6 +107,10 @@ pub(super) struct ReplyQueue {
 impl Client {
     pub fn mode(&self, sequence: Sequence) -> Mode {
         self.unanswered(sequence).mode
+    }
+
+    pub(in crate::data) fn may_cache_reply(&self, sequence: Sequence) -> bool {
+        self.unanswered(sequence).may_cache_reply
     }
 
     /// Reads no further request until this one is answered.
@@ -119,6 +129,7 @@ impl Client {
             request_bytes: u32::try_from(bytes).expect("a request is smaller than 4 GiB"),
             mode: Mode { db: self.connection.db, protocol: self.connection.protocol },
             wants_reply: self.connection.wants_next_reply(),
+            may_cache_reply: self.connection.may_cache_next_reply(self.queue.is_some()),
             stage: Stage::Waiting,
             expected_bytes: 0,
             reply: None,
@@ -186,13 +197,22 @@ impl Client {
         self.park(sequence, Vec::new());
     }
 
+    /// Adds bytes that answer no request, behind all replies that are made so far.
     pub(super) fn push_unasked(&mut self, bytes: &[u8]) {
-        self.replies.ready.tail().extend_from_slice(bytes);
+        let queue = &mut self.replies;
+        if rule!(MessageFollowsEarlierReplies, queue.answered_below > queue.front) {
+            let last = &mut queue.pending[(queue.answered_below.0 - 1 - queue.front.0) as usize];
+            last.reply.as_mut().expect("this request is answered").extend_from_slice(bytes);
+            queue.parked_bytes += bytes.len();
+        } else {
+            queue.ready.tail().extend_from_slice(bytes);
+        }
     }
 
     /// Marks a request as answered, and makes all replies ready that wait for no earlier one.
     fn park(&mut self, sequence: Sequence, bytes: Vec<u8>) {
         self.set_stage(sequence, Stage::Waiting, 0);
+        self.replies.answered_below = self.replies.answered_below.max(Sequence(sequence.0 + 1));
         let ReplyQueue { pending, front, stages, request_bytes, parked_bytes, ready, .. } =
             &mut self.replies;
         let answered = &mut pending[(sequence.0 - front.0) as usize];

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 
 use smallvec::SmallVec;
 
+use crate::keyspace::KeyList;
 use crate::resp::{Command, CommandBuf};
 
 /// A longer command is kept only in its [`shortened`] form.
@@ -35,6 +36,8 @@ pub struct CallLog {
     /// The words of a command are kept if it takes at least this long.
     keeps_from_us: u64,
     calls: RefCell<Calls>,
+    /// The keys that reads have looked at. `None` unless the client tracks them.
+    read_keys: Option<Box<RefCell<KeyList>>>,
 }
 
 #[derive(Default)]
@@ -87,7 +90,22 @@ impl Default for CallLog {
 
 impl CallLog {
     pub(super) fn new(clock_us: fn() -> u64, keeps_from_us: u64) -> CallLog {
-        CallLog { clock_us, keeps_from_us, calls: RefCell::default() }
+        CallLog { clock_us, keeps_from_us, calls: RefCell::default(), read_keys: None }
+    }
+
+    /// Begins the list for [`CallLog::take_read_keys`].
+    pub fn list_read_keys(&mut self) {
+        self.read_keys = Some(Box::default());
+    }
+
+    pub fn take_read_keys(&mut self) -> Option<KeyList> {
+        self.read_keys.take().map(|list| list.into_inner())
+    }
+
+    pub(crate) fn with_read_keys(&self, change: impl FnOnce(&mut KeyList)) {
+        if let Some(list) = &self.read_keys {
+            change(&mut list.borrow_mut());
+        }
     }
 
     pub(super) fn into_calls(self) -> Calls {
@@ -148,14 +166,16 @@ impl CallLog {
         let _ = self.observe(label, call, || Err::<(), ()>(()));
     }
 
-    /// Notes that the running command has looked for a key. As in Redis, only reads count.
-    pub(crate) fn looked_up(&self, is_found: bool) {
+    /// Notes that the running command has looked for a key. As in Redis, only reads count. Returns
+    /// whether the command is a read.
+    pub(crate) fn looked_up(&self, is_found: bool) -> bool {
         let mut calls = self.calls.borrow_mut();
         match (calls.is_in_read, is_found) {
             (true, true) => calls.hits += 1,
             (true, false) => calls.misses += 1,
             (false, _) => {}
         }
+        calls.is_in_read
     }
 }
 

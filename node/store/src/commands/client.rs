@@ -1,10 +1,11 @@
 //! The `CLIENT` command.
 
+use super::tracking;
 use crate::resp::Reply;
 use crate::resp::number::{integer, parse_i64};
 use crate::spec::{
-    CommandContext, ConnectionEffect, ConnectionState, Spec, answer, container, help, keyword,
-    shown, syntax_error,
+    CommandContext, ConnectionEffect, ConnectionState, Spec, TrackingMode, answer, container, help,
+    keyword, shown, syntax_error,
 };
 
 pub(super) const COMMANDS: &[Spec] = &[container("client", SUBCOMMANDS)];
@@ -13,7 +14,9 @@ const FLAGS: &str = "noscript loading stale @connection";
 const ADMIN_FLAGS: &str = "admin noscript loading stale @connection";
 
 const SUBCOMMANDS: &[Spec] = &[
+    answer("client|caching", 3, FLAGS, tracking::caching).with_effect(ConnectionEffect::Changes),
     answer("client|getname", 2, FLAGS, getname),
+    answer("client|getredir", 2, FLAGS, tracking::getredir),
     answer("client|id", 2, FLAGS, |context, _| Ok(Reply::Integer(context.connection.id as i64))),
     answer("client|info", 2, FLAGS, info).tips("nondeterministic_output"),
     answer("client|kill", -3, ADMIN_FLAGS, kill)
@@ -33,6 +36,8 @@ const SUBCOMMANDS: &[Spec] = &[
     answer("client|setname", 3, FLAGS, setname)
         .for_strangers()
         .with_effect(ConnectionEffect::Changes),
+    answer("client|tracking", -3, FLAGS, tracking::tracking).with_effect(ConnectionEffect::Changes),
+    answer("client|trackinginfo", 2, FLAGS, tracking::info),
     answer("client|unblock", -3, ADMIN_FLAGS, unblock)
         .for_writers()
         .with_effect(ConnectionEffect::Changes),
@@ -203,10 +208,15 @@ fn line(connection: &ConnectionState, now_ms: u64) -> String {
     let age = now_ms.saturating_sub(connection.opened_ms) / 1000;
     let idle = now_ms.saturating_sub(connection.last_command_ms) / 1000;
     let user = user_name(connection);
+    let tracking = connection.tracking.as_ref();
+    let redir = tracking::shown_redirect(tracking);
     let flags = [
         (connection.is_monitor, 'O'),
         (connection.is_subscriber(), 'P'),
         (connection.is_blocked, 'b'),
+        (tracking.is_some(), 't'),
+        (tracking.is_some_and(|it| it.is_redirect_broken), 'R'),
+        (tracking.is_some_and(|it| it.mode == TrackingMode::Broadcast), 'B'),
         (connection.no_evict, 'e'),
     ];
     let flags: String = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).collect();
@@ -217,7 +227,7 @@ fn line(connection: &ConnectionState, now_ms: u64) -> String {
     format!(
         "id={id} addr={address} laddr={local_address} fd=-1 name={name} age={age} idle={idle} \
          flags={flags} db={db} sub={sub} psub={psub} ssub={ssub} multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 \
-         rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={last_command} user={user} redir=-1 \
+         rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={last_command} user={user} redir={redir} \
          resp={} lib-name={library_name} lib-ver={library_version}\n",
         *protocol as u8,
     )

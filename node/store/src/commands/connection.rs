@@ -70,6 +70,7 @@ fn reset(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Rep
     connection.protocol = Protocol::Resp2;
     connection.no_evict = false;
     connection.is_monitor = false;
+    connection.tracking = None;
     connection.wants_no_replies = false;
     connection.skipped_replies = 0;
     connection.db = 0;

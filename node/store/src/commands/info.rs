@@ -93,6 +93,7 @@ fn clients(Facts { figures, .. }: &Facts<'_>) -> String {
         ("connected_clients", &figures.connection_count),
         ("maxclients", &figures.settings.connections_max),
         ("blocked_clients", &figures.blocked_count),
+        ("tracking_clients", &figures.tracking.clients),
         ("pubsub_clients", &figures.subscriber_count),
     ])
 }
@@ -148,6 +149,9 @@ fn stats(Facts { figures, activity, .. }: &Facts<'_>) -> String {
         ("pubsub_channels", &channels),
         ("pubsub_patterns", &patterns),
         ("pubsubshard_channels", &shard_channels),
+        ("tracking_total_keys", &figures.tracking.keys),
+        ("tracking_total_items", &figures.tracking.items),
+        ("tracking_total_prefixes", &figures.tracking.prefixes),
         ("total_error_replies", &totals.error_replies),
     ])
 }

@@ -3,8 +3,9 @@
 
 use super::table::Place;
 
-/// The node takes the changed keys after each log entry. Beyond this number, all keys count as changed.
-const KEYS_MAX: usize = 4_096;
+/// The limits of a [`KeyList`].
+const KEYS_MAX: usize = 16_384;
+const NAMES_BYTES_MAX: usize = 1 << 20;
 
 /// Identifies a key without its bytes. Very rarely, two keys have the same id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -13,11 +14,23 @@ pub struct KeyId {
     pub(super) place: Place,
 }
 
+/// The keys that commands have changed or read. A key can occur several times.
 #[derive(Clone, Debug, Default)]
-pub struct ChangedKeys {
-    pub keys: Vec<KeyId>,
-    /// Whether any other key may have changed too.
-    pub are_all: bool,
+pub struct KeyList {
+    ids: Vec<KeyId>,
+    /// The name for each id. Empty in a list without names.
+    names: Vec<Box<[u8]>>,
+    names_bytes: usize,
+    are_all: bool,
+}
+
+/// What the store remembers about changed keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Recording {
+    #[default]
+    Nothing,
+    Ids,
+    IdsAndNames,
 }
 
 /// The names to which a client can subscribe. Each kind has its own names.
@@ -40,8 +53,8 @@ pub struct Publication {
 
 #[derive(Clone, Default)]
 pub(crate) struct Effects {
-    /// `None` while no client waits for a key.
-    pub(crate) changed: Option<ChangedKeys>,
+    pub(crate) recording: Recording,
+    pub(crate) changed: KeyList,
     pub(crate) messages: Vec<Publication>,
 }
 
@@ -58,18 +71,43 @@ impl Publication {
     }
 }
 
+impl KeyList {
+    pub fn ids(&self) -> impl Iterator<Item = KeyId> {
+        self.ids.iter().copied()
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &[u8]> {
+        self.names.iter().map(|name| &name[..])
+    }
+
+    /// Whether the list stands for all keys, because of a command such as `FLUSHDB` or because of its limits.
+    pub fn are_all(&self) -> bool {
+        self.are_all
+    }
+
+    pub(crate) fn add(&mut self, id: KeyId, name: Option<&[u8]>) {
+        if self.ids.last() == Some(&id) && self.names.last().map(|last| &last[..]) == name {
+            return;
+        }
+        self.names_bytes += name.map_or(0, <[u8]>::len);
+        self.are_all |= self.ids.len() >= KEYS_MAX || self.names_bytes > NAMES_BYTES_MAX;
+        if !self.are_all {
+            self.ids.push(id);
+            self.names.extend(name.map(Box::from));
+        }
+    }
+}
+
 impl Effects {
-    pub(super) fn touch(&mut self, key: KeyId) {
-        match &mut self.changed {
-            Some(changed) if changed.keys.len() >= KEYS_MAX => changed.are_all = true,
-            Some(changed) if changed.keys.last() != Some(&key) => changed.keys.push(key),
-            _ => {}
+    pub(super) fn touch<'a>(&mut self, id: KeyId, name: impl FnOnce() -> Option<&'a [u8]>) {
+        match self.recording {
+            Recording::Nothing => {}
+            Recording::Ids => self.changed.add(id, None),
+            Recording::IdsAndNames => self.changed.add(id, name()),
         }
     }
 
     pub(super) fn touch_all(&mut self) {
-        if let Some(changed) = &mut self.changed {
-            changed.are_all = true;
-        }
+        self.changed.are_all |= self.recording != Recording::Nothing;
     }
 }

@@ -47,6 +47,18 @@ pub(super) enum Change {
 }
 
 impl Change {
+    /// Returns `None` if the change does not concern a single key.
+    fn key(&self) -> Option<&[u8]> {
+        match self {
+            Change::Inserted(key)
+            | Change::Expires { key, .. }
+            | Change::Written { key, .. }
+            | Change::Elements { key, .. } => Some(key),
+            Change::Replaced(old) => Some(old.key()),
+            Change::Cleared(_) | Change::Swapped { .. } | Change::Published(_) => None,
+        }
+    }
+
     /// The memory of the old values that this change keeps.
     fn memory_bytes(&self) -> usize {
         let of_element = |former: &Former| match former {
@@ -166,7 +178,7 @@ impl Keyspace {
             }
             _ => {
                 self.key_versions.touch(db, place);
-                self.effects.touch(KeyId { db, place });
+                self.effects.touch(KeyId { db, place }, || change.key());
             }
         }
         match change {

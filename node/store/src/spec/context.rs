@@ -1,5 +1,6 @@
 //! The data for commands that do not use the store, such as `PING` or `INFO`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use config::{Behaviour, UserRole};
@@ -48,6 +49,8 @@ pub struct ConnectionState {
     pub is_blocked: bool,
     /// The number of subscriptions for each [`Topic`](crate::Topic).
     pub subscription_counts: [usize; 3],
+    /// Set by `CLIENT TRACKING ON`.
+    pub tracking: Option<Tracking>,
     /// Whether the client has sent `MONITOR`.
     pub is_monitor: bool,
     /// Whether the client has sent `CLIENT REPLY OFF`.
@@ -58,6 +61,35 @@ pub struct ConnectionState {
     pub last_command_ms: u64,
     /// Full name of the last command that the client has sent, such as `client|list`.
     pub last_command: &'static str,
+}
+
+/// The options of `CLIENT TRACKING`.
+#[derive(Clone, Debug)]
+pub struct Tracking {
+    pub mode: TrackingMode,
+    /// The id of the connection that gets the invalidations instead of this one.
+    pub redirect: Option<u64>,
+    /// Whether that connection has missed an invalidation, because it was closed.
+    pub is_redirect_broken: bool,
+    /// The option `NOLOOP`.
+    pub skips_own_writes: bool,
+    /// Whether `CLIENT CACHING` applies to the next command.
+    pub has_caching_command: bool,
+    /// The prefixes of `BCAST`. Copies of the connection share them.
+    pub prefixes: Arc<[Vec<u8>]>,
+}
+
+/// For which keys a client gets invalidations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TrackingMode {
+    /// The keys of all its reads.
+    Default,
+    /// The keys of its reads behind `CLIENT CACHING YES`.
+    OptIn,
+    /// The keys of its reads, except behind `CLIENT CACHING NO`.
+    OptOut,
+    /// All keys that begin with one of its prefixes.
+    Broadcast,
 }
 
 impl ConnectionState {
@@ -102,6 +134,20 @@ impl ConnectionState {
         let is_skipped = self.skipped_replies > 0;
         self.skipped_replies = self.skipped_replies.saturating_sub(1);
         !is_skipped && !self.wants_no_replies
+    }
+
+    /// Call this once for each request. Returns whether the client may cache its reply. `CLIENT CACHING`
+    /// applies to a whole transaction, and other subcommands of `CLIENT` do not use it up.
+    pub fn may_cache_next_reply(&mut self, is_in_transaction: bool) -> bool {
+        let Some(tracking) = &mut self.tracking else { return false };
+        let may_cache = match tracking.mode {
+            TrackingMode::Default | TrackingMode::Broadcast => true,
+            TrackingMode::OptIn => tracking.has_caching_command,
+            TrackingMode::OptOut => !tracking.has_caching_command,
+        };
+        tracking.has_caching_command &=
+            is_in_transaction || self.last_command.starts_with("client|");
+        may_cache
     }
 }
 
@@ -164,11 +210,22 @@ pub struct ServerFigures {
     pub subscriber_count: usize,
     /// The number of names that the clients of this node have subscribed to, for each topic.
     pub subscribed_names: [usize; 3],
+    pub tracking: TrackingFigures,
     pub clients_bytes: usize,
     /// Number of connections that were closed because all connections together took too much
     /// memory.
     pub clients_evicted: u64,
     pub uptime: Duration,
+}
+
+/// The numbers of clients with `CLIENT TRACKING`, and of the names that they track.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TrackingFigures {
+    pub clients: usize,
+    pub keys: usize,
+    /// Like `keys`, but a key counts once for each of its clients.
+    pub items: usize,
+    pub prefixes: usize,
 }
 
 /// The information about the node and the cluster that commands need for their replies.

@@ -52,8 +52,19 @@ impl<'a> View<'a> {
         if rule!(ReadWaitsForTimeMark, live.is_some_and(is_past)) {
             return Err(Stop::PastDeadline);
         }
-        self.execution.log.looked_up(live.is_some());
+        if self.execution.log.looked_up(live.is_some()) {
+            self.list_as_read([key]);
+        }
         Ok(live)
+    }
+
+    /// Notes that the client may cache something about these keys.
+    pub(crate) fn list_as_read<'k>(self, keys: impl IntoIterator<Item = &'k [u8]>) {
+        self.execution.log.with_read_keys(|list| {
+            for key in keys {
+                list.add(self.store.keyspace.key_id(self.execution.db.get(), key), Some(key));
+            }
+        });
     }
 
     pub(crate) fn string(self, key: &[u8]) -> Outcome<Option<&'a [u8]>> {

@@ -111,6 +111,6 @@ impl Store {
     pub(crate) fn was_changed_after(&mut self, db: u8, key: &[u8], slot: u64) -> bool {
         // The removal of an expired key is a change too.
         self.remove_if_expired(db, key);
-        self.keyspace.key_versions.last(db, self.keyspace.secret.place_of_key(key)) > slot
+        self.may_have_changed_after(self.keyspace.key_id(db, key), slot)
     }
 }

@@ -42,6 +42,7 @@ pub(super) struct Calls<'a> {
     outer: &'a Execution<'a>,
     /// The selected database. A `SELECT` in a script does not affect the client.
     db: u8,
+    has_read: bool,
     has_written: bool,
     /// The memory of the new data and of the old values so far.
     grown_bytes: usize,
@@ -59,12 +60,21 @@ impl<'a> Calls<'a> {
             target,
             outer,
             db: outer.db.get(),
+            has_read: false,
             has_written: false,
             grown_bytes: 0,
             steps: 0,
             command: CommandBuf::default(),
             reply: ReplyWriter::default(),
             failure: None,
+        }
+    }
+
+    /// Call this after the script. If it has read any key, its declared keys count as read, as in Redis 7.0.
+    pub(super) fn list_declared(&self, keys: &[&[u8]]) {
+        if self.has_read {
+            let view = View { store: self.target.store(), execution: self.outer };
+            view.list_as_read(keys.iter().copied());
         }
     }
 
@@ -102,6 +112,7 @@ impl<'a> Calls<'a> {
         let outcome = if spec.is_write() {
             self.write(spec, command, &execution, reply)
         } else {
+            self.has_read = true;
             execute::read(
                 View { store: self.target.store(), execution: &execution },
                 spec,

@@ -71,6 +71,7 @@ pub(super) fn run(
     };
     let mut calls = Calls::new(target, execution);
     let outcome = callee.code.run(&input, &mut calls);
+    calls.list_declared(keys);
     let paid = pay(execution, outcome.steps);
     match outcome.reply {
         Ok(encoded) => paid.map(|()| reply.encoded(&encoded)),

@@ -1,0 +1,156 @@
+//! Which clients listen to which names, such as channels or tracked keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use rustc_hash::FxHashMap;
+
+use super::clients::ClientId;
+
+pub(super) type Name = Arc<[u8]>;
+
+/// A set of *entries*. An entry is a client with a name.
+#[derive(Debug, Default)]
+pub(super) struct NameIndex {
+    by_name: BTreeMap<Name, BTreeSet<ClientId>>,
+    by_client: FxHashMap<ClientId, OwnNames>,
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct OwnNames {
+    names: BTreeSet<Name>,
+    bytes: usize,
+}
+
+/// Returns the memory of an entry, if no other client has its name.
+pub(super) fn entry_bytes(name: &[u8]) -> usize {
+    256 + name.len()
+}
+
+impl NameIndex {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn name_count(&self) -> usize {
+        self.by_name.len()
+    }
+
+    pub(super) fn entry_count(&self) -> usize {
+        self.by_client.values().map(|own| own.names.len()).sum()
+    }
+
+    pub(super) fn clients(&self) -> impl Iterator<Item = ClientId> {
+        self.by_client.keys().copied()
+    }
+
+    pub(super) fn clients_of(&self, name: &[u8]) -> impl Iterator<Item = ClientId> + use<'_> {
+        self.by_name.get(name).into_iter().flatten().copied()
+    }
+
+    pub(super) fn names_of(&self, id: ClientId) -> impl Iterator<Item = &[u8]> {
+        self.by_client.get(&id).into_iter().flat_map(|own| &own.names).map(|name| &name[..])
+    }
+
+    pub(super) fn count_of(&self, id: ClientId) -> usize {
+        self.by_client.get(&id).map_or(0, |own| own.names.len())
+    }
+
+    pub(super) fn bytes_of(&self, id: ClientId) -> usize {
+        self.by_client.get(&id).map_or(0, |own| own.bytes)
+    }
+
+    pub(super) fn has(&self, id: ClientId, name: &[u8]) -> bool {
+        self.by_client.get(&id).is_some_and(|own| own.names.contains(name))
+    }
+
+    /// Returns the next higher name. The lowest name follows the highest one.
+    pub(super) fn name_after(&self, name: &[u8]) -> Option<Name> {
+        let higher = self.by_name.range::<[u8], _>((Bound::Excluded(name), Bound::Unbounded));
+        higher.chain(&self.by_name).next().map(|(name, _)| Name::clone(name))
+    }
+
+    /// Returns the names with which `text` begins.
+    pub(super) fn prefixes_of(&self, mut text: &[u8]) -> Vec<Name> {
+        let mut prefixes = Vec::new();
+        while let Some((name, _)) =
+            self.by_name.range::<[u8], _>((Bound::Unbounded, Bound::Included(text))).next_back()
+        {
+            // All remaining prefixes are lower than `name`, so they are prefixes of `name` too.
+            let common_len = text.iter().zip(name.iter()).take_while(|(a, b)| a == b).count();
+            text = &text[..common_len];
+            if common_len == name.len() {
+                prefixes.push(Name::clone(name));
+                let Some((_, shorter)) = text.split_last() else { break };
+                text = shorter;
+            }
+        }
+        prefixes
+    }
+
+    pub(super) fn add(&mut self, id: ClientId, name: &[u8]) {
+        if self.has(id, name) {
+            return;
+        }
+        let (own, name) = (self.by_client.entry(id).or_default(), Name::from(name));
+        own.bytes += entry_bytes(&name);
+        self.bytes += entry_bytes(&name);
+        own.names.insert(Name::clone(&name));
+        self.by_name.entry(name).or_default().insert(id);
+    }
+
+    pub(super) fn remove(&mut self, id: ClientId, name: &[u8]) {
+        let Some(own) = self.by_client.get_mut(&id) else { return };
+        if !own.names.remove(name) {
+            return;
+        }
+        own.bytes -= entry_bytes(name);
+        if own.names.is_empty() {
+            self.by_client.remove(&id);
+        }
+        self.remove_from_name(id, name);
+    }
+
+    /// Removes all entries of a client, and returns their names.
+    pub(super) fn remove_client(&mut self, id: ClientId) -> BTreeSet<Name> {
+        let names = self.by_client.remove(&id).unwrap_or_default().names;
+        for name in &names {
+            self.remove_from_name(id, name);
+        }
+        names
+    }
+
+    fn remove_from_name(&mut self, id: ClientId, name: &[u8]) {
+        self.bytes -= entry_bytes(name);
+        let clients = self.by_name.get_mut(name).expect("both maps have each entry");
+        clients.remove(&id);
+        if clients.is_empty() {
+            self.by_name.remove(name);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_prefixes_of_a_text_are_found() {
+        let names = ["", "a", "aa", "aab", "ab", "abb", "b", "bb"];
+        for chosen in 0..1 << names.len() {
+            let is_chosen = |position: &usize| chosen >> position & 1 == 1;
+            let own = Vec::from_iter((0..names.len()).filter(is_chosen).map(|it| names[it]));
+            let mut index = NameIndex::default();
+            for name in &own {
+                index.add(ClientId(1), name.as_bytes());
+            }
+            for text in ["", "a", "aabb", "aba", "abb", "ba", "c"] {
+                let expected = own.iter().rev().filter(|name| text.starts_with(**name));
+                let expected = Vec::from_iter(expected.map(|name| Name::from(name.as_bytes())));
+                assert_eq!(index.prefixes_of(text.as_bytes()), expected, "{text} in {own:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! Client-side caching (`CLIENT TRACKING`), across nodes and changes of the leader.
+
+pub(crate) mod caches;
+
+use std::time::Duration;
+
+use config::{Behaviour, UserRole};
+use node::data::clients::ClientId;
+use node::data::{Effects, LongRead};
+use store::activity::Activity;
+use store::commands::{
+    self, AuthenticatedUser, ClusterView, CommandContext, ConnectionState, ServerFigures,
+    ServerView, User,
+};
+use store::resp::CommandBuf;
+
+use super::cluster::Cluster;
+
+/// A script that reads the key in its first argument. It is too long for the data thread.
+const LONG_GET: &str = "EVAL_RO for\ti=1,2e4\tdo\tend\treturn(redis.call('get',ARGV[1])) 0";
+
+/// A server of which commands see only the connections.
+struct Connections(Vec<ConnectionState>);
+
+impl ServerView for Connections {
+    fn cluster(&self) -> ClusterView {
+        ClusterView::default()
+    }
+    fn users(&self) -> &[User] {
+        &[]
+    }
+    fn connections(&self) -> Vec<ConnectionState> {
+        self.0.clone()
+    }
+    fn wall_clock(&self) -> Duration {
+        Duration::ZERO
+    }
+    fn figures(&self) -> ServerFigures {
+        ServerFigures::default()
+    }
+    fn followers_with_last_write(&self) -> usize {
+        0
+    }
+}
+
+/// Like [`Cluster::send`], but also for commands that need no store.
+fn send(cluster: &mut Cluster, place: usize, id: ClientId, lines: &str) {
+    let now = cluster.now(place);
+    let data = &mut cluster.nodes[place].data;
+    for line in lines.split("; ") {
+        let command = CommandBuf::of(line.split(' '));
+        let Some(spec) = data.command(now, id, command.as_command()) else { continue };
+        let view = Connections(data.clients.iter().map(|(_, it)| it.connection.clone()).collect());
+        let connection = &mut data.clients.get_mut(id).expect("it is open").connection;
+        let mut activity = Activity::default();
+        let mut context = CommandContext::new(connection, &view, &mut activity);
+        let reply = commands::answer(spec, &mut context, command.as_command());
+        data.answered(now, id, spec, reply);
+    }
+}
+
+/// Sends commands, lets their effects reach all nodes, and returns what the client has got.
+fn ask(cluster: &mut Cluster, place: usize, id: ClientId, lines: &str) -> String {
+    send(cluster, place, id, lines);
+    cluster.wait(50);
+    cluster.replies(place, id)
+}
+
+fn tell(cluster: &mut Cluster, place: usize, lines: &str) {
+    let id = cluster.client(place);
+    let replies = ask(cluster, place, id, lines);
+    assert!(!replies.is_empty() && !replies.contains('-'), "{replies}");
+}
+
+/// Connects a client in RESP3. `commands` turn its tracking on.
+fn tracker(cluster: &mut Cluster, place: usize, commands: &str) -> ClientId {
+    let id = cluster.client(place);
+    let replies = ask(cluster, place, id, &format!("HELLO 3; {commands}"));
+    assert!(!replies.contains('-'), "{replies}");
+    id
+}
+
+/// Runs the data half of a node. Unlike [`Cluster::step`], it leaves a long read to the caller.
+fn begin_long_read(cluster: &mut Cluster, place: usize) -> Option<LongRead> {
+    let (now, mut effects) = (cluster.now(place), Effects::default());
+    cluster.nodes[place].turn_data(now, &mut effects);
+    effects.long_read
+}
+
+#[test]
+fn tracking_costs_no_log_entry_and_expiry_invalidates_in_an_idle_cluster() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    tell(&mut cluster, leader, "SET k v PX 3000");
+    let slot = cluster.nodes[leader].first_unapplied();
+    let client = tracker(&mut cluster, follower, "CLIENT TRACKING ON; GET k");
+    cluster.wait(2_850);
+    assert_eq!(cluster.replies(follower, client), "");
+    assert_eq!(cluster.nodes[leader].first_unapplied(), slot);
+    cluster.wait(70);
+    assert_eq!(cluster.replies(follower, client), ">2 $invalidate *1 $k");
+}
+
+#[test]
+pub(crate) fn invalidation_follows_the_replies_that_wait_behind_a_write() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let client = tracker(&mut cluster, follower, "PING");
+    cluster.lose_forwards();
+    send(&mut cluster, follower, client, "INCR n; CLIENT TRACKING ON BCAST PREFIX k");
+    tell(&mut cluster, leader, "SET k 1");
+    assert_eq!(cluster.replies(follower, client), "");
+    cluster.lose(|_| false);
+    cluster.wait(2_000);
+    assert_eq!(cluster.replies(follower, client), ":1 +OK >2 $invalidate *1 $k");
+}
+
+#[test]
+fn blocked_client_gets_invalidations_while_it_waits() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let client = tracker(&mut cluster, follower, "CLIENT TRACKING ON; GET k; BLPOP jobs 0");
+    tell(&mut cluster, leader, "SET k 1");
+    assert_eq!(cluster.replies(follower, client), ">2 $invalidate *1 $k");
+}
+
+#[test]
+fn old_value_of_a_long_read_is_invalidated_behind_its_reply() {
+    for (options, early) in [("ON", ""), ("ON BCAST", ">2 $invalidate *1 $k")] {
+        let (mut cluster, leader, follower) = Cluster::with_follower();
+        tell(&mut cluster, follower, "SET k old");
+        let client = tracker(&mut cluster, leader, &format!("CLIENT TRACKING {options}"));
+        send(&mut cluster, leader, client, &format!("{LONG_GET} k"));
+        let read = begin_long_read(&mut cluster, leader).expect("the lease confirms the read");
+        tell(&mut cluster, follower, "SET k new");
+        assert_eq!(cluster.replies(leader, client), early);
+        cluster.nodes[leader].data.finish_long_read(read.run());
+        assert_eq!(cluster.replies(leader, client), "$old >2 $invalidate *1 $k");
+    }
+}
+
+#[test]
+fn noloop_hides_only_own_writes_and_keeps_the_key() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let client = tracker(&mut cluster, follower, "CLIENT TRACKING ON NOLOOP");
+    let replies = ask(&mut cluster, follower, client, "MULTI; SET k 1; GET k; EXEC");
+    assert_eq!(replies, "+OK +QUEUED +QUEUED *2 +OK $1");
+    tell(&mut cluster, leader, "SET k 2");
+    assert_eq!(cluster.replies(follower, client), ">2 $invalidate *1 $k");
+
+    // One entry removes at most 2 048 expired keys before its commands. The write removes the others.
+    let keys = Vec::from_iter((0..2_060).map(|number| format!("k{number}")));
+    let script = "for\ti=0,2059\tdo\tredis.call('set','k'..i,1,'px',500)end\treturn(1)";
+    tell(&mut cluster, leader, &format!("EVAL {script} 0"));
+    let client = tracker(&mut cluster, leader, "CLIENT TRACKING ON NOLOOP");
+    ask(&mut cluster, leader, client, &format!("MGET {}", keys.join(" ")));
+    let deadline_ms = cluster.nodes[leader].data.store.next_deadline_ms().expect("keys expire");
+    while cluster.nodes[leader].log_time_ms(cluster.now(leader)).unwrap() + 5 < deadline_ms {
+        cluster.step();
+    }
+    let replies = ask(&mut cluster, leader, client, "SET other 1");
+    assert_eq!(replies.matches("invalidate").count(), keys.len());
+}
+
+#[test]
+fn too_many_changed_or_read_keys_invalidate_the_whole_cache() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let keys = Vec::from_iter((0..20).map(|number| format!("{number}{}", "k".repeat(60_000))));
+    let client = tracker(&mut cluster, follower, "CLIENT TRACKING ON; GET k");
+    tell(&mut cluster, leader, &format!("MSET {} v k v", keys.join(" v ")));
+    assert_eq!(cluster.replies(follower, client), ">2 $invalidate _");
+    let replies = ask(&mut cluster, follower, client, &format!("EXISTS {}", keys.join(" ")));
+    assert_eq!(replies, ":20 >2 $invalidate _");
+    for command in ["SWAPDB 0 1", "FLUSHDB", "FLUSHALL"] {
+        tell(&mut cluster, leader, command);
+        assert_eq!(cluster.replies(follower, client), ">2 $invalidate _", "{command}");
+    }
+}
+
+fn with_little_memory() -> (Cluster, usize) {
+    let behaviour = Behaviour { clients_bytes_max: 1 << 20, ..Behaviour::default() };
+    let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
+    let leader = cluster.leader();
+    cluster.wait(200);
+    (cluster, leader)
+}
+
+#[test]
+fn tracked_keys_count_as_memory_and_are_evicted_with_an_invalidation() {
+    let (mut cluster, leader) = with_little_memory();
+    let client = tracker(&mut cluster, leader, "CLIENT TRACKING ON");
+    let mut invalidated = 0;
+    for round in 0..30 {
+        let keys = Vec::from_iter((0..100).map(|number| format!("k{round}:{number}")));
+        let replies = ask(&mut cluster, leader, client, &format!("MGET {}", keys.join(" ")));
+        invalidated += replies.matches("invalidate").count();
+    }
+    let data = &mut cluster.nodes[leader].data;
+    assert_eq!(data.tracking_figures().keys + invalidated, 3_000);
+    data.clients.recount(client);
+    assert!((250 << 10..=256 << 10).contains(&data.clients.bytes()), "{}", data.clients.bytes());
+    data.close(client);
+    assert_eq!((data.clients.bytes(), data.tracking_figures().keys), (0, 0));
+}
+
+#[test]
+fn tracker_that_does_not_read_is_closed() {
+    let (mut cluster, leader) = with_little_memory();
+    let [lazy, eager] = [0; 2].map(|_| tracker(&mut cluster, leader, "CLIENT TRACKING ON BCAST"));
+    let key = "k".repeat(60_000);
+    for _ in 0..30 {
+        tell(&mut cluster, leader, &format!("SET {key} v"));
+        assert!(cluster.replies(leader, eager).ends_with(&key));
+        cluster.nodes[leader].data.clients.recount(eager);
+    }
+    assert!(cluster.is_closing(leader, lazy) && !cluster.is_closing(leader, eager));
+}
+
+#[test]
+fn isolated_node_closes_its_trackers_and_their_targets() {
+    let (mut cluster, _, follower) = Cluster::with_follower();
+    let [target, other] = [0; 2].map(|_| tracker(&mut cluster, follower, "PING"));
+    let on = format!("CLIENT TRACKING ON REDIRECT {}", target.0);
+    let client = tracker(&mut cluster, follower, &on);
+    let former = tracker(&mut cluster, follower, "CLIENT TRACKING ON; RESET");
+    cluster.cut_off(follower);
+    cluster.wait(6_000);
+    let closing = [client, target, other, former].map(|id| cluster.is_closing(follower, id));
+    assert_eq!(closing, [true, true, false, false]);
+}
+
+#[test]
+fn redirect_to_another_user_is_refused() {
+    let (mut cluster, leader, client) = Cluster::with_client(3);
+    let target = cluster.client(leader);
+    let viewer = AuthenticatedUser { name: "viewer".to_owned(), role: UserRole::Ro };
+    cluster.nodes[leader].data.clients.get_mut(client).unwrap().connection.identity = Some(viewer);
+    let on = format!("CLIENT TRACKING ON REDIRECT {}", target.0);
+    assert!(ask(&mut cluster, leader, client, &on).ends_with("of the same user"));
+}
