@@ -83,7 +83,10 @@ fn tracker(cluster: &mut Cluster, place: usize, commands: &str) -> ClientId {
 /// Runs the data half of a node. Unlike [`Cluster::step`], it leaves a long read to the caller.
 fn begin_long_read(cluster: &mut Cluster, place: usize) -> Option<LongRead> {
     let (now, mut effects) = (cluster.now(place), Effects::default());
-    cluster.nodes[place].turn_data(now, &mut effects);
+    // The first iteration only finds out that the read is long.
+    for _ in 0..2 {
+        cluster.nodes[place].turn_data(now, &mut effects);
+    }
     effects.long_read
 }
 
