@@ -17,6 +17,7 @@ rules::names! {
     ReadInBatchIsTracked,
     ReadInWriteIsTracked,
     OldReplyIsInvalidated,
+    ExpiryIsNoOwnWrite,
     MessageFollowsEarlierReplies,
     TrackerThatMissesWritesIsClosed,
     TrimStopsAtSecondSnapshot,

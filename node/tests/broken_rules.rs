@@ -36,6 +36,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     ReadInBatchIsTracked: caches::caches_equal_the_store_when_writes_and_faults_have_ended,
     ReadInWriteIsTracked: caches::caches_equal_the_store_when_writes_and_faults_have_ended,
     OldReplyIsInvalidated: caches::caches_equal_the_store_when_writes_and_faults_have_ended,
+    ExpiryIsNoOwnWrite: tracking::noloop_hides_only_own_writes_and_keeps_the_key,
     MessageFollowsEarlierReplies:
         tracking::invalidation_follows_the_replies_that_wait_behind_a_write,
     TrackerThatMissesWritesIsClosed:

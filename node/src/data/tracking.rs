@@ -151,7 +151,7 @@ impl Data {
     /// Call this after each command of a log entry. `client` has sent it, if it is a client of this node.
     pub(super) fn invalidate(&mut self, changed: &KeyList, client: Option<ClientId>) {
         // A command also removes expired keys. Its client does not know that they have changed.
-        let has_expired_keys = self.count_expired_keys() > 0;
+        let has_expired_keys = rule!(ExpiryIsNoOwnWrite, self.count_expired_keys() > 0);
         if changed.are_all() {
             return self.invalidate_all();
         }

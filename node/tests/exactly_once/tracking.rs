@@ -140,7 +140,7 @@ fn old_value_of_a_long_read_is_invalidated_behind_its_reply() {
 }
 
 #[test]
-fn noloop_hides_only_own_writes_and_keeps_the_key() {
+pub(crate) fn noloop_hides_only_own_writes_and_keeps_the_key() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let client = tracker(&mut cluster, follower, "CLIENT TRACKING ON NOLOOP");
     let replies = ask(&mut cluster, follower, client, "MULTI; SET k 1; GET k; EXEC");
