@@ -8,9 +8,9 @@ use store::commands::SubscriptionChange;
 use store::resp::Reply;
 use store::{Publication, Topic};
 
-use super::subscribers::subscription_bytes;
 use crate::data::Data;
 use crate::data::clients::{Call, RequestId};
+use crate::data::name_index::entry_bytes;
 
 const CHANNEL: &[u8] = b"+switch-master";
 /// Lettuce subscribes to this pattern. No other pattern gets the message.
@@ -42,9 +42,8 @@ impl Data {
             _ => name == PATTERN,
         };
         let names = call.command.words_after(1);
-        let own = self.messages.strangers.of_client(id.client_id);
-        let bytes =
-            own.map_or(0, |own| own.bytes) + names.clone().map(subscription_bytes).sum::<usize>();
+        let added_bytes: usize = names.clone().map(entry_bytes).sum();
+        let bytes = self.messages.strangers.bytes_of(id.client_id) + added_bytes;
         if change.subscribes && (bytes > STRANGER_BYTES_MAX || !names.clone().all(is_of_sentinel)) {
             return self.clients.complete(id, &Reply::error("NOAUTH Authentication required."));
         }
