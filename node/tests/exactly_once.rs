@@ -2,6 +2,7 @@
 //! snapshots. The nodes have no sockets, so each test is one exact sequence of events.
 
 pub(crate) mod cluster;
+mod events;
 pub(crate) mod forwarding;
 pub(crate) mod full;
 pub(crate) mod held;

@@ -111,4 +111,14 @@ proc test {name args} {
     if {[compat::reason skip $name] eq {}} {tailcall unfiltered_test $name {*}$args}
     send_data_packet {} skip $name
 }
+# This group asks for its own servers only because its last block needs two of them. So run the first
+# block, and leave the other one to the suite, which skips it.
+if {$group eq {pubsubshard}} {
+    rename start_server unfiltered_start_server
+    proc start_server {options code} {
+        rename start_server {}
+        rename unfiltered_start_server start_server
+        tailcall start_server [string map {external:skip {}} $options] $code
+    }
+}
 execute_test_file unit/$group

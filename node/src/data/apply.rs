@@ -35,6 +35,7 @@ impl Data {
             self.store.set_behind_ms(head.behind_ms);
             self.store.set_limits(head.limits);
             self.store.mark_time(applying);
+            self.deliver_messages();
             for (batch, is_awaited) in batches {
                 let requests = if is_awaited { self.take_executed(now) } else { Vec::new() };
                 self.apply_batch(applying, &batch, requests);

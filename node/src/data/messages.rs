@@ -158,6 +158,7 @@ impl Data {
         request: Option<BatchedRequest>,
     ) {
         let is_applied = self.store.update_subscribers(applying, from.0, command);
+        self.deliver_messages();
         let Some(BatchedRequest { id, kind: RequestKind::Update(update) }) = request else {
             return;
         };
@@ -260,8 +261,11 @@ impl Data {
         }
     }
 
-    /// Call this after each command of a log entry.
+    /// Call this after each command of a log entry, and after its time mark, because keys expire there.
     pub(super) fn deliver_messages(&mut self) {
+        if self.store.take_has_lost_events() && self.messages.has_subscribers() {
+            self.close_subscribers("a write had too many keyspace events");
+        }
         for message in self.store.take_messages() {
             self.deliver(&message, None);
             for pattern in &message.patterns {

@@ -72,6 +72,7 @@ impl ServerView for NodeView<'_> {
             store: data.store.figures(),
             databases: data.store.database_figures(),
             scripts: data.store.script_counts(),
+            event_flags: data.store.event_flags(),
             process_id: std::process::id(),
             resident_bytes: usage.resident_bytes.unwrap_or_default() as u64,
             resident_peak_bytes: usage.resident_peak_bytes.unwrap_or_default() as u64,

@@ -229,7 +229,8 @@ pub fn find(command: Command<'_>) -> Result<&'static Spec, Reply> {
     let Some(subcommand) = command.words().nth(1) else { return Ok(container) };
     let prefix = container.name.len() + 1;
     let is_called = |spec: &&Spec| subcommand.eq_ignore_ascii_case(&spec.name.as_bytes()[prefix..]);
-    container.subcommands.iter().find(is_called).ok_or_else(|| {
+    let found = container.subcommands.iter().find(is_called);
+    found.map(|spec| spec.variant_for(command)).ok_or_else(|| {
         let called = shown(command.name()).to_ascii_uppercase();
         let subcommand = cut(subcommand, 128);
         Reply::error(format!("ERR unknown subcommand '{subcommand}'. Try {called} HELP."))

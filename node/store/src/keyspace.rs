@@ -46,7 +46,7 @@ pub(crate) const SCRIPTS: u8 = DATABASES;
 /// Two such databases for the libraries of `FUNCTION LOAD`, and for their functions.
 pub(crate) const LIBRARIES: u8 = DATABASES + 1;
 pub(crate) const FUNCTIONS: u8 = DATABASES + 2;
-/// One for the numbers of subscribers.
+/// One for the numbers of subscribers, and the flags for keyspace events.
 pub(crate) const SUBSCRIBERS: u8 = DATABASES + 3;
 /// A hidden database for the sessions of `ONCE`. It has its own limits, and does not count as data.
 pub(crate) const SESSIONS: u8 = DATABASES + 4;
@@ -101,6 +101,16 @@ impl Keyspace {
         self.changed(SUBSCRIBERS, Place(0), Change::Published(Box::new(message)));
     }
 
+    /// Like [`Keyspace::publish`], but the memory of the message does not count as an old value.
+    pub(crate) fn publish_event(&mut self, message: Publication) {
+        self.changed(SUBSCRIBERS, Place(0), Change::Event(Box::new(message)));
+    }
+
+    /// Notes that a keyspace event was not published, although it may have had subscribers.
+    pub(crate) fn lose_event(&mut self) {
+        self.changed(SUBSCRIBERS, Place(0), Change::LostEvent);
+    }
+
     /// `key` is the key of the record.
     pub(crate) fn put(&mut self, db: u8, key: &[u8], record: Record) {
         let place = self.secret.place_of_key(key);
@@ -119,11 +129,12 @@ impl Keyspace {
         true
     }
 
-    /// Changes the deadline of an existing key.
-    pub(crate) fn set_expires(&mut self, db: u8, key: &[u8], expires: ExpiresAt) {
+    /// Changes the deadline of an existing key. Returns the old deadline.
+    pub(crate) fn set_expires(&mut self, db: u8, key: &[u8], expires: ExpiresAt) -> ExpiresAt {
         let place = self.secret.place_of_key(key);
         let old = self.set_expires_at(db, place, key, expires);
         self.changed(db, place, Change::Expires { key: key.into(), old });
+        old
     }
 
     /// Returns the old deadline.
@@ -204,26 +215,16 @@ impl Keyspace {
         outcome
     }
 
-    /// Removes up to `count_max` expired records, in an order that is the same on every node. Returns
-    /// their number.
-    pub(crate) fn remove_due(
-        &mut self,
-        db: u8,
-        (time_ms, behind_ms): (u64, i64),
-        count_max: usize,
-    ) -> usize {
-        for count in 0..count_max {
-            let Some(due) = self.database(db).first_due(time_ms, behind_ms) else { return count };
-            let due = due.to_vec();
-            // The removal of an expired key must abort transactions that watch this key. To break
-            // this rule, a test sets the log slot to 0: the removal then does not count as a
-            // change.
-            let slot = self.key_versions.slot;
-            self.key_versions.slot = rule!(ExpiryTouchesKey, slot);
-            self.remove(db, &due);
-            self.key_versions.slot = slot;
-        }
-        count_max
+    /// Removes one expired record, and returns its key. The order is the same on every node.
+    pub(crate) fn remove_due(&mut self, db: u8, time_ms: u64, behind_ms: i64) -> Option<Vec<u8>> {
+        let due = self.database(db).first_due(time_ms, behind_ms)?.to_vec();
+        // The removal of an expired key must abort transactions that watch this key. To break this
+        // rule, a test sets the log slot to 0: the removal then does not count as a change.
+        let slot = self.key_versions.slot;
+        self.key_versions.slot = rule!(ExpiryTouchesKey, slot);
+        self.remove(db, &due);
+        self.key_versions.slot = slot;
+        Some(due)
     }
 
     /// Removes all records of a database.

@@ -22,7 +22,7 @@ pub use keyspace::{ChangedKeys, DATABASES, HASH_SLOTS, KeyId, Publication, Topic
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules};
 pub use state::{
-    Applying, DatabaseFigures, Limits, LoadError, Loader, MemoryIsFull, PastDeadline, Reading,
-    STEP_BYTES, STEPS_MAX, STORE_VERSION_FIRST, STORE_VERSION_NEWEST, ScriptCounts, SnapshotHead,
-    Store, StoreFigures, Unfinished,
+    Applying, DatabaseFigures, EventFlags, Limits, LoadError, Loader, MemoryIsFull, PastDeadline,
+    Reading, STEP_BYTES, STEPS_MAX, STORE_VERSION_FIRST, STORE_VERSION_NEWEST, ScriptCounts,
+    SnapshotHead, Store, StoreFigures, Unfinished,
 };

@@ -72,6 +72,14 @@ pub(crate) enum Blocks {
     Streams,
 }
 
+/// Another table entry for some calls of a subcommand.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Variant {
+    pub(crate) spec: &'static Spec,
+    /// The first argument of these calls. Their number of arguments is the arity of `spec`.
+    pub(crate) argument: &'static str,
+}
+
 /// What a command does to its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionEffect {
@@ -124,6 +132,8 @@ pub struct Spec {
     /// Whether a subscriber may run the command in RESP2, where replies and messages look alike.
     pub serves_subscribers: bool,
     pub(crate) blocks: Option<Blocks>,
+    /// For a subcommand that needs the store only with certain arguments.
+    pub(crate) variant: Option<Variant>,
 }
 
 impl Spec {
@@ -175,6 +185,15 @@ impl Spec {
             }
         }
         range
+    }
+
+    /// Returns the table entry for this call of a subcommand.
+    pub(crate) fn variant_for(&'static self, command: Command<'_>) -> &'static Spec {
+        let Some(Variant { spec, argument }) = self.variant else { return self };
+        let first = self.arguments(command).next().unwrap_or_default();
+        let applies =
+            spec.accepts(command.len()) && first.eq_ignore_ascii_case(argument.as_bytes());
+        if applies { spec } else { self }
     }
 
     pub fn accepts(&self, argument_count: usize) -> bool {
@@ -238,6 +257,7 @@ impl Spec {
             publishes: false,
             serves_subscribers: false,
             blocks: None,
+            variant: None,
             runs_script: matches!(flags.as_bytes().last_chunk(), Some(b"@scripting")),
         }
     }
@@ -264,6 +284,10 @@ impl Spec {
 
     pub(crate) const fn blocking(self, blocks: Blocks) -> Spec {
         Spec { blocks: Some(blocks), ..self }
+    }
+
+    pub(crate) const fn with_variant(self, argument: Text, spec: &'static Spec) -> Spec {
+        Spec { variant: Some(Variant { spec, argument }), ..self }
     }
 
     pub(crate) const fn for_writers(self) -> Spec {

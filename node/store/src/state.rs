@@ -18,13 +18,17 @@
 //! **The store version** says how log entries are applied. The configuration in the log
 //! sets it, so programs of different releases compute the same state.
 
+mod events;
 mod execution;
 mod limits;
 mod once_sessions;
 mod read;
 mod snapshot;
+pub(crate) mod subscribers;
 mod write;
 
+pub(crate) use events::Class;
+pub use events::EventFlags;
 pub(crate) use execution::{Execution, Outcome, Stop, error};
 pub use execution::{STEP_BYTES, STEPS_MAX};
 pub use limits::{Limits, MemoryIsFull};
@@ -35,6 +39,7 @@ pub(crate) use write::Db;
 use rules::rule;
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
+use self::events::Events;
 use crate::activity::CallLog;
 use crate::keyspace::{
     ChangedKeys, DATABASES, Database, ENTRY_BYTES, ExpiresAt, Keyspace, Publication, SESSIONS,
@@ -145,6 +150,7 @@ pub struct Store {
     pub(crate) entry_steps: usize,
     /// See [`Store::take_expired_count`]. It is not a part of the state.
     expired_count: u64,
+    events: Events,
 }
 
 impl Store {
@@ -194,6 +200,11 @@ impl Store {
     /// Returns the messages that were published since the last call, in their order.
     pub fn take_messages(&mut self) -> Vec<Publication> {
         std::mem::take(&mut self.keyspace.effects.messages)
+    }
+
+    /// Returns whether keyspace events were lost since the last call, because they were too many.
+    pub fn take_has_lost_events(&mut self) -> bool {
+        std::mem::take(&mut self.keyspace.effects.has_lost_events)
     }
 
     /// Returns how many expired keys were removed since the last call.
@@ -319,15 +330,25 @@ impl Store {
         if self.keyspace.key_versions.slot != applying.slot {
             self.keyspace.key_versions.slot = applying.slot;
             (self.command_count, self.entry_steps) = (0, 0);
+            self.events.entry_steps = 0;
         }
+        self.events.command_bytes = 0;
         self.remove_expired_sessions();
         for db in 0..DATABASES {
-            if self.keyspace.database(db).deadlines.len() > 0 {
-                let count = self.keyspace.remove_due(db, (self.time_ms, self.behind_ms), due_max);
-                due_max -= count;
-                self.expired_count += count as u64;
+            while due_max > 0
+                && self.keyspace.database(db).deadlines.len() > 0
+                && let Some(key) = self.keyspace.remove_due(db, self.time_ms, self.behind_ms)
+            {
+                due_max -= 1;
+                self.note_expired(db, &key);
             }
         }
+    }
+
+    /// Call this after the removal of an expired key.
+    fn note_expired(&mut self, db: u8, key: &[u8]) {
+        self.expired_count += 1;
+        self.notify(db, Class::Expired, "expired", key);
     }
 }
 

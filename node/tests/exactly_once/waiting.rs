@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use config::Behaviour;
 use node::data::clients::ClientId;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -9,7 +10,7 @@ use rand::{Rng, SeedableRng};
 use super::cluster::Cluster;
 
 /// Connects a client that sends a blocking command, and waits until it sleeps.
-fn blocked(cluster: &mut Cluster, place: usize, command: &str) -> ClientId {
+pub(super) fn blocked(cluster: &mut Cluster, place: usize, command: &str) -> ClientId {
     let client = cluster.client(place);
     cluster.send(place, client, command);
     cluster.wait(50);
@@ -17,14 +18,14 @@ fn blocked(cluster: &mut Cluster, place: usize, command: &str) -> ClientId {
     client
 }
 
-fn subscribed(cluster: &mut Cluster, place: usize, command: &str) -> ClientId {
+pub(super) fn subscribed(cluster: &mut Cluster, place: usize, command: &str) -> ClientId {
     let client = cluster.client(place);
     cluster.ask(place, client, command);
     client
 }
 
 /// Sends commands with a new client, and lets their effects reach all nodes.
-fn tell(cluster: &mut Cluster, place: usize, commands: &str) -> String {
+pub(super) fn tell(cluster: &mut Cluster, place: usize, commands: &str) -> String {
     let client = cluster.client(place);
     let replies = cluster.ask(place, client, commands);
     cluster.wait(10);
@@ -248,4 +249,146 @@ fn no_job_and_no_message_is_lost_or_doubled_while_leaders_change() {
         assert_eq!((jobs.len(), BTreeSet::from_iter(&jobs).len()), (pushed, pushed), "seed {seed}");
         cluster.assert_equal();
     }
+}
+
+#[test]
+fn woken_client_that_finds_nothing_keeps_its_first_deadline() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let worker = blocked(&mut cluster, follower, "BLPOP jobs 1");
+    cluster.wait(500);
+    // The pop of the worker reaches the log only after that of another client.
+    cluster.lose_forwards();
+    tell(&mut cluster, leader, "RPUSH jobs a");
+    assert_eq!(tell(&mut cluster, leader, "LPOP jobs"), "$a");
+    cluster.lose(|_| false);
+    let pops = std::mem::take(&mut cluster.lost);
+    assert!(!pops.is_empty(), "the worker was woken");
+    for pop in pops {
+        cluster.deliver(pop);
+    }
+    cluster.wait(300);
+    assert_eq!(cluster.replies(follower, worker), "");
+    cluster.wait(200);
+    assert_eq!(cluster.replies(follower, worker), "*-1");
+}
+
+/// The follower has found the list empty, and asks the leader whether its data is new enough.
+#[test]
+fn push_between_the_check_and_the_wait_wakes_the_client() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    for (command, push, expected) in [
+        ("BLPOP jobs 0", "RPUSH jobs a", "*2 $jobs $a"),
+        ("XREAD BLOCK 0 STREAMS s 0", "XADD s 1 f v", "*1 *2 $s *1 *2 $1-0 *2 $f $v"),
+    ] {
+        let worker = cluster.client(follower);
+        cluster.lose(|envelope| matches!(envelope.message, paxos::Message::ReadFrom { .. }));
+        cluster.send(follower, worker, command);
+        cluster.step();
+        tell(&mut cluster, leader, push);
+        cluster.lose(|_| false);
+        let answers = std::mem::take(&mut cluster.lost);
+        assert!(!answers.is_empty(), "the check was not finished");
+        for answer in answers {
+            cluster.deliver(answer);
+        }
+        cluster.wait(50);
+        assert_eq!(cluster.replies(follower, worker), expected);
+    }
+}
+
+#[test]
+fn older_waiter_for_a_list_does_not_hide_a_consumer_of_the_same_key() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let list = blocked(&mut cluster, follower, "BLPOP k 0");
+    tell(&mut cluster, leader, "XGROUP CREATE k g $ MKSTREAM");
+    let consumer = blocked(&mut cluster, follower, "XREADGROUP GROUP g c BLOCK 0 STREAMS k >");
+    tell(&mut cluster, leader, "XADD k 1 f v");
+    assert_eq!(cluster.replies(follower, consumer), "*1 *2 $k *1 *2 $1-0 *2 $f $v");
+    tell(&mut cluster, leader, "DEL k; RPUSH k a");
+    assert_eq!(cluster.replies(follower, list), "*2 $k $a");
+}
+
+#[test]
+fn reader_of_an_emptied_stream_waits() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    tell(&mut cluster, leader, "XADD s 5 f v; XGROUP CREATE s g 0; XDEL s 5");
+    let readers = ["XREAD BLOCK 0 STREAMS s 0", "XREADGROUP GROUP g c BLOCK 0 STREAMS s >"];
+    let readers = readers.map(|command| blocked(&mut cluster, follower, command));
+    tell(&mut cluster, leader, "MULTI; XADD s 6 f v; XDEL s 6; EXEC");
+    assert_eq!(readers.map(|reader| cluster.replies(follower, reader)), ["", ""]);
+    tell(&mut cluster, leader, "XADD s 7 f v");
+    for reader in readers {
+        assert_eq!(cluster.replies(follower, reader), "*1 *2 $s *1 *2 $7-0 *2 $f $v");
+    }
+}
+
+/// Entries arrive in bursts at all nodes, also in the moment of a timeout.
+#[test]
+fn consumers_under_load_get_one_reply_for_each_request_and_each_entry_once() {
+    let (mut cluster, ..) = Cluster::with_follower();
+    let mut random = SmallRng::seed_from_u64(1);
+    tell(&mut cluster, 0, "XGROUP CREATE s g $ MKSTREAM");
+    let consumers = Vec::from_iter((0..6).map(|index| (index % 3, cluster.client(index % 3))));
+    let producers = [0, 1, 2].map(|place| cluster.client(place));
+    let (mut added, mut taken) = (0, Vec::new());
+    for step in 0..600 {
+        while (1..500).contains(&step) && random.random_ratio(1, 2) {
+            let place = random.random_range(0..3);
+            cluster.send(place, producers[place], &format!("XADD s * f {added}"));
+            added += 1;
+        }
+        for &(place, consumer) in &consumers {
+            if cluster.nodes[place].data.clients.get(consumer).unwrap().has_pending() {
+                continue;
+            }
+            match Vec::from_iter(cluster.replies(place, consumer).split(' '))[..] {
+                [""] => assert_eq!(step, 0),
+                ["*-1"] => {}
+                ["*1", "*2", "$s", "*1", "*2", _, "*2", "$f", value] => {
+                    taken.push(value.to_owned())
+                }
+                ref other => panic!("{other:?} is not one reply"),
+            }
+            cluster.send(place, consumer, "XREADGROUP GROUP g c COUNT 1 BLOCK 10 STREAMS s >");
+        }
+        cluster.step();
+    }
+    assert_eq!((taken.len(), BTreeSet::from_iter(&taken).len()), (added, added));
+}
+
+#[test]
+fn message_that_matches_many_patterns_arrives_once_for_each() {
+    const COUNT: usize = 10_000;
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let patterns = Vec::from_iter((0..COUNT).map(|number| format!("[n{number}]ews")));
+    let subscriber =
+        subscribed(&mut cluster, follower, &format!("PSUBSCRIBE {}", patterns.join(" ")));
+    let slot = cluster.nodes[leader].first_unapplied().0;
+    assert_eq!(tell(&mut cluster, leader, "PUBLISH news hello"), format!(":{COUNT}"));
+    assert_eq!(cluster.nodes[leader].first_unapplied().0, slot + 1);
+    let messages = cluster.replies(follower, subscriber) + " ";
+    let mut messages = Vec::from_iter(messages.split("*4 $pmessage $").skip(1));
+    let mut expected = Vec::from_iter(patterns.iter().map(|it| format!("{it} $news $hello ")));
+    messages.sort_unstable();
+    expected.sort_unstable();
+    assert!(messages == expected, "{} messages", messages.len());
+    assert!(!cluster.is_closing(follower, subscriber));
+}
+
+/// Cluster clients subscribe at any node, and do not expect `MOVED` for these commands.
+#[test]
+fn follower_that_redirects_serves_subscribe_and_unsubscribe_itself() {
+    let behaviour = Behaviour { redirect: true, ..Behaviour::default() };
+    let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
+    let leader = cluster.leader();
+    let follower = (leader + 1) % 3;
+    cluster.wait(200);
+    assert!(tell(&mut cluster, follower, "GET k").starts_with("-MOVED"));
+    let subscriber = subscribed(&mut cluster, follower, "SUBSCRIBE news sport");
+    assert_eq!(cluster.ask(follower, subscriber, "UNSUBSCRIBE news"), "*3 $unsubscribe $news :1");
+    assert_eq!(tell(&mut cluster, leader, "PUBLISH news 1; PUBLISH sport 2"), ":0 :1");
+    assert_eq!(cluster.replies(follower, subscriber), "*3 $message $sport $2");
+    assert_eq!(cluster.ask(follower, subscriber, "UNSUBSCRIBE"), "*3 $unsubscribe $sport :0");
+    assert_eq!(cluster.ask(follower, subscriber, "UNSUBSCRIBE"), "*3 $unsubscribe $-1 :0");
+    assert_eq!(tell(&mut cluster, leader, "PUBSUB NUMSUB sport"), "*2 $sport :0");
 }

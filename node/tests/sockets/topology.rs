@@ -57,6 +57,8 @@ fn script_is_known_at_every_node_after_the_loss_of_the_leader_and_wait_finds_a_r
     until("a new leader", || text(follower, "SET lock me") == "+OK\r\n");
     let requests = format!("MULTI\r\nEVALSHA {sha} 0\r\nEXEC\r\nWAIT 1 100\r\nWAITAOF 1 1 100");
     assert_eq!(text(follower, &requests), "+OK\r\n+QUEUED\r\n*1\r\n:1\r\n:1\r\n*2\r\n:1\r\n:1\r\n");
+    let requests = "MULTI\r\nEVAL \"return redis.call('incr', 'n')\" 0\r\nEXEC";
+    assert_eq!(text(follower, requests), "+OK\r\n+QUEUED\r\n*1\r\n:2\r\n");
 }
 
 /// With the setting `redirect`, a follower names the leader instead of serving a client. In a

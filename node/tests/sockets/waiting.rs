@@ -1,7 +1,7 @@
 //! Blocked clients and subscribers behind real sockets.
 
 use std::io::{Read, Write};
-use std::net::SocketAddr;
+use std::net::{Shutdown, SocketAddr, TcpStream};
 
 use super::{Cluster, connect, read_line, text};
 use crate::processes::{Site, until};
@@ -61,4 +61,91 @@ fn subscriber_that_does_not_read_is_closed_and_another_gets_every_message() {
     });
     assert!(is_alone);
     lazy.read_to_end(&mut Vec::new()).expect("the connection ends");
+}
+
+/// Reads the bytes of `expected`, in which a space stands for a line end.
+#[track_caller]
+fn expect(stream: &mut TcpStream, expected: &str) {
+    let lines = Vec::from_iter(expected.split(' ').map(|_| read_line(stream)));
+    assert_eq!(lines.concat().trim_end().replace("\r\n", " "), expected);
+}
+
+fn connect_in_resp3(address: SocketAddr) -> TcpStream {
+    let mut stream = connect(address);
+    stream.write_all(b"HELLO 3\r\nPING\r\n").unwrap();
+    assert!((0..100).any(|_| read_line(&mut stream) == "+PONG\r\n"));
+    stream
+}
+
+#[test]
+fn subscriber_can_ping_and_resp3_has_pushes_and_maps() {
+    let cluster = Cluster::start(Site::format());
+    let follower = cluster.client_address(cluster.follower());
+    let mut in_resp2 = connect(follower);
+    in_resp2.write_all(b"SUBSCRIBE c\r\nPING\r\nPING x\r\n").unwrap();
+    expect(&mut in_resp2, "*3 $9 subscribe $1 c :1 *2 $4 pong $0  *2 $4 pong $1 x");
+
+    let mut in_resp3 = connect_in_resp3(follower);
+    in_resp3.write_all(b"SUBSCRIBE c\r\nPING\r\nXREAD BLOCK 0 STREAMS s $\r\n").unwrap();
+    expect(&mut in_resp3, ">3 $9 subscribe $1 c :1 +PONG");
+    until_info(follower, "blocked_clients:1");
+    text(cluster.leader_address(), "XADD s 1 f v");
+    expect(&mut in_resp3, "%1 $1 s *1 *2 $3 1-0 *2 $1 f $1 v");
+    text(cluster.leader_address(), "PUBLISH c m");
+    expect(&mut in_resp2, "*3 $7 message $1 c $1 m");
+    expect(&mut in_resp3, ">3 $7 message $1 c $1 m");
+    in_resp3.write_all(b"XREAD BLOCK 1 STREAMS s $\r\n").unwrap();
+    expect(&mut in_resp3, "_");
+}
+
+/// Spring Data reads the flags, sets them if they are empty, and then waits for expired keys.
+#[test]
+fn application_switches_events_on_at_a_follower_and_learns_of_an_expired_key() {
+    let cluster = Cluster::start(Site::format());
+    let mut client = connect(cluster.client_address(cluster.follower()));
+    let (get, name) = ("CONFIG GET notify-keyspace-events", "notify-keyspace-events");
+    write!(client, "{get}\r\nCONFIG SET {name} Egx\r\n{get}\r\n").unwrap();
+    expect(&mut client, &format!("*2 $22 {name} $0  +OK *2 $22 {name} $3 gxE"));
+    client.write_all(b"SUBSCRIBE __keyevent@0__:expired\r\n").unwrap();
+    expect(&mut client, "*3 $9 subscribe $22 __keyevent@0__:expired :1");
+
+    let leader = cluster.leader_address();
+    text(leader, "SET session v PX 50");
+    expect(&mut client, "*3 $7 message $22 __keyevent@0__:expired $7 session");
+    let refusal = text(leader, &format!("CONFIG SET slowlog-max-len 7 {name} KA"));
+    assert!(refusal.ends_with("so set it alone\r\n"), "{refusal}");
+    let values = text(leader, "CONFIG GET notify-* slowlog-max-len");
+    assert!(values.contains("\r\ngxE\r\n") && !values.contains("\r\n7\r\n"), "{values}");
+}
+
+/// ioredis closes only its sending side, and then waits until the server closes the connection.
+#[test]
+fn connection_of_a_blocked_client_ends_when_it_closes_its_sending_side() {
+    let cluster = Cluster::start(Site::format());
+    let follower = cluster.client_address(cluster.follower());
+    let mut worker = connect(follower);
+    worker.write_all(b"BLPOP jobs 0\r\n").unwrap();
+    until_info(follower, "blocked_clients:1");
+    worker.shutdown(Shutdown::Write).unwrap();
+    assert_eq!(worker.read(&mut [0]).expect("the connection ends"), 0);
+    assert_eq!(text(follower, "RPUSH jobs a\r\nLLEN jobs"), ":1\r\n:1\r\n");
+}
+
+/// Sidekiq connects again after this error code.
+#[test]
+fn stopping_leader_unblocks_its_client_and_a_client_of_another_node_gets_the_element() {
+    let mut cluster = Cluster::start(Site::format());
+    let follower = cluster.client_address(cluster.follower());
+    let [mut at_leader, mut at_follower] = [cluster.leader_address(), follower].map(|address| {
+        let mut worker = connect(address);
+        worker.write_all(b"BRPOP jobs 0\r\n").unwrap();
+        until_info(address, "blocked_clients:1");
+        worker
+    });
+    let leader = cluster.nodes[cluster.leader as usize - 1].take().unwrap();
+    leader.signal("TERM");
+    let error = read_line(&mut at_leader);
+    assert!(error.starts_with("-UNBLOCKED "), "{error}");
+    until("a new leader", || text(follower, "LPUSH jobs a") == ":1\r\n");
+    expect(&mut at_follower, "*2 $4 jobs $1 a");
 }

@@ -46,9 +46,14 @@ fn setbit(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
         return Err(error("ERR bit is not an integer or out of range"));
     };
     let mut db = db.open()?;
-    extend(&mut db, key, bit.bytes().end)?;
-    reply.integer(bit.get(bitmap(&mut db, key)?));
-    set_field(&mut db, key, bit, number)
+    let is_extended = extend(&mut db, key, bit.bytes().end)?;
+    let old = bit.get(bitmap(&mut db, key)?);
+    set_field(&mut db, key, bit, number)?;
+    if is_extended || old != number {
+        db.notify(Class::String, "setbit", key);
+    }
+    reply.integer(old);
+    Ok(())
 }
 
 /// The bitmap is empty if the key does not exist.
@@ -58,10 +63,11 @@ fn bitmap<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Outcome<&'a [u8]> {
 }
 
 /// Creates the key if necessary, and appends zeros until its string has at least `length` bytes.
-fn extend(db: &mut Db<'_>, key: &[u8], length: usize) -> Outcome {
+/// Returns false if it was long enough.
+fn extend(db: &mut Db<'_>, key: &[u8], length: usize) -> Outcome<bool> {
     let old_length = bitmap(db, key)?.len();
     if length <= old_length {
-        return Ok(());
+        return Ok(false);
     }
     db.store.check_length(length)?;
     db.view().spend((length - old_length) / STEP_BYTES)?;
@@ -69,7 +75,7 @@ fn extend(db: &mut Db<'_>, key: &[u8], length: usize) -> Outcome {
         db.put(Parts { form: Form::Raw, ..natural(key, b"", ExpiresAt::NEVER) });
     }
     db.write_at(key, length - 1, &[0]);
-    Ok(())
+    Ok(true)
 }
 
 /// The key must exist. `WATCH` sees a change only if the field had another number.
@@ -234,6 +240,7 @@ fn bitop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
         db.delete(destination);
     } else {
         db.put(Parts { form: Form::Raw, ..natural(destination, &result, ExpiresAt::NEVER) });
+        db.notify(Class::String, "set", destination);
     }
     reply.count(result.len());
     Ok(())
@@ -353,29 +360,31 @@ fn access_of_bitfield(command: Command<'_>) -> &'static str {
 fn bitfield(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let (key, mut operations) = (args.word()?, Operations::new(args));
     let (summary, mut db) = (operations.summary()?, db.open()?);
-    extend(&mut db, key, summary.written_bytes)?;
+    let is_extended = extend(&mut db, key, summary.written_bytes)?;
+    let mut has_changed = false;
     reply.array(summary.count);
-    while let Some(operation) = operations.take()? {
-        match execute(&mut db, key, operation)? {
-            Some(number) => reply.integer(number),
-            None => reply.null(),
-        }
+    while let Some(Operation { field, action, overflow }) = operations.take()? {
+        let old = field.get(bitmap(&mut db, key)?);
+        let wanted = match action {
+            Action::Get => {
+                reply.integer(old);
+                continue;
+            }
+            Action::Set(number) => field.interpret(number),
+            Action::Add(increment) => i128::from(old) + i128::from(increment),
+        };
+        let Some(new) = field.fit(wanted, overflow) else {
+            reply.null();
+            continue;
+        };
+        set_field(&mut db, key, field, new)?;
+        has_changed |= is_extended || new != old;
+        reply.integer(if let Action::Set(_) = action { old } else { new });
+    }
+    if has_changed {
+        db.notify(Class::String, "setbit", key);
     }
     Ok(())
-}
-
-/// Returns the number for the reply, or `None` if the operation fails because of an overflow.
-fn execute(db: &mut Db<'_>, key: &[u8], operation: Operation) -> Outcome<Option<i64>> {
-    let Operation { field, action, overflow } = operation;
-    let old = field.get(bitmap(db, key)?);
-    let wanted = match action {
-        Action::Get => return Ok(Some(old)),
-        Action::Set(number) => field.interpret(number),
-        Action::Add(increment) => i128::from(old) + i128::from(increment),
-    };
-    let Some(new) = field.fit(wanted, overflow) else { return Ok(None) };
-    set_field(db, key, field, new)?;
-    Ok(Some(if let Action::Set(_) = action { old } else { new }))
 }
 
 /// `BITFIELD_RO key [GET type offset …]`

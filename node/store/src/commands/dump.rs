@@ -108,12 +108,21 @@ fn restore(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> O
         ttl => Some(time_form.deadline(ttl, db.view().now_ms()).ok_or(invalid_time(b"restore"))?),
     };
     let mut input = Reader::open(payload, db.execution)?;
-    db.delete(key);
-    read_value(&mut db, key, &mut input)?;
-    // A collection without elements has created no key.
-    require(db.exists(key))?;
-    if let Some(expires) = expires {
-        db.set_expires(key, expires);
+    let existed = db.silently(|db| -> Outcome<bool> {
+        let existed = db.delete(key);
+        read_value(db, key, &mut input)?;
+        // A collection without elements has created no key.
+        require(db.exists(key))?;
+        if let Some(expires) = expires {
+            db.set_expires(key, expires);
+        }
+        Ok(existed)
+    })?;
+    if db.exists(key) {
+        db.notify(Class::New, "new", key);
+        db.notify(Class::Generic, "restore", key);
+    } else if existed {
+        db.notify(Class::Generic, "del", key);
     }
     reply.ok();
     Ok(())
@@ -283,7 +292,7 @@ impl Builder<'_, '_> {
         let (batch, kind) = (std::mem::take(&mut self.waiting), self.kind);
         self.waiting_steps = 0;
         self.db.view().spend(self.key.len() / BYTES_PER_STEP)?;
-        self.db.edit(self.key, kind, |editor| {
+        self.db.edit_silently(self.key, kind, |editor| {
             if kind == Kind::List {
                 chunks::push(editor, End::Right, batch.iter().map(|[item, _]| item));
                 return Ok(());

@@ -150,7 +150,7 @@ fn hrandfield(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWrite
 /// Reads `key field value [field value …]`, and sets the fields. Returns the number of new ones.
 fn set_fields(mut args: Args<'_>, db: Access<Db<'_>>) -> Outcome<usize> {
     let (key, fields) = (args.word()?, pairs(args)?);
-    db.open()?.edit(key, Kind::Hash, |hash| {
+    db.open()?.edit(key, Kind::Hash, "hset", |hash| {
         Ok(fields.filter(|[name, value]| hash.set(name, value)).count())
     })
 }
@@ -170,7 +170,7 @@ fn hmset(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome
 
 /// `HDEL key field [field …]`
 fn hdel(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    db.open()?.edit(args.word()?, Kind::Hash, |hash| {
+    db.open()?.edit(args.word()?, Kind::Hash, "hdel", |hash| {
         reply.count(args.filter(|name| hash.remove(name)).count());
         Ok(())
     })
@@ -179,7 +179,7 @@ fn hdel(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outc
 /// `HSETNX key field value`
 fn hsetnx(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let [key, name, value] = args.words()?;
-    db.open()?.edit(key, Kind::Hash, |hash| {
+    db.open()?.edit(key, Kind::Hash, "hset", |hash| {
         let is_set = hash.view().get(name).is_none() && hash.set(name, value);
         reply.integer(is_set.into());
         Ok(())
@@ -189,7 +189,7 @@ fn hsetnx(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
 /// `HINCRBY key field increment`
 fn hincrby(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let ([key, name], by) = (args.words()?, args.integer()?);
-    db.open()?.edit(key, Kind::Hash, |hash| {
+    db.open()?.edit(key, Kind::Hash, "hincrby", |hash| {
         let old = parse_i64(hash.view().get(name).unwrap_or(b"0"));
         let sum = integer_sum(old.ok_or(error("ERR hash value is not an integer"))?, by)?;
         hash.set(name, sum.to_string().as_bytes());
@@ -207,7 +207,7 @@ fn hincrbyfloat(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter)
     }
     let mut db = db.open()?;
     db.view().spend(FLOAT_STEPS)?;
-    db.edit(key, Kind::Hash, |hash| {
+    db.edit(key, Kind::Hash, "hincrbyfloat", |hash| {
         let old = float(hash.view().get(name).unwrap_or(b"0"));
         let sum = float_sum(old.map_err(|_| error("ERR hash value is not a float"))?, by)?;
         hash.set(name, sum.as_bytes());

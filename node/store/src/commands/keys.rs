@@ -189,7 +189,9 @@ fn rename_key(mut args: Args<'_>, db: Access<Db<'_>>, replaces: bool) -> Outcome
     }
     if from != to {
         db.put_copy(to, &source);
-        db.delete(from);
+        db.silently(|db| db.delete(from));
+        db.notify(Class::Generic, "rename_from", from);
+        db.notify(Class::Generic, "rename_to", to);
     }
     Ok(true)
 }
@@ -245,14 +247,23 @@ fn copy(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outc
     }
     let mut db = db.open()?;
     let target = target.unwrap_or(db.number());
-    reply.integer(copy_key(&mut db, from, (target, to), replaces)?.into());
+    let is_copied = copy_key(&mut db, from, (target, to), replaces)?;
+    if is_copied {
+        db.store.notify(target, Class::Generic, "copy_to", to);
+    }
+    reply.integer(is_copied.into());
     Ok(())
 }
 
 /// `MOVE key index`
 fn move_key(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let (key, target, mut db) = (args.word()?, database(args.word()?)?, db.open()?);
-    let is_moved = copy_key(&mut db, key, (target, key), false)? && db.delete(key);
+    let is_moved = copy_key(&mut db, key, (target, key), false)?;
+    if is_moved {
+        db.silently(|db| db.delete(key));
+        db.notify(Class::Generic, "move_from", key);
+        db.store.notify(target, Class::Generic, "move_to", key);
+    }
     reply.integer(is_moved.into());
     Ok(())
 }

@@ -63,6 +63,14 @@ fn end(args: &mut Args<'_>) -> Outcome<End> {
     }
 }
 
+fn push_event(end: End) -> &'static str {
+    if end == End::Left { "lpush" } else { "rpush" }
+}
+
+fn pop_event(end: End) -> &'static str {
+    if end == End::Left { "lpop" } else { "rpop" }
+}
+
 /// A negative index counts from the end. Returns `None` if the list has no such item.
 fn index_in(list: List<'_>, index: i64) -> Option<usize> {
     let index = if index < 0 { index + list.len() as i64 } else { index };
@@ -189,7 +197,7 @@ fn lpos(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> 
 
 /// Reads `key element [element …]`, and pushes the elements. Returns the new length.
 fn push(mut args: Args<'_>, db: &mut Db<'_>, end: End) -> Outcome<usize> {
-    db.edit(args.word()?, Kind::List, |editor| {
+    db.edit(args.word()?, Kind::List, push_event(end), |editor| {
         chunks::push(editor, end, args);
         Ok(List::of(editor.view()).len())
     })
@@ -232,7 +240,7 @@ fn pop_items(
     reply: &mut ReplyWriter,
 ) -> Outcome {
     let execution = db.execution;
-    db.edit(key, Kind::List, |editor| {
+    db.edit(key, Kind::List, pop_event(end), |editor| {
         let list = List::of(editor.view());
         let popped = count.unwrap_or(1).min(list.len());
         execution.spend(popped)?;
@@ -328,11 +336,11 @@ fn move_item(
     };
     reply.bulk(&item);
     // The push comes first, so that a list with one item keeps its deadline when it is rotated.
-    db.edit(destination, Kind::List, |editor| {
+    db.edit(destination, Kind::List, push_event(to), |editor| {
         chunks::push(editor, to, [item]);
         Ok(())
     })?;
-    db.edit(source, Kind::List, |editor| {
+    db.edit(source, Kind::List, pop_event(from), |editor| {
         chunks::trim(editor, from, 1);
         Ok(())
     })
@@ -354,7 +362,7 @@ fn rpoplpush(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) ->
 
 /// `LSET key index element`. As in Redis, the index is checked only if the key exists.
 fn lset(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    db.open()?.edit(args.word()?, Kind::List, |editor| {
+    db.open()?.edit(args.word()?, Kind::List, "lset", |editor| {
         let list = List::of(editor.view());
         if list.is_empty() {
             return Err(error("ERR no such key"));
@@ -372,7 +380,11 @@ fn ltrim(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
     let list = list(db.view(), key)?;
     let (len, kept) = (list.len(), indexes_in(list, start, stop));
     db.view().spend(len - kept.len())?;
-    db.edit(key, Kind::List, |editor| {
+    // Redis has this event even if the list keeps all its items.
+    if len > 0 && kept.len() == len {
+        db.notify(Class::List, "ltrim", key);
+    }
+    db.edit(key, Kind::List, "ltrim", |editor| {
         chunks::trim(editor, End::Left, kept.start);
         chunks::trim(editor, End::Right, len - kept.end);
         reply.ok();
@@ -385,6 +397,7 @@ fn ltrim(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
 fn rewrite(
     db: &mut Db<'_>,
     key: &[u8],
+    event: &str,
     indexes: Range<usize>,
     change: impl FnOnce(&mut Vec<Vec<u8>>),
 ) -> Outcome {
@@ -401,7 +414,7 @@ fn rewrite(
     } else {
         items.extend(copies(view, list.range(outer))?);
     }
-    db.edit(key, Kind::List, |editor| {
+    db.edit(key, Kind::List, event, |editor| {
         chunks::trim(editor, end, removed);
         chunks::push(editor, end, items);
         Ok(())
@@ -423,7 +436,9 @@ fn linsert(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> O
         return Ok(());
     };
     reply.count(list.len() + 1);
-    rewrite(&mut db, key, index + offset..index + offset, |items| items.push(item.to_vec()))
+    rewrite(&mut db, key, "linsert", index + offset..index + offset, |items| {
+        items.push(item.to_vec())
+    })
 }
 
 /// `LREM key count element`
@@ -434,5 +449,5 @@ fn lrem(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outc
     let found = search.run(db.view(), list(db.view(), key)?)?;
     reply.count(found.len());
     let (Some(first), Some(last)) = (found.iter().min(), found.iter().max()) else { return Ok(()) };
-    rewrite(&mut db, key, *first..last + 1, |items| items.retain(|item| item != wanted))
+    rewrite(&mut db, key, "lrem", *first..last + 1, |items| items.retain(|item| item != wanted))
 }

@@ -4,7 +4,7 @@ pub(super) use crate::keyspace::{Collection, Element, ExpiresAt, Kind, Parts, Re
 pub(super) use crate::resp::number::{integer, parse_i64};
 pub(super) use crate::resp::{Args, Reply, ReplyWriter};
 pub(super) use crate::spec::{Access, Keys, Spec, key, keys, read, shown, write};
-pub(super) use crate::state::{Db, Outcome, STEP_BYTES, Stop, View, error};
+pub(super) use crate::state::{Class, Db, Outcome, STEP_BYTES, Stop, View, error};
 
 pub(super) fn syntax_error() -> Stop {
     Reply::SYNTAX_ERROR.into()

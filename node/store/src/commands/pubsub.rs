@@ -1,22 +1,16 @@
 //! Publish and subscribe. A message goes through the log, so all subscribers see the same order. Each
-//! node delivers it to its own clients.
-//!
-//! The store knows only how many subscribers each node has for each name, because a script can store
-//! the reply of `PUBLISH`. These numbers are in a hidden database:
-//!
-//! | key | value |
-//! |---|---|
-//! | the id of a node | an empty string with a deadline: the *lease* of the numbers of this node |
-//! | the id of a node, and a [`Topic`] | a hash from each name to its number of subscribers |
+//! node delivers it to its own clients. `state/subscribers.rs` has the numbers of subscribers.
 
 use std::collections::BTreeSet;
 
 use super::prelude::*;
 use crate::activity::CallLog;
-use crate::glob;
-use crate::keyspace::{Form, Publication, SUBSCRIBERS, Topic};
+use crate::keyspace::{Form, SUBSCRIBERS, Topic};
 use crate::resp::{Command, CommandBuf};
 use crate::spec::{ConnectionEffect, Handler, SubscriptionChange, container, help};
+use crate::state::subscribers::{
+    leases, matches, number, numbers, numbers_key, publication, subscriber_count,
+};
 use crate::state::{Applying, Store};
 
 const PUBLISHES: &str = "pubsub loading stale fast @pubsub";
@@ -56,12 +50,6 @@ const PUBSUB: &[Spec] = &[
         numsub(Topic::ShardChannel, args, view, reply)
     }),
 ];
-
-/// A pattern that needs more comparisons for a channel does not match it. So one subscriber cannot make
-/// all messages fail.
-const MATCH_STEPS_MAX: usize = 1 << 14;
-/// This many comparisons cost one step of the command.
-const COMPARISONS_PER_STEP: usize = 32;
 
 /// The log command with which a node changes its numbers of subscribers, and renews their lease. No
 /// client can write it into the log, because a node never proposes the `SUBSCRIBE` of a client.
@@ -132,40 +120,6 @@ impl Store {
     }
 }
 
-fn leases(store: &Store) -> impl Iterator<Item = &Record> {
-    let records = store.keyspace.database(SUBSCRIBERS).table.iter_from(0);
-    records.map(|(_, record)| record).filter(|record| !record.expires().is_never())
-}
-
-fn numbers_key(node: &[u8], topic: Topic) -> Vec<u8> {
-    [node, &[topic as u8]].concat()
-}
-
-fn number(bytes: &[u8]) -> usize {
-    bytes.try_into().map_or(0, u32::from_le_bytes) as usize
-}
-
-/// Returns the numbers of each node whose lease has not ended.
-fn numbers(view: View<'_>, topic: Topic) -> impl Iterator<Item = Collection<'_>> {
-    let is_valid = move |lease: &&Record| !lease.expires().has_passed(view.now_ms(), 0);
-    leases(view.store).filter(is_valid).filter_map(move |lease| {
-        let record = view.store.keyspace.find(SUBSCRIBERS, &numbers_key(lease.key(), topic))?;
-        record.collection(Kind::Hash).ok()
-    })
-}
-
-fn subscriber_count(view: View<'_>, topic: Topic, name: &[u8]) -> Outcome<usize> {
-    view.spend(8 + name.len() / STEP_BYTES)?;
-    Ok(numbers(view, topic).filter_map(|numbers| numbers.get(name)).map(number).sum())
-}
-
-fn matches(view: View<'_>, pattern: &[u8], channel: &[u8]) -> Outcome<bool> {
-    let mut steps = MATCH_STEPS_MAX;
-    let matches = glob::matches(pattern, channel, &mut steps).unwrap_or(false);
-    view.spend(1 + (MATCH_STEPS_MAX - steps + pattern.len()) / COMPARISONS_PER_STEP)?;
-    Ok(matches)
-}
-
 /// `PUBLISH channel message`
 fn publish(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     send(Topic::Channel, args, db, reply)
@@ -178,23 +132,12 @@ fn spublish(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outc
 
 fn send(topic: Topic, mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let ([channel, payload], db) = (args.words()?, db.open()?);
-    let view = db.view();
-    let mut count = subscriber_count(view, topic, channel)?;
-    let mut patterns = BTreeSet::new();
-    if topic == Topic::Channel {
-        for [pattern, subscribers] in numbers(view, Topic::Pattern).flat_map(Collection::iter) {
-            if matches(view, pattern, channel)? {
-                count += number(subscribers);
-                patterns.insert(pattern);
-            }
+    match publication(db.view(), topic, channel, payload)? {
+        Some((message, count)) => {
+            db.store.keyspace.publish(message);
+            reply.count(count);
         }
-    }
-    reply.count(count);
-    if count > 0 {
-        let patterns = patterns.into_iter().map(Box::from).collect();
-        let message =
-            Publication { topic, channel: channel.into(), payload: payload.into(), patterns };
-        db.store.keyspace.publish(message);
+        None => reply.count(0),
     }
     Ok(())
 }

@@ -123,7 +123,8 @@ pub(super) fn add_members<'a>(
     options: AddOptions,
     reply: &mut ReplyWriter,
 ) -> Outcome {
-    db.edit(key, Kind::SortedSet, |set| {
+    let event = if options.increments { "zincr" } else { "zadd" };
+    db.edit(key, Kind::SortedSet, event, |set| {
         let (mut count, mut new) = (0, None);
         for member in members {
             let (name, given) = member?;
@@ -162,16 +163,15 @@ pub(super) fn copy_members<'a>(
 pub(super) fn store_members(
     mut db: Db<'_>,
     key: &[u8],
+    event: &str,
     members: Vec<OwnedMember>,
     reply: &mut ReplyWriter,
 ) -> Outcome {
     reply.count(members.len());
-    db.delete(key);
-    db.edit(key, Kind::SortedSet, |set| {
+    db.replace(key, Kind::SortedSet, event, |set| {
         for (name, score) in members {
             set_score(set, &name, score);
         }
-        Ok(())
     })
 }
 

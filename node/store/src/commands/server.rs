@@ -4,9 +4,12 @@ use super::PATTERN_STEPS;
 use super::connection::REDIS_VERSION;
 use crate::activity::{SlowLog, Totals};
 use crate::glob;
-use crate::resp::Reply;
 use crate::resp::number::{integer, parse_i64};
-use crate::spec::{CommandContext, Spec, answer, container, help, shown, syntax_error};
+use crate::resp::{Args, Reply, ReplyWriter};
+use crate::spec::{
+    Access, CommandContext, Spec, answer, container, help, read, shown, syntax_error, write,
+};
+use crate::state::{Db, EventFlags, Outcome, View};
 
 pub(super) const COMMANDS: &[Spec] = &[
     container("config", CONFIG),
@@ -23,8 +26,14 @@ pub(super) const COMMANDS: &[Spec] = &[
         .tips("request_policy:all_shards response_policy:agg_min"),
 ];
 
+/// The only parameter that is a part of the replicated state.
+const EVENTS: &str = "notify-keyspace-events";
+const GET_EVENTS: Spec = read("config|get", 3, "admin noscript loading stale", config_get_events);
+const SET_EVENTS: Spec = write("config|set", 4, "admin noscript loading stale", config_set_events);
+
 const CONFIG: &[Spec] = &[
-    answer("config|get", -3, "admin noscript loading stale", config_get),
+    answer("config|get", -3, "admin noscript loading stale", config_get)
+        .with_variant(EVENTS, &GET_EVENTS),
     answer("config|resetstat", 2, "admin noscript loading stale", config_resetstat).for_writers(),
     answer("config|rewrite", 2, "admin noscript loading stale", |_, _| {
         Err(Reply::error(
@@ -33,6 +42,7 @@ const CONFIG: &[Spec] = &[
     }),
     answer("config|set", -4, "admin noscript loading stale", config_set)
         .tips("request_policy:all_nodes response_policy:all_succeeded")
+        .with_variant(EVENTS, &SET_EVENTS)
         .with_secrets()
         .for_writers(),
     help("config|help", "loading stale"),
@@ -90,7 +100,7 @@ fn parameters(context: &CommandContext<'_>) -> Vec<(&'static str, String)> {
         ("maxmemory-clients", &*figures.settings.clients_bytes_max.to_string()),
         ("maxmemory-policy", "noeviction"),
         ("min-replicas-to-write", "0"),
-        ("notify-keyspace-events", ""),
+        (EVENTS, &*figures.event_flags.to_string()),
         ("port", &*context.server.cluster().own_port().to_string()),
         ("proto-max-bulk-len", &*figures.settings.command_bytes_max.to_string()),
         ("replica-read-only", "yes"),
@@ -134,11 +144,7 @@ fn config_set(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply,
                 shown(name)
             )));
         };
-        let failed = |why: &str| {
-            Reply::error(format!(
-                "ERR CONFIG SET failed (possibly related to argument '{name}') - {why}"
-            ))
-        };
+        let failed = |why: &str| set_failed(name, why);
         let number = |min: i64, max: i64| match parse_i64(value) {
             Some(number) if (min..=max).contains(&number) => Ok(number),
             Some(_) => Err(failed(&format!("argument must be between {min} and {max} inclusive"))),
@@ -148,12 +154,36 @@ fn config_set(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply,
             "slowlog-log-slower-than" => slower_than_us = number(-1, i64::MAX)?,
             "slowlog-max-len" => len_max = number(0, SlowLog::LEN_MAX as i64)? as usize,
             _ if current.as_bytes() == value => {}
+            EVENTS => return Err(failed("it holds for the whole cluster, so set it alone")),
             _ => return Err(failed("can't set immutable config")),
         }
     }
     slow_log.slower_than_us = slower_than_us;
     slow_log.set_len_max(len_max);
     Ok(Reply::OK)
+}
+
+fn set_failed(name: &str, why: &str) -> Reply {
+    Reply::error(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}"))
+}
+
+/// `CONFIG GET notify-keyspace-events`. It is a read, so that it sees each earlier `CONFIG SET`.
+fn config_get_events(_: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
+    let flags = view.open()?.store.event_flags();
+    reply.map(1);
+    reply.bulk(EVENTS);
+    reply.bulk(flags.to_string());
+    Ok(())
+}
+
+/// `CONFIG SET notify-keyspace-events flags`. It is a write, so it holds for the whole cluster.
+fn config_set_events(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
+    const INVALID: &str = "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
+    let [_, letters] = args.words()?;
+    let flags = EventFlags::parse(letters).ok_or_else(|| set_failed(EVENTS, INVALID))?;
+    db.open()?.store.set_event_flags(flags);
+    reply.ok();
+    Ok(())
 }
 
 /// `CONFIG RESETSTAT`. The metrics for Prometheus stay.

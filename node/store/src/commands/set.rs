@@ -87,7 +87,7 @@ fn contains(view: View<'_>, set: Collection<'_>, member: &[u8]) -> Outcome<bool>
 
 /// `SADD key member [member …]`
 fn sadd(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    db.open()?.edit(args.word()?, Kind::Set, |set| {
+    db.open()?.edit(args.word()?, Kind::Set, "sadd", |set| {
         // `WATCH` must see no change if the member exists.
         let added = args.filter(|member| set.view().get(member).is_none() && set.set(member, b""));
         reply.count(added.count());
@@ -97,7 +97,7 @@ fn sadd(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outc
 
 /// `SREM key member [member …]`
 fn srem(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    db.open()?.edit(args.word()?, Kind::Set, |set| {
+    db.open()?.edit(args.word()?, Kind::Set, "srem", |set| {
         reply.count(args.filter(|member| set.remove(member)).count());
         Ok(())
     })
@@ -177,7 +177,7 @@ fn spop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outc
         Some(_) => write_set(chosen.iter().map(Vec::as_slice).collect(), reply),
         None => reply.bulk_or_null(chosen.first().map(Vec::as_slice)),
     }
-    db.edit(key, Kind::Set, |set| {
+    db.edit(key, Kind::Set, "spop", |set| {
         for member in &chosen {
             set.remove(member);
         }
@@ -198,9 +198,9 @@ fn smove(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
     let is_in_source = contains(view, set, member)?;
     let is_in_destination = contains(view, view.collection(destination, Kind::Set)?, member)?;
     if is_in_source && source != destination {
-        db.edit(source, Kind::Set, |set| Ok(set.remove(member)))?;
+        db.edit(source, Kind::Set, "srem", |set| Ok(set.remove(member)))?;
         if !is_in_destination {
-            db.edit(destination, Kind::Set, |set| Ok(set.set(member, b"")))?;
+            db.edit(destination, Kind::Set, "sadd", |set| Ok(set.set(member, b"")))?;
         }
     }
     reply.integer(is_in_source.into());
@@ -303,32 +303,36 @@ fn sintercard(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWrite
 }
 
 /// Reads `destination key [key …]`, and replaces the destination. Returns its number of members.
-fn store(mut args: Args<'_>, db: Access<Db<'_>>, operation: Operation) -> Outcome<usize> {
+fn store(
+    mut args: Args<'_>,
+    db: Access<Db<'_>>,
+    operation: Operation,
+    event: &str,
+) -> Outcome<usize> {
     let (destination, mut db) = (args.word()?, db.open()?);
     let members = copies(db.view(), operation(db.view(), args)?)?;
-    db.delete(destination);
-    db.edit(destination, Kind::Set, |set| {
-        for member in members {
-            set.set(&member, b"");
+    db.replace(destination, Kind::Set, event, |set| {
+        for member in &members {
+            set.set(member, b"");
         }
-        Ok(set.view().len())
-    })
+    })?;
+    Ok(members.len())
 }
 
 /// `SINTERSTORE destination key [key …]`
 fn sinterstore(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    reply.count(store(args, db, intersection)?);
+    reply.count(store(args, db, intersection, "sinterstore")?);
     Ok(())
 }
 
 /// `SUNIONSTORE destination key [key …]`
 fn sunionstore(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    reply.count(store(args, db, union)?);
+    reply.count(store(args, db, union, "sunionstore")?);
     Ok(())
 }
 
 /// `SDIFFSTORE destination key [key …]`
 fn sdiffstore(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    reply.count(store(args, db, difference)?);
+    reply.count(store(args, db, difference, "sdiffstore")?);
     Ok(())
 }

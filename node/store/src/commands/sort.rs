@@ -279,11 +279,7 @@ fn sort(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome 
     let items =
         copies(db.view(), sort.result(db.view())?.into_iter().map(Option::unwrap_or_default))?;
     reply.count(items.len());
-    db.delete(destination);
-    db.edit(destination, Kind::List, |editor| {
-        chunks::push(editor, End::Right, items);
-        Ok(())
-    })
+    db.replace(destination, Kind::List, "sortstore", |list| chunks::push(list, End::Right, items))
 }
 
 /// `SORT_RO key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern …]] [ASC | DESC] [ALPHA]`

@@ -231,6 +231,13 @@ fn set_with(
     }
     if holds {
         db.put(natural(key, value, deadline.unwrap_or(kept)));
+        db.notify(Class::String, "set", key);
+        if let Some(deadline) = deadline {
+            db.notify(Class::Generic, "expire", key);
+            if db.store.has_expired(deadline) {
+                db.notify(Class::Expired, "expired", key);
+            }
+        }
     }
     Ok(())
 }
@@ -278,6 +285,7 @@ fn msetnx(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcom
 fn set_all<'a>(pairs: impl Iterator<Item = Element<'a>>, db: &mut Db<'_>) -> Outcome {
     for [key, value] in pairs {
         db.put(natural(key, value, ExpiresAt::NEVER));
+        db.notify(Class::String, "set", key);
         db.store.check_memory()?;
     }
     Ok(())
@@ -296,6 +304,7 @@ fn append(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
         }
         None => db.put(natural(key, value, ExpiresAt::NEVER)),
     }
+    db.notify(Class::String, "append", key);
     reply.count(old_length.unwrap_or(0) + value.len());
     Ok(())
 }
@@ -317,6 +326,7 @@ fn setrange(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> 
         db.put(Parts { form: Form::Raw, ..natural(key, b"", ExpiresAt::NEVER) });
     }
     db.write_at(key, offset, value);
+    db.notify(Class::String, "setrange", key);
     reply.count(length.max(offset + value.len()));
     Ok(())
 }

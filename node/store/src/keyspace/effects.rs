@@ -28,7 +28,7 @@ pub enum Topic {
     ShardChannel = 2,
 }
 
-/// A message of `PUBLISH` or `SPUBLISH`.
+/// A message of `PUBLISH` or `SPUBLISH`, or a keyspace event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Publication {
     pub topic: Topic,
@@ -43,6 +43,8 @@ pub(crate) struct Effects {
     /// `None` while no client waits for a key.
     pub(crate) changed: Option<ChangedKeys>,
     pub(crate) messages: Vec<Publication>,
+    /// Whether `messages` lacks keyspace events.
+    pub(crate) has_lost_events: bool,
 }
 
 impl Topic {
@@ -50,7 +52,7 @@ impl Topic {
 }
 
 impl Publication {
-    pub(super) fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         /// About the memory of a message or a pattern without its bytes.
         const PART_BYTES: usize = 64;
         let parts = [&self.channel, &self.payload].into_iter().chain(&self.patterns);

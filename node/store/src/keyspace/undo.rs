@@ -44,6 +44,9 @@ pub(super) enum Change {
         other: u8,
     },
     Published(Box<Publication>),
+    /// The message of a keyspace event.
+    Event(Box<Publication>),
+    LostEvent,
 }
 
 impl Change {
@@ -60,6 +63,8 @@ impl Change {
             Change::Elements { formers, .. } => formers.iter().map(of_element).sum(),
             Change::Cleared(old) => old.table.totals().memory_bytes,
             Change::Published(message) => message.memory_bytes(),
+            // Events have their own limit, because they must not make a write fail.
+            Change::Event(_) | Change::LostEvent => 0,
         }
     }
 }
@@ -93,6 +98,11 @@ impl Keyspace {
         if !self.records_changes() {
             self.undo.bytes_before = Some(self.memory_bytes());
         }
+        self.recorded_count()
+    }
+
+    /// The number of changes that can be undone.
+    pub(crate) fn recorded_count(&self) -> usize {
         self.undo.changes.len()
     }
 
@@ -146,7 +156,7 @@ impl Keyspace {
             }),
             Change::Cleared(old) => *database = *old,
             Change::Swapped { other } => self.databases.swap(db.into(), other.into()),
-            Change::Published(_) => {}
+            Change::Published(_) | Change::Event(_) | Change::LostEvent => {}
         }
     }
 
@@ -191,7 +201,10 @@ impl Keyspace {
                 self.left_to_copies_bytes += old.memory_bytes() as u64;
                 free(old.memory_bytes(), old);
             }
-            Change::Published(message) => self.effects.messages.push(*message),
+            Change::Published(message) | Change::Event(message) => {
+                self.effects.messages.push(*message)
+            }
+            Change::LostEvent => self.effects.has_lost_events = true,
             _ => {}
         }
     }

@@ -6,7 +6,7 @@ use config::{Behaviour, UserRole};
 
 use crate::activity::{Activity, Caller};
 use crate::resp::{Protocol, Reply};
-use crate::state::{DatabaseFigures, ScriptCounts, StoreFigures};
+use crate::state::{DatabaseFigures, EventFlags, ScriptCounts, StoreFigures};
 
 /// A user from `node.toml`.
 #[derive(Clone, Debug)]
@@ -151,6 +151,7 @@ pub struct ServerFigures {
     pub store: StoreFigures,
     pub databases: Vec<DatabaseFigures>,
     pub scripts: ScriptCounts,
+    pub event_flags: EventFlags,
     pub process_id: u32,
     /// The memory and the processor time of the process.
     pub resident_bytes: u64,

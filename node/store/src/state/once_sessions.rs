@@ -53,11 +53,7 @@ impl Store {
         let is_full = |store: &Store| store.keyspace.database(SESSIONS).table.len() >= SESSIONS_MAX;
         if is_full(self) {
             // The session with the first deadline was not used for the longest time.
-            self.keyspace.remove_due(
-                SESSIONS,
-                (self.time_ms + IDLE_MS_MAX - IDLE_MS_EVICTED, 0),
-                1,
-            );
+            self.keyspace.remove_due(SESSIONS, self.time_ms + IDLE_MS_MAX - IDLE_MS_EVICTED, 0);
         }
         if is_full(self) {
             return Err(error(format!(
@@ -115,7 +111,11 @@ impl Store {
     }
 
     pub(super) fn remove_expired_sessions(&mut self) {
-        self.keyspace.remove_due(SESSIONS, (self.time_ms, 0), EXPIRED_PER_ENTRY);
+        for _ in 0..EXPIRED_PER_ENTRY {
+            if self.keyspace.remove_due(SESSIONS, self.time_ms, 0).is_none() {
+                break;
+            }
+        }
     }
 
     /// Returns `None` if the session does not exist or has expired.

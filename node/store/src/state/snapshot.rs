@@ -197,6 +197,7 @@ impl Loader {
     /// Returns the complete store, or an error if it does not match the head.
     pub fn finish(mut self) -> Result<Store, LoadError> {
         self.complete_collection();
+        self.store.load_event_flags();
         let Loader { head, store, record_count, only_checks, .. } = self;
         if record_count != head.records {
             return Err(LoadError::Records { found: record_count, promised: head.records });

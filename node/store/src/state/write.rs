@@ -1,6 +1,10 @@
 //! The functions with which write commands change the store.
+//!
+//! They publish the keyspace events `new`, `del`, `expire`, `persist` and `expired`, and the event of
+//! a changed collection. After a write to a string, the command calls [`Db::notify`].
 
 use super::Store;
+use super::events::Class;
 use super::execution::{Execution, Outcome};
 use super::read::View;
 use crate::keyspace::{Editor, ExpiresAt, Kind, Parts, Record, WrongType};
@@ -39,14 +43,35 @@ impl Db<'_> {
         self.find(key).is_some()
     }
 
+    /// Publishes a keyspace event for a key of the selected database.
+    pub(crate) fn notify(&mut self, class: Class, event: &str, key: &[u8]) {
+        self.store.notify(self.number(), class, event, key);
+    }
+
+    /// Calls `change`, which publishes no events except `expired`.
+    pub(crate) fn silently<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
+        let flags = self.store.events.flags;
+        self.store.events.flags = flags.only(Class::Expired);
+        let result = change(self);
+        self.store.events.flags = flags;
+        result
+    }
+
     /// Returns false if the key did not exist.
     pub(crate) fn delete(&mut self, key: &[u8]) -> bool {
         self.store.remove_if_expired(self.number(), key);
-        self.store.keyspace.remove(self.number(), key)
+        let existed = self.store.keyspace.remove(self.number(), key);
+        if existed {
+            self.notify(Class::Generic, "del", key);
+        }
+        existed
     }
 
     /// Creates or replaces a key with a string. Removes the key instead if its deadline has passed.
     pub(crate) fn put(&mut self, parts: Parts<'_>) {
+        if self.store.events.flags.are_on() && !self.exists(parts.key) {
+            self.notify(Class::New, "new", parts.key);
+        }
         if self.store.has_expired(parts.expires) {
             self.store.keyspace.remove(self.number(), parts.key);
         } else {
@@ -55,8 +80,11 @@ impl Db<'_> {
     }
 
     /// Gives the value and the deadline of `source` to `key`. A long value is shared, and not copied.
+    /// As in Redis, the key counts as new even if it has existed.
     pub(crate) fn put_copy(&mut self, key: &[u8], source: &Record) {
+        self.store.remove_if_expired(self.number(), key);
         self.store.keyspace.put(self.number(), key, source.with(key, source.expires()));
+        self.notify(Class::New, "new", key);
     }
 
     /// Writes into the string of an existing key. If `offset` is beyond its end, zeros fill the gap.
@@ -65,8 +93,33 @@ impl Db<'_> {
     }
 
     /// Changes the elements of a collection. Creates the key with its first element, and removes it
-    /// with its last one. `WATCH` sees a change only if an element was set or removed.
+    /// with its last one. Only if an element was set or removed, `WATCH` sees a change, and `event` is
+    /// published.
     pub(crate) fn edit<T>(
+        &mut self,
+        key: &[u8],
+        kind: Kind,
+        event: &str,
+        change: impl FnOnce(&mut Editor<'_>) -> Outcome<T>,
+    ) -> Outcome<T> {
+        let are_events_on = self.store.events.flags.are_on();
+        let existed = are_events_on && self.exists(key);
+        let count_before = self.store.keyspace.recorded_count();
+        let result = self.edit_silently(key, kind, change)?;
+        if are_events_on && self.store.keyspace.recorded_count() > count_before {
+            if !existed {
+                self.notify(Class::New, "new", key);
+            }
+            self.notify(kind.into(), event, key);
+            if !self.exists(key) {
+                self.notify(Class::Generic, "del", key);
+            }
+        }
+        Ok(result)
+    }
+
+    /// Like [`Db::edit`], but publishes no events except `expired`.
+    pub(crate) fn edit_silently<T>(
         &mut self,
         key: &[u8],
         kind: Kind,
@@ -76,12 +129,42 @@ impl Db<'_> {
         self.store.keyspace.edit((self.number(), key), kind, change)?
     }
 
+    /// Replaces a key of any type by the collection that `fill` makes. Removes the key instead if the
+    /// collection stays empty.
+    pub(crate) fn replace(
+        &mut self,
+        key: &[u8],
+        kind: Kind,
+        event: &str,
+        fill: impl FnOnce(&mut Editor<'_>),
+    ) -> Outcome {
+        let existed = self.silently(|db| db.delete(key));
+        let is_filled = self.edit_silently(key, kind, |editor| {
+            fill(editor);
+            Ok(!editor.view().is_empty())
+        })?;
+        if is_filled {
+            if !existed {
+                self.notify(Class::New, "new", key);
+            }
+            self.notify(kind.into(), event, key);
+        } else if existed {
+            self.notify(Class::Generic, "del", key);
+        }
+        Ok(())
+    }
+
     /// Changes the deadline of an existing key, or removes the key if the deadline has passed.
     pub(crate) fn set_expires(&mut self, key: &[u8], expires: ExpiresAt) {
         if self.store.has_expired(expires) {
-            self.store.keyspace.remove(self.number(), key);
-        } else {
-            self.store.keyspace.set_expires(self.number(), key, expires);
+            self.delete(key);
+            return;
+        }
+        let old = self.store.keyspace.set_expires(self.number(), key, expires);
+        if !expires.is_never() {
+            self.notify(Class::Generic, "expire", key);
+        } else if !old.is_never() {
+            self.notify(Class::Generic, "persist", key);
         }
     }
 
@@ -102,7 +185,7 @@ impl Store {
             && self.keyspace.find(db, key).is_some_and(|it| self.has_expired(it.expires()))
         {
             self.keyspace.remove(db, key);
-            self.expired_count += 1;
+            self.note_expired(db, key);
         }
     }
 

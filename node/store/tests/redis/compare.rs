@@ -4,9 +4,11 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use store::activity::CallLog;
-use store::commands::{self, CommandContext, ConnectionState, Handler};
+use store::commands::{
+    self, CommandContext, ConnectionState, Handler, SubscriberUpdate, SubscriptionChange,
+};
 use store::resp::{CommandBuf, Protocol, Reply, ReplyWriter};
-use store::{Applying, Reading, STEPS_MAX, Store};
+use store::{Applying, Reading, STEPS_MAX, Store, Topic};
 
 use crate::real::{Connection, Real};
 
@@ -33,20 +35,24 @@ const GENERIC_LINES: &[&str] = &[
 ];
 /// The time of the store. It does not advance.
 const NOW_MS: u64 = 1_700_000_000_000;
-const ROUNDS: u64 = 8;
+/// The flags for keyspace events in each round. Any two classes differ in some round.
+const ROUNDS: [&str; 8] = ["KEAn", "KAn", "Eg$ls", "Ehztn", "Kg$hz", "Klstn", "Eglht", "E$szn"];
 
-/// Compares the replies to random commands in RESP2 and RESP3, and the `COMMAND INFO` of each command.
+/// Compares the replies and the keyspace events of random commands in RESP2 and RESP3, and the
+/// `COMMAND INFO` of each command.
 pub(crate) fn compare(grammar: &Grammar) {
     let Some(real) = Real::start() else { return };
-    for seed in 0..ROUNDS {
-        let mut pair = Pair::new(&real, [Protocol::Resp2, Protocol::Resp3][seed as usize % 2]);
-        let mut random = SmallRng::seed_from_u64(seed);
+    for (seed, flags) in ROUNDS.into_iter().enumerate() {
+        let mut pair =
+            Pair::with_events(&real, [Protocol::Resp2, Protocol::Resp3][seed % 2], flags);
+        let mut random = SmallRng::seed_from_u64(seed as u64);
         // In the long rounds, collections grow beyond their packed form.
         for count in 0..if seed < 2 { 6_000 } else { 1_000 } {
             if count % 200 == 199 {
                 pair.restart_from_snapshot();
             }
             pair.check(&grammar.draw(&mut random), grammar.comparable);
+            pair.check_events();
         }
     }
     let mut pair = Pair::new(&real, Protocol::Resp3);
@@ -98,17 +104,62 @@ impl Grammar {
 pub(crate) struct Pair {
     store: Store,
     redis: Connection,
+    /// Gets all messages of Redis, if events are switched on.
+    subscriber: Option<Connection>,
     protocol: Protocol,
     history: Vec<Vec<String>>,
 }
 
 impl Pair {
     pub(crate) fn new(real: &Real, protocol: Protocol) -> Pair {
-        let mut pair =
-            Pair { store: Store::new(), redis: real.connect(), protocol, history: Vec::new() };
+        let mut pair = Pair {
+            store: Store::new(),
+            redis: real.connect(),
+            subscriber: None,
+            protocol,
+            history: Vec::new(),
+        };
         pair.theirs(&["HELLO", if protocol == Protocol::Resp3 { "3" } else { "2" }]);
         pair.theirs(&["FLUSHALL"]);
         pair
+    }
+
+    /// Both sides get these flags for keyspace events, and a subscriber of all channels.
+    pub(crate) fn with_events(real: &Real, protocol: Protocol, flags: &str) -> Pair {
+        let mut pair = Pair::new(real, protocol);
+        pair.check_line(&format!("CONFIG SET notify-keyspace-events {flags}"));
+        let subscriber = pair.subscriber.insert(real.connect());
+        subscriber.send(&[vec![b"PSUBSCRIBE".to_vec(), b"*".to_vec()]]);
+        subscriber.receive();
+        let mut update = SubscriberUpdate::new(true);
+        update.push(SubscriptionChange { topic: Topic::Pattern, subscribes: true }, b"*");
+        let applying = Applying { slot: 1, time_ms: NOW_MS, seed: 1 };
+        assert!(pair.store.update_subscribers(applying, 1, update.as_command()));
+        pair
+    }
+
+    /// Requires that both sides have published the same messages since the last call.
+    pub(crate) fn check_events(&mut self) {
+        let text = |channel: &[u8], payload: &[u8]| {
+            format!("{} {}", channel.escape_ascii(), payload.escape_ascii())
+        };
+        let messages = self.store.take_messages();
+        let ours = Vec::from_iter(messages.iter().map(|it| text(&it.channel, &it.payload)));
+        // The reply to `PING` comes behind all earlier messages.
+        let subscriber = self.subscriber.as_mut().expect("events are switched on");
+        subscriber.send(&[vec![b"PING".to_vec()]]);
+        let mut theirs = Vec::new();
+        while let Some(Reply::Array(parts)) = Reply::take(&mut &subscriber.receive()[..])
+            && let [_, _, Reply::Bulk(channel), Reply::Bulk(payload)] = &parts[..]
+        {
+            theirs.push(text(channel, payload));
+        }
+        self.assert_same(ours, theirs);
+    }
+
+    fn assert_same<T: PartialEq + std::fmt::Debug>(&self, ours: T, theirs: T) {
+        let last = &self.history[self.history.len().saturating_sub(8)..];
+        assert!(ours == theirs, "ours: {ours:?}\nRedis: {theirs:?}\nlast commands: {last:?}");
     }
 
     fn restart_from_snapshot(&mut self) {
@@ -137,8 +188,7 @@ impl Pair {
             let reply = reply.unwrap_or_else(|| panic!("{words:?}: {}", bytes.escape_ascii()));
             comparable(words, reply)
         });
-        let last = &self.history[self.history.len().saturating_sub(8)..];
-        assert!(ours == theirs, "ours: {ours:?}\nRedis: {theirs:?}\nlast commands: {last:?}");
+        self.assert_same(ours, theirs);
     }
 
     pub(crate) fn theirs(&mut self, words: &[impl AsRef<[u8]>]) -> Vec<u8> {

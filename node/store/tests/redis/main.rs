@@ -13,6 +13,7 @@ mod real;
 mod bitmap;
 mod differences;
 mod dump;
+mod events;
 mod functions;
 mod geo;
 mod hash;

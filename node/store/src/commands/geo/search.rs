@@ -101,7 +101,8 @@ fn list_or_store(
     };
     let new_score = |it: &Found<'_>| if query.stores_distance { it.distance } else { it.score };
     let members = copy_members(db.view(), found.iter().map(|it| (it.name, new_score(it))))?;
-    store_members(db, destination, members, reply)
+    let event = if syntax == Syntax::Search { "geosearchstore" } else { "georadiusstore" };
+    store_members(db, destination, event, members, reply)
 }
 
 /// `GEORADIUS key longitude latitude radius unit [options] [STORE key | STOREDIST key]`

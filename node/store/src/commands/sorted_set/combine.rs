@@ -232,7 +232,12 @@ fn store(
     let db = db.open()?;
     let members = Combination::parse(args, operation, Output::Store, db.view())?.members()?;
     let members = copy_members(db.view(), members)?;
-    store_members(db, destination, members, reply)
+    let event = match operation {
+        Operation::Union => "zunionstore",
+        Operation::Intersection => "zinterstore",
+        Operation::Difference => "zdiffstore",
+    };
+    store_members(db, destination, event, members, reply)
 }
 
 /// `ZINTERCARD numkeys key [key …] [LIMIT limit]`

@@ -120,7 +120,7 @@ pub(super) fn zrangestore(
 ) -> Outcome {
     let (destination, query, db) = (args.word()?, Query::parse(args, Syntax::Store)?, db.open()?);
     let members = copy_members(db.view(), query.members(db.view())?)?;
-    store_members(db, destination, members, reply)
+    store_members(db, destination, "zrangestore", members, reply)
 }
 
 /// `ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`

@@ -13,10 +13,15 @@ enum End {
 }
 
 /// Removes the members in an interval, and returns them in ascending order.
-fn take(db: &mut Db<'_>, key: &[u8], interval: Interval<'_>) -> Outcome<Vec<OwnedMember>> {
+fn take(
+    db: &mut Db<'_>,
+    key: &[u8],
+    event: &str,
+    interval: Interval<'_>,
+) -> Outcome<Vec<OwnedMember>> {
     let set = db.view().collection(key, Kind::SortedSet)?;
     let members = copy_members(db.view(), set.range(interval.ranks(set)).map(member))?;
-    db.edit(key, Kind::SortedSet, |set| {
+    db.edit(key, Kind::SortedSet, event, |set| {
         for (name, _) in &members {
             set.remove(name);
         }
@@ -26,11 +31,15 @@ fn take(db: &mut Db<'_>, key: &[u8], interval: Interval<'_>) -> Outcome<Vec<Owne
 
 /// Removes up to `count` members, and returns them from the outermost on. `count` is not negative.
 fn pop(db: &mut Db<'_>, key: &[u8], end: End, count: i64) -> Outcome<Vec<OwnedMember>> {
+    let event = match end {
+        End::Min => "zpopmin",
+        End::Max => "zpopmax",
+    };
     match end {
-        _ if count == 0 => take(db, key, Interval::Ranks(1, 0)),
-        End::Min => take(db, key, Interval::Ranks(0, count - 1)),
+        _ if count == 0 => take(db, key, event, Interval::Ranks(1, 0)),
+        End::Min => take(db, key, event, Interval::Ranks(0, count - 1)),
         End::Max => {
-            let mut members = take(db, key, Interval::Ranks(-count, -1))?;
+            let mut members = take(db, key, event, Interval::Ranks(-count, -1))?;
             members.reverse();
             Ok(members)
         }
@@ -43,7 +52,7 @@ fn at_least(min: i64, text: &[u8], message: &'static str) -> Outcome<i64> {
 
 /// `ZREM key member [member …]`
 pub(super) fn zrem(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    db.open()?.edit(args.word()?, Kind::SortedSet, |set| {
+    db.open()?.edit(args.word()?, Kind::SortedSet, "zrem", |set| {
         reply.count(args.filter(|name| set.remove(name)).count());
         Ok(())
     })
@@ -149,7 +158,12 @@ fn remove_interval(
     reply: &mut ReplyWriter,
 ) -> Outcome {
     let (key, interval) = (args.word()?, Interval::parse(by, args.words()?)?);
-    reply.count(take(&mut db.open()?, key, interval)?.len());
+    let event = match by {
+        By::Rank => "zremrangebyrank",
+        By::Score => "zremrangebyscore",
+        By::Name => "zremrangebylex",
+    };
+    reply.count(take(&mut db.open()?, key, event, interval)?.len());
     Ok(())
 }
 

@@ -18,16 +18,32 @@ pub(super) struct StreamEditor<'a, 'b> {
     elements: &'a mut Editor<'b>,
     execution: &'a Execution<'a>,
     pub(super) clock: Clock,
+    has_new_consumer: bool,
 }
 
 /// Changes the stream of a key. A missing key is created when `change` sets the header.
 pub(super) fn edit<T>(
     db: &mut Db<'_>,
     key: &[u8],
+    event: &str,
     change: impl FnOnce(&mut StreamEditor<'_, '_>) -> Outcome<T>,
 ) -> Outcome<T> {
     let (execution, clock) = (db.execution, Clock::of(db.view()));
-    db.edit(key, Kind::Stream, |elements| change(&mut StreamEditor { elements, execution, clock }))
+    db.edit(key, Kind::Stream, event, |elements| {
+        change(&mut StreamEditor { elements, execution, clock, has_new_consumer: false })
+    })
+}
+
+/// Like [`edit`], for a change that has no keyspace event.
+pub(super) fn edit_silently<T>(
+    db: &mut Db<'_>,
+    key: &[u8],
+    change: impl FnOnce(&mut StreamEditor<'_, '_>) -> Outcome<T>,
+) -> Outcome<T> {
+    let (execution, clock) = (db.execution, Clock::of(db.view()));
+    db.edit_silently(key, Kind::Stream, |elements| {
+        change(&mut StreamEditor { elements, execution, clock, has_new_consumer: false })
+    })
 }
 
 /// Like [`edit`], for the commands of consumers. They must work when memory is full, so that consumers can
@@ -40,7 +56,11 @@ pub(super) fn edit_as_consumer<T>(
     change: impl FnOnce(&mut StreamEditor<'_, '_>) -> Outcome<T>,
 ) -> Outcome<T> {
     let bytes_before = db.store.memory_bytes();
-    let result = edit(db, key, change)?;
+    let (result, has_new_consumer) =
+        edit_silently(db, key, |editor| Ok((change(editor)?, editor.has_new_consumer)))?;
+    if has_new_consumer {
+        db.notify(Class::Stream, "xgroup-createconsumer", key);
+    }
     if db.store.memory_bytes() > bytes_before && db.store.exceeds_reserve() {
         return Err(error(
             "OOM there is no memory for more pending entries or consumers: acknowledge entries \
@@ -150,6 +170,7 @@ impl StreamEditor<'_, '_> {
             Some(consumer) if consumer.seen_ms == self.clock.now_ms => return Ok(consumer),
             Some(consumer) => consumer.number,
             None => {
+                self.has_new_consumer = true;
                 let number = self.new_number()?;
                 self.set(&Section::ConsumerNames.of(number), name)?;
                 number

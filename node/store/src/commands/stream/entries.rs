@@ -133,20 +133,26 @@ pub(super) fn xadd(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWrit
     if new_id == NewId::Exact(Id::ZERO) {
         return Err(error("ERR The ID specified in XADD must be greater than 0-0"));
     }
-    edit(&mut db.open()?, key, |editor| {
+    let mut db = db.open()?;
+    let trimmed_count = edit(&mut db, key, "xadd", |editor| {
         if must_exist && !editor.view().exists() {
             reply.null();
-            return Ok(());
+            return Ok(0);
         }
         let mut header = editor.view().header()?;
         header.last_id = new_id.after(header.last_id, editor.clock.wall_now_ms().unsigned_abs())?;
         header.entries_added = header.entries_added.wrapping_add(1);
         header.len += 1;
         editor.add_entry(header.last_id, args.rest())?;
-        trim.apply(editor, &mut header)?;
+        let trimmed_count = trim.apply(editor, &mut header)?;
         header.last_id.write(reply);
-        editor.set_header(header)
-    })
+        editor.set_header(header)?;
+        Ok(trimmed_count)
+    })?;
+    if trimmed_count > 0 {
+        db.notify(Class::Stream, "xtrim", key);
+    }
+    Ok(())
 }
 
 /// `XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count]`
@@ -155,7 +161,7 @@ pub(super) fn xtrim(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWri
     while trim.read_option(&mut args)? {}
     args.end()?;
     trim.check(true)?;
-    edit(&mut db.open()?, key, |editor| {
+    edit(&mut db.open()?, key, "xtrim", |editor| {
         let mut header = editor.view().header()?;
         let count = trim.apply(editor, &mut header)?;
         reply.count(count);
@@ -165,7 +171,7 @@ pub(super) fn xtrim(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWri
 
 /// `XDEL key id [id …]`. As in Redis, an invalid ID is an error only if the key exists.
 pub(super) fn xdel(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    let count = edit(&mut db.open()?, args.word()?, |editor| {
+    let count = edit(&mut db.open()?, args.word()?, "xdel", |editor| {
         if !editor.view().exists() {
             return Ok(0);
         }
@@ -204,7 +210,7 @@ pub(super) fn xsetid(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWr
             return Err(too_small("ID", "provided max_deleted_entry_id"));
         }
     }
-    edit(&mut db.open()?, key, |editor| {
+    edit(&mut db.open()?, key, "xsetid", |editor| {
         let stream = editor.view();
         if !stream.exists() {
             return Err(error("ERR no such key"));

@@ -73,7 +73,7 @@ fn existing(stream: Stream<'_>) -> Outcome<Stream<'_>> {
 pub(super) fn create(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let [key, name, id] = args.words()?;
     let Options { makes_stream, entries_read } = Options::read(args.clone(), "CREATE")?;
-    edit(&mut db.open()?, key, |editor| {
+    edit(&mut db.open()?, key, "xgroup-create", |editor| {
         let stream = if makes_stream { editor.view() } else { existing(editor.view())? };
         if args.len() > 3 {
             return Err(subcommand_error("XGROUP", "CREATE"));
@@ -92,7 +92,7 @@ pub(super) fn create(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWr
 pub(super) fn setid(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let [key, name, id] = args.words()?;
     let entries_read = Options::read(args.clone(), "SETID")?.entries_read;
-    edit(&mut db.open()?, key, |editor| {
+    edit(&mut db.open()?, key, "xgroup-setid", |editor| {
         let stream = existing(editor.view())?;
         let number = group_of_key(stream, key, name)?.number;
         if args.len() > 2 {
@@ -107,7 +107,7 @@ pub(super) fn setid(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWri
 /// `XGROUP DESTROY key group`
 pub(super) fn destroy(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let [key, name] = args.words()?;
-    edit(&mut db.open()?, key, |editor| {
+    edit(&mut db.open()?, key, "xgroup-destroy", |editor| {
         let group = existing(editor.view())?.group(name)?;
         if let Some(group) = group {
             editor.remove_group(name, group)?;
@@ -124,7 +124,7 @@ pub(super) fn createconsumer(
     reply: &mut ReplyWriter,
 ) -> Outcome {
     let [key, name, consumer] = args.words()?;
-    edit(&mut db.open()?, key, |editor| {
+    edit(&mut db.open()?, key, "xgroup-createconsumer", |editor| {
         let group = group_of_key(existing(editor.view())?, key, name)?;
         let is_new = editor.view().consumer(group, consumer)?.is_none();
         if is_new {
@@ -142,7 +142,7 @@ pub(super) fn delconsumer(
     reply: &mut ReplyWriter,
 ) -> Outcome {
     let [key, name, consumer] = args.words()?;
-    edit(&mut db.open()?, key, |editor| {
+    edit(&mut db.open()?, key, "xgroup-delconsumer", |editor| {
         let group = group_of_key(existing(editor.view())?, key, name)?;
         reply.count(editor.remove_consumer(group, consumer)?);
         Ok(())

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::block::{Block, BlockBuf};
-use super::editor::{StreamEditor, edit};
+use super::editor::{StreamEditor, edit_silently};
 use super::id::Id;
 use super::layout::{Clock, Consumer, Group, Header, Pending, Section, Stream, UNKNOWN, damaged};
 use crate::commands::prelude::*;
@@ -177,7 +177,7 @@ impl Builder<'_, '_> {
     ) -> Outcome<T> {
         const EDIT_STEPS: usize = 16;
         self.db.view().spend(EDIT_STEPS + self.key.len() / BYTES_PER_STEP)?;
-        let result = edit(self.db, self.key, change)?;
+        let result = edit_silently(self.db, self.key, change)?;
         self.db.store.check_memory()?;
         Ok(result)
     }

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use super::editor::edit;
+use super::editor::edit_silently;
 use super::groups::key_and_group;
 use super::id::Id;
 use super::layout::{Clock, Consumer, Group, Stream, damaged};
@@ -32,7 +32,7 @@ impl<'a> Filter<'a> {
 /// `XACK key group id [id …]`. As in Redis, an invalid ID is an error only if the group exists.
 pub(super) fn xack(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let [key, name] = args.words()?;
-    let count = edit(&mut db.open()?, key, |editor| {
+    let count = edit_silently(&mut db.open()?, key, |editor| {
         let Some(group) = editor.view().group(name)? else { return Ok(0) };
         let mut count = 0;
         for id in args {

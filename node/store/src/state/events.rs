@@ -1,0 +1,167 @@
+//! Keyspace events: messages about changed keys, as in Redis. `write.rs` says which events a command
+//! gets without asking.
+//!
+//! An event is published like the message of a `PUBLISH`. But it must never change the outcome of a
+//! write, and the removal of an expired key cannot fail. So events have their own limits for steps and
+//! memory. Beyond them, events are *lost*, and the nodes close their subscribers.
+
+use std::fmt;
+
+use super::Store;
+use super::execution::{Execution, STEPS_MAX};
+use super::read::View;
+use super::subscribers::publication;
+use crate::activity::CallLog;
+use crate::keyspace::{ExpiresAt, Kind, Record, SUBSCRIBERS, Topic, natural};
+
+/// The key of the [`EventFlags`] in the hidden database of the subscribers.
+const FLAGS_KEY: &[u8] = b"notify-keyspace-events";
+
+/// The letters of the flags, in the order in which Redis shows them. The position is the bit.
+const LETTERS: &[u8] = b"g$lshzxetdnKEm";
+/// The flags for which `A` stands: those before `n`.
+const ALL_BITS: u16 = (1 << Class::New as u16) - 1;
+/// `K` asks for a message on the channel of the key, and `E` for one on the channel of the event.
+const KEYSPACE_BIT: u16 = 1 << 11;
+const KEYEVENT_BIT: u16 = 1 << 12;
+
+/// A group of events that one flag switches on. The number is its position in [`LETTERS`].
+#[derive(Clone, Copy)]
+pub(crate) enum Class {
+    Generic = 0,
+    String = 1,
+    List = 2,
+    Set = 3,
+    Hash = 4,
+    SortedSet = 5,
+    Expired = 6,
+    Stream = 8,
+    New = 10,
+}
+
+impl From<Kind> for Class {
+    fn from(kind: Kind) -> Class {
+        match kind {
+            Kind::Hash => Class::Hash,
+            Kind::Set => Class::Set,
+            Kind::List => Class::List,
+            Kind::SortedSet => Class::SortedSet,
+            Kind::Stream => Class::Stream,
+        }
+    }
+}
+
+/// The value of the parameter `notify-keyspace-events`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct EventFlags(u16);
+
+impl EventFlags {
+    /// Returns `None` if a letter is not a flag.
+    pub(crate) fn parse(letters: &[u8]) -> Option<EventFlags> {
+        let mut bits = 0;
+        for letter in letters {
+            bits |= match letter {
+                b'A' => ALL_BITS,
+                _ => 1 << LETTERS.iter().position(|known| known == letter)?,
+            };
+        }
+        Some(EventFlags(bits))
+    }
+
+    /// Whether any event can be published.
+    pub(super) fn are_on(self) -> bool {
+        self.0 & (KEYSPACE_BIT | KEYEVENT_BIT) != 0
+    }
+
+    pub(super) fn only(self, class: Class) -> EventFlags {
+        EventFlags(self.0 & (KEYSPACE_BIT | KEYEVENT_BIT | 1 << class as u16))
+    }
+
+    fn has(self, class: Class) -> bool {
+        self.0 & 1 << class as u16 != 0
+    }
+}
+
+impl fmt::Display for EventFlags {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut first = 0;
+        if self.0 & ALL_BITS == ALL_BITS {
+            out.write_str("A")?;
+            // Redis 7.0 shows no `n` behind an `A`, although the flag has its effect.
+            first = Class::New as usize + 1;
+        }
+        for (bit, letter) in LETTERS.iter().enumerate().skip(first) {
+            if self.0 & 1 << bit != 0 {
+                write!(out, "{}", char::from(*letter))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Events {
+    /// A copy of the record [`FLAGS_KEY`], so that a write needs no lookup.
+    pub(super) flags: EventFlags,
+    /// The steps that the events of this log entry have needed so far.
+    pub(super) entry_steps: usize,
+    /// The memory of the events of this command so far.
+    pub(super) command_bytes: usize,
+}
+
+impl Store {
+    pub fn event_flags(&self) -> EventFlags {
+        self.events.flags
+    }
+
+    pub(crate) fn set_event_flags(&mut self, flags: EventFlags) {
+        let value = flags.0.to_le_bytes();
+        let record = Record::new(natural(FLAGS_KEY, &value, ExpiresAt::NEVER));
+        self.keyspace.put(SUBSCRIBERS, FLAGS_KEY, record);
+        self.events.flags = flags;
+    }
+
+    /// Call this when the records of a snapshot are loaded.
+    pub(super) fn load_event_flags(&mut self) {
+        let saved = self.keyspace.find(SUBSCRIBERS, FLAGS_KEY).and_then(|it| it.string().ok());
+        let bits = saved.and_then(|parts| parts.value.try_into().ok());
+        self.events.flags = EventFlags(bits.map_or(0, u16::from_le_bytes));
+    }
+
+    /// Publishes the event `name` for a key of the database `db`, if its class is switched on.
+    #[inline]
+    pub(crate) fn notify(&mut self, db: u8, class: Class, name: &str, key: &[u8]) {
+        if self.events.flags.has(class) {
+            self.publish_on_both_channels(db, name.as_bytes(), key);
+        }
+    }
+
+    fn publish_on_both_channels(&mut self, db: u8, name: &[u8], key: &[u8]) {
+        if self.events.flags.0 & KEYSPACE_BIT != 0 {
+            self.publish_event(&[format!("__keyspace@{db}__:").as_bytes(), key].concat(), name);
+        }
+        if self.events.flags.0 & KEYEVENT_BIT != 0 {
+            self.publish_event(&[format!("__keyevent@{db}__:").as_bytes(), name].concat(), key);
+        }
+    }
+
+    fn publish_event(&mut self, channel: &[u8], payload: &[u8]) {
+        if self.events.command_bytes > self.reply_bytes_max() {
+            return self.keyspace.lose_event();
+        }
+        let log = CallLog::default();
+        let steps_left = STEPS_MAX - self.events.entry_steps;
+        let execution = Execution::new(0, self.time_ms, 0, steps_left, &log);
+        let view = View { store: self, execution: &execution };
+        let outcome = publication(view, Topic::Channel, channel, payload);
+        self.events.entry_steps = STEPS_MAX - execution.steps_left();
+        match outcome {
+            Ok(None) => {}
+            Ok(Some((message, _))) => {
+                self.events.command_bytes += message.memory_bytes();
+                self.keyspace.publish_event(message);
+            }
+            Err(_) => self.keyspace.lose_event(),
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Finds out who gets a message.
+//!
+//! The store knows only how many subscribers each node has for each name, because a script can store
+//! the reply of `PUBLISH`. These numbers are in a hidden database:
+//!
+//! | key | value |
+//! |---|---|
+//! | the id of a node | an empty string with a deadline: the *lease* of the numbers of this node |
+//! | the id of a node, and a [`Topic`] | a hash from each name to its number of subscribers |
+//! | `notify-keyspace-events` | the flags of `events.rs` |
+
+use std::collections::BTreeSet;
+
+use super::Store;
+use super::execution::{Outcome, STEP_BYTES};
+use super::read::View;
+use crate::glob;
+use crate::keyspace::{Collection, Kind, Publication, Record, SUBSCRIBERS, Topic};
+
+/// A pattern that needs more comparisons for a channel does not match it. So one subscriber cannot make
+/// all messages fail.
+const MATCH_STEPS_MAX: usize = 1 << 14;
+/// This many comparisons cost one step of the command.
+const COMPARISONS_PER_STEP: usize = 32;
+
+pub(crate) fn leases(store: &Store) -> impl Iterator<Item = &Record> {
+    let records = store.keyspace.database(SUBSCRIBERS).table.iter_from(0);
+    records.map(|(_, record)| record).filter(|record| !record.expires().is_never())
+}
+
+pub(crate) fn numbers_key(node: &[u8], topic: Topic) -> Vec<u8> {
+    [node, &[topic as u8]].concat()
+}
+
+pub(crate) fn number(bytes: &[u8]) -> usize {
+    bytes.try_into().map_or(0, u32::from_le_bytes) as usize
+}
+
+/// Returns the numbers of each node whose lease has not ended.
+pub(crate) fn numbers(view: View<'_>, topic: Topic) -> impl Iterator<Item = Collection<'_>> {
+    let is_valid = move |lease: &&Record| !lease.expires().has_passed(view.now_ms(), 0);
+    leases(view.store).filter(is_valid).filter_map(move |lease| {
+        let record = view.store.keyspace.find(SUBSCRIBERS, &numbers_key(lease.key(), topic))?;
+        record.collection(Kind::Hash).ok()
+    })
+}
+
+pub(crate) fn subscriber_count(view: View<'_>, topic: Topic, name: &[u8]) -> Outcome<usize> {
+    view.spend(8 + name.len() / STEP_BYTES)?;
+    Ok(numbers(view, topic).filter_map(|numbers| numbers.get(name)).map(number).sum())
+}
+
+pub(crate) fn matches(view: View<'_>, pattern: &[u8], channel: &[u8]) -> Outcome<bool> {
+    let mut steps = MATCH_STEPS_MAX;
+    let matches = glob::matches(pattern, channel, &mut steps).unwrap_or(false);
+    view.spend(1 + (MATCH_STEPS_MAX - steps + pattern.len()) / COMPARISONS_PER_STEP)?;
+    Ok(matches)
+}
+
+/// Returns a message with the number of its deliveries, or `None` if it has no subscriber.
+pub(crate) fn publication(
+    view: View<'_>,
+    topic: Topic,
+    channel: &[u8],
+    payload: &[u8],
+) -> Outcome<Option<(Publication, usize)>> {
+    let mut count = subscriber_count(view, topic, channel)?;
+    let mut patterns = BTreeSet::new();
+    if topic == Topic::Channel {
+        for [pattern, subscribers] in numbers(view, Topic::Pattern).flat_map(Collection::iter) {
+            if matches(view, pattern, channel)? {
+                count += number(subscribers);
+                patterns.insert(pattern);
+            }
+        }
+    }
+    if count == 0 {
+        return Ok(None);
+    }
+    let patterns = patterns.into_iter().map(Box::from).collect();
+    let message = Publication { topic, channel: channel.into(), payload: payload.into(), patterns };
+    Ok(Some((message, count)))
+}

@@ -1,0 +1,74 @@
+//! Keyspace events, across nodes and changes of the leader.
+
+use node::data::clients::ClientId;
+
+use super::cluster::Cluster;
+use super::waiting::{blocked, subscribed, tell};
+
+/// Returns the events that a subscriber of `__keyspace@0__:*` has got, such as `k:set k:del`.
+fn events(cluster: &mut Cluster, place: usize, subscriber: ClientId) -> String {
+    let messages = cluster.replies(place, subscriber);
+    messages.replace("*4 $pmessage $__keyspace@0__:* $__keyspace@0__:", "").replace(" $", ":")
+}
+
+#[test]
+fn subscribers_of_all_nodes_get_each_event_once_through_a_change_of_leader() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let subscribers =
+        [0, 1, 2].map(|place| subscribed(&mut cluster, place, "PSUBSCRIBE __keyspace@0__:*"));
+    tell(&mut cluster, leader, "SET before 1; CONFIG SET notify-keyspace-events KA");
+    blocked(&mut cluster, follower, "BLMOVE jobs taken LEFT RIGHT 0");
+    tell(&mut cluster, leader, "MULTI; RPUSH jobs a; SET lock me PX 3000; EXEC");
+
+    // This write is in flight when the leader disappears.
+    let writer = cluster.client(follower);
+    cluster.send(follower, writer, "RENAME taken done");
+    cluster.cut_off(leader);
+    assert_ne!(cluster.leader(), leader);
+    cluster.heal();
+    // No client sends anything, so the leader alone must let the lock expire.
+    cluster.wait(3_100);
+    assert_eq!(cluster.replies(follower, writer), "+OK");
+    for (place, subscriber) in subscribers.into_iter().enumerate() {
+        assert_eq!(
+            events(&mut cluster, place, subscriber),
+            "jobs:rpush lock:set lock:expire taken:rpush jobs:lpop jobs:del taken:rename_from \
+             done:rename_to lock:expired"
+        );
+    }
+    cluster.assert_equal();
+}
+
+#[test]
+fn flags_survive_a_restart_and_a_snapshot() {
+    let (mut cluster, leader, restarted) = Cluster::with_follower();
+    let behind = (restarted + 1) % 3;
+    cluster.cut_off(behind);
+    tell(&mut cluster, leader, "CONFIG SET notify-keyspace-events K$");
+    cluster.hand_snapshot(leader, behind);
+    cluster.heal();
+    cluster.restart(restarted);
+    cluster.wait(1_000);
+    for place in [restarted, behind] {
+        let flags = tell(&mut cluster, place, "CONFIG GET notify-keyspace-events");
+        assert_eq!(flags, "*2 $notify-keyspace-events $$K");
+        let subscriber = subscribed(&mut cluster, place, "PSUBSCRIBE __keyspace@0__:*");
+        tell(&mut cluster, leader, "SET k v; DEL k");
+        assert_eq!(events(&mut cluster, place, subscriber), "k:set");
+    }
+    cluster.assert_equal();
+}
+
+#[test]
+fn write_with_too_many_events_succeeds_and_subscribers_are_closed() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let subscriber = subscribed(&mut cluster, follower, "PSUBSCRIBE *");
+    tell(&mut cluster, leader, "CONFIG SET notify-keyspace-events KEA");
+    let script = "for\ti=1,1000\tdo\tredis.call('ltrim',KEYS[1],0,-1)end";
+    let script = format!("redis.call('rpush',KEYS[1],1){script}\treturn(1)");
+    let key = "k".repeat(60_000);
+    assert_eq!(tell(&mut cluster, leader, &format!("EVAL {script} 1 {key}")), ":1");
+    assert!(cluster.is_closing(follower, subscriber));
+    assert_eq!(cluster.replies(follower, subscriber).len(), 0, "no part of the events arrives");
+    cluster.assert_equal();
+}
