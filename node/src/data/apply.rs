@@ -36,6 +36,7 @@ impl Data {
             self.store.set_limits(head.limits);
             self.store.mark_time(applying);
             self.note_changed_keys(None);
+            self.deliver_messages();
             for (batch, is_awaited) in batches {
                 let requests = if is_awaited { self.take_executed(now) } else { Vec::new() };
                 self.apply_batch(applying, &batch, requests);
