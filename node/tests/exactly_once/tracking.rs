@@ -148,9 +148,9 @@ pub(crate) fn noloop_hides_only_own_writes_and_keeps_the_key() {
     tell(&mut cluster, leader, "SET k 2");
     assert_eq!(cluster.replies(follower, client), ">2 $invalidate *1 $k");
 
-    // One entry removes at most 2 048 expired keys before its commands. The write removes the others.
-    let keys = Vec::from_iter((0..2_060).map(|number| format!("k{number}")));
-    let script = "for\ti=0,2059\tdo\tredis.call('set','k'..i,1,'px',500)end\treturn(1)";
+    // An entry removes at most 2 048 expired keys before its commands. So the write removes some too.
+    let keys = Vec::from_iter((0..4_200).map(|number| format!("k{number}")));
+    let script = "for\ti=0,4199\tdo\tredis.call('set','k'..i,1,'px',500)end\treturn(1)";
     tell(&mut cluster, leader, &format!("EVAL {script} 0"));
     let client = tracker(&mut cluster, leader, "CLIENT TRACKING ON NOLOOP");
     ask(&mut cluster, leader, client, &format!("MGET {}", keys.join(" ")));
