@@ -32,7 +32,7 @@ export CARGO_INCREMENTAL := 0
 
 .PHONY: help compile compile-dev dist clean run soak up gen down kill show ssh_up ssh_down ssh_show test bench greedy sim \
         lab_up lab_down monitor_up monitor_down check style docs test-setup mutants model measures fuzz nemesis \
-        compat test-hosts test-long
+        compat failover test-hosts test-long
 
 help: ## list all targets
 	@sed -n 's/^\([a-z_-]*\):.*## \(.*\)/  \1|\2/p' $(MAKEFILE_LIST) | column -t -s '|' 2>/dev/null \
@@ -167,6 +167,9 @@ fuzz: ## fuzz TARGET=resp, wire, journal, restore, inventory, … for SECONDS (n
 compat: compile ## run the tests of Redis 7.0, redis-py and Python libraries against a follower; ONLY='geo libraries' selects groups, SERVER=redis compares
 	@$(SCRIPTS)/compat '$(or $(SERVER),$(BIN))' '$(or $(BASE_PORT),23379)' $(ONLY)
 
+failover: compile ## run job queues through faults, here and at Redis with Sentinel (needs root); ONLY='redis kill celery' selects, CHECK=1 tests our promises
+	@$(SCRIPTS)/failover '$(BIN)' $(if $(CHECK),--check) $(ONLY)
+
 style: ## check the format of the code
 	cargo fmt --all --check
 
@@ -194,5 +197,6 @@ test-long: test test-hosts ## run all tests, also those that take hours: .ci/lon
 	$(MAKE) model
 	$(MAKE) mutants
 	$(MAKE) nemesis SECONDS=600
+	$(MAKE) failover CHECK=1
 	$(MAKE) soak
 	$(MAKE) measures

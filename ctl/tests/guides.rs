@@ -13,7 +13,7 @@ const FOLDERS: [&str; 5] = ["", "deploy", "monitoring", "node", "node/paxos"];
 
 /// Targets of `make` that no test runs, because they take long or would run this test. The tests
 /// only check that `make` knows them.
-const NOT_RUN: [&str; 9] = [
+const NOT_RUN: [&str; 10] = [
     "test",
     "test-hosts",
     "test-long",
@@ -23,6 +23,7 @@ const NOT_RUN: [&str; 9] = [
     "nemesis",
     "fuzz",
     "compat",
+    "failover",
 ];
 
 struct Guide {

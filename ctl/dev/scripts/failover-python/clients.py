@@ -1,0 +1,130 @@
+"""Runs the programs of the folder `programs`, and replaces those that no longer work."""
+
+import os
+import sys
+import threading
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+from network import VOTERS
+from processes import Process, happens_within, wait_until
+from store import PASSWORD
+
+PROGRAMS = Path(__file__).parent / "programs"
+# A client is stuck if it has no success for this time, although the store is healthy.
+STUCK_AFTER_SECONDS = 20
+
+
+@dataclass(frozen=True)
+class Library:
+    producer: list | None
+    worker: list | None
+
+
+def _python(*arguments):
+    return [sys.executable, *arguments]
+
+
+QUEUES = {
+    "celery": Library(_python("celery_jobs.py"), _python("-m", "celery", "-A", "celery_jobs", "worker", "-c", "1")),
+    "rq": Library(_python("rq_jobs.py", "producer"), _python("rq_jobs.py", "worker")),
+    "bullmq": Library(_python("bullmq_jobs.py", "producer"), _python("bullmq_jobs.py", "worker")),
+    "sidekiq": Library(["ruby", "sidekiq_jobs.rb"], ["sidekiq", "-r", "./sidekiq_jobs.rb", "-c", "1"]),
+}
+LIBRARIES = {**QUEUES, "lock": Library(None, _python("lock.py")), "writes": Library(_python("writes.py"), None)}
+
+
+class Client:
+    """A program with a supervisor, which starts it again when it ends, as systemd would."""
+
+    def __init__(self, library, name, command, folder, environment):
+        self.library = library
+        self.name = name
+        self.command = command
+        self.log = folder / f"{library}-{name}.log"
+        self.environment = {**os.environ, **environment, "LIBRARY": library, "CLIENT": name}
+        # When the program has last ended by itself.
+        self.ended_at = 0
+        self._is_closed = False
+        self._lock = threading.Lock()
+        self._start()
+        threading.Thread(target=self._supervise, daemon=True).start()
+
+    def restart(self):
+        with self._lock:
+            self._process.end()
+            self._start()
+
+    def close(self):
+        with self._lock:
+            self._is_closed = True
+            self._process.end()
+
+    def _start(self):
+        self._process = Process(self.command, self.log, cwd=PROGRAMS, env=self.environment)
+
+    def _supervise(self):
+        while True:
+            time.sleep(0.1)
+            with self._lock:
+                if self._is_closed:
+                    return
+                if self._process.has_ended():
+                    self.ended_at = time.monotonic()
+                    # Its children may still run.
+                    self._process.end()
+                    self._start()
+
+
+class Clients:
+    """One producer and two workers for each library."""
+
+    def __init__(self, libraries, store, witness):
+        self.witness = witness
+        environment = {"WITNESS": str(witness.path), "PASSWORD": PASSWORD}
+        if store.fixed_host:
+            environment["HOST"] = store.fixed_host.address
+        else:
+            environment["SENTINELS"] = " ".join(f"{host.address}:{store.sentinel_port}" for host in VOTERS)
+        self.producers = []
+        self.workers = []
+        for name in libraries:
+            library = LIBRARIES[name]
+            if library.worker:
+                for worker in ["worker1", "worker2"]:
+                    self.workers.append(Client(name, worker, library.worker, store.folder, environment))
+            if library.producer:
+                self.producers.append(Client(name, "producer", library.producer, store.folder, environment))
+        self.all = self.producers + self.workers
+
+    def wait_for_success(self, clients):
+        began = time.monotonic()
+        for client in clients:
+            wait_until(f"the client of {client.log} works", lambda: not self._idle([client], began))
+
+    def replace_stuck(self):
+        """Returns the stuck clients, when all clients work again."""
+        # The producers are first, because a worker without jobs would seem to be stuck.
+        return self._replace_stuck(self.producers) + self._replace_stuck(self.workers)
+
+    def stop_producers(self):
+        for client in self.producers:
+            client.close()
+
+    def close(self):
+        for client in self.all:
+            client.close()
+
+    def _replace_stuck(self, clients):
+        began = time.monotonic()
+        happens_within(STUCK_AFTER_SECONDS, lambda: not self._idle(clients, began))
+        stuck = self._idle(clients, began)
+        for client in stuck:
+            client.restart()
+        self.wait_for_success(stuck)
+        return stuck
+
+    def _idle(self, clients, since):
+        working = self.witness.working_since(since)
+        return [client for client in clients if (client.library, client.name) not in working]

@@ -1,0 +1,106 @@
+"""The faults. Each function injects one fault into a healthy store, and repairs it again.
+
+A fault without an effect ends the run: a leader must be replaced, a killed server must have been
+running, a frozen one must be silent, and a filter must have dropped packets.
+"""
+
+import itertools
+import signal
+import time
+from contextlib import contextmanager
+from functools import partial
+
+import network
+from network import VOTERS
+from processes import Failure, wait_until
+
+# A failed server stays away this long after its replacement. This is longer than the promised pause,
+# so its return cannot be the reason why work continues in time.
+AWAY_SECONDS = 3
+
+
+def kill_leader(store):
+    _fail(store, _killed, store.wait_for_leader())
+
+
+def partition_then_kill(store):
+    """The leader loses the other hosts, and dies half a second later. Clients reach it until then."""
+    leader = store.wait_for_leader()
+    with network.cut_off(leader):
+        time.sleep(0.5)
+        store.stop(leader)
+    _stay_away(store, leader, was_leader=True)
+    store.start(leader)
+
+
+def planned_failover(store):
+    store.hand_over()
+
+
+def rolling_restart(store):
+    """Restarts the followers. Then it moves the leadership, and restarts the former leader."""
+    leader = store.wait_for_leader()
+    for host in sorted(store.servers, key=lambda host: host == leader):
+        if host == store.wait_for_leader():
+            store.hand_over()
+        store.stop(host, signal.SIGTERM)
+        store.start(host)
+        wait_until("all servers are healthy", store.is_healthy)
+
+
+def kill_node_of_clients(store):
+    """The worst case: the server has executed the last requests, but their replies never arrive."""
+    host = store.host_of_clients()
+    was_leader = host == store.wait_for_leader()
+    with network.replies_dropped(host):
+        time.sleep(0.3)
+        store.stop(host)
+        network.reset_clients(host)
+    _stay_away(store, host, was_leader)
+    store.start(host)
+
+
+def of_other_nodes(count):
+    """Returns faults, with their names, that spare the node of the clients. Three of four hit the leader."""
+    kinds = {"killed": _killed, "frozen": _frozen, "cut off": _cut_off}
+    victims = ["leader", "leader", "leader", "follower"]
+    pairs = itertools.islice(zip(itertools.cycle(kinds), itertools.cycle(victims)), count)
+    return [(f"{victim} {kind}", partial(_fail_other_node, kinds[kind], victim == "leader")) for kind, victim in pairs]
+
+
+def _fail_other_node(failed, hits_leader, store):
+    leader = store.wait_for_leader()
+    follower = next(host for host in VOTERS if host not in [leader, store.fixed_host])
+    _fail(store, failed, leader if hits_leader else follower)
+
+
+def _fail(store, failed, host):
+    was_leader = host == store.wait_for_leader()
+    with failed(store, host):
+        _stay_away(store, host, was_leader)
+
+
+def _stay_away(store, host, was_leader):
+    if was_leader:
+        store.wait_for_leader(other_than=host)
+    time.sleep(AWAY_SECONDS)
+
+
+@contextmanager
+def _killed(store, host):
+    store.stop(host)
+    yield
+    store.start(host)
+
+
+@contextmanager
+def _frozen(store, host):
+    store.servers[host].send_signal(signal.SIGSTOP)
+    yield
+    if store.leader_according_to(host):
+        raise Failure(f"the fault had no effect: {host.name} answers although it is frozen")
+    store.servers[host].send_signal(signal.SIGCONT)
+
+
+def _cut_off(_store, host):
+    return network.cut_off(host)

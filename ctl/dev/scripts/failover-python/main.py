@@ -1,0 +1,143 @@
+"""Runs the same programs at this cluster, at Redis and at Valkey, under the same faults.
+
+Without --check, it prints a table of the damage. With --check, it tests the promises of this cluster,
+and fails if one is broken. NAME selects stores, faults and libraries. If no store is named, all run,
+and the same holds for faults and libraries.
+"""
+
+import argparse
+import shutil
+import signal
+import sys
+from pathlib import Path
+
+import faults
+import network
+import promises
+import report
+import sentinel
+import trial
+from clients import LIBRARIES
+from cluster import Cluster
+from network import LEARNER, VOTERS
+from processes import Failure
+from sentinel import RedisWithSentinel
+
+STORES = {
+    "follower": "this cluster, at a follower",
+    "learner": "this cluster, at a learner",
+    "sentinel": "this cluster, with Sentinel",
+    "redis": "Redis with Sentinel",
+    "valkey": "Valkey with Sentinel",
+}
+FAULTS = {
+    "kill": ("leader killed", faults.kill_leader),
+    "partition": ("partition, then kill", faults.partition_then_kill),
+    "planned": ("planned fail-over", faults.planned_failover),
+    "restart": ("rolling restart", faults.rolling_restart),
+    "own": ("clients' node killed", faults.kill_node_of_clients),
+}
+# These run only if their program is on the PATH.
+OPTIONAL = {"valkey": "valkey-server", "sidekiq": "sidekiq"}
+
+
+class Run:
+    def __init__(self, arguments):
+        self.folder = arguments.folder
+        self.node_program = arguments.programs.resolve() / "paxos-node"
+        self.names = arguments.names
+        self.libraries = self.selected(LIBRARIES)
+
+    def selected(self, known, default=None):
+        named = [name for name in known if name in self.names]
+        available = []
+        for name in named or default or known:
+            if name not in OPTIONAL or shutil.which(OPTIONAL[name]):
+                available.append(name)
+            elif named:
+                raise Failure(f"{name} is selected, but {OPTIONAL[name]} is not on the PATH")
+            else:
+                print(f"skipped: {name}, because {OPTIONAL[name]} is not on the PATH")
+        return available
+
+    def store(self, name):
+        folder = self.folder / name
+        if name == "redis":
+            return RedisWithSentinel(folder, "redis-server")
+        if name == "valkey":
+            return RedisWithSentinel(folder, "valkey-server", ["COORDINATED"])
+        fixed_host = {"follower": VOTERS[1], "learner": LEARNER, "sentinel": None}[name]
+        return Cluster(folder, self.node_program, fixed_host)
+
+    def trial(self, name, faults):
+        store = self.store(name)
+        print(STORES[name], flush=True)
+        if isinstance(store, RedisWithSentinel):
+            print(f"  {sentinel.describe(store.program)}")
+        rounds = trial.run(store, faults, self.libraries)
+        report.print_details(rounds)
+        return rounds
+
+    def compare(self):
+        chosen = [FAULTS[name] for name in self.selected(FAULTS)]
+        stores = self.selected(STORES, default=["follower", "sentinel", "redis", "valkey"])
+        results = {name: self.trial(name, chosen) for name in stores}
+        rows = []
+        for number, (fault, _function) in enumerate(chosen):
+            rows += [(fault, STORES[name], [rounds[number]]) for name, rounds in results.items()]
+        report.print_table(rows)
+
+    def check(self):
+        if any(name in [*FAULTS, "redis", "valkey"] for name in self.names):
+            raise Failure("the check has its own faults and stores; select libraries, follower, learner or sentinel")
+        rows = []
+        broken = []
+        for name in self.selected(["follower", "learner", "sentinel"]):
+            if name == "sentinel":
+                rounds = self.trial(name, [FAULTS["kill"]] * 5)
+                rows.append(("5 leaders killed", STORES[name], rounds))
+                texts = promises.with_sentinel(rounds)
+            else:
+                rounds = self.trial(name, faults.of_other_nodes(20))
+                rows.append(("20 other nodes failed", STORES[name], rounds))
+                texts = promises.at_fixed_address(rounds)
+            broken += [f"{STORES[name]}: {text}" for text in texts]
+        report.print_table(rows)
+        if broken:
+            raise Failure("\n  ".join(["promises are broken:", *broken]))
+        print("all promises are kept")
+
+
+def main():
+    known = [*STORES, *FAULTS, *LIBRARIES]
+    parser = argparse.ArgumentParser(prog="failover", description=__doc__)
+    parser.add_argument("folder", type=Path, help="for data and logs; its former content is removed")
+    parser.add_argument("programs", type=Path, help="the folder with paxos-node")
+    parser.add_argument("--check", action="store_true")
+    parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(known))
+    arguments = parser.parse_intermixed_args()
+    for name in arguments.names:
+        if name not in known:
+            sys.exit(f"error: {name} is not one of: {' '.join(known)}")
+
+    # The first process of a namespace would ignore a signal without a handler.
+    for number in [signal.SIGINT, signal.SIGTERM, signal.SIGHUP]:
+        signal.signal(number, lambda number, _frame: sys.exit(128 + number))
+    shutil.rmtree(arguments.folder, ignore_errors=True)
+    arguments.folder.mkdir()
+    try:
+        run = Run(arguments)
+        network.create()
+        if arguments.check:
+            run.check()
+        else:
+            run.compare()
+    except Failure as failure:
+        sys.exit(f"error: {failure}\nthe logs are in {arguments.folder}")
+    finally:
+        for data in arguments.folder.glob("*/n?/"):
+            shutil.rmtree(data)
+
+
+if __name__ == "__main__":
+    main()

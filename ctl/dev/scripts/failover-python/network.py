@@ -1,0 +1,82 @@
+"""The hosts of the servers. Each is a network namespace with a cable to one switch.
+
+The clients and this program run at the switch itself. So they still reach a host that is cut off
+from the other hosts.
+"""
+
+import json
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from processes import Failure, run
+
+CLIENTS_ADDRESS = "10.0.0.1"
+PORT = 6379
+
+
+@dataclass(frozen=True)
+class Host:
+    id: int
+
+    @property
+    def name(self):
+        return f"n{self.id}"
+
+    @property
+    def address(self):
+        return f"10.0.0.{10 + self.id}"
+
+    def inside(self, *command):
+        """Returns the command line that runs `command` on this host."""
+        return ["ip", "netns", "exec", self.name, *command]
+
+
+VOTERS = [Host(1), Host(2), Host(3)]
+# Stands for the machine of the application. No fault hits it, except the death of the clients' node.
+LEARNER = Host(4)
+
+
+def create():
+    # A private folder for the names of the namespaces, so that they vanish with this process.
+    Path("/run/netns").mkdir(exist_ok=True)
+    run("mount", "-t", "tmpfs", "none", "/run/netns")
+    run("ip", "link", "add", "name", "switch", "up", "type", "bridge")
+    run("ip", "address", "add", f"{CLIENTS_ADDRESS}/24", "dev", "switch")
+    for host in [*VOTERS, LEARNER]:
+        run("ip", "netns", "add", host.name)
+        run("ip", "link", "add", "name", host.name, "type", "veth", "peer", "name", "eth0", "netns", host.name)
+        run("ip", "link", "set", "dev", host.name, "master", "switch", "up")
+        run(*host.inside("ip", "address", "add", f"{host.address}/24", "dev", "eth0"))
+        for device in ["eth0", "lo"]:
+            run(*host.inside("ip", "link", "set", "dev", device, "up"))
+
+
+def cut_off(host):
+    """Drops all packets between `host` and the other hosts, during a `with` block."""
+    return _drop("forward", [f"ip saddr {host.address}", f"ip daddr {host.address}"])
+
+
+def replies_dropped(host):
+    """Drops all replies of `host` to the clients, during a `with` block. Requests still arrive."""
+    return _drop("input", [f"ip saddr {host.address} tcp sport {PORT} tcp flags psh"])
+
+
+def reset_clients(host):
+    """Resets the connections of the clients at `host`. Otherwise the kernel would still send the
+    replies of a killed process."""
+    connections = ["--tcp", "--no-header", "state", "connected", "dst", CLIENTS_ADDRESS, "sport", f":{PORT}"]
+    if not run(*host.inside("ss", "--kill", *connections)):
+        raise Failure(f"`ss --kill` has reset no connection at {host.name}; it needs CONFIG_INET_DIAG_DESTROY")
+
+
+@contextmanager
+def _drop(hook, matches):
+    rules = "".join(f"{match} counter name dropped drop; " for match in matches)
+    chain = f"chain rules {{ type filter hook {hook} priority 0; {rules}}}"
+    run("nft", f"table bridge fault {{ counter dropped {{ }}; {chain}; }}")
+    yield
+    counter = json.loads(run("nft", "--json", "list counter bridge fault dropped"))["nftables"][-1]["counter"]
+    run("nft", "delete table bridge fault")
+    if counter["packets"] == 0:
+        raise Failure(f"the fault had no effect: no packet has matched {matches}")

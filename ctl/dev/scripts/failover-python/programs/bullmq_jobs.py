@@ -1,0 +1,30 @@
+"""The producer or a worker of BullMQ: bullmq_jobs.py producer|worker."""
+
+import asyncio
+import sys
+
+import redis.asyncio
+from bullmq import Queue, Worker
+from redis.asyncio.retry import Retry
+
+from common import REPEAT_AFTER_SECONDS, connect, produce, witness, witness_error
+
+
+async def job(job, _token):
+    witness("executed", job.data)
+
+
+async def work(connection):
+    timers = {"lockDuration": REPEAT_AFTER_SECONDS * 1000, "stalledInterval": 1000, "runRetryDelay": 100}
+    worker = Worker("jobs", job, {"connection": connection, "autorun": False, **timers})
+    worker.on("error", lambda error, *_job: witness_error(error))
+    await worker.run()
+
+
+with asyncio.Runner() as runner:
+    connection = connect(redis.asyncio, Retry, decode_responses=True)
+    if sys.argv[1] == "producer":
+        queue = Queue("jobs", {"connection": connection})
+        produce(lambda number: runner.run(queue.add("job", number)))
+    else:
+        runner.run(work(connection))

@@ -1,0 +1,35 @@
+"""The producer of Celery, and the module for `celery worker`."""
+
+from celery import Celery
+from celery.signals import after_setup_logger
+
+from common import HOST, PASSWORD, REPEAT_AFTER_SECONDS, SENTINELS, WitnessedErrors, produce, witness
+
+if HOST:
+    broker = f"redis://:{PASSWORD}@{HOST}"
+else:
+    broker = ";".join(f"sentinel://:{PASSWORD}@{host}:{port}" for host, port in SENTINELS)
+app = Celery(broker=broker)
+app.conf.task_acks_late = True
+app.conf.broker_transport_options = {
+    "master_name": "mymaster",
+    "visibility_timeout": REPEAT_AFTER_SECONDS,
+    # Look for unfinished jobs every second, and not every 100 s.
+    "unacked_restore_interval": 1,
+    "unacked_restore_throttle": 1,
+    "unacked_mutex_expire": 1,
+}
+
+
+@app.task(name="job")
+def job(number):
+    witness("executed", number)
+
+
+@after_setup_logger.connect
+def witness_errors(logger, **_others):
+    logger.addHandler(WitnessedErrors())
+
+
+if __name__ == "__main__":
+    produce(job.delay)

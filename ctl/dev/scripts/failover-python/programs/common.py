@@ -1,0 +1,71 @@
+"""What the Python programs share: the addresses, the witness, and the loop of a producer.
+
+The programs do not know which store they use. They get either HOST or SENTINELS. Their settings are
+those of the client guide, except `REPEAT_AFTER_SECONDS`.
+"""
+
+import json
+import logging
+import os
+import time
+
+import redis
+from redis.backoff import ConstantBackoff
+from redis.retry import Retry
+
+HOST = os.environ.get("HOST")
+SENTINELS = [(host, int(port)) for host, port in (a.split(":") for a in os.environ.get("SENTINELS", "").split())]
+PASSWORD = os.environ["PASSWORD"]
+
+# A producer sleeps this long after each job.
+INTERVAL_SECONDS = 0.1
+# Celery and BullMQ repeat a job that is not finished after this time. Their defaults of 1 h and 30 s
+# would make the run too long.
+REPEAT_AFTER_SECONDS = 10
+
+
+def witness(kind, detail):
+    line = json.dumps([time.monotonic(), os.environ["LIBRARY"], os.environ["CLIENT"], kind, detail])
+    with open(os.environ["WITNESS"], "a") as file:
+        file.write(line + "\n")
+
+
+def witness_error(error):
+    witness("error", f"{type(error).__name__}: {error}")
+
+
+class WitnessedErrors(logging.Handler):
+    """Passes the errors that a worker logs to the witness."""
+
+    def emit(self, record):
+        if record.exc_info:
+            witness_error(record.exc_info[1])
+        elif record.levelno >= logging.ERROR:
+            witness("error", record.getMessage())
+
+
+class WitnessedBackoff(ConstantBackoff):
+    def compute(self, failures):
+        witness("retry", "")
+        return super().compute(failures)
+
+
+def connect(package=redis, retry_class=Retry, **options):
+    """Returns a client of redis-py, from the package `redis` or `redis.asyncio`."""
+    options |= {"password": PASSWORD, "socket_timeout": 30}
+    if HOST:
+        return package.Redis(host=HOST, retry=retry_class(WitnessedBackoff(0.1), 100), **options)
+    # No `retry`: redis-py would repeat the request at the dead server, and not ask for the new master.
+    return package.Sentinel(SENTINELS, sentinel_kwargs={"socket_timeout": 1}, **options).master_for("mymaster")
+
+
+def produce(send):
+    """Calls `send` with a new number, again and again. After an error, this number is not sent again."""
+    while True:
+        number = time.monotonic_ns() // 1000
+        try:
+            send(number)
+            witness("acknowledged", number)
+        except Exception as error:
+            witness_error(error)
+        time.sleep(INTERVAL_SECONDS)

@@ -1,0 +1,16 @@
+"""The producer or a worker of RQ: rq_jobs.py producer|worker."""
+
+import logging
+import sys
+
+from rq import Queue, SimpleWorker
+
+from common import WitnessedErrors, connect, produce, witness
+
+queue = Queue(connection=connect())
+if sys.argv[1] == "producer":
+    produce(lambda number: queue.enqueue(witness, "executed", number))
+else:
+    logging.basicConfig(handlers=[logging.StreamHandler(), WitnessedErrors()])
+    # The default worker forks for each job. On a small machine, this would delay all other programs.
+    SimpleWorker([queue], connection=queue.connection).work(logging_level="WARNING")

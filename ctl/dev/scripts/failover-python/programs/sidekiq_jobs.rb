@@ -1,0 +1,43 @@
+# The producer of Sidekiq, and the file for `sidekiq -r`. common.py explains the variables.
+require "json"
+require "sidekiq"
+
+def witness(kind, detail)
+  event = [Process.clock_gettime(Process::CLOCK_MONOTONIC), ENV["LIBRARY"], ENV["CLIENT"], kind, detail]
+  File.write(ENV["WITNESS"], "#{event.to_json}\n", mode: "a")
+end
+
+def witness_error(error)
+  witness("error", "#{error.class}: #{error.message}")
+end
+
+class Job
+  include Sidekiq::Worker
+
+  def perform(number)
+    witness("executed", number)
+  end
+end
+
+if ENV["HOST"]
+  Sidekiq.redis = { url: "redis://:#{ENV["PASSWORD"]}@#{ENV["HOST"]}" }
+else
+  sentinels = ENV["SENTINELS"].split.map { |address| %i[host port].zip(address.split(":")).to_h }
+  Sidekiq.redis = { url: "redis://:#{ENV["PASSWORD"]}@mymaster", sentinels: sentinels }
+end
+Sidekiq.error_handlers << ->(error, _context) { witness_error(error) }
+Sidekiq.logger.level = :warn
+Redis.silence_deprecations = true
+
+unless Sidekiq.server?
+  loop do
+    number = Process.clock_gettime(Process::CLOCK_MONOTONIC, :microsecond)
+    begin
+      Job.perform_async(number)
+      witness("acknowledged", number)
+    rescue StandardError => error
+      witness_error(error)
+    end
+    sleep 0.1
+  end
+end

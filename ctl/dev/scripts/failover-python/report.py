@@ -1,0 +1,41 @@
+"""Prints the results: first the damage of each library, then the table."""
+
+from clients import LIBRARIES, QUEUES
+
+COLUMNS = "{:<22}{:<28}{:>7}{:>6}{:>7}{:>7}{:>9}{:>9}{:>8}{:>9}"
+ERRORS_SHOWN = 2
+
+
+def print_details(rounds):
+    for round in rounds:
+        pauses = ", ".join(f"{library} {damage.pause:.2f} s" for library, damage in round.damage.items())
+        print(f"  {round.fault}: {pauses}")
+        for library, damage in round.damage.items():
+            if damage.counts():
+                print(f"    {library}: {damage.counts()}")
+            for error, count in damage.errors.most_common(ERRORS_SHOWN):
+                print(f"      {count:>4} × {error.splitlines()[0][:100]}")
+
+
+def print_table(rows):
+    """Each row is the name of a fault, the name of a store, and the rounds to add up."""
+    print()
+    print(COLUMNS.format("", "", "writes", "jobs", "jobs", "lock", "workers", "workers", "client", "longest"))
+    print(COLUMNS.format("fault", "store", "lost", "lost", "twice", "twice", "stuck", "crashed", "errors", "pause"))
+    for fault, store, rounds in rows:
+        everything = _damages(rounds, LIBRARIES)
+        cells = [
+            sum(damage.lost for damage in _damages(rounds, ["writes"])),
+            sum(damage.lost for damage in _damages(rounds, QUEUES)),
+            sum(damage.twice for damage in _damages(rounds, QUEUES)),
+            sum(damage.twice for damage in _damages(rounds, ["lock"])),
+            sum(damage.stuck for damage in everything),
+            sum(damage.crashed for damage in everything),
+            sum(damage.errors.total() for damage in everything),
+            f"{max(damage.pause for damage in everything):.1f} s",
+        ]
+        print(COLUMNS.format(fault, store, *cells))
+
+
+def _damages(rounds, libraries):
+    return [damage for round in rounds for library, damage in round.damage.items() if library in libraries]

@@ -1,0 +1,120 @@
+"""Redis or Valkey: a master and two replicas, and a Sentinel on each of the three hosts."""
+
+import time
+
+import redis
+
+from network import PORT, VOTERS
+from processes import Process, run, wait_until
+from store import PASSWORD, Store
+
+# The safest settings. A master without a replica refuses writes. A new replica gets its data at once.
+SERVER_SETTINGS = {
+    "appendonly": "yes",
+    "appendfsync": "always",
+    "min-replicas-to-write": 1,
+    "min-replicas-max-lag": 1,
+    "repl-diskless-sync-delay": 0,
+}
+# The defaults are 30 s and 3 min. A Sentinel can need a second to reconnect. So with 1000 ms, it
+# suspects a healthy master after a planned fail-over.
+SENTINEL_SETTINGS = {"down-after-milliseconds": 1500, "failover-timeout": 3000, "parallel-syncs": 2}
+# After a fail-over, a Sentinel begins no other one for twice the timeout, and up to one more second.
+REST_SECONDS = 2 * SENTINEL_SETTINGS["failover-timeout"] / 1000 + 1
+MASTER = "mymaster"
+
+
+def describe(program):
+    version = next(word for word in run(program, "--version").split() if word.startswith("v="))
+    settings = ", ".join(f"{name} {value}" for name, value in (SERVER_SETTINGS | SENTINEL_SETTINGS).items())
+    return f"{program} {version.removeprefix('v=')}: {settings}"
+
+
+class RedisWithSentinel(Store):
+    sentinel_port = 26379
+
+    def __init__(self, folder, program, failover_options=()):
+        super().__init__(folder)
+        self.program = program
+        self.failover_options = failover_options
+        self.sentinels = []
+        self.rests_until = 0
+
+    def create(self):
+        for host in VOTERS:
+            (self.folder / host.name).mkdir()
+            self.start(host)
+        # A Sentinel looks for new replicas only every 10 s. So the replicas are first.
+        wait_until("the replicas are connected", lambda: self._has_all_replicas(VOTERS[0]))
+        for host in VOTERS:
+            self._start_sentinel(host)
+
+    def command(self, host):
+        folder = self.folder / host.name
+        settings = {"dir": folder, "requirepass": PASSWORD, "masterauth": PASSWORD, **SERVER_SETTINGS}
+        # A former master returns as a replica at once. Sentinel would tell it only after 8 s.
+        master = self.wait_for_leader() if self.sentinels else VOTERS[0]
+        if master != host:
+            settings["replicaof"] = f"{master.address} {PORT}"
+        (folder / "server.conf").write_text("".join(f"{name} {value}\n" for name, value in settings.items()))
+        return [self.program, folder / "server.conf"]
+
+    def leader_according_to(self, host):
+        try:
+            address = self._sentinel(host).sentinel_master(MASTER)["ip"]
+        except redis.RedisError:
+            return None
+        return next(voter for voter in VOTERS if voter.address == address)
+
+    def wait_for_leader(self, other_than=None):
+        leader = super().wait_for_leader(other_than)
+        if other_than:
+            self.rests_until = time.monotonic() + REST_SECONDS
+        return leader
+
+    def is_healthy(self):
+        master = self.leader()
+        if master is None or time.monotonic() < self.rests_until:
+            return False
+        return self._has_all_replicas(master) and all(self._sees_all_up(host, master) for host in VOTERS)
+
+    def ask_for_new_leader(self):
+        asked = VOTERS[0]
+        former = self.leader_according_to(asked)
+        self._sentinel(asked).execute_command("SENTINEL", "FAILOVER", MASTER, *self.failover_options)
+        wait_until("the fail-over has ended", lambda: self.leader_according_to(asked) not in [former, None])
+
+    def close(self):
+        super().close()
+        for sentinel in self.sentinels:
+            sentinel.end()
+
+    def _start_sentinel(self, host):
+        settings = {"monitor": f"{VOTERS[0].address} {PORT} 2", "auth-pass": PASSWORD, **SENTINEL_SETTINGS}
+        path = self.folder / host.name / "sentinel.conf"
+        lines = [f"sentinel {name} {MASTER} {value}\n" for name, value in settings.items()]
+        path.write_text("protected-mode no\n" + "".join(lines))
+        log = self.folder / f"{host.name}-sentinel.log"
+        self.sentinels.append(Process(host.inside(self.program, path, "--sentinel"), log))
+
+    def _sentinel(self, host):
+        return redis.Redis(host.address, self.sentinel_port, decode_responses=True, retry=None)
+
+    def _has_all_replicas(self, master):
+        try:
+            states = {host: self.connect(host).info("replication") for host in VOTERS}
+        except redis.RedisError:
+            return False
+        links = [states[host].get("master_link_status") for host in VOTERS if host != master]
+        return states[master].get("min_slaves_good_slaves") == 2 and links == ["up", "up"]
+
+    def _sees_all_up(self, host, master):
+        """Returns True if the Sentinel of `host` knows all servers and Sentinels, and suspects none."""
+        sentinel = self._sentinel(host)
+        try:
+            state = sentinel.sentinel_master(MASTER)
+            others = sentinel.sentinel_slaves(MASTER) + sentinel.sentinel_sentinels(MASTER)
+        except redis.RedisError:
+            return False
+        are_up = not any(other["is_sdown"] or other["is_disconnected"] for other in others)
+        return (state["ip"], state["flags"]) == (master.address, "master") and len(others) == 4 and are_up

@@ -1,0 +1,122 @@
+"""Injects one fault after the other into a store while all clients work, and counts the damage."""
+
+import time
+from collections import Counter
+from contextlib import closing
+from dataclasses import dataclass, field
+from itertools import pairwise
+
+from clients import QUEUES, Clients
+from processes import wait_until
+from witness import Witness
+
+# After the last fault, Celery and BullMQ get this time to repeat unfinished jobs. See programs/common.py.
+RECOVERY_SECONDS = 15
+
+
+@dataclass
+class Damage:
+    """What one fault has done to one library."""
+
+    # Jobs that were acknowledged to the producer, but never executed. For `writes`: missing elements.
+    lost: int = 0
+    # Jobs that were executed more than once. For `lock`: turns that two holders have had.
+    twice: int = 0
+    # Clients that still ran, but did no more work.
+    stuck: int = 0
+    # Clients that have ended by themselves, once or more often.
+    crashed: int = 0
+    # How often each error has reached a program or its log.
+    errors: Counter = field(default_factory=Counter)
+    # Failed requests that redis-py has repeated without an error. Celery and Sidekiq do not tell.
+    retries: int = 0
+    # The longest time between two executed jobs, in seconds.
+    pause: float = 0
+
+    def counts(self):
+        """Returns the counts that are not 0 as a text."""
+        names = ["lost", "twice", "stuck", "crashed", "retries"]
+        counts = {name: getattr(self, name) for name in names} | {"errors": self.errors.total()}
+        return ", ".join(f"{name} {count}" for name, count in counts.items() if count)
+
+
+@dataclass
+class Round:
+    """One fault, and the time until all clients work again."""
+
+    fault: str
+    began: float
+    ended: float
+    # The damage of each library.
+    damage: dict
+
+
+def run(store, faults, libraries):
+    """Returns a `Round` for each fault."""
+    store.folder.mkdir()
+    witness = Witness(store.folder / "witness")
+    with closing(store):
+        store.create()
+        store.settle()
+        with closing(Clients(libraries, store, witness)) as clients:
+            clients.wait_for_success(clients.all)
+            rounds = [_run_round(store, clients, libraries, name, fault) for name, fault in faults]
+            clients.stop_producers()
+            time.sleep(RECOVERY_SECONDS)
+            wait_until("the workers have emptied the queues", lambda: _are_queues_idle(witness))
+        written = {int(number) for number in store.connect(store.wait_for_leader()).smembers("writes")}
+    for library in libraries:
+        events = [event for event in witness.events() if event.library == library]
+        _count(rounds, library, events, written)
+    return rounds
+
+
+def _run_round(store, clients, libraries, name, fault):
+    print(f"  {name}", flush=True)
+    damage = {library: Damage() for library in libraries}
+    began = time.monotonic()
+    fault(store)
+    store.settle()
+    for client in clients.replace_stuck():
+        damage[client.library].stuck += 1
+    for client in clients.all:
+        if client.ended_at > began:
+            damage[client.library].crashed += 1
+    return Round(name, began, time.monotonic(), damage)
+
+
+def _are_queues_idle(witness):
+    return not any(library in QUEUES for library, _client in witness.working_since(time.monotonic() - 2))
+
+
+def _count(rounds, library, events, written):
+    def damage_at(moment):
+        """Events before the first fault count for it too, so that none is hidden."""
+        begun = [round for round in rounds if round.began <= moment]
+        return (begun[-1] if begun else rounds[0]).damage[library]
+
+    executions = {}
+    for event in events:
+        if event.kind == "executed":
+            executions.setdefault(event.detail, []).append(event.time)
+        elif event.kind == "error":
+            damage_at(event.time).errors[event.detail] += 1
+        elif event.kind == "retry":
+            damage_at(event.time).retries += 1
+
+    for times in executions.values():
+        if len(times) > 1:
+            damage_at(times[0]).twice += 1
+
+    acknowledgements = [event for event in events if event.kind == "acknowledged"]
+    found = written if library == "writes" else executions
+    for event in acknowledgements:
+        if event.detail not in found:
+            damage_at(event.time).lost += 1
+
+    progress = "acknowledged" if library == "writes" else "executed"
+    times = sorted(event.time for event in events if event.kind == progress)
+    for earlier, later in pairwise(times):
+        if rounds[0].began < later < rounds[-1].ended:
+            damage = damage_at(later)
+            damage.pause = max(damage.pause, later - earlier)

@@ -1,0 +1,43 @@
+"""Reads the witness: a file outside the store, to which all clients append what they do.
+
+Each line is a JSON list with the fields of `Event`. `programs/common.py` writes them.
+"""
+
+import json
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class Event:
+    # In seconds of the monotonic clock, which all processes share.
+    time: float
+    library: str
+    # The name of the process, such as `producer` or `worker1`.
+    client: str
+    # `acknowledged` and `executed` have the number of a job as their detail, `error` and `retry` a text.
+    kind: str
+    detail: int | str
+
+
+class Witness:
+    def __init__(self, path):
+        path.touch()
+        self.path = path
+        self._bytes_read = 0
+        self._events = []
+
+    def events(self):
+        """Returns all events until now."""
+        with self.path.open("rb") as file:
+            file.seek(self._bytes_read)
+            for line in file:
+                if not line.endswith(b"\n"):
+                    break
+                self._bytes_read += len(line)
+                self._events.append(Event(*json.loads(line)))
+        return self._events
+
+    def working_since(self, time):
+        """Returns the library and the name of each client that has had a success after this time."""
+        successes = (event for event in self.events() if event.kind in ["acknowledged", "executed"])
+        return {(event.library, event.client) for event in successes if event.time > time}
