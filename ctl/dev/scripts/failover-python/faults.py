@@ -49,7 +49,7 @@ def rolling_restart(store):
 
 
 def kill_node_of_clients(store):
-    """The worst case: the server has executed the last requests, but their replies never arrive."""
+    """The server executes the last requests of the clients, but dies before their replies arrive."""
     host = store.host_of_clients()
     was_leader = host == store.wait_for_leader()
     with network.replies_dropped(host):

@@ -6,6 +6,7 @@ and the same holds for faults and libraries.
 """
 
 import argparse
+import os
 import shutil
 import signal
 import sys
@@ -120,6 +121,8 @@ def main():
         if name not in known:
             sys.exit(f"error: {name} is not one of: {' '.join(known)}")
 
+    if os.getpid() != 1:
+        sys.exit("error: this program changes the network, so it needs its own namespaces; run `make failover`")
     # The first process of a namespace would ignore a signal without a handler.
     for number in [signal.SIGINT, signal.SIGTERM, signal.SIGHUP]:
         signal.signal(number, lambda number, _frame: sys.exit(128 + number))

@@ -25,6 +25,6 @@ with asyncio.Runner() as runner:
     connection = connect(redis.asyncio, Retry, decode_responses=True)
     if sys.argv[1] == "producer":
         queue = Queue("jobs", {"connection": connection})
-        produce(lambda number: runner.run(queue.add("job", number)))
+        produce(lambda number: runner.run(queue.add("job", number, {"jobId": f"job{number}"})))
     else:
         runner.run(work(connection))

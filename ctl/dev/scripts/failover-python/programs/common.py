@@ -1,7 +1,7 @@
 """What the Python programs share: the addresses, the witness, and the loop of a producer.
 
 The programs do not know which store they use. They get either HOST or SENTINELS. Their settings are
-those of the client guide, except `REPEAT_AFTER_SECONDS`.
+those of the client guide, but they repeat unfinished jobs sooner.
 """
 
 import json

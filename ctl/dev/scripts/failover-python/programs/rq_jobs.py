@@ -3,13 +3,13 @@
 import logging
 import sys
 
-from rq import Queue, SimpleWorker
+from rq import Queue, Retry, SimpleWorker
 
 from common import WitnessedErrors, connect, produce, witness
 
 queue = Queue(connection=connect())
 if sys.argv[1] == "producer":
-    produce(lambda number: queue.enqueue(witness, "executed", number))
+    produce(lambda number: queue.enqueue(witness, "executed", number, retry=Retry(max=3)))
 else:
     logging.basicConfig(handlers=[logging.StreamHandler(), WitnessedErrors()])
     # The default worker forks for each job. On a small machine, this would delay all other programs.
