@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from network import VOTERS
-from processes import Process, happens_within, wait_until
+from processes import Failure, Process, happens_within
 from store import PASSWORD
 
 PROGRAMS = Path(__file__).parent / "programs"
@@ -26,8 +26,9 @@ def _python(*arguments):
     return [sys.executable, *arguments]
 
 
+CELERY_WORKER = ["worker", "--concurrency", "1", "--without-mingle"]
 QUEUES = {
-    "celery": Library(_python("celery_jobs.py"), _python("-m", "celery", "-A", "celery_jobs", "worker", "-c", "1")),
+    "celery": Library(_python("celery_jobs.py"), _python("-m", "celery", "-A", "celery_jobs", *CELERY_WORKER)),
     "rq": Library(_python("rq_jobs.py", "producer"), _python("rq_jobs.py", "worker")),
     "bullmq": Library(_python("bullmq_jobs.py", "producer"), _python("bullmq_jobs.py", "worker")),
     "sidekiq": Library(["ruby", "sidekiq_jobs.rb"], ["sidekiq", "-r", "./sidekiq_jobs.rb", "-c", "1"]),
@@ -100,8 +101,9 @@ class Clients:
 
     def wait_for_success(self, clients):
         began = time.monotonic()
-        for client in clients:
-            wait_until(f"the client of {client.log} works", lambda: not self._idle([client], began))
+        if not happens_within(60, lambda: not self._idle(clients, began)):
+            logs = ", ".join(client.log.name for client in self._idle(clients, began))
+            raise Failure(f"some clients do not start to work; see {logs}")
 
     def replace_stuck(self):
         """Returns the stuck clients, when all clients work again."""
