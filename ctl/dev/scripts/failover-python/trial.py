@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 
 from clients import QUEUES, Clients
-from processes import wait_until
+from processes import Failure, happens_within, wait_until
 from witness import Witness
 
 # After the last fault, Celery and BullMQ get this time to repeat unfinished jobs. See programs/common.py.
@@ -72,6 +72,7 @@ def run(store, faults, libraries):
 
 
 def _run_round(store, clients, libraries, name, fault):
+    _wait_for_empty_queues(clients.witness, libraries)
     print(f"  {name}", flush=True)
     damage = {library: Damage() for library in libraries}
     began = time.monotonic()
@@ -83,6 +84,22 @@ def _run_round(store, clients, libraries, name, fault):
         if client.ended_at > began:
             damage[client.library].crashed += 1
     return Round(name, began, time.monotonic(), damage)
+
+
+def _wait_for_empty_queues(witness, libraries):
+    """Waits until each queue has executed a job that was sent after this call. A fault would do more
+    damage to workers that still catch up."""
+    began = time.monotonic()
+
+    def lagging():
+        recent = [event for event in witness.events() if event.time > began]
+        sent = {(event.library, event.detail) for event in recent if event.kind == "acknowledged"}
+        done = {(event.library, event.detail) for event in recent if event.kind == "executed"}
+        caught_up = {library for library, _job in sent & done}
+        return [library for library in libraries if library in QUEUES and library not in caught_up]
+
+    if not happens_within(60, lambda: not lagging()):
+        raise Failure(f"the workers of {', '.join(lagging())} do not catch up; select fewer libraries")
 
 
 def _are_queues_idle(witness):
