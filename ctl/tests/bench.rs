@@ -120,10 +120,34 @@ fn other_commands_are_compared_with_set() {
 }
 
 #[test]
+fn queues_and_messages_are_measured() {
+    let dir = tempfile::tempdir().unwrap();
+    let report = json(&bench(&std::env::var("PATH").unwrap(), dir.path(), "queue|message"));
+    assert_eq!(report["workloads"], Value::Array(Vec::new()));
+    let rows = report["queues"].as_array().unwrap().iter();
+    let ours: Vec<&Value> = rows.map(|row| &row["servers"]["paxos"]).collect();
+    let [alone, rivals, single, steady, backlog, idle, message] = ours[..] else {
+        panic!("{report}")
+    };
+    for figures in [alone, rivals] {
+        assert!(figures["of_set"].as_f64().unwrap() > 0.0, "{figures}");
+    }
+    for figures in [single, steady, backlog] {
+        let shares = figures["shares"].as_array().unwrap().iter();
+        let sum: f64 = shares.map(|share| share.as_f64().unwrap()).sum();
+        assert!((sum - 1.0).abs() < 1e-9, "{figures}");
+    }
+    // These two figures do not depend on the speed of the machine.
+    assert_eq!(idle["log_entries"], 0, "{idle}");
+    assert_eq!(message["log_entries"], 1, "{message}");
+    assert_eq!(left_behind(dir.path()), Vec::<String>::new());
+}
+
+#[test]
 fn unknown_measurement_is_refused_with_a_list_of_all() {
     let mut command = Command::new(dev_binary());
     let output = command.args(["bench", "--only", "65 clients"]).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(said.contains("`64 clients`") && said.contains("`64 x pipeline 16`"), "{said}");
+    assert!(said.contains("`64 clients`") && said.contains("`queue: backlog`"), "{said}");
 }

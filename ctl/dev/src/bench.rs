@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ::bench::floor::{self, Floor};
+use ::bench::queues::Scenario;
 use ::bench::{Measured, Workload, Write, etcd, resp};
 use monitoring::format::grouped;
 use serde_json::{Value, json};
@@ -14,9 +15,11 @@ use ctl::error::{Error, Kind, Result};
 use ctl::local_setup::NodeProgram;
 use ctl::ui::{Cell, Style};
 
+mod queues;
 mod servers;
 
-use servers::{Product, SERVERS, Server, Usage};
+use queues::SCENARIOS;
+use servers::{Product, Running, SERVERS, Server, Usage};
 
 /// Compare the speed of a Paxos cluster with etcd and Redis on this machine.
 #[derive(Debug, clap::Args)]
@@ -54,6 +57,22 @@ const WORKLOADS: [(&str, Workload); 10] = [
     ("lock script", Workload { write: Write::Lock, ..BASE }),
 ];
 
+const HEAD: [&str; 9] = [
+    "100 B, closed loop",
+    "server",
+    "operations/s",
+    "p50 ms",
+    "p99 ms",
+    "paxos / server",
+    "of SET",
+    "wake-ups/command",
+    "commands/sync",
+];
+
+const LEGEND: &str = "redis-replicated: every write is synced, and the client waits until one replica has it \
+    (appendfsync always, WAIT 1).\n\
+    of SET: the speed compared with SET on the same server, both with 64 x pipeline 16.\n";
+
 /// The load of `SET` that the other commands are compared with. With pipelines, the work for a command
 /// limits the speed, and not the network.
 const BASE: Workload = workload(64, 16, 0);
@@ -69,14 +88,23 @@ type Figures = Result<(Value, Vec<Cell>), String>;
 struct Column {
     server: &'static str,
     version: String,
-    /// One entry for each chosen workload. It is `None` if the server lacks the command.
+    /// One entry for each chosen workload, then one for each chosen scenario. It is `None` if the
+    /// measurement does not apply to the server.
     results: Vec<Option<Figures>>,
+}
+
+/// The measurements that `--only` selects.
+struct Chosen {
+    workloads: Vec<(&'static str, Workload)>,
+    scenarios: Vec<(&'static str, Scenario)>,
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let chosen = choose(&args.only);
-    if chosen.is_empty() {
-        let names = WORKLOADS.map(|(name, _)| format!("`{name}`")).join(", ");
+    if chosen.workloads.is_empty() && chosen.scenarios.is_empty() {
+        let names =
+            [&WORKLOADS.map(|(name, _)| name)[..], &SCENARIOS.map(|(name, _)| name)].concat();
+        let names = format!("`{}`", names.join("`, `"));
         return Err(Error::usage(format!("`--only {}` matches no measurement", args.only))
             .hint(format!("the measurements are {names}")));
     }
@@ -88,40 +116,54 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let floor = floor::measure(&args.dir).map_err(common::internal(&doing))?;
     let (mut columns, mut ours) = (Vec::new(), Vec::new());
     for server in SERVERS {
+        let applies = |(_, scenario): &(&str, Scenario)| queues::applies(server, *scenario);
+        if chosen.workloads.is_empty() && !chosen.scenarios.iter().any(applies) {
+            continue;
+        }
         let Some(version) = server.version(&args) else {
             context.ui.say(format!("skipped {}: {}", server.name, server.how_to_get));
             continue;
         };
-        match measure(server, &args, &chosen, &mut ours, context).await {
-            Ok(results) => columns.push(Column { server: server.name, version, results }),
+        context.ui.step(server.name, "start");
+        let mut running = match server.start(&args).await {
+            Ok(running) => running,
             // If Redis or etcd does not start, measure the other servers anyway.
             Err(error) if server.product != Product::Paxos => {
                 context.ui.warn(format!("skipped {}: {error}", server.name));
+                continue;
             }
             Err(error) => return Err(error),
-        }
+        };
+        let mut results =
+            measure((server, &mut running), &args, &chosen.workloads, &mut ours, context).await;
+        results.extend(
+            queues::measure((server, &running), &chosen.scenarios, args.duration, context).await,
+        );
+        context.ui.step(server.name, "done");
+        columns.push(Column { server: server.name, version, results });
     }
     report(floor, &chosen, &columns, context)
 }
 
-fn choose(only: &str) -> Vec<(&'static str, Workload)> {
+fn choose(only: &str) -> Chosen {
     let is_named = |name: &str| only.split('|').any(|text| name.contains(text));
     let needs_base = WORKLOADS.iter().any(|(name, it)| is_named(name) && it.write != Write::Set);
     let is_chosen = |(name, it): &(&str, Workload)| is_named(name) || (needs_base && *it == BASE);
-    WORKLOADS.into_iter().filter(is_chosen).collect()
+    Chosen {
+        workloads: WORKLOADS.into_iter().filter(is_chosen).collect(),
+        scenarios: SCENARIOS.into_iter().filter(|(name, _)| is_named(name)).collect(),
+    }
 }
 
 /// Measures a server with all chosen workloads. For the Paxos cluster, appends the speed in each
 /// workload to `ours`.
 async fn measure(
-    server: Server,
+    (server, running): (Server, &mut Running),
     args: &Args,
     chosen: &[(&str, Workload)],
     ours: &mut Vec<f64>,
     context: &Context,
-) -> Result<Vec<Option<Figures>>> {
-    context.ui.step(server.name, "start");
-    let mut running = server.start(args).await?;
+) -> Vec<Option<Figures>> {
     let mut results = Vec::new();
     let mut base_speed = None;
     for (index, (name, workload)) in chosen.iter().enumerate() {
@@ -156,34 +198,32 @@ async fn measure(
             measured.map(|it| figures(&it, ours.get(index).copied(), base_speed, before, after));
         results.push(Some(figures.map_err(|error| format!("{}: {error}", running.address))));
     }
-    context.ui.step(server.name, "done");
-    Ok(results)
+    results
 }
 
-fn report(
-    floor: Floor,
-    chosen: &[(&str, Workload)],
-    columns: &[Column],
-    context: &Context,
-) -> Result<()> {
-    let (mut workloads, mut rows, mut versions) = (Vec::new(), Vec::new(), json!({}));
-    let mut failures = Vec::new();
-    for (index, (name, workload)) in chosen.iter().enumerate() {
-        let mut servers = json!({});
-        for (place, Column { server, version, results }) in columns.iter().enumerate() {
-            let (json, figures) = match &results[index] {
-                None => continue,
-                Some(Ok(figures)) => figures.clone(),
-                Some(Err(failed)) => {
-                    failures.push(format!("{server}: {failed}"));
-                    (json!({ "failed": failed }), vec![Cell::new("failed", Style::Bad)])
-                }
-            };
-            versions[server] = json!(version);
-            servers[server] = json;
-            let title = if place == 0 { *name } else { "" };
-            rows.push([vec![title.into(), format!("{server} {version}").into()], figures].concat());
-        }
+/// Returns the results of the measurement with this index: as JSON for each server, and as table rows.
+fn results_of(name: &str, index: usize, columns: &[Column]) -> (Value, Vec<Vec<Cell>>) {
+    let (mut servers, mut rows) = (json!({}), Vec::new());
+    for Column { server, version, results } in columns {
+        let (json, figures) = match &results[index] {
+            None => continue,
+            Some(Ok(figures)) => figures.clone(),
+            Some(Err(failed)) => {
+                (json!({ "failed": failed }), vec![Cell::new("failed", Style::Bad)])
+            }
+        };
+        servers[server] = json;
+        let title = if rows.is_empty() { name } else { "" };
+        rows.push([vec![title.into(), format!("{server} {version}").into()], figures].concat());
+    }
+    (servers, rows)
+}
+
+fn report(floor: Floor, chosen: &Chosen, columns: &[Column], context: &Context) -> Result<()> {
+    let (mut workloads, mut workload_rows) = (Vec::new(), Vec::new());
+    for (index, (name, workload)) in chosen.workloads.iter().enumerate() {
+        let (servers, rows) = results_of(name, index, columns);
+        workload_rows.extend(rows);
         workloads.push(json!({
             "name": name,
             "clients": workload.clients,
@@ -193,37 +233,51 @@ fn report(
             "servers": servers,
         }));
     }
+    let (mut scenarios, mut scenario_rows) = (Vec::new(), Vec::new());
+    for (index, (name, _)) in chosen.scenarios.iter().enumerate() {
+        let (servers, rows) = results_of(name, chosen.workloads.len() + index, columns);
+        scenario_rows.extend(rows);
+        scenarios.push(json!({ "name": name, "servers": servers }));
+    }
+    let (mut versions, mut failures) = (json!({}), Vec::new());
+    for Column { server, version, results } in columns {
+        versions[server] = json!(version);
+        let failed = results.iter().flatten().filter_map(|result| result.as_ref().err());
+        failures.extend(failed.map(|failed| format!("{server}: {failed}")));
+    }
     let [sync_us, round_trip_us] =
         [floor.sync, floor.round_trip].map(|time| time.as_micros() as u64);
     let json = json!({
         "versions": versions,
         "floor": { "sync_us": sync_us, "round_trip_us": round_trip_us },
         "workloads": workloads,
+        "queues": scenarios,
     });
-    let head = [
-        "100 B, closed loop",
-        "server",
-        "operations/s",
-        "p50 ms",
-        "p99 ms",
-        "paxos / server",
-        "of SET",
-        "wake-ups/command",
-        "commands/sync",
-    ];
-    let table = context.ui.table(&head, rows);
-    let text = format!(
-        "{table}\nOne sync of this disk takes {sync_us} µs, one round trip on loopback \
-         {round_trip_us} µs (medians).\n\
-         redis-replicated: every write is synced, and the client waits until one replica has it \
-         (appendfsync always, WAIT 1).\nredis: one process with nothing on disk.\n\
-         of SET: the speed compared with SET on the same server, both with 64 x pipeline 16.\n"
+    let mut text = String::new();
+    if !workload_rows.is_empty() {
+        text += &format!("{}\n{LEGEND}\n", context.ui.table(&HEAD, workload_rows));
+    }
+    if !scenario_rows.is_empty() {
+        text +=
+            &format!("{}\n{}\n", context.ui.table(&queues::HEAD, scenario_rows), queues::LEGEND);
+    }
+    text += &format!(
+        "redis: one process with nothing on disk.\nOne sync of this disk takes {sync_us} µs, one round \
+         trip on loopback {round_trip_us} µs (medians).\n"
     );
     context.print(json, text);
     if failures.is_empty() {
         return Ok(());
     }
     Err(Error::new(Kind::Unknown, "some measurements failed").because(failures.join("\n")))
+}
+
+fn milliseconds(time: Duration) -> String {
+    format!("{:.2}", time.as_secs_f64() * 1e3)
+}
+
+fn or_dash(number: Option<String>) -> String {
+    number.unwrap_or_else(|| "-".to_owned())
 }
 
 /// Converts a measurement into JSON and table cells. `ours` is the speed of the Paxos cluster in
@@ -252,12 +306,10 @@ fn figures(
         "wakes_per_command": wakes_per_command,
         "commands_per_sync": commands_per_sync,
     });
-    let ms = |time: Duration| format!("{:.2}", time.as_secs_f64() * 1e3);
-    let or_dash = |number: Option<String>| number.unwrap_or_else(|| "-".to_owned());
     let cells = [
         grouped(speed as u64),
-        ms(p50),
-        ms(p99),
+        milliseconds(p50),
+        milliseconds(p99),
         or_dash(ratio.map(|ratio| format!("{ratio:.2}"))),
         or_dash(of_set.map(|share| format!("{:.0} %", share * 100.0))),
         format!("{wakes_per_command:.2}"),

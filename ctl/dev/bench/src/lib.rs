@@ -5,11 +5,13 @@
 //! thread, as in `redis-benchmark`, so the server can use all other cores. [`etcd`] uses etcd's
 //! gRPC protocol, which is faster than its JSON gateway.
 //!
-//! [`greedy`] measures how much one client can slow down the others.
+//! [`greedy`] measures how much one client can slow down the others. [`queues`] measures blocked clients
+//! and subscribers.
 
 pub mod etcd;
 pub mod floor;
 pub mod greedy;
+pub mod queues;
 mod requests;
 pub mod resp;
 
@@ -113,10 +115,13 @@ fn run_all<F>(clients: impl Iterator<Item = F>, lasts: Duration) -> Result<Measu
 where
     F: Future<Output = Result<Stopwatch>> + Send + 'static,
 {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.expect("the async runtime can be created");
-    let all = runtime.block_on(async { Stopwatch::sum(clients.collect()).await })?;
+    let all = runtime().block_on(async { Stopwatch::sum(clients.collect()).await })?;
     Ok(Measured { answered: all.answered, elapsed: lasts, latencies: all.latencies })
+}
+
+fn runtime() -> tokio::runtime::Runtime {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.expect("the async runtime can be created")
 }
 
 fn is_read(rng: &mut SmallRng, workload: Workload) -> bool {

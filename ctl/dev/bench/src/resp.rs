@@ -11,7 +11,7 @@ use crate::{Measured, Result, Stopwatch, Workload, is_read, run_all};
 use proof::connection::Connection;
 use proof::resp::{self, Reply};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Measures the server at `address`. A redirect is an error. If `replicas` is not 0, a write counts
 /// as answered when this number of Redis replicas has received it.
@@ -46,7 +46,7 @@ pub async fn reset(address: &str, login: Option<(&str, &str)>) -> Result<()> {
     Ok(())
 }
 
-fn succeeded(reply: Reply) -> Result<()> {
+pub(crate) fn succeeded(reply: Reply) -> Result<()> {
     if let Reply::Error(text) = reply { Err(text.into()) } else { Ok(()) }
 }
 

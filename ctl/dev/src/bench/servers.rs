@@ -82,6 +82,14 @@ impl Running {
         bench::resp::reset(&self.address, login).await
     }
 
+    /// Returns the addresses of the leader and of two followers. Only the Paxos cluster has three.
+    pub(super) fn nodes(&self) -> bench::queues::Nodes {
+        let all = self.paxos.iter().flat_map(|(cluster, _)| cluster.client_addresses());
+        let mut followers = all.filter(|address| *address != self.address);
+        let mut follower = || followers.next().unwrap_or_else(|| self.address.clone());
+        [self.address.clone(), follower(), follower()]
+    }
+
     pub(super) async fn usage(&mut self) -> Usage {
         let mut pids: Vec<u32> = self.processes.iter().map(|process| process.0.id()).collect();
         let mut syncs = 0.0;
@@ -218,7 +226,8 @@ fn new_password() -> io::Result<String> {
 fn write_users(path: &Path, password: &str) -> io::Result<()> {
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
     let data = "+get +set +del +hset +lpush +ltrim +zadd +xadd +evalsha";
-    writeln!(file, "user default on nopass ~* {data} +wait +ping +psync +replconf")?;
+    let queues = "+rpush +blpop +publish +subscribe +role";
+    writeln!(file, "user default on nopass ~* &* {data} {queues} +wait +ping +psync +replconf")?;
     writeln!(file, "user {OWNER} on >{password} ~* +flushall +script|load")
 }
 

@@ -1,0 +1,244 @@
+//! Measures blocked clients and subscribers.
+
+use std::time::{Duration, Instant, SystemTime};
+
+use bytes::BytesMut;
+use proof::connection::Connection;
+use proof::latencies::Latencies;
+use proof::resp::{self, Reply};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::resp::{PATIENCE, succeeded};
+use crate::{Result, runtime};
+
+/// The number of idle workers, and of subscribers.
+const CROWD: usize = 1_000;
+const WORKERS_PER_NODE: usize = 4;
+/// A measurement continues after its time until it has this many values.
+const SAMPLES_MIN: u64 = 10;
+/// In this time, a worker that has just got a job waits again.
+const PAUSE: Duration = Duration::from_millis(2);
+const PAYLOAD: &[u8] = &[b'v'; 100];
+
+/// The addresses of the leader and of two followers. For a single server, they are equal.
+pub type Nodes = [String; 3];
+/// The index in [`Nodes`] at which jobs are pushed and messages are published.
+const SENDER: usize = 1;
+/// The index in [`Nodes`] whose latency is measured. The way between two followers is the longest.
+const RECEIVER: usize = 2;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scenario {
+    /// Single jobs for a worker at a follower. With rivals, each other node has a worker too.
+    WakeUp { has_rivals: bool },
+    /// Equal workers at all nodes. This many jobs are pushed and not received at any time.
+    Shares { open_jobs: usize },
+    /// Workers at all nodes that get no job. Each of them asks again after a timeout of one second.
+    IdleWorkers,
+    /// Single messages for subscribers at all nodes.
+    Message,
+}
+
+/// The results of a scenario. Each scenario has only some of them.
+#[derive(Clone, Debug, Default)]
+pub struct Measured {
+    /// From a push to the reply of the worker, or from a `PUBLISH` until the last subscriber has it.
+    pub latencies: Option<Latencies>,
+    /// The latencies of `SET` at the node of the worker.
+    pub set_latencies: Option<Latencies>,
+    pub jobs_per_second: Option<f64>,
+    /// The share of the jobs that each of the [`Nodes`] has got, from 0 to 1.
+    pub shares: Option<[f64; 3]>,
+    /// The growth of the log: in the whole time for idle workers, and the median for one message.
+    pub log_entries: Option<u64>,
+}
+
+/// Clients that tell the measurement about each job or message that they get.
+struct Receivers {
+    tasks: JoinSet<Result<()>>,
+    sender: mpsc::UnboundedSender<Receipt>,
+    receipts: mpsc::UnboundedReceiver<Receipt>,
+}
+
+struct Receipt {
+    /// An index in [`Nodes`].
+    node: usize,
+    at: Instant,
+}
+
+/// Runs all clients on this thread.
+pub fn measure(nodes: &Nodes, scenario: Scenario, lasts: Duration) -> Result<Measured> {
+    // With a new key, the workers and jobs of earlier measurements have no effect.
+    let key = &format!("queue:{}", SystemTime::UNIX_EPOCH.elapsed()?.as_nanos());
+    runtime().block_on(async {
+        match scenario {
+            Scenario::WakeUp { has_rivals } => wake_up(nodes, key, has_rivals, lasts).await,
+            Scenario::Shares { open_jobs } => shares(nodes, key, open_jobs, lasts).await,
+            Scenario::IdleWorkers => idle_workers(nodes, key, lasts).await,
+            Scenario::Message => message(nodes, key, lasts).await,
+        }
+    })
+}
+
+/// Measures a `SET` and a job in turn, so that both meet the same load of the machine.
+async fn wake_up(nodes: &Nodes, key: &str, has_rivals: bool, lasts: Duration) -> Result<Measured> {
+    let mut workers = Receivers::new();
+    for node in (0..nodes.len()).filter(|node| has_rivals || *node == RECEIVER) {
+        workers.add_worker(nodes, node, key).await?;
+    }
+    let mut pusher = Connection::open(&nodes[SENDER], PATIENCE).await?;
+    let mut setter = Connection::open(&nodes[RECEIVER], PATIENCE).await?;
+    let (mut latencies, mut set_latencies) = (Latencies::default(), Latencies::default());
+    let began = Instant::now();
+    while began.elapsed() < lasts || latencies.count() < SAMPLES_MIN {
+        if began.elapsed() > lasts + PATIENCE {
+            return Err("the worker at the follower gets almost no jobs".into());
+        }
+        sleep(PAUSE).await;
+        let sent = Instant::now();
+        succeeded(setter.call(&[b"SET", b"bench:probe", PAYLOAD]).await?)?;
+        set_latencies.record(sent.elapsed(), 1);
+
+        sleep(PAUSE).await;
+        let sent = Instant::now();
+        succeeded(pusher.call(&[b"RPUSH", key.as_bytes(), PAYLOAD]).await?)?;
+        let receipt = workers.next().await?;
+        if receipt.node == RECEIVER {
+            latencies.record(receipt.at - sent, 1);
+        }
+    }
+    Ok(Measured {
+        latencies: Some(latencies),
+        set_latencies: Some(set_latencies),
+        ..Measured::default()
+    })
+}
+
+async fn shares(nodes: &Nodes, key: &str, open_jobs: usize, lasts: Duration) -> Result<Measured> {
+    let mut workers = Receivers::new();
+    for index in 0..WORKERS_PER_NODE * nodes.len() {
+        workers.add_worker(nodes, index % nodes.len(), key).await?;
+    }
+    let mut pusher = Connection::open(&nodes[SENDER], PATIENCE).await?;
+    let mut push = BytesMut::new();
+    resp::encode(&mut push, &[b"RPUSH", key.as_bytes(), PAYLOAD]);
+    let (mut counts, mut missing) = ([0_u32; 3], open_jobs);
+    let began = Instant::now();
+    while began.elapsed() < lasts {
+        pusher.send(&push.repeat(missing)).await?;
+        for _ in 0..missing {
+            succeeded(pusher.receive().await?)?;
+        }
+        missing = workers.receipts.len().max(1);
+        for _ in 0..missing {
+            counts[workers.next().await?.node] += 1;
+        }
+    }
+    let total = f64::from(counts.iter().sum::<u32>());
+    Ok(Measured {
+        jobs_per_second: Some(total / began.elapsed().as_secs_f64()),
+        shares: Some(counts.map(|count| f64::from(count) / total)),
+        ..Measured::default()
+    })
+}
+
+async fn idle_workers(nodes: &Nodes, key: &str, lasts: Duration) -> Result<Measured> {
+    let mut leader = Connection::open(&nodes[0], PATIENCE).await?;
+    // The last pops of an earlier measurement may still be on their way.
+    sleep(Duration::from_millis(500)).await;
+    let before = log_length(&mut leader).await?;
+    let mut workers = Receivers::new();
+    for index in 0..CROWD {
+        workers.add_worker(nodes, index % nodes.len(), key).await?;
+    }
+    sleep(lasts).await;
+    if let Some(ended) = workers.tasks.try_join_next() {
+        ended??;
+    }
+    let log_entries = log_length(&mut leader).await? - before;
+    Ok(Measured { log_entries: Some(log_entries), ..Measured::default() })
+}
+
+async fn message(nodes: &Nodes, channel: &str, lasts: Duration) -> Result<Measured> {
+    let mut subscribers = Receivers::new();
+    for index in 0..CROWD {
+        subscribers.add_subscriber(nodes, index % nodes.len(), channel).await?;
+    }
+    let mut leader = Connection::open(&nodes[0], PATIENCE).await?;
+    let mut publisher = Connection::open(&nodes[SENDER], PATIENCE).await?;
+    let (mut latencies, mut entry_counts) = (Latencies::default(), Vec::new());
+    let began = Instant::now();
+    while began.elapsed() < lasts || latencies.count() < SAMPLES_MIN {
+        let before = log_length(&mut leader).await?;
+        let sent = Instant::now();
+        succeeded(publisher.call(&[b"PUBLISH", channel.as_bytes(), PAYLOAD]).await?)?;
+        let mut last = sent;
+        for _ in 0..CROWD {
+            last = subscribers.next().await?.at;
+        }
+        latencies.record(last - sent, 1);
+        entry_counts.push(log_length(&mut leader).await? - before);
+    }
+    // The median leaves out the entries with which the nodes renew their numbers of subscribers.
+    entry_counts.sort_unstable();
+    let log_entries = Some(entry_counts[entry_counts.len() / 2]);
+    Ok(Measured { latencies: Some(latencies), log_entries, ..Measured::default() })
+}
+
+/// Returns the number of slots that a node has applied. It is the second item of the reply to `ROLE`.
+async fn log_length(leader: &mut Connection) -> Result<u64> {
+    let reply = leader.call(&[b"ROLE"]).await?;
+    if let Reply::Array(items) = &reply
+        && let Some(Reply::Integer(offset)) = items.get(1)
+    {
+        return Ok(u64::try_from(*offset)?);
+    }
+    Err(format!("the leader has answered ROLE with {reply:?}").into())
+}
+
+impl Receivers {
+    fn new() -> Receivers {
+        let (sender, receipts) = mpsc::unbounded_channel();
+        Receivers { tasks: JoinSet::new(), sender, receipts }
+    }
+
+    async fn add_worker(&mut self, nodes: &Nodes, node: usize, key: &str) -> Result<()> {
+        let mut connection = Connection::open(&nodes[node], PATIENCE).await?;
+        let (key, sender) = (key.to_owned(), self.sender.clone());
+        self.tasks.spawn(async move {
+            loop {
+                match connection.call(&[b"BLPOP", key.as_bytes(), b"1"]).await? {
+                    Reply::Array(_) => sender.send(Receipt { node, at: Instant::now() })?,
+                    other => succeeded(other)?,
+                }
+            }
+        });
+        Ok(())
+    }
+
+    async fn add_subscriber(&mut self, nodes: &Nodes, node: usize, channel: &str) -> Result<()> {
+        // The first subscriber gets no message until all others have subscribed.
+        let mut connection = Connection::open(&nodes[node], 10 * PATIENCE).await?;
+        succeeded(connection.call(&[b"SUBSCRIBE", channel.as_bytes()]).await?)?;
+        let sender = self.sender.clone();
+        self.tasks.spawn(async move {
+            loop {
+                succeeded(connection.receive().await?)?;
+                sender.send(Receipt { node, at: Instant::now() })?;
+            }
+        });
+        Ok(())
+    }
+
+    /// Waits for the next job or message. Fails if a client has failed.
+    async fn next(&mut self) -> Result<Receipt> {
+        tokio::select! {
+            receipt = timeout(PATIENCE, self.receipts.recv()) => {
+                receipt.ok().flatten().ok_or_else(|| "a job or a message has not arrived".into())
+            }
+            Some(ended) = self.tasks.join_next() => Err(ended?.expect_err("a client ends only with an error")),
+        }
+    }
+}
