@@ -246,6 +246,14 @@ table! {
     CLIENT_EVICTIONS = counter("paxos_client_evictions_total",
         "Client connections that the node closed to free memory, because they held the most memory \
          or did not read their replies.");
+    BLOCKED_CLIENTS = gauge("paxos_blocked_clients",
+        "Clients that wait for a key in a blocking command, such as BLPOP.");
+    SUBSCRIBERS = gauge("paxos_subscribers", "Clients that have subscribed to a channel or a pattern.");
+    MESSAGES_DELIVERED = counter("paxos_messages_delivered_total",
+        "Messages that the node has passed to its subscribers. A message counts once for each of them.");
+    SUBSCRIBERS_CLOSED = counter("paxos_subscribers_closed_total",
+        "Subscribers that the node closed: because they could miss messages (`gap`), or to free \
+         memory, usually because they did not read (`memory`).").by(&["reason"]);
     STORE_BYTES = gauge("paxos_store_bytes",
         "Memory that the data uses. The error is at most a few per cent.");
     STORE_BYTES_LIMIT = gauge("paxos_store_limit_bytes",

@@ -30,7 +30,7 @@ use paxos::{Now, Slot};
 use rand::{SeedableRng, rngs::SmallRng};
 
 use self::batching::Batches;
-use self::blocking::{TouchedKeys, Waiters};
+use self::blocking::{TouchedKeys, Turns, Waiters};
 use self::clients::{ClientId, Clients, Stage};
 pub use self::confirmed_reads::{LongRead, ServedRead};
 use self::messages::Messages;
@@ -71,6 +71,9 @@ pub struct Counts {
     /// Reads that this node served as a follower.
     pub reads_followed: u64,
     pub held_refused: u64,
+    pub messages_delivered: u64,
+    /// Subscribers that were closed because they could miss messages.
+    pub subscribers_closed: u64,
 }
 
 impl Counts {
@@ -98,6 +101,7 @@ pub struct Data {
     monitors: Monitors,
     waiters: Waiters,
     touched_keys: TouchedKeys,
+    turns: Turns,
     messages: Messages,
     /// When this node has last been able to serve its clients.
     served_us: u64,
@@ -128,6 +132,7 @@ impl Data {
             monitors: Monitors::default(),
             waiters: Waiters::default(),
             touched_keys: TouchedKeys::default(),
+            turns: Turns::default(),
             messages: Messages::default(),
             served_us: 0,
             listens_until_us: 0,
@@ -172,6 +177,7 @@ impl Data {
             || self.clients.holding_count() > 0
             || self.clients.wait_for_tick()
             || self.reads.count() > 0
+            || self.turns.has_delays()
             || (self.has_listeners() && !self.standing.service.serves());
         let tick_us = self.last_tick_us + if waits { TICK_US } else { IDLE_TICK_US };
         self.waiters.first_deadline().map_or(tick_us, |(deadline_us, _)| tick_us.min(deadline_us))
@@ -268,6 +274,7 @@ impl Data {
         self.last_tick_us = now.mono_us;
         self.reads.confirmed.retry_set_aside();
         self.restart_overdue_reads(now);
+        self.end_overdue_turns();
         self.refuse_overdue(now, self.behaviour.hold_ms * 1_000);
         if self.has_listeners() && now.mono_us > self.served_us + self.patience_us() {
             let because = "this node has lost the contact to the cluster";

@@ -195,6 +195,8 @@ impl DataThread {
             (&table::CLIENT_MEMORY, clients.bytes()),
             (&table::CLIENT_MEMORY_LIMIT, clients.bytes_max()),
             (&table::CLIENT_INFLIGHT, self.data.pending_count()),
+            (&table::BLOCKED_CLIENTS, self.data.blocked_count()),
+            (&table::SUBSCRIBERS, self.data.subscriber_counts().0),
         ] {
             e.gauge(metric).set(value as f64);
         }
@@ -204,6 +206,10 @@ impl DataThread {
         raise(&e.counter_with(&table::READS, &["lease"]), counts.reads_leased);
         raise(&e.counter_with(&table::READS, &["follower"]), counts.reads_followed);
         raise(&e.counter_with(&table::PROPOSALS, &["refused"]), counts.held_refused);
+        raise(&e.counter(&table::MESSAGES_DELIVERED), counts.messages_delivered);
+        let closed = |reason| e.counter_with(&table::SUBSCRIBERS_CLOSED, &[reason]);
+        raise(&closed("gap"), counts.subscribers_closed);
+        raise(&closed("memory"), clients.subscriber_evictions());
     }
 }
 

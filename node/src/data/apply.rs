@@ -108,6 +108,8 @@ impl Data {
                 self.store.apply_command(applying, (mode.db, command), answered, &log, reply);
             }
         }
+        let other_node = request.is_none().then_some(from);
+        self.note_turn(other_node, (mode.db, command), self.reply.len_bytes());
         let id = request.as_ref().map(|request| request.id);
         let Some(id) = id.filter(|id| self.clients.get(id.client_id).is_some()) else {
             return self.clients.activity.add(log, Caller::Node(from.0));
@@ -115,7 +117,8 @@ impl Data {
         self.clients.executed(id.client_id, log);
         if let Some(client) = self.clients.get_mut(id.client_id) {
             client.last_write_slot = applying.slot;
-            if let Some(db) = exec.and_then(|queue| queue.selected_db).filter(|_| reply.is_array())
+            if let Some(db) =
+                exec.and_then(|queue| queue.selected_db).filter(|_| self.reply.is_array())
             {
                 client.connection.db = db;
             }

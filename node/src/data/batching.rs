@@ -72,6 +72,8 @@ pub(super) struct Batches {
     large_bytes_max: usize,
     /// How often the consensus half has given up the batches.
     give_ups: u64,
+    /// The time from the sending to the execution of the last executed batch.
+    last_took_us: u64,
 }
 
 impl Batches {
@@ -118,6 +120,10 @@ impl Batches {
     pub(super) fn sent_count(&self) -> usize {
         self.sent.len()
     }
+
+    pub(super) fn last_took_us(&self) -> u64 {
+        self.last_took_us
+    }
 }
 
 impl Data {
@@ -150,6 +156,7 @@ impl Data {
         let batches = &mut self.batches;
         let sent = batches.sent.pop_front().expect("an executed batch of this node was sent");
         let took_us = now.mono_us.saturating_sub(sent.sent_us);
+        batches.last_took_us = took_us;
         if sent.large_bytes > 0 {
             let more_bytes = batches.large_bytes_max + sent.large_bytes;
             batches.large_bytes_max = match took_us < self.behaviour.resend_ms * 1_000 {

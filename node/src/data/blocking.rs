@@ -8,15 +8,20 @@
 //! 3. After each log entry, the changed keys wake their oldest sleepers, one for each element. A woken
 //!    command begins again. If another client was faster, it sleeps again with its old place and deadline.
 //! 4. Only a sleeping command can time out, so no element is taken for a client that gets no reply.
+//! 5. If clients of several nodes wait for a key, these nodes take turns (`turns.rs`).
 
+mod turns;
 mod waiters;
 
 use std::collections::BTreeMap;
 
+use paxos::NodeId;
 use store::KeyId;
 use store::commands::{BlockingCall, Spec};
-use store::resp::{Reply, ReplyWriter};
+use store::resp::{Command, Reply, ReplyWriter};
 
+use self::turns::Origin;
+pub(super) use self::turns::Turns;
 pub(super) use self::waiters::Waiters;
 use super::Data;
 use super::clients::{
@@ -31,6 +36,10 @@ const WORDS_MAX: usize = 2 * KEYS_MAX + 16;
 const BYTES_MAX: usize = 128 << 10;
 /// The memory of one place in a queue.
 const PLACE_BYTES: usize = 96;
+/// A node keeps track of turns for this long after its last waiter, because a worker returns after its job.
+const TURNS_KEPT_US: u64 = 600_000_000;
+/// The length of the longest null reply. Each other reply of a pop is longer.
+const NULL_BYTES_MAX: usize = b"*-1\r\n".len();
 
 /// The keys whose queues must be looked at, each with the client whose write has changed it.
 pub(super) type TouchedKeys = BTreeMap<KeyId, Option<ClientId>>;
@@ -56,7 +65,8 @@ impl Data {
         let key_count = BlockingCall { spec, db, command: call.command }.keys().count();
         if key_count > KEYS_MAX || call.command.len() > WORDS_MAX || call.len_bytes() > BYTES_MAX {
             let error = format!(
-                "ERR a command that waits can have at most {KEYS_MAX} keys and {BYTES_MAX} bytes"
+                "ERR a command that waits can have at most {KEYS_MAX} keys, {WORDS_MAX} arguments \
+                 and {BYTES_MAX} bytes"
             );
             return self.answer(client_id, Op::Invalid, &Reply::error(error));
         }
@@ -84,14 +94,14 @@ impl Data {
 
     /// Call this when a blocking command is served as a confirmed read, or has found nothing in the log.
     /// Returns the command from now on.
-    pub(super) fn join_queues(&mut self, id: RequestId) -> Option<OwnedCommand> {
+    pub(super) fn join_queues(&mut self, id: RequestId) -> Option<&OwnedCommand> {
         if !self.waiters.get(id)?.is_in_queues() {
             if !self.waiters.has_queues() {
                 self.store.record_changed_keys(true);
             }
             self.waiters.enqueue(id.client_id, &self.store);
         }
-        self.waiters.get(id).map(|waiter| waiter.command.clone())
+        self.waiters.get(id).map(|waiter| &waiter.command)
     }
 
     /// Continues a pop after a confirmed read has looked at its keys.
@@ -147,6 +157,44 @@ impl Data {
         self.touched_keys.extend(changed.keys.into_iter().chain(all).map(|key| (key, cause)));
     }
 
+    /// Call this for each applied command, with the length of its reply. The reply itself is not kept if
+    /// the command comes from `other_node`.
+    pub(super) fn note_turn(
+        &mut self,
+        other_node: Option<NodeId>,
+        (db, command): (u8, Command<'_>),
+        reply_bytes: usize,
+    ) {
+        if !self.keeps_turns() {
+            return;
+        }
+        let Ok(Call { spec, .. }) = Call::of(command) else { return };
+        if BlockingCall::timeout_ms(spec, command).is_none() {
+            return;
+        }
+        let origin = other_node.map_or(Origin::ThisNode, Origin::Other);
+        let has_lost = reply_bytes <= NULL_BYTES_MAX;
+        for awaited in self.store.awaited(BlockingCall { spec, db, command }) {
+            if self.turns.note_pop(awaited, origin, has_lost) {
+                self.touched_keys.entry(awaited.key).or_default();
+            }
+        }
+    }
+
+    fn keeps_turns(&self) -> bool {
+        self.clients.now_us < self.listens_until_us + TURNS_KEPT_US
+    }
+
+    /// Call this at each tick.
+    pub(super) fn end_overdue_turns(&mut self) {
+        for awaited in self.turns.take_overdue(self.clients.now_us) {
+            self.touched_keys.entry(awaited.key).or_default();
+        }
+        if !self.keeps_turns() {
+            self.turns.forget_losers();
+        }
+    }
+
     /// Call this when a snapshot has replaced the store.
     pub(super) fn look_at_all_keys(&mut self) {
         self.store.record_changed_keys(self.waiters.has_queues());
@@ -169,7 +217,9 @@ impl Data {
         while !self.has_dropped_store
             && let Some((key, cause)) = self.touched_keys.pop_first()
         {
-            for (id, error) in self.waiters.woken_by(key, &self.store) {
+            let (now_us, write_us) = (self.clients.now_us, self.batches.last_took_us());
+            let is_delayed = |awaited| self.turns.delays_wake_up(awaited, now_us, write_us);
+            for (id, error) in self.waiters.woken_by(key, &self.store, is_delayed) {
                 match error {
                     Some(error) => self.unblock(id, &error),
                     None => has_woken |= self.wake(id, cause),

@@ -11,6 +11,7 @@ mod call;
 mod memory_limit;
 mod queue;
 mod replies;
+mod reply_buffer;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -214,7 +215,11 @@ impl Clients {
     }
 
     pub(super) fn remove(&mut self, id: ClientId) -> Option<Client> {
-        self.by_id.remove(&id).inspect(|client| self.budget.count(client.memory.counted_bytes, 0))
+        let mut client = self.by_id.remove(&id)?;
+        // This may free shared messages, so it comes before the count.
+        client.close_now();
+        self.budget.count(client.memory.counted_bytes, 0);
+        Some(client)
     }
 
     pub fn get(&self, id: ClientId) -> Option<&Client> {

@@ -170,7 +170,7 @@ impl Data {
                 return;
             }
             if let Some(command) = self.join_queues(read.id) {
-                read.command = command;
+                read.command = command.clone();
             }
             let steps = match self.serve_read(&read, mode) {
                 Ok(steps) => steps,

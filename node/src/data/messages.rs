@@ -252,6 +252,7 @@ impl Data {
             ..Messages::default()
         };
         let count = subscribers.clients().len();
+        self.counts.subscribers_closed += count as u64;
         if count > 0 {
             tracing::warn!(count, "closed all subscribers, which could miss messages: {because}");
         }
@@ -284,8 +285,10 @@ impl Data {
             let protocol =
                 self.clients.get(id).map(|it| it.connection.protocol).unwrap_or_default();
             let bytes = if protocol == Protocol::Resp2 { &mut in_resp2 } else { &mut in_resp3 };
-            let bytes = bytes.get_or_insert_with(|| encode(message, pattern, protocol));
-            self.clients.send_unasked(id, bytes);
+            let bytes =
+                bytes.get_or_insert_with(|| self.clients.share(encode(message, pattern, protocol)));
+            self.clients.send_shared(id, bytes);
+            self.counts.messages_delivered += 1;
         }
     }
 }

@@ -80,6 +80,7 @@ impl Metrics {
             (&table::ELECTIONS, table::ELECTION_RESULTS),
             (&table::PROPOSALS, &["chosen", "resent", "unknown", "refused"]),
             (&table::READS, &["lease", "quorum", "follower"]),
+            (&table::SUBSCRIBERS_CLOSED, &["gap", "memory"]),
         ] {
             for value in values {
                 e.counter_with(metric, &[value]);

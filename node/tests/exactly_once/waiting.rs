@@ -1,6 +1,6 @@
 //! Blocked clients and subscribers, across nodes and changes of the leader.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use node::data::clients::ClientId;
 use rand::rngs::SmallRng;
@@ -53,15 +53,147 @@ fn client_that_loses_an_element_to_another_node_keeps_its_place_and_its_deadline
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let first = blocked(&mut cluster, follower, "BLPOP jobs 0");
     let second = blocked(&mut cluster, follower, "BLPOP jobs 1");
-    for _ in 0..2 {
-        let rival = blocked(&mut cluster, leader, "BLPOP jobs 0");
-        tell(&mut cluster, leader, "RPUSH jobs a");
-        assert_eq!(cluster.replies(leader, rival), "*2 $jobs $a");
-    }
+    let rival = blocked(&mut cluster, leader, "BLPOP jobs 0");
+    tell(&mut cluster, leader, "RPUSH jobs a");
+    assert_eq!(cluster.replies(leader, rival), "*2 $jobs $a");
     tell(&mut cluster, leader, "RPUSH jobs b");
     assert_eq!(cluster.replies(follower, first), "*2 $jobs $b");
     cluster.wait(900);
     assert_eq!(cluster.replies(follower, second), "*-1");
+}
+
+/// A job queue with workers at each node. Times are in steps of the cluster.
+#[derive(Clone, Copy, Debug)]
+struct Load {
+    /// The number of workers at the leader, then at each follower.
+    workers: &'static [usize],
+    pop: &'static str,
+    push: &'static str,
+    jobs_per_push: usize,
+    steps_per_push: usize,
+    steps_per_job: usize,
+    /// The delay of each message between two nodes.
+    link_steps: usize,
+}
+
+const RARE_JOBS: Load = Load {
+    workers: &[1, 1, 1],
+    pop: "BLPOP jobs 0",
+    push: "RPUSH jobs a",
+    jobs_per_push: 1,
+    steps_per_push: 20,
+    steps_per_job: 1,
+    link_steps: 0,
+};
+const STEADY_STREAM: Load =
+    Load { workers: &[4, 4, 4], jobs_per_push: 2, steps_per_push: 1, ..RARE_JOBS };
+const PUSH_COUNT: usize = 60;
+
+/// Returns how many jobs each node has got, in the order of [`Load::workers`]. The count ends shortly after
+/// the last push, so delayed jobs are missing.
+fn job_counts(load: Load) -> Vec<usize> {
+    let node_count = load.workers.len();
+    let (mut cluster, leader, pusher) = Cluster::with_client(node_count);
+    cluster.ask(leader, pusher, "XGROUP CREATE stream g $ MKSTREAM");
+    cluster.wait(200);
+    let mut workers = Vec::new();
+    for (index, count) in load.workers.iter().enumerate() {
+        let place = (leader + index) % node_count;
+        workers.extend((0..*count).map(|_| (index, place, blocked(&mut cluster, place, load.pop))));
+    }
+    let (mut counts, mut returns_at) = (vec![0; node_count], vec![None; workers.len()]);
+    let push_steps = PUSH_COUNT * load.steps_per_push;
+    cluster.lose(move |_| load.link_steps > 0);
+    let mut on_links = VecDeque::from(vec![Vec::new(); load.link_steps]);
+    for step in 0..=push_steps {
+        on_links.push_back(std::mem::take(&mut cluster.lost));
+        for envelope in on_links.pop_front().unwrap() {
+            cluster.deliver(envelope);
+        }
+        if step < push_steps && step % load.steps_per_push == 0 {
+            cluster.send(leader, pusher, &vec![load.push; load.jobs_per_push].join("; "));
+        }
+        cluster.step();
+        for (&(index, place, worker), returns_at) in workers.iter().zip(&mut returns_at) {
+            let reply = cluster.replies(place, worker);
+            if !reply.is_empty() {
+                counts[index] += usize::from(reply != "*-1");
+                *returns_at = Some(step + load.steps_per_job - 1);
+            }
+            if *returns_at == Some(step) {
+                cluster.send(place, worker, load.pop);
+            }
+        }
+    }
+    counts
+}
+
+#[test]
+fn nodes_with_idle_workers_get_equal_shares() {
+    for load in [
+        RARE_JOBS,
+        Load { workers: &[4, 4, 4], ..RARE_JOBS },
+        Load { workers: &[1, 1, 1, 1, 1], ..RARE_JOBS },
+        Load { workers: &[8, 1, 2], ..RARE_JOBS },
+        Load { pop: "BRPOP urgent jobs 0.07", ..RARE_JOBS },
+        Load { pop: "BLMOVE jobs taken LEFT LEFT 0", ..RARE_JOBS },
+        Load { pop: "BZPOPMIN jobs 0", push: "ZADD jobs 1 a", ..RARE_JOBS },
+        Load {
+            pop: "XREADGROUP GROUP g c BLOCK 0 STREAMS stream >",
+            push: "XADD stream * f v",
+            ..RARE_JOBS
+        },
+        Load { workers: &[4, 4, 4], jobs_per_push: 6, ..RARE_JOBS },
+        Load { link_steps: 2, steps_per_push: 40, ..RARE_JOBS },
+        STEADY_STREAM,
+        Load { steps_per_job: 4, ..STEADY_STREAM },
+        Load { workers: &[4, 4, 4, 4, 4], ..STEADY_STREAM },
+    ] {
+        let (counts, total) = (job_counts(load), PUSH_COUNT * load.jobs_per_push);
+        assert_eq!(counts.iter().sum::<usize>(), total, "{load:?}: {counts:?}");
+        let least = total / counts.len() * 3 / 4;
+        assert!(counts.iter().all(|count| *count >= least), "{load:?}: {counts:?}");
+    }
+}
+
+#[test]
+fn busy_queue_keeps_each_worker_busy() {
+    let load = Load { workers: &[1, 2, 4], jobs_per_push: 10, ..STEADY_STREAM };
+    assert_eq!(job_counts(load), [1, 2, 4].map(|workers| workers * (PUSH_COUNT + 1)));
+}
+
+#[test]
+fn waiter_is_delayed_only_once_for_a_rival_that_has_left() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let rival = blocked(&mut cluster, follower, "BLPOP jobs 0");
+    let pusher = cluster.client(leader);
+    let steps_until_job = |cluster: &mut Cluster| {
+        let worker = blocked(cluster, leader, "BLPOP jobs 0");
+        cluster.send(leader, pusher, "RPUSH jobs a");
+        (1..100).find(|_| {
+            cluster.step();
+            cluster.replies(leader, worker) == "*2 $jobs $a"
+        })
+    };
+    assert_eq!(steps_until_job(&mut cluster), Some(1));
+    cluster.nodes[follower].data.close(rival);
+    assert_eq!([0; 3].map(|_| steps_until_job(&mut cluster)), [Some(3), Some(1), Some(1)]);
+}
+
+#[test]
+fn long_message_counts_once_until_the_last_subscriber_has_it() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let [slow, fast @ ..] = [0; 20].map(|_| subscribed(&mut cluster, follower, "SUBSCRIBE c"));
+    let megabytes = |cluster: &Cluster| cluster.nodes[follower].data.clients.bytes() >> 20;
+    tell(&mut cluster, leader, &format!("PUBLISH c {}", "x".repeat(1 << 20)));
+    assert_eq!(megabytes(&cluster), 1);
+    for subscriber in fast {
+        assert!(cluster.replies(follower, subscriber).len() > 1 << 20);
+        cluster.nodes[follower].data.close(subscriber);
+    }
+    assert_eq!(megabytes(&cluster), 1);
+    cluster.nodes[follower].data.close(slow);
+    assert_eq!(megabytes(&cluster), 0);
 }
 
 #[test]
@@ -169,6 +301,7 @@ fn isolated_node_sends_its_waiters_and_subscribers_away() {
     cluster.wait(2_000);
     assert!(cluster.replies(follower, worker).starts_with("-UNBLOCKED"));
     assert!(cluster.is_closing(follower, subscriber));
+    assert_eq!(cluster.nodes[follower].data.counts.subscribers_closed, 1);
     cluster.wait(30_000);
     assert_eq!(tell(&mut cluster, leader, "PUBSUB NUMPAT; PUBLISH news 1"), ":0 :0");
 }

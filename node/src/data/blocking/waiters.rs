@@ -21,8 +21,6 @@ pub(in crate::data) struct Waiter {
     ticket: u64,
     /// Its places in the queues. Empty until a confirmed read has looked at its keys.
     awaited: Vec<Awaited>,
-    /// False while the command is an ordinary request, which is held, read or in a batch.
-    is_asleep: bool,
     /// The client whose write has woken it.
     pub(super) cause: Option<ClientId>,
 }
@@ -33,7 +31,7 @@ pub(in crate::data) struct Waiters {
     /// For each key and ticket: the client, and the position of the key in its command. A waiter keeps
     /// its places while it is awake.
     queues: BTreeMap<(Awaited, u64), (ClientId, usize)>,
-    /// The sleeping waiters.
+    /// The sleeping waiters. Each other waiter is an ordinary request, which is held, read or in a batch.
     deadlines: BTreeSet<(u64, ClientId)>,
     /// For each client that has woken waiters: how many of them are still awake.
     caused_counts: FxHashMap<ClientId, usize>,
@@ -63,8 +61,7 @@ impl Waiters {
     ) {
         self.last_ticket += 1;
         let (ticket, awaited) = (self.last_ticket, Vec::new());
-        let waiter =
-            Waiter { id, command, db, deadline_us, ticket, awaited, is_asleep: false, cause: None };
+        let waiter = Waiter { id, command, db, deadline_us, ticket, awaited, cause: None };
         let former = self.by_client.insert(id.client_id, waiter);
         assert!(former.is_none(), "a request was read from a connection that is blocked");
     }
@@ -110,7 +107,6 @@ impl Waiters {
 
     pub(super) fn put_to_sleep(&mut self, id: ClientId) {
         let Some(waiter) = self.by_client.get_mut(&id) else { return };
-        waiter.is_asleep = true;
         self.deadlines.insert((waiter.deadline_us, id));
         let cause = waiter.cause.take();
         self.forget_cause(cause);
@@ -118,7 +114,6 @@ impl Waiters {
 
     pub(super) fn wake(&mut self, id: ClientId, cause: Option<ClientId>) -> Option<&Waiter> {
         let waiter = self.by_client.get_mut(&id)?;
-        waiter.is_asleep = false;
         // A read changes nothing that its cause should see.
         let cause = cause.filter(|_| waiter.command.spec.is_write());
         waiter.cause = cause;
@@ -148,14 +143,24 @@ impl Waiters {
         }
     }
 
+    fn is_asleep(&self, id: ClientId) -> bool {
+        self.deadlines.contains(&(self.by_client[&id].deadline_us, id))
+    }
+
     /// Returns each key that has a queue.
     pub(super) fn all_keys(&self) -> BTreeSet<KeyId> {
         self.queues.keys().map(|(awaited, _)| awaited.key).collect()
     }
 
     /// Returns the sleeping waiters that a key wakes: the oldest ones, and at most one for each element.
-    /// A waiter that comes with an error gets this error.
-    pub(super) fn woken_by(&self, key: KeyId, store: &Store) -> Vec<(ClientId, Option<Reply>)> {
+    /// A waiter that comes with an error gets this error. `is_delayed` is asked for each queue that has
+    /// elements for sleepers.
+    pub(super) fn woken_by(
+        &self,
+        key: KeyId,
+        store: &Store,
+        mut is_delayed: impl FnMut(Awaited) -> bool,
+    ) -> Vec<(ClientId, Option<Reply>)> {
         let mut woken = Vec::new();
         let mut next_pool = Some(0);
         while let Some(pool) = next_pool
@@ -171,7 +176,11 @@ impl Waiters {
             };
             // A waiter that is awake will take one of the elements.
             let queue = self.queues.range((awaited, 0)..=(awaited, u64::MAX)).take(count);
-            let asleep = queue.map(|(_, (id, _))| *id).filter(|id| self.by_client[id].is_asleep);
+            let mut asleep =
+                queue.map(|(_, (id, _))| *id).filter(|id| self.is_asleep(*id)).peekable();
+            if error.is_none() && asleep.peek().is_some() && is_delayed(awaited) {
+                continue;
+            }
             woken.extend(asleep.map(|id| (id, error.clone())));
         }
         woken

@@ -9,6 +9,11 @@
 //! Then the node closes the connections that hold the most memory, until half of the limit is free.
 //! With less free memory, the limit would soon be reached again.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::reply_buffer::SharedBytes;
 use super::{Client, ClientId, Clients, LONG_REPLY_BYTES, OUT_BYTES_MAX, RequestId};
 use store::resp::{Reply, ReplyWriter};
 
@@ -41,6 +46,10 @@ const MODEST_BYTES_MAX: usize = 8 << 10;
 pub(in crate::data) struct MemoryLimit {
     bytes_max: usize,
     bytes: usize,
+    /// The memory of all [`SharedBytes`]. No single connection counts them.
+    shared_bytes: Arc<AtomicUsize>,
+    /// The part of `bytes` that stands for `shared_bytes`.
+    counted_shared_bytes: usize,
     /// Whether the limit is reached. Becomes false when an eighth of the limit is free again.
     pub(super) is_reached: bool,
     /// Time at which the memory limit was reached, or at which a request was finished after that.
@@ -54,6 +63,7 @@ pub(in crate::data) struct MemoryLimit {
     /// Whether the event loop must wake all connections, to read from their sockets again.
     relieved: bool,
     evictions: u64,
+    subscriber_evictions: u64,
 }
 
 #[derive(Debug, Default)]
@@ -173,6 +183,16 @@ impl Clients {
         self.change(id, |client| client.push_unasked(bytes));
     }
 
+    /// Prepares a message for [`Clients::send_shared`].
+    pub(in crate::data) fn share(&self, bytes: Vec<u8>) -> Arc<SharedBytes> {
+        SharedBytes::new(bytes, &self.budget.shared_bytes)
+    }
+
+    /// Like [`Clients::send_unasked`], but does not copy a long message.
+    pub(in crate::data) fn send_shared(&mut self, id: ClientId, message: &Arc<SharedBytes>) {
+        self.change(id, |client| client.push_shared(message));
+    }
+
     /// Whether the node may read more from this connection's socket.
     pub fn has_room(&self, id: ClientId) -> bool {
         self.get(id).is_some_and(Client::has_room) && self.takes_short_reply(id)
@@ -246,6 +266,9 @@ impl Clients {
     /// Closes this client's connection, and frees the memory that it held.
     pub(in crate::data) fn cut_off(&mut self, id: ClientId, why_now: &str) {
         self.budget.evictions += 1;
+        if self.get(id).is_some_and(|client| client.subscribed_bytes > 0) {
+            self.budget.subscriber_evictions += 1;
+        }
         self.change(id, |client| {
             let because = client.why_it_holds();
             tracing::warn!(
@@ -262,6 +285,11 @@ impl Clients {
     /// Returns how many connections were closed to free memory.
     pub fn evictions(&self) -> u64 {
         self.budget.evictions
+    }
+
+    /// Returns how many of the [`Clients::evictions`] were subscribers.
+    pub fn subscriber_evictions(&self) -> u64 {
+        self.budget.subscriber_evictions
     }
 
     /// Stores the time of the client's last progress. Called after bytes were sent to it, and when
@@ -300,14 +328,16 @@ impl MemoryLimit {
 
     pub(super) fn recount(&mut self, client: &mut Client) {
         let uncounted = if client.connection.is_stranger() { STRANGER_BYTES } else { 0 };
-        let bytes = client.bytes().saturating_sub(uncounted);
+        let bytes = (client.bytes() - client.shared_bytes()).saturating_sub(uncounted);
         let counted = std::mem::replace(&mut client.memory.counted_bytes, bytes);
         self.count(counted, bytes);
     }
 
     pub(super) fn count(&mut self, before: usize, after: usize) {
         let was_far_above = self.is_far_above();
-        self.bytes = self.bytes - before + after;
+        let shared_bytes = self.shared_bytes.load(Relaxed);
+        self.bytes = self.bytes - before - self.counted_shared_bytes + after + shared_bytes;
+        self.counted_shared_bytes = shared_bytes;
         self.relieved |= was_far_above && !self.is_far_above();
         if self.bytes >= self.bytes_max {
             self.is_reached = true;

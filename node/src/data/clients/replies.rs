@@ -1,7 +1,9 @@
 //! Keeps the replies of a connection in the order of its requests, until they are written.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
+use super::reply_buffer::{ReplyBuffer, SharedBytes};
 use super::{Client, Sequence};
 use crate::log::batch::Mode;
 use crate::status::metrics::Op;
@@ -12,45 +14,6 @@ const PENDING_MAX: usize = 16 * 1024;
 const REQUEST_BYTES_MAX: usize = 32 << 20;
 /// Maximum length of one write to a socket. A longer one would delay other clients.
 const WRITE_BYTES_MAX: usize = 256 << 10;
-/// When a buffer has reached this length, the next reply is written to a new buffer.
-const PIECE_BYTES: usize = 256 << 10;
-
-/// The bytes to write to a socket, in several buffers, so that long replies need not be copied.
-#[derive(Debug, Default)]
-pub(super) struct ReplyBuffer {
-    /// The buffer that is being sent. It is empty only if no buffer has bytes to send.
-    first: Vec<u8>,
-    /// Number of bytes of `first` that were already written to the socket.
-    sent_bytes: usize,
-    behind: VecDeque<Vec<u8>>,
-}
-
-impl ReplyBuffer {
-    fn len(&self) -> usize {
-        let behind: usize = self.behind.iter().map(Vec::len).sum();
-        self.first.len() - self.sent_bytes + behind
-    }
-
-    /// Returns the buffer for the next reply. A partly sent buffer gets no more replies. Otherwise it
-    /// would never be freed while a client reads slowly.
-    fn tail(&mut self) -> &mut Vec<u8> {
-        let is_partly_sent = self.behind.is_empty() && self.sent_bytes > 0;
-        if is_partly_sent || self.behind.back().unwrap_or(&self.first).len() >= PIECE_BYTES {
-            self.behind.push_back(Vec::new());
-        }
-        self.behind.back_mut().unwrap_or(&mut self.first)
-    }
-
-    pub(super) fn push(&mut self, reply: Vec<u8>) {
-        if self.first.is_empty() {
-            self.first = reply;
-        } else if reply.len() < PIECE_BYTES {
-            self.tail().extend_from_slice(&reply);
-        } else {
-            self.behind.push_back(reply);
-        }
-    }
-}
 
 /// The current stage of an unanswered request. Some later requests have to wait because of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,7 +133,7 @@ impl Client {
         if !self.is_first(sequence) {
             return self.park(sequence, reply.to_vec());
         }
-        self.replies.ready.tail().extend_from_slice(reply);
+        self.replies.ready.copy(reply);
         self.park(sequence, Vec::new());
     }
 
@@ -187,7 +150,11 @@ impl Client {
     }
 
     pub(super) fn push_unasked(&mut self, bytes: &[u8]) {
-        self.replies.ready.tail().extend_from_slice(bytes);
+        self.replies.ready.copy(bytes);
+    }
+
+    pub(super) fn push_shared(&mut self, message: &Arc<SharedBytes>) {
+        self.replies.ready.push_shared(message);
     }
 
     /// Marks a request as answered, and makes all replies ready that wait for no earlier one.
@@ -244,9 +211,13 @@ impl Client {
         self.replies.ready.len()
     }
 
+    /// Memory of the replies that the client can read now, including shared messages.
     pub(super) fn unread_bytes(&self) -> usize {
-        let ReplyBuffer { first, behind, .. } = &self.replies.ready;
-        first.capacity() + behind.iter().map(Vec::capacity).sum::<usize>()
+        self.replies.ready.own_bytes() + self.shared_bytes()
+    }
+
+    pub(super) fn shared_bytes(&self) -> usize {
+        self.replies.ready.shared_bytes()
     }
 
     /// Memory of the unanswered requests, and of replies that are expected or have to wait.
@@ -256,30 +227,27 @@ impl Client {
     }
 
     pub fn has_unsent(&self) -> bool {
-        !self.drops_replies && !self.replies.ready.first.is_empty()
+        !self.drops_replies && self.ready_bytes() > 0
     }
 
     pub fn next_write(&self) -> &[u8] {
-        let ReplyBuffer { first, sent_bytes, .. } = &self.replies.ready;
-        &first[*sent_bytes..first.len().min(sent_bytes + WRITE_BYTES_MAX)]
+        let bytes = self.replies.ready.next_bytes();
+        &bytes[..bytes.len().min(WRITE_BYTES_MAX)]
     }
 
     /// Removes the first `bytes` bytes of the replies, because they were sent.
     pub fn has_sent(&mut self, bytes: usize) {
-        let ReplyBuffer { first, sent_bytes, behind } = &mut self.replies.ready;
-        *sent_bytes += bytes;
-        if *sent_bytes < first.len() {
-            return;
-        }
-        *sent_bytes = 0;
-        *first = behind.pop_front().unwrap_or_default();
+        self.replies.ready.advance(bytes);
     }
 
     /// Removes and returns all unsent replies, for tests without a socket.
     pub fn take_replies(&mut self) -> Vec<u8> {
-        let ReplyBuffer { first, sent_bytes, behind } = std::mem::take(&mut self.replies.ready);
-        let pieces = [&first[sent_bytes..]].into_iter().chain(behind.iter().map(Vec::as_slice));
-        Vec::from_iter(pieces).concat()
+        let (ready, mut replies) = (&mut self.replies.ready, Vec::new());
+        while ready.len() > 0 {
+            replies.extend_from_slice(ready.next_bytes());
+            ready.advance(ready.next_bytes().len());
+        }
+        replies
     }
 
     /// Closes the connection, and sends no more replies. A later reply must not be sent either,

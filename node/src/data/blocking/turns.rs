@@ -1,0 +1,110 @@
+//! Lets the nodes take turns if their clients wait for the same key. Without this rule, the pop of the
+//! leader would always reach the log first.
+//!
+//! Every node applies every pop. So it knows the *losers* of a key: the nodes whose last blocking pop has
+//! found nothing there. While a key has losers, the other nodes delay the wake-up of their sleepers. A
+//! loser that misses its turn is forgotten, because its client has probably left.
+//!
+//! This state is not replicated. If it is wrong, a client is served a little later or out of turn.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use paxos::NodeId;
+use store::commands::Awaited;
+
+/// A node waits for the pop of a loser as long as this many of its own writes take, within the limits below.
+/// So the rule also works with slow links and busy machines.
+const DELAY_WRITES: u64 = 3;
+const DELAY_US_MIN: u64 = 10_000;
+const DELAY_US_MAX: u64 = 250_000;
+/// At this number, the node forgets all losers. That limits their memory to about 1 MB.
+const LOSERS_MAX: usize = 16 * 1024;
+
+/// The node that has logged a pop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Origin {
+    ThisNode,
+    Other(NodeId),
+}
+
+#[derive(Debug, Default)]
+pub(in crate::data) struct Turns {
+    losers: BTreeSet<(Awaited, Origin)>,
+    /// The keys whose sleepers are delayed, each with the end of its delay.
+    delays: BTreeMap<Awaited, u64>,
+}
+
+impl Turns {
+    /// Call this for each key of an applied pop. Returns true if this ends a delay.
+    pub(super) fn note_pop(&mut self, awaited: Awaited, origin: Origin, has_lost: bool) -> bool {
+        if self.losers.len() >= LOSERS_MAX {
+            self.forget_losers();
+        }
+        if has_lost {
+            self.losers.insert((awaited, origin));
+        } else if !self.losers.remove(&(awaited, origin)) {
+            return false;
+        }
+        self.delays.remove(&awaited).is_some()
+    }
+
+    /// Call this when a key has elements for sleepers. Returns true if they must sleep on, because it is
+    /// the turn of another node. `write_us` is the time that the last write of this node has taken.
+    pub(super) fn delays_wake_up(&mut self, awaited: Awaited, now_us: u64, write_us: u64) -> bool {
+        // `ThisNode` sorts before all other nodes.
+        let is_delayed = matches!(self.first_loser(awaited), Some(Origin::Other(_)));
+        if is_delayed {
+            let delay_us = (DELAY_WRITES * write_us).clamp(DELAY_US_MIN, DELAY_US_MAX);
+            self.delays.entry(awaited).or_insert(now_us + delay_us);
+        }
+        is_delayed
+    }
+
+    pub(in crate::data) fn has_delays(&self) -> bool {
+        !self.delays.is_empty()
+    }
+
+    /// Returns the keys whose delay is over, and forgets their losers.
+    pub(super) fn take_overdue(&mut self, now_us: u64) -> Vec<Awaited> {
+        let overdue = self.delays.iter().filter(|(_, until_us)| **until_us <= now_us);
+        let overdue: Vec<Awaited> = overdue.map(|(awaited, _)| *awaited).collect();
+        for &awaited in &overdue {
+            self.delays.remove(&awaited);
+            while let Some(loser) = self.first_loser(awaited) {
+                self.losers.remove(&(awaited, loser));
+            }
+        }
+        overdue
+    }
+
+    pub(super) fn forget_losers(&mut self) {
+        self.losers.clear();
+    }
+
+    fn first_loser(&self, awaited: Awaited) -> Option<Origin> {
+        let (found, loser) = self.losers.range((awaited, Origin::ThisNode)..).next()?;
+        (*found == awaited).then_some(*loser)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use store::Store;
+    use store::commands::{self, BlockingCall};
+    use store::resp::CommandBuf;
+
+    use super::*;
+
+    #[test]
+    fn number_of_losers_is_limited() {
+        let pop = CommandBuf::of(["BLPOP", "jobs", "0"]);
+        let spec = commands::check(pop.as_command()).expect("a known command");
+        let key =
+            Store::new().awaited(BlockingCall { spec, db: 0, command: pop.as_command() })[0].key;
+        let mut turns = Turns::default();
+        for pool in 0..3 * LOSERS_MAX as u64 {
+            turns.note_pop(Awaited { key, pool }, Origin::Other(NodeId(2)), true);
+            assert!((1..=LOSERS_MAX).contains(&turns.losers.len()));
+        }
+    }
+}
