@@ -35,7 +35,7 @@ use paxos::{Now, Slot};
 use rand::{SeedableRng, rngs::SmallRng};
 
 use self::batching::Batches;
-use self::blocking::{TouchedKeys, Waiters};
+use self::blocking::{TouchedKeys, Turns, Waiters};
 use self::clients::{ClientId, Clients, Stage};
 pub use self::confirmed_reads::{LongRead, ServedRead};
 use self::messages::Messages;
@@ -80,6 +80,9 @@ pub struct Counts {
     /// Reads that this node served as a follower.
     pub reads_followed: u64,
     pub held_refused: u64,
+    pub messages_delivered: u64,
+    /// Subscribers that were closed because they could miss messages.
+    pub subscribers_closed: u64,
 }
 
 impl Counts {
@@ -107,6 +110,7 @@ pub struct Data {
     monitors: Monitors,
     waiters: Waiters,
     touched_keys: TouchedKeys,
+    turns: Turns,
     messages: Messages,
     /// See [`Effects::sent_away`].
     sent_away: BTreeSet<ClientId>,
@@ -140,6 +144,7 @@ impl Data {
             monitors: Monitors::default(),
             waiters: Waiters::default(),
             touched_keys: TouchedKeys::default(),
+            turns: Turns::default(),
             messages: Messages::default(),
             sent_away: BTreeSet::new(),
             trackers: Trackers::default(),
@@ -187,6 +192,7 @@ impl Data {
             || self.clients.holding_count() > 0
             || self.clients.wait_for_tick()
             || self.reads.count() > 0
+            || self.turns.has_delays()
             || (self.has_listeners() && !self.standing.service.serves());
         let tick_us = self.last_tick_us + if waits { TICK_US } else { IDLE_TICK_US };
         self.waiters.first_deadline().map_or(tick_us, |(deadline_us, _)| tick_us.min(deadline_us))
@@ -284,6 +290,7 @@ impl Data {
         self.last_tick_us = now.mono_us;
         self.reads.confirmed.retry_set_aside();
         self.restart_overdue_reads(now);
+        self.end_overdue_turns();
         self.refuse_overdue(now, self.behaviour.hold_ms * 1_000);
         let has_waiting = self.has_listeners() || self.messages.has_strangers();
         if has_waiting && now.mono_us > self.served_us + self.patience_us() {

@@ -273,6 +273,7 @@ impl Data {
             ..Messages::default()
         };
         let mut closed = subscribers.clients();
+        self.counts.subscribers_closed += closed.len() as u64;
         closed.extend(rule!(TrackerThatMissesWritesIsClosed, self.take_trackers()));
         let count = closed.len();
         if count > 0 {
@@ -293,31 +294,37 @@ impl Data {
         }
         for message in self.store.take_messages() {
             let subscribers = &self.messages.subscribers;
-            subscribers.deliver(&message, None, &mut self.clients);
+            self.counts.messages_delivered +=
+                subscribers.deliver(&message, None, &mut self.clients);
             for pattern in &message.patterns {
-                subscribers.deliver(&message, Some(pattern), &mut self.clients);
+                self.counts.messages_delivered +=
+                    subscribers.deliver(&message, Some(pattern), &mut self.clients);
             }
         }
     }
 }
 
 impl Subscribers {
-    /// Sends a message to the subscribers of its channel, or to those of one pattern.
-    fn deliver(&self, message: &Publication, pattern: Option<&[u8]>, clients: &mut Clients) {
+    /// Sends a message to the subscribers of its channel, or to those of one pattern. Returns their number.
+    fn deliver(&self, message: &Publication, pattern: Option<&[u8]>, clients: &mut Clients) -> u64 {
         let (topic, name) = match pattern {
             Some(pattern) => (Topic::Pattern, pattern),
             None => (message.topic, &message.channel[..]),
         };
         let (mut in_resp2, mut in_resp3) = (None, None);
+        let mut count = 0;
         for id in self.of(topic).clients_of(name) {
             if !clients.takes_unasked(id, message.channel.len() + message.payload.len()) {
                 continue;
             }
             let protocol = clients.get(id).map(|it| it.connection.protocol).unwrap_or_default();
             let bytes = if protocol == Protocol::Resp2 { &mut in_resp2 } else { &mut in_resp3 };
-            let bytes = bytes.get_or_insert_with(|| encode(message, pattern, protocol));
-            clients.send_unasked(id, bytes);
+            let bytes =
+                bytes.get_or_insert_with(|| clients.share(encode(message, pattern, protocol)));
+            clients.send_shared(id, bytes);
+            count += 1;
         }
+        count
     }
 }
 
