@@ -7,6 +7,7 @@ use super::waiting::{blocked, subscribed, tell};
 
 /// Returns the events that a subscriber of `__keyspace@0__:*` has got, such as `k:set k:del`.
 fn events(cluster: &mut Cluster, place: usize, subscriber: ClientId) -> String {
+    cluster.wait(200);
     let messages = cluster.replies(place, subscriber);
     messages.replace("*4 $pmessage $__keyspace@0__:* $__keyspace@0__:", "").replace(" $", ":")
 }
@@ -68,6 +69,7 @@ fn write_with_too_many_events_succeeds_and_subscribers_are_closed() {
     let script = format!("redis.call('rpush',KEYS[1],1){script}\treturn(1)");
     let key = "k".repeat(60_000);
     assert_eq!(tell(&mut cluster, leader, &format!("EVAL {script} 1 {key}")), ":1");
+    cluster.wait(200);
     assert!(cluster.is_closing(follower, subscriber));
     assert_eq!(cluster.replies(follower, subscriber).len(), 0, "no part of the events arrives");
     cluster.assert_equal();

@@ -496,6 +496,8 @@ fn message_that_matches_many_patterns_arrives_once_for_each() {
     let patterns = Vec::from_iter((0..COUNT).map(|number| format!("[n{number}]ews")));
     let subscriber =
         subscribed(&mut cluster, follower, &format!("PSUBSCRIBE {}", patterns.join(" ")));
+    // The leader learns from a heartbeat that it must report chosen slots at once.
+    cluster.wait(200);
     let slot = cluster.nodes[leader].first_unapplied().0;
     assert_eq!(tell(&mut cluster, leader, "PUBLISH news hello"), format!(":{COUNT}"));
     assert_eq!(cluster.nodes[leader].first_unapplied().0, slot + 1);
@@ -518,6 +520,7 @@ fn follower_that_redirects_serves_subscribe_and_unsubscribe_itself() {
     cluster.wait(200);
     assert!(tell(&mut cluster, follower, "GET k").starts_with("-MOVED"));
     let subscriber = subscribed(&mut cluster, follower, "SUBSCRIBE news sport");
+    cluster.wait(200);
     assert_eq!(cluster.ask(follower, subscriber, "UNSUBSCRIBE news"), "*3 $unsubscribe $news :1");
     assert_eq!(tell(&mut cluster, leader, "PUBLISH news 1; PUBLISH sport 2"), ":0 :1");
     assert_eq!(cluster.replies(follower, subscriber), "*3 $message $sport $2");

@@ -197,7 +197,9 @@ fn connection_of_a_blocked_client_ends_when_it_closes_its_sending_side() {
     worker.write_all(b"BLPOP jobs 0\r\n").unwrap();
     until_info(follower, "blocked_clients:1");
     worker.shutdown(Shutdown::Write).unwrap();
-    assert_eq!(worker.read(&mut [0]).expect("the connection ends"), 0);
+    let mut rest = String::new();
+    worker.read_to_string(&mut rest).expect("the connection ends");
+    assert_eq!(rest, "*-1\r\n");
     assert_eq!(text(follower, "RPUSH jobs a\r\nLLEN jobs"), ":1\r\n:1\r\n");
 }
 

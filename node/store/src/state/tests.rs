@@ -165,7 +165,7 @@ fn expired_keys_with_equal_hashes_are_removed_in_the_same_order_on_all_nodes() {
     assert_eq!(one.state_hash(), other.state_hash());
     for left in (0..keys.len()).rev() {
         for store in [&mut one, &mut other] {
-            store.keyspace.remove_due(0, (1000, 0), 1);
+            store.keyspace.remove_due(0, 1000, 0);
             assert_eq!(store.len(), left);
         }
         assert_eq!(one.state_hash(), other.state_hash(), "{left} keys are left");
