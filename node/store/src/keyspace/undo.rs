@@ -58,7 +58,11 @@ impl Change {
             | Change::Written { key, .. }
             | Change::Elements { key, .. } => Some(key),
             Change::Replaced(old) => Some(old.key()),
-            Change::Cleared(_) | Change::Swapped { .. } | Change::Published(_) => None,
+            Change::Cleared(_)
+            | Change::Swapped { .. }
+            | Change::Published(_)
+            | Change::Event(_)
+            | Change::LostEvent => None,
         }
     }
 
