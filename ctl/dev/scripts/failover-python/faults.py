@@ -29,6 +29,7 @@ def partition_then_kill(store):
     with network.cut_off(leader):
         time.sleep(0.5)
         store.stop(leader)
+        network.discard_unsent(leader)
     _stay_away(store, leader, was_leader=True)
     store.start(leader)
 
@@ -55,7 +56,7 @@ def kill_node_of_clients(store):
     with network.replies_dropped(host):
         time.sleep(0.3)
         store.stop(host)
-        network.reset_clients(host)
+        network.discard_unsent(host)
     _stay_away(store, host, was_leader)
     store.start(host)
 

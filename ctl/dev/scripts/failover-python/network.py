@@ -62,12 +62,13 @@ def replies_dropped(host):
     return _drop("input", [f"ip saddr {host.address} tcp sport {PORT} tcp flags psh"])
 
 
-def reset_clients(host):
-    """Resets the connections of the clients at `host`. Otherwise the kernel would still send the
-    replies of a killed process."""
-    connections = ["--tcp", "--no-header", "state", "connected", "dst", CLIENTS_ADDRESS, "sport", f":{PORT}"]
-    if not run(*host.inside("ss", "--kill", *connections)):
-        raise Failure(f"`ss --kill` has reset no connection at {host.name}; it needs CONFIG_INET_DIAG_DESTROY")
+def discard_unsent(host):
+    """Resets the connections of a killed server. Otherwise the kernel would still deliver their data,
+    which a dead machine does not do."""
+    closed = ["--tcp", "--no-header", "state", "fin-wait-1"]
+    run(*host.inside("ss", "--kill", *closed))
+    if run(*host.inside("ss", *closed, "sport", f":{PORT}")):
+        raise Failure("`ss --kill` has no effect; it needs a kernel with CONFIG_INET_DIAG_DESTROY")
 
 
 @contextmanager

@@ -18,5 +18,8 @@ def with_sentinel(rounds):
         for library, damage in round.damage.items():
             if damage.stuck or (library == "writes" and damage.lost):
                 yield f"kill {number}: {library}: {damage.counts()}"
-            if damage.pause > PAUSE_SECONDS_MAX:
+            # RQ does not survive this at Redis either: a worker exits if its connection ends during a job.
+            # If both workers exit, the pause is the time of their restart.
+            is_excused = library == "rq" and damage.crashed == 2
+            if damage.pause > PAUSE_SECONDS_MAX and not is_excused:
                 yield f"kill {number}: {library} has paused for {damage.pause:.1f} s"
