@@ -13,9 +13,9 @@ use serde_json::Value;
 /// Runs the benchmark with the current `paxos-node`, and with the other servers found in `path`.
 fn bench(path: &str, dir: &Path, only: &str) -> Output {
     // On a busy machine, a leader may get no CPU time for a while. Use long timeouts, so that it is
-    // not replaced.
+    // not replaced, and no request is refused.
     let patient = dir.join("patient.toml");
-    std::fs::write(&patient, "silence_ms = 3000\nstalled_ms = 3000\n").unwrap();
+    std::fs::write(&patient, "silence_ms = 3000\nstalled_ms = 3000\nhold_ms = 10000\n").unwrap();
     let output = Command::new(dev_binary())
         .args(["-o", "json", "bench", "--duration", "1s", "--only", only, "--binary"])
         .arg(node_binary())

@@ -81,13 +81,13 @@ const RARE_JOBS: Load = Load {
     pop: "BLPOP jobs 0",
     push: "RPUSH jobs a",
     jobs_per_push: 1,
-    steps_per_push: 20,
+    steps_per_push: 6,
     steps_per_job: 1,
     link_steps: 0,
 };
 const STEADY_STREAM: Load =
     Load { workers: &[4, 4, 4], jobs_per_push: 2, steps_per_push: 1, ..RARE_JOBS };
-const PUSH_COUNT: usize = 60;
+const PUSH_COUNT: usize = 30;
 
 /// Returns how many jobs each node has got, in the order of [`Load::workers`]. The count ends shortly after
 /// the last push, so delayed jobs are missing.
@@ -144,7 +144,7 @@ fn nodes_with_idle_workers_get_equal_shares() {
             ..RARE_JOBS
         },
         Load { workers: &[4, 4, 4], jobs_per_push: 6, ..RARE_JOBS },
-        Load { link_steps: 2, steps_per_push: 40, ..RARE_JOBS },
+        Load { link_steps: 2, steps_per_push: 30, ..RARE_JOBS },
         STEADY_STREAM,
         Load { steps_per_job: 4, ..STEADY_STREAM },
         Load { workers: &[4, 4, 4, 4, 4], ..STEADY_STREAM },

@@ -93,7 +93,7 @@ async fn wake_up(nodes: &Nodes, key: &str, has_rivals: bool, lasts: Duration) ->
     let (mut latencies, mut set_latencies) = (Latencies::default(), Latencies::default());
     let began = Instant::now();
     while began.elapsed() < lasts || latencies.count() < SAMPLES_MIN {
-        if began.elapsed() > lasts + PATIENCE {
+        if set_latencies.count() > 100 * (latencies.count() + 1) {
             return Err("the worker at the follower gets almost no jobs".into());
         }
         sleep(PAUSE).await;
