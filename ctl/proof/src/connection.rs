@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use rustix::io::Errno;
-use rustix::net::{RecvFlags, recv};
+use rustix::net::{RecvFlags, recv, sockopt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -17,6 +17,8 @@ const LONGEST_REPLIES_MAX: usize = 8;
 
 /// Minimum speed of a long reply. Without it, a hostile node could send one reply for ever.
 const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
+
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Why a connection can no longer be used. Commands without a reply have an unknown outcome.
 #[derive(Debug, thiserror::Error)]
@@ -77,6 +79,14 @@ impl Connection {
     /// Refuses longer replies. This limits the memory that a hostile node can take.
     pub fn with_replies_up_to(self, reply_bytes_max: usize) -> Connection {
         Connection { reply_bytes_max, ..self }
+    }
+
+    /// Lets the kernel probe an idle connection. Otherwise a client that only listens does not notice
+    /// that its node has ended during a partition.
+    pub(crate) fn keep_alive(&self) -> io::Result<()> {
+        sockopt::set_tcp_keepidle(&self.stream, KEEPALIVE_INTERVAL)?;
+        sockopt::set_tcp_keepintvl(&self.stream, KEEPALIVE_INTERVAL)?;
+        Ok(sockopt::set_socket_keepalive(&self.stream, true)?)
     }
 
     /// Returns false if the node has closed this connection. Call it only while no reply is due. It

@@ -11,6 +11,7 @@
 //!   writes that may be retried ([`once`]) and reads at followers.
 //! * [`encodings`], [`variety`]: commands of all types, and scripts. The first have results that
 //!   the checker knows. The second are random, and test that all nodes reach the same state.
+//! * [`delivery`]: blocked clients and subscribers, and the check of what they get.
 //! * [`check`], [`verify`]: the linearizability check, and the final check of all acknowledged
 //!   writes. The verdict is *unknown*, never *holds*, if too few operations succeeded or if the
 //!   search reached its limit.
@@ -19,6 +20,7 @@ pub mod check;
 pub mod client;
 pub mod commands;
 pub mod connection;
+pub mod delivery;
 pub mod encodings;
 pub mod history;
 pub mod latencies;

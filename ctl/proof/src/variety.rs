@@ -41,6 +41,11 @@ impl Request {
     pub fn is_read(&self) -> bool {
         ROWS[self.row].is_read
     }
+
+    /// Whether one of the commands is a `SELECT`.
+    pub fn selects(&self) -> bool {
+        self.commands.iter().any(|command| command[0] == "SELECT")
+    }
 }
 
 impl Default for Variety {

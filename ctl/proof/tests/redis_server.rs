@@ -14,10 +14,12 @@ use bytes::Bytes;
 use proof::check::{Limits, Verdict, linearizable};
 use proof::client::{Client, CommandResult, Target};
 use proof::commands;
+use proof::delivery::{Actors, Effect};
 use proof::encodings::{COUNTERS, REGISTERS};
 use proof::history::{Action, History, Operation, Outcome};
 use proof::load::{Load, Mix, Spec};
 use proof::resp::Reply;
+use proof::stats::Stats;
 use proof::transactions;
 use proof::verify::{Proof, read_back};
 
@@ -169,6 +171,36 @@ async fn encodings_behave_like_the_model_and_show_a_doubled_or_late_write() {
             let verdict = final_verdict(&redis, history).await;
             assert!(matches!(verdict, Verdict::Violated(_)), "{key:?}: {verdict}");
         }
+    }
+}
+
+/// Redis must pass with all kinds of waiters and subscribers. It must fail if the test deletes the
+/// elements that are left.
+#[tokio::test]
+async fn waiters_and_subscribers_pass_and_deleted_elements_are_missed() {
+    for deletes in [false, true] {
+        let Some(redis) = redis_server().await else { return };
+        // The same server stands for two nodes.
+        let target = Target::open([&redis.target.nodes[..]; 2].concat());
+        let actors = Actors::start(&tokio::runtime::Handle::current(), &target, 1, Stats::new(0));
+        let missing = || -> Vec<Effect> {
+            let effects = actors.record().effects().into_iter();
+            effects.filter(|(_, count)| *count == 0).map(|(effect, _)| effect).collect()
+        };
+        for _ in 0..600 {
+            if missing().is_empty() {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(missing(), []);
+        if deletes {
+            Client::new(target, 0).call(&[b"FLUSHALL"]).await;
+        }
+        let patience = Duration::from_secs(if deletes { 1 } else { 60 });
+        let (verdict, _) = actors.finish(patience).await;
+        assert_eq!(matches!(verdict, Verdict::Violated(_)), deletes, "{verdict}");
+        assert_eq!(verdict == Verdict::Holds, !deletes, "{verdict}");
     }
 }
 

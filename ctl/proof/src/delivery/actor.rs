@@ -1,0 +1,458 @@
+//! The clients that push, pop, publish and subscribe: their commands, and the meaning of the replies.
+//! This module has no I/O and no clock.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use super::{
+    CHANNELS, Element, Outcome, Pop, Publish, Push, Queue, Record, Request, Round, Subscriber,
+    Subscription,
+};
+use crate::client::{Command, word_of};
+use crate::once::may_pass;
+use crate::resp::Reply;
+use crate::variety::Below;
+
+/// The [`Actor::stay_ms`] of a patient actor.
+const LONG_STAY_MS: u64 = 30_000;
+const TIMEOUTS_MS: [u64; 6] = [0, 0, 0, 5, 30, 300];
+
+/// The kinds of rounds. Each lists the queues for which its pops may wait.
+const ROUNDS: [&[&[Queue]]; 4] = [
+    &[&[Queue::First, Queue::Second], &[Queue::Second]],
+    &[&[Queue::Source], &[Queue::First]],
+    &[&[Queue::Sorted]],
+    &[&[Queue::Stream]],
+];
+
+pub(super) const SUBSCRIPTIONS: [Subscription; 4] = [
+    Subscription { is_pattern: false, names: "w:news:a", channels: &["w:news:a"] },
+    Subscription {
+        is_pattern: false,
+        names: "w:news:b w:sport",
+        channels: &["w:news:b", "w:sport"],
+    },
+    Subscription { is_pattern: true, names: "w:news:*", channels: &["w:news:a", "w:news:b"] },
+    Subscription { is_pattern: true, names: "w:*", channels: &CHANNELS },
+];
+
+/// A command that an actor will send.
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Push {
+        round: usize,
+        queue: Queue,
+    },
+    Pop {
+        round: usize,
+        queues: &'static [Queue],
+        timeout_ms: u64,
+    },
+    CreateGroup {
+        round: usize,
+    },
+    /// A read that follows a pop in the same pipeline.
+    Read,
+    Publish(&'static str),
+    Subscribe(Subscription),
+}
+
+/// A command without a reply, with its place in the record.
+#[derive(Clone, Copy, Debug)]
+enum Asked {
+    Push {
+        round: usize,
+        index: usize,
+    },
+    Pop {
+        round: usize,
+        index: usize,
+    },
+    CreateGroup,
+    Read,
+    Publish(usize),
+    /// It stays after the confirmation, because messages follow.
+    Subscribe(usize),
+}
+
+/// A client with one connection and a few requests. It ends at the first refusal, and retries nothing.
+#[derive(Debug)]
+pub struct Actor {
+    /// The pause before each pipeline.
+    pub think_ms: u64,
+    /// After this time, the actor closes its connection if [`Actor::may_leave`] allows it.
+    pub stay_ms: u64,
+    pipelines: VecDeque<Vec<Step>>,
+    asked: VecDeque<Asked>,
+    /// Whether it sends requests after [`Record::end`].
+    is_last: bool,
+    has_failed: bool,
+}
+
+fn pick<T: Copy>(below: Below<'_>, items: &[T]) -> T {
+    items[below(items.len() as u64) as usize]
+}
+
+impl Record {
+    /// Begins a round, and returns its actors. Connect each of them to a random node.
+    pub fn begin_round(&mut self, below: Below<'_>) -> Vec<Actor> {
+        let (round, kinds_of_pops) = (self.rounds.len(), pick(below, &ROUNDS));
+        self.rounds.push(Round::default());
+        let mut actors = Vec::new();
+        for _ in 0..2 + below(3) {
+            actors.push(Actor::worker(round, pick(below, kinds_of_pops), below));
+        }
+        for _ in 0..1 + below(2) {
+            actors.push(Actor::producer(round, &kinds_of_pops.concat(), below));
+        }
+        if below(3) == 0 {
+            let pipelines = vec![vec![Step::Subscribe(pick(below, &SUBSCRIPTIONS))]];
+            let stay_ms = if below(2) == 0 { below(1_000) } else { LONG_STAY_MS };
+            actors.push(Actor::new(pipelines, below(60), stay_ms));
+        }
+        actors
+    }
+
+    /// Returns an actor that pushes an element for each waiter, and publishes to each channel.
+    pub fn last_producer(&self) -> Actor {
+        let mut steps = Vec::from(CHANNELS.map(Step::Publish));
+        for (round, Round { pops, .. }) in self.rounds.iter().enumerate() {
+            let waiters = pops.iter().filter(|pop| pop.request.is_waiting());
+            steps.extend(waiters.map(|pop| Step::Push { round, queue: pop.queues[0] }));
+        }
+        Actor { is_last: true, ..Actor::new(vec![steps], 0, LONG_STAY_MS) }
+    }
+
+    /// Returns the commands that read all queues. Pass their replies to [`Record::note_left`].
+    pub fn reads(&self) -> Vec<Command> {
+        let mut commands = Vec::new();
+        for (round, queue) in self.used_queues() {
+            let key = queue.key(round);
+            match queue {
+                Queue::Sorted => commands.push(words(&format!("ZRANGE {key} 0 -1"))),
+                Queue::Stream => {
+                    commands.push(words(&format!("XRANGE {key} - +")));
+                    commands.push(words(&format!("XPENDING {key} workers - + 1000")));
+                }
+                _ => commands.push(words(&format!("LRANGE {key} 0 -1"))),
+            }
+        }
+        commands
+    }
+
+    /// Records what is left in the queues, from the replies to [`Record::reads`].
+    pub fn note_left(&mut self, replies: &[Reply]) {
+        self.rounds.iter_mut().for_each(|round| round.left.clear());
+        let mut replies = replies.iter();
+        let mut next = || items(replies.next().expect("each read has a reply"));
+        for (round, queue) in self.used_queues() {
+            let mut left = Vec::from_iter(next());
+            if queue == Queue::Stream {
+                // An entry stays in its stream when a client gets it, but it becomes pending.
+                let pending = next();
+                left.retain(|entry| pending.iter().all(|it| at(it, &[0]) != at(entry, &[0])));
+                left = left.into_iter().map(|entry| at(entry, &[1, 1]).unwrap_or(entry)).collect();
+            }
+            for reply in left {
+                match element(round, reply) {
+                    Some(element) => self.rounds[round].left.push((queue, element)),
+                    None => self.strange = Some(format!("{} holds {reply:?}", queue.key(round))),
+                }
+            }
+        }
+    }
+
+    fn used_queues(&self) -> Vec<(usize, Queue)> {
+        let mut used = Vec::new();
+        for (round, Round { pushes, .. }) in self.rounds.iter().enumerate() {
+            let is_pushed = |queue| pushes.iter().any(|push| push.queue == queue);
+            for queue in Queue::ALL {
+                if is_pushed(queue) || (queue == Queue::First && is_pushed(Queue::Source)) {
+                    used.push((round, queue));
+                }
+            }
+        }
+        used
+    }
+}
+
+impl Round {
+    /// Whether more elements may have entered a queue than clients have got from it.
+    fn may_be_filled(&self, queue: Queue) -> bool {
+        let pushes = self.pushes.iter().filter(|it| it.queue == queue && !it.request.is_refused());
+        let moved = if queue == Queue::First { self.taken_from(Queue::Source).count() } else { 0 };
+        pushes.count() + moved > self.taken_from(queue).count()
+    }
+}
+
+impl Actor {
+    fn new(pipelines: Vec<Vec<Step>>, think_ms: u64, stay_ms: u64) -> Actor {
+        let (pipelines, asked) = (pipelines.into(), VecDeque::new());
+        Actor { think_ms, stay_ms, pipelines, asked, is_last: false, has_failed: false }
+    }
+
+    fn worker(round: usize, queues: &'static [Queue], below: Below<'_>) -> Actor {
+        let mut pipelines = Vec::new();
+        if queues == [Queue::Stream] {
+            pipelines.push(vec![Step::CreateGroup { round }]);
+        }
+        for _ in 0..1 + below(2) {
+            let pop = Step::Pop { round, queues, timeout_ms: pick(below, &TIMEOUTS_MS) };
+            pipelines.push(if below(4) == 0 { vec![pop, Step::Read] } else { vec![pop] });
+        }
+        // Some workers leave while the round is at work.
+        let stay_ms = if below(8) == 0 { below(100) } else { LONG_STAY_MS };
+        Actor::new(pipelines, below(20), stay_ms)
+    }
+
+    fn producer(round: usize, queues: &[Queue], below: Below<'_>) -> Actor {
+        let mut pipelines = Vec::new();
+        for _ in 0..1 + below(2) {
+            let mut steps = vec![Step::Publish(pick(below, &CHANNELS))];
+            for _ in 0..1 + below(2) {
+                steps.push(Step::Push { round, queue: pick(below, queues) });
+            }
+            pipelines.push(steps);
+        }
+        // A slow producer pushes during or after a fault that has hit the nodes of the waiters.
+        let think_ms_max = pick(below, &[60, 60, 60, 60, 60, 1_000, 1_000, 8_000]);
+        let think_ms = below(think_ms_max);
+        Actor::new(pipelines, think_ms, LONG_STAY_MS)
+    }
+
+    /// Whether the actor expects more replies or messages before it sends again.
+    pub fn waits(&self) -> bool {
+        !self.asked.is_empty()
+    }
+
+    /// Whether a request was refused, or has got no reply.
+    pub fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    pub fn is_subscribed(&self, record: &Record) -> bool {
+        let Some(Asked::Subscribe(index)) = self.asked.front() else { return false };
+        record.subscribers[*index].request.is_done()
+    }
+
+    /// Returns false if the last check needs this connection.
+    pub fn may_leave(&self, record: &Record) -> bool {
+        match self.asked.front() {
+            _ if self.stay_ms < LONG_STAY_MS => true,
+            Some(&Asked::Pop { round, index }) => {
+                let round = &record.rounds[round];
+                let mut queues = round.pops[index].queues.iter();
+                !record.is_ending && !queues.any(|queue| round.may_be_filled(*queue))
+            }
+            _ => !(record.is_ending && self.is_subscribed(record)),
+        }
+    }
+
+    /// Returns the next pipeline. If there is none, close the connection.
+    pub fn send(&mut self, record: &mut Record, node: usize, now_ns: u64) -> Option<Vec<Command>> {
+        if self.has_failed || (record.is_ending && !self.is_last) {
+            return None;
+        }
+        let mut commands = Vec::new();
+        for step in self.pipelines.pop_front()? {
+            let (asked, text) = record.begin(step, node, now_ns);
+            self.asked.push_back(asked);
+            commands.push(words(&text));
+        }
+        Some(commands)
+    }
+
+    pub fn receive(&mut self, record: &mut Record, now_ns: u64, reply: &Reply) {
+        let Some(asked) = self.asked.pop_front() else {
+            record.strange.get_or_insert(format!("a client got {reply:?} without a request"));
+            return;
+        };
+        if word_of(reply).is_some_and(|word| may_pass(word) || word == "UNBLOCKED") {
+            self.has_failed = true;
+            record.fail(asked, now_ns, true);
+        } else if record.answer(asked, now_ns, reply).is_none() {
+            record.strange.get_or_insert(format!("{asked:?} was answered {reply:?}"));
+            self.has_failed = true;
+            record.fail(asked, now_ns, false);
+        } else if let Asked::Subscribe(_) = asked {
+            self.asked.push_front(asked);
+        }
+    }
+
+    /// Call this when the connection has ended.
+    pub fn close(&mut self, record: &mut Record, now_ns: u64) {
+        self.has_failed |= self.waits();
+        for asked in self.asked.drain(..) {
+            record.fail(asked, now_ns, false);
+        }
+    }
+}
+
+impl<T> Request<T> {
+    fn fail(&mut self, now_ns: u64, is_refused: bool) {
+        if self.is_waiting() {
+            self.end(now_ns, if is_refused { Outcome::Refused } else { Outcome::Unknown });
+        }
+    }
+}
+
+impl Record {
+    /// Records a request, and returns its command.
+    fn begin(&mut self, step: Step, node: usize, now_ns: u64) -> (Asked, String) {
+        match step {
+            Step::Push { round, queue } => {
+                let pushes = &mut self.rounds[round].pushes;
+                let (key, index) = (queue.key(round), pushes.len());
+                pushes.push(Push { queue, request: Request::new(node, now_ns) });
+                let text = match queue {
+                    Queue::Sorted => format!("ZADD {key} {index} {round}.{index}"),
+                    Queue::Stream => format!("XADD {key} * element {round}.{index}"),
+                    _ => format!("RPUSH {key} {round}.{index}"),
+                };
+                (Asked::Push { round, index }, text)
+            }
+            Step::Pop { round, queues, timeout_ms } => {
+                let pops = &mut self.rounds[round].pops;
+                pops.push(Pop { queues, timeout_ms, request: Request::new(node, now_ns) });
+                (Asked::Pop { round, index: pops.len() - 1 }, pop_text(round, queues, timeout_ms))
+            }
+            Step::CreateGroup { round } => {
+                let key = Queue::Stream.key(round);
+                (Asked::CreateGroup, format!("XGROUP CREATE {key} workers 0 MKSTREAM"))
+            }
+            Step::Read => (Asked::Read, "EXISTS w:nothing".to_owned()),
+            Step::Publish(channel) => {
+                let index = self.publishes.len();
+                self.publishes.push(Publish { channel, request: Request::new(node, now_ns) });
+                (Asked::Publish(index), format!("PUBLISH {channel} {index}"))
+            }
+            Step::Subscribe(subscription) => {
+                self.subscribers.push(Subscriber {
+                    subscription,
+                    request: Request::new(node, now_ns),
+                    is_connected: true,
+                    messages: Vec::new(),
+                    last_message_ns: 0,
+                });
+                let name = if subscription.is_pattern { "PSUBSCRIBE" } else { "SUBSCRIBE" };
+                let text = format!("{name} {}", subscription.names);
+                (Asked::Subscribe(self.subscribers.len() - 1), text)
+            }
+        }
+    }
+
+    fn fail(&mut self, asked: Asked, now_ns: u64, is_refused: bool) {
+        match asked {
+            Asked::Push { round, index } => {
+                self.rounds[round].pushes[index].request.fail(now_ns, is_refused);
+            }
+            Asked::Pop { round, index } => {
+                self.rounds[round].pops[index].request.fail(now_ns, is_refused);
+            }
+            Asked::Publish(index) => self.publishes[index].request.fail(now_ns, is_refused),
+            Asked::Subscribe(index) => {
+                self.subscribers[index].request.fail(now_ns, is_refused);
+                self.subscribers[index].is_connected = false;
+            }
+            Asked::CreateGroup | Asked::Read => {}
+        }
+    }
+
+    /// Records a reply. Returns `None` if the reply is impossible for its command.
+    fn answer(&mut self, asked: Asked, now_ns: u64, reply: &Reply) -> Option<()> {
+        match (asked, reply) {
+            (Asked::Push { round, index }, Reply::Integer(1..) | Reply::Bulk(_)) => {
+                self.rounds[round].pushes[index].request.end(now_ns, Outcome::Done(()));
+            }
+            (Asked::Pop { round, index }, reply) => {
+                let pop = &mut self.rounds[round].pops[index];
+                let result = match reply {
+                    Reply::Nil => None,
+                    _ => Some(taken(round, pop.queues, reply)?),
+                };
+                pop.request.end(now_ns, Outcome::Done(result));
+            }
+            (Asked::Publish(index), Reply::Integer(count @ 0..)) => {
+                self.publishes[index].request.end(now_ns, Outcome::Done(*count as usize));
+            }
+            (Asked::Subscribe(index), Reply::Array(items)) => self.hear(index, now_ns, items)?,
+            (Asked::CreateGroup, Reply::Simple(_)) | (Asked::Read, Reply::Integer(0)) => {}
+            (Asked::CreateGroup, _) if reply.error_word() == Some("BUSYGROUP") => {}
+            _ => return None,
+        }
+        Some(())
+    }
+
+    /// Records a confirmation or a message for a subscriber.
+    fn hear(&mut self, index: usize, now_ns: u64, items: &[Reply]) -> Option<()> {
+        let subscriber = &mut self.subscribers[index];
+        match (text(items.first()?)?, items) {
+            ("subscribe" | "psubscribe", _) if subscriber.messages.is_empty() => {
+                subscriber.request.end(now_ns, Outcome::Done(()));
+            }
+            ("message" | "pmessage", [.., channel, payload]) if subscriber.request.is_done() => {
+                let (channel, message) = (text(channel)?, text(payload)?.parse::<usize>().ok()?);
+                let is_covered = subscriber.subscription.channels.contains(&channel);
+                if self.publishes.get(message)?.channel != channel || !is_covered {
+                    return None;
+                }
+                subscriber.messages.push(message);
+                subscriber.last_message_ns = now_ns;
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+}
+
+fn pop_text(round: usize, queues: &[Queue], timeout_ms: u64) -> String {
+    let keys = Vec::from_iter(queues.iter().map(|queue| queue.key(round))).join(" ");
+    let seconds = timeout_ms as f64 / 1_000.0;
+    match queues[0] {
+        Queue::Source => format!("BLMOVE {keys} {} LEFT RIGHT {seconds}", Queue::First.key(round)),
+        Queue::First | Queue::Second => format!("BLPOP {keys} {seconds}"),
+        Queue::Sorted => format!("BZPOPMIN {keys} {seconds}"),
+        Queue::Stream => {
+            format!("XREADGROUP GROUP workers worker COUNT 1 BLOCK {timeout_ms} STREAMS {keys} >")
+        }
+    }
+}
+
+/// Returns the element in the reply to a pop, with its queue.
+fn taken(round: usize, queues: &[Queue], reply: &Reply) -> Option<(Queue, Element)> {
+    let (key, value) = match queues[0] {
+        Queue::Source => return Some((Queue::Source, element(round, reply)?)),
+        Queue::Stream => (at(reply, &[0, 0])?, at(reply, &[0, 1, 0, 1, 1])?),
+        _ => (at(reply, &[0])?, at(reply, &[1])?),
+    };
+    let queue = queues.iter().find(|queue| text(key) == Some(&queue.key(round)))?;
+    Some((*queue, element(round, value)?))
+}
+
+fn element(round: usize, reply: &Reply) -> Option<Element> {
+    text(reply)?.strip_prefix(&format!("{round}."))?.parse().ok()
+}
+
+/// Returns an item of nested arrays.
+fn at<'a>(reply: &'a Reply, indexes: &[usize]) -> Option<&'a Reply> {
+    indexes.iter().try_fold(reply, |array, index| items(array).get(*index))
+}
+
+fn items(reply: &Reply) -> &[Reply] {
+    match reply {
+        Reply::Array(items) => items,
+        _ => &[],
+    }
+}
+
+fn text(reply: &Reply) -> Option<&str> {
+    match reply {
+        Reply::Bulk(bytes) => std::str::from_utf8(bytes).ok(),
+        _ => None,
+    }
+}
+
+fn words(text: &str) -> Command {
+    text.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
+}

@@ -1,0 +1,270 @@
+//! The check of a [`Record`]:
+//!
+//! - Each element is delivered at most once. It is lost only with the connection of a pop.
+//! - A pop times out no earlier than asked. At the end, no client waits beside a filled queue.
+//! - Each subscriber gets the messages of its channels once, in the same order as all others, and
+//!   without a gap. Only a subscriber whose connection has ended may lack the last messages.
+
+use std::collections::BTreeSet;
+
+use super::{Element, Message, Outcome, Pop, Queue, Record, Round, Subscriber};
+
+/// The clock of a node may be this much faster than the clock of the record.
+const DRIFT_PERCENT: u64 = 10;
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Finding {
+    /// No later reply can make the record correct.
+    #[error("{0}")]
+    Wrong(String),
+    /// A reply or a message is missing. This is wrong if it stays so without a fault.
+    #[error("{0}")]
+    Overdue(String),
+}
+
+use Finding::{Overdue, Wrong};
+
+impl Record {
+    /// Call [`Record::note_left`] first. Each text begins with the broken promise and a colon.
+    pub fn check(&self) -> Result<(), Finding> {
+        if let Some(strange) = &self.strange {
+            return Err(Wrong(format!("a reply is impossible: {strange}")));
+        }
+        for (number, round) in self.rounds.iter().enumerate() {
+            round.check_timeouts(number)?;
+            round.check_elements(number)?;
+        }
+        for (number, subscriber) in self.subscribers.iter().enumerate() {
+            self.check_sequence(number, subscriber)?;
+        }
+        self.check_agreement()?;
+        let receivers = self.count_receivers()?;
+        for (number, subscriber) in self.subscribers.iter().enumerate() {
+            self.check_gaps(number, subscriber, &receivers)?;
+        }
+        for (number, round) in self.rounds.iter().enumerate() {
+            round.check_waiters(number)?;
+        }
+        let is_waiting = self.publishes.iter().any(|it| it.request.is_waiting())
+            || self.subscribers.iter().any(|it| it.request.is_waiting());
+        match is_waiting {
+            true => Err(Overdue("a request has no reply: a PUBLISH or a subscription".to_owned())),
+            false => Ok(()),
+        }
+    }
+
+    /// Checks that a subscriber got each message once, and not before an earlier one.
+    fn check_sequence(&self, number: usize, subscriber: &Subscriber) -> Result<(), Finding> {
+        let (mut seen, mut newest) = (BTreeSet::new(), 0);
+        for &message in &subscriber.messages {
+            let request = &self.publishes[message].request;
+            let got = || format!("subscriber {number} got message {message}");
+            if !seen.insert(message) {
+                return Err(Wrong(format!("a message was delivered twice: {}", got())));
+            }
+            if request.is_refused() {
+                return Err(Wrong(format!("a refused message was delivered: {}", got())));
+            }
+            newest = newest.max(message);
+            if request.is_done() && request.ended_ns < self.publishes[newest].request.invoked_ns {
+                return Err(Wrong(format!("messages are out of order: {} after {newest}", got())));
+            }
+        }
+        Ok(())
+    }
+
+    /// Compares each two subscribers on their common channels. From the first message that both
+    /// have got, they must get the same messages until one of them ends.
+    fn check_agreement(&self) -> Result<(), Finding> {
+        let mut spans = Vec::new();
+        for (number, Subscriber { messages, .. }) in self.subscribers.iter().enumerate() {
+            if let (Some(lowest), Some(highest)) = (messages.iter().min(), messages.iter().max()) {
+                spans.push((*lowest..=*highest, number));
+            }
+        }
+        spans.sort_by_key(|(span, _)| *span.start());
+        for (index, (span, one)) in spans.iter().enumerate() {
+            let later = spans[index + 1..].iter();
+            for (_, other) in later.take_while(|(later, _)| later.start() <= span.end()) {
+                let (ours, theirs) = (self.shared(*one, *other), self.shared(*other, *one));
+                if let Some((our, their)) = first_difference(&ours, &theirs) {
+                    return Err(Wrong(format!(
+                        "subscribers have a gap or different orders: subscriber {one} got message \
+                         {our} where subscriber {other} got {their}"
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the messages of the subscriber `one` on the channels of `other`.
+    fn shared(&self, one: usize, other: usize) -> Vec<Message> {
+        let channels = self.subscribers[other].subscription.channels;
+        let messages = self.subscribers[one].messages.iter().copied();
+        messages.filter(|message| channels.contains(&self.publishes[*message].channel)).collect()
+    }
+
+    /// Returns the number of receivers of each message. The reply of its `PUBLISH` may be higher,
+    /// because it also counts subscribers whose connections were ending.
+    fn count_receivers(&self) -> Result<Vec<usize>, Finding> {
+        let mut receivers = vec![0; self.publishes.len()];
+        for message in self.subscribers.iter().flat_map(|subscriber| &subscriber.messages) {
+            receivers[*message] += 1;
+        }
+        for (message, (publish, got)) in self.publishes.iter().zip(&receivers).enumerate() {
+            if let Outcome::Done(count) = publish.request.outcome
+                && count < *got
+            {
+                return Err(Wrong(format!(
+                    "PUBLISH has counted too few subscribers: {count} for message {message}, but \
+                     {got} got it"
+                )));
+            }
+        }
+        Ok(receivers)
+    }
+
+    /// Looks for a message that was published after the confirmation, and that the subscriber lacks.
+    fn check_gaps(
+        &self,
+        number: usize,
+        subscriber: &Subscriber,
+        receivers: &[usize],
+    ) -> Result<(), Finding> {
+        if !subscriber.request.is_done() {
+            return Ok(());
+        }
+        let got = BTreeSet::from_iter(subscriber.messages.iter().copied());
+        let confirmed_ns = subscriber.request.ended_ns;
+        let first = self.publishes.partition_point(|it| it.request.invoked_ns <= confirmed_ns);
+        let newest = got.last().copied().unwrap_or(0);
+        let end = if subscriber.is_connected { self.publishes.len() } else { newest };
+        for (message, publish) in self.publishes[..end].iter().enumerate().skip(first) {
+            let request = &publish.request;
+            if got.contains(&message)
+                || !subscriber.subscription.channels.contains(&publish.channel)
+            {
+                continue;
+            }
+            let lacks = || format!("subscriber {number} lacks message {message}");
+            if request.is_done() && request.ended_ns < self.publishes[newest].request.invoked_ns {
+                return Err(Wrong(format!(
+                    "a subscriber has a gap: {}, but got {newest}",
+                    lacks()
+                )));
+            }
+            if subscriber.is_connected && (request.is_done() || receivers[message] > 0) {
+                return Err(Overdue(format!("a connected subscriber has a gap: {}", lacks())));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Aligns two sequences at their first common message. Returns the first place where they differ.
+fn first_difference(ours: &[Message], theirs: &[Message]) -> Option<(Message, Message)> {
+    let first_common = |one: &[Message], other: &[Message]| {
+        let other = BTreeSet::from_iter(other);
+        one.iter().position(|message| other.contains(message))
+    };
+    let (our_start, their_start) = (first_common(ours, theirs)?, first_common(theirs, ours)?);
+    let before = our_start.min(their_start);
+    let mut pairs = ours[our_start - before..].iter().zip(&theirs[their_start - before..]);
+    pairs.find(|(our, their)| our != their).map(|(our, their)| (*our, *their))
+}
+
+impl Round {
+    fn check_timeouts(&self, number: usize) -> Result<(), Finding> {
+        for Pop { queues, timeout_ms, request } in &self.pops {
+            if request.outcome != Outcome::Done(None) {
+                continue;
+            }
+            let waited_ms = (request.ended_ns - request.invoked_ns).div_ceil(1_000_000);
+            if *timeout_ms == 0 || waited_ms * (100 + DRIFT_PERCENT) / 100 + 1 < *timeout_ms {
+                return Err(Wrong(format!(
+                    "a pop timed out too early: after {waited_ms} ms on {}, with the timeout \
+                     {timeout_ms}",
+                    queues[0].key(number)
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Follows each element from its push to its client, or to the end of the run.
+    fn check_elements(&self, number: usize) -> Result<(), Finding> {
+        // Each of these pops may have taken one element. Pops with fewer queues are used up first.
+        let mut unknown =
+            Vec::from_iter(self.pops.iter().filter(|it| it.request.outcome == Outcome::Unknown));
+        unknown.sort_by_key(|pop| pop.queues.len());
+        let mut moved = BTreeSet::new();
+        for queue in Queue::ALL {
+            let seen = self.seen_in(queue, number)?;
+            let mut gone = Vec::new();
+            let mut entered = if queue == Queue::First { moved.clone() } else { BTreeSet::new() };
+            gone.extend(entered.difference(&seen).copied());
+            for (element, push) in self.pushes.iter().enumerate() {
+                if push.queue != queue || push.request.is_refused() {
+                    continue;
+                }
+                entered.insert(element);
+                let is_certain = push.request.is_done() || self.is_in(Queue::First, element);
+                if is_certain && !seen.contains(&element) {
+                    gone.push(element);
+                }
+            }
+            let key = queue.key(number);
+            if let Some(element) = seen.difference(&entered).next() {
+                return Err(Wrong(format!("an element came from nowhere: {element} in {key}")));
+            }
+            for element in &gone {
+                let Some(index) = unknown.iter().position(|pop| pop.queues.contains(&queue)) else {
+                    let text = format!("an element was lost: {element} of {key}");
+                    return Err(if self.has_waiter(queue) { Overdue(text) } else { Wrong(text) });
+                };
+                unknown.remove(index);
+            }
+            if queue == Queue::Source {
+                moved.extend(self.taken_from(queue).chain(gone));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the elements that clients have got from a queue, or that are left in it.
+    fn seen_in(&self, queue: Queue, number: usize) -> Result<BTreeSet<Element>, Finding> {
+        let mut seen = BTreeSet::new();
+        for element in self.taken_from(queue).chain(self.left_in(queue)) {
+            if !seen.insert(element) {
+                let key = queue.key(number);
+                return Err(Wrong(format!("an element was doubled: {element} of {key}")));
+            }
+        }
+        Ok(seen)
+    }
+
+    fn is_in(&self, queue: Queue, element: Element) -> bool {
+        self.taken_from(queue).chain(self.left_in(queue)).any(|other| other == element)
+    }
+
+    fn has_waiter(&self, queue: Queue) -> bool {
+        self.pops.iter().any(|pop| pop.request.is_waiting() && pop.queues.contains(&queue))
+    }
+
+    fn check_waiters(&self, number: usize) -> Result<(), Finding> {
+        if let Some((queue, _)) = self.left.iter().find(|(queue, _)| self.has_waiter(*queue)) {
+            let key = queue.key(number);
+            return Err(Overdue(format!("a client sleeps beside a filled queue: {key}")));
+        }
+        let is_waiting = self.pushes.iter().any(|push| push.request.is_waiting())
+            || self.pops.iter().any(|pop| pop.request.is_waiting() && pop.timeout_ms > 0);
+        match is_waiting {
+            true => Err(Overdue(format!("a request has no reply: in round {number}"))),
+            false => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,115 @@
+//! Counts what has happened to waiters and subscribers. A run without these effects proves nothing.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use super::{Outcome, Pop, Queue, Record, Round};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Effect {
+    /// A `BLPOP` got an element that was pushed after it. The next three are the same for their commands.
+    WokenBlpop,
+    WokenBlmove,
+    WokenBzpopmin,
+    WokenXreadgroup,
+    /// Such a push was sent to another node than the pop.
+    WokenFromOtherNode,
+    /// A client kept waiting, because a waiter at another node got the element.
+    LostRace,
+    TimedOut,
+    ChannelMessage,
+    PatternMessage,
+}
+
+impl Effect {
+    const ALL: [Effect; 9] = [
+        Effect::WokenBlpop,
+        Effect::WokenBlmove,
+        Effect::WokenBzpopmin,
+        Effect::WokenXreadgroup,
+        Effect::WokenFromOtherNode,
+        Effect::LostRace,
+        Effect::TimedOut,
+        Effect::ChannelMessage,
+        Effect::PatternMessage,
+    ];
+}
+
+impl Record {
+    /// Returns how often each effect has happened, also if the number is 0.
+    pub fn effects(&self) -> BTreeMap<Effect, u64> {
+        let mut counts = BTreeMap::from(Effect::ALL.map(|effect| (effect, 0)));
+        for round in &self.rounds {
+            for effect in round.pops.iter().flat_map(|pop| round.effects_of(pop)) {
+                *counts.entry(effect).or_default() += 1;
+            }
+        }
+        for subscriber in &self.subscribers {
+            let effect = match subscriber.subscription.is_pattern {
+                true => Effect::PatternMessage,
+                false => Effect::ChannelMessage,
+            };
+            *counts.entry(effect).or_default() += subscriber.messages.len() as u64;
+        }
+        counts
+    }
+
+    /// Returns the number of elements that clients have got.
+    pub fn taken_count(&self) -> usize {
+        self.pops().filter_map(Pop::taken).count()
+    }
+
+    pub fn message_count(&self) -> usize {
+        self.subscribers.iter().map(|subscriber| subscriber.messages.len()).sum()
+    }
+
+    /// Returns the number of clients that waited before this time, and got an element after it.
+    pub fn waiters_across(&self, time_ns: &Range<u64>) -> usize {
+        let served = self.pops().filter(|pop| pop.taken().is_some()).map(|pop| pop.request);
+        served.filter(|it| it.invoked_ns < time_ns.start && it.ended_ns > time_ns.end).count()
+    }
+
+    /// Returns the number of clients that were subscribed before this time, and got a message after it.
+    pub fn subscribers_across(&self, time_ns: &Range<u64>) -> usize {
+        let earlier = self.subscribers.iter().filter(|it| it.request.ended_ns < time_ns.start);
+        earlier.filter(|subscriber| subscriber.last_message_ns > time_ns.end).count()
+    }
+
+    fn pops(&self) -> impl Iterator<Item = &Pop> {
+        self.rounds.iter().flat_map(|round| &round.pops)
+    }
+}
+
+impl Round {
+    fn effects_of(&self, pop: &Pop) -> Vec<Effect> {
+        if pop.request.outcome == Outcome::Done(None) {
+            return vec![Effect::TimedOut];
+        }
+        let Some((queue, element)) = pop.taken() else { return Vec::new() };
+        let is_later = |pushed_ns| pop.request.invoked_ns < pushed_ns;
+        let Some(push) = self.pushes.get(element).filter(|it| is_later(it.request.invoked_ns))
+        else {
+            return Vec::new();
+        };
+        let mut effects = vec![match queue {
+            Queue::Source => Effect::WokenBlmove,
+            Queue::First | Queue::Second => Effect::WokenBlpop,
+            Queue::Sorted => Effect::WokenBzpopmin,
+            Queue::Stream => Effect::WokenXreadgroup,
+        }];
+        if push.request.node != pop.request.node {
+            effects.push(Effect::WokenFromOtherNode);
+        }
+        let has_lost = |rival: &Pop| {
+            rival.queues.contains(&queue)
+                && rival.request.node != pop.request.node
+                && rival.request.invoked_ns < push.request.invoked_ns
+                && rival.request.ended_ns > pop.request.ended_ns
+                && rival.request.is_done()
+        };
+        if self.pops.iter().any(has_lost) {
+            effects.push(Effect::LostRace);
+        }
+        effects
+    }
+}

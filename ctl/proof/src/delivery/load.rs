@@ -1,0 +1,177 @@
+//! Runs the actors against real nodes.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{Actor, Finding, Record};
+use crate::check::Verdict;
+use crate::client::{Client, CommandResult, Target};
+use crate::connection::{Connection, Lost};
+use crate::resp::Reply;
+use crate::stats::Stats;
+
+const ROUND_INTERVAL: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// Maximum number of reads in one pipeline.
+const READS_MAX: usize = 200;
+
+/// Running actors. When this value is dropped, they stop immediately.
+#[derive(Debug)]
+pub struct Actors {
+    shared: Arc<Shared>,
+    _rounds: JoinSet<()>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    target: Target,
+    clock: Arc<Stats>,
+    record: Mutex<Record>,
+}
+
+impl Actors {
+    /// Begins rounds at regular times. The times in the record come from `clock`.
+    pub fn start(runtime: &Handle, target: &Target, seed: u64, clock: Arc<Stats>) -> Actors {
+        let shared = Arc::new(Shared { target: target.clone(), clock, record: Mutex::default() });
+        let mut rounds = JoinSet::new();
+        rounds.spawn_on(Arc::clone(&shared).run_rounds(seed), runtime);
+        Actors { shared, _rounds: rounds }
+    }
+
+    /// Returns a copy of the record so far.
+    pub fn record(&self) -> Record {
+        self.shared.record().clone()
+    }
+
+    /// Ends the run and checks it. Call this after the last fault. `patience` limits the wait for a
+    /// missing reply or message.
+    pub async fn finish(self, patience: Duration) -> (Verdict, Record) {
+        let shared = &self.shared;
+        shared.record().end();
+        let mut verdict = shared.settle(patience).await;
+        if verdict == Verdict::Holds {
+            verdict = match shared.run_last_producer().await {
+                true => shared.settle(patience).await,
+                false => Verdict::Unknown("no node accepts the last pushes".to_owned()),
+            };
+        }
+        (verdict, self.record())
+    }
+}
+
+impl Shared {
+    fn record(&self) -> MutexGuard<'_, Record> {
+        self.record.lock().expect("no actor panics while it holds the lock")
+    }
+
+    async fn run_rounds(self: Arc<Shared>, seed: u64) {
+        let (mut rng, mut tasks) = (SmallRng::seed_from_u64(seed), JoinSet::new());
+        while !self.record().is_ending {
+            let actors = self.record().begin_round(&mut |end| rng.random_range(0..end));
+            for mut actor in actors {
+                let node = rng.random_range(0..self.target.nodes.len());
+                let shared = Arc::clone(&self);
+                tasks.spawn(async move { shared.run(&mut actor, node).await });
+            }
+            while let Some(ended) = tasks.try_join_next() {
+                ended.expect("no actor panics");
+            }
+            sleep(ROUND_INTERVAL).await;
+        }
+        tasks.join_all().await;
+    }
+
+    /// Tries one node after the other. Returns false if none accepts all requests.
+    async fn run_last_producer(&self) -> bool {
+        for node in 0..self.target.nodes.len() {
+            let mut actor = self.record().last_producer();
+            if self.run(&mut actor, node).await {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Runs an actor until its connection ends. Returns true if all its requests were executed.
+    async fn run(&self, actor: &mut Actor, node: usize) -> bool {
+        let Ok(connection) = Client::new(self.target.clone(), node).connected().await else {
+            return false;
+        };
+        let talked = self.talk(actor, node, connection).await;
+        actor.close(&mut self.record(), self.clock.now_ns());
+        talked.is_ok() && !actor.has_failed()
+    }
+
+    async fn talk(
+        &self,
+        actor: &mut Actor,
+        node: usize,
+        mut connection: Connection,
+    ) -> Result<(), Lost> {
+        connection.keep_alive()?;
+        let stay = Duration::from_millis(actor.stay_ms);
+        let mut leaves_at = Instant::now() + stay;
+        loop {
+            sleep(Duration::from_millis(actor.think_ms)).await;
+            // The clock is read under the lock, so the record has the requests in the order of time.
+            let commands = actor.send(&mut self.record(), node, self.clock.now_ns());
+            let Some(commands) = commands else { return Ok(()) };
+            connection.send_all(&commands).await?;
+            while actor.waits() {
+                match timeout_at(leaves_at, connection.receive()).await {
+                    Ok(Ok(reply)) => actor.receive(&mut self.record(), self.clock.now_ns(), &reply),
+                    Ok(Err(Lost::Silent(_))) => {}
+                    Ok(Err(lost)) => return Err(lost),
+                    Err(_) if actor.may_leave(&self.record()) => return Ok(()),
+                    Err(_) => leaves_at += stay,
+                }
+            }
+        }
+    }
+
+    /// Reads the queues and checks the record, until nothing is overdue.
+    async fn settle(&self, patience: Duration) -> Verdict {
+        let (deadline, mut client) =
+            (Instant::now() + patience, Client::new(self.target.clone(), 0));
+        let mut former = None;
+        loop {
+            // Copy the record first, so that the reads see the effects of all its replies.
+            let mut record = self.record().clone();
+            let is_late = Instant::now() >= deadline;
+            if let Some(replies) = read_queues(&mut client, &record).await {
+                record.note_left(&replies);
+                let Err(finding) = record.check() else { return Verdict::Holds };
+                // A `BLMOVE` may have run between two reads. So a finding counts only the second time.
+                let is_final = is_late || matches!(finding, Finding::Wrong(_));
+                if is_final && former.is_some_and(|former| is_late || former == finding) {
+                    return Verdict::Violated(finding.to_string());
+                }
+                former = Some(finding);
+            } else if is_late {
+                return Verdict::Unknown("the queues cannot be read".to_owned());
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+}
+
+async fn read_queues(client: &mut Client, record: &Record) -> Option<Vec<Reply>> {
+    let mut replies = Vec::new();
+    for commands in record.reads().chunks(READS_MAX) {
+        for result in client.run(commands).await {
+            replies.push(match result {
+                CommandResult::Done(reply) => reply,
+                // No worker has reached this stream.
+                CommandResult::Refused(word) if word == "NOGROUP" => Reply::Error(word),
+                CommandResult::Refused(_) | CommandResult::Unknown(_) => return None,
+            });
+        }
+    }
+    Some(replies)
+}
