@@ -28,6 +28,7 @@ pub mod transactions;
 use config::Behaviour;
 use paxos::{Now, Slot};
 use rand::{SeedableRng, rngs::SmallRng};
+use rules::rule;
 
 use self::batching::Batches;
 use self::blocking::{TouchedKeys, Waiters};
@@ -181,7 +182,7 @@ impl Data {
     /// [`Data::command`], because they decide whether the lease confirms the reads.
     pub fn turn(&mut self, now: Now, news: &mut ToData, effects: &mut Effects) {
         self.clients.set_time(now);
-        if self.standing.service.serves() {
+        if self.standing.service.serves() || news.standing.service.serves() {
             self.served_us = now.mono_us;
         }
         self.standing.clone_from(&news.standing);
@@ -240,7 +241,7 @@ impl Data {
             Event::CopyStore => self.to_consensus.store_copy = Some(self.store.clone()),
             Event::DropStore => {
                 self.restart_reads();
-                self.close_subscribers(SNAPSHOT);
+                rule!(SnapshotClosesSubscribers, self.close_subscribers(SNAPSHOT));
                 // New requests are still checked against the version.
                 let version = std::mem::take(&mut self.store).version();
                 self.store.set_version(version);
@@ -253,7 +254,7 @@ impl Data {
     fn install(&mut self, below: Slot, store: Store) {
         (self.first_unapplied, self.store, self.has_dropped_store) = (below, store, false);
         self.to_consensus.states.push((below.previous(), self.store.state_hash()));
-        self.close_subscribers(SNAPSHOT);
+        rule!(SnapshotClosesSubscribers, self.close_subscribers(SNAPSHOT));
         self.look_at_all_keys();
     }
 

@@ -222,7 +222,7 @@ fn live(config: &NodeConfig, node: impl Future<Output = Result<()>>) -> Result<(
     result
 }
 
-/// `PAXOS_BROKEN` names a protocol rule to break on purpose. Tests must detect the fault.
+/// `PAXOS_BROKEN` names a rule to break on purpose. Tests must detect the fault.
 fn break_rule() -> Result<()> {
     let name = std::env::var("PAXOS_BROKEN").unwrap_or_default();
     if name.is_empty() {
@@ -233,10 +233,15 @@ fn break_rule() -> Result<()> {
         paxos::break_rules(&[rule]);
         return Ok(());
     }
+    #[cfg(feature = "mutants")]
+    if let Some(rule) = node::Rule::ALL.into_iter().find(|rule| format!("{rule:?}") == name) {
+        node::break_rules(&[rule]);
+        return Ok(());
+    }
     bail!(
         "this program cannot break the rule `{name}`, which PAXOS_BROKEN asks for. The rules are \
-         listed in node/paxos/src/rule.rs, and only a program that was built with `--features \
-         mutants` can break them"
+         listed in node/paxos/src/rule.rs and node/src/rule.rs, and only a program that was built \
+         with `--features mutants` can break them"
     )
 }
 

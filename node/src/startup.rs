@@ -125,13 +125,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let work = {
         let (config, initial) = (config.clone(), members.clone());
         let (snapshots, metrics) = (Arc::clone(&snapshot_disk), Arc::clone(&metrics));
-        // A test can break a rule of the program, but only for its own thread. Break the same rules
-        // for the loading thread.
-        #[cfg(feature = "mutants")]
-        let broken = paxos::broken_rules();
         move || {
-            #[cfg(feature = "mutants")]
-            paxos::break_rules(&broken);
             let start = load(&config, process, initial, journal_disk, snapshots, &metrics);
             // Sending fails only if the node is already stopping.
             let _ = send.send(start);

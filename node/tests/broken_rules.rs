@@ -10,7 +10,7 @@
 mod caught;
 
 #[cfg(feature = "mutants")]
-use crate::exactly_once::{self, forwarding, full, held, order, pace, time};
+use crate::exactly_once::{self, delivery, forwarding, full, held, order, pace, time, waiting};
 #[cfg(feature = "mutants")]
 use crate::{follower_reads, rules};
 #[cfg(feature = "mutants")]
@@ -58,6 +58,18 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     RestoreClearsOrder: order::restored_cluster_can_write,
     ReadIndexCarriesClock: follower_reads::follower_never_returns_a_key_that_is_due_at_the_leader,
     WritersAreThrottledForPeer: pace::throttled_writers_let_a_peer_catch_up_with_one_snapshot,
+    OnlySleepersTimeOut: delivery::pop_in_a_batch_gets_its_element_after_its_timeout,
+    PopWithoutElementSleepsAgain: delivery::pop_that_finds_nothing_in_the_log_sleeps_again,
+    KeysAreCheckedAtSleep: delivery::woken_reader_keeps_waiting_while_the_leader_does_not_answer_it,
+    KeysAreCheckedAfterSnapshot: waiting::waiter_survives_a_snapshot_but_a_subscriber_is_closed,
+    LeftElementWakesNextWaiter:
+        waiting::element_goes_to_the_next_client_if_the_woken_one_takes_another,
+    SubscriptionBeginsAtApply: delivery::subscription_is_confirmed_when_publish_counts_it,
+    SnapshotClosesSubscribers: waiting::waiter_survives_a_snapshot_but_a_subscriber_is_closed,
+    LostUpdateClosesSubscribers: delivery::numbers_of_subscribers_are_true_after_a_lost_update,
+    EndedLeaseClosesSubscribers:
+        delivery::subscriber_of_a_paused_node_is_closed_when_its_lease_has_ended,
+    NoMessageAfterEndedLease: delivery::subscriber_of_a_paused_node_gets_no_message_after_a_gap,
     OutvotedNodeStops: exactly_once::node_with_a_different_state_is_outvoted,
     DividedNodesStop: exactly_once::two_nodes_with_different_states_stop_without_a_majority,
 });

@@ -2,6 +2,7 @@
 //! snapshots. The nodes have no sockets, so each test is one exact sequence of events.
 
 pub(crate) mod cluster;
+pub(crate) mod delivery;
 pub(crate) mod forwarding;
 pub(crate) mod full;
 pub(crate) mod held;
@@ -10,7 +11,7 @@ pub(crate) mod order;
 pub(crate) mod pace;
 mod skipped;
 pub(crate) mod time;
-mod waiting;
+pub(crate) mod waiting;
 
 use cluster::Cluster;
 use config::Behaviour;

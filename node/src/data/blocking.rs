@@ -13,6 +13,7 @@ mod waiters;
 
 use std::collections::BTreeMap;
 
+use rules::rule;
 use store::KeyId;
 use store::commands::{BlockingCall, Spec};
 use store::resp::{Reply, ReplyWriter};
@@ -117,7 +118,13 @@ impl Data {
     /// Lets a blocking command sleep if the store has found nothing for it. Returns false if the client
     /// must get this reply.
     pub(super) fn sleeps_after(&mut self, id: RequestId, reply: &ReplyWriter) -> bool {
-        let sleeps = reply.is_null() && self.waiters.get(id).is_some();
+        let has_nothing = rule!(
+            OnlySleepersTimeOut,
+            rule!(PopWithoutElementSleepsAgain, reply.is_null()),
+            instead_of = reply.is_null()
+                || self.waiters.get(id).is_some_and(|it| it.deadline_us <= self.clients.now_us)
+        );
+        let sleeps = has_nothing && self.waiters.get(id).is_some();
         if sleeps {
             self.sleep(id);
         }
@@ -128,7 +135,10 @@ impl Data {
         self.join_queues(id);
         let Some(waiter) = self.waiters.get(id) else { return };
         // The keys may have changed since the command was executed.
-        self.touched_keys.extend(waiter.keys().map(|key| (key, None)));
+        rule!(
+            KeysAreCheckedAtSleep,
+            self.touched_keys.extend(waiter.keys().map(|key| (key, None)))
+        );
         self.waiters.put_to_sleep(id.client_id);
         self.clients.set_stage(id, Stage::Waiting, 0);
         self.clients.set_blocked(id, true);
@@ -150,14 +160,15 @@ impl Data {
     /// Call this when a snapshot has replaced the store.
     pub(super) fn look_at_all_keys(&mut self) {
         self.store.record_changed_keys(self.waiters.has_queues());
-        self.touched_keys.extend(self.waiters.all_keys().into_iter().map(|key| (key, None)));
+        let keys = rule!(KeysAreCheckedAfterSnapshot, self.waiters.all_keys());
+        self.touched_keys.extend(keys.into_iter().map(|key| (key, None)));
     }
 
     /// Forgets the blocking command of a connection. Others may get the element that it has left.
     pub(super) fn forget_waiter(&mut self, id: ClientId) {
         let Some(waiter) = self.waiters.remove(id) else { return };
         for key in waiter.keys() {
-            self.touched_keys.entry(key).or_default();
+            rule!(LeftElementWakesNextWaiter, _ = self.touched_keys.entry(key).or_default());
         }
     }
 

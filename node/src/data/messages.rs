@@ -13,6 +13,7 @@ mod subscribers;
 use std::collections::{BTreeSet, VecDeque};
 
 use paxos::NodeId;
+use rules::rule;
 use store::commands::{Handler, Spec, SubscriberUpdate, SubscriptionChange};
 use store::resp::{Command, Protocol, Reply, ReplyWriter, longer_than};
 use store::{Applying, Publication, Topic};
@@ -26,6 +27,7 @@ use crate::status::metrics::Op;
 
 /// A node with subscribers renews the lease of their numbers three times in each lease.
 const RENEWAL_US: u64 = SubscriberUpdate::LEASE_MS * 1_000 / 3;
+const LEASE_ENDED: &str = "the cluster has not heard from this node for too long";
 /// Stands for the client of an update that the node sends by itself.
 const NOBODY: RequestId = RequestId { client_id: ClientId(0), sequence: Sequence(0) };
 
@@ -42,6 +44,8 @@ pub(super) struct Messages {
     has_stale_numbers: bool,
     in_flight_count: usize,
     last_update_us: u64,
+    /// The log time from which `PUBLISH` no longer counts the subscribers of this node.
+    lease_end_ms: u64,
 }
 
 impl Messages {
@@ -105,7 +109,14 @@ impl Data {
         let mut update = SubscriberUpdate::new(self.begins_numbers());
         names.into_iter().for_each(|name| update.push(change, name));
         self.clients.set_stage(id, Stage::InBatch, 0);
-        self.log_update(id, &update, Some(call));
+        rule!(
+            SubscriptionBeginsAtApply,
+            self.log_update(id, &update, Some(call)),
+            instead_of = {
+                self.log_update(NOBODY, &update, None);
+                self.change_subscriptions(id, call, change);
+            }
+        );
     }
 
     /// Whether the next update begins with numbers of zero.
@@ -162,8 +173,10 @@ impl Data {
             return;
         };
         self.messages.in_flight_count -= 1;
-        if !is_applied && update.epoch == self.messages.epoch {
-            self.close_subscribers("the cluster has not heard from this node for too long");
+        if is_applied {
+            self.messages.lease_end_ms = applying.time_ms + SubscriberUpdate::LEASE_MS;
+        } else if rule!(EndedLeaseClosesSubscribers, update.epoch == self.messages.epoch) {
+            self.close_subscribers(LEASE_ENDED);
         }
         let Some(call) = update.command.as_ref().map(|command| command.call()) else { return };
         let change = change_of(call.spec).expect("only subscriptions have updates");
@@ -234,7 +247,7 @@ impl Data {
     pub(super) fn give_up_update(&mut self, request: &BatchedRequest) {
         let RequestKind::Update(update) = &request.kind else { return };
         self.messages.in_flight_count -= 1;
-        if update.epoch == self.messages.epoch {
+        if rule!(LostUpdateClosesSubscribers, update.epoch == self.messages.epoch) {
             self.close_subscribers("this node could not reach a leader");
         }
     }
@@ -263,6 +276,11 @@ impl Data {
     /// Call this after each command of a log entry.
     pub(super) fn deliver_messages(&mut self) {
         for message in self.store.take_messages() {
+            // The store has dropped the earlier messages for which it counted no subscriber.
+            let has_ended = self.store.time_ms() >= self.messages.lease_end_ms;
+            if rule!(NoMessageAfterEndedLease, has_ended) && self.messages.has_subscribers() {
+                self.close_subscribers(LEASE_ENDED);
+            }
             self.deliver(&message, None);
             for pattern in &message.patterns {
                 self.deliver(&message, Some(pattern));

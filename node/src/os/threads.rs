@@ -10,6 +10,16 @@ pub(crate) fn start(
     name: &str,
     work: impl FnOnce() + Send + 'static,
 ) -> io::Result<JoinHandle<()>> {
+    // A test breaks a rule only for its own thread. Break the same rules for the new thread.
+    #[cfg(feature = "mutants")]
+    let work = {
+        let (of_paxos, of_node) = (paxos::broken_rules(), crate::broken_rules());
+        move || {
+            paxos::break_rules(&of_paxos);
+            crate::break_rules(&of_node);
+            work();
+        }
+    };
     std::thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES).spawn(work)
 }
 

@@ -1,15 +1,11 @@
 //! Blocked clients and subscribers, across nodes and changes of the leader.
 
-use std::collections::BTreeSet;
-
 use node::data::clients::ClientId;
-use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
 
 use super::cluster::Cluster;
 
 /// Connects a client that sends a blocking command, and waits until it sleeps.
-fn blocked(cluster: &mut Cluster, place: usize, command: &str) -> ClientId {
+pub(super) fn blocked(cluster: &mut Cluster, place: usize, command: &str) -> ClientId {
     let client = cluster.client(place);
     cluster.send(place, client, command);
     cluster.wait(50);
@@ -17,14 +13,14 @@ fn blocked(cluster: &mut Cluster, place: usize, command: &str) -> ClientId {
     client
 }
 
-fn subscribed(cluster: &mut Cluster, place: usize, command: &str) -> ClientId {
+pub(super) fn subscribed(cluster: &mut Cluster, place: usize, command: &str) -> ClientId {
     let client = cluster.client(place);
     cluster.ask(place, client, command);
     client
 }
 
 /// Sends commands with a new client, and lets their effects reach all nodes.
-fn tell(cluster: &mut Cluster, place: usize, commands: &str) -> String {
+pub(super) fn tell(cluster: &mut Cluster, place: usize, commands: &str) -> String {
     let client = cluster.client(place);
     let replies = cluster.ask(place, client, commands);
     cluster.wait(10);
@@ -65,7 +61,7 @@ fn client_that_loses_an_element_to_another_node_keeps_its_place_and_its_deadline
 }
 
 #[test]
-fn element_goes_to_the_next_client_if_the_woken_one_takes_another() {
+pub(crate) fn element_goes_to_the_next_client_if_the_woken_one_takes_another() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let gone = blocked(&mut cluster, follower, "BLPOP b 0");
     let first = blocked(&mut cluster, follower, "BLPOP a b 0");
@@ -103,7 +99,7 @@ fn each_kind_of_waiter_on_one_key_is_woken_by_its_own_kind() {
 }
 
 #[test]
-fn waiter_survives_a_snapshot_but_a_subscriber_is_closed() {
+pub(crate) fn waiter_survives_a_snapshot_but_a_subscriber_is_closed() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let worker = blocked(&mut cluster, follower, "BRPOP jobs 0");
     let subscriber = subscribed(&mut cluster, follower, "SUBSCRIBE news");
@@ -118,18 +114,6 @@ fn waiter_survives_a_snapshot_but_a_subscriber_is_closed() {
     subscribed(&mut cluster, follower, "SUBSCRIBE news");
     assert_eq!(tell(&mut cluster, leader, "PUBLISH news found"), ":1");
     cluster.assert_equal();
-}
-
-#[test]
-fn woken_reader_keeps_waiting_while_the_leader_does_not_answer_it() {
-    let (mut cluster, leader, follower) = Cluster::with_follower();
-    let reader = blocked(&mut cluster, follower, "XREAD BLOCK 0 STREAMS s $");
-    cluster.lose(|envelope| matches!(envelope.message, paxos::Message::ReadFrom { .. }));
-    tell(&mut cluster, leader, "XADD s 1 f v");
-    cluster.wait(2_500);
-    cluster.lose(|_| false);
-    cluster.wait(1_500);
-    assert_eq!(cluster.replies(follower, reader), "*1 *2 $s *1 *2 $1-0 *2 $f $v");
 }
 
 #[test]
@@ -197,55 +181,4 @@ fn publish_counts_the_subscribers_of_all_nodes_and_an_undone_script_publishes_no
     subscribed(&mut cluster, leader, "SUBSCRIBE news");
     cluster.wait(50);
     assert_eq!(tell(&mut cluster, follower, "PUBSUB NUMSUB news sport"), "*4 $news :1 $sport :0");
-}
-
-/// Workers and subscribers are at all nodes. One node after the other is cut off for a short time.
-#[test]
-fn no_job_and_no_message_is_lost_or_doubled_while_leaders_change() {
-    for seed in 0..10 {
-        let (mut cluster, mut random) = (Cluster::new(3), SmallRng::seed_from_u64(seed));
-        cluster.leader();
-        cluster.wait(200);
-        let subscribers = [0, 1, 2].map(|place| subscribed(&mut cluster, place, "SUBSCRIBE c"));
-        let workers = Vec::from_iter((0..6).map(|index| (index % 3, cluster.client(index % 3))));
-        let pushers = [0, 1, 2].map(|place| cluster.client(place));
-        let (mut pushed, mut taken) = (0, Vec::new());
-        for step in 0..3_200 {
-            match step % 300 {
-                _ if step >= 3_000 => cluster.heal(),
-                0 => cluster.cut_off(random.random_range(0..3)),
-                100 => cluster.heal(),
-                _ => {}
-            }
-            if step < 3_000 && random.random_ratio(1, 8) {
-                let (place, job) = (random.random_range(0..3), format!("job{pushed}"));
-                let commands = format!("RPUSH jobs {job}; PUBLISH c {job}");
-                cluster.send(place, pushers[place], &commands);
-                pushed += 1;
-            }
-            for &(place, worker) in &workers {
-                if !cluster.nodes[place].data.clients.get(worker).unwrap().has_pending() {
-                    let reply = cluster.replies(place, worker);
-                    assert!(!reply.starts_with('-'), "seed {seed}: {reply}");
-                    taken.extend(reply.strip_prefix("*2 $jobs $").map(str::to_owned));
-                    let timeout = ["0", "0.02"][random.random_range(0..2)];
-                    cluster.send(place, worker, &format!("BLPOP jobs {timeout}"));
-                }
-            }
-            cluster.step();
-        }
-        for (place, pusher) in pushers.into_iter().enumerate() {
-            assert!(!cluster.replies(place, pusher).contains('-'), "seed {seed}");
-        }
-        assert_eq!(
-            (taken.len(), BTreeSet::from_iter(&taken).len()),
-            (pushed, pushed),
-            "seed {seed}"
-        );
-        let messages = [0, 1, 2].map(|place| cluster.replies(place, subscribers[place]));
-        assert!(messages.iter().all(|own| *own == messages[0]), "seed {seed}");
-        let jobs = Vec::from_iter(messages[0].split(' ').filter(|word| word.starts_with("$job")));
-        assert_eq!((jobs.len(), BTreeSet::from_iter(&jobs).len()), (pushed, pushed), "seed {seed}");
-        cluster.assert_equal();
-    }
 }

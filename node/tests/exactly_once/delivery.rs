@@ -1,0 +1,133 @@
+//! Rare moments in which a waiter could lose its element, or a subscriber a message.
+
+use config::Behaviour;
+
+use super::cluster::Cluster;
+use super::waiting::{blocked, subscribed, tell};
+
+/// Longer than the lease of the numbers of subscribers.
+const LONG_PAUSE_MS: u64 = 31_000;
+
+/// Like [`Cluster::with_follower`], with other settings.
+fn with_follower(behaviour: Behaviour) -> (Cluster, usize, usize) {
+    let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
+    let leader = cluster.leader();
+    cluster.wait(200);
+    (cluster, leader, (leader + 1) % 3)
+}
+
+#[test]
+pub(crate) fn pop_in_a_batch_gets_its_element_after_its_timeout() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let worker = blocked(&mut cluster, follower, "BLPOP jobs 0.3");
+    cluster.lose_forwards();
+    tell(&mut cluster, leader, "RPUSH jobs a");
+    cluster.wait(400);
+    cluster.lose(|_| false);
+    cluster.wait(3_000);
+    assert_eq!(tell(&mut cluster, leader, "LLEN jobs"), ":0");
+    assert_eq!(cluster.replies(follower, worker), "*2 $jobs $a", "the element is lost");
+}
+
+#[test]
+pub(crate) fn pop_that_finds_nothing_in_the_log_sleeps_again() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let worker = blocked(&mut cluster, follower, "BLPOP jobs 0");
+    cluster.lose_forwards();
+    tell(&mut cluster, leader, "RPUSH jobs a");
+    cluster.wait(100);
+    assert_eq!(tell(&mut cluster, leader, "LPOP jobs"), "$a");
+    cluster.lose(|_| false);
+    cluster.wait(3_000);
+    assert_eq!(cluster.replies(follower, worker), "", "the pop has no timeout");
+    tell(&mut cluster, leader, "RPUSH jobs b");
+    cluster.wait(100);
+    assert_eq!(cluster.replies(follower, worker), "*2 $jobs $b");
+}
+
+#[test]
+pub(crate) fn woken_reader_keeps_waiting_while_the_leader_does_not_answer_it() {
+    let behaviour = Behaviour { hold_ms: 1_000, ..Behaviour::default() };
+    let (mut cluster, leader, follower) = with_follower(behaviour);
+    let reader = blocked(&mut cluster, follower, "XREAD BLOCK 0 STREAMS s $");
+    cluster.lose(|envelope| matches!(envelope.message, paxos::Message::ReadFrom { .. }));
+    tell(&mut cluster, leader, "XADD s 1 f v");
+    cluster.wait(2_500);
+    cluster.lose(|_| false);
+    cluster.wait(1_500);
+    assert_eq!(cluster.replies(follower, reader), "*1 *2 $s *1 *2 $1-0 *2 $f $v");
+}
+
+#[test]
+fn waiter_stays_at_a_node_that_has_just_begun_to_serve() {
+    let mut cluster = Cluster::new(1);
+    cluster.stand_still(60_000);
+    let worker = cluster.client(0);
+    cluster.send(0, worker, "BLPOP jobs 0");
+    cluster.leader();
+    cluster.wait(100);
+    assert_eq!(cluster.replies(0, worker), "");
+    assert!(cluster.nodes[0].data.is_blocked(worker));
+}
+
+#[test]
+pub(crate) fn subscription_is_confirmed_when_publish_counts_it() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let subscriber = cluster.client(follower);
+    cluster.lose_forwards();
+    cluster.send(follower, subscriber, "SUBSCRIBE news");
+    cluster.wait(100);
+    assert_eq!(tell(&mut cluster, leader, "PUBLISH news missed"), ":0");
+    assert_eq!(cluster.replies(follower, subscriber), "", "a subscriber has missed a message");
+    cluster.lose(|_| false);
+    cluster.wait(3_000);
+    assert_eq!(tell(&mut cluster, leader, "PUBLISH news 1"), ":1");
+    assert_eq!(
+        cluster.replies(follower, subscriber),
+        "*3 $subscribe $news :1 *3 $message $news $1"
+    );
+}
+
+#[test]
+pub(crate) fn numbers_of_subscribers_are_true_after_a_lost_update() {
+    const SKIPPED: u64 = 20;
+    let behaviour = Behaviour { skip_slots: vec![SKIPPED], ..Behaviour::default() };
+    let (mut cluster, leader, follower) = with_follower(behaviour);
+    subscribed(&mut cluster, follower, "SUBSCRIBE sport");
+    let leaving = subscribed(&mut cluster, follower, "SUBSCRIBE news");
+    for _ in cluster.nodes[follower].first_unapplied().0..SKIPPED {
+        tell(&mut cluster, follower, "INCR filler");
+    }
+    assert_eq!(cluster.nodes[follower].first_unapplied().0, SKIPPED);
+    cluster.nodes[follower].data.close(leaving);
+    cluster.wait(500);
+    assert_eq!(tell(&mut cluster, leader, "PUBLISH news 1"), ":0", "it counts a closed subscriber");
+}
+
+#[test]
+pub(crate) fn subscriber_of_a_paused_node_is_closed_when_its_lease_has_ended() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let subscriber = subscribed(&mut cluster, follower, "SUBSCRIBE news");
+    cluster.held.insert(follower);
+    cluster.wait(LONG_PAUSE_MS);
+    assert_eq!(tell(&mut cluster, leader, "PUBLISH news missed"), ":0");
+    cluster.held.clear();
+    cluster.wait(1_000);
+    assert!(cluster.is_closing(follower, subscriber), "a connected subscriber has a gap");
+}
+
+#[test]
+pub(crate) fn subscriber_of_a_paused_node_gets_no_message_after_a_gap() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let subscriber = subscribed(&mut cluster, follower, "SUBSCRIBE news");
+    cluster.held.insert(follower);
+    assert_eq!(tell(&mut cluster, leader, "PUBLISH news 1"), ":1");
+    cluster.wait(LONG_PAUSE_MS);
+    assert_eq!(tell(&mut cluster, leader, "PUBLISH news 2"), ":0");
+    subscribed(&mut cluster, leader, "SUBSCRIBE news");
+    assert_eq!(tell(&mut cluster, leader, "PUBLISH news 3"), ":1");
+    cluster.held.clear();
+    cluster.wait(1_000);
+    assert_eq!(cluster.replies(follower, subscriber), "*3 $message $news $1");
+    assert!(cluster.is_closing(follower, subscriber));
+}
