@@ -12,7 +12,7 @@ use super::SECOND;
 use super::simulation::{Event, Simulation};
 
 /// Maximum time from the last fault until everything works again.
-const CALM_US_MAX: u64 = 20 * SECOND;
+pub(super) const CALM_US_MAX: u64 = 20 * SECOND;
 /// Time for which a quiet cluster is watched. Its leader must not be replaced in this time.
 const WATCH_US: u64 = SECOND;
 /// Time for several heartbeats. After this time every node knows the state of the others.
@@ -26,6 +26,7 @@ impl Simulation {
         self.expect("the nodes have not caught up", |simulation| simulation.is_level());
         self.calm_us = self.time_us.saturating_sub(self.plan.faults_us);
         self.expect("some requests have no reply", |simulation| simulation.is_settled());
+        self.judge_actors();
         self.stand_trial();
         self.read_everything();
         self.expect("not all keys expired", |simulation| {
@@ -37,6 +38,7 @@ impl Simulation {
     fn calm_down(&mut self) {
         self.trace(|| "---- calm".to_owned());
         self.calm = true;
+        self.end_rounds();
         self.cut.clear();
         // When the quiet phase begins, all links are created again. Frames on the old links are
         // lost.

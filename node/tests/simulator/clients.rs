@@ -206,7 +206,7 @@ impl Clients {
             };
             self.check_order(index, &asked.what, &reply);
             self.check_counter(index, &asked.what, &reply);
-            self.check_patience(index, time_us, &reply);
+            self.check_patience(self.all[index].asked_us, time_us, &reply);
             if let Some(to) = self.answered(index, time_us, &asked, &reply) {
                 turn = Some(to.or(turn.flatten()));
             }
@@ -243,7 +243,9 @@ impl Clients {
             }
             None => {}
         }
-        client.was_refused &= !client.asked.is_empty();
+        // The node reads the commands behind a transaction with `SELECT` only after its reply.
+        let pauses = matches!(what, What::Varied { request, .. } if request.selects());
+        client.was_refused &= !client.asked.is_empty() && !pauses;
     }
 
     /// The commands of one connection are executed in order, even if they were sent together. So a
@@ -269,18 +271,18 @@ impl Clients {
     }
 
     /// A change of leader is no reason for an error: only the end of the waiting time is one.
-    fn check_patience(&mut self, index: usize, time_us: u64, reply: &Reply) {
+    pub fn check_patience(&mut self, asked_us: u64, time_us: u64, reply: &Reply) {
         let Reply::Error(text) = reply else { return };
-        let gives_up = matches!(reply.error_word(), Some("CLUSTERDOWN" | "TRYAGAIN"));
-        if gives_up && !text.contains("was removed") && !self.has_waited(index, time_us, 0) {
+        let gives_up = matches!(reply.error_word(), Some("CLUSTERDOWN" | "TRYAGAIN" | "UNBLOCKED"));
+        if gives_up && !text.contains("was removed") && !self.has_waited(asked_us, time_us, 0) {
             self.violation = Some(format!("a request was refused before its waiting time: {text}"));
         }
     }
 
-    /// Whether the last requests of a client have waited for `hold_ms`, and for at least
+    /// Whether requests that were sent at `asked_us` have waited for `hold_ms`, and for at least
     /// `least_us`, by the fastest clock that a node can have.
-    pub fn has_waited(&self, index: usize, time_us: u64, least_us: u64) -> bool {
-        let waited_us = time_us - self.all[index].asked_us;
+    pub fn has_waited(&self, asked_us: u64, time_us: u64, least_us: u64) -> bool {
+        let waited_us = time_us - asked_us;
         waited_us * (101 + DRIFT_PERCENT) / 100 >= self.hold_us.max(least_us)
     }
 

@@ -1,5 +1,7 @@
 //! The list of rare events that the simulator must reach, such as a power failure during a write.
 
+use std::ops::RangeInclusive;
+
 use node::wire::{Refusal, RefusalCode};
 use paxos::Note;
 
@@ -74,6 +76,20 @@ rare! {
     OnceAgain: "a `ONCE` command was retried",
     EncodedDone: "a checked command on another type than a string was executed",
     VariedDone: "a random command of any type, or a script, was executed",
+    WokenBlpop: "a push woke a `BLPOP`",
+    WokenBlmove: "a push woke a `BLMOVE`",
+    WokenBzpopmin: "a push woke a `BZPOPMIN`",
+    WokenXreadgroup: "a push woke an `XREADGROUP`",
+    WokenFromOtherNode: "a push woke a waiter at another node",
+    LostRace: "a waiter lost an element to a waiter at another node",
+    SleptAgain: "a woken pop got nothing, and slept again",
+    PopTimedOut: "a blocked pop timed out",
+    WaiterSurvivedElection: "a waiter slept through an election, and then got an element",
+    WaiterSurvivedSnapshot: "a waiter slept through a snapshot install, and then got an element",
+    ChannelMessage: "a subscriber of a channel got a message",
+    PatternMessage: "a subscriber of a pattern got a message",
+    SubscriberSurvivedElection: "a subscriber stayed through an election, and then got a message",
+    SubscriberClosedForSnapshot: "a subscriber was closed because its node got a snapshot",
     MemberAdded: "a new learner was requested",
     LearnerPromoted: "the promotion of a learner was requested",
     MembersSwapped: "the replacement of members was requested",
@@ -111,6 +127,9 @@ pub type Coverage = Counters<Rare>;
 /// Events that this simulator reaches only once in thousands of runs. So the simulator of the
 /// protocol must reach them instead.
 pub const LEFT_TO_PROTOCOL: &[Rare] = &[Rare::StaleTally];
+
+/// The events of blocked clients and subscribers. Even a quick run must reach them.
+pub const OF_ACTORS: RangeInclusive<Rare> = Rare::WokenBlpop..=Rare::SubscriberClosedForSnapshot;
 
 impl Coverage {
     pub fn refused(&mut self, refusal: &Refusal) {

@@ -1,5 +1,7 @@
 //! How the processes of a machine start, refuse to start, and end.
 
+use std::collections::BTreeSet;
+
 use node::peers::Remembered;
 use paxos::NodeId;
 
@@ -121,7 +123,7 @@ impl Simulation {
     pub(super) fn ended(&mut self, node: NodeId, connections: Vec<Connection>, back_in_us: u64) {
         self.checker.ended(node);
         self.wake(node);
-        for connection in connections {
+        for connection in BTreeSet::from_iter(connections.into_iter().chain(self.actors_at(node))) {
             self.reach_client(connection, Event::Closed { connection });
         }
         self.after(back_in_us, Event::Start { node });

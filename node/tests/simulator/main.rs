@@ -8,6 +8,7 @@
 
 #![allow(unreachable_pub, reason = "modules of a test target, not of a library")]
 
+mod actors;
 mod asking;
 mod broken;
 mod calm;
@@ -39,10 +40,11 @@ mod turns;
 use std::sync::Mutex;
 
 use broken::{Broken, SEEDS_MAX};
-use coverage::{LEFT_TO_PROTOCOL, Rare};
+use coverage::{LEFT_TO_PROTOCOL, OF_ACTORS, Rare};
 use plan::TRAITS;
+use rare::Event;
 use seeds::{Less, Simulator, check, describe, shrink};
-use simulation::{Run, missing_commands, run};
+use simulation::{Outcome, Run, missing_commands, run};
 
 /// The same allocator as in `paxos-node`.
 #[global_allocator]
@@ -92,6 +94,25 @@ fn every_command_has_an_effect_in_a_quick_run() {
     while !missing.is_empty() {
         let seed = seeds.next().unwrap_or_else(|| panic!("these had no effect: {missing:?}"));
         missing = &missing & &missing_commands(seed);
+    }
+}
+
+/// Returns short runs with blocked clients, subscribers and many snapshots, each with its seed.
+fn runs_with_actors() -> impl Iterator<Item = (u64, Outcome)> {
+    let less = Less::parse("without=trial").expect("it is valid");
+    let seeds = (0..).filter(|seed| plan::favours_snapshots(*seed)).take(SEEDS_MAX as usize);
+    seeds.map(move |seed| (seed, run(Run { seed, less: less.clone(), ..Run::default() })))
+}
+
+/// A few seeds are enough to reach all events of blocked clients and subscribers.
+#[test]
+fn waiters_and_subscribers_have_an_effect() {
+    let mut runs = runs_with_actors();
+    let mut missing = Vec::from_iter(Rare::ALL.iter().filter(|rare| OF_ACTORS.contains(rare)));
+    while !missing.is_empty() {
+        let (seed, life) = runs.next().unwrap_or_else(|| panic!("never happened: {missing:?}"));
+        assert_eq!(life.violation, None, "seed {seed}");
+        missing.retain(|rare| life.coverage.of(**rare) == 0);
     }
 }
 
@@ -174,6 +195,32 @@ fn every_mutant_of_forwarding_is_detected() {
         let found = std::iter::once(known)
             .chain(0..SEEDS_MAX)
             .find_map(|seed| Some((seed, run(Run { seed, ..Run::default() }).violation?)));
+        node::break_rules(&[]);
+        let (seed, text) = found.unwrap_or_else(|| panic!("{rule:?} is not found"));
+        let (name, text) = (format!("{rule:?} (whole node)"), text.chars().take(110));
+        eprintln!("mutant: {name:36} seed {seed}: {}", String::from_iter(text));
+    }
+}
+
+/// Breaks rules of blocked clients and subscribers. The simulator must detect the expected harm. Many
+/// seeds show each harm. `broken_rules.rs` has a scenario for each of these rules, and for rarer ones.
+#[cfg(feature = "mutants")]
+#[test]
+fn mutants_of_waiters_and_subscribers_are_detected() {
+    use node::Rule::*;
+    for (rule, harm) in [
+        (OnlySleepersTimeOut, "an element was lost"),
+        (PopWithoutElementSleepsAgain, "a pop timed out too early"),
+        (KeysAreCheckedAfterSnapshot, "sleeps beside a filled queue"),
+        (LeftElementWakesNextWaiter, "sleeps beside a filled queue"),
+        (SubscriptionBeginsAtApply, "subscriber"),
+        (SnapshotClosesSubscribers, "a gap"),
+    ] {
+        node::break_rules(&[rule]);
+        let found = runs_with_actors().find_map(|(seed, life)| {
+            let text = life.violation?;
+            check(&text).contains(harm).then_some((seed, text))
+        });
         node::break_rules(&[]);
         let (seed, text) = found.unwrap_or_else(|| panic!("{rule:?} is not found"));
         let (name, text) = (format!("{rule:?} (whole node)"), text.chars().take(110));

@@ -68,6 +68,8 @@ pub struct Plan {
     pub roaming: bool,
     /// If set, the clients use all types and scripts. The number selects the encodings of the keys.
     pub types: Option<u64>,
+    /// Whether blocked clients and subscribers take part (`actors.rs`).
+    pub has_actors: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,7 +163,7 @@ pub const CHUNK_BYTES: usize = 256 << 10;
 
 /// Properties of a run, such as lost messages or clock drift. When a failing run is shortened, each
 /// of them is switched off if the run still fails without it.
-pub const TRAITS: [&str; 15] = [
+pub const TRAITS: [&str; 16] = [
     "loss",
     "changes",
     "duplicates",
@@ -176,6 +178,7 @@ pub const TRAITS: [&str; 15] = [
     "pipeline",
     "roaming",
     "types",
+    "actors",
     "trial",
 ];
 
@@ -197,10 +200,26 @@ impl Plan {
                 "pipeline" => self.pipeline = 1,
                 "roaming" => self.roaming = false,
                 "types" => self.types = None,
+                "actors" => self.has_actors = false,
                 _kind_of_fault => {}
             }
         }
         self.clients = less.clients.unwrap_or(self.clients);
+    }
+
+    /// Changes the plan so that running nodes often fall behind, and get a snapshot while they have
+    /// waiters and subscribers. Other runs do this rarely, because a restart ends all connections.
+    pub fn favour_snapshots(&mut self) {
+        self.nodes = self.nodes.max(3);
+        self.faults = vec![Fault::Isolate, Fault::OneWay, Fault::HealLinks, Fault::HealLinks];
+        self.fault_every_us = 500 * MS;
+        self.faults_us = 5 * SECOND;
+        self.behaviour.snapshot_every_bytes = 4 << 10;
+        self.behaviour.redirect = false;
+        self.file_us = (50, 5_000);
+        self.bulk_bytes_per_s = 0;
+        self.value_bytes = 1_000;
+        self.think_us = 40 * MS;
     }
 
     pub fn draw(chance: &mut Chance) -> Plan {
@@ -246,6 +265,7 @@ impl Plan {
             value_bytes: *chance.pick(&[0, 0, 0, 100, 100, 1_000, 1_000, 1_000, 60_000]),
             roaming: !chance.one_in(4),
             types: None,
+            has_actors: false,
         };
         if chance.one_in(4) {
             plan.bulk_bytes_per_s = *chance.pick(&[10_000, 40_000, 160_000]);
@@ -278,6 +298,16 @@ impl Plan {
 /// Returns [`Plan::types`] for a seed. The other runs use only strings, because they are faster.
 pub fn types_of(seed: u64) -> Option<u64> {
     (seed % 3 == 2).then_some(seed / 3)
+}
+
+/// Returns [`Plan::has_actors`] for a seed.
+pub fn has_actors(seed: u64) -> bool {
+    matches!(seed % 5, 1 | 2)
+}
+
+/// Whether a seed uses [`Plan::favour_snapshots`]. All these seeds have actors.
+pub fn favours_snapshots(seed: u64) -> bool {
+    seed % 15 == 7
 }
 
 /// Chooses about half of the fault kinds at random. The result contains frequent kinds several

@@ -58,7 +58,7 @@ impl Simulation {
         self.after(patience_us, Event::Impatient { client, replies });
     }
 
-    fn new_connection(&mut self) -> Connection {
+    pub(super) fn new_connection(&mut self) -> Connection {
         self.connections += 1;
         Connection(self.connections)
     }
@@ -75,7 +75,9 @@ impl Simulation {
     }
 
     pub(super) fn reply(&mut self, connection: Connection, bytes: &[u8]) {
-        let Some(client) = self.client_of(connection) else { return };
+        let Some(client) = self.client_of(connection) else {
+            return self.actor_receives(connection, bytes);
+        };
         self.trace(|| format!("client {client} < {}", bytes.escape_ascii()));
         let leader = self.leaders().into_iter().map(|(_, ballot)| ballot).max();
         self.clients.note_leader(self.time_us, leader, self.strikes.len());
@@ -87,6 +89,7 @@ impl Simulation {
     }
 
     pub(super) fn closed(&mut self, connection: Connection) {
+        self.disconnect_actor(connection);
         if let Some(client) = self.client_of(connection) {
             self.lose(client);
             self.turn_to(client, None);
@@ -96,10 +99,13 @@ impl Simulation {
     /// No write in doubt: a running node closes a connection only after the waiting time, or when
     /// it has installed a snapshot.
     pub(super) fn check_closing(&mut self, connection: Connection, has_installed: bool) {
-        let Some(client) = self.client_of(connection) else { return };
+        let Some(client) = self.client_of(connection) else {
+            return self.check_closed_actor(connection);
+        };
+        let asked_us = self.clients.all[client].asked_us;
         if has_installed {
             self.coverage.count(Rare::ClosedForSnapshot);
-        } else if !self.clients.has_waited(client, self.time_us, 10 * SECOND) {
+        } else if !self.clients.has_waited(asked_us, self.time_us, 10 * SECOND) {
             self.checker.fail(format!("client {client} is left in doubt before its waiting time"));
         }
     }

@@ -13,13 +13,14 @@ use proof::encodings;
 use proof::history::{self, Action, History};
 
 use super::MS;
+use super::actors::Actors;
 use super::broken::Broken;
 use super::chance::Chance;
 use super::checker::Checker;
 use super::clients::Clients;
 use super::coverage::{Coverage, Rare};
 use super::machine::{Connection, Machine, Process};
-use super::plan::{Plan, types_of};
+use super::plan::{Plan, favours_snapshots, has_actors, types_of};
 use super::seeds::{Less, Life, Strike, panic_of};
 use super::setup::{configuration, formatted};
 use super::turns::describe;
@@ -99,6 +100,14 @@ pub enum Event {
         client: usize,
         replies: u64,
     },
+    /// Begins a round of blocked clients and subscribers.
+    Round,
+    ActorSends {
+        connection: Connection,
+    },
+    ActorLeaves {
+        connection: Connection,
+    },
     /// A signal tells the process to stop.
     Stop {
         node: NodeId,
@@ -153,6 +162,7 @@ pub struct Simulation {
     pub(super) chance: Chance,
     pub(super) machines: BTreeMap<NodeId, Machine>,
     pub(super) clients: Clients,
+    pub(super) actors: Actors,
     pub(super) checker: Checker,
     pub(super) coverage: Coverage,
     pub(super) time_us: u64,
@@ -252,6 +262,10 @@ impl Simulation {
             plan.chunk_bytes = 1_000;
         }
         plan.types = types_of(run.seed);
+        plan.has_actors = has_actors(run.seed) && run.broken.is_none();
+        if plan.has_actors && favours_snapshots(run.seed) {
+            plan.favour_snapshots();
+        }
         plan.leave_out(&run.less);
         // The simulation of these three defects can handle only one open request of each client. So
         // clients must wait for each reply, and must not send pipelines.
@@ -272,6 +286,7 @@ impl Simulation {
         Simulation {
             seed: run.seed,
             clients: Clients::new(&plan, run.broken),
+            actors: Actors::default(),
             checker: Checker::new(configuration.clone()),
             plan,
             broken: run.broken,
@@ -317,6 +332,9 @@ impl Simulation {
         }
         for client in 0..self.clients.all.len() {
             self.after(0, Event::Act { client });
+        }
+        if self.plan.has_actors {
+            self.after(0, Event::Round);
         }
         self.after(self.plan.fault_every_us, Event::Fault);
         if self.plan.change_every_us > 0 {
@@ -469,6 +487,9 @@ impl Simulation {
             Event::Closed { connection } => self.closed(connection),
             Event::Act { client } => self.act(client),
             Event::Impatient { client, replies } => self.impatient(client, replies),
+            Event::Round => self.begin_round(),
+            Event::ActorSends { connection } => self.actor_sends(connection),
+            Event::ActorLeaves { connection } => self.actor_leaves(connection),
             Event::Stop { node, .. } => self.at(node, |process, now| process.leave(now)),
             Event::Fault => self.fault(),
             Event::Constrain { hub } => self.constrained(hub),

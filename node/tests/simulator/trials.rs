@@ -141,7 +141,7 @@ impl Simulation {
         self.end(trial);
     }
 
-    fn pass(&mut self, us: u64) {
+    pub(super) fn pass(&mut self, us: u64) {
         let end_us = self.time_us + us;
         self.run_while(|simulation| simulation.time_us < end_us);
     }

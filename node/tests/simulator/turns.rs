@@ -123,6 +123,7 @@ impl Simulation {
         self.coverage.add(Rare::RoundRead, turned.counts.reads_served);
         self.coverage.add(Rare::LeaseRefused, turned.reads_without_lease);
         self.coverage.add(Rare::FollowerRead, turned.counts.reads_followed);
+        self.watch_actors(node, turned.has_installed);
         for (connection, bytes) in turned.replies {
             if !self.muted.remove(&connection) {
                 self.reach_client(connection, Event::Reply { connection, bytes });
@@ -148,10 +149,9 @@ impl Simulation {
         for note in &turned.notes {
             self.coverage.note(note);
             self.trace(|| format!("{node} {note:?}"));
-            if let paxos::Note::Elected { .. } = note
-                && self.leaders().len() > 1
-            {
-                self.coverage.count(Rare::TwoLeaders);
+            if let paxos::Note::Elected { .. } = note {
+                self.coverage.add(Rare::TwoLeaders, u64::from(self.leaders().len() > 1));
+                self.note_election();
             }
         }
         let is_over = |note: &paxos::Note| {

@@ -41,7 +41,6 @@ impl Process {
 
     /// Handles bytes from a client. The first bytes open its connection.
     pub fn request(&mut self, now: Now, connection: Connection, bytes: &[u8]) {
-        self.data_is_woken = true;
         let node = &mut self.node;
         let client = self.clients.entry(connection).or_insert_with(|| {
             let state = |id| {
@@ -53,13 +52,22 @@ impl Process {
             Client { session, parser: RequestParser::default(), unread: BytesMut::new() }
         });
         client.unread.extend_from_slice(bytes);
+        self.read_requests(now, connection);
+    }
+
+    /// Passes on the received requests of a connection. Like a real node, it reads no request behind a
+    /// blocked one.
+    fn read_requests(&mut self, now: Now, connection: Connection) {
+        let Some(client) = self.clients.get_mut(&connection) else { return };
+        let node = &mut self.node;
         let unread = client.unread.split().freeze();
         let limits = RequestLimits::authenticated(1 << 20);
         let mut consumed = 0;
-        loop {
+        while node.data.clients.has_room(client.session) {
             let parsed = client.parser.parse(&unread[consumed..], &limits);
             let Some(request) = parsed.expect("our clients speak RESP") else { break };
             consumed += request.consumed;
+            self.data_is_woken = true;
             let is_read = request.command.name() == b"GET";
             let ballot = node.replica.reads_under().filter(|_| is_read);
             self.reads_without_lease +=
@@ -74,11 +82,16 @@ impl Process {
         self.clients.contains_key(&connection)
     }
 
+    pub fn is_blocked(&self, connection: Connection) -> bool {
+        self.clients.get(&connection).is_some_and(|it| self.node.data.is_blocked(it.session))
+    }
+
     /// The client has closed its connection.
     pub fn hang_up(&mut self, connection: Connection) {
         if let Some(client) = self.clients.remove(&connection) {
             self.sessions.remove(&client.session);
             self.node.data.close(client.session);
+            self.data_is_woken = true;
         }
     }
 
@@ -144,7 +157,7 @@ impl Process {
         turned.is_urgent = data.to_consensus.is_urgent();
         turned.counts = std::mem::take(&mut data.counts);
         turned.reads_without_lease = std::mem::take(&mut self.reads_without_lease);
-        effects.dirty.into_iter().for_each(|session| self.write_out(session, &mut turned));
+        effects.dirty.into_iter().for_each(|session| self.write_out(now, session, &mut turned));
         turned
     }
 
@@ -218,7 +231,7 @@ impl Process {
         }
     }
 
-    fn write_out(&mut self, id: ClientId, turned: &mut DataTurned) {
+    fn write_out(&mut self, now: Now, id: ClientId, turned: &mut DataTurned) {
         let Some(connection) = self.sessions.get(&id).copied() else { return };
         let Some(session) = self.node.data.clients.get_mut(id) else { return };
         let closing = session.is_closing();
@@ -229,6 +242,7 @@ impl Process {
             self.hang_up(connection);
             turned.closed.push(connection);
         }
+        self.read_requests(now, connection);
     }
 
     // ---- disk work ----------------------------------------------------------------------------

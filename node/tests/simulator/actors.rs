@@ -1,0 +1,246 @@
+//! Blocked clients and subscribers. [`proof::delivery`] draws their requests and checks their replies.
+//! This module connects them to the simulated nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::BytesMut;
+use paxos::NodeId;
+use proof::delivery::{Actor, Effect, Finding, Record};
+use proof::resp::{self, Reply};
+use store::Reading;
+use store::resp::Protocol;
+
+use super::MS;
+use super::calm::CALM_US_MAX;
+use super::coverage::Rare;
+use super::machine::Connection;
+use super::simulation::{Event, Simulation};
+
+const ROUND_INTERVAL_US: u64 = 120 * MS;
+const CHECK_INTERVAL_US: u64 = 200 * MS;
+/// Longer than the way of a request, so that the end of a connection does not overtake it.
+const HANG_UP_US: u64 = 500;
+
+#[derive(Default)]
+pub struct Actors {
+    record: Record,
+    connected: BTreeMap<Connection, Connected>,
+}
+
+struct Connected {
+    actor: Actor,
+    node: NodeId,
+    nonce: u64,
+    unread: BytesMut,
+    asked_us: u64,
+    sleep: Sleep,
+    /// Whether its node has dropped or replaced its store since the actor has connected.
+    has_met_snapshot: bool,
+    /// The events to count if the actor gets an element or a message after them.
+    survived: BTreeSet<Rare>,
+}
+
+/// The state of an actor's request at its node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sleep {
+    NotYet,
+    Asleep,
+    Woken,
+}
+
+impl Simulation {
+    pub(super) fn begin_round(&mut self) {
+        if self.calm {
+            return;
+        }
+        for actor in self.actors.record.begin_round(&mut |end| self.chance.below(end)) {
+            let node = *self.chance.pick(&self.ids());
+            self.connect(actor, node);
+        }
+        self.after(ROUND_INTERVAL_US, Event::Round);
+    }
+
+    fn connect(&mut self, actor: Actor, node: NodeId) {
+        let Some(nonce) = self.machines[&node].nonce() else { return };
+        let connection = self.new_connection();
+        self.after(actor.think_ms * MS, Event::ActorSends { connection });
+        self.after(actor.stay_ms * MS, Event::ActorLeaves { connection });
+        let connected = Connected {
+            actor,
+            node,
+            nonce,
+            unread: BytesMut::new(),
+            asked_us: self.time_us,
+            sleep: Sleep::NotYet,
+            has_met_snapshot: false,
+            survived: BTreeSet::new(),
+        };
+        self.actors.connected.insert(connection, connected);
+    }
+
+    pub(super) fn actor_sends(&mut self, connection: Connection) {
+        let Actors { record, connected } = &mut self.actors;
+        let Some(own) = connected.get_mut(&connection) else { return };
+        let (node, nonce) = (own.node, own.nonce);
+        let Some(commands) = own.actor.send(record, node.0 as usize, self.time_us * 1_000) else {
+            return self.disconnect_actor(connection);
+        };
+        own.asked_us = self.time_us;
+        own.sleep = Sleep::NotYet;
+        let mut out = BytesMut::new();
+        commands.iter().for_each(|command| resp::encode(&mut out, command));
+        self.trace(|| format!("actor {} > {node} {commands:?}", connection.0));
+        let delay_us = self.chance.between(20, 400);
+        self.after(delay_us, Event::Request { node, nonce, connection, bytes: out.freeze() });
+    }
+
+    pub(super) fn actor_receives(&mut self, connection: Connection, bytes: &[u8]) {
+        let Actors { record, connected } = &mut self.actors;
+        let Some(own) = connected.get_mut(&connection) else { return };
+        own.unread.extend_from_slice(bytes);
+        while let Some(reply) = resp::take(&mut own.unread).expect("a node speaks RESP") {
+            self.clients.check_patience(own.asked_us, self.time_us, &reply);
+            own.actor.receive(record, self.time_us * 1_000, &reply);
+            let survived = std::mem::take(&mut own.survived);
+            if matches!(reply, Reply::Array(_) | Reply::Bulk(_)) {
+                survived.into_iter().for_each(|rare| self.coverage.count(rare));
+            }
+        }
+        if !own.actor.waits() {
+            let delay_us = own.actor.think_ms * MS;
+            self.after(delay_us, Event::ActorSends { connection });
+        }
+        self.trace(|| format!("actor {} < {}", connection.0, bytes.escape_ascii()));
+    }
+
+    pub(super) fn actor_leaves(&mut self, connection: Connection) {
+        let Actors { record, connected } = &self.actors;
+        if connected.get(&connection).is_some_and(|own| own.actor.may_leave(record)) {
+            self.disconnect_actor(connection);
+        }
+    }
+
+    pub(super) fn disconnect_actor(&mut self, connection: Connection) {
+        let Some(mut own) = self.actors.connected.remove(&connection) else { return };
+        own.actor.close(&mut self.actors.record, self.time_us * 1_000);
+        self.trace(|| format!("actor {} is disconnected", connection.0));
+        self.after(HANG_UP_US, Event::HangUp { node: own.node, nonce: own.nonce, connection });
+    }
+
+    /// Returns the connections of the actors at a node, also those that the node has not seen yet.
+    pub(super) fn actors_at(&self, node: NodeId) -> Vec<Connection> {
+        let here = self.actors.connected.iter().filter(|(_, own)| own.node == node);
+        here.map(|(connection, _)| *connection).collect()
+    }
+
+    /// A change of leader is no reason to close a waiter or a subscriber. Only a snapshot, the removal of
+    /// the node, and the end of the waiting time are.
+    pub(super) fn check_closed_actor(&mut self, connection: Connection) {
+        let Some(own) = self.actors.connected.get(&connection) else { return };
+        if own.has_met_snapshot {
+            let is_subscribed = own.actor.is_subscribed(&self.actors.record);
+            self.coverage.add(Rare::SubscriberClosedForSnapshot, is_subscribed.into());
+        } else if self.checker.configuration().contains(own.node)
+            && !self.clients.has_waited(own.asked_us, self.time_us, 0)
+        {
+            self.checker.fail(format!("actor {} is closed before its waiting time", connection.0));
+        }
+    }
+
+    /// Call this after each iteration of a data thread.
+    pub(super) fn watch_actors(&mut self, node: NodeId, has_installed: bool) {
+        let Some(process) = &self.machines[&node].process else { return };
+        let has_dropped_store = process.node.data.to_consensus.report.has_dropped_store;
+        for (connection, own) in self.actors.connected.iter_mut().filter(|it| it.1.node == node) {
+            own.has_met_snapshot |= has_installed || has_dropped_store;
+            if has_installed && own.sleep == Sleep::Asleep {
+                own.survived.insert(Rare::WaiterSurvivedSnapshot);
+            }
+            let is_blocked = process.is_blocked(*connection);
+            self.coverage.add(Rare::SleptAgain, (is_blocked && own.sleep == Sleep::Woken).into());
+            own.sleep = match (is_blocked, own.sleep) {
+                (true, _) => Sleep::Asleep,
+                (false, Sleep::NotYet) => Sleep::NotYet,
+                (false, _) => Sleep::Woken,
+            };
+        }
+    }
+
+    pub(super) fn note_election(&mut self) {
+        let Actors { record, connected } = &mut self.actors;
+        for own in connected.values_mut() {
+            if own.sleep == Sleep::Asleep {
+                own.survived.insert(Rare::WaiterSurvivedElection);
+            } else if own.actor.is_subscribed(record) {
+                own.survived.insert(Rare::SubscriberSurvivedElection);
+            }
+        }
+    }
+
+    pub(super) fn end_rounds(&mut self) {
+        self.actors.record.end();
+    }
+
+    /// Checks the actors in a quiet cluster, and disconnects them.
+    pub(super) fn judge_actors(&mut self) {
+        if !self.plan.has_actors || self.is_broken() {
+            return;
+        }
+        self.expect_deliveries();
+        if let Some((leader, _)) = self.leaders().first().copied() {
+            self.connect(self.actors.record.last_producer(), leader);
+        }
+        self.expect_deliveries();
+        for connection in Vec::from_iter(self.actors.connected.keys().copied()) {
+            self.disconnect_actor(connection);
+        }
+        for (effect, count) in self.actors.record.effects() {
+            self.coverage.add(rare_of(effect), count);
+        }
+        self.pass(2 * HANG_UP_US);
+    }
+
+    /// Runs the simulation until no reply and no message is overdue.
+    fn expect_deliveries(&mut self) {
+        let end_us = self.time_us + CALM_US_MAX;
+        while !self.is_broken() {
+            self.pass(CHECK_INTERVAL_US);
+            let replies = self.read_queues();
+            self.actors.record.note_left(&replies);
+            match self.actors.record.check() {
+                Ok(()) => return,
+                Err(Finding::Overdue(_)) if self.time_us < end_us => {}
+                Err(finding) => self.checker.fail(finding.to_string()),
+            }
+        }
+    }
+
+    /// Reads the queues in the newest store. A request of a client could hide a missed wake-up.
+    fn read_queues(&self) -> Vec<Reply> {
+        let halves = self.up().map(|(_, process)| &process.node.data);
+        let store = &halves.max_by_key(|data| data.first_unapplied()).expect("a node runs").store;
+        let mut replies = Vec::new();
+        for command in self.actors.record.reads() {
+            let words = Vec::from_iter(command.iter().map(|word| &word[..]));
+            let reading = Reading { clock_ms: store.time_ms(), seed: 0 };
+            let reply = store.read(reading, &words).expect("no queue expires");
+            let parsed = resp::take(&mut BytesMut::from(&reply.to_bytes(Protocol::Resp2)[..]));
+            replies.extend(parsed.expect("the store speaks RESP"));
+        }
+        replies
+    }
+}
+
+fn rare_of(effect: Effect) -> Rare {
+    match effect {
+        Effect::WokenBlpop => Rare::WokenBlpop,
+        Effect::WokenBlmove => Rare::WokenBlmove,
+        Effect::WokenBzpopmin => Rare::WokenBzpopmin,
+        Effect::WokenXreadgroup => Rare::WokenXreadgroup,
+        Effect::WokenFromOtherNode => Rare::WokenFromOtherNode,
+        Effect::LostRace => Rare::LostRace,
+        Effect::TimedOut => Rare::PopTimedOut,
+        Effect::ChannelMessage => Rare::ChannelMessage,
+        Effect::PatternMessage => Rare::PatternMessage,
+    }
+}
