@@ -1,8 +1,8 @@
 //! Tests real nodes on separate hosts (network namespaces, each with an sshd), with all kinds of
 //! clients, types and scripts, and all kinds of faults in random order. At the end, the history of
-//! the clients must be linearizable, and all nodes must have the same state. Every fault and every
-//! command must prove that it had an effect. Otherwise the result is *unknown*, and the test fails
-//! (PITFALLS 53).
+//! the clients must be linearizable, and all nodes must have the same state. Blocked clients and
+//! subscribers must pass the check of `proof::delivery`. Every fault and every command must prove
+//! that it had an effect. Otherwise the result is *unknown*, and the test fails (PITFALLS 53).
 //!
 //! `NEMESIS_SEED=7 NEMESIS_SECONDS=600 cargo test -p ctl --test all -- --nocapture nemesis::`
 //! repeats a schedule, or runs for longer. The seed decides which fault hits which node, and when.
@@ -27,6 +27,7 @@ mod members;
 mod network;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -40,6 +41,7 @@ use guardian::Guardian;
 use judge::LIES;
 use proof::check::{Limits, Verdict, linearizable};
 use proof::client::{Client, CommandResult, Target};
+use proof::delivery::{Actors, Record};
 use proof::history::{History, Operation, Outcome};
 use proof::mixed_load::{Clients, Shared};
 use proof::stats::Stats;
@@ -56,8 +58,12 @@ const RECOVERY: Duration = Duration::from_secs(180);
 const WRITES_AFTER: u64 = 20;
 /// Maximum time for which a client retries a write with the command `ONCE`.
 const ONCE_PATIENCE: Duration = Duration::from_secs(60);
+/// After the last fault, each waiter and subscriber must get its elements and messages within this time.
+const DELIVERY_PATIENCE: Duration = Duration::from_secs(60);
 /// Each kind of operation must succeed at least this often. Fewer operations prove nothing.
 const OK_MIN: usize = 40;
+/// Each effect of waiters and subscribers must happen at least this often.
+const EFFECTS_MIN: u64 = 10;
 const KINDS: [&str; 8] =
     ["GET", "SET", "SET IFEQ", "SET IFEQ, another value", "DEL", "INCR", "APPEND", "EXEC"];
 const LIMITS: Limits =
@@ -78,16 +84,18 @@ fn history_is_linearizable_under_all_faults() {
     let mut fleet = Fleet::new(site, VOTERS, SmallRng::seed_from_u64(seed));
     fleet.wait_for_leader();
     let target = fleet.target();
-    let clients =
-        Clients::start(fleet.runtime.handle(), &target, seed, Stats::new(0), ONCE_PATIENCE);
+    let (runtime, clock) = (fleet.runtime.handle().clone(), Stats::new(0));
+    let clients = Clients::start(&runtime, &target, seed, clock.clone(), ONCE_PATIENCE);
+    let actors = Actors::start(&runtime, &target, seed, clock);
     writes_come(&fleet, &clients, "before the first fault");
 
-    let acted = torment(&mut fleet, &clients, Duration::from_secs(seconds));
+    let (acted, leader_changes_ns) = torment(&mut fleet, &clients, Duration::from_secs(seconds));
     let missing = clients.shared.missing();
 
     fleet.eventually("full replication", || replicated(&fleet));
-    let runtime = fleet.runtime.handle().clone();
     let (shared, mut history) = runtime.block_on(clients.stop());
+    let (delivery, record) = runtime.block_on(actors.finish(DELIVERY_PATIENCE));
+    show(&format!("waiters and subscribers: {delivery}; {:?}", record.effects()));
     fleet.eventually("full replication of the last write", || replicated(&fleet));
     runtime.block_on(read_back(&shared, &target, &mut history));
     let compared = equal_states(&fleet);
@@ -120,6 +128,8 @@ fn history_is_linearizable_under_all_faults() {
         keep(&history, seed);
     }
     assert_eq!(verdict, Verdict::Holds, "NEMESIS_SEED={seed}");
+    assert_eq!(delivery, Verdict::Holds, "NEMESIS_SEED={seed}");
+    actors_had_an_effect(&record, &leader_changes_ns);
     for kind in KINDS {
         let count = succeeded.get(kind).copied().unwrap_or(0);
         assert!(count >= OK_MIN, "unknown: only {count} {kind} succeeded, {OK_MIN} are needed");
@@ -145,20 +155,29 @@ fn history_is_linearizable_under_all_faults() {
 }
 
 /// Injects faults in random order for at least the time `lasts`, until every kind of fault had an
-/// effect. Returns these faults. Panics if a fault had no effect, or if the cluster does not
-/// recover from it.
-fn torment(fleet: &mut Fleet, clients: &Clients, lasts: Duration) -> BTreeSet<Fault> {
+/// effect. Returns these faults, and the times within which the leader changed. Panics if a fault had
+/// no effect, or if the cluster does not recover from it.
+fn torment(
+    fleet: &mut Fleet,
+    clients: &Clients,
+    lasts: Duration,
+) -> (BTreeSet<Fault>, Vec<Range<u64>>) {
     let began = Instant::now();
     let mut acted = BTreeSet::new();
+    let mut leader_changes_ns = Vec::new();
     let mut deck = Deck::new(&Fault::ALL);
     while acted.len() < Fault::ALL.len() || began.elapsed() < lasts {
         let fault = deck.draw(&mut fleet.rng);
         let before = clients.shared.writes_ok();
         let at = began.elapsed();
+        let (from_ns, former) = (clients.shared.now_ns(), fleet.leader());
         let (faults, evidence) = fleet.strike(fault);
         let meanwhile = clients.shared.writes_ok() - before;
         let healed = Instant::now();
         writes_come(fleet, clients, &format!("after {faults:?}"));
+        if former.zip(fleet.leader()).is_some_and(|(former, leader)| former.id != leader.id) {
+            leader_changes_ns.push(from_ns..clients.shared.now_ns());
+        }
         let seen: Vec<String> = evidence.iter().map(ToString::to_string).collect();
         show(&format!(
             "{:6.1} s {faults:?}: {}; {meanwhile} writes meanwhile, again after {:?}",
@@ -177,7 +196,20 @@ fn torment(fleet: &mut Fleet, clients: &Clients, lasts: Duration) -> BTreeSet<Fa
         let pause = Duration::from_millis(fleet.rng.random_range(0..700));
         std::thread::sleep(pause);
     }
-    acted
+    (acted, leader_changes_ns)
+}
+
+fn actors_had_an_effect(record: &Record, leader_changes_ns: &[Range<u64>]) {
+    for (effect, count) in record.effects() {
+        assert!(count >= EFFECTS_MIN, "unknown: {effect:?} happened only {count} times");
+    }
+    let waiters: usize = leader_changes_ns.iter().map(|it| record.waiters_across(it)).sum();
+    let subscribers: usize = leader_changes_ns.iter().map(|it| record.subscribers_across(it)).sum();
+    show(&format!(
+        "{waiters} waiters and {subscribers} subscribers were served after one of {} changes of leader",
+        leader_changes_ns.len()
+    ));
+    assert!(waiters > 0 && subscribers > 0, "unknown: too few clients outlived a leader");
 }
 
 /// Reads every key of the history, and adds these reads to the history.

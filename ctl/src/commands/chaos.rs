@@ -19,6 +19,7 @@ use monitoring::date::rfc3339;
 use monitoring::format::{counted, grouped};
 use proof::check::{Limits, Verdict, contradiction};
 use proof::client::Target;
+use proof::delivery::Actors;
 use proof::load::{Finished, Load, Spec};
 use proof::mixed_load::{Clients, KINDS};
 use proof::stats::Stats;
@@ -114,6 +115,7 @@ pub async fn run(
     let load = Load::start(spec);
     let stats = load.stats().clone();
     let mixed = Clients::start(&Handle::current(), &target, seed, stats.clone(), ONCE_PATIENCE);
+    let actors = Actors::start(&Handle::current(), &target, seed, stats.clone());
     let pages = cluster.nodes.iter().map(|node| node.listen.http).collect();
     let watch = Watch::start(pages, stats.clone(), show);
     let mut run =
@@ -127,17 +129,23 @@ pub async fn run(
     finished.history = history;
     let patience = if run.problems.is_empty() { READ_WITHIN } else { READ_FROM_BROKEN_WITHIN };
     let proof = finished.verify(&target, patience, Limits::default()).await;
+    let (delivery, record) = actors.finish(patience).await;
     run.compare_nodes().await;
     let Run { strikes, problems: of_nodes, gave_up, .. } = run;
     // The errors in the data come first, because they show the harm to users.
     let mut problems = errors_in_data(&proof, &finished);
     problems.extend(impossible_replies(&shared.strange()));
+    problems.extend(wrong_delivery(&delivery));
     problems.extend(of_nodes);
 
     let violation = problems.first().map(|problem| Verdict::Violated(problem.title.clone()));
     let missing = shared.missing().first().map(|first| format!("`{first}` never had an effect"));
     let unknown = gave_up.or(missing).map(Verdict::Unknown);
-    let verdict = violation.into_iter().chain(unknown).fold(proof.verdict.clone(), Verdict::and);
+    let verdict = violation
+        .into_iter()
+        .chain(unknown)
+        .fold(proof.verdict.clone(), Verdict::and)
+        .and(delivery);
     if let Verdict::Unknown(reason) = &verdict {
         let title = "Why there is no result".to_owned();
         problems.push(Problem { title, story: Vec::new(), conclusion: reason.clone() });
@@ -153,6 +161,8 @@ pub async fn run(
         nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
         seconds,
         varied: shared.varied(),
+        elements: record.taken_count() as u64,
+        messages: record.message_count() as u64,
         numbers: numbers(&proof, shared.writes_ok()),
         problems,
         samples,
@@ -407,6 +417,17 @@ fn impossible_replies(replies: &[String]) -> Option<Problem> {
         story: replies.iter().take(5).map(|reply| (String::new(), reply.clone())).collect(),
         conclusion: "A correct database never gives these answers. For example, NOSCRIPT means \
                      that it has lost a script that it had confirmed."
+            .to_owned(),
+    })
+}
+
+fn wrong_delivery(verdict: &Verdict) -> Option<Problem> {
+    let Verdict::Violated(finding) = verdict else { return None };
+    Some(Problem {
+        title: "A waiting client or a subscriber was served wrongly".to_owned(),
+        story: vec![(String::new(), finding.clone())],
+        conclusion: "Each element of a queue must go to one waiting client. Each subscriber must \
+                     get all messages in order, or be disconnected."
             .to_owned(),
     })
 }

@@ -32,6 +32,7 @@ fn chaos_run_passes_and_its_report_lists_the_faults() {
     assert!(html.contains("No confirmed write was lost."), "{html}");
     assert!(html.contains("--seed 7 --duration 10s"), "{html}");
     assert!(html.contains(" random commands") && !html.contains("sent 0 random"), "{html}");
+    assert!(html.contains(" elements of queues") && !html.contains(" got 0 "), "{html}");
     let faults = html.matches("class=\"noticed\"").count();
     assert_eq!(faults, 4, "{out}");
     assert_eq!(nodes_of(dir.path()), Vec::<u32>::new(), "no process is left");

@@ -101,6 +101,10 @@ pub struct Report {
     pub seconds: f64,
     /// Number of random commands that had an effect. Their results are not in the history.
     pub varied: u64,
+    /// Number of elements that blocking pops have got.
+    pub elements: u64,
+    /// Number of messages that subscribers have got.
+    pub messages: u64,
     /// The most important numbers: each a value, its name, and whether it is as it should be.
     pub numbers: Vec<(String, &'static str, bool)>,
     pub problems: Vec<Problem>,
@@ -152,7 +156,9 @@ impl Report {
                     (faults) " faults hit the nodes. At the end, the data was read and compared \
                     with the answers that the clients had got. The clients also sent "
                     (grouped(self.varied)) " random commands of all types and scripts. For these, \
-                    the data of the nodes was compared with each other."
+                    the data of the nodes was compared with each other. Waiting clients got "
+                    (grouped(self.elements)) " elements of queues, and subscribers got "
+                    (grouped(self.messages)) " messages. These were checked too."
                 }
                 dl {
                     @for (value, name, is_good) in &self.numbers {
@@ -248,6 +254,8 @@ mod tests {
             nodes: vec![evil()],
             seconds: 3.0,
             varied: 4,
+            elements: 5,
+            messages: 6,
             numbers: vec![(evil(), "lost", false)],
             problems: vec![Problem { title: evil(), story, conclusion: evil() }],
             samples: vec![Sample { at_s: 1.0, leader: Some(0), ..Sample::default() }],
