@@ -2,6 +2,7 @@
 //! snapshots. The nodes have no sockets, so each test is one exact sequence of events.
 
 pub(crate) mod cluster;
+pub(crate) mod delivery;
 mod events;
 pub(crate) mod forwarding;
 pub(crate) mod full;
@@ -12,7 +13,7 @@ pub(crate) mod pace;
 mod skipped;
 pub(crate) mod time;
 pub(crate) mod tracking;
-mod waiting;
+pub(crate) mod waiting;
 
 use cluster::Cluster;
 use config::Behaviour;

@@ -16,6 +16,7 @@ mod waiters;
 use std::collections::BTreeMap;
 
 use paxos::NodeId;
+use rules::rule;
 use store::commands::{BlockingCall, Spec};
 use store::resp::{Command, Reply, ReplyWriter};
 use store::{KeyId, KeyList};
@@ -125,7 +126,13 @@ impl Data {
     /// Lets a blocking command sleep if the store has found nothing for it. Returns false if the client
     /// must get this reply.
     pub(super) fn sleeps_after(&mut self, id: RequestId, reply: &ReplyWriter) -> bool {
-        let sleeps = reply.is_null() && self.waiters.get(id).is_some();
+        let has_nothing = rule!(
+            OnlySleepersTimeOut,
+            rule!(PopWithoutElementSleepsAgain, reply.is_null()),
+            instead_of = reply.is_null()
+                || self.waiters.get(id).is_some_and(|it| it.deadline_us <= self.clients.now_us)
+        );
+        let sleeps = has_nothing && self.waiters.get(id).is_some();
         if sleeps {
             self.sleep(id);
         }
@@ -136,7 +143,10 @@ impl Data {
         self.join_queues(id);
         let Some(waiter) = self.waiters.get(id) else { return };
         // The keys may have changed since the command was executed.
-        self.touched_keys.extend(waiter.keys().map(|key| (key, None)));
+        rule!(
+            KeysAreCheckedAtSleep,
+            self.touched_keys.extend(waiter.keys().map(|key| (key, None)))
+        );
         self.waiters.put_to_sleep(id.client_id);
         self.clients.set_stage(id, Stage::Waiting, 0);
         self.clients.set_blocked(id, true);
@@ -192,14 +202,15 @@ impl Data {
     /// Call this when a snapshot has replaced the store.
     pub(super) fn look_at_all_keys(&mut self) {
         self.choose_recording();
-        self.touched_keys.extend(self.waiters.all_keys().into_iter().map(|key| (key, None)));
+        let keys = rule!(KeysAreCheckedAfterSnapshot, self.waiters.all_keys());
+        self.touched_keys.extend(keys.into_iter().map(|key| (key, None)));
     }
 
     /// Forgets the blocking command of a connection. Others may get the element that it has left.
     pub(super) fn forget_waiter(&mut self, id: ClientId) {
         let Some(waiter) = self.waiters.remove(id) else { return };
         for key in waiter.keys() {
-            self.touched_keys.entry(key).or_default();
+            rule!(LeftElementWakesNextWaiter, _ = self.touched_keys.entry(key).or_default());
         }
     }
 
