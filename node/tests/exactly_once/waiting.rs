@@ -4,6 +4,8 @@ use std::collections::{BTreeSet, VecDeque};
 
 use config::Behaviour;
 use node::data::clients::ClientId;
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
 
 use super::cluster::Cluster;
 

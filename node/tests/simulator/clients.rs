@@ -273,7 +273,7 @@ impl Clients {
     /// A change of leader is no reason for an error: only the end of the waiting time is one.
     pub fn check_patience(&mut self, asked_us: u64, time_us: u64, reply: &Reply) {
         let Reply::Error(text) = reply else { return };
-        let gives_up = matches!(reply.error_word(), Some("CLUSTERDOWN" | "TRYAGAIN" | "UNBLOCKED"));
+        let gives_up = matches!(reply.error_word(), Some("CLUSTERDOWN" | "TRYAGAIN"));
         if gives_up && !text.contains("was removed") && !self.has_waited(asked_us, time_us, 0) {
             self.violation = Some(format!("a request was refused before its waiting time: {text}"));
         }

@@ -268,7 +268,7 @@ impl Actor {
             record.strange.get_or_insert(format!("a client got {reply:?} without a request"));
             return;
         };
-        if word_of(reply).is_some_and(|word| may_pass(word) || word == "UNBLOCKED") {
+        if word_of(reply).is_some_and(may_pass) {
             self.has_failed = true;
             record.fail(asked, now_ns, true);
         } else if record.answer(asked, now_ns, reply).is_none() {
