@@ -94,8 +94,8 @@ pub struct Consensus {
     /// Whether the memory is too full for more writes until this node's snapshot is complete.
     pub waits_for_snapshot: bool,
     lag: Lag,
-    /// When this node could last serve its clients.
-    served_us: u64,
+    /// When this node last had a leader from which its writes could get an answer.
+    contact_us: u64,
     /// The new outcomes of this node's proposals.
     outcomes: Vec<(BatchId, ProposalOutcome)>,
     log_time: LogTimeTracker,
@@ -134,7 +134,7 @@ impl Consensus {
             copy: None,
             waits_for_snapshot: false,
             lag: Lag::default(),
-            served_us: 0,
+            contact_us: 0,
             outcomes: Vec::new(),
             log_time: LogTimeTracker::new(now),
             data_limit: DataLimit::default(),
@@ -304,11 +304,8 @@ impl Consensus {
             }
         }
         self.report_chosen(&mut effects.sends);
-        self.measure_lag(now);
+        self.update_service(now);
         let standing = self.standing(now);
-        if standing.service.serves() {
-            self.served_us = now.mono_us;
-        }
         effects.wakes_data |= standing != self.to_data.standing || self.has_slots_to_wake_for();
         effects.wakes_data |= std::mem::take(&mut self.wakes_data);
         (self.to_data.standing, self.to_data.lease) = (standing, self.lease(now));

@@ -137,7 +137,8 @@ impl Consensus {
         let oldest_sent_us = own.sent.iter().find_map(|sent| sent.awaited_since_us);
         let since_us = oldest_sent_us.or(own.unsent.iter().find_map(|(_, since_us)| *since_us));
         let waiting_us = WAITING_US_MIN.max(self.behaviour.hold_ms * 1_000);
-        if since_us.is_some_and(|since_us| now.mono_us >= since_us.max(self.served_us) + waiting_us)
+        if since_us
+            .is_some_and(|since_us| now.mono_us >= since_us.max(self.contact_us) + waiting_us)
         {
             self.give_up_batches();
         }

@@ -21,7 +21,8 @@ pub(super) struct Lag {
     goal: Option<(Slot, u64)>,
     /// This node has all slots that were chosen at this time. `None` until it has caught up once.
     current_at_us: Option<u64>,
-    is_too_long: bool,
+    is_too_old: bool,
+    lacks_too_many_slots: bool,
 }
 
 impl Lag {
@@ -33,7 +34,18 @@ impl Lag {
 }
 
 impl Consensus {
-    pub(super) fn measure_lag(&mut self, now: Now) {
+    /// Call this at the end of each iteration, before [`Consensus::service`].
+    pub(super) fn update_service(&mut self, now: Now) {
+        self.measure_lag(now);
+        // On a slow link, a follower can lag for long. Its sent writes still get their answers.
+        let is_only_late = self.serving_leader(now).is_some() && !self.lag.lacks_too_many_slots;
+        let service = self.service(now);
+        if service.serves() || (service == Service::Behind && is_only_late) {
+            self.contact_us = now.mono_us;
+        }
+    }
+
+    fn measure_lag(&mut self, now: Now) {
         let (lag, of_leader) = (&mut self.lag, self.replica.leader_first_unchosen());
         lag.check_goal(self.log.next);
         if lag.goal.is_none() && self.replica.is_heard_by_leader(now) {
@@ -44,8 +56,8 @@ impl Consensus {
         let lag_us_max = LAG_US_MIN.max(self.behaviour.hold_ms * 1_000 / 2);
         // With a full disk, this node may have no space even for one missing entry.
         let lag_slots_max = if self.data_limit.own_disk_is_full { 0 } else { LAG_SLOTS_MAX };
-        lag.is_too_long = lag.current_at_us.is_none_or(|at_us| now.mono_us > at_us + lag_us_max)
-            || of_leader.0 > self.replica.first_unchosen().0 + lag_slots_max;
+        lag.is_too_old = lag.current_at_us.is_none_or(|at_us| now.mono_us > at_us + lag_us_max);
+        lag.lacks_too_many_slots = of_leader.0 > self.replica.first_unchosen().0 + lag_slots_max;
     }
 
     pub(super) fn service(&self, now: Now) -> Service {
@@ -59,12 +71,12 @@ impl Consensus {
             _ if !has_leader && self.expects_leader(now) => Service::Electing,
             _ if !has_leader => Service::NoLeader,
             _ if self.data_limit.is_stuck_on_full_disk => Service::DiskIsFull,
-            Some(_) if !self.lag.is_too_long => Service::Follows,
+            Some(_) if !self.lag.is_too_old && !self.lag.lacks_too_many_slots => Service::Follows,
             _ => Service::Behind,
         }
     }
 
     fn expects_leader(&self, now: Now) -> bool {
-        now.mono_us < self.served_us + ELECTION_US_MAX && self.replica.reaches_quorum(now)
+        now.mono_us < self.contact_us + ELECTION_US_MAX && self.replica.reaches_quorum(now)
     }
 }

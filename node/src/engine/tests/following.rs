@@ -174,3 +174,16 @@ fn follower_that_is_far_behind_refuses_requests() {
         assert_eq!(node.engine.data.pending_count(), 0);
     }
 }
+
+/// One missing slot can hold megabytes, which need long on a slow link.
+#[test]
+fn follower_that_lacks_one_slot_for_long_refuses_new_requests_but_leaves_no_write_in_doubt() {
+    let (mut node, writer) = follower(0);
+    node.ask(writer, &[b"DEL", b"k"]);
+    node.follow_at(1_100_000, Slot(3));
+    let reader = node.connect();
+    node.ask(reader, &[b"GET", b"k"]);
+    node.follow_at(11_000_000, Slot(3));
+    assert!(node.read_text(reader).starts_with("-CLUSTERDOWN This node is behind"));
+    assert_eq!((node.engine.data.pending_count(), node.engine.counts.batches_unknown), (1, 0));
+}
