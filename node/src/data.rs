@@ -263,7 +263,7 @@ impl Data {
             Event::CopyStore => self.to_consensus.store_copy = Some(self.store.clone()),
             Event::DropStore => {
                 self.restart_reads();
-                rule!(SnapshotClosesSubscribers, self.close_subscribers(SNAPSHOT));
+                rule!(SnapshotClosesSubscribers, self.close_listeners(SNAPSHOT));
                 // New requests are still checked against the version.
                 let version = std::mem::take(&mut self.store).version();
                 self.store.set_version(version);
@@ -276,8 +276,14 @@ impl Data {
     fn install(&mut self, below: Slot, store: Store) {
         (self.first_unapplied, self.store, self.has_dropped_store) = (below, store, false);
         self.to_consensus.states.push((below.previous(), self.store.state_hash()));
-        rule!(SnapshotClosesSubscribers, self.close_subscribers(SNAPSHOT));
+        rule!(SnapshotClosesSubscribers, self.close_listeners(SNAPSHOT));
         self.look_at_all_keys();
+    }
+
+    /// Call this if the node may miss writes.
+    fn close_listeners(&mut self, because: &str) {
+        self.close_subscribers(because);
+        rule!(TrackerThatMissesWritesIsClosed, self.close_trackers(because));
     }
 
     /// How long blocked clients and subscribers stay at a node that cannot serve. It is longer than the
@@ -296,7 +302,7 @@ impl Data {
         let has_waiting = self.has_listeners() || self.messages.has_strangers();
         if has_waiting && now.mono_us > self.served_us + self.patience_us() {
             self.close_sleepers();
-            self.close_subscribers("this node has lost the contact to the cluster");
+            self.close_listeners("this node has lost the contact to the cluster");
         }
         if let Some(spare_bytes) = spare_bytes {
             // The limit always leaves enough memory for the longest command and its reply.

@@ -329,6 +329,15 @@ impl Clients {
         self.progressed(id);
     }
 
+    /// Like [`Clients::close_after_ready_replies`], but leaves no write in doubt that is in a batch. It does
+    /// not wait for a blocking command, which may never end.
+    pub(super) fn close_after_sent_writes(&mut self, id: ClientId) {
+        match self.get(id).is_some_and(|it| it.count_in_batches() > 0 && it.alone.is_none()) {
+            true => self.close_after_replies(id),
+            false => self.close_after_ready_replies(id),
+        }
+    }
+
     /// Answers invalid bytes with an error, then closes the connection.
     pub fn refuse_protocol(&mut self, id: ClientId, bytes: &[u8]) {
         let Some(id) = self.add_request(id, Op::Invalid, 0) else { return };

@@ -271,8 +271,7 @@ impl Data {
         }
     }
 
-    /// Closes all subscribers and trackers after the messages that they have got, and begins again with
-    /// numbers of zero.
+    /// Closes all subscribers after the messages that they have got, and begins again with numbers of zero.
     pub(super) fn close_subscribers(&mut self, because: &str) {
         let former = std::mem::take(&mut self.messages);
         let has_stale_numbers =
@@ -284,18 +283,14 @@ impl Data {
             in_flight_count,
             ..Messages::default()
         };
-        let mut closed = subscribers.clients();
-        self.counts.subscribers_closed += closed.len() as u64;
-        closed.extend(rule!(TrackerThatMissesWritesIsClosed, self.take_trackers()));
+        let closed = subscribers.clients();
         let count = closed.len();
+        self.counts.subscribers_closed += count as u64;
         if count > 0 {
-            tracing::warn!(
-                count,
-                "closed all subscribers and tracking clients, which could miss messages: {because}"
-            );
+            tracing::warn!(count, "closed all subscribers, which could miss messages: {because}");
         }
         for id in closed.into_iter().chain(strangers.clients()) {
-            self.clients.close_after_ready_replies(id);
+            self.clients.close_after_sent_writes(id);
         }
     }
 

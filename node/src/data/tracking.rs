@@ -9,7 +9,7 @@
 //! 3. Only a long read has a value of an earlier slot. The keys that have changed since this slot are
 //!    invalidated directly behind its reply.
 //! 4. If the node cannot name or remember a key, it invalidates more than necessary.
-//! 5. If the node may have missed a write, it closes the trackers with the subscribers (`messages.rs`).
+//! 5. If the node may have missed a write, it closes the trackers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ use store::commands::{Tracking, TrackingFigures, TrackingMode};
 use store::resp::{Protocol, ReplyWriter};
 
 use super::Data;
-use super::clients::{ClientId, RequestId};
+use super::clients::{Client, ClientId, RequestId};
 use super::name_index::{Name, NameIndex};
 
 /// The tracked keys take at most a quarter of the memory for clients, and at most this much. Other
@@ -87,15 +87,28 @@ impl Data {
         self.choose_recording();
     }
 
-    /// Ends all tracking. Returns the trackers and their targets of `REDIRECT`, which the caller must close.
-    pub(super) fn take_trackers(&mut self) -> BTreeSet<ClientId> {
-        let mut ids = std::mem::take(&mut self.trackers).clients;
-        for id in ids.clone() {
-            let tracking = self.clients.get_mut(id).and_then(|it| it.connection.tracking.take());
-            ids.extend(tracking.and_then(|tracking| tracking.redirect).map(ClientId));
-            self.count_tracked(id);
+    /// Closes all trackers and their targets of `REDIRECT`.
+    pub(super) fn close_trackers(&mut self, because: &str) {
+        let ids = std::mem::take(&mut self.trackers).clients;
+        if !ids.is_empty() {
+            let count = ids.len();
+            tracing::warn!(
+                count,
+                "closed all tracking clients, which could miss writes: {because}"
+            );
         }
-        ids
+        for id in ids {
+            // Such a connection stays open until its writes are answered.
+            if self.clients.get(id).is_some_and(|client| client.count_in_batches() > 0) {
+                self.send_invalidation(id, Invalidation::All);
+            }
+            let tracking = self.clients.get_mut(id).and_then(|it| it.connection.tracking.take());
+            self.count_tracked(id);
+            self.clients.close_after_sent_writes(id);
+            if let Some(target) = tracking.and_then(|tracking| tracking.redirect) {
+                self.clients.close_after_sent_writes(ClientId(target));
+            }
+        }
     }
 
     fn count_tracked(&mut self, id: ClientId) {
@@ -197,7 +210,9 @@ impl Data {
     fn send_invalidation(&mut self, id: ClientId, invalidation: Invalidation<'_>) {
         let Some(redirect) = self.tracking_of(id).map(|tracking| tracking.redirect) else { return };
         let receiver = redirect.map_or(id, ClientId);
-        let Some(client) = self.clients.get(receiver).filter(|client| !client.is_closing()) else {
+        // The target may have logged out with `RESET`.
+        let listens = |client: &&Client| !client.is_closing() && !client.connection.is_stranger();
+        let Some(client) = self.clients.get(receiver).filter(listens) else {
             return self.report_broken_redirect(id);
         };
         let protocol = client.connection.protocol;

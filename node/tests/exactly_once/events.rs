@@ -64,13 +64,17 @@ fn flags_survive_a_restart_and_a_snapshot() {
 fn write_with_too_many_events_succeeds_and_subscribers_are_closed() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let subscriber = subscribed(&mut cluster, follower, "PSUBSCRIBE *");
-    tell(&mut cluster, leader, "CONFIG SET notify-keyspace-events KEA");
-    let script = "for\ti=1,1000\tdo\tredis.call('ltrim',KEYS[1],0,-1)end";
-    let script = format!("redis.call('rpush',KEYS[1],1){script}\treturn(1)");
-    let key = "k".repeat(60_000);
-    assert_eq!(tell(&mut cluster, leader, &format!("EVAL {script} 1 {key}")), ":1");
-    cluster.wait(200);
+    write_with_too_many_events(&mut cluster, leader);
     assert!(cluster.is_closing(follower, subscriber));
     assert_eq!(cluster.replies(follower, subscriber).len(), 0, "no part of the events arrives");
     cluster.assert_equal();
+}
+
+pub(super) fn write_with_too_many_events(cluster: &mut Cluster, leader: usize) {
+    tell(cluster, leader, "CONFIG SET notify-keyspace-events KEA");
+    let script = "for\ti=1,1000\tdo\tredis.call('ltrim',KEYS[1],0,-1)end";
+    let script = format!("redis.call('rpush',KEYS[1],1){script}\treturn(1)");
+    let key = "k".repeat(60_000);
+    assert_eq!(tell(cluster, leader, &format!("EVAL {script} 1 {key}")), ":1");
+    cluster.wait(200);
 }

@@ -238,3 +238,39 @@ fn redirect_to_another_user_is_refused() {
     let on = format!("CLIENT TRACKING ON REDIRECT {}", target.0);
     assert!(ask(&mut cluster, leader, client, &on).ends_with("of the same user"));
 }
+
+#[test]
+fn target_that_has_logged_out_learns_no_key() {
+    let (mut cluster, leader, _) = Cluster::with_follower();
+    let target = tracker(&mut cluster, leader, "PING");
+    tracker(&mut cluster, leader, &format!("CLIENT TRACKING ON BCAST REDIRECT {}", target.0));
+    tell(&mut cluster, leader, "SET public 1");
+    assert!(cluster.replies(leader, target).ends_with("$public"));
+    cluster.nodes[leader].data.clients.get_mut(target).unwrap().connection.identity = None;
+    tell(&mut cluster, leader, "SET secret 1");
+    assert_eq!(cluster.replies(leader, target), "");
+}
+
+#[test]
+fn tracker_of_an_isolated_node_gets_the_reply_to_its_write_before_it_is_closed() {
+    let (mut cluster, _, follower) = Cluster::with_follower();
+    let client = tracker(&mut cluster, follower, "CLIENT TRACKING ON");
+    cluster.cut_off(follower);
+    send(&mut cluster, follower, client, "INCR n");
+    cluster.wait(7_000);
+    assert_eq!(cluster.replies(follower, client), ">2 $invalidate _");
+    assert!(!cluster.is_closing(follower, client));
+    cluster.heal();
+    cluster.wait(2_000);
+    assert_eq!(cluster.replies(follower, client), ":1");
+    assert!(cluster.is_closing(follower, client));
+}
+
+#[test]
+fn lost_keyspace_events_close_no_tracker() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let subscriber = super::waiting::subscribed(&mut cluster, follower, "PSUBSCRIBE *");
+    let client = tracker(&mut cluster, follower, "CLIENT TRACKING ON");
+    super::events::write_with_too_many_events(&mut cluster, leader);
+    assert_eq!([subscriber, client].map(|id| cluster.is_closing(follower, id)), [true, false]);
+}
