@@ -42,7 +42,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     MessageFollowsEarlierReplies:
         tracking::invalidation_follows_the_replies_that_wait_behind_a_write,
     TrackerThatMissesWritesIsClosed:
-        caches::caches_equal_the_store_when_writes_and_faults_have_ended,
+        tracking::tracker_keeps_no_old_value_if_a_snapshot_covers_the_write,
     TrimStopsAtSecondSnapshot: rules::damaged_newest_snapshot_loses_no_slot,
     OfferedSumIsVerified: rules::received_file_that_differs_from_the_offer_is_not_installed,
     FailedSyncIsReported: rules::data_of_a_failed_sync_is_never_reported_as_durable,

@@ -79,7 +79,8 @@ impl Data {
     /// Begins a command such as `SUBSCRIBE`. The next request waits for its reply, because a subscriber
     /// may send only a few commands.
     pub(super) fn request_subscription(&mut self, client_id: ClientId, call: Call<'_>) {
-        let added = self.clients.add_request(client_id, Op::Write, request_bytes(call.command));
+        let op = if self.is_stranger(client_id) { Op::Local } else { Op::Write };
+        let added = self.clients.add_request(client_id, op, request_bytes(call.command));
         let Some(id) = added else { return };
         self.clients.await_alone(id);
         self.take_or_hold(id, call);

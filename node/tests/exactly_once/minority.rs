@@ -50,7 +50,7 @@ fn log_of_an_isolated_leader_stays_within_the_window() {
     const WINDOW: u64 = 3;
     const MINUTES: usize = 2;
     const STEPS_A_SECOND: usize = 200;
-    let behaviour = Behaviour { window_slots: WINDOW, ..Behaviour::default() };
+    let behaviour = Behaviour { window_slots: WINDOW, hold_ms: 1_000, ..Behaviour::default() };
     let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
     let (old, client) = cluster.client_of_leader();
     assert_eq!(cluster.ask(old, client, "SET k before"), "+OK");

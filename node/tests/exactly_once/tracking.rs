@@ -274,3 +274,16 @@ fn lost_keyspace_events_close_no_tracker() {
     super::events::write_with_too_many_events(&mut cluster, leader);
     assert_eq!([subscriber, client].map(|id| cluster.is_closing(follower, id)), [true, false]);
 }
+
+#[test]
+pub(crate) fn tracker_keeps_no_old_value_if_a_snapshot_covers_the_write() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let client = tracker(&mut cluster, follower, "CLIENT TRACKING ON; GET k");
+    cluster.cut_off(follower);
+    tell(&mut cluster, leader, "SET k new");
+    cluster.hand_snapshot(leader, follower);
+    cluster.heal();
+    cluster.wait(500);
+    let is_invalidated = cluster.replies(follower, client).contains("invalidate");
+    assert!(is_invalidated || cluster.is_closing(follower, client), "its cache is stale");
+}
