@@ -1,0 +1,145 @@
+//! The accounts of the host, and work with the rights of another account.
+
+use std::ffi::OsStr;
+use std::path::PathBuf;
+use std::process::Command;
+
+use rustix::process::{Gid, Uid, geteuid, getegid};
+use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
+
+use crate::failure::{Context, Result, fail};
+use crate::files::system_text;
+use crate::process::{self, tool};
+
+#[derive(Clone, Debug)]
+pub(crate) struct Account {
+    pub(crate) name: String,
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
+    pub(crate) home: PathBuf,
+    groups: Vec<Gid>,
+}
+
+pub(crate) fn own_uid() -> u32 {
+    geteuid().as_raw()
+}
+
+impl Account {
+    /// Returns the account of this process.
+    pub(crate) fn own() -> Account {
+        let uid = own_uid();
+        let mut own = Account::find(&uid.to_string()).unwrap_or_else(|| Account {
+            name: uid.to_string(),
+            uid,
+            gid: 0,
+            home: "/".into(),
+            groups: Vec::new(),
+        });
+        own.gid = getegid().as_raw();
+        if let Some(home) = std::env::var_os("HOME") {
+            own.home = home.into();
+        }
+        own
+    }
+
+    /// Finds an account by its name or its uid. A static program cannot load the modules of the C
+    /// library for LDAP and other directories, so it asks `getent` and `id`.
+    pub(crate) fn find(key: &str) -> Option<Account> {
+        let matches = |account: &Account| account.name == key || account.uid.to_string() == key;
+        let find_in = |table: String| table.lines().filter_map(Account::parse).find(matches);
+        let ask = |program, arguments: [&str; 2]| tool(process::command(program).args(arguments), "");
+        let mut account = find_in(system_text("/etc/passwd"))
+            .or_else(|| find_in(ask("getent", ["passwd", key]).ok()?))?;
+        if account.uid != own_uid() {
+            let groups = ask("id", ["-G", &account.name]).unwrap_or_default();
+            let groups = groups.split_whitespace().filter_map(|gid| gid.parse().ok());
+            account.groups = groups.map(Gid::from_raw).collect();
+        }
+        Some(account)
+    }
+
+    /// Parses `NAME:PASSWORD:UID:GID:COMMENT:HOME:SHELL`.
+    fn parse(line: &str) -> Option<Account> {
+        let fields: Vec<&str> = line.split(':').collect();
+        let [name, _, uid, gid, _, home, _] = fields[..] else { return None };
+        Some(Account {
+            name: name.to_owned(),
+            uid: uid.parse().ok()?,
+            gid: gid.parse().ok()?,
+            home: home.into(),
+            groups: Vec::new(),
+        })
+    }
+
+    /// Returns the account with this name, and creates it if it is missing. Only an account that
+    /// `logs_in` gets a shell and a home folder.
+    pub(crate) fn create(name: &str, logs_in: bool) -> Result<Account> {
+        if Account::find(name).is_none() {
+            let (home, shell) = match logs_in {
+                true => (format!("/home/{name}"), "/bin/sh"),
+                false => ("/".to_owned(), "/bin/false"),
+            };
+            let mut add = process::command("useradd");
+            if process::is_installed("useradd") {
+                // sshd without PAM refuses an account whose password is the default `!`.
+                add.args(["--system", "--user-group", "--password", "*", "--home-dir", &home]);
+                add.arg(if logs_in { "--create-home" } else { "--no-create-home" });
+                add.args(["--shell", shell]);
+            } else {
+                // The tools of BusyBox. The group may exist already.
+                let _ = tool(process::command("addgroup").args(["-S", name]), "");
+                add = process::command("adduser");
+                add.args(["-S", "-D", "-G", name, "-h", &home, "-s", shell]);
+                add.args((!logs_in).then_some("-H"));
+            }
+            tool(add.arg(name), "")?;
+        }
+        match Account::find(name) {
+            Some(account) if account.uid != 0 => Ok(account),
+            Some(_) => fail(format!("the account {name} has the rights of root, so no node may use it")),
+            None => fail(format!("the account {name} does not exist after its creation")),
+        }
+    }
+
+    /// Runs `work` with the rights of this account, so that links in its folders gain it nothing.
+    ///
+    /// Linux keeps the rights for each thread. The thread keeps root as its *saved* user, so the
+    /// account cannot trace it. A program that the thread starts loses this too.
+    pub(crate) fn run<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+        if self.uid == own_uid() {
+            return work();
+        }
+        let in_thread = || {
+            self.take_rights(Uid::ROOT)?;
+            work()
+        };
+        let outcome = std::thread::scope(|scope| scope.spawn(in_thread).join());
+        outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    }
+
+    /// Gives up the rights of root for ever. Call this before the process starts a thread.
+    pub(crate) fn switch_to(&self) -> Result<()> {
+        self.take_rights(Uid::from_raw(self.uid))
+    }
+
+    fn take_rights(&self, saved: Uid) -> Result<()> {
+        let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
+        set_thread_groups(&self.groups)
+            .and_then(|()| set_thread_res_gid(gid, gid, gid))
+            .and_then(|()| set_thread_res_uid(uid, uid, saved))
+            .cannot(format_args!("switch to the account {}", self.name))
+    }
+
+    /// Returns a command with the environment of this account. Start it inside [`Account::run`].
+    pub(crate) fn command(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut command = process::command(program);
+        command.env("USER", &self.name).env("LOGNAME", &self.name).env("HOME", &self.home);
+        command.env("XDG_RUNTIME_DIR", format!("/run/user/{}", self.uid));
+        command
+    }
+
+    /// Runs a tool of the system under this account, and returns its stdout.
+    pub(crate) fn tool(&self, words: &[&str], input: &str) -> Result<String> {
+        self.run(|| tool(self.command(words[0]).args(&words[1..]), input))
+    }
+}

@@ -1,0 +1,221 @@
+//! Lets systemd or cron start the watcher at boot, and starts it now in the same way.
+
+use std::fs::File;
+use std::path::Path;
+use std::process::Stdio;
+
+use crate::failure::{Context, Result};
+use crate::files::{Dir, Readers, system_text};
+use crate::layout;
+use crate::process;
+use crate::protocol::{Boot, NODE_ACCOUNT, STOP_BOUND, Setup};
+use crate::site::Site;
+use crate::state::Installation;
+use crate::watcher::FINAL_EXITS;
+
+const UNIT: &str = include_str!("paxos-node.service");
+const NOFILE_DEFAULT: u64 = 1_000_000;
+
+pub(crate) fn has_systemd() -> bool {
+    Path::new("/run/systemd/system").is_dir()
+}
+
+/// Returns the best way to start the watcher at boot.
+pub(crate) fn offered(site: &Site, allows_systemd: bool) -> Boot {
+    if allows_systemd && has_systemd() {
+        if site.is_root() {
+            return Boot::System;
+        }
+        if lingers(site) && systemctl(site, Boot::User, &["show-environment"]).is_ok() {
+            return Boot::User;
+        }
+    }
+    let is_cron = |pid| matches!(system_text(format!("/proc/{pid}/comm")).trim(), "cron" | "crond" | "fcron");
+    match process::is_installed("crontab") && process::all_pids().any(is_cron) {
+        true => Boot::Cron,
+        false => Boot::None,
+    }
+}
+
+/// Returns whether the `systemd --user` of the account runs without a login.
+pub(crate) fn lingers(site: &Site) -> bool {
+    Path::new("/var/lib/systemd/linger").join(&site.owner.name).exists()
+}
+
+pub(crate) fn limits_memory(site: &Site, boot: Boot) -> bool {
+    let has_memory = |group: &str| {
+        let controllers = system_text(format!("/sys/fs/cgroup/{group}/cgroup.controllers"));
+        controllers.split_whitespace().any(|name| name == "memory")
+    };
+    let uid = site.owner.uid;
+    match boot {
+        Boot::System => Path::new("/sys/fs/cgroup/memory").is_dir() || has_memory(""),
+        Boot::User => has_memory(&format!("user.slice/user-{uid}.slice/user@{uid}.service")),
+        Boot::Cron | Boot::None => false,
+    }
+}
+
+/// Returns whether the watcher is really started at boot, as the installation says.
+pub(crate) fn is_enabled(site: &Site, Installation { setup, boot, .. }: &Installation) -> bool {
+    match boot {
+        Boot::System => units(site, *boot).has(&format!("multi-user.target.wants/{}", setup.unit)),
+        Boot::User => units(site, *boot).has(&format!("default.target.wants/{}", setup.unit)),
+        Boot::Cron => crontab(site).lines().any(|line| line == cron_line(site)),
+        Boot::None => false,
+    }
+}
+
+/// Returns whether the installed unit has the text that [`enable`] would write.
+pub(crate) fn is_unit_current(site: &Site, Installation { setup, boot, .. }: &Installation) -> bool {
+    !matches!(boot, Boot::System | Boot::User)
+        || units(site, *boot).read(&setup.unit) == Ok(Some(unit(&site.deploy.path, setup, *boot)))
+}
+
+pub(crate) fn enable(site: &Site, setup: &Setup, boot: Boot) -> Result<()> {
+    match boot {
+        Boot::System | Boot::User => {
+            let units = units(site, boot);
+            units.create("", 0o755)?;
+            units.write(&setup.unit, Readers::All, &unit(&site.deploy.path, setup, boot))?;
+            // `enable` also lets systemd read its units again.
+            systemctl(site, boot, &["enable", &setup.unit]).map(drop)
+        }
+        Boot::Cron => change_crontab(site, true),
+        Boot::None => Ok(()),
+    }
+}
+
+/// Removes all units and lines of the crontab that start this watcher, except for `kept`. It
+/// searches them, because the state file may be lost. A running watcher continues.
+pub(crate) fn disable(site: &Site, kept: Option<(Boot, &str)>) -> Result<()> {
+    if !matches!(kept, Some((Boot::Cron, _))) && crontab(site).contains(&watch_command(site)) {
+        change_crontab(site, false)?;
+    }
+    let boot = if site.is_root() { Boot::System } else { Boot::User };
+    let (units, own_line) = (units(site, boot), format!("ExecStart={}", watch_command(site)));
+    for name in units.list("").unwrap_or_default() {
+        let is_own = |text: String| text.lines().any(|line| line == own_line);
+        if name.starts_with("paxos-")
+            && kept != Some((boot, &name))
+            && units.read(&name).ok().flatten().is_some_and(is_own)
+        {
+            // systemd may not run. Without the unit, its link starts nothing.
+            let _ = systemctl(site, boot, &["disable", &name]);
+            units.remove(&name)?;
+            let _ = systemctl(site, boot, &["daemon-reload"]);
+        }
+    }
+    Ok(())
+}
+
+/// Starts the watcher. It is no error if one runs already.
+pub(crate) fn launch(site: &Site, Installation { setup, boot, .. }: &Installation) -> Result<()> {
+    if let Boot::System | Boot::User = boot {
+        return systemctl(site, *boot, &["start", "--", &setup.unit]).map(drop);
+    }
+    let mut command = site.account()?.command(site.deploy.path.join(layout::PROGRAM));
+    command.arg("watch").arg(&site.deploy.path);
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    process::detach(&mut command);
+    site.as_node(|| command.spawn().map(drop).cannot("start the watcher of the node"))
+}
+
+fn systemctl(site: &Site, boot: Boot, arguments: &[&str]) -> Result<String> {
+    let scope = if boot == Boot::User { "--user" } else { "--system" };
+    site.owner.tool(&[&["systemctl", scope], arguments].concat(), "")
+}
+
+fn units(site: &Site, boot: Boot) -> Dir {
+    match boot {
+        Boot::User => Dir::at(&site.owner.home.join(".config/systemd/user")),
+        _ => Dir::at(Path::new("/etc/systemd/system")),
+    }
+}
+
+fn watch_command(site: &Site) -> String {
+    format!("{0}/{1} watch {0}", site.deploy.path.display(), layout::PROGRAM)
+}
+
+fn cron_line(site: &Site) -> String {
+    format!("@reboot {} >/dev/null 2>&1", watch_command(site))
+}
+
+/// Returns the crontab of the node's account. `crontab -l` fails if there is none.
+fn crontab(site: &Site) -> String {
+    site.account().and_then(|node| node.tool(&["crontab", "-l"], "")).unwrap_or_default()
+}
+
+fn change_crontab(site: &Site, has_line: bool) -> Result<()> {
+    let node = site.account()?;
+    // Other clusters of the account may change the crontab now. All of them lock its home folder.
+    let home = node.run(|| Ok(File::open(&node.home).or_else(|_| File::open("/")).ok()))?;
+    let _ = home.as_ref().map(File::lock);
+    let (table, own) = (crontab(site), format!(" {} ", watch_command(site)));
+    let others = table.lines().filter(|line| !line.contains(&own)).map(str::to_owned);
+    let lines = others.chain(has_line.then(|| cron_line(site)));
+    node.tool(&["crontab", "-"], &lines.map(|line| line + "\n").collect::<String>()).map(drop)
+}
+
+fn unit(deploy_dir: &Path, setup: &Setup, boot: Boot) -> String {
+    let folders = [deploy_dir, Path::new(&setup.data_dir)];
+    // ProtectHome hides /home, and PrivateTmp hides /tmp. Switch them off if the node has folders there.
+    let unless_below = |roots: &[&str]| {
+        let is_below = folders.iter().any(|it| roots.iter().any(|root| it.starts_with(root)));
+        if is_below { "no" } else { "yes" }
+    };
+    let memory = setup.memory_max.map(|bytes| format!("MemoryMax={bytes}\n")).unwrap_or_default();
+    let nofile = setup.nofile.unwrap_or(NOFILE_DEFAULT);
+    let text = UNIT
+        .replace("{{description}}", &setup.description)
+        .replace("{{user}}", NODE_ACCOUNT)
+        .replace("{{deploy_dir}}", &deploy_dir.display().to_string())
+        .replace("{{data_dir}}", &setup.data_dir)
+        .replace("{{final_exits}}", &FINAL_EXITS.map(|code| code.to_string()).join(" "))
+        // The watcher kills the node after `STOP_BOUND`, so systemd must wait longer.
+        .replace("{{stop_seconds}}", &(STOP_BOUND.as_secs() + 5).to_string())
+        .replace("{{limits}}", &format!("{memory}LimitNOFILE={nofile}"))
+        .replace("{{protect_home}}", unless_below(&["/home", "/root", "/run/user"]))
+        .replace("{{private_tmp}}", unless_below(&["/tmp", "/var/tmp"]));
+    if boot == Boot::User { for_user(&text) } else { text }
+}
+
+/// Leaves out the settings that only the systemd of the machine supports.
+fn for_user(unit: &str) -> String {
+    let (before, _) = unit.split_once("\n# When memory is short").expect("the unit has this line");
+    let left_out = ["User=", "Wants=", "After=", "RequiresMountsFor=", "# "];
+    let is_allowed = |line: &&str| {
+        line.starts_with("# Generated") || !left_out.iter().any(|key| line.starts_with(key))
+    };
+    let lines: Vec<&str> = before.lines().filter(is_allowed).collect();
+    lines.join("\n") + "\n\n[Install]\nWantedBy=default.target\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unit_lets_the_node_write_only_to_its_data_folder() {
+        let setup = Setup {
+            data_dir: "/var/lib/paxos".to_owned(),
+            memory_max: Some(1 << 30),
+            ..Setup::default()
+        };
+        let system = unit(Path::new("/opt/paxos"), &setup, Boot::System);
+        let wanted = [
+            "ExecStart=/opt/paxos/paxos-host watch /opt/paxos",
+            "User=paxos",
+            "ProtectSystem=strict",
+            "ReadWritePaths=-/var/lib/paxos",
+            "ProtectHome=yes",
+            "MemoryMax=1073741824",
+        ];
+        for line in wanted {
+            assert!(system.lines().any(|it| it == line), "{line} is not in:\n{system}");
+        }
+        assert!(!system.contains("{{"), "{system}");
+        assert!(unit(Path::new("/home/a/paxos"), &setup, Boot::System).contains("ProtectHome=no"));
+        let user = unit(Path::new("/opt/paxos"), &setup, Boot::User);
+        assert!(!user.contains("User=") && user.ends_with("WantedBy=default.target\n"), "{user}");
+    }
+}

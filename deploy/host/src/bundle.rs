@@ -1,0 +1,123 @@
+//! The items of `paxosctl debug bundle`. A bundle can be sent to other people, so no item has data of
+//! clients. `paxosctl` removes the secrets from the settings.
+
+use std::time::Duration;
+
+use crate::failure::{Context, Result, fail};
+use crate::files::{last_lines, system_text};
+use crate::layout::{self, FORMER_OUTPUT, OUTPUT};
+use crate::protocol::Output;
+use crate::site::Site;
+use crate::state::State;
+use crate::{logs, node, process};
+use Source::{Data, Deploy, Node, Process, Settings, System, Tool, Trace};
+
+/// Time limit for each program, so that a bad disk does not delay the other items for long.
+const WITHIN: Duration = Duration::from_secs(5);
+const ITEM_BYTES_MAX: u64 = 4 << 20;
+
+/// Where a part of an item comes from.
+#[derive(Clone, Copy, Debug)]
+pub enum Source {
+    /// The node's program with these arguments.
+    Node(&'static str),
+    /// A program of the system with its arguments. The words `DEPLOY`, `DATA` and `UNIT` stand for
+    /// the two folders and the systemd unit.
+    Tool(&'static str),
+    Deploy(&'static str),
+    Data(&'static str),
+    /// A file of the node's process in `/proc`.
+    Process(&'static str),
+    System(&'static str),
+    Settings,
+    Trace,
+}
+
+/// The file name and the parts of each item.
+pub const ITEMS: [(&str, &[Source]); 21] = [
+    ("status.json", &[Node("get /status")]),
+    ("metrics.txt", &[Node("get /metrics")]),
+    ("ready.txt", &[Node("get /readyz"), Node("get /healthz")]),
+    ("members.json", &[Node("admin members")]),
+    ("trace.log", &[Trace]),
+    ("node.out", &[Data(FORMER_OUTPUT), Data(OUTPUT)]),
+    ("node.toml", &[Settings, Deploy(layout::ACCESS)]),
+    ("state.json", &[Deploy(layout::STATE)]),
+    ("members.toml", &[Deploy(layout::MEMBERS)]),
+    ("inventory.toml", &[Deploy(layout::INVENTORY)]),
+    ("audit.ndjson", &[Deploy(layout::AUDIT)]),
+    ("deploy_dir.txt", &[Tool("ls -laR DEPLOY"), Deploy(layout::LOCK)]),
+    ("data_dir.txt", &[Tool("ls -laR DATA")]),
+    ("disk.txt", &[Tool("df -k DEPLOY DATA"), Tool("df -i DEPLOY DATA"), System("/proc/mounts"), System("/proc/diskstats")]),
+    ("process.txt", &[Process("status"), Process("limits"), Process("io")]),
+    ("processes.txt", &[Tool("ps -eo pid,ppid,user,stat,etime,rss,comm")]),
+    ("machine.txt", &[Tool("uname -a"), System("/etc/os-release"), System("/proc/uptime"), System("/proc/loadavg"), System("/proc/meminfo"), System("/proc/pressure/cpu"), System("/proc/pressure/io"), System("/proc/pressure/memory")]),
+    ("clock.txt", &[Tool("date -u"), Tool("timedatectl"), Tool("chronyc tracking")]),
+    ("network.txt", &[Tool("ip -s address"), Tool("ss -tni"), System("/proc/net/dev")]),
+    ("kernel.log", &[Tool("dmesg")]),
+    ("unit.txt", &[Tool("systemctl status --no-pager UNIT"), Tool("systemctl --user status --no-pager UNIT"), Tool("journalctl --no-pager -n 500 -u UNIT"), System("/proc/1/comm")]),
+];
+
+/// An item fails only if all its parts fail, because hosts have different tools.
+pub(crate) fn read(site: &Site, name: &str) -> Result<Output> {
+    let Some((_, sources)) = ITEMS.iter().find(|(known, _)| *known == name) else {
+        return fail(format!("there is no item {name}"));
+    };
+    let mut item = Output { status: 1, ..Output::default() };
+    for source in *sources {
+        match read_part(site, *source) {
+            Ok(part) => {
+                item.status = item.status.min(part.status);
+                item.stdout += &part.stdout;
+                item.stderr += &part.stderr;
+            }
+            Err(failure) => item.stderr += &format!("{failure}\n"),
+        }
+    }
+    let surplus = item.stdout.len().saturating_sub(ITEM_BYTES_MAX as usize);
+    item.stdout = String::from_utf8_lossy(&item.stdout.as_bytes()[surplus..]).into_owned();
+    item.stderr = last_lines(&item.stderr, 8);
+    Ok(item)
+}
+
+fn read_part(site: &Site, source: Source) -> Result<Output> {
+    let (deploy, data) = (&site.deploy, &site.data);
+    let in_deploy = |name: &str| deploy.read_end(name, ITEM_BYTES_MAX).cannot(deploy.doing("read", name));
+    let in_data = |name: &str| data.read_end(name, ITEM_BYTES_MAX).cannot(data.doing("read", name));
+    let stdout = match source {
+        Node(words) => return node::ask(site, &Vec::from_iter(words.split(' ')), WITHIN),
+        Tool(words) => return run_tool(site, words),
+        Deploy(name) => in_deploy(name)?,
+        Data(name) => site.as_node(|| in_data(name))?,
+        Process(name) => match node::running(site)? {
+            Some(node) => site.as_node(|| Ok(system_text(format!("/proc/{}/{name}", node.pid))))?,
+            None => return fail("no node runs on this host"),
+        },
+        System(path) => system_text(path),
+        Settings => match node::running(site)? {
+            Some(node) => in_deploy(&layout::settings(&node.deployment.settings))?,
+            None => in_deploy(&layout::settings(&State::read(deploy)?.deployment()?.settings))?,
+        },
+        Trace => site.as_node(|| {
+            let files = logs::trace_files(data);
+            files[files.len().saturating_sub(2)..].iter().map(|name| in_data(name)).collect()
+        })?,
+    };
+    Ok(Output { stdout, ..Output::default() })
+}
+
+fn run_tool(site: &Site, words: &str) -> Result<Output> {
+    let unit = State::read(&site.deploy)?.installation.map(|it| it.setup.unit).unwrap_or_default();
+    let account = if words.contains("DATA") { site.account()? } else { &site.owner };
+    let (program, arguments) = words.split_once(' ').unwrap_or((words, ""));
+    let mut command = account.command(program);
+    for word in arguments.split_whitespace() {
+        match word {
+            "DEPLOY" => command.arg(&site.deploy.path),
+            "DATA" => command.arg(&site.data.path),
+            "UNIT" => command.arg(&unit),
+            word => command.arg(word),
+        };
+    }
+    account.run(|| process::run(&mut command, "", WITHIN))
+}

@@ -1,0 +1,266 @@
+//! Examines, creates, replaces and removes the data of a node. All work inside the data folder is
+//! done with the rights of the node's account.
+
+use std::fs;
+use std::io::Read;
+use std::path::Path;
+use std::time::Duration;
+
+use crate::failure::{Context, Result, fail};
+use crate::files::{Dir, Readers};
+use crate::layout::{self, IDENTITY, RECOVERY, SET_ASIDE_PREFIX, TOMBSTONE, UNFINISHED_BACKUP};
+use crate::protocol::{Data, DataFolder, Failure, Identity, Output, Retire, Wipe};
+use crate::site::Site;
+use crate::state::data_dir_in;
+use crate::{diagnosis, install, node, process, service};
+
+const IDENTITY_WITHIN: Duration = Duration::from_secs(5);
+const FORMAT_WITHIN: Duration = Duration::from_secs(25);
+/// Exit code of `paxos-node identity` for a data folder that was never formatted.
+const UNFORMATTED: i32 = 4;
+
+/// What can read the identity of a data folder.
+#[derive(Debug, Default)]
+pub(crate) struct Readable<'a> {
+    /// The intact releases, the best one first.
+    pub(crate) releases: Vec<&'a str>,
+    /// All settings of the node. `None` if a file is lost.
+    pub(crate) settings: Option<String>,
+}
+
+pub(crate) fn examine(site: &Site, readable: &Readable<'_>) -> Result<DataFolder> {
+    let is_blank = site.data.path.symlink_metadata().is_err() || diagnosis::is_new_disk(site);
+    let mut folder = DataFolder::default();
+    if site.node.is_none() {
+        if !is_blank {
+            folder.content = Data::NotNow { why: "the account of the node does not exist".to_owned() };
+        }
+        return Ok(folder);
+    }
+    site.as_node(|| {
+        let used = readable.settings.as_deref().and_then(data_dir_in);
+        let has_data = |path: &String| Dir::at(Path::new(path)).has(IDENTITY);
+        folder.left_in = used.filter(|path| Path::new(path) != site.data.path).filter(has_data);
+        match site.data.list("") {
+            Ok(names) => describe(site, readable, &names, &mut folder),
+            // A folder above the data folder may be closed. Then only root can tell that it is blank.
+            Err(_) if is_blank && site.is_root() => {}
+            Err(_) => {
+                let why = format!("the user {} may not read the data folder", site.account()?.name);
+                folder.content = Data::NotNow { why };
+            }
+        }
+        Ok(folder)
+    })
+}
+
+fn describe(site: &Site, readable: &Readable<'_>, names: &[String], folder: &mut DataFolder) {
+    let data = &site.data;
+    let first_line = |name: &str| Some(data.read(name).ok()??.lines().next()?.to_owned());
+    // Prefer the files of `restore` to those of the operator. `UNFINISHED_BACKUP` is sorted last.
+    let backups = names.iter().filter(|name| name.starts_with(layout::BACKUP_PREFIX));
+    folder.backup = backups.max_by_key(|name| layout::is_of_restore(name)).cloned();
+    folder.missing_backup = first_line(UNFINISHED_BACKUP);
+    folder.has_tombstone = data.has(TOMBSTONE);
+    for name in old_data(data, names) {
+        folder.old_data.push(data.path.join(name).display().to_string());
+        folder.replaced_by.extend(first_line(&format!("{name}/{}", layout::REPLACED_BY)));
+    }
+    let files = names.iter().filter(|name| layout::is_data(name)).count() as u64;
+    if files == 0 {
+        return;
+    }
+    folder.content = ask_program(site, readable).unwrap_or_else(|| {
+        let is_own = |identity: &Identity| {
+            readable.settings.as_ref().is_none_or(|text| text.contains(&identity.cluster_uuid))
+        };
+        match read_identity(data).filter(is_own) {
+            Some(identity) => Data::Identity(identity),
+            None if !data.has(IDENTITY) => Data::Unread { files },
+            None => Data::NotNow {
+                why: "the data folder holds the data of a node, but the program or the settings of \
+                      this node are missing"
+                    .to_owned(),
+            },
+        }
+    });
+}
+
+/// Returns the folders with data of former nodes. A hint of `up` lets the operator move any files into
+/// a folder `replaced-XXXXXX`. Such a folder counts only if it has the identity of a node.
+fn old_data<'a>(data: &Dir, names: &'a [String]) -> Vec<&'a String> {
+    let is_old = |name: &&String| {
+        let Some(rest) = name.strip_prefix(SET_ASIDE_PREFIX) else { return false };
+        let is_time = rest.len() == 16 && rest.chars().all(|c| c.is_ascii_digit() || "TZ".contains(c));
+        let is_of_hint = rest.len() == 6 && data.has(&format!("{name}/{IDENTITY}"));
+        data.join(name).symlink_metadata().is_ok_and(|found| found.is_dir())
+            && (is_time || is_of_hint || *name == RECOVERY)
+    };
+    names.iter().filter(is_old).collect()
+}
+
+/// Asks the releases which identity the data folder has, until one of them can read it. Returns
+/// `None` if no program can be asked.
+fn ask_program(site: &Site, readable: &Readable<'_>) -> Option<Data> {
+    // Use the data folder of the inventory, because the data may have been moved.
+    let own_line = format!("data_dir = \"{}\"", site.data.path.display());
+    let lines = readable.settings.as_ref()?.lines();
+    let lines = lines.map(|line| if line.starts_with("data_dir = ") { &own_line } else { line });
+    let settings = lines.collect::<Vec<_>>().join("\n");
+    let mut first_failure = None;
+    for release in &readable.releases {
+        let mut command = site.node.as_ref()?.command(site.deploy.path.join(layout::release(release)));
+        command.args(["identity", "-c", "/dev/stdin"]);
+        let failure = match process::run(&mut command, &settings, IDENTITY_WITHIN) {
+            Ok(Output { status: 0, stdout, .. }) => match serde_json::from_str(&stdout) {
+                Ok(identity) => return Some(Data::Identity(identity)),
+                Err(error) => Data::Broken { said: format!("{}: {error}", stdout.trim()) },
+            },
+            Ok(Output { status: UNFORMATTED, .. }) => return Some(Data::Blank),
+            Ok(Output { status: ..128, stdout, stderr }) => {
+                Data::Broken { said: format!("{stdout}{stderr}").trim().to_owned() }
+            }
+            // This says nothing about the data.
+            _ => Data::NotNow {
+                why: "the program that reads the data folder was killed or could not be started"
+                    .to_owned(),
+            },
+        };
+        first_failure.get_or_insert(failure);
+    }
+    first_failure
+}
+
+/// Reads the public part of the identity file, without a program of the node.
+fn read_identity(data: &Dir) -> Option<Identity> {
+    serde_json::from_str(data.read(IDENTITY).ok()??.lines().next()?).ok()
+}
+
+pub(crate) fn format(site: &Site) -> Result<()> {
+    // A watcher that waits for the disk of a former node would start the new node too early.
+    service::keep_stopped(site)?;
+    install::create_data_dir(site)?;
+    node::demand(site, &["format"], FORMAT_WITHIN).map(drop)
+}
+
+pub(crate) fn retire(site: &Site, &Retire { id, configuration }: &Retire) -> Result<bool> {
+    service::keep_stopped(site)?;
+    let is_retired = site.as_node(|| {
+        if !site.data.has(TOMBSTONE) {
+            if read_identity(&site.data).is_none_or(|identity| identity.id != id) {
+                return Ok(false);
+            }
+            let text = format!("removed by configuration {configuration}\nversion 2\n");
+            site.data.write(TOMBSTONE, Readers::Nobody, &text)?;
+        }
+        Ok(true)
+    })?;
+    if is_retired {
+        install::uninstall(site)?;
+    }
+    Ok(is_retired)
+}
+
+/// Until the backup is copied, a file in the data folder names it. While this file exists, `up`
+/// refuses to start the node, because the new cluster would be empty.
+pub(crate) fn set_aside(site: &Site, backup: &str) -> Result<String> {
+    service::keep_stopped(site)?;
+    install::create_data_dir(site)?;
+    let (data, line) = (&site.data, format!("{backup}\n"));
+    let to = format!("{SET_ASIDE_PREFIX}{}", jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ"));
+    let move_away = |name: &str| {
+        fs::rename(data.join(name), data.join(&to).join(name)).cannot(data.doing("move", name))
+    };
+    site.as_node(|| {
+        data.create(&to, 0o700)?;
+        data.write(&format!("{to}/{}", layout::REPLACED_BY), Readers::Nobody, &line)?;
+        data.write(UNFINISHED_BACKUP, Readers::Nobody, &line)?;
+        for name in data.list("")?.iter().filter(|name| ![IDENTITY, UNFINISHED_BACKUP].contains(&name.as_str())) {
+            if layout::is_of_restore(name) || [RECOVERY, "admin.sock"].contains(&name.as_str()) {
+                data.remove(name)?;
+            } else if layout::is_data(name) || name.starts_with(layout::BACKUP_PREFIX) {
+                move_away(name)?;
+            }
+        }
+        // The identity comes last, so that the next run can continue if this run is interrupted.
+        if data.has(IDENTITY) {
+            move_away(IDENTITY)?;
+        }
+        data.sync(&to)?;
+        data.sync("")
+    })?;
+    install::forget_node(site)?;
+    site.deploy.remove(layout::WIPING)?;
+    Ok(data.path.join(to).display().to_string())
+}
+
+pub(crate) fn put_backup(site: &Site, source: &mut (dyn Read + Send), digest: &str, within: Duration) -> Result<()> {
+    install::create_data_dir(site)?;
+    let (data, name) = (&site.data, layout::backup(digest));
+    site.as_node(|| {
+        data.write(UNFINISHED_BACKUP, Readers::Nobody, &format!("{name}\n"))?;
+        for other in data.list("")? {
+            if other == UNFINISHED_BACKUP || !other.starts_with(layout::BACKUP_PREFIX) {
+                continue;
+            }
+            if !layout::is_of_restore(&other) {
+                let path = data.path.join(other).display().to_string();
+                return fail(format!("move {path} to another folder: the node would load it as its backup"));
+            }
+            data.remove(&other)?;
+        }
+        data.receive(&name, Readers::Nobody, source, digest)
+    })?;
+    let path = data.path.join(&name).display().to_string();
+    let checked = node::ask(site, &["backup", "check", &path], within)?;
+    if checked.status != 0 {
+        site.as_node(|| data.remove(&name))?;
+        return Err(Failure::BadBackup(checked.stderr));
+    }
+    site.as_node(|| data.remove(UNFINISHED_BACKUP).and_then(|()| data.sync("")))
+}
+
+pub(crate) fn put_log(site: &Site, id: u32, source: &mut (dyn Read + Send), digest: &str) -> Result<()> {
+    site.as_node(|| site.data.receive(&layout::recovered_log(id), Readers::Nobody, source, digest))
+}
+
+pub(crate) fn clear_recovery(site: &Site, keeps_folder: bool) -> Result<()> {
+    site.as_node(|| {
+        site.data.remove(RECOVERY)?;
+        if keeps_folder { site.data.create(RECOVERY, 0o700) } else { Ok(()) }
+    })
+}
+
+pub(crate) fn wipe(site: &Site, Wipe { incarnation: expected }: &Wipe) -> Result<()> {
+    service::keep_stopped(site)?;
+    let data = &site.data;
+    if site.node.is_some() && !diagnosis::is_new_disk(site) {
+        site.as_node(|| remove_data(data, expected.as_deref()))?;
+    }
+    // The folder stays if it is a mount point, or if only root could create it again.
+    let _ = fs::remove_dir(&data.path);
+    install::uninstall(site)?;
+    install::forget_node(site)?;
+    for name in [layout::STATE, layout::INVENTORY, layout::PRESET, layout::WIPING] {
+        site.deploy.remove(name)?;
+    }
+    Ok(())
+}
+
+fn remove_data(data: &Dir, expected: Option<&str>) -> Result<()> {
+    if let Some(found) = read_identity(data).filter(|it| Some(&*it.incarnation) != expected) {
+        return fail(format!(
+            "{} holds other data than the plan expects: incarnation {} instead of {}. Nothing was \
+             removed here; run the command again",
+            data.path.display(),
+            found.incarnation,
+            expected.unwrap_or("none")
+        ));
+    }
+    let names = data.list("")?;
+    let is_own = |name: &&String| layout::is_data(name) || name.starts_with(layout::BACKUP_PREFIX);
+    let mut removed: Vec<&String> = names.iter().filter(is_own).chain(old_data(data, &names)).collect();
+    // The identity comes last, so that the next run still knows whose data is left.
+    removed.sort_by_key(|name| *name == IDENTITY);
+    removed.into_iter().try_for_each(|name| data.remove(name))
+}

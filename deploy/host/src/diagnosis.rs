@@ -1,0 +1,173 @@
+//! Finds out what is wrong with the two folders. All commands of `paxosctl` use this one diagnosis.
+
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use config::owners::{Obstacle, is_open, obstacle};
+use rustix::fs::{Access, access, statvfs};
+
+use crate::failure::Result;
+use crate::files::{nearest, real_path, system_text};
+use crate::protocol::{Cause, Disk, Failure, Folder, Trouble};
+use crate::site::Site;
+
+/// Only the toolkit that used shell scripts has written this file.
+const FORMER_SCRIPT: &str = "service.sh";
+
+/// Returns the first trouble of each folder. Writes nothing.
+pub(crate) fn troubles(site: &Site) -> Vec<Trouble> {
+    let first = |folder| of_mounts(site, folder).or_else(|| of_owners(site, folder));
+    [Folder::Deploy, Folder::Data].into_iter().filter_map(first).collect()
+}
+
+/// Fails if it is unsafe or impossible to create files in `folder`.
+pub(crate) fn refuse(site: &Site, folder: Folder) -> Result<()> {
+    let trouble = of_mounts(site, folder).or_else(|| of_owners(site, folder));
+    trouble.map_or(Ok(()), |trouble| Err(Failure::Trouble(trouble)))
+}
+
+fn at(folder: Folder, place: &Path, cause: Cause) -> Option<Trouble> {
+    Some(Trouble { folder, place: place.display().to_string(), cause })
+}
+
+fn of_mounts(site: &Site, folder: Folder) -> Option<Trouble> {
+    let (mounts, fstab) = (system_text("/proc/self/mounts"), system_text("/etc/fstab"));
+    judge_mounts(folder, &real_path(site.path_of(folder)), &mounts, &fstab)
+}
+
+fn judge_mounts(folder: Folder, path: &Path, mounts: &str, fstab: &str) -> Option<Trouble> {
+    let mounted = mounts_above(path, mounts);
+    for (place, options) in mounts_above(path, fstab) {
+        if !options.contains(&"noauto") && mounted.iter().all(|(other, _)| *other != place) {
+            return at(folder, place, Cause::Unmounted);
+        }
+    }
+    // Of several mounts at the same place, the last one is visible.
+    let (place, options) = mounted.iter().max_by_key(|(place, _)| place.components().count())?;
+    if options.contains(&"ro") {
+        return at(folder, place, Cause::ReadOnly);
+    }
+    if folder == Folder::Deploy && options.contains(&"noexec") {
+        return at(folder, place, Cause::NoExec);
+    }
+    None
+}
+
+/// Returns the mount point and the options of each line in `table` whose disk may hold `path`.
+fn mounts_above<'a>(path: &Path, table: &'a str) -> Vec<(&'a Path, Vec<&'a str>)> {
+    let mut found = Vec::new();
+    for line in table.lines().filter(|line| !line.trim_start().starts_with('#')) {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        if let [_, place, _, options, ..] = fields[..]
+            && path.starts_with(place)
+        {
+            found.push((Path::new(place), options.split(',').collect()));
+        }
+    }
+    found
+}
+
+fn of_owners(site: &Site, folder: Folder) -> Option<Trouble> {
+    let path = site.path_of(folder);
+    let place = nearest(path);
+    if !place.is_dir() {
+        return at(folder, place, Cause::NotAFolder);
+    }
+    if folder == Folder::Deploy && site.deploy.has(FORMER_SCRIPT) {
+        return at(folder, path, Cause::FormerLayout);
+    }
+    if site.is_root() {
+        return of_owners_for_root(site, folder);
+    }
+    let is_writable = access(place, Access::WRITE_OK | Access::EXEC_OK).is_ok();
+    if is_writable { None } else { at(folder, place, Cause::Unwritable) }
+}
+
+fn of_owners_for_root(site: &Site, folder: Folder) -> Option<Trouble> {
+    let path = site.path_of(folder);
+    let is_data_dir = |place: &Path| folder == Folder::Data && real_path(place) == real_path(path);
+    match obstacle(path) {
+        Some((place, Obstacle::Open)) => return at(folder, &place, Cause::Open),
+        Some((place, _)) if !is_data_dir(&place) => return at(folder, &place, Cause::Foreign),
+        _ => {}
+    }
+    let is_closed = |above: &&Path| above.metadata().is_ok_and(|it| it.mode() & 0o011 == 0);
+    if let Some(place) = path.ancestors().skip(usize::from(folder == Folder::Data)).find(is_closed) {
+        return at(folder, place, Cause::Closed);
+    }
+    let found = path.metadata().ok()?;
+    let is_of_node = site.node.as_ref().is_some_and(|node| node.uid == found.uid());
+    match folder {
+        Folder::Deploy if is_open(&found) => at(folder, path, Cause::Open),
+        Folder::Data if !is_of_node && !is_new_disk(site) => {
+            at(folder, path, Cause::DataOfOtherAccount)
+        }
+        _ => None,
+    }
+}
+
+/// Returns whether the data folder is empty and belongs to root, as on a new disk.
+pub(crate) fn is_new_disk(site: &Site) -> bool {
+    let is_empty = |names: Vec<String>| names.iter().all(|name| config::is_name_of_disk(name));
+    site.data.path.metadata().is_ok_and(|found| found.uid() == 0)
+        && site.data.list("").is_ok_and(is_empty)
+}
+
+/// Writes a file without a name to the disk of `folder`, and passes it to `work`. Only a write
+/// shows a quota, a full disk, and the rules of a security module.
+pub(crate) fn try_to_write<T: Send>(
+    site: &Site,
+    folder: Folder,
+    work: impl FnOnce(std::fs::File) -> io::Result<T> + Send,
+) -> Result<T> {
+    let place = nearest(site.path_of(folder));
+    let write = || {
+        let written = tempfile::tempfile_in(place).and_then(|mut file| {
+            file.write_all(&[0; 4096])?;
+            work(file)
+        });
+        written.map_err(|error| {
+            let cause = match error.kind() {
+                ErrorKind::StorageFull => Cause::NoSpace,
+                ErrorKind::QuotaExceeded => Cause::Quota,
+                ErrorKind::ReadOnlyFilesystem => Cause::ReadOnly,
+                ErrorKind::NotADirectory | ErrorKind::NotFound => Cause::NotAFolder,
+                _ if error.raw_os_error() == Some(libc::EPERM) => Cause::Immutable,
+                ErrorKind::PermissionDenied => Cause::Unwritable,
+                _ => return Failure::Other(format!("cannot write to {}: {error}", place.display())),
+            };
+            crate::site::trouble(folder, place, cause)
+        })
+    };
+    let is_of_root = place.metadata().is_ok_and(|found| found.uid() == 0);
+    if is_of_root { write() } else { site.as_node(write) }
+}
+
+pub(crate) fn disk(path: &Path) -> Option<Disk> {
+    let found = statvfs(nearest(path)).ok()?;
+    let free_inodes = if found.f_files == 0 { u64::MAX } else { found.f_favail };
+    Some(Disk { free_bytes: found.f_bavail.saturating_mul(found.f_frsize), free_inodes })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mount_option_that_stops_a_node_is_reported() {
+        let judge = |folder, mounts: &str, fstab: &str| {
+            let mounts = format!("/dev/a / ext4 rw 0 0\n/dev/b /op ext4 ro 0 0\n{mounts}");
+            let trouble = judge_mounts(folder, Path::new("/opt/paxos"), &mounts, fstab)?;
+            Some((trouble.place, trouble.cause))
+        };
+        let found = |cause| Some(("/opt".to_owned(), cause));
+        assert_eq!(judge(Folder::Deploy, "", "# /dev/c /opt ext4 rw\n/dev/a / ext4 rw"), None);
+        assert_eq!(judge(Folder::Data, "x /opt ext4 ro,relatime", ""), found(Cause::ReadOnly));
+        assert_eq!(judge(Folder::Data, "x /opt ext4 ro\nx /opt ext4 errors=remount-ro", ""), None);
+        assert_eq!(judge(Folder::Deploy, "x /opt ext4 rw,noexec", ""), found(Cause::NoExec));
+        assert_eq!(judge(Folder::Data, "x /opt ext4 rw,noexec", ""), None);
+        assert_eq!(judge(Folder::Data, "", "x /opt ext4 defaults"), found(Cause::Unmounted));
+        assert_eq!(judge(Folder::Data, "", "x /opt ext4 noauto"), None);
+    }
+}

@@ -1,0 +1,247 @@
+//! Reads and writes the files of one folder. A file is replaced by a rename, so after a power cut it
+//! has either its old or its new content.
+
+use std::fs::{self, File, OpenOptions, Permissions};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use crate::digest;
+use crate::failure::{Context, Result, fail};
+
+/// No file of settings is longer, and `paxosctl` would not accept it.
+const TEXT_BYTES_MAX: u64 = 1 << 20;
+/// The name of a file begins with this text until the file is complete. A node ignores such names.
+const PARTIAL_PREFIX: &str = "replaced-part.";
+
+/// Who may use a new file, besides its owner.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Readers {
+    All,
+    /// All accounts may also run the file.
+    AllAsProgram,
+    Group(u32),
+    Nobody,
+}
+
+/// A folder, which may be missing.
+#[derive(Debug)]
+pub(crate) struct Dir {
+    /// The path for messages.
+    pub(crate) path: PathBuf,
+    base: Base,
+}
+
+#[derive(Debug)]
+enum Base {
+    ByPath,
+    /// All files are reached through this descriptor. So it does not matter if another account
+    /// replaces the folder after its owner was checked.
+    Pinned(File),
+    Missing,
+}
+
+impl Dir {
+    pub(crate) fn at(path: &Path) -> Dir {
+        Dir { path: path.to_owned(), base: Base::ByPath }
+    }
+
+    /// Opens the folder, and returns it with its metadata. These are `None` if the folder is missing.
+    pub(crate) fn pin(path: &Path) -> Result<(Dir, Option<fs::Metadata>)> {
+        let dir = |base| Dir { path: path.to_owned(), base };
+        let flags = libc::O_DIRECTORY | libc::O_PATH;
+        match OpenOptions::new().read(true).custom_flags(flags).open(path) {
+            Err(error) if is_missing(&error) => Ok((dir(Base::Missing), None)),
+            opened => {
+                let file = opened.cannot(format_args!("open {}", path.display()))?;
+                let metadata = file.metadata().cannot(format_args!("examine {}", path.display()))?;
+                Ok((dir(Base::Pinned(file)), Some(metadata)))
+            }
+        }
+    }
+
+    pub(crate) fn is_missing(&self) -> bool {
+        matches!(self.base, Base::Missing)
+    }
+
+    /// Returns the path for system calls of this process.
+    pub(crate) fn join(&self, name: &str) -> PathBuf {
+        match &self.base {
+            Base::ByPath => self.path.join(name),
+            Base::Pinned(file) => format!("/proc/self/fd/{}/{name}", file.as_raw_fd()).into(),
+            // No file is there, and none can be created.
+            Base::Missing => format!("/proc/self/missing/{name}").into(),
+        }
+    }
+
+    /// Returns the text for [`Context::cannot`].
+    pub(crate) fn doing(&self, verb: &str, name: &str) -> String {
+        format!("{verb} {}", self.path.join(name).display())
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.join(name).symlink_metadata().is_ok()
+    }
+
+    /// Opens a regular file. A link is an error, and so is a pipe or a device, which may never end.
+    pub(crate) fn open_with(&self, name: &str, options: &mut OpenOptions) -> io::Result<File> {
+        let file = options.custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(self.join(name))?;
+        match file.metadata()?.is_file() {
+            true => Ok(file),
+            false => Err(io::Error::other("it is not a regular file")),
+        }
+    }
+
+    pub(crate) fn open(&self, name: &str) -> io::Result<File> {
+        self.open_with(name, OpenOptions::new().read(true))
+    }
+
+    /// Returns `None` if the file does not exist.
+    pub(crate) fn read(&self, name: &str) -> Result<Option<String>> {
+        let mut bytes = Vec::new();
+        match self.open(name).and_then(|file| file.take(TEXT_BYTES_MAX).read_to_end(&mut bytes)) {
+            Err(error) if is_missing(&error) => Ok(None),
+            read => {
+                read.cannot(self.doing("read", name))?;
+                Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
+            }
+        }
+    }
+
+    /// Returns at most the last `bytes` of a file.
+    pub(crate) fn read_end(&self, name: &str, bytes: u64) -> io::Result<String> {
+        let mut file = self.open(name)?;
+        file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(bytes)))?;
+        let mut end = Vec::new();
+        file.take(bytes).read_to_end(&mut end)?;
+        Ok(String::from_utf8_lossy(&end).into_owned())
+    }
+
+    /// Returns `None` if the file cannot be read.
+    pub(crate) fn digest(&self, name: &str) -> Option<String> {
+        digest::copy(&mut self.open(name).ok()?, &mut io::sink()).ok()
+    }
+
+    pub(crate) fn modified(&self, name: &str) -> Option<SystemTime> {
+        self.join(name).metadata().ok()?.modified().ok()
+    }
+
+    /// Returns the sorted names in a subfolder, or in `""`. A missing folder has no names.
+    pub(crate) fn list(&self, folder: &str) -> Result<Vec<String>> {
+        let entries = match fs::read_dir(self.join(folder)) {
+            Err(error) if is_missing(&error) => return Ok(Vec::new()),
+            entries => entries.cannot(self.doing("read", folder))?,
+        };
+        let mut names = Vec::new();
+        for entry in entries {
+            let name = entry.cannot(self.doing("read", folder))?.file_name();
+            names.push(name.to_string_lossy().into_owned());
+        }
+        names.sort();
+        Ok(names)
+    }
+
+    pub(crate) fn write(&self, name: &str, readers: Readers, text: &str) -> Result<()> {
+        self.receive(name, readers, &mut text.as_bytes(), &digest::of_bytes(text.as_bytes()))
+    }
+
+    /// Replaces a file by the bytes of `source`, if they have the `expected` digest.
+    pub(crate) fn receive(
+        &self,
+        name: &str,
+        readers: Readers,
+        source: &mut dyn Read,
+        expected: &str,
+    ) -> Result<()> {
+        let doing = self.doing("write", name);
+        let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
+        // Only the holder of the operator lock writes, so these files are left from a power cut.
+        for partial in self.list(folder)?.iter().filter(|it| it.starts_with(PARTIAL_PREFIX)) {
+            let _ = fs::remove_file(self.join(folder).join(partial));
+        }
+        let random = digest::random(6).cannot(&doing)?;
+        let partial = self.join(folder).join(format!("{PARTIAL_PREFIX}{random}"));
+        let mut options = OpenOptions::new();
+        let mut file = options.write(true).create_new(true).mode(0o600).open(&partial).cannot(&doing)?;
+        let written = digest::copy(source, &mut file).cannot(&doing).and_then(|found| {
+            if found != expected {
+                return fail(format!("cannot {doing}: its digest is {found}, but must be {expected}"));
+            }
+            finish(file, readers, &partial, &self.join(name)).cannot(&doing)
+        });
+        if written.is_err() {
+            let _ = fs::remove_file(&partial);
+        }
+        written?;
+        self.sync(folder)
+    }
+
+    /// Removes a file, or a folder with all its files. It is no error if there is none.
+    pub(crate) fn remove(&self, name: &str) -> Result<()> {
+        let path = self.join(name);
+        let removed = path.symlink_metadata().and_then(|found| match found.is_dir() {
+            true => fs::remove_dir_all(&path),
+            false => fs::remove_file(&path),
+        });
+        match removed {
+            Err(error) if is_missing(&error) => Ok(()),
+            removed => removed.cannot(self.doing("remove", name)),
+        }
+    }
+
+    /// Creates a subfolder and the folders above it, unless they exist.
+    pub(crate) fn create(&self, folder: &str, mode: u32) -> Result<()> {
+        let created = fs::DirBuilder::new().recursive(true).mode(mode).create(self.join(folder));
+        created.cannot(self.doing("create", folder))
+    }
+
+    pub(crate) fn sync(&self, folder: &str) -> Result<()> {
+        let opened = File::open(self.join(folder));
+        opened.and_then(|folder| folder.sync_all()).cannot(self.doing("sync", folder))
+    }
+}
+
+/// Gives a complete file its permissions and its name. Closes it, so that it can be run.
+fn finish(file: File, readers: Readers, partial: &Path, path: &Path) -> io::Result<()> {
+    let mode = match readers {
+        Readers::All => 0o644,
+        Readers::AllAsProgram => 0o755,
+        Readers::Group(gid) => {
+            fchown(&file, None, Some(gid))?;
+            0o640
+        }
+        Readers::Nobody => 0o600,
+    };
+    file.set_permissions(Permissions::from_mode(mode))?;
+    file.sync_all()?;
+    fs::rename(partial, path)
+}
+
+pub(crate) fn is_missing(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+}
+
+/// Returns `path`, or the nearest folder above it that exists. A broken link exists.
+pub(crate) fn nearest(path: &Path) -> &Path {
+    path.ancestors().find(|above| above.symlink_metadata().is_ok()).unwrap_or(Path::new("/"))
+}
+
+/// Returns the path without links, even if its last parts are missing.
+pub(crate) fn real_path(path: &Path) -> PathBuf {
+    let above = nearest(path);
+    let real = above.canonicalize().unwrap_or_else(|_| above.to_owned());
+    let rest = path.strip_prefix(above).unwrap_or(path);
+    real.components().chain(rest.components()).collect()
+}
+
+/// Returns the text of a file of the system, such as one in `/proc`. It is empty after any error.
+pub(crate) fn system_text(path: impl AsRef<Path>) -> String {
+    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
+}
+
+pub(crate) fn last_lines(text: &str, count: usize) -> String {
+    let lines: Vec<&str> = text.lines().collect();
+    lines[lines.len().saturating_sub(count)..].join("\n")
+}

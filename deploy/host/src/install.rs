@@ -1,0 +1,318 @@
+//! Creates the account and the folders of a node, and writes the files of the deploy folder.
+
+use std::fs::{self, File, OpenOptions, Permissions};
+use std::io::{Read, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown, lchown};
+use std::path::Path;
+use std::time::Duration;
+
+use config::owners::{Obstacle, is_open, obstacle};
+use rustix::process::{Pid, Resource, Rlimit};
+
+use crate::account::Account;
+use crate::failure::{Context, Result, fail};
+use crate::files::{Dir, Readers, real_path};
+use crate::protocol::{Boot, Bootstrap, Cause, Deployment, Folder, NODE_ACCOUNT, Setup, TextFile};
+use crate::site::{Site, trouble};
+use crate::state::{Installation, State};
+use crate::watcher::link::Order;
+use crate::{boot, diagnosis, digest, layout, node, process, service};
+
+/// Besides those in use, this many old releases and settings files stay on the host.
+const OLD_FILES_KEPT: usize = 2;
+const NODE_ANSWERS_WITHIN: Duration = Duration::from_secs(15);
+const OWN_PROGRAM: &str = "/proc/self/exe";
+
+pub(crate) fn name_of(file: TextFile) -> &'static str {
+    match file {
+        TextFile::Members => layout::MEMBERS,
+        TextFile::Inventory => layout::INVENTORY,
+        TextFile::Preset => layout::PRESET,
+        TextFile::History => layout::HISTORY,
+        TextFile::Wiping => layout::WIPING,
+    }
+}
+
+pub(crate) fn own_digest() -> Result<String> {
+    digest::of_file(Path::new(OWN_PROGRAM)).cannot("read this program")
+}
+
+/// Creates a folder of the node, unless it exists. In a folder like /tmp, another account may come
+/// first. So the owners are checked before and after.
+fn create(site: &Site, folder: Folder) -> Result<()> {
+    diagnosis::refuse(site, folder)?;
+    Dir::at(site.path_of(folder)).create("", 0o755)?;
+    diagnosis::refuse(site, folder)
+}
+
+pub(crate) fn create_deploy_dir(site: &mut Site) -> Result<()> {
+    if site.deploy.is_missing() {
+        create(site, Folder::Deploy)?;
+    }
+    site.pin()
+}
+
+/// Makes sure that the data folder exists, and that only the account of the node can enter it.
+pub(crate) fn create_data_dir(site: &Site) -> Result<()> {
+    create(site, Folder::Data)?;
+    let path = &site.data.path;
+    if site.is_root() {
+        give(Folder::Data, path, site.account()?)?;
+    }
+    let private = Permissions::from_mode(0o700);
+    site.as_node(|| fs::set_permissions(path, private).cannot(site.data.doing("close", "")))
+}
+
+/// Gives an empty folder of root to `account`. Only root can replace the folders above it.
+fn give(folder: Folder, path: &Path, account: &Account) -> Result<()> {
+    let doing = format!("give {} to {}", path.display(), account.name);
+    if obstacle(path).is_some() {
+        // The caller has checked that the folder belongs to the account already.
+        return Ok(());
+    }
+    let opened = OpenOptions::new().read(true).custom_flags(libc::O_DIRECTORY).open(path);
+    let opened = opened.cannot(&doing)?;
+    // Close the folder first, because every account can create files in a new tmpfs.
+    opened.set_permissions(Permissions::from_mode(0o755)).cannot(&doing)?;
+    let dir = Dir::at(path);
+    for name in dir.list("")?.iter().filter(|name| !config::is_name_of_disk(name)) {
+        if folder == Folder::Data {
+            return Err(trouble(folder, path, Cause::DataOfOtherAccount));
+        }
+        lchown(dir.join(name), Some(account.uid), Some(account.gid)).cannot(&doing)?;
+    }
+    fchown(opened, Some(account.uid), Some(account.gid)).cannot(&doing)
+}
+
+/// Checks both folders before it changes anything.
+pub(crate) fn bootstrap(site: &Site, Bootstrap { account: name, keys }: &Bootstrap) -> Result<()> {
+    if !site.is_root() {
+        return fail(format!("{} is not root, and cannot prepare the host", site.owner.name));
+    }
+    let folders = [(Folder::Deploy, 0o755), (Folder::Data, 0o700)];
+    let check = |uid| folders.iter().try_for_each(|(folder, _)| may_give(site, *folder, name, uid));
+    check(Account::find(name).map(|account| account.uid))?;
+    let account = Account::create(name, true)?;
+    for (folder, mode) in folders {
+        let path = site.path_of(folder);
+        if obstacle(path).is_none() {
+            Dir::at(path).create("", 0o755)?;
+            check(Some(account.uid))?;
+            give(folder, path, &account)?;
+        }
+        account.run(|| {
+            let dir = Dir::at(path);
+            dir.create("", mode)?;
+            fs::set_permissions(path, Permissions::from_mode(mode)).cannot(dir.doing("use", ""))
+        })?;
+    }
+    account.run(|| authorize(&account, keys))?;
+    if boot::has_systemd() {
+        // Without logind this fails. Then cron starts the node, and `paxosctl check` says so.
+        let _ = site.owner.tool(&["loginctl", "enable-linger", name], "");
+    }
+    Ok(())
+}
+
+/// Fails unless the folder belongs to the account `uid`, or is unused and only root can replace it.
+fn may_give(site: &Site, folder: Folder, name: &str, uid: Option<u32>) -> Result<()> {
+    let path = site.path_of(folder);
+    let of_another = |place: &Path| {
+        fail(format!(
+            "{} belongs to another account than {name}: correct ssh.user in the inventory, or choose \
+             another folder",
+            place.display()
+        ))
+    };
+    match obstacle(path) {
+        Some((place, Obstacle::Open)) => return Err(trouble(folder, &place, Cause::Open)),
+        Some((place, _)) if place.symlink_metadata().ok().map(|it| it.uid()) == uid => return Ok(()),
+        Some((place, _)) => return of_another(&place),
+        None => {}
+    }
+    // A command with a root login leaves these two files on every host of its inventory.
+    let is_closed = path.metadata().is_ok_and(|found| !is_open(&found));
+    let is_unused = |name: &String| {
+        config::is_name_of_disk(name)
+            || folder == Folder::Deploy && is_closed && [layout::LOCK, layout::AUDIT].contains(&&**name)
+    };
+    match Dir::at(path).list("")?.iter().all(is_unused) {
+        true => Ok(()),
+        false => of_another(&real_path(path)),
+    }
+}
+
+fn authorize(account: &Account, keys: &[String]) -> Result<()> {
+    const FILE: &str = ".ssh/authorized_keys";
+    let home = Dir::at(&account.home);
+    let known = fs::read_to_string(home.join(FILE)).unwrap_or_default();
+    for key in keys.iter().filter(|key| !known.lines().any(|line| line == key.trim())) {
+        home.create(".ssh", 0o700)?;
+        let file = OpenOptions::new().append(true).create(true).mode(0o600).open(home.join(FILE));
+        // The last line may have no line break.
+        let gap = if known.is_empty() || known.ends_with('\n') { "" } else { "\n" };
+        file.and_then(|mut file| writeln!(file, "{gap}{}", key.trim())).cannot(home.doing("write", FILE))?;
+    }
+    Ok(())
+}
+
+/// Creates the account of the node before its program first runs. Refuses unsafe folders.
+fn prepare(site: &mut Site) -> Result<()> {
+    diagnosis::refuse(site, Folder::Deploy)?;
+    if site.node.is_none() {
+        site.node = Some(Account::create(NODE_ACCOUNT, false)?);
+    }
+    Ok(())
+}
+
+pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
+    prepare(site)?;
+    if !site.is_root() && setup.allows_systemd && boot::has_systemd() && !boot::lingers(site) {
+        // polkit may allow this. Then `systemd --user` needs a moment to start.
+        if site.owner.tool(&["loginctl", "enable-linger"], "").is_ok() {
+            std::thread::sleep(Duration::from_secs(1));
+        }
+    }
+    let boot = boot::offered(site, setup.allows_systemd);
+    let allowed = rustix::process::getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    if let Some(nofile) = setup.nofile.filter(|nofile| boot != Boot::System && *nofile > allowed) {
+        return fail(format!(
+            "{} may open {allowed} files at most, but the inventory says nofile = {nofile}: raise the \
+             limit in /etc/security/limits.conf, or remove nofile",
+            site.account()?.name
+        ));
+    }
+    let program = own_digest()?;
+    if site.deploy.digest(layout::PROGRAM).as_ref() != Some(&program) {
+        let mut own = File::open(OWN_PROGRAM).cannot("read this program")?;
+        site.deploy.receive(layout::PROGRAM, Readers::AllAsProgram, &mut own, &program)?;
+    }
+    boot::enable(site, &setup, boot)?;
+    boot::disable(site, Some((boot, &setup.unit)))?;
+    let is_running = raise_nofile(site, setup.nofile)?;
+    State::change(&site.deploy, |state| {
+        state.installation = Some(Installation { setup, boot, program });
+        // An interrupted `stop` can leave a running node marked as stopped.
+        state.is_stopped &= !is_running;
+    })?;
+    Ok(boot)
+}
+
+/// Gives a running node and its watcher the limit of open files. Returns whether the node runs.
+fn raise_nofile(site: &Site, nofile: Option<u64>) -> Result<bool> {
+    let Some(answer) = node::order(site, &Order::Report)? else { return Ok(false) };
+    let Some(node) = answer.report.node else { return Ok(false) };
+    let uid = site.account()?.uid;
+    for pid in [answer.watcher_pid, node.pid].into_iter().filter(|_| nofile.is_some()) {
+        // The account of the node can forge the report, and name any process.
+        let is_own = fs::metadata(format!("/proc/{pid}")).is_ok_and(|it| it.uid() == uid);
+        if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw).filter(|_| is_own) {
+            let limit = Rlimit { current: nofile, maximum: nofile };
+            // If this fails, the limit applies after the next start of the watcher.
+            let _ = rustix::process::prlimit(Some(pid), Resource::Nofile, limit);
+        }
+    }
+    Ok(true)
+}
+
+/// Removes the settings of a stopped node, and everything that would start it.
+pub(crate) fn uninstall(site: &Site) -> Result<()> {
+    service::keep_stopped(site)?;
+    boot::disable(site, None)?;
+    State::change(&site.deploy, |state| {
+        state.installation = None;
+        state.previous = None;
+    })?;
+    site.deploy.remove(layout::PROGRAM)
+}
+
+/// Removes the settings of the node, so that the host is blank for the next one.
+pub(crate) fn forget_node(site: &Site) -> Result<()> {
+    State::change(&site.deploy, |state| {
+        state.current = None;
+        state.previous = None;
+    })?;
+    for name in settings_names(site)? {
+        site.deploy.remove(&layout::settings(&name))?;
+    }
+    site.deploy.remove(layout::ACCESS)?;
+    site.deploy.remove(layout::MEMBERS)
+}
+
+pub(crate) fn put_release(site: &mut Site, source: &mut dyn Read, digest: &str) -> Result<()> {
+    prepare(site)?;
+    let name = digest::name(digest);
+    let folder = |name: &str| format!("{}/{name}", layout::RELEASES);
+    let names = site.deploy.list(layout::RELEASES)?.into_iter().filter(|it| digest::is_name(it));
+    remove_old(site, names.collect(), folder, |deployment| &deployment.release)?;
+    site.deploy.create(&folder(name), 0o755)?;
+    site.deploy.receive(&layout::release(name), Readers::AllAsProgram, source, digest)?;
+    site.deploy.sync(layout::RELEASES)?;
+    let mut test = site.account()?.command(site.deploy.path.join(layout::release(name)));
+    site.as_node(|| process::tool(test.arg("--version"), "")).map(drop)
+}
+
+pub(crate) fn write_settings(site: &mut Site, text: &str) -> Result<()> {
+    prepare(site)?;
+    remove_old(site, settings_names(site)?, layout::settings, |deployment| &deployment.settings)?;
+    let file = layout::settings(digest::name(&digest::of_bytes(text.as_bytes())));
+    site.deploy.write(&file, Readers::All, text)
+}
+
+fn settings_names(site: &Site) -> Result<Vec<String>> {
+    let name = |file: &String| Some(file.strip_prefix("node-")?.strip_suffix(".toml")?.to_owned());
+    Ok(site.deploy.list("")?.iter().filter_map(name).filter(|it| digest::is_name(it)).collect())
+}
+
+/// Removes the oldest of the releases or settings files `names`, unless a deployment uses them.
+fn remove_old(
+    site: &Site,
+    mut names: Vec<String>,
+    path_of: impl Fn(&str) -> String,
+    name_in: impl Fn(&Deployment) -> &String,
+) -> Result<()> {
+    let State { current, previous, .. } = State::read(&site.deploy)?;
+    let used = [current, previous, node::running(site)?.map(|node| node.deployment)];
+    names.sort_by_key(|name| site.deploy.modified(&path_of(name)));
+    for name in names.iter().rev().skip(OLD_FILES_KEPT) {
+        if !used.iter().flatten().any(|deployment| name_in(deployment) == name) {
+            site.deploy.remove(&path_of(name))?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes the file first, so that a node that crashes now starts with the new settings.
+pub(crate) fn write_access(site: &mut Site, text: &str, reloads: bool) -> Result<()> {
+    prepare(site)?;
+    // The file has digests of passwords, and may have a private key.
+    let readers = if site.is_root() { Readers::Group(site.account()?.gid) } else { Readers::Nobody };
+    let before = site.deploy.read(layout::ACCESS)?;
+    site.deploy.write(layout::ACCESS, readers, text)?;
+    let Some(running) = node::running(site)?.filter(|_| reloads) else { return Ok(()) };
+    let reloaded = node::demand(site, &["admin", "reload"], NODE_ANSWERS_WITHIN);
+    if reloaded.is_ok() || node::running(site)?.is_none_or(|now| now.pid != running.pid) {
+        return Ok(());
+    }
+    // The file must show what the node uses. Otherwise, the next `up` would find no changes.
+    match before {
+        Some(before) => site.deploy.write(layout::ACCESS, readers, &before)?,
+        None => site.deploy.remove(layout::ACCESS)?,
+    }
+    reloaded.map(drop)
+}
+
+pub(crate) fn write_file(site: &Site, file: TextFile, text: Option<&str>) -> Result<()> {
+    let readers = if matches!(file, TextFile::Members) { Readers::All } else { Readers::Nobody };
+    match text {
+        Some(text) => site.deploy.write(name_of(file), readers, text),
+        None => site.deploy.remove(name_of(file)),
+    }
+}
+
+pub(crate) fn append_audit(site: &Site, line: &str) -> Result<()> {
+    let mut options = OpenOptions::new();
+    let file = site.deploy.open_with(layout::AUDIT, options.append(true).create(true).mode(0o600));
+    let written = file.and_then(|mut file| file.write_all(format!("{line}\n").as_bytes()));
+    written.cannot(site.deploy.doing("write", layout::AUDIT))
+}

@@ -1,0 +1,33 @@
+//! `paxos-host`: the program that does the work of `paxosctl` on a host.
+//!
+//! - `paxos-host serve` answers the requests of one command of `paxosctl` ([`protocol`]). It decides
+//!   nothing: the planner of `paxosctl` does.
+//! - `paxos-host watch` runs the node as its child, and undoes a change that nobody confirms
+//!   ([`watcher`]).
+//!
+//! The program is not part of `paxos-node`, because a broken release must not run its own rollback.
+//! [`layout`] lists the files on a host. [`site`] explains which account does the work.
+
+mod account;
+mod boot;
+pub mod bundle;
+mod data;
+mod diagnosis;
+pub mod digest;
+mod failure;
+mod files;
+mod install;
+pub mod layout;
+mod lock;
+mod logs;
+pub mod network;
+pub mod node;
+mod probe;
+mod process;
+pub mod protocol;
+pub mod serve;
+mod service;
+pub mod site;
+mod state;
+mod survey;
+pub mod watcher;

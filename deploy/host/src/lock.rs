@@ -1,0 +1,75 @@
+//! The operator lock on one host: a `flock` that the process of `serve` holds.
+//!
+//! The kernel frees the lock when the process ends. The process ends when `paxosctl` closes the
+//! connection or stays silent, but it finishes its request first. So the requests of two commands
+//! never overlap. The file only says who holds the lock.
+
+use std::fs::{File, OpenOptions, TryLockError};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::time::Duration;
+
+use crate::failure::{Context, Result};
+use crate::files::{Dir, is_missing};
+use crate::layout::LOCK;
+use crate::protocol::{Failure, Held, Holder};
+
+/// A command that only shows the lock holds it for a moment. So the lock is tried several times.
+const ATTEMPTS: usize = 10;
+const ATTEMPT_EVERY: Duration = Duration::from_millis(10);
+
+#[derive(Debug)]
+pub(crate) struct Lock {
+    file: File,
+    holder: Holder,
+}
+
+/// Other accounts must not read the file, because they could then hold the lock for ever.
+pub(crate) fn open(deploy: &Dir, creates: bool) -> std::io::Result<File> {
+    deploy.open_with(LOCK, OpenOptions::new().read(true).write(true).create(creates).mode(0o600))
+}
+
+impl Lock {
+    pub(crate) fn take(deploy: &Dir, holder: Holder) -> Result<Lock> {
+        let file = open(deploy, true).cannot(deploy.doing("write", LOCK))?;
+        for _ in 0..ATTEMPTS {
+            match file.try_lock() {
+                Ok(()) => {
+                    let lock = Lock { file, holder };
+                    lock.describe(false);
+                    return Ok(lock);
+                }
+                Err(TryLockError::WouldBlock) => std::thread::sleep(ATTEMPT_EVERY),
+                Err(TryLockError::Error(error)) => return Err(error).cannot(deploy.doing("lock", LOCK)),
+            }
+        }
+        Err(Failure::Locked(read(deploy)))
+    }
+
+    /// Writes who holds the lock. The lock also works if this fails, for example on a full disk.
+    pub(crate) fn describe(&self, is_ending: bool) {
+        let held = Held { holder: self.holder.clone(), is_ending };
+        let line = serde_json::to_string(&held).expect("all keys are strings") + "\n";
+        let _ = self.file.write_all_at(line.as_bytes(), 0);
+        let _ = self.file.set_len(line.len() as u64);
+    }
+
+    /// Returns false if another operator has broken the lock, or has removed its folder.
+    pub(crate) fn is_valid(&self, deploy: &Dir) -> bool {
+        let id = |file: std::fs::Metadata| (file.dev(), file.ino());
+        let own = self.file.metadata().map(id).ok();
+        own.is_some() && own == deploy.join(LOCK).symlink_metadata().map(id).ok()
+    }
+}
+
+pub(crate) fn show(deploy: &Dir) -> Result<Option<Held>> {
+    let file = match deploy.open(LOCK) {
+        Err(error) if is_missing(&error) => return Ok(None),
+        file => file.cannot(deploy.doing("read", LOCK))?,
+    };
+    Ok(matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)).then(|| read(deploy)))
+}
+
+fn read(deploy: &Dir) -> Held {
+    let text = deploy.read(LOCK).ok().flatten().unwrap_or_default();
+    serde_json::from_str(text.lines().next().unwrap_or_default()).unwrap_or_default()
+}

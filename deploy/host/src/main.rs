@@ -1,0 +1,39 @@
+//! The command line of `paxos-host`. Only `paxosctl`, systemd and cron use `serve` and `watch`.
+
+use std::io::Write;
+use std::path::Path;
+use std::process::ExitCode;
+
+use paxos_host::site::Rights;
+use paxos_host::{node, protocol, serve, watcher};
+
+const USAGE: &str = "usage:
+  paxos-host node ARGUMENTS…    run the node's program with its settings, such as: node admin members
+  paxos-host watch DEPLOY_DIR   run the node, and start it again after a crash
+  paxos-host serve owner|login DEPLOY_DIR DATA_DIR    answer the requests of paxosctl on stdin
+  paxos-host --version";
+
+fn main() -> ExitCode {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    let outcome = match arguments[..] {
+        ["serve", "owner", deploy, data] => serve::run(Rights::Owner, deploy.into(), data.into()),
+        ["serve", "login", deploy, data] => serve::run(Rights::Login, deploy.into(), data.into()),
+        ["watch", deploy] => watcher::run(Path::new(deploy), None),
+        ["watch", deploy, trial] => watcher::run(Path::new(deploy), Some(trial)),
+        ["node", ref rest @ ..] => node::run_for_operator(rest),
+        ["--version"] => {
+            let (version, protocol) = (env!("CARGO_PKG_VERSION"), protocol::VERSION);
+            let _ = writeln!(std::io::stdout(), "paxos-host {version} (protocol {protocol})");
+            Ok(0)
+        }
+        _ => {
+            let _ = writeln!(std::io::stderr(), "{USAGE}");
+            Ok(2)
+        }
+    };
+    ExitCode::from(outcome.unwrap_or_else(|failure| {
+        let _ = writeln!(std::io::stderr(), "error: {failure}");
+        1
+    }))
+}

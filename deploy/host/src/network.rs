@@ -1,0 +1,112 @@
+//! Tries connections, to find firewalls and former members. `paxosctl` uses the same code for the
+//! connections from the operator's machine.
+
+use std::io::{ErrorKind, Read, Write};
+use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
+use std::time::{Duration, Instant};
+
+use crate::files::system_text;
+use crate::protocol::{Connection, Target};
+
+const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+const PAGE_BYTES_MAX: usize = 64 << 10;
+/// With HTTP/1.0, the server closes the connection after its answer.
+const REQUEST: &[u8] = b"GET /status HTTP/1.0\r\n\r\n";
+/// The state of a listening socket in `/proc/net/tcp`.
+const LISTENING: &str = "0A";
+
+/// Tries all targets at the same time, because each blocked port takes seconds.
+pub fn connect_all(targets: &[Target]) -> Vec<Connection> {
+    std::thread::scope(|scope| {
+        let threads = Vec::from_iter(targets.iter().map(|target| scope.spawn(|| connect(target))));
+        threads.into_iter().map(|thread| thread.join().unwrap_or(Connection::Blocked)).collect()
+    })
+}
+
+fn connect(target: &Target) -> Connection {
+    let mut best = Connection::Blocked;
+    // A name may have several addresses. One that accepts counts more than one that refuses.
+    for address in target.address.to_socket_addrs().into_iter().flatten().take(2) {
+        match connect_to(address, target) {
+            accepted @ Connection::Accepted { .. } => return accepted,
+            refused @ Connection::Refused { .. } => best = refused,
+            Connection::Blocked => {}
+        }
+    }
+    best
+}
+
+fn connect_to(address: SocketAddr, target: &Target) -> Connection {
+    let (mut took_us, mut stream) = (u64::MAX, None);
+    for _ in 0..target.attempts.max(1) {
+        let began = Instant::now();
+        stream = match TcpStream::connect_timeout(&address, ANSWER_WITHIN) {
+            Ok(stream) => Some(stream),
+            Err(error) if error.kind() == ErrorKind::ConnectionRefused => None,
+            Err(_) => return Connection::Blocked,
+        };
+        took_us = took_us.min(began.elapsed().as_micros() as u64);
+    }
+    match stream {
+        Some(stream) if target.reads_status => Connection::Accepted { took_us, answer: read_page(stream) },
+        Some(_) => Connection::Accepted { took_us, answer: String::new() },
+        None => Connection::Refused { took_us },
+    }
+}
+
+/// Returns what arrives in time. An error is no reason to drop it, because it shows the program.
+fn read_page(mut stream: TcpStream) -> String {
+    let deadline = Instant::now() + ANSWER_WITHIN;
+    let (mut page, mut length) = (vec![0; PAGE_BYTES_MAX], 0);
+    let _ = stream.write_all(REQUEST);
+    // A time limit of zero is an error.
+    while stream.set_read_timeout(Some(deadline.saturating_duration_since(Instant::now()))).is_ok()
+        && let Ok(count @ 1..) = stream.read(&mut page[length..])
+    {
+        length += count;
+    }
+    String::from_utf8_lossy(&page[..length]).into_owned()
+}
+
+/// Returns the address and the inode of each socket on which a program of this host listens.
+pub(crate) fn listeners() -> Vec<(SocketAddr, String)> {
+    let tables = system_text("/proc/net/tcp") + &system_text("/proc/net/tcp6");
+    let listener = |line: &str| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let [_, address, _, LISTENING, _, _, _, _, _, inode, ..] = fields[..] else { return None };
+        Some((parse_address(address)?, inode.to_owned()))
+    };
+    tables.lines().filter_map(listener).collect()
+}
+
+/// The kernel prints an address as words of 32 bits, in the byte order of the processor.
+fn parse_address(text: &str) -> Option<SocketAddr> {
+    let (digits, port) = text.split_once(':')?;
+    let mut octets = Vec::new();
+    for at in (0..digits.len()).step_by(8) {
+        octets.extend(u32::from_str_radix(digits.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+    }
+    let address = match <[u8; 4]>::try_from(&octets[..]) {
+        Ok(octets) => IpAddr::from(octets),
+        Err(_) => IpAddr::from(<[u8; 16]>::try_from(&octets[..]).ok()?),
+    };
+    Some(SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn listener_is_found_at_its_address_and_a_closed_port_refuses() {
+        let listener = TcpListener::bind("127.0.0.2:0").unwrap();
+        let open = listener.local_addr().unwrap();
+        assert!(listeners().iter().any(|(address, _)| *address == open));
+        let closed = SocketAddr::new([127, 0, 0, 3].into(), open.port());
+        let target = |address: SocketAddr| Target { address: address.to_string(), attempts: 2, reads_status: false };
+        let found = connect_all(&[target(open), target(closed)]);
+        assert!(matches!(found[..], [Connection::Accepted { .. }, Connection::Refused { .. }]), "{found:?}");
+    }
+}

@@ -1,0 +1,131 @@
+//! Asks the watcher about the node, and runs the node's program for short tasks. The program always
+//! runs under the account of the node.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::unix::fs::FileExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use crate::failure::{Context, Result, fail};
+use crate::files::Dir;
+use crate::layout;
+use crate::process;
+use crate::protocol::{CHUNK_BYTES, Downloaded, Failure, Output, Page};
+use crate::site::{Rights, Site};
+use crate::state::State;
+use crate::watcher::link::{self, Answer, Order, Running};
+
+const PAGE_WITHIN: Duration = Duration::from_secs(2);
+const LINE_BYTES_MAX: u64 = 64 << 10;
+
+/// Sends a part of a file to `paxosctl`. The number is the length of the whole file, or 0.
+pub(crate) type SendData<'a> = &'a mut (dyn FnMut(&[u8], u64) -> Result<()> + Send);
+
+/// Returns `None` if no watcher runs.
+pub(crate) fn order(site: &Site, order: &Order) -> Result<Option<Answer>> {
+    match &site.node {
+        Some(account) => link::send(&site.deploy.path, account.uid, order),
+        None => Ok(None),
+    }
+}
+
+pub(crate) fn running(site: &Site) -> Result<Option<Running>> {
+    Ok(order(site, &Order::Report)?.and_then(|answer| answer.report.node))
+}
+
+/// Returns a command for the running program, or else for the confirmed one, with its settings. The
+/// file of a running program may have been deleted.
+fn command(site: &Site, running: Option<&Running>) -> Result<Command> {
+    let state = State::read(&site.deploy)?;
+    let (program, deployment) = match running {
+        Some(node) => (PathBuf::from(format!("/proc/{}/exe", node.pid)), &node.deployment),
+        None => {
+            let deployment = state.deployment()?;
+            (site.deploy.path.join(layout::release(&deployment.release)), deployment)
+        }
+    };
+    let mut command = site.account()?.command(program);
+    command.arg0("paxos-node").arg("-c");
+    command.arg(site.deploy.path.join(layout::settings(&deployment.settings)));
+    Ok(command)
+}
+
+pub(crate) fn ask(site: &Site, arguments: &[impl AsRef<str>], within: Duration) -> Result<Output> {
+    let mut command = command(site, running(site)?.as_ref())?;
+    command.args(arguments.iter().map(AsRef::as_ref));
+    site.as_node(|| process::run(&mut command, "", within))
+}
+
+/// Like [`ask`], but returns only stdout. It is an error if the program fails.
+pub(crate) fn demand(site: &Site, arguments: &[&str], within: Duration) -> Result<String> {
+    process::succeeded(&Command::new("paxos-node"), ask(site, arguments, within)?)
+}
+
+pub(crate) fn status(site: &Site, running: Option<&Running>) -> Result<Page> {
+    if running.is_none() {
+        return Ok(Page::Stopped);
+    }
+    let mut command = command(site, running)?;
+    command.args(["get", "/status"]);
+    Ok(match site.as_node(|| process::run(&mut command, "", PAGE_WITHIN)) {
+        Ok(Output { status: 0, stdout, .. }) => Page::Text(stdout),
+        Ok(Output { stdout, .. }) if !stdout.trim().is_empty() => Page::Loading(stdout),
+        _ => Page::Silent,
+    })
+}
+
+/// Runs a program that prints a line of JSON with the length `bytes`, a file, and its digest.
+pub(crate) fn download(site: &Site, arguments: &[String], send: SendData<'_>) -> Result<Downloaded> {
+    let mut command = command(site, running(site)?.as_ref())?;
+    let doing = "read the file from the node's program";
+    site.as_node(|| {
+        let errors = process::in_memory("").cannot(doing)?;
+        command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped());
+        let mut child = command.stderr(errors.try_clone().cannot(doing)?).spawn().cannot(doing)?;
+        // The pipe closes after an error, so the program ends then.
+        let sent = send_file(BufReader::new(child.stdout.take().expect("stdout was piped")), send);
+        let status = process::code_of(child.wait().cannot(doing)?);
+        let mut said = vec![0; 4096];
+        let length = errors.read_at(&mut said, 0).unwrap_or(0);
+        let stderr = String::from_utf8_lossy(&said[..length]).into_owned();
+        process::succeeded(&Command::new("paxos-node"), Output { status, stderr, ..Output::default() })?;
+        sent
+    })
+}
+
+fn send_file(mut from: impl BufRead, send: SendData<'_>) -> Result<Downloaded> {
+    let doing = "read the file from the node's program";
+    let (mut head, mut digest) = (String::new(), String::new());
+    (&mut from).take(LINE_BYTES_MAX).read_line(&mut head).cannot(doing)?;
+    let described: serde_json::Value = serde_json::from_str(&head).cannot(doing)?;
+    let Some(total_bytes) = described["bytes"].as_u64() else {
+        return fail("the node's program did not name the length of the file");
+    };
+    let (mut buffer, mut left) = (vec![0; CHUNK_BYTES], total_bytes);
+    while left > 0 {
+        let chunk = &mut buffer[..left.min(CHUNK_BYTES as u64) as usize];
+        from.read_exact(chunk).cannot(doing)?;
+        send(chunk, total_bytes)?;
+        left -= chunk.len() as u64;
+    }
+    from.take(LINE_BYTES_MAX).read_line(&mut digest).cannot(doing)?;
+    Ok(Downloaded { head, digest: digest.trim().to_owned() })
+}
+
+/// `paxos-host node …`: runs the node's program, for an operator who has logged in to the host.
+pub fn run_for_operator(arguments: &[&str]) -> std::result::Result<u8, Failure> {
+    let own = std::env::current_exe().cannot("find the folder of this program")?;
+    let deploy_dir = own.parent().unwrap_or(Path::new("/"));
+    let installation = State::read(&Dir::at(deploy_dir))?.installation;
+    let data_dir = installation.map(|it| it.setup.data_dir).unwrap_or_default();
+    let mut site = Site::enter(Rights::Owner, deploy_dir.to_owned(), data_dir.into())?;
+    site.pin()?;
+    let output = ask(&site, arguments, Duration::from_secs(3600))?;
+    // The account of the node chooses this text, so it must not control the terminal.
+    let shown = |text: &str| text.replace(|c: char| c.is_control() && !c.is_whitespace(), "?");
+    let _ = io::stdout().write_all(shown(&output.stdout).as_bytes());
+    let _ = io::stderr().write_all(shown(&output.stderr).as_bytes());
+    Ok(u8::try_from(output.status).unwrap_or(1))
+}

@@ -1,0 +1,87 @@
+//! The tests and measurements of `paxosctl check`. They leave no file on the host.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Resource, getrlimit};
+
+use crate::failure::Result;
+use crate::files::system_text;
+use crate::protocol::{Failure, Folder, PortUse, Probe, RunProbe};
+use crate::site::Site;
+use crate::{diagnosis, network, node, process};
+
+const BLOCK: [u8; 4096] = [0; 4096];
+/// A very slow disk gets fewer syncs, so that the request ends in time.
+const SYNCS_WITHIN: Duration = Duration::from_secs(20);
+
+pub(crate) fn run(site: &Site, RunProbe { ports, syncs }: &RunProbe) -> Result<Probe> {
+    let node_pid = node::running(site)?.map(|node| node.pid);
+    let mut probe = Probe {
+        machine_id: system_text("/etc/machine-id").trim().to_owned(),
+        ports: ports.iter().map(|port| (*port, use_of(*port, node_pid))).collect(),
+        nofile: getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
+        nofile_of_node: node_pid.and_then(nofile_of),
+        kills_user_processes: kills_user_processes(),
+        ..Probe::default()
+    };
+    let known = diagnosis::troubles(site);
+    for (folder, syncs) in [(Folder::Deploy, 0), (Folder::Data, *syncs)] {
+        if known.iter().any(|trouble| trouble.folder == folder) {
+            continue;
+        }
+        match diagnosis::try_to_write(site, folder, |file| measure_syncs(&file, syncs)) {
+            Ok(syncs_us) => probe.syncs_us.extend(syncs_us),
+            Err(Failure::Trouble(trouble)) => probe.troubles.push(trouble),
+            Err(failure) => return Err(failure),
+        }
+    }
+    Ok(probe)
+}
+
+/// Overwrites blocks that exist already, as the journal of a node does.
+fn measure_syncs(file: &File, count: usize) -> io::Result<Vec<u64>> {
+    file.write_all_at(&BLOCK.repeat(count), 0)?;
+    file.sync_all()?;
+    let (began, mut syncs_us) = (Instant::now(), Vec::new());
+    while syncs_us.len() < count && began.elapsed() < SYNCS_WITHIN {
+        let written = Instant::now();
+        file.write_all_at(&BLOCK, (syncs_us.len() * BLOCK.len()) as u64)?;
+        file.sync_data()?;
+        syncs_us.push(written.elapsed().as_micros() as u64);
+    }
+    Ok(syncs_us)
+}
+
+fn use_of(port: u16, node_pid: Option<u32>) -> PortUse {
+    let mut listeners = network::listeners().into_iter();
+    let Some((_, inode)) = listeners.find(|(address, _)| address.port() == port) else {
+        return PortUse::Free;
+    };
+    let socket = PathBuf::from(format!("socket:[{inode}]"));
+    let has_socket = |pid: &u32| {
+        let mut files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+        files.any(|file| fs::read_link(file.path()).is_ok_and(|target| target == socket))
+    };
+    match node_pid.into_iter().chain(process::all_pids()).find(has_socket) {
+        Some(pid) if Some(pid) == node_pid => PortUse::Own,
+        Some(pid) => PortUse::Process { pid, name: system_text(format!("/proc/{pid}/comm")).trim().to_owned() },
+        None => PortUse::Unknown,
+    }
+}
+
+/// Returns the hard limit of open files. The node raises its own limit to it.
+fn nofile_of(pid: u32) -> Option<u64> {
+    let limits = system_text(format!("/proc/{pid}/limits"));
+    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
+    line.split_whitespace().nth(1)?.parse().ok()
+}
+
+fn kills_user_processes() -> bool {
+    let parts = fs::read_dir("/etc/systemd/logind.conf.d").into_iter().flatten().flatten();
+    let mut files = parts.map(|part| part.path()).chain([Path::new("/etc/systemd/logind.conf").into()]);
+    files.any(|file| system_text(file).lines().any(|line| line.replace([' ', '\t'], "") == "KillUserProcesses=yes"))
+}

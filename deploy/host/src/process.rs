@@ -1,0 +1,134 @@
+//! Runs other programs, with limits for their time and their output.
+
+use std::fs::{self, File};
+use std::io::{Read, Seek, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::fs::{MemfdFlags, OFlags, fcntl_setfl, memfd_create};
+use rustix::process::{Pid, Signal, kill_process_group};
+
+use crate::failure::{Context, Result, fail};
+use crate::files::last_lines;
+use crate::protocol::Output;
+
+/// Time limit for the tools of the system, such as `systemctl`.
+const TOOL_WITHIN: Duration = Duration::from_secs(20);
+/// Maximum length of stdout, and of stderr.
+const OUTPUT_BYTES_MAX: usize = 16 << 20;
+const PAUSE_MAX: Duration = Duration::from_millis(20);
+const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// Returns a command that inherits nothing from the login, except the folders of its `PATH`.
+pub(crate) fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
+    let mut command = Command::new(program);
+    command.env_clear().env("PATH", search_path()).env("LC_ALL", "C").current_dir("/");
+    command
+}
+
+/// Some login profiles remove the system folders from `PATH`, or add relative ones.
+pub(crate) fn search_path() -> String {
+    let inherited = std::env::var("PATH").unwrap_or_default();
+    let folders = inherited.split(':').filter(|folder| folder.starts_with('/'));
+    folders.chain([SYSTEM_PATH]).collect::<Vec<_>>().join(":")
+}
+
+pub(crate) fn is_installed(program: &str) -> bool {
+    search_path().split(':').any(|folder| fs::metadata(format!("{folder}/{program}")).is_ok())
+}
+
+/// Runs a tool of the system, and returns its stdout. It is an error if the tool fails.
+pub(crate) fn tool(command: &mut Command, input: &str) -> Result<String> {
+    let output = run(command, input, TOOL_WITHIN)?;
+    succeeded(command, output)
+}
+
+pub(crate) fn succeeded(command: &Command, output: Output) -> Result<String> {
+    if output.status == 0 {
+        return Ok(output.stdout);
+    }
+    let said = if output.stderr.trim().is_empty() { &output.stdout } else { &output.stderr };
+    let (name, status) = (command.get_program().display(), output.status);
+    fail(format!("{}\n{name} has ended with exit status {status}", last_lines(said.trim(), 8)))
+}
+
+/// Runs a program until it ends. After the time limit, kills it with its children and fails. Does
+/// not wait for processes that the program leaves behind.
+pub(crate) fn run(command: &mut Command, input: &str, within: Duration) -> Result<Output> {
+    let doing = format!("run {}", command.get_program().display());
+    let stdin = in_memory(input).cannot(&doing)?;
+    command.stdin(stdin).stdout(Stdio::piped()).stderr(Stdio::piped());
+    detach(command);
+    let mut child = command.spawn().cannot(&doing)?;
+    let outcome = collect(&mut child, within);
+    if outcome.is_err() {
+        let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
+    }
+    outcome
+}
+
+/// Gives a program its own session. So it has no terminal into which it could type, and its children
+/// can be killed with it.
+pub(crate) fn detach(command: &mut Command) {
+    // SAFETY: the closure only makes a system call.
+    unsafe { command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?)) };
+}
+
+fn collect(child: &mut Child, within: Duration) -> Result<Output> {
+    let doing = "read the output of a command";
+    let stdout = OwnedFd::from(child.stdout.take().expect("stdout was piped"));
+    let stderr = OwnedFd::from(child.stderr.take().expect("stderr was piped"));
+    let mut streams = [stdout, stderr].map(|pipe| (File::from(pipe), Vec::new()));
+    for (pipe, _) in &streams {
+        fcntl_setfl(pipe, OFlags::NONBLOCK).cannot(doing)?;
+    }
+    let began = Instant::now();
+    let mut pause = Duration::ZERO;
+    loop {
+        // Read after the check, so that the output of an ended program is complete.
+        let ended = child.try_wait().cannot(doing)?;
+        for (pipe, text) in &mut streams {
+            let known = text.len();
+            // An error means that the pipe is empty now.
+            let _ = pipe.take(1 << 20).read_to_end(text);
+            if text.len() > OUTPUT_BYTES_MAX {
+                return fail(format!("the command has a longer output than {} MiB", OUTPUT_BYTES_MAX >> 20));
+            }
+            if text.len() > known {
+                pause = Duration::ZERO;
+            }
+        }
+        let [stdout, stderr] = [&streams[0].1, &streams[1].1];
+        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        if let Some(status) = ended {
+            return Ok(Output { status: code_of(status), stdout: text(stdout), stderr: text(stderr) });
+        }
+        if began.elapsed() > within {
+            let said = last_lines(&text(stderr), 4);
+            return fail(format!("the command took longer than {within:?}, so it was stopped\n{said}"));
+        }
+        std::thread::sleep(pause);
+        pause = (pause + Duration::from_micros(200)).min(PAUSE_MAX);
+    }
+}
+
+/// Returns a file without a name. Unlike a pipe, it takes any length without a reader.
+pub(crate) fn in_memory(text: &str) -> std::io::Result<File> {
+    let mut file = File::from(memfd_create("input", MemfdFlags::CLOEXEC)?);
+    file.write_all(text.as_bytes())?;
+    file.rewind()?;
+    Ok(file)
+}
+
+/// Returns the exit code, or 128 plus the signal, as a shell does.
+pub(crate) fn code_of(status: ExitStatus) -> i32 {
+    status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0))
+}
+
+/// Returns the ids of all processes that this account can see.
+pub(crate) fn all_pids() -> impl Iterator<Item = u32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}

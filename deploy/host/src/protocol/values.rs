@@ -1,0 +1,394 @@
+//! The values in requests and answers.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::SocketAddr;
+
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::digest;
+
+/// A node program with the settings that it reads at its start. Both are named by their digests.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Deployment {
+    #[serde(deserialize_with = "read_name")]
+    pub release: String,
+    #[serde(deserialize_with = "read_name")]
+    pub settings: String,
+}
+
+/// A deployment that runs until the node ends, unless `paxosctl` confirms it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Trial {
+    pub deployment: Deployment,
+    /// After a rollback, the host forgets the deployment before it. Otherwise, a second rollback
+    /// would undo the first one.
+    pub is_rollback: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedTrial {
+    pub trial: Trial,
+    /// The reason, and the last output of the node.
+    pub why: String,
+    /// The deployment that runs instead.
+    pub returned_to: Deployment,
+}
+
+/// How the inventory wants the host to run its node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Setup {
+    /// The file name of the systemd unit.
+    pub unit: String,
+    pub description: String,
+    pub data_dir: String,
+    pub allows_systemd: bool,
+    pub nofile: Option<u64>,
+    /// In bytes.
+    pub memory_max: Option<u64>,
+}
+
+/// What starts a node when its host boots: the systemd of the machine, `systemd --user` for the
+/// account of the node, or a line `@reboot` in the crontab of this account.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Boot {
+    System,
+    User,
+    Cron,
+    /// After a reboot, an operator has to start the node.
+    #[default]
+    None,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Survey {
+    /// As `uname -m` prints it.
+    pub arch: String,
+    pub machine: Machine,
+    /// The account that owns the deploy folder, or would own it.
+    pub user: String,
+    /// The name of the first process, for example systemd.
+    pub init: String,
+    /// The releases whose programs have the digest of their name, oldest first.
+    pub releases: Vec<String>,
+    /// The deployment on trial, or else the confirmed one.
+    pub current: Option<Deployment>,
+    /// The settings of `current`. `None` if the file is lost.
+    pub settings: Option<String>,
+    pub access: Option<String>,
+    /// The deployment that a rollback would select, with the text of its settings.
+    pub former: Option<(Deployment, String)>,
+    /// The digests of the other files, by name.
+    pub digests: BTreeMap<String, String>,
+    pub history: Option<String>,
+    /// The copy of the inventory. Left out if the node runs.
+    pub inventory: Option<String>,
+    /// The ids in `members.toml`.
+    pub enrolled: Vec<u32>,
+    pub process: Option<Process>,
+    /// The page `/status`.
+    pub status: Option<String>,
+    pub service: Service,
+    pub data: DataFolder,
+    pub data_disk: Option<Disk>,
+    pub troubles: Vec<Trouble>,
+}
+
+/// Identifies a running system. The machine id in `/etc` does not, because cloned machines have the
+/// same id. Containers on one machine have the same boot id, but different namespaces.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Machine {
+    pub boot_id: String,
+    /// The network namespace. Nodes in the same namespace cannot use the same ports.
+    pub network: String,
+    /// The mount namespace. Nodes in the same namespace see the same folders.
+    pub mounts: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Process {
+    pub pid: u32,
+    pub uptime_seconds: u64,
+    /// The name that the running program has by its digest, even if its file has another name.
+    #[serde(deserialize_with = "read_name")]
+    pub release: String,
+    /// The deployment with which the node was started.
+    pub deployment: Deployment,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Service {
+    /// What the last `up` has set up. `None` on a new host.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub setup: Option<Setup>,
+    /// True if the installed `paxos-host` or its unit is not the one that `up` would install now.
+    pub is_outdated: bool,
+    /// True if the installed `paxos-host` was changed or deleted after its installation.
+    pub is_changed: bool,
+    pub boot: Boot,
+    /// The best way to start the node at boot that this host and this account allow.
+    pub offered: Boot,
+    /// True if this host can enforce `memory_max`.
+    pub limits_memory: bool,
+    /// True if the host starts the node again after a crash.
+    pub is_watched: bool,
+    /// True if an operator has stopped the node, so it stays stopped after a reboot.
+    pub is_stopped: bool,
+    pub trial: Option<Trial>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct DataFolder {
+    pub content: Data,
+    /// The former data folder, if the inventory names a new one and the data was not moved yet.
+    pub left_in: Option<String>,
+    /// The name of a backup that the node would load at its first start.
+    pub backup: Option<String>,
+    /// The name of a backup that an interrupted run has not copied completely.
+    pub missing_backup: Option<String>,
+    /// The names of the backups that have replaced data of this host.
+    pub replaced_by: Vec<String>,
+    /// The paths of the folders with data of former nodes.
+    pub old_data: Vec<String>,
+    pub has_tombstone: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Data {
+    /// The data folder is missing, empty or not formatted.
+    #[default]
+    Blank,
+    /// The folder is formatted for a node with this identity.
+    Identity(Identity),
+    /// The folder has files, but no identity, and no program of a node can examine them.
+    Unread { files: u64 },
+    /// The data cannot be read at this moment, for example because of its permissions.
+    NotNow { why: String },
+    /// The node's program on this host tried to read the data folder and failed.
+    Broken { said: String },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    pub id: u32,
+    #[serde(deserialize_with = "read_hex")]
+    pub cluster_uuid: String,
+    #[serde(deserialize_with = "read_hex")]
+    pub incarnation: String,
+    #[serde(deserialize_with = "read_hex")]
+    pub public_key: String,
+    /// The newest store version that the program supports. `None` if no program was asked.
+    #[serde(default)]
+    pub store_version_newest: Option<u32>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Disk {
+    pub free_bytes: u64,
+    /// `u64::MAX` for file systems that create inodes on demand.
+    pub free_inodes: u64,
+}
+
+/// Something is wrong with a folder of the node. `paxosctl` has the text and the remedy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trouble {
+    pub folder: Folder,
+    /// Where the cause is: the folder itself, a folder above it, or a mount point.
+    pub place: String,
+    pub cause: Cause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Folder {
+    Deploy,
+    Data,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    /// The disk is in `/etc/fstab`, but is not mounted.
+    Unmounted,
+    ReadOnly,
+    NoExec,
+    /// Another account than root can write to the place.
+    Open,
+    /// The place belongs to another account than root.
+    Foreign,
+    /// The account of the node may not enter the place.
+    Closed,
+    /// The data folder does not belong to the account of the node, and cannot simply be given to it.
+    DataOfOtherAccount,
+    /// The login may not write to the place.
+    Unwritable,
+    NotAFolder,
+    NoSpace,
+    Quota,
+    Immutable,
+    /// A `paxosctl` that used shell scripts has installed the node.
+    FormerLayout,
+}
+
+/// The answer of a node to a request for a page.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Page {
+    Stopped,
+    /// The node runs, but does not answer.
+    Silent,
+    /// The node answers with an error, because it still reads its journal.
+    Loading(String),
+    Text(String),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Output {
+    /// The exit code, or 128 plus the signal.
+    pub status: i32,
+    pub stdout: String,
+    pub stderr: String,
+}
+
+/// What the node's program prints before and after the file of a download.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Downloaded {
+    /// A line of JSON that describes the file.
+    pub head: String,
+    pub digest: String,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Probe {
+    pub machine_id: String,
+    /// The troubles that only a write shows, such as a quota.
+    pub troubles: Vec<Trouble>,
+    pub ports: Vec<(u16, PortUse)>,
+    /// The hard limit of open files for a login, and for the running node.
+    pub nofile: u64,
+    pub nofile_of_node: Option<u64>,
+    pub syncs_us: Vec<u64>,
+    /// True if systemd ends the processes of an account when it logs out.
+    pub kills_user_processes: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PortUse {
+    Free,
+    /// The node of this host listens on the port.
+    Own,
+    Process { pid: u32, name: String },
+    /// A process of another account listens on the port.
+    Unknown,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Reach {
+    /// One result for each target, in their order.
+    pub connections: Vec<Connection>,
+    /// The addresses on which programs of this host listen.
+    pub listeners: Vec<SocketAddr>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Connection {
+    /// `answer` is what the program has sent after the request for `/status`.
+    Accepted { took_us: u64, answer: String },
+    Refused { took_us: u64 },
+    /// No answer has come. A dead host and a firewall look the same.
+    Blocked,
+}
+
+/// The command that holds the operator lock.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holder {
+    /// Random id of the command. Its entries in the audit log have the same id.
+    pub token: String,
+    pub who: String,
+    pub what: String,
+    /// When the lock was taken, as RFC 3339, by the clock of the operator's machine.
+    pub since: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Held {
+    /// Empty if the holder could not write its name, for example on a full disk.
+    pub holder: Holder,
+    /// True if the command has ended. The host frees the lock when it has finished its last request.
+    pub is_ending: bool,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Started {
+    pub pid: u32,
+    /// False if the node was running already.
+    pub is_new: bool,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Stopped {
+    pub was_running: bool,
+    /// True if the node did not stop in time.
+    pub was_killed: bool,
+    /// False if the state file could not be written. Then the node starts at the next boot.
+    pub is_recorded: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Failure {
+    Trouble(Trouble),
+    /// Another command holds the operator lock.
+    Locked(Held),
+    /// This command does not hold the operator lock, or no longer.
+    LockLost,
+    /// A file could not be written or read because of permissions, free space or a read-only disk.
+    Disk(String),
+    /// The node's program cannot read the backup.
+    BadBackup(String),
+    Other(String),
+}
+
+impl fmt::Display for Boot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Boot::System => "systemd",
+            Boot::User => "systemd --user",
+            Boot::Cron => "cron",
+            Boot::None => "nothing",
+        })
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Failure::Disk(text) | Failure::BadBackup(text) | Failure::Other(text) => f.write_str(text),
+            Failure::Trouble(Trouble { place, .. }) => {
+                write!(f, "cannot use {place}: `paxosctl check` shows the reason")
+            }
+            Failure::Locked(_) => f.write_str("another command holds the operator lock"),
+            Failure::LockLost => f.write_str("this command does not hold the operator lock"),
+        }
+    }
+}
+
+/// Reads a [`digest::name`]. Another text could lead to another folder.
+fn read_name<'a, D: Deserializer<'a>>(from: D) -> Result<String, D::Error> {
+    let name = String::deserialize(from)?;
+    match digest::is_name(&name) {
+        true => Ok(name),
+        false => Err(D::Error::custom("a release or its settings must be named by 12 hex digits")),
+    }
+}
+
+/// Reads hex digits, which `-` may separate. The parts of an identity go into files and arguments on
+/// other hosts. So a host must not send a path or an option instead.
+fn read_hex<'a, D: Deserializer<'a>>(from: D) -> Result<String, D::Error> {
+    let text = String::deserialize(from)?;
+    if text.starts_with('-') || !text.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-') {
+        return Err(D::Error::custom("an identity may contain only hex digits"));
+    }
+    Ok(text)
+}

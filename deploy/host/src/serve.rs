@@ -1,0 +1,242 @@
+//! `paxos-host serve`: answers the requests of one command of `paxosctl`, one after the other.
+//!
+//! If the connection ends, the process finishes its request, and then ends. A timer of the kernel
+//! ends it if a request takes too long, or if the holder of the operator lock stays silent.
+
+use std::io::{self, BufRead, BufReader, Read, Stdin, Write};
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use serde::Serialize;
+
+use crate::failure::{Context, Result};
+use crate::files::{is_missing, last_lines};
+use crate::lock::{self, Lock};
+use crate::protocol::{
+    AnyRequest, CHUNK_BYTES, Exec, Failure, Folder, Frame, GREETING, Output, Place, Put, Reach,
+    Request, SILENCE_MAX, VERSION,
+};
+use crate::site::{Rights, Site};
+use crate::{bundle, data, diagnosis, install, layout, logs, network, node, probe, process};
+use crate::{service, survey};
+
+/// The process outlives the time limit of a request by this time, so that `paxosctl` reports it first.
+const GRACE: Duration = Duration::from_secs(10);
+const AUDIT_BYTES_MAX: u64 = 4 << 20;
+
+/// The operator lock, if this process holds it.
+static LOCK: Mutex<Option<Lock>> = Mutex::new(None);
+/// True if `paxosctl` has closed the connection.
+static HAS_ENDED: AtomicBool = AtomicBool::new(false);
+
+pub fn run(rights: Rights, deploy_dir: PathBuf, data_dir: PathBuf) -> std::result::Result<u8, Failure> {
+    leave_login_behind();
+    let mut site = Site::enter(rights, deploy_dir, data_dir);
+    std::thread::spawn(await_end_of_connection);
+    write_all(&[format!("\n{GREETING} {VERSION}\n").as_bytes()])?;
+    let mut input = BufReader::with_capacity(CHUNK_BYTES, io::stdin());
+    loop {
+        end_after(if held().is_some() { SILENCE_MAX } else { Duration::ZERO });
+        let mut line = String::new();
+        input.read_line(&mut line).cannot("read a request")?;
+        if !line.ends_with('\n') {
+            return Ok(0);
+        }
+        let request: AnyRequest = serde_json::from_str(&line).cannot("read a request")?;
+        let within = request.within() + GRACE;
+        end_after(within);
+        let bytes = if let AnyRequest::Put(put) = &request { put.bytes } else { 0 };
+        let mut payload = Payload { input: &mut input, within }.take(bytes);
+        let answer = match &mut site {
+            Ok(site) => answer(site, request, &mut payload),
+            Err(failure) => Err(failure.clone()),
+        };
+        // The next request begins after the file, even if the file was refused.
+        io::copy(&mut payload, &mut io::sink()).cannot("read a file")?;
+        let frame = answer.unwrap_or_else(|failure| to_line(&Frame::<()>::Failed(failure)));
+        write_all(&[frame.as_bytes()])?;
+    }
+}
+
+/// Drops what the login and its profile have passed on, so that no child inherits it.
+fn leave_login_behind() {
+    rustix::process::umask(0o022.into());
+    let _ = rustix::thread::set_name(c"paxos-host");
+    let open = std::fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    let open: Vec<i32> = open.filter_map(|file| file.file_name().to_str()?.parse().ok()).collect();
+    for descriptor in open.into_iter().filter(|descriptor| *descriptor > 2) {
+        // SAFETY: no value of this program owns a descriptor yet.
+        unsafe { libc::close(descriptor) };
+    }
+}
+
+/// Lets the kernel end this process after `limit`, or never if it is zero. This also works if a
+/// system call hangs.
+fn end_after(limit: Duration) {
+    // SAFETY: the call has no arguments that point to memory.
+    unsafe { libc::alarm(u32::try_from(limit.as_secs()).unwrap_or(u32::MAX)) };
+}
+
+/// Notices the end of the connection while a request runs, and tells the next command to wait.
+fn await_end_of_connection() {
+    let mut stdin = libc::pollfd { fd: 0, events: libc::POLLRDHUP, revents: 0 };
+    // SAFETY: the pointer is valid for one element.
+    while unsafe { libc::poll(&mut stdin, 1, -1) } < 0 {}
+    HAS_ENDED.store(true, Ordering::Relaxed);
+    if let Some(lock) = &*held() {
+        lock.describe(true);
+    }
+}
+
+fn held() -> MutexGuard<'static, Option<Lock>> {
+    LOCK.lock().expect("no holder of this mutex panics")
+}
+
+/// The bytes behind a request. A stalled transfer counts as silence.
+struct Payload<'a> {
+    input: &'a mut BufReader<Stdin>,
+    /// The time limit for the work after the last byte.
+    within: Duration,
+}
+
+impl Read for Payload<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        end_after(SILENCE_MAX);
+        let read = self.input.read(buffer);
+        end_after(self.within);
+        read
+    }
+}
+
+/// Returns the last frame of the answer, as a line.
+fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send)) -> Result<String> {
+    // These two requests may come with the rights of the login, and use no file of the node.
+    if !matches!(request, AnyRequest::Exec(Exec { as_node: false, .. }) | AnyRequest::Bootstrap(_)) {
+        site.pin()?;
+    }
+    if request.needs_lock() && !held().as_ref().is_some_and(|lock| lock.is_valid(&site.deploy)) {
+        return Err(Failure::LockLost);
+    }
+    let within = request.within();
+    let send = &mut send_data;
+    match request {
+        AnyRequest::ReadSurvey(it) => done(it, |it| survey::read(site, it.allows_systemd)),
+        AnyRequest::ReadStatus(it) => done(it, |_| node::status(site, node::running(site)?.as_ref())),
+        AnyRequest::ReadFile(it) => done(it, |it| site.deploy.read(install::name_of(it.0))),
+        AnyRequest::ReadAudit(it) => done(it, |it| send_audit(site, it.lines)),
+        AnyRequest::ReadLogs(it) => done(it, |it| match site.node {
+            Some(_) => site.as_node(|| logs::send(&site.data, &it, send, || HAS_ENDED.load(Ordering::Relaxed))),
+            None => send(b"no node is installed here\n", 0),
+        }),
+        AnyRequest::ReadItem(it) => done(it, |it| bundle::read(site, &it.0)),
+        AnyRequest::ReadClock(it) => done(it, |_| Ok(jiff::Timestamp::now().as_millisecond())),
+        AnyRequest::RunProbe(it) => done(it, |it| probe::run(site, &it)),
+        AnyRequest::Connect(it) => done(it, |it| {
+            let listeners = network::listeners().into_iter().map(|(address, _)| address).collect();
+            Ok(Reach { connections: network::connect_all(&it.0), listeners })
+        }),
+        AnyRequest::Exec(it) => done(it, |it| exec(site, &it)),
+        AnyRequest::AskNode(it) => done(it, |it| node::ask(site, &it.arguments, Duration::from_secs(it.seconds))),
+        AnyRequest::Download(it) => done(it, |it| node::download(site, &it.arguments, send)),
+        AnyRequest::Bootstrap(it) => done(it, |it| install::bootstrap(site, &it)),
+        AnyRequest::AppendAudit(it) => done(it, |it| install::append_audit(site, &it.0)),
+
+        AnyRequest::ShowLock(it) => done(it, |_| lock::show(&site.deploy)),
+        AnyRequest::TestLock(it) => done(it, |_| test_lock(site)),
+        AnyRequest::TakeLock(it) => done(it, |it| {
+            install::create_deploy_dir(site)?;
+            held().take();
+            let lock = Lock::take(&site.deploy, it.0)?;
+            *held() = Some(lock);
+            Ok(())
+        }),
+        AnyRequest::RenewLock(it) => done(it, |_| Ok(())),
+        AnyRequest::ReleaseLock(it) => done(it, |_| {
+            held().take();
+            Ok(())
+        }),
+        AnyRequest::BreakLock(it) => done(it, |_| site.deploy.remove(layout::LOCK)),
+
+        AnyRequest::Put(it) => done(it, |Put { place, digest, .. }| match place {
+            Place::Release => install::put_release(site, payload, &digest),
+            Place::Backup => data::put_backup(site, payload, &digest, within),
+            Place::RecoveredLog { id } => data::put_log(site, id, payload, &digest),
+        }),
+        AnyRequest::WriteFile(it) => done(it, |it| install::write_file(site, it.file, it.text.as_deref())),
+        AnyRequest::WriteSettings(it) => done(it, |it| install::write_settings(site, &it.0)),
+        AnyRequest::WriteAccess(it) => done(it, |it| install::write_access(site, &it.text, it.reloads)),
+        AnyRequest::SetUp(it) => done(it, |it| install::set_up(site, it.0)),
+        AnyRequest::Select(it) => done(it, |it| service::select(site, it.0)),
+        AnyRequest::Start(it) => done(it, |it| service::start(site, it)),
+        AnyRequest::Confirm(it) => done(it, |it| service::confirm(site, &it.0)),
+        AnyRequest::Undo(it) => done(it, |it| service::undo(site, &it.0)),
+        AnyRequest::Stop(it) => done(it, |_| service::stop(site)),
+        AnyRequest::KeepStopped(it) => done(it, |_| service::keep_stopped(site)),
+        AnyRequest::Format(it) => done(it, |_| data::format(site)),
+        AnyRequest::Retire(it) => done(it, |it| data::retire(site, &it)),
+        AnyRequest::SetAside(it) => done(it, |it| data::set_aside(site, &it.backup)),
+        AnyRequest::ClearRecovery(it) => done(it, |it| data::clear_recovery(site, it.keeps_folder)),
+        AnyRequest::Wipe(it) => done(it, |it| data::wipe(site, &it)),
+    }
+}
+
+/// Does the work of a request. The compiler checks that the answer has the type that `paxosctl` expects.
+fn done<R: Request>(request: R, work: impl FnOnce(R) -> Result<R::Answer>) -> Result<String> {
+    Ok(to_line(&Frame::Done(work(request)?)))
+}
+
+fn to_line(frame: &Frame<impl Serialize>) -> String {
+    serde_json::to_string(frame).expect("all keys are strings") + "\n"
+}
+
+fn send_data(bytes: &[u8], total_bytes: u64) -> Result<()> {
+    write_all(&[to_line(&Frame::<()>::Data { bytes: bytes.len(), total_bytes }).as_bytes(), bytes])
+}
+
+fn write_all(parts: &[&[u8]]) -> Result<()> {
+    let mut stdout = io::stdout().lock();
+    let written = parts.iter().try_for_each(|part| stdout.write_all(part));
+    written.and_then(|()| stdout.flush()).cannot("answer paxosctl")
+}
+
+fn send_audit(site: &Site, lines: usize) -> Result<()> {
+    let text = match site.deploy.read_end(layout::AUDIT, AUDIT_BYTES_MAX) {
+        Err(error) if is_missing(&error) => return Ok(()),
+        text => text.cannot(site.deploy.doing("read", layout::AUDIT))?,
+    };
+    last_lines(&text, lines).as_bytes().chunks(CHUNK_BYTES).try_for_each(|chunk| send_data(chunk, 0))
+}
+
+/// A lock file that exists also works on a full disk, so that the node can be stopped there.
+fn test_lock(site: &Site) -> Result<()> {
+    match lock::open(&site.deploy, false) {
+        Ok(_) => Ok(()),
+        Err(error) if is_missing(&error) && !site.deploy.is_missing() => {
+            diagnosis::try_to_write(site, Folder::Deploy, |_| Ok(()))
+        }
+        Err(error) => {
+            diagnosis::refuse(site, Folder::Deploy)?;
+            if !is_missing(&error) {
+                return Err(error).cannot(site.deploy.doing("write", layout::LOCK));
+            }
+            diagnosis::try_to_write(site, Folder::Deploy, |_| Ok(()))
+        }
+    }
+}
+
+fn exec(site: &Site, Exec { line, as_node, seconds }: &Exec) -> Result<Output> {
+    let run = |command: &mut Command| {
+        process::run(command.args(["-c", line]), "", Duration::from_secs(*seconds))
+    };
+    if !as_node {
+        return run(Command::new("/bin/sh").env("PATH", process::search_path()).env("LC_ALL", "C"));
+    }
+    let mut command = site.account()?.command("/bin/sh");
+    if !site.deploy.is_missing() {
+        command.current_dir(&site.deploy.path);
+    }
+    site.as_node(|| run(&mut command))
+}

@@ -1,0 +1,102 @@
+//! The two folders of a node, and the accounts that work in them.
+//!
+//! This program works with the rights of the owner of the deploy folder:
+//!
+//! - *After a login as root or with sudo*, root owns the deploy folder. The node runs under the
+//!   account `paxos`, which owns only the data folder. Root creates this folder, but opens no file
+//!   in it, and runs no program of the node: [`Site::as_node`] does that.
+//! - *Any other login* owns both folders, and the node runs under it. If root finds the folders of
+//!   such an account, it gives up its rights at once.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use config::owners::{Obstacle, obstacle};
+
+use crate::account::{Account, own_uid};
+use crate::failure::{Result, fail};
+use crate::files::Dir;
+use crate::protocol::{Cause, Failure, Folder, NODE_ACCOUNT, Trouble};
+
+/// The rights with which requests are answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rights {
+    /// Those of the owner of the deploy folder.
+    Owner,
+    /// Those of the login. Only requests that use no file of the node work then.
+    Login,
+}
+
+#[derive(Debug)]
+pub(crate) struct Site {
+    pub(crate) deploy: Dir,
+    /// Use this folder only inside [`Site::as_node`].
+    pub(crate) data: Dir,
+    /// The account of this process.
+    pub(crate) owner: Account,
+    /// The account of the node. `None` until root has created it.
+    pub(crate) node: Option<Account>,
+}
+
+impl Site {
+    /// Call this before the process starts a thread. Call [`Site::pin`] before each request.
+    pub(crate) fn enter(rights: Rights, deploy_dir: PathBuf, data_dir: PathBuf) -> Result<Site> {
+        let mut owner = Account::own();
+        if owner.uid == 0
+            && rights == Rights::Owner
+            && let Some((place, Obstacle::Given { uid })) = obstacle(&deploy_dir)
+        {
+            let Some(account) = Account::find(&uid.to_string()) else {
+                return Err(trouble(Folder::Deploy, &place, Cause::Foreign));
+            };
+            account.switch_to()?;
+            owner = account;
+        }
+        let node = match owner.uid {
+            0 => Account::find(NODE_ACCOUNT).filter(|account| account.uid != 0),
+            _ => Some(owner.clone()),
+        };
+        Ok(Site { deploy: Dir::at(&deploy_dir), data: Dir::at(&data_dir), owner, node })
+    }
+
+    /// Opens the deploy folder again, because it may have been created or removed. Root refuses a
+    /// folder of another account.
+    pub(crate) fn pin(&mut self) -> Result<()> {
+        let (deploy, metadata) = Dir::pin(&self.deploy.path)?;
+        if self.is_root() && metadata.is_some_and(|metadata| metadata.uid() != 0) {
+            return Err(trouble(Folder::Deploy, &deploy.path, Cause::Foreign));
+        }
+        self.deploy = deploy;
+        Ok(())
+    }
+
+    pub(crate) fn is_root(&self) -> bool {
+        self.owner.uid == 0
+    }
+
+    pub(crate) fn path_of(&self, folder: Folder) -> &Path {
+        match folder {
+            Folder::Deploy => &self.deploy.path,
+            Folder::Data => &self.data.path,
+        }
+    }
+
+    pub(crate) fn account(&self) -> Result<&Account> {
+        match &self.node {
+            Some(account) => Ok(account),
+            None => fail(format!("no node is installed here: there is no account {NODE_ACCOUNT}")),
+        }
+    }
+
+    /// Runs `work` with the rights of the node's account.
+    pub(crate) fn as_node<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+        self.account()?.run(|| {
+            assert_ne!(own_uid(), 0, "root must not work in the folders of the node");
+            work()
+        })
+    }
+}
+
+pub(crate) fn trouble(folder: Folder, place: &Path, cause: Cause) -> Failure {
+    Failure::Trouble(Trouble { folder, place: place.display().to_string(), cause })
+}

@@ -1,0 +1,156 @@
+//! Reads the state of the host, on which all plans are based. Changes nothing.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use crate::data::{self, Readable};
+use crate::failure::Result;
+use crate::files::system_text;
+use crate::protocol::{Boot, Machine, Page, Process, Service, Survey};
+use crate::site::Site;
+use crate::state::State;
+use crate::watcher::link::{Order, Report, Running};
+use crate::{boot, diagnosis, digest, install, layout, node};
+
+/// The name of a running program that cannot be read. No release has it.
+const NO_RELEASE: &str = "000000000000";
+
+pub(crate) fn read(site: &Site, allows_systemd: bool) -> Result<Survey> {
+    let deploy = &site.deploy;
+    let report = node::order(site, &Order::Report)?.map(|answer| answer.report);
+    // Read the state after the report, because a confirmation writes it before the trial ends.
+    let state = State::read(deploy)?;
+    let running = report.as_ref().and_then(|report| report.node.as_ref());
+    let (current, former) = match running.and_then(|node| node.trial.as_ref()) {
+        Some(trial) if state.current.is_some() => (Some(&trial.deployment), &state.current),
+        _ => (state.current.as_ref(), &state.previous),
+    };
+    let read_settings = |name: &str| deploy.read(&layout::settings(name));
+    let mut survey = Survey {
+        arch: std::env::consts::ARCH.to_owned(),
+        machine: machine(),
+        user: site.owner.name.clone(),
+        init: system_text("/proc/1/comm").trim().to_owned(),
+        releases: intact_releases(site)?,
+        current: current.cloned(),
+        access: deploy.read(layout::ACCESS)?,
+        history: deploy.read(layout::HISTORY)?,
+        service: service(site, &state, report.as_ref(), allows_systemd)?,
+        data_disk: diagnosis::disk(&site.data.path),
+        troubles: diagnosis::troubles(site),
+        ..Survey::default()
+    };
+    if let Some(current) = current {
+        survey.settings = read_settings(&current.settings)?;
+    }
+    if let Some(former) = former {
+        survey.former = read_settings(&former.settings)?.map(|text| (former.clone(), text));
+    }
+    for name in [layout::INVENTORY, layout::PRESET, layout::WIPING] {
+        survey.digests.extend(deploy.digest(name).map(|digest| (name.to_owned(), digest)));
+    }
+    if let Some(members) = members(site)? {
+        survey.digests.insert(layout::MEMBERS.to_owned(), digest::of_bytes(members.as_bytes()));
+        let id = |line: &str| line.strip_prefix("id = ")?.trim().parse::<u32>().ok();
+        survey.enrolled = members.lines().filter_map(id).collect();
+    }
+    survey.process = running.and_then(|node| process(site, node, &survey.releases));
+    if let Page::Text(page) = node::status(site, running)? {
+        survey.status = Some(page);
+    }
+    if survey.process.is_none() {
+        survey.inventory = deploy.read(layout::INVENTORY)?;
+    }
+    survey.data = data::examine(site, &readable(&survey))?;
+    Ok(survey)
+}
+
+fn machine() -> Machine {
+    let namespace = |kind| fs::read_link(format!("/proc/self/ns/{kind}")).unwrap_or_default();
+    Machine {
+        boot_id: system_text("/proc/sys/kernel/random/boot_id").trim().to_owned(),
+        network: namespace("net").display().to_string(),
+        mounts: namespace("mnt").display().to_string(),
+    }
+}
+
+fn intact_releases(site: &Site) -> Result<Vec<String>> {
+    let mut names = site.deploy.list(layout::RELEASES)?;
+    names.retain(|name| {
+        let file = layout::release(name);
+        digest::is_name(name)
+            && site.deploy.join(&file).metadata().is_ok_and(|found| found.mode() & 0o100 != 0)
+            && site.deploy.digest(&file).is_some_and(|digest| digest.starts_with(name))
+    });
+    names.sort_by_key(|name| site.deploy.modified(&layout::release(name)));
+    Ok(names)
+}
+
+/// Returns `members.toml`, or the node's own copy of it.
+fn members(site: &Site) -> Result<Option<String>> {
+    let own_copy = || site.as_node(|| site.data.read(layout::MEMBERS)).ok().flatten();
+    Ok(site.deploy.read(layout::MEMBERS)?.or_else(own_copy))
+}
+
+/// Returns `None` if the process has ended since the report.
+fn process(site: &Site, node: &Running, intact: &[String]) -> Option<Process> {
+    let Running { pid, deployment, uptime_seconds, .. } = node.clone();
+    let installed = site.deploy.path.join(layout::release(&deployment.release));
+    let program = format!("/proc/{pid}/exe");
+    let name_of_program = || {
+        let file = |path: &Path| path.metadata().map(|file| (file.dev(), file.ino()));
+        Ok(match file(Path::new(&program)) {
+            Ok(running) if file(&installed).ok() == Some(running) && intact.contains(&deployment.release) => {
+                Some(deployment.release.clone())
+            }
+            Err(error) if crate::files::is_missing(&error) => None,
+            _ => Some(match digest::of_file(Path::new(&program)) {
+                Ok(digest) => digest::name(&digest).to_owned(),
+                Err(_) => NO_RELEASE.to_owned(),
+            }),
+        })
+    };
+    let release = site.as_node(name_of_program).ok()??;
+    Some(Process { pid, uptime_seconds, release, deployment })
+}
+
+fn service(site: &Site, state: &State, report: Option<&Report>, allows_systemd: bool) -> Result<Service> {
+    let offered = boot::offered(site, allows_systemd);
+    let running = report.and_then(|report| report.node.as_ref());
+    let mut service = Service {
+        offered,
+        limits_memory: boot::limits_memory(site, offered),
+        // The watcher of a stopped node only waits a moment for an order.
+        is_watched: report.is_some() && (running.is_some() || !state.is_stopped),
+        is_stopped: state.is_stopped,
+        trial: running.and_then(|node| node.trial.clone()),
+        ..Service::default()
+    };
+    if let Some(installation) = &state.installation {
+        service.setup = Some(installation.setup.clone());
+        service.is_changed = site.deploy.digest(layout::PROGRAM).as_ref() != Some(&installation.program);
+        service.is_outdated =
+            installation.program != install::own_digest()? || !boot::is_unit_current(site, installation);
+        service.boot = if boot::is_enabled(site, installation) { installation.boot } else { Boot::None };
+    }
+    Ok(service)
+}
+
+/// Puts the running release first, because it can certainly read its own data.
+fn readable(survey: &Survey) -> Readable<'_> {
+    let running = survey.process.as_ref().map(|process| &process.release);
+    let current = survey.current.as_ref().map(|deployment| &deployment.release);
+    let mut releases: Vec<&String> = survey.releases.iter().collect();
+    releases.sort_by_key(|name| (Some(*name) != running, Some(*name) != current));
+    // Changed settings may be invalid, and their error would look like damaged data.
+    let is_intact = |text: &&String| {
+        survey.current.as_ref().is_some_and(|it| digest::of_bytes(text.as_bytes()).starts_with(&it.settings))
+    };
+    let settings = survey.settings.as_ref().filter(is_intact);
+    Readable {
+        releases: releases.into_iter().map(String::as_str).collect(),
+        // The access settings do not matter for the identity. Without them, their defaults apply.
+        settings: settings.map(|text| format!("{text}clients = \"open\"\n")),
+    }
+}

@@ -1,0 +1,435 @@
+//! `paxos-host watch`: runs the node as its child, under the account of the node. systemd or cron
+//! starts it at boot. No other code starts or stops a node.
+//!
+//! - After a crash, the watcher starts the confirmed deployment of `state.json` again.
+//! - A *trial* runs another deployment once. It ends with its process, at its deadline, or with a
+//!   confirmation. So a killed `paxosctl` leaves no node down, and no bad release behind.
+//! - The watcher writes nothing but its log, so it also works on a full disk.
+//! - The node ends with its watcher. So if no watcher runs, no node runs.
+
+pub(crate) mod link;
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::Path;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use rustix::process::{Pid, Resource, Rlimit, Signal};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::account::own_uid;
+use crate::failure::{Context, Result, fail};
+use crate::files::{Dir, last_lines};
+use crate::layout;
+use crate::protocol::{Deployment, FailedTrial, Failure, STOP_BOUND};
+use crate::state::{State, data_dir_in};
+use link::{Order, Report, Running, TimedTrial};
+
+/// After these exit codes, a restart does not help: the node is not formatted, was removed, has
+/// damaged data, or has a different state than its peers.
+pub(crate) const FINAL_EXITS: [i32; 2] = [4, 74];
+
+/// The pause after a crash doubles from the first value to the second.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// At boot, cron and `systemd --user` may start the watcher before the data disk is mounted.
+const DISK_WITHIN: Duration = Duration::from_secs(600);
+const DISK_EVERY: Duration = Duration::from_millis(500);
+/// The watcher of a stopped node waits this long for an order, because a trial may follow.
+const ORDER_WITHIN: Duration = Duration::from_secs(5);
+const CONFIRMATION_WITHIN: Duration = Duration::from_secs(10);
+
+struct Watcher {
+    deploy: Dir,
+    /// The last state that named a deployment. It stays if the file is lost.
+    state: State,
+    /// The data folder of the last start.
+    data: Option<Dir>,
+    node: Option<Node>,
+    began: Instant,
+    /// When the next node starts, if none runs.
+    start_at: Instant,
+    /// The trial for the next start.
+    next_trial: Option<TimedTrial>,
+    /// True if an order has asked for the next start.
+    is_start_ordered: bool,
+    failed: Option<FailedTrial>,
+    pause: Duration,
+    waits_for_disk_since: Option<Instant>,
+    /// The exit code, if the watcher ends as soon as no node runs.
+    exit: Option<u8>,
+}
+
+struct Node {
+    child: tokio::process::Child,
+    pid: u32,
+    deployment: Deployment,
+    began: Instant,
+    trial: Option<TimedTrial>,
+    /// When the node is killed, if it was asked to end.
+    kill_at: Option<Instant>,
+}
+
+/// Watches the node in `deploy_dir`, and returns the exit code of the watcher. `trial` is the JSON
+/// of a trial that the former program of this process has passed on.
+pub fn run(deploy_dir: &Path, trial: Option<&str>) -> std::result::Result<u8, Failure> {
+    if own_uid() == 0 {
+        return fail("a node must not run as root: `paxosctl start` starts it under its account");
+    }
+    rustix::process::umask(0o077.into());
+    rustix::thread::set_no_new_privs(true).cannot("give up new privileges")?;
+    let bound = link::address(deploy_dir).and_then(|it| std::os::unix::net::UnixListener::bind_addr(&it));
+    let listener = match bound {
+        Err(error) if error.kind() == ErrorKind::AddrInUse => {
+            let _ = writeln!(io::stderr(), "another watcher runs already");
+            return Ok(0);
+        }
+        bound => bound.cannot("open the socket of the watcher")?,
+    };
+    let watcher = Watcher {
+        deploy: Dir::at(deploy_dir),
+        state: State::default(),
+        data: None,
+        node: None,
+        began: Instant::now(),
+        start_at: Instant::now(),
+        next_trial: trial.map(serde_json::from_str).transpose().cannot("read the trial")?,
+        is_start_ordered: false,
+        failed: None,
+        pause: PAUSE_MIN,
+        waits_for_disk_since: None,
+        exit: None,
+    };
+    // With one thread, the parent of the node is the thread that lives as long as the process.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.and_then(|runtime| runtime.block_on(watcher.watch(listener))).cannot("watch the node")
+}
+
+impl Watcher {
+    async fn watch(mut self, listener: std::os::unix::net::UnixListener) -> io::Result<u8> {
+        listener.set_nonblocking(true)?;
+        let listener = UnixListener::from_std(listener)?;
+        let mut terminate = signal(SignalKind::terminate())?;
+        let mut interrupt = signal(SignalKind::interrupt())?;
+        loop {
+            self.on_time();
+            if let (Some(code), None) = (self.exit, &self.node) {
+                return Ok(code);
+            }
+            let wake_at = self.wake_at();
+            tokio::select! {
+                // Notice the end of a node first, so that no dead node is confirmed.
+                biased;
+                status = exit_of(&mut self.node) => self.on_exit(status?),
+                _ = terminate.recv() => self.stop(),
+                _ = interrupt.recv() => self.stop(),
+                accepted = listener.accept() => {
+                    // A broken connection concerns only its client.
+                    if let Ok((stream, _)) = accepted {
+                        let _ = self.answer(stream).await;
+                    }
+                }
+                () = sleep_until(wake_at) => {}
+            }
+        }
+    }
+
+    fn wake_at(&self) -> Instant {
+        let Some(node) = &self.node else { return self.start_at };
+        let never = Instant::now() + Duration::from_secs(3600);
+        node.kill_at.or(node.deadline()).unwrap_or(never)
+    }
+
+    /// Does what is due: starts the node, kills it, or ends its trial.
+    fn on_time(&mut self) {
+        let now = Instant::now();
+        match &mut self.node {
+            None if self.exit.is_none() && now >= self.start_at => self.start(),
+            Some(node) if node.kill_at.is_some_and(|at| now >= at) => {
+                node.signal(Signal::KILL);
+                node.kill_at = Some(now + STOP_BOUND);
+            }
+            Some(node) if node.deadline().is_some_and(|at| now >= at) => {
+                let seconds = node.trial.as_ref().map_or(0, |timed| timed.seconds);
+                self.undo(&format!("paxosctl did not confirm the change within {seconds} s"));
+            }
+            _ => {}
+        }
+    }
+
+    fn read_state(&mut self) {
+        if let Ok(state @ State { current: Some(_), .. }) = State::read(&self.deploy) {
+            self.state = state;
+        }
+    }
+
+    fn start(&mut self) {
+        self.read_state();
+        let Some(confirmed) = self.state.current.clone() else {
+            self.tell("no node is installed; `paxosctl up` installs it");
+            self.exit = Some(0);
+            return;
+        };
+        if self.state.is_stopped && self.next_trial.is_none() {
+            self.start_at = self.began + ORDER_WITHIN;
+            if Instant::now() >= self.start_at {
+                self.tell("an operator has stopped the node; `paxosctl start` starts it");
+                self.exit = Some(0);
+            }
+            return;
+        }
+        if std::mem::take(&mut self.is_start_ordered) {
+            self.continue_in_new_program();
+        }
+        let trial = self.next_trial.take();
+        let deployment = trial.as_ref().map_or(confirmed, |timed| timed.trial.deployment.clone());
+        let settings = self.deploy.read(&layout::settings(&deployment.settings));
+        let data_dir = settings.ok().flatten().and_then(|text| data_dir_in(&text));
+        self.data = data_dir.map(|path| Dir::at(Path::new(&path)));
+        if trial.is_none() && self.must_wait_for_disk() {
+            self.start_at = Instant::now() + DISK_EVERY;
+            return;
+        }
+        self.waits_for_disk_since = None;
+        match self.spawn(&deployment) {
+            Ok(child) => {
+                if let Some(TimedTrial { seconds, .. }) = trial {
+                    self.tell(&format!("release {} is on trial for {seconds} s", deployment.release));
+                }
+                let pid = child.id().expect("the child has just started");
+                let began = Instant::now();
+                self.node = Some(Node { child, pid, deployment, began, trial, kill_at: None });
+            }
+            Err(error) => {
+                let what = format!("cannot run release {}: {error}", deployment.release);
+                match trial {
+                    Some(timed) => self.fail_trial(timed, &what),
+                    None => self.start_later(&what),
+                }
+            }
+        }
+    }
+
+    /// If `up` has installed another `paxos-host`, replaces this process by it. This is possible only
+    /// while no node runs.
+    fn continue_in_new_program(&self) {
+        let installed = self.deploy.join(layout::PROGRAM);
+        let file = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
+        if file(&installed).is_none_or(|new| Some(new) == file(Path::new("/proc/self/exe"))) {
+            return;
+        }
+        let json = |trial| serde_json::to_string(trial).expect("all keys are strings");
+        let mut command = std::process::Command::new(installed);
+        let error = command.arg("watch").arg(&self.deploy.path).args(self.next_trial.iter().map(json)).exec();
+        self.tell(&format!("cannot run the new {}: {error}; the old one continues", layout::PROGRAM));
+    }
+
+    /// Without its identity, the node would end with the exit code for a folder that was never
+    /// formatted, and would not be started again.
+    fn must_wait_for_disk(&mut self) -> bool {
+        let Some(data) = self.data.as_ref().filter(|data| !data.has(layout::IDENTITY)) else {
+            return false;
+        };
+        if self.waits_for_disk_since.is_none() {
+            let (path, seconds) = (data.path.display(), DISK_WITHIN.as_secs());
+            self.tell(&format!("{path} holds no data of a node; waiting {seconds} s for its disk"));
+        }
+        self.waits_for_disk_since.get_or_insert_with(Instant::now).elapsed() < DISK_WITHIN
+    }
+
+    fn spawn(&self, deployment: &Deployment) -> io::Result<tokio::process::Child> {
+        let program = self.deploy.join(&layout::release(&deployment.release));
+        let mut command = tokio::process::Command::new(program);
+        command.arg("--config").arg(self.deploy.join(&layout::settings(&deployment.settings)));
+        command.stdin(Stdio::null());
+        if let Some(data) = &self.data {
+            let _ = fs::rename(data.join(layout::OUTPUT), data.join(layout::FORMER_OUTPUT));
+        }
+        if let Some(output) = self.output() {
+            command.stdout(output.try_clone()?).stderr(output);
+        }
+        let nofile = self.state.installation.as_ref().and_then(|it| it.setup.nofile);
+        let watcher = rustix::process::getpid();
+        let prepare = move || {
+            rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
+            if rustix::process::getppid() != Some(watcher) {
+                return Err(ErrorKind::Interrupted.into());
+            }
+            if nofile.is_some() {
+                // If the limit is too high, the node keeps the limit of its account.
+                let _ = rustix::process::setrlimit(Resource::Nofile, Rlimit { current: nofile, maximum: nofile });
+            }
+            Ok(())
+        };
+        // SAFETY: `prepare` only makes system calls, and allocates no memory.
+        unsafe { command.pre_exec(prepare) };
+        command.spawn()
+    }
+
+    /// Opens the file for the output of the node. Creates nothing in a folder without a node.
+    fn output(&self) -> Option<File> {
+        let data = self.data.as_ref().filter(|data| data.has(layout::IDENTITY))?;
+        data.create(layout::TRACE, 0o700).ok()?;
+        data.open_with(layout::OUTPUT, OpenOptions::new().append(true).create(true)).ok()
+    }
+
+    /// Writes a line to the journal of systemd, and to the file that `paxosctl logs` shows.
+    fn tell(&self, text: &str) {
+        let line = format!("{:.6} watcher: {text}\n", jiff::Timestamp::now());
+        let _ = io::stderr().write_all(line.as_bytes());
+        let _ = self.output().map(|mut output| output.write_all(line.as_bytes()));
+    }
+
+    fn on_exit(&mut self, status: ExitStatus) {
+        let node = self.node.take().expect("only a running node can end");
+        let what = match (status.code(), status.signal()) {
+            (Some(code), _) => format!("the node ended with exit code {code}"),
+            (None, signal) => format!("the node was killed by signal {}", signal.unwrap_or(0)),
+        };
+        self.start_at = Instant::now();
+        if node.began.elapsed() > PAUSE_MAX {
+            self.pause = PAUSE_MIN;
+        }
+        match (node.trial, status.code()) {
+            _ if node.kill_at.is_some() => {}
+            (Some(timed), _) => self.fail_trial(timed, &format!("{what} during its trial")),
+            (None, Some(0)) => {
+                self.tell("the node has stopped in an orderly way");
+                self.exit = Some(0);
+            }
+            (None, Some(code)) if FINAL_EXITS.contains(&code) => {
+                self.tell(&format!("{what}, so a restart does not help"));
+                self.exit = u8::try_from(code).ok();
+            }
+            (None, _) => self.start_later(&what),
+        }
+    }
+
+    fn start_later(&mut self, what: &str) {
+        self.tell(&format!("{what}; starting it again in {:.1} s", self.pause.as_secs_f64()));
+        self.start_at = Instant::now() + self.pause;
+        self.pause = (2 * self.pause).min(PAUSE_MAX);
+    }
+
+    fn fail_trial(&mut self, TimedTrial { trial, .. }: TimedTrial, why: &str) {
+        let output = self.data.as_ref().and_then(|data| data.read_end(layout::OUTPUT, 4096).ok());
+        let returned_to = self.state.current.clone().expect("a trial needs a confirmed deployment");
+        let (from, to) = (&trial.deployment.release, &returned_to.release);
+        self.tell(&format!("returning from release {from} to {to}: {why}"));
+        let why = format!("{why}\n{}", last_lines(&output.unwrap_or_default(), 12));
+        self.failed = Some(FailedTrial { trial, why, returned_to });
+    }
+
+    /// Ends the trial of the running node. The confirmed deployment starts next.
+    fn undo(&mut self, why: &str) {
+        if let Some(timed) = self.node.as_mut().and_then(|node| node.trial.take()) {
+            self.fail_trial(timed, why);
+            self.end_node();
+        }
+    }
+
+    fn stop(&mut self) {
+        self.exit = Some(0);
+        self.end_node();
+    }
+
+    fn end_node(&mut self) {
+        if let Some(node) = self.node.as_mut().filter(|node| node.kill_at.is_none()) {
+            // A process that SIGSTOP has frozen handles SIGTERM only after SIGCONT.
+            node.signal(Signal::TERM);
+            node.signal(Signal::CONT);
+            node.trial = None;
+            node.kill_at = Some(Instant::now() + STOP_BOUND);
+        }
+    }
+
+    async fn answer(&mut self, mut stream: UnixStream) -> io::Result<()> {
+        // Every account of the host can connect to an abstract socket.
+        if ![0, own_uid()].contains(&stream.peer_cred()?.uid()) {
+            return Ok(());
+        }
+        let (from, mut to) = stream.split();
+        let mut from = BufReader::new(from.take(link::MESSAGE_BYTES_MAX));
+        let mut line = String::new();
+        timeout(ORDER_WITHIN, from.read_line(&mut line)).await??;
+        let order: Order = serde_json::from_str(&line)?;
+        self.obey(&order);
+        self.on_time();
+        let report = serde_json::to_string(&self.report())? + "\n";
+        timeout(ORDER_WITHIN, to.write_all(report.as_bytes())).await??;
+        if let Order::AwaitConfirmation = order {
+            let _ = timeout(CONFIRMATION_WITHIN, from.read_line(&mut line)).await;
+            self.read_state();
+            let confirmed = self.state.current.as_ref();
+            if let Some(node) = self.node.as_mut().filter(|it| Some(&it.deployment) == confirmed) {
+                node.trial = None;
+            }
+        }
+        Ok(())
+    }
+
+    fn obey(&mut self, order: &Order) {
+        match order {
+            Order::Report | Order::AwaitConfirmation => {}
+            Order::Start { restarts: false, trial: None } if self.node.is_some() => {}
+            Order::Start { trial, .. } => {
+                self.next_trial.clone_from(trial);
+                self.is_start_ordered = true;
+                self.failed = None;
+                self.pause = PAUSE_MIN;
+                self.start_at = Instant::now();
+                self.end_node();
+            }
+            Order::Undo(trial) => {
+                let running = self.node.as_ref().and_then(|node| node.trial.as_ref());
+                if running.is_some_and(|timed| timed.trial == *trial) {
+                    self.undo("the node was not healthy after its restart");
+                }
+            }
+            Order::Stop => self.stop(),
+        }
+    }
+
+    fn report(&self) -> Report {
+        let running = |node: &Node| Running {
+            pid: node.pid,
+            deployment: node.deployment.clone(),
+            uptime_seconds: node.began.elapsed().as_secs(),
+            trial: node.trial.as_ref().map(|timed| timed.trial.clone()),
+            is_ending: node.kill_at.is_some(),
+        };
+        let awaited = self.data.as_ref().filter(|_| self.waits_for_disk_since.is_some());
+        Report {
+            node: self.node.as_ref().map(running),
+            failed: self.failed.clone(),
+            waits_for: awaited.map(|data| data.path.display().to_string()),
+        }
+    }
+}
+
+impl Node {
+    fn deadline(&self) -> Option<Instant> {
+        let seconds = self.trial.as_ref()?.seconds.min(u32::MAX.into());
+        Some(self.began + Duration::from_secs(seconds))
+    }
+
+    /// The pid cannot belong to another process, because the watcher has not collected its child.
+    fn signal(&self, signal: Signal) {
+        if let Some(pid) = i32::try_from(self.pid).ok().and_then(Pid::from_raw) {
+            let _ = rustix::process::kill_process(pid, signal);
+        }
+    }
+}
+
+async fn exit_of(node: &mut Option<Node>) -> io::Result<ExitStatus> {
+    match node {
+        Some(node) => node.child.wait().await,
+        None => std::future::pending().await,
+    }
+}
