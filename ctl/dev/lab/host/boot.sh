@@ -26,7 +26,7 @@ mkdir -p /run/sshd /run/lock
 mount -t proc proc /proc
 echo "$name" > /proc/sys/kernel/hostname
 
-for file in hosts hostname machine-id shadow passwd group; do
+for file in hosts hostname machine-id shadow passwd group sudoers; do
     if [ -f "/etc/$file" ] && [ -f "/mnt/etc/$file" ]; then
         mount --bind "/mnt/etc/$file" "/etc/$file"
     fi

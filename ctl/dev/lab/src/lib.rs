@@ -35,6 +35,9 @@ pub use tools::{LabError, requirements, requirements_of_systemd};
 
 use tools::Attempt;
 
+/// The password that sudo wants from the login `admin`. sshd accepts no passwords.
+pub const SUDO_PASSWORD: &str = "open-sesame";
+
 /// Time limit for the start or stop of a host, which normally takes some tens of milliseconds.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const HOSTS_MAX: usize = 64;
@@ -187,7 +190,8 @@ impl Lab {
         self.dir.join("inventory.toml")
     }
 
-    /// Returns the path of the private key for the root login on every host.
+    /// Returns the path of the private key for all logins on every host: `root`, `ubuntu` (sudo without
+    /// a password), `admin` (sudo with [`SUDO_PASSWORD`]) and `ops` (no root rights).
     pub fn identity_file(&self) -> PathBuf {
         self.dir.join("id_ed25519")
     }

@@ -15,12 +15,35 @@ const SYSTEMD: &str = include_str!("../host/systemd.sh");
 const SSHD_CONFIG: &str = include_str!("../host/sshd_config");
 const SSHD_UNIT: &str = include_str!("../host/sshd.service");
 const CRON: &str = include_str!("../host/cron");
+const CRON_UNIT: &str = include_str!("../host/cron.service");
 const CRONTAB: &str = include_str!("../host/crontab");
+const SUDOERS: &str = include_str!("../host/sudoers");
 
-/// Accounts without root rights, and their user ids. Test hosts cannot create accounts, because
-/// their `/etc` is read-only. `ops` accepts the same ssh key as root. `paxos` is the account that
-/// `paxosctl` would create.
-const ACCOUNTS: [(&str, u32); 2] = [("ops", 4242), ("paxos", 4243)];
+struct Account {
+    name: &'static str,
+    /// The user id, and the id of the account's group.
+    id: u32,
+    /// True if the account accepts the same ssh key as root.
+    is_login: bool,
+    /// The hash of the password, or `*` for no password.
+    password_hash: &'static str,
+}
+
+/// The accounts besides root. Test hosts cannot create accounts, because their `/etc` is read-only.
+const ACCOUNTS: [Account; 4] = [
+    // A login without root rights.
+    Account { name: "ops", id: 4242, is_login: true, password_hash: "*" },
+    // The account that `paxosctl` would create.
+    Account { name: "paxos", id: 4243, is_login: false, password_hash: "*" },
+    // The login of a cloud server: its sudo needs no password.
+    Account { name: "ubuntu", id: 4244, is_login: true, password_hash: "*" },
+    // A login whose sudo needs a password.
+    Account { name: "admin", id: 4245, is_login: true, password_hash: SUDO_PASSWORD_HASH },
+];
+
+/// The output of `openssl passwd -6 -salt lab` for [`crate::SUDO_PASSWORD`].
+const SUDO_PASSWORD_HASH: &str =
+    "$6$lab$SKi8olSwXALPXliu/3o/6kAh8/t1W.CDoSWXVojmShUrzefxClVEKrZ0Xk2U9STqJffXPud9A3GAZ631Smcw51";
 
 /// Units of systemd that would change the real machine's kernel, or need a console.
 const MASKED: [&str; 14] = [
@@ -193,9 +216,13 @@ fn make_systemd(host_folder: &Path) -> Result<(), LabError> {
     let units = host_folder.join("units");
     make_folder(&units.join("multi-user.target.wants"), 0o755)?;
     write(&units.join("sshd.service"), SSHD_UNIT)?;
+    write(&units.join("cron.service"), CRON_UNIT)?;
     let links = MASKED.iter().map(|unit| ("/dev/null", units.join(unit)));
-    let wanted = ("../sshd.service", units.join("multi-user.target.wants/sshd.service"));
-    for (target, link) in links.chain([wanted]) {
+    let wanted = [
+        ("../sshd.service", units.join("multi-user.target.wants/sshd.service")),
+        ("../cron.service", units.join("multi-user.target.wants/cron.service")),
+    ];
+    for (target, link) in links.chain(wanted) {
         if link.symlink_metadata().is_err() {
             symlink(target, &link).attempt(|| format!("make {}", link.display()))?;
         }
@@ -208,13 +235,13 @@ fn make_systemd(host_folder: &Path) -> Result<(), LabError> {
 fn make_accounts(host_folder: &Path) -> Result<(), LabError> {
     let etc = host_folder.join("etc");
     let operator = host_folder.join("disk/root/.ssh/authorized_keys");
-    let mut passwd = read(Path::new("/etc/passwd"))?;
-    let mut group = read(Path::new("/etc/group"))?;
+    let mut passwd = without_lab_accounts(&read(Path::new("/etc/passwd"))?);
+    let mut group = without_lab_accounts(&read(Path::new("/etc/group"))?);
     let mut shadow = "root:*:20000:0:99999:7:::\n".to_owned();
-    for (name, id) in ACCOUNTS {
+    for Account { name, id, is_login, password_hash } in ACCOUNTS {
         passwd += &format!("{name}:x:{id}:{id}::/home/{name}:/bin/sh\n");
         group += &format!("{name}:x:{id}:\n");
-        shadow += &format!("{name}:*:20000:0:99999:7:::\n");
+        shadow += &format!("{name}:{password_hash}:20000:0:99999:7:::\n");
         let home = host_folder.join("disk/home").join(name);
         // Never change a home folder after it was given away, because it may contain links.
         if home.metadata().is_ok_and(|home| home.uid() == id) {
@@ -222,7 +249,7 @@ fn make_accounts(host_folder: &Path) -> Result<(), LabError> {
         }
         make_folder(&home, 0o755)?;
         let mut owned = vec![home.clone()];
-        if name == "ops" {
+        if is_login {
             let (ssh, keys) = (home.join(".ssh"), home.join(".ssh/authorized_keys"));
             make_folder(&ssh, 0o700)?;
             fs::copy(&operator, &keys).attempt(|| format!("write {}", keys.display()))?;
@@ -235,7 +262,16 @@ fn make_accounts(host_folder: &Path) -> Result<(), LabError> {
     }
     write(&etc.join("passwd"), &passwd)?;
     write(&etc.join("group"), &group)?;
+    write(&etc.join("sudoers"), SUDOERS)?;
     write(&etc.join("shadow"), &shadow)
+}
+
+/// Removes the lines for [`ACCOUNTS`] from the real machine's `passwd` or `group`. The real machine
+/// may have such an account too, for example `ubuntu`.
+fn without_lab_accounts(table: &str) -> String {
+    let is_other =
+        |line: &&str| ACCOUNTS.iter().all(|account| line.split(':').next() != Some(account.name));
+    table.split_inclusive('\n').filter(is_other).collect()
 }
 
 /// Returns whether a process listens on port 22 of the host. In `/proc/PID/net/tcp`, port 22 is

@@ -337,3 +337,16 @@ fn invalid_lab_is_refused_before_anything_is_created() {
     assert_eq!(up("../etc", 1), "a lab cannot be called \"../etc\"");
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
 }
+
+#[test]
+fn logins_have_sudo_without_a_password_with_one_or_not_at_all() {
+    if !Path::new("/usr/bin/sudo").exists() {
+        return eprintln!("skipped: no sudo (Debian: sudo)");
+    }
+    let Some(Throwaway { lab, .. }) = &Throwaway::up("sudo", 1) else { return };
+    assert_eq!(ssh_output(lab, "ubuntu@n1", "sudo -n id -u"), "0");
+    assert!(!ssh(lab, "admin@n1", "sudo -n true").status.success());
+    let with_password = format!("echo {} | sudo -S id -u", lab::SUDO_PASSWORD);
+    assert_eq!(ssh_output(lab, "admin@n1", &with_password), "0");
+    assert_eq!(ssh_output(lab, "ops@n1", "sudo -n true || id -un"), "ops");
+}
