@@ -34,6 +34,21 @@ pub enum Kind {
     Internal,
 }
 
+/// Why an ssh login has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoginFailure {
+    /// This machine has not recorded the key of the host.
+    UnknownKey,
+    /// The host presents another key than the recorded one.
+    ChangedKey,
+    /// The host accepts none of the operator's keys.
+    Refused,
+    /// sshd has accepted the connection, but the login took too long. So the host is up.
+    Slow,
+    /// ssh got no connection to the host.
+    Unreachable,
+}
+
 #[derive(Clone, Debug)]
 pub struct Error {
     pub kind: Kind,
@@ -41,6 +56,8 @@ pub struct Error {
     pub doing: String,
     pub causes: Vec<String>,
     pub hint: Option<String>,
+    /// `None` unless this is the error of an ssh login.
+    pub login: Option<LoginFailure>,
     /// Further errors of the same step, for example from other hosts.
     pub others: Vec<Error>,
 }
@@ -50,7 +67,15 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 impl Error {
     pub fn new(kind: Kind, doing: impl Into<String>) -> Self {
         let doing = doing.into();
-        Error { kind, host: None, doing, causes: Vec::new(), hint: None, others: Vec::new() }
+        Error {
+            kind,
+            host: None,
+            doing,
+            causes: Vec::new(),
+            hint: None,
+            login: None,
+            others: Vec::new(),
+        }
     }
 
     pub fn usage(doing: impl Into<String>) -> Self {

@@ -42,4 +42,4 @@ pub mod survivors;
 pub mod tunnel;
 pub mod unfinished;
 
-pub use error::{Error, Kind, Result};
+pub use error::{Error, Kind, LoginFailure, Result};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use monitoring::sample::Failure;
 
-use crate::error::{Error, Kind};
+use crate::error::{Error, LoginFailure};
 use crate::ssh::Session;
 use crate::supervisor;
 
@@ -35,17 +35,10 @@ timeout 2 "/proc/$pid/exe" get /status --config "$d/node.toml" || exit 1
 
 /// Returns whether the host of a failed login is down, is slow, or refuses the login.
 pub fn failed_login(error: &Error) -> Failure {
-    let causes = error.causes.join("\n");
-    let says = |words: &[&str]| words.iter().any(|word| causes.contains(word));
-    // sshd has accepted the connection, but the login took too long. So the host is up.
-    let failure = if says(&["login was not complete", "banner exchange"]) {
-        Failure::Silent
-    } else if error.kind != Kind::Ssh
-        || says(&["Permission denied", "Too many auth", "Host key", "host key", "HOST IDENT"])
-    {
-        Failure::NoLogin
-    } else {
-        Failure::Unreachable
+    let failure = match error.login {
+        Some(LoginFailure::Slow) => Failure::Silent,
+        Some(LoginFailure::Unreachable) => Failure::Unreachable,
+        _ => Failure::NoLogin,
     };
     failure(reason(error))
 }
@@ -54,33 +47,4 @@ pub fn failed_login(error: &Error) -> Failure {
 fn reason(error: &Error) -> String {
     let cause = error.causes.iter().find(|cause| !cause.starts_with("exit status"));
     cause.unwrap_or(&error.doing).lines().next().unwrap_or_default().to_owned()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The error texts in this test are copied from the output of OpenSSH.
-    #[test]
-    fn a_host_that_refuses_the_login_is_not_unreachable() {
-        let failure = |cause: &str| {
-            failed_login(&Error::new(Kind::Ssh, "connect to 10.0.0.1").because(cause))
-        };
-        for refused in [
-            "ops@10.0.0.1: Permission denied (publickey).",
-            "Host key verification failed.",
-            "No ED25519 host key is known for 10.0.0.1 and you have requested strict checking.",
-            "WARNING: REMOTE HOST IDENTIFICATION HAS CHANGED!",
-        ] {
-            assert!(matches!(failure(refused), Failure::NoLogin(_)), "{refused}");
-        }
-        let down = failure("connect to host 10.0.0.1 port 22: Connection timed out");
-        assert!(matches!(down, Failure::Unreachable(_)), "{down}");
-        for slow in [
-            "the ssh login was not complete within 7s",
-            "Connection timed out during banner exchange",
-        ] {
-            assert!(matches!(failure(slow), Failure::Silent(_)), "{slow}");
-        }
-    }
 }

@@ -31,7 +31,6 @@ pub(crate) use command::Condition;
 pub use connect::Session;
 pub use destination::Destination;
 pub use hosts::{HostKeys, Ssh};
-pub use login_errors::is_unknown_key;
 pub use transfer::OnProgress;
 
 use std::io;

@@ -10,8 +10,7 @@ use super::configuration::Options;
 use super::destination::Destination;
 use super::known_hosts;
 use super::login::Connection;
-use super::login_errors::is_unknown_key;
-use crate::error::Result;
+use crate::error::{LoginFailure, Result};
 
 /// One authenticated connection to a host. It ends when the last clone is dropped.
 #[derive(Clone, Debug)]
@@ -33,7 +32,10 @@ impl Session {
         let has_jump_host = options.get("proxyjump").is_some();
         let accepts_new = destination.ssh.host_keys == HostKeys::AcceptNew;
         let connection = match log_in().await {
-            Err(error) if accepts_new && (has_jump_host || is_unknown_key(&error)) => {
+            Err(error)
+                if accepts_new
+                    && (has_jump_host || error.login == Some(LoginFailure::UnknownKey)) =>
+            {
                 known_hosts::record_new(destination).await?;
                 log_in().await?
             }

@@ -15,8 +15,8 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use super::configuration::{DEFAULTS, Options};
 use super::destination::Destination;
 use super::login::{Connection, no_temporary_file, private_folder};
-use super::login_errors::{CHANGED_KEY, changed_key};
-use crate::error::{Error, Result};
+use super::login_errors::changed_key;
+use crate::error::{Error, LoginFailure, Result};
 
 /// Maximum number of hosts on the way to a host. The configuration of ssh may contain a loop.
 const HOPS_MAX: usize = 16;
@@ -152,7 +152,7 @@ async fn scan(destination: &Destination) -> Result<Vec<String>> {
     let outcome = Connection::open(destination, &only(&file), HostKeys::AcceptNew).await;
     let seen = fs::read_to_string(&file).unwrap_or_default();
     match outcome {
-        Err(error) if error.causes.iter().any(|said| said.contains(CHANGED_KEY)) => {
+        Err(error) if error.login == Some(LoginFailure::ChangedKey) => {
             Err(error.hint(
                 "ssh gets the old key from `KnownHostsCommand` in its configuration, where \
                  `paxosctl` cannot replace it. If you know why the key has changed, remove it there",

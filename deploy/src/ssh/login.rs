@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use super::configuration::{configuration, escape_tokens};
 use super::destination::Destination;
 use super::login_errors::{connect_error, explain, reason, unreachable_hint};
-use crate::error::{Error, Kind, Result};
+use crate::error::{Error, Kind, LoginFailure, Result};
 
 /// ssh ends after this time without a script and without a client of its socket.
 const IDLE_SECONDS: NonZeroUsize = NonZeroUsize::new(10).expect("it is not zero");
@@ -72,7 +72,7 @@ impl Connection {
         let bound = *connect_timeout + HANDSHAKE_GRACE;
         let login = hide_ctrl_c_from_children(builder.connect_mux(&destination.address));
         let Ok(outcome) = tokio::time::timeout(bound, login).await else {
-            return Err(connect_error(destination)
+            return Err(connect_error(destination, LoginFailure::Slow)
                 .because(format!("the ssh login was not complete within {bound:?}"))
                 .hint(unreachable_hint(destination)));
         };

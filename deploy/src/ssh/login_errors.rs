@@ -3,10 +3,9 @@
 use std::io;
 
 use super::destination::Destination;
-use crate::error::{Error, Kind};
+use crate::error::{Error, Kind, LoginFailure};
 
-const UNKNOWN_KEY: &str = "this machine does not know the ssh key of the host yet";
-pub(super) const CHANGED_KEY: &str = "IDENTIFICATION HAS CHANGED";
+const CHANGED_KEY: &str = "IDENTIFICATION HAS CHANGED";
 /// The part of ssh's log that explains a failed login. A host can make the log much longer.
 const LOG_CHARS_MAX: usize = 4 << 10;
 
@@ -21,11 +20,11 @@ pub(super) fn cannot_run(destination: &Destination, cause: &io::Error) -> Error 
     explain(destination, &format!("cannot run `ssh` on this machine: {cause}"))
 }
 
-pub(super) fn connect_error(destination: &Destination) -> Error {
+pub(super) fn connect_error(destination: &Destination, failure: LoginFailure) -> Error {
     let user = destination.ssh.user.as_ref().map(|user| format!("{user}@")).unwrap_or_default();
     let port = destination.ssh.port.map(|port| format!(" port {port}")).unwrap_or_default();
     let doing = format!("cannot connect to {user}{}{port}", destination.address);
-    Error::new(Kind::Ssh, doing).on(&*destination.name)
+    Error { login: Some(failure), ..Error::new(Kind::Ssh, doing).on(&*destination.name) }
 }
 
 pub(super) fn unreachable_hint(destination: &Destination) -> String {
@@ -37,7 +36,7 @@ pub(super) fn unreachable_hint(destination: &Destination) -> String {
 
 pub(super) fn changed_key(destination: &Destination) -> Error {
     let name = &destination.name;
-    connect_error(destination).because(
+    connect_error(destination, LoginFailure::ChangedKey).because(
             "the host presents another key than the recorded one: either a new machine uses the old \
              address, or an attacker intercepts the connection",
         )
@@ -48,40 +47,53 @@ pub(super) fn changed_key(destination: &Destination) -> Error {
         ))
 }
 
+/// Finds the reason for a failed login in the log of ssh.
+fn classify(said: &str) -> LoginFailure {
+    let says = |texts: &[&str]| texts.iter().any(|text| said.contains(text));
+    if says(&[CHANGED_KEY]) {
+        LoginFailure::ChangedKey
+    } else if says(&["Host key verification failed", "host key is known"]) {
+        LoginFailure::UnknownKey
+    } else if says(&["Permission denied", "Too many authentication"]) {
+        LoginFailure::Refused
+    } else if says(&["timed out during banner exchange"]) {
+        LoginFailure::Slow
+    } else {
+        LoginFailure::Unreachable
+    }
+}
+
 /// Returns the error for a failed login. `said` is the log of ssh.
 pub(super) fn explain(destination: &Destination, said: &str) -> Error {
     let said = essence(said);
     let name = &destination.name;
-    let out = connect_error(destination).because(&said);
-    if said.contains(CHANGED_KEY) {
-        changed_key(destination).because(&said)
-    } else if said.contains("Host key verification failed") || said.contains("host key is known") {
-        out.because(UNKNOWN_KEY).hint(format!(
-            "run `paxosctl check --trust -n {name}`, and compare the fingerprint that it shows with the \
-             output of `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` on the host"
-        ))
-    } else if said.contains("Permission denied") || said.contains("Too many authentication") {
-        out.because("the host accepts none of your ssh keys").hint(
+    let failure = classify(&said);
+    let out = connect_error(destination, failure).because(&said);
+    match failure {
+        LoginFailure::ChangedKey => changed_key(destination).because(&said),
+        LoginFailure::UnknownKey => {
+            out.because("this machine does not know the ssh key of the host yet").hint(format!(
+                "run `paxosctl check --trust -n {name}`, and compare the fingerprint that it shows with the \
+                 output of `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` on the host"
+            ))
+        }
+        LoginFailure::Refused => out.because("the host accepts none of your ssh keys").hint(
             "`paxosctl` cannot ask for the passphrase of a key: load the key into ssh-agent with \
              `ssh-add`. For another account or key, set `ssh.user` and `ssh.identity_file` in the inventory",
-        )
-    } else if said.contains("Bad owner or permissions") {
-        out.hint("ssh refuses a configuration file that others can write: run `chmod go-w` on it")
-    } else if said.contains("timed out during banner exchange") {
-        out.hint(unreachable_hint(destination)).and_hint(
+        ),
+        LoginFailure::Slow => out.hint(unreachable_hint(destination)).and_hint(
             "if a `ProxyCommand` is slow or waits for your input, raise `ssh.connect_timeout` in the inventory",
-        )
-    } else if !destination.ssh.jump.is_empty() {
-        // The log of the ssh process for a jump host is not available.
-        let keys = format!("`paxosctl check --trust -n {name}` checks the keys of the jump hosts");
-        out.hint(unreachable_hint(destination)).and_hint(&keys)
-    } else {
-        out.hint(unreachable_hint(destination))
+        ),
+        LoginFailure::Unreachable if said.contains("Bad owner or permissions") => {
+            out.hint("ssh refuses a configuration file that others can write: run `chmod go-w` on it")
+        }
+        LoginFailure::Unreachable if !destination.ssh.jump.is_empty() => {
+            // The log of the ssh process for a jump host is not available.
+            let keys = format!("`paxosctl check --trust -n {name}` checks the keys of the jump hosts");
+            out.hint(unreachable_hint(destination)).and_hint(&keys)
+        }
+        LoginFailure::Unreachable => out.hint(unreachable_hint(destination)),
     }
-}
-
-pub fn is_unknown_key(error: &Error) -> bool {
-    error.causes.iter().any(|cause| cause == UNKNOWN_KEY)
 }
 
 fn essence(said: &str) -> String {
@@ -95,4 +107,25 @@ fn essence(said: &str) -> String {
     };
     let lines = said.lines().map(str::trim).filter(is_useful);
     lines.map(|line| line.trim_matches(['@', ' '])).collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The texts are copied from the output of OpenSSH.
+    #[test]
+    fn log_of_ssh_gives_the_reason_for_a_failed_login() {
+        use LoginFailure::{ChangedKey, Refused, Slow, UnknownKey, Unreachable};
+        for (said, failure) in [
+            ("ops@10.0.0.1: Permission denied (publickey).", Refused),
+            ("Host key verification failed.", UnknownKey),
+            ("No ED25519 host key is known for 10.0.0.1", UnknownKey),
+            ("REMOTE HOST IDENTIFICATION HAS CHANGED!\nHost key verification failed.", ChangedKey),
+            ("Connection timed out during banner exchange", Slow),
+            ("connect to host 10.0.0.1 port 22: Connection timed out", Unreachable),
+        ] {
+            assert_eq!(classify(said), failure, "{said}");
+        }
+    }
 }

@@ -8,7 +8,8 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use deploy::ssh::{Destination, Session, Ssh, is_unknown_key, quote_path};
+use deploy::LoginFailure;
+use deploy::ssh::{Destination, Session, Ssh, quote_path};
 use hosts::SshAddress;
 use monitoring::format::{harmless, harmless_text};
 use toml::{Table, Value};
@@ -99,12 +100,12 @@ fn destination(place: &str, identity_file: Option<PathBuf>) -> Result<Destinatio
 }
 
 async fn fetch(host: &Destination) -> Result<Saved> {
-    let session = Session::connect(host).await.map_err(|error| match is_unknown_key(&error) {
-        false => error,
-        true => error.hint(
+    let session = Session::connect(host).await.map_err(|error| match error.login {
+        Some(LoginFailure::UnknownKey) => error.hint(
             "log in to this host once with `ssh`, and compare the fingerprint that it shows with \
              the output of `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` on the host",
         ),
+        _ => error,
     })?;
     let doing = "read the inventory that `up` saved on the host";
     let file = |name| quote_path(&host.folders[0].join(name));
