@@ -275,7 +275,7 @@ fn users(draft: &Draft<'_>, findings: &Findings) {
     let inventory = &draft.inventory;
     if inventory.security.clients == ClientSecurity::Auth && inventory.users.is_empty() {
         let message = "clients must log in, but there is no user yet";
-        let problem = Problem::warning(draft.root.place("security"), message);
+        let problem = Problem::warning(draft.root.place("security"), message).reminder();
         findings.add(problem.hint("`paxosctl user add app` adds a user"));
     }
 }

@@ -11,6 +11,7 @@
 //! smaller lag is used.
 
 mod findings;
+mod hint;
 mod hints;
 mod table;
 mod view;
@@ -26,6 +27,7 @@ pub use findings::Finding;
 use findings::Severity;
 use view::View;
 
+pub use hint::Hint;
 pub use hints::frozen_hint;
 pub use table::{COLUMNS, VERSION_COLUMN};
 
@@ -83,7 +85,7 @@ pub struct ClusterStatus {
     pub partial: bool,
     pub insecure: Vec<String>,
     pub rows: Vec<Row>,
-    pub hints: Vec<String>,
+    pub hints: Vec<Hint>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -193,9 +195,9 @@ pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
         None => 0,
     };
     let insecure: BTreeSet<_> = view.statuses.iter().flat_map(|status| &status.insecure).collect();
-    let mut hints = contradictions;
+    let mut hints: Vec<Hint> = contradictions.into_iter().map(Hint::from).collect();
     hints.extend(view.hints(&samples, &rows, verdict, &findings));
-    hints.extend(changed.map(|finding| finding.to_string()));
+    hints.extend(changed.map(|finding| finding.hint()));
     // If a host is not a member, count it only if its node answers.
     let is_expected = |sample: &&Sample| sample.outcome.is_ok() || view.is_member(sample.target.id);
     let total = samples.iter().filter(is_expected).count();

@@ -131,7 +131,8 @@ pub fn overview(samples: &[Sample], own: u32) -> Overview {
         voters: configuration.voters().map(|voter| voter.id).collect(),
     };
     let judged = health::judge(samples, &expect);
-    let (mut hints, mut meaning) = (judged.hints.clone(), judged.verdict.meaning());
+    let mut hints: Vec<String> = judged.hints.iter().map(ToString::to_string).collect();
+    let mut meaning = judged.verdict.meaning();
     if let Some(alone) = seen_from.and_then(|status| status.alone.clone()) {
         meaning = "This node is isolated: it reaches no other node.";
         // If the other nodes are certainly down, the first step is to start them.

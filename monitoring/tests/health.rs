@@ -125,9 +125,18 @@ fn judged(samples: &[Sample]) -> ClusterStatus {
     judge(samples, &Expectations { cluster: "demo".into(), ..Expectations::default() })
 }
 
+fn hints_of(status: &ClusterStatus) -> Vec<String> {
+    status.hints.iter().map(ToString::to_string).collect()
+}
+
 fn text(status: &ClusterStatus) -> String {
     let mut lines = vec![status.headline()];
     lines.extend(status.rows.iter().map(|row| row.cells().join("  ")));
+    for mut hint in status.hints.clone() {
+        hint.remove_up_or_start();
+        let rest = hint.to_string();
+        assert!(!rest.contains("`paxosctl up") && !rest.contains("`paxosctl start"), "{rest}");
+    }
     lines.extend(status.hints.iter().map(|hint| format!("hint: {hint}")));
     lines.push(format!("exit {}", status.verdict.exit_code()));
     lines.join("\n")
@@ -398,7 +407,7 @@ fn isolated_member_gets_a_next_step() {
     let id = (1..=3).find(|id| status(&mut samples, *id).leader != Some(*id)).unwrap();
     let isolated = status(&mut samples, id);
     (isolated.leader, isolated.alone) = (None, Some("this node is isolated".to_owned()));
-    let hint = &judged(&samples).hints[0];
+    let hint = &hints_of(&judged(&samples))[0];
     assert!(hint.starts_with(&format!("n{id} runs, but reaches no other node: check")), "{hint}");
 }
 
@@ -409,7 +418,7 @@ fn member_without_support_for_a_store_version_is_named() {
         status(&mut samples, id).configuration.store_version = 1;
         status(&mut samples, id).store_version_newest = 1;
     }
-    assert_eq!(judged(&samples).hints, Vec::<String>::new());
+    assert_eq!(hints_of(&judged(&samples)), Vec::<String>::new());
     for id in 1..=2 {
         status(&mut samples, id).store_version_newest = 2;
     }
@@ -419,12 +428,16 @@ fn member_without_support_for_a_store_version_is_named() {
         status(&mut samples, 3).store_version_newest = newest;
         let judged = judged(&samples);
         let hint = "n3 supports store versions up to 1, others up to 2: the store version cannot be raised";
-        assert!(judged.hints.len() == 1 && judged.hints[0].starts_with(hint), "{:?}", judged.hints);
+        assert!(
+            judged.hints.len() == 1 && hints_of(&judged)[0].starts_with(hint),
+            "{:?}",
+            judged.hints
+        );
         assert_eq!(judged.verdict, Health::Healthy);
     }
     status(&mut samples, 1).configuration.number = 1;
     status(&mut samples, 1).configuration.store_version = 2;
-    let hints = judged(&samples).hints;
+    let hints = hints_of(&judged(&samples));
     let hint =
         "n3 supports store versions up to 1, but 2 is in effect, so n3 no longer applies commands";
     assert!(hints.len() == 1 && hints[0].starts_with(hint), "{hints:?}");
@@ -433,7 +446,7 @@ fn member_without_support_for_a_store_version_is_named() {
         let configuration = &mut status(&mut samples, id).configuration;
         configuration.members.retain(|member| member.id != 3);
     }
-    let hints = judged(&samples).hints;
+    let hints = hints_of(&judged(&samples));
     assert!(hints.iter().all(|hint| !hint.contains("store versions")), "{hints:?}");
 }
 
@@ -446,7 +459,7 @@ fn leader_is_slow_only_if_it_has_work_and_a_follower_has_a_free_processor() {
         }
         let judged = judged(&samples);
         assert_eq!(judged.verdict == Health::Healthy, judged.hints.is_empty());
-        judged.hints.concat()
+        hints_of(&judged).concat()
     };
     let slow = hints([(0.2, 0.8), (0.03, 0.2), (0.03, 0.0)]);
     assert!(slow.starts_with("n2 leads but is slow") && slow.contains("member lead n3`"), "{slow}");
@@ -462,13 +475,13 @@ fn forged_page_hides_no_changed_program_of_another_node() {
     let forged = &mut status(&mut samples, 3).configuration;
     forged.number += 9;
     forged.members.retain(|member| member.id != 2);
-    assert!(judged(&samples).hints.concat().contains("the node program on n2 was changed"));
+    assert!(hints_of(&judged(&samples)).concat().contains("the node program on n2 was changed"));
 
     // Only two pages are read, and n2 seems to belong to another cluster.
     status(&mut samples, 3).cluster_uuid = "z".to_owned();
     let judged = judged(&samples[1..]);
     assert_eq!(judged.rows[0].state, State::Unexpected);
-    assert!(judged.hints.concat().contains("the node program on n2 was changed"));
+    assert!(hints_of(&judged).concat().contains("the node program on n2 was changed"));
 }
 
 #[test]
@@ -483,5 +496,6 @@ fn json_keeps_large_numbers_and_reads_back() {
     let status = judged(&cluster(3));
     let json = serde_json::to_string(&status).unwrap();
     assert!(json.contains("\"verdict\":\"healthy\"") && json.contains("\"1203918\""), "{json}");
-    assert_eq!(serde_json::from_str::<ClusterStatus>(&json).unwrap(), status);
+    let read: ClusterStatus = serde_json::from_str(&json).unwrap();
+    assert_eq!(serde_json::to_string(&read).unwrap(), json);
 }

@@ -41,7 +41,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         Error::usage("cannot write a valid inventory for these hosts")
             .hint("write each host as [USER@]HOST[:PORT]")
     })?;
-    for warning in inventory.warnings.iter().filter(|warning| !warning.message.contains("log in")) {
+    for warning in inventory.warnings.iter().filter(|warning| !warning.is_reminder) {
         context.ui.warn(&warning.message);
     }
     context.ui.data(&text);

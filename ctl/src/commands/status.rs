@@ -12,7 +12,7 @@ use deploy::ssh::Session;
 use deploy::{facts, unfinished};
 use hosts::{Host, Inventory};
 use monitoring::health::{
-    self, COLUMNS, ClusterStatus, Expectations, Finding, Health, Row, State, VERSION_COLUMN,
+    self, COLUMNS, ClusterStatus, Expectations, Finding, Health, Hint, Row, State, VERSION_COLUMN,
 };
 use monitoring::sample::{Failure, Sample, Target};
 use monitoring::scrape::{self, Deadlines, Fallback};
@@ -87,8 +87,6 @@ const SPARE_TIME: Duration = Duration::from_millis(500);
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 /// Time between two ssh attempts, because sshd blocks clients that connect too often.
 const SSH_RETRY_AFTER: Duration = Duration::from_secs(10);
-/// These commands are wrong while a `rollback` or `restore` is not finished.
-const OTHER_STEPS: [&str; 2] = ["`paxosctl up", "`paxosctl start"];
 /// A narrow terminal leaves out these columns, in this order.
 const OPTIONAL_COLUMNS: [&str; 8] =
     [VERSION_COLUMN, "RTT", "APPLIED", "FSYNC p99", "BALLOT", "CHOSEN", "DISK", "HOST"];
@@ -112,8 +110,8 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
     let mut details = Details::default();
     if is_wide {
         details = read_details(&args, context, &inventory, &reader).await?;
-        details.hints.retain(|hint| !status.hints.contains(hint));
-        status.hints.append(&mut details.hints);
+        details.hints.retain(|hint| status.hints.iter().all(|said| said.to_string() != *hint));
+        status.hints.extend(details.hints.drain(..).map(Hint::from));
     }
     match context.json() {
         true => context.ui.json(&common::merge(json!(status), details.json)),
@@ -171,7 +169,7 @@ async fn watch(args: &Args, context: &Context, reader: &StatusReader) -> ExitCod
             context.ui.data(status.headline());
             // A healthy cluster can have hints too, for example about a changed program.
             let new = status.hints.iter().filter(|hint| !said.contains(*hint));
-            new.for_each(|hint| context.ui.hint(hint));
+            new.for_each(|hint| context.ui.hint(hint.to_string()));
             said.clone_from(&status.hints);
         }
         let rest = args.every.saturating_sub(began.elapsed());
@@ -202,7 +200,7 @@ async fn wait(
         let took = began.elapsed();
         let pause = pause(args.every, left.saturating_sub(took), took);
         let Some(pause) = pause.filter(|_| !is_over) else { return status };
-        let now = status.hints.first().cloned().unwrap_or_default();
+        let now = status.hints.first().map(Hint::to_string).unwrap_or_default();
         if now != said {
             context.ui.say(format!("{}: {}", status.verdict, context.ui.complete(&now)));
             said = now;
@@ -248,7 +246,7 @@ fn view(context: &Context, status: &ClusterStatus, details: &str) -> View {
     }
     view.verbatim(details);
     for hint in &status.hints {
-        view.text("hint: ", context.ui.complete(hint));
+        view.text("hint: ", context.ui.complete(&hint.to_string()));
     }
     view
 }
@@ -320,8 +318,8 @@ impl StatusReader {
         );
         status.hints.extend(changed);
         if let Ok(Some(hint)) = unfinished {
-            status.hints.iter_mut().for_each(remove_other_steps);
-            status.hints.insert(usize::from(status.verdict == Health::Divergent), hint);
+            status.hints.iter_mut().for_each(Hint::remove_up_or_start);
+            status.hints.insert(usize::from(status.verdict == Health::Divergent), hint.into());
         }
         status
     }
@@ -329,7 +327,7 @@ impl StatusReader {
     /// Returns a hint for each changed installation whose node gives no status: it is down or frozen,
     /// or something else answers at its port. Other nodes report a change themselves.
     /// This depends only on the sample of the host. Its row also depends on other hosts, which may lie.
-    async fn changed_without_status(&self, samples: &[Sample], end: Instant) -> Vec<String> {
+    async fn changed_without_status(&self, samples: &[Sample], end: Instant) -> Vec<Hint> {
         use Failure::{NoLogin, Silent, Unreachable};
         let mut reads = JoinSet::new();
         let needs_ssh = |(_, sample): &(&Host, &Sample)| match sample.outcome {
@@ -347,14 +345,14 @@ impl StatusReader {
             let check = async move {
                 let member = Member { session: session(&host, &sessions).await.ok()?, host };
                 let part = facts::read(&member).await.ok()?.changed_part()?;
-                Some(Finding::changed(&member.host.name, part).to_string())
+                Some(Finding::changed(&member.host.name, part).hint())
             };
-            reads.spawn(
-                async move { timeout_at(end.into(), check).await.unwrap_or(Some(too_late)) },
-            );
+            reads.spawn(async move {
+                timeout_at(end.into(), check).await.unwrap_or(Some(too_late.into()))
+            });
         }
         let mut hints = Vec::from_iter(reads.join_all().await.into_iter().flatten());
-        hints.sort();
+        hints.sort_by_key(Hint::to_string);
         hints
     }
 
@@ -384,15 +382,6 @@ impl StatusReader {
     pub async fn samples(&self) -> Vec<Sample> {
         scrape::scrape_all(&self.targets, Deadlines::within(READ_WITHIN), self.fallback.clone())
             .await
-    }
-}
-
-/// Removes the advice from a hint if it names one of the [`OTHER_STEPS`]. The fact before the colon
-/// stays, because a hostile host could pretend a `rollback` to hide it.
-fn remove_other_steps(hint: &mut String) {
-    let step_at = OTHER_STEPS.iter().filter_map(|step| hint.find(step)).min();
-    if let Some(colon_at) = step_at.and_then(|at| hint[..at].rfind(": ")) {
-        hint.truncate(colon_at);
     }
 }
 

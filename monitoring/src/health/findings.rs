@@ -1,8 +1,7 @@
 //! Turns the figures that the nodes report into findings: what is wrong, how bad it is, and what
 //! the operator can do. A comment names the alert that has the same limit.
 
-use std::fmt;
-
+use super::hint::Hint;
 use crate::format::{counted, duration, mebibytes, millis, used_percent};
 use crate::sample::Sample;
 use crate::status::{NodeStatus, RESTARTS_WITHIN_MS};
@@ -23,7 +22,9 @@ pub struct Finding {
     pub(super) severity: Severity,
     /// What is wrong, and where.
     pub what: String,
-    pub(super) next_step: String,
+    next_step: String,
+    /// True if `next_step` names `paxosctl up`.
+    needs_up: bool,
 }
 
 impl Finding {
@@ -34,16 +35,18 @@ impl Finding {
             what: format!(
                 "the node {part} on {name} was changed or deleted after its installation"
             ),
+            needs_up: true,
             next_step: format!(
                 "find out who has done this. `paxosctl up -n {name}` installs it again"
             ),
         }
     }
-}
 
-impl fmt::Display for Finding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.what, self.next_step)
+    pub fn hint(&self) -> Hint {
+        match self.needs_up {
+            true => Hint::with_up_or_start(&self.what, &self.next_step),
+            false => format!("{}: {}", self.what, self.next_step).into(),
+        }
     }
 }
 
@@ -90,6 +93,7 @@ fn lost_data(status: &NodeStatus) -> Option<Finding> {
     status.has_lost_data.then(|| Finding {
         severity: Severity::Unreliable,
         what: format!("the data folder of {name} is gone, so {name} cannot start again"),
+        needs_up: false,
         next_step: format!(
             "if the folder was only moved or unmounted, put it back. Otherwise {stop}give its host a \
              new `id` and name in the inventory, and run `paxosctl member replace {name} NEW`"
@@ -102,6 +106,7 @@ fn stuck(status: &NodeStatus) -> Option<Finding> {
     status.is_stuck().then(|| Finding {
         severity: Severity::Unreliable,
         what: format!("{name} runs, but its event loop has been stuck for {age}"),
+        needs_up: false,
         next_step: restart_if_frozen(name),
     })
 }
@@ -125,6 +130,7 @@ fn restarts(status: &NodeStatus) -> Option<Finding> {
     Some(Finding {
         severity: if is_over { Severity::Advice } else { Severity::Unreliable },
         what: format!("{name} restarted {times} in {minutes} minutes{since}"),
+        needs_up: false,
         next_step: format!("`paxosctl logs -n {name}` shows why it crashes"),
     })
 }
@@ -155,6 +161,7 @@ fn disk(status: &NodeStatus) -> Option<Finding> {
     Some(Finding {
         severity,
         what: format!("the disk of {name} {state}, {effect}"),
+        needs_up: false,
         next_step: format!(
             "delete {delete} files on it, but in the data folder only `replaced-*`. `paxosctl exec \
              -n {name} -- df {df}` shows the disks"
@@ -167,6 +174,7 @@ fn read_only(leader: &NodeStatus) -> Option<Finding> {
     leader.is_read_only.then(|| Finding {
         severity: Severity::RefusesWrites,
         what: "read-only: disks are full, so only reads and deletions work".to_owned(),
+        needs_up: false,
         next_step: "delete keys that are not needed (`paxosctl call DEL KEY`), or other files on \
                     these disks. Writes then work again without a restart"
             .to_owned(),
@@ -188,6 +196,7 @@ fn memory(status: &NodeStatus) -> Option<Finding> {
     Some(Finding {
         severity,
         what: format!("{what} ({} of data, limit {})", mebibytes(bytes), mebibytes(limit)),
+        needs_up: true,
         next_step: format!(
             "delete keys, or raise `store_bytes_max` and run `paxosctl up -n {name}`. If the limit \
              is lower than this setting, the host needs more free memory"
@@ -203,6 +212,7 @@ fn slow_sync(status: &NodeStatus) -> Option<Finding> {
         what: format!(
             "the disk of {name} is slow: a sync takes {took} (99th percentile of the last minute)"
         ),
+        needs_up: false,
         next_step: format!("`paxosctl check -n {name}` measures the disk"),
     })
 }
@@ -221,6 +231,7 @@ fn slow_processor(leader: &NodeStatus, choice: &[&NodeStatus]) -> Option<Finding
         what: format!(
             "{name} leads but is slow, because it waits for a processor {percent:.0}% of the time"
         ),
+        needs_up: false,
         next_step: format!(
             "`paxosctl member lead {other}` makes requests faster. Then look for other programs or \
              a CPU limit on the host of {name}"
@@ -239,6 +250,7 @@ fn slower_disk(leader: &NodeStatus, choice: &[&NodeStatus]) -> Option<Finding> {
             "the disk of the leader {name} is slower than that of {other} (a sync takes {took}, on \
              {other} {other_took})"
         ),
+        needs_up: false,
         next_step: format!("`paxosctl member lead {other}` makes writes faster"),
     })
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::findings::{self, Finding, Severity};
+use super::hint::Hint;
 use super::view::View;
 use super::{Health, Row, State};
 use crate::format::harmless;
@@ -22,18 +23,19 @@ impl View<'_> {
         rows: &[Row],
         verdict: Health,
         findings: &[Finding],
-    ) -> Vec<String> {
+    ) -> Vec<Hint> {
         let mut hints = Vec::new();
         match verdict {
             Health::Unavailable => hints.push(self.why_unavailable()),
-            Health::Unknown => hints.push(why_unknown(rows).to_owned()),
+            Health::Unknown => hints.push(why_unknown(rows).to_owned().into()),
             _ => {}
         }
         let urgent = findings.partition_point(|finding| finding.severity < Severity::Advice);
         let (urgent, advice) = findings.split_at(urgent);
-        hints.extend(urgent.iter().map(Finding::to_string));
+        hints.extend(urgent.iter().map(Finding::hint));
         let hint = |(sample, row)| {
             self.isolation_hint(sample)
+                .map(Hint::from)
                 .or_else(|| node_hint(sample, row, self.is_alive_but_unread(sample)))
         };
         hints.extend(samples.iter().zip(rows).filter_map(hint));
@@ -42,17 +44,17 @@ impl View<'_> {
             format!(
                 "{slowed}: clients write faster than this node receives. Use a faster link, or stop \
                  the node if fast writes matter more than this copy of the data"
-            )
+            ).into()
         }));
-        hints.extend(self.older_copy_hints());
-        hints.extend(self.refused_hints());
-        hints.extend(advice.iter().map(Finding::to_string));
+        hints.extend(self.older_copy_hints().into_iter().map(Hint::from));
+        hints.extend(self.refused_hints().into_iter().map(Hint::from));
+        hints.extend(advice.iter().map(Finding::hint));
         hints.extend(self.version_hint(rows));
         hints.extend(self.store_version_hints());
-        hints.extend(self.membership_hints(rows));
-        hints.extend(self.two_leaders_hint());
+        hints.extend(self.membership_hints(rows).into_iter().map(Hint::from));
+        hints.extend(self.two_leaders_hint().map(Hint::from));
         if rows.iter().any(Row::is_marked) {
-            hints.push("`!` marks a node that does not count towards the quorum".to_owned());
+            hints.push("`!` marks a node that does not count towards the quorum".to_owned().into());
         }
         hints
     }
@@ -73,18 +75,21 @@ impl View<'_> {
         })
     }
 
-    fn why_unavailable(&self) -> String {
+    fn why_unavailable(&self) -> Hint {
         if self.statuses.is_empty() {
-            return "no node serves requests: `paxosctl logs` shows the last messages of the nodes, \
-                    `paxosctl start` starts the nodes that are down"
-                .to_owned();
+            return Hint::with_up_or_start(
+                "no node serves requests",
+                "`paxosctl logs` shows the last messages of the nodes, `paxosctl start` starts the \
+                 nodes that are down",
+            );
         }
         let (read, voters) = (self.voters_read(), self.configuration.voters().count());
         let answer = if read == 1 { "answers" } else { "answer" };
         if read < self.quorum {
             format!("only {read} of {voters} voters {answer}, but {} are needed", self.quorum)
+                .into()
         } else {
-            format!("{read} of {voters} voters {answer}, but no leader serves requests")
+            format!("{read} of {voters} voters {answer}, but no leader serves requests").into()
         }
     }
 
@@ -119,14 +124,15 @@ impl View<'_> {
         pairs.into_values().collect()
     }
 
-    fn version_hint(&self, rows: &[Row]) -> Option<String> {
+    fn version_hint(&self, rows: &[Row]) -> Option<Hint> {
         let others = rows.iter().filter(|row| row.version_drift);
         let others = others
             .filter_map(|row| Some(format!("{} runs version {}", row.node, row.version.as_ref()?)));
         let others = others.collect::<Vec<_>>().join(", ");
         let version = self.version.as_ref().filter(|_| !others.is_empty())?;
-        Some(format!(
-            "{others}, but most nodes run {version}: `paxosctl up --dry-run` shows what is left to do"
+        Some(Hint::with_up_or_start(
+            format!("{others}, but most nodes run {version}"),
+            "`paxosctl up --dry-run` shows what is left to do",
         ))
     }
 
@@ -134,7 +140,7 @@ impl View<'_> {
     /// each member that does not support the store version in effect, and for each member that
     /// supports only an older version than other members. A node that reports version 0 supports
     /// only version 1.
-    fn store_version_hints(&self) -> Vec<String> {
+    fn store_version_hints(&self) -> Vec<Hint> {
         let members = || self.statuses.iter().filter(|status| self.is_member(status.id));
         let supported = |status: &NodeStatus| status.store_version_newest.max(1);
         let newest = members().map(|status| supported(status)).max().unwrap_or(1);
@@ -143,15 +149,14 @@ impl View<'_> {
         let hints = behind.map(|status| {
             let (name, own) = (&status.name, supported(status));
             if own < in_effect {
-                format!(
+                Hint::with_up_or_start(format!(
                     "{name} supports store versions up to {own}, but {in_effect} is in effect, so \
-                     {name} no longer applies commands: `paxosctl up` installs the newer release"
+                     {name} no longer applies commands"), "`paxosctl up` installs the newer release"
                 )
             } else {
-                format!(
-                    "{name} supports store versions up to {own}, others up to {newest}: the store \
-                     version cannot be raised before {name} runs a newer release, which \
-                     `paxosctl up` installs"
+                Hint::with_up_or_start(format!("{name} supports store versions up to {own}, others up to {newest}"), format!(
+                        "the store version cannot be raised before {name} runs a newer release, \
+                         which `paxosctl up` installs")
                 )
             }
         });
@@ -203,48 +208,52 @@ pub fn frozen_hint(name: &str) -> String {
 
 /// Describes the problem of one member, if it has one. `is_alive` is true if the status of the node
 /// could not be read, but the node certainly runs.
-fn node_hint(sample: &Sample, row: &Row, is_alive: bool) -> Option<String> {
+fn node_hint(sample: &Sample, row: &Row, is_alive: bool) -> Option<Hint> {
     let (name, reason) = (&row.node, row.reason.as_ref()?);
     Some(match (row.state, &sample.outcome) {
         (State::NonMember, _) => return None,
         // The finding has a hint of its own.
         (_, Ok(reading)) if findings::unreliable(&reading.status).is_some() => return None,
-        (State::Down, _) => format!(
-            "{name} is down ({reason}): `paxosctl logs -n {name}` shows why, `paxosctl start -n \
-             {name}` starts it again"
+        (State::Down, _) => Hint::with_up_or_start(
+            format!("{name} is down ({reason})"),
+            format!(
+                "`paxosctl logs -n {name}` shows why, `paxosctl start -n {name}` starts it again"
+            ),
         ),
-        (State::Unreachable, _) => format!(
+        (State::Unreachable, _) => Hint::from(format!(
             "the host of {name} answers neither HTTP nor ssh ({reason}): check its power and its \
              network; `paxosctl check -n {name}` tries again"
-        ),
-        (_, Err(Failure::Frozen(_))) => frozen_hint(name),
-        (State::NoAnswer, _) => format!(
+        )),
+        (_, Err(Failure::Frozen(_))) => frozen_hint(name).into(),
+        (State::NoAnswer, _) => Hint::from(format!(
             "{name} has not answered in time ({reason}): `paxosctl status --timeout 60s` waits \
              longer. If the node is frozen, `paxosctl restart -n {name}` ends it and starts it again"
+        )),
+        (State::Unreadable, Err(Failure::Forbidden(_))) => Hint::with_up_or_start(
+            format!("{name} is alive, but does not let this machine read its status ({reason})"),
+            "add this machine to `scrape_from` in the inventory and run `paxosctl up`, or repair the \
+             ssh login to its host. If the login is slow, `paxosctl status --timeout 60s` waits longer",
         ),
-        (State::Unreadable, Err(Failure::Forbidden(_))) => format!(
-            "{name} is alive, but does not let this machine read its status ({reason}): add this \
-             machine to `scrape_from` in the inventory and run `paxosctl up`, or repair the ssh \
-             login to its host. If the login is slow, `paxosctl status --timeout 60s` waits longer"
-        ),
-        (State::Unreadable, Err(Failure::NoLogin(_))) if !is_alive => format!(
+        (State::Unreadable, Err(Failure::NoLogin(_))) if !is_alive => Hint::from(format!(
             "the host of {name} answers, but this machine cannot read the status of the node \
              ({reason}): repair the ssh login; `paxosctl check -n {name}` shows what is wrong"
-        ),
-        (State::Unreadable, _) => format!(
+        )),
+        (State::Unreadable, _) => Hint::from(format!(
             "{name} is alive, because other nodes reach it, but this machine cannot read its status \
              ({reason}): `paxosctl check -n {name}` shows what is wrong with ssh"
-        ),
-        (State::Loading, _) => format!("{name} is starting: {reason}"),
+        )),
+        (State::Loading, _) => format!("{name} is starting: {reason}").into(),
         (State::Unexpected, _) => {
-            format!("another process answers at the address of {name}: {reason}")
+            format!("another process answers at the address of {name}: {reason}").into()
         }
-        (_, Ok(reading)) if !reading.status.listens_elsewhere.is_empty() => format!(
-            "{name} does not listen on its address in the cluster configuration ({}): \
-             `paxosctl up` corrects this",
-            reading.status.listens_elsewhere.join("; ")
+        (_, Ok(reading)) if !reading.status.listens_elsewhere.is_empty() => Hint::with_up_or_start(
+            format!(
+                "{name} does not listen on its address in the cluster configuration ({})",
+                reading.status.listens_elsewhere.join("; ")
+            ),
+            "`paxosctl up` corrects this",
         ),
-        _ => format!("{name}: {reason}"),
+        _ => format!("{name}: {reason}").into(),
     })
 }
 
