@@ -347,3 +347,22 @@ fn hostile_node_chooses_no_text_and_no_label_of_an_alert() {
     monitor("down").expect(0);
     assert!(!series.contains("evil"), "{series}");
 }
+
+#[test]
+fn several_monitor_up_at_once_start_one_prometheus() {
+    if Command::new("prometheus").arg("--version").output().is_err() {
+        return skipped("prometheus is not installed (Debian: prometheus)");
+    }
+    let (folder, inventory) = node_that_answers("http_port", String::new());
+    let port = free_base_port().to_string();
+    let dir = folder.path().join("monitor").display().to_string();
+    let monitor = |what| {
+        paxosctl(&["-i", &inventory, "monitor", what, "--prometheus-port", &port, "--dir", &dir])
+    };
+    let all = std::thread::scope(|scope| {
+        [(); 4].map(|()| scope.spawn(|| monitor("up"))).map(|run| run.join().unwrap())
+    });
+    monitor("down").expect(0).says("stopped prometheus");
+    let starters = all.iter().filter(|said| said.stderr.contains("prometheus   ready")).count();
+    assert!(starters == 1 && all.iter().all(|said| said.code == 0), "{all:#?}");
+}

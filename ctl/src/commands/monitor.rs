@@ -1,6 +1,7 @@
 //! `paxosctl monitor`: starts Prometheus and Grafana, which keep running after this command.
 
 use std::collections::BTreeSet;
+use std::fs::{File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -62,9 +63,15 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let dir =
         std::path::absolute(&args.dir).map_err(common::file_error("find the folder", &args.dir))?;
     match args.action {
-        Action::Render => drop(render(&args, &dir, context).await?),
+        Action::Render => {
+            let inventory = common::load_inventory(context)?;
+            let _lock = lock_folder(&dir).await?;
+            render(inventory, &args, &dir, context).await?;
+        }
         Action::Up => {
-            let (settings, inventory) = render(&args, &dir, context).await?;
+            let inventory = common::load_inventory(context)?;
+            let _lock = lock_folder(&dir).await?;
+            let (settings, inventory) = render(inventory, &args, &dir, context).await?;
             let prometheus = monitor::prometheus_command(&dir, &settings);
             let Some(program) = process::find_program(prometheus.programs) else {
                 return Err(Error::usage("Prometheus is not installed").hint(prometheus.get_it));
@@ -94,6 +101,26 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     Ok(())
 }
 
+/// Creates the folder, and waits until no other `monitor render` or `monitor up` uses it. These
+/// commands send SIGHUP to Prometheus, which ends if it gets this signal before it is ready.
+async fn lock_folder(dir: &Path) -> Result<File> {
+    // Prometheus and Grafana would take these for patterns, variables or comments, and read other folders.
+    if let Some(special) =
+        dir.to_string_lossy().chars().find(|c| "*?[\\$%#;\"'`".contains(*c) || c.is_control())
+    {
+        return Err(Error::usage(format!("cannot use the folder {}", dir.display()))
+            .because(format!("its path contains {special:?}"))
+            .hint("choose another folder with `--dir`"));
+    }
+    common::create_folder(dir)?;
+    let folder = File::open(dir).map_err(common::file_error("open", dir))?;
+    // Some network file systems cannot lock a folder. Continue without the lock there.
+    while matches!(folder.try_lock(), Err(TryLockError::WouldBlock)) {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    Ok(folder)
+}
+
 /// Returns the path of the page with the alerts. Debian's Prometheus has only the classic pages, and
 /// other builds do not have them.
 async fn alerts_page(prometheus: &CommandLine) -> &'static str {
@@ -104,17 +131,12 @@ async fn alerts_page(prometheus: &CommandLine) -> &'static str {
 
 /// Writes the files of Prometheus and Grafana. Returns the settings, and the inventory with only
 /// the hosts that are members. If no node could be read, the inventory keeps all hosts.
-async fn render(args: &Args, dir: &Path, context: &Context) -> Result<(Settings, Inventory)> {
-    let mut inventory = common::load_inventory(context)?;
-    // Prometheus and Grafana would take these for patterns, variables or comments, and read other folders.
-    if let Some(special) =
-        dir.to_string_lossy().chars().find(|c| "*?[\\$%#;\"'`".contains(*c) || c.is_control())
-    {
-        return Err(Error::usage(format!("cannot use the folder {}", dir.display()))
-            .because(format!("its path contains {special:?}"))
-            .hint("choose another folder with `--dir`"));
-    }
-    common::create_folder(dir)?;
+async fn render(
+    mut inventory: Inventory,
+    args: &Args,
+    dir: &Path,
+    context: &Context,
+) -> Result<(Settings, Inventory)> {
     let settings = Settings {
         prometheus: ([127, 0, 0, 1], args.prometheus_port).into(),
         grafana: ([127, 0, 0, 1], args.grafana_port).into(),
