@@ -225,3 +225,35 @@ impl Cluster {
         assert_eq!(left, ["linked", "linked/identity", "photos", "photos/cat"]);
     }
 }
+
+/// An administrator lets a shared group write to `/opt`. Each member of this group could now replace
+/// a program that root runs. So `up` must refuse, but commands that read, stop or save data must work.
+#[test]
+fn commands_name_the_same_fix_for_a_shared_folder() {
+    let Some(site) = Site::new("shared", 3) else { return };
+    let inventory = &site.open_inventory();
+    let ctl = |line: &str| site.ctl(inventory, &line.split(' ').collect::<Vec<_>>());
+    let on_all = |script: &str| VOTERS.map(|host| site.lab.output(host, script).unwrap());
+    let (share, fix) = ("chgrp ops /opt && chmod 2775 /opt", "chmod go-w /opt");
+    let names_the_fix = |said: Said| said.says("write to /opt").says(fix).never_says("log in as");
+
+    on_all(share);
+    assert_ne!(names_the_fix(ctl("check")).code, 0);
+    assert_ne!(names_the_fix(ctl("up")).code, 0);
+    assert_eq!(on_all("ls -A /opt"), ["", "", ""]);
+    on_all(fix);
+    ctl("up").expect(0);
+
+    on_all(share);
+    assert_ne!(names_the_fix(ctl("check")).code, 0);
+    assert_ne!(names_the_fix(ctl("up")).code, 0);
+    names_the_fix(ctl("status")).says("3/3 up");
+    names_the_fix(ctl("backup saved.paxos")).expect(0);
+    ctl("logs").expect(0).says("n1");
+    ctl("restart -n n1 --yes").expect(0);
+    ctl("stop --all --yes").expect(0);
+    ctl("start").expect(0);
+    on_all(fix);
+    ctl("up").expect(0).says("No changes");
+    site.ctl(inventory, &HEALTHY).expect(0).never_says("/opt");
+}

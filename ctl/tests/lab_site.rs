@@ -186,42 +186,80 @@ impl Site {
         Said { code: tool.wait().unwrap().code().unwrap_or(-1), stdout: String::new(), stderr }
     }
 
-    /// Runs a command repeatedly, and kills each run at the first step that no earlier run has
-    /// reached. A step is a new phase or a new progress line about a host. After each kill, calls
-    /// `check` with the line of this step. Returns the number of kills when the command has
-    /// succeeded.
-    pub(crate) fn kill_at_each_step(
+    /// Runs a command repeatedly, and breaks each run off at the first step that no earlier run has
+    /// reached. A step is a new phase or a new progress line about a host. The kinds of breaks
+    /// alternate. After each break, calls `check` with its kind and the line of the step. Returns the
+    /// output of the first run that has no new step.
+    pub(crate) fn break_at_each_step(
         &self,
         inventory: &Path,
         args: &[&str],
-        mut check: impl FnMut(&str),
-    ) -> usize {
+        first: Break,
+        mut check: impl FnMut(Break, &str),
+    ) -> Said {
         let hosts = self.lab.host_names();
         // A progress line about a host starts with the name of the host, in a column of 12
         // characters.
-        let is_step = |line: &str| {
-            line.starts_with("==> ")
-                || hosts.iter().any(|host| line.starts_with(&format!("{host:12} ")))
-        };
-        let mut seen = BTreeSet::new();
+        let host_of =
+            |line: &str| hosts.iter().find(|host| line.starts_with(&format!("{host:12} ")));
+        let (mut seen, mut how) = (BTreeSet::new(), first);
         for _ in 0..100 {
-            let mut step = String::new();
+            let mut step = None;
             let ended = self.kill_at(inventory, args, |line| {
                 let (first, text) = line.split_once(' ').unwrap_or((line, ""));
                 // Ignore digits, because process ids, slots and times differ from run to run.
                 let words: String = text.chars().filter(|c| !c.is_ascii_digit()).collect();
-                line.clone_into(&mut step);
-                is_step(line) && seen.insert(format!("{first} {words}"))
-            });
-            match ended {
-                None => check(&step),
-                Some(said) => {
-                    said.expect(0);
-                    return seen.len();
+                let is_step = line.starts_with("==> ") || host_of(line).is_some();
+                if step.is_some() || !is_step || !seen.insert(format!("{first} {words}")) {
+                    return false;
                 }
+                step = Some(line.to_owned());
+                if how == Break::CutSsh {
+                    for host in host_of(line).map_or(&hosts[..], std::slice::from_ref) {
+                        self.cut_ssh(host);
+                    }
+                }
+                how == Break::Kill
+            });
+            let Some(step) = step else { return ended.unwrap() };
+            if let Some(said) = ended {
+                said.never_says("panicked").never_says("error[INTERNAL]");
             }
+            check(how, &step);
+            how = if how == Break::Kill { Break::CutSsh } else { Break::Kill };
         }
         panic!("the command never finishes its work: {seen:#?}");
+    }
+
+    /// Ends all ssh connections of a host. Its sshd accepts new ones.
+    fn cut_ssh(&self, host: &str) {
+        // Since OpenSSH 9.8, the processes of a connection have a name of their own.
+        self.lab.kill_processes(host, "sshd-session").unwrap();
+        for pid in self.lab.processes(host, "sshd").unwrap() {
+            if !command_line(pid).contains("[listener]") {
+                kill(pid);
+            }
+        }
+    }
+
+    /// Returns the folder with the disk of a host.
+    pub(crate) fn disk(&self, host: &str) -> PathBuf {
+        self.lab.dir().join("hosts").join(host).join("disk")
+    }
+
+    /// Returns the name of the release that the node of a host runs.
+    pub(crate) fn running_release(&self, host: &str) -> Option<String> {
+        let [pid] = self.lab.processes(host, "paxos-node").unwrap()[..] else { return None };
+        let program = fs::read_link(format!("/proc/{pid}/exe")).ok()?;
+        Some(program.parent()?.file_name()?.to_str()?.to_owned())
+    }
+
+    /// Kills the node of a host, and waits until the host has started it again.
+    pub(crate) fn crash_node(&self, host: &str) {
+        let nodes = || self.lab.processes(host, "paxos-node").unwrap();
+        let before = nodes();
+        assert_eq!(self.lab.kill_processes(host, "paxos-node").unwrap(), 1, "on {host}");
+        eventually("the node runs again", || nodes().into_iter().find(|pid| !before.contains(pid)));
     }
 
     pub(crate) fn status(&self, inventory: &Path) -> serde_json::Value {
@@ -258,6 +296,22 @@ impl Site {
         }
         inventory
     }
+}
+
+/// How a test breaks off a command of `paxosctl`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Break {
+    Kill,
+    CutSsh,
+}
+
+fn command_line(pid: i32) -> String {
+    fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default()
+}
+
+fn kill(pid: i32) {
+    let pid = rustix::process::Pid::from_raw(pid).unwrap();
+    let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
 }
 
 /// Long timeouts, because a busy machine may stop a node for longer than the default timeouts.
@@ -360,7 +414,7 @@ pub(crate) fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T
 pub(crate) struct Releases {
     pub(crate) site: Site,
     pub(crate) inventory: PathBuf,
-    binary: PathBuf,
+    pub(crate) binary: PathBuf,
 }
 
 impl Releases {
@@ -381,10 +435,16 @@ impl Releases {
     }
 
     /// Creates a new release: the same program with some more bytes, so that it has another digest.
-    pub(crate) fn build(&self, name: &str) {
+    /// Returns the name of the release.
+    pub(crate) fn build(&self, name: &str) -> String {
         let mut program = fs::read(crate::node_program::node_binary()).unwrap();
         program.extend_from_slice(name.as_bytes());
         fs::write(&self.binary, &program).unwrap();
+        self.name()
+    }
+
+    fn name(&self) -> String {
+        deploy::digest::release_name(&deploy::digest::of_file(&self.binary).unwrap()).to_owned()
     }
 
     /// Creates a program that answers `--version`, but exits with an error when it is started as a
@@ -401,8 +461,7 @@ impl Releases {
             skipped("cc cannot compile (Debian: gcc, libc6-dev)");
             return None;
         }
-        let digest = deploy::digest::of_file(&self.binary).unwrap();
-        Some(deploy::digest::release_name(&digest).to_owned())
+        Some(self.name())
     }
 
     /// Runs `up` until the first node has been restarted, and returns the name of that node.

@@ -3,7 +3,7 @@
 //! `ctl/tests/pitfalls.md`.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Read};
+use std::io::Read;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 
 use crate::lab_site::{HEALTHY, Releases, Said, Site, eventually};
 use crate::node_program::paxosctl_binary;
-use crate::show;
 
 /// A command must not report success after a failed step, and its error must name the host.
 #[test]
@@ -48,95 +47,6 @@ fn pitfall_89_failed_step_is_reported_with_its_host() {
     site.ctl(inventory, &HEALTHY).expect(0);
     let audit = site.ctl(inventory, &["debug", "audit"]).expect(0);
     assert!(audit.stdout.contains("ok"), "{}", audit.stdout);
-}
-
-/// `paxosctl` is killed in each phase of `up`, for a new cluster and for a new release. No node may
-/// stay down or keep a broken release. The next `up` must finish the work and leave no temporary
-/// files.
-#[test]
-fn pitfall_90_interrupted_run_is_finished_by_the_next() {
-    let Some(release) = Releases::new("broken") else { return };
-    let Releases { site, inventory, .. } = &release;
-    let first = [
-        "copy releases",
-        "write settings",
-        "switch to the release",
-        "install the service that starts each node",
-        "format new nodes",
-        "write the list of members",
-        "start nodes",
-        "wait for a leader",
-        "copy the inventory",
-    ];
-    let killed = first.iter().filter(|mark| killed_at(site, inventory, mark)).count();
-    assert!(killed >= 4, "only {killed} runs were killed in their phase");
-    finish(site, inventory);
-
-    // Install new releases, and kill `paxosctl` in each phase of the update.
-    for (build, mark) in
-        ["copy releases", "restart nodes", " started ", " started "].iter().enumerate()
-    {
-        release.build(&format!("build {build}"));
-        assert!(killed_at(site, inventory, mark), "{mark}");
-        for host in site.lab.host_names() {
-            let began = Instant::now();
-            eventually("the node runs", || {
-                (!site.lab.processes(&host, "paxos-node").unwrap().is_empty()).then_some(())
-            });
-            assert!(
-                began.elapsed() < Duration::from_secs(10),
-                "{host} was down for {:?}",
-                began.elapsed()
-            );
-        }
-    }
-    finish(site, inventory);
-
-    // `paxosctl` is killed after it has restarted a node with a new release, and does not run
-    // again. The host must return to the former release, because `paxosctl` has not confirmed the
-    // new one in time.
-    let current =
-        |host: &str| site.lab.output(host, "readlink -f /proc/$(pidof paxos-node)/exe").unwrap();
-    let before = current("n1");
-    release.build("a build that nobody confirms");
-    let mut up = site.command(inventory, &["up", "--settle", "5s"]);
-    let mut tool = up.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(tool.stderr.take().unwrap()).lines();
-    let started =
-        lines.find_map(|line| Some(line.unwrap()).filter(|line| line.contains(" started ")));
-    let began = Instant::now();
-    tool.kill().unwrap();
-    tool.wait().unwrap();
-    let host = started.unwrap().split_whitespace().next().unwrap().to_owned();
-    assert_ne!(current(&host), before, "{host} runs the new release");
-    eventually("the host returns to the former release", || {
-        let program = site.lab.run(&host, "readlink -f /proc/$(pidof paxos-node)/exe").unwrap();
-        (String::from_utf8_lossy(&program.stdout) == before).then_some(())
-    });
-    show(&format!(
-        "{host} returned to its former release {:.1} s after its start",
-        began.elapsed().as_secs_f64()
-    ));
-    site.ctl(inventory, &HEALTHY).expect(0);
-}
-
-/// Runs `up` and kills it when its output contains `mark`. Returns false if `up` ended without this
-/// output.
-fn killed_at(site: &Site, inventory: &Path, mark: &str) -> bool {
-    site.kill_at(inventory, &["up"], |line| line.contains(mark)).is_none()
-}
-
-/// Runs `up` until it has finished the work of all killed runs, and checks the hosts.
-fn finish(site: &Site, inventory: &Path) {
-    site.ctl(inventory, &["up"]).expect(0);
-    site.ctl(inventory, &["up"]).expect(0).says("No changes");
-    site.ctl(inventory, &HEALTHY).expect(0);
-    for host in site.lab.host_names() {
-        let left = site.lab.output(&host, "cd /opt/paxos; ls -A . service releases/*").unwrap();
-        assert!(!left.contains(".part") && !left.contains("trial"), "{left}");
-        assert!(!left.lines().any(|name| name == "lock"), "{left}");
-        assert_eq!(site.lab.processes(&host, "paxos-node").unwrap().len(), 1, "on {host}");
-    }
 }
 
 #[test]
@@ -352,6 +262,8 @@ fn unreadable_host_blocks_only_commands_that_select_it() {
         .says("+ start the node")
         .says("error[INTERNAL] n2");
     site.ctl(inventory, &["up", "-n", "n3"]).expect(0).says("+ start the node");
+    let said = site.ctl(inventory, &["up", "--dry-run"]).expect(9);
+    said.says("No changes").never_says("The hosts match the inventory");
     site.kill_node("n3");
     site.ctl(inventory, &["up"]).expect(1).says("error[INTERNAL] n2").says("--skip-unreachable");
     let said = site.ctl(inventory, &["up", "--skip-unreachable"]).expect(9);

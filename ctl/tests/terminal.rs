@@ -1,6 +1,6 @@
 //! Tests the live views and the progress in a real terminal, at several widths and with resizes.
 
-mod tmux;
+pub(crate) mod tmux;
 
 use std::path::Path;
 

@@ -8,16 +8,16 @@ use crate::skipped;
 
 /// The timeout for a screen that a test waits for. It is long, because the machine may be busy.
 const PATIENCE: Duration = Duration::from_secs(120);
-pub(super) const ROWS: usize = 24;
+pub(crate) const ROWS: usize = 24;
 
 /// Dropping this value closes the terminal, which ends its programs.
-pub(super) struct Tmux {
+pub(crate) struct Tmux {
     folder: tempfile::TempDir,
 }
 
 impl Tmux {
     /// Opens a terminal with a shell in `dir`. Without tmux, prints the reason and returns `None`.
-    pub(super) fn open(dir: &Path, columns: usize) -> Option<Tmux> {
+    pub(crate) fn open(dir: &Path, columns: usize) -> Option<Tmux> {
         if Command::new("tmux").arg("-V").output().is_err() {
             skipped("no tmux (Debian: tmux)");
             return None;
@@ -55,31 +55,36 @@ impl Tmux {
     }
 
     /// Types a command. When it has ended, the shell prints `exit code N`.
-    pub(super) fn enter(&self, command: &str) {
+    pub(crate) fn enter(&self, command: &str) {
         self.run(&["send-keys", &format!("trap : INT; {command}; echo exit code $?"), "Enter"]);
     }
 
-    pub(super) fn press_ctrl_c(&self) {
+    /// Types a line for the running command.
+    pub(crate) fn answer(&self, line: &str) {
+        self.run(&["send-keys", line, "Enter"]);
+    }
+
+    pub(crate) fn press_ctrl_c(&self) {
         self.run(&["send-keys", "C-c"]);
     }
 
-    pub(super) fn resize(&self, columns: usize) {
+    pub(crate) fn resize(&self, columns: usize) {
         self.run(&["resize-window", "-x", &columns.to_string(), "-y", &ROWS.to_string()]);
     }
 
     /// Returns the visible lines. A line that the terminal has wrapped is returned as one long line.
-    pub(super) fn screen(&self) -> String {
+    pub(crate) fn screen(&self) -> String {
         self.run(&["capture-pane", "-p", "-J"])
     }
 
     /// Returns the lines that have scrolled away, and then the visible lines.
-    pub(super) fn history(&self) -> String {
+    pub(crate) fn history(&self) -> String {
         self.run(&["capture-pane", "-p", "-J", "-S", "-"])
     }
 
     /// Waits for a screen for which `is_wanted` returns true, and returns it.
     #[track_caller]
-    pub(super) fn until(&self, what: &str, is_wanted: impl Fn(&str) -> bool) -> String {
+    pub(crate) fn until(&self, what: &str, is_wanted: impl Fn(&str) -> bool) -> String {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let screen = self.screen();
@@ -93,7 +98,7 @@ impl Tmux {
 
     /// Waits until the command has ended with `code`, and returns the screen.
     #[track_caller]
-    pub(super) fn until_exit(&self, code: i32) -> String {
+    pub(crate) fn until_exit(&self, code: i32) -> String {
         let has_ended = |screen: &str| screen.lines().any(|line| line.starts_with("exit code "));
         let screen = self.until("the end of the command", has_ended);
         assert!(screen.contains(&format!("\nexit code {code}\n")), "{screen}");
