@@ -42,7 +42,7 @@ help: ## list all targets
 # Each program is one static file, because it is copied to hosts and into an empty container image.
 # `--target` keeps the flag away from procedural macros, which cannot be static.
 # Cargo chooses the features of the dependencies for all named packages. So all builds name the same ones.
-BUILD = RUSTFLAGS='$(STATIC)' cargo build --locked --target $(TARGET) -p node -p ctl -p paxos-dev
+BUILD = RUSTFLAGS='$(STATIC)' cargo build --locked --target $(TARGET) -p node -p ctl -p paxos-host -p paxos-dev
 
 # Copies the programs $(1) of the quick build to $(BIN). It also replaces a program that runs.
 define publish
@@ -51,10 +51,10 @@ define publish
   { cp target/$(TARGET)/quick/$$b $(BIN)/$$b.$$$$ && mv -f $(BIN)/$$b.$$$$ $(BIN)/$$b; }; done
 endef
 
-compile: ## build paxos-node and paxosctl into target/release: static, and optimised only where requests pass
+compile: ## build paxos-node, paxos-host and paxosctl into target/release: static, and optimised only where requests pass
 	@.ci/setup build
-	$(BUILD) --profile quick --bin paxos-node --bin paxosctl
-	$(call publish,paxos-node paxosctl)
+	$(BUILD) --profile quick --bin paxos-node --bin paxos-host --bin paxosctl
+	$(call publish,paxos-node paxos-host paxosctl)
 
 compile-dev: compile ## also build paxos-dev: test hosts, benchmarks and containers
 	$(BUILD) --profile quick --bin paxos-dev
@@ -62,7 +62,7 @@ compile-dev: compile ## also build paxos-dev: test hosts, benchmarks and contain
 
 dist: ## build optimised programs, and pack them for machines without Rust: one program, a tarball, a Debian package and a wheel
 	@.ci/setup build
-	$(BUILD) --release --bin paxos-node --bin paxosctl
+	$(BUILD) --release --bin paxos-node --bin paxos-host --bin paxosctl
 	@$(SCRIPTS)/dist 'target/$(TARGET)/release' '$(ARCH)' '$(DIST)'
 
 clean: ## remove all builds, and the data of local runs and of monitoring

@@ -14,6 +14,7 @@
 mod behaviour;
 mod check;
 mod node;
+pub mod owners;
 mod presets;
 mod problem;
 mod read;

@@ -10,9 +10,18 @@ use crate::reader::{Section, set, settings};
 use crate::validate::Parsed;
 use crate::{validate, words};
 
-/// In a generated `node.toml`, the settings of [`NodeConfig::reloaded_from`] follow this line. So
-/// the scripts on the hosts can keep these settings in a rollback, and need no list of their own.
-pub const RELOADED_BELOW: &str = "# The node reloads the settings below without a restart.";
+/// In a generated `node.toml`, the settings of [`NodeConfig::reloaded_from`] follow this line. If a
+/// file ends with this line, [`NodeConfig::load`] reads them from the [`ACCESS_FILE`] beside it. So a
+/// rollback on a host can keep these settings.
+pub const RELOADED_BELOW: &str =
+    "# The node reloads the next settings without a restart. If none follow, access.toml has them.";
+pub const ACCESS_FILE: &str = "access.toml";
+
+/// Splits the text of a `node.toml` after the line [`RELOADED_BELOW`].
+pub fn split_node_toml(text: &str) -> (&str, &str) {
+    let line = format!("{RELOADED_BELOW}\n");
+    text.split_at(text.find(&line).map_or(text.len(), |at| at + line.len()))
+}
 
 /// `node.toml`: all settings of one node.
 #[derive(Clone, Debug, PartialEq, Serialize)]

@@ -5,7 +5,9 @@ use std::path::Path;
 
 use crate::behaviour::{Behaviour, DRIFT_PERCENT, LEASE_MS};
 use crate::check;
-use crate::node::{Listen, MemberConfig, Members, NodeConfig, Security, Trace, User};
+use crate::node::{
+    ACCESS_FILE, Listen, MemberConfig, Members, NodeConfig, RELOADED_BELOW, Security, Trace, User,
+};
 use crate::problem::{NOWHERE, Problem, Problems, Span};
 use crate::reader::{Findings, Section};
 use crate::spanned::{self, Spanned, Value};
@@ -17,7 +19,12 @@ const NEWER_FILE: &str = "start the release that wrote this file, or a newer one
 impl NodeConfig {
     pub fn load(path: impl AsRef<Path>) -> Result<NodeConfig, Problems> {
         let path = path.as_ref();
-        NodeConfig::parse(&read_file(path)?, &path.display().to_string())
+        let (mut text, mut origin) = (read_file(path)?, path.display().to_string());
+        if text.trim_end().ends_with(RELOADED_BELOW) {
+            text += &read_file(&path.with_file_name(ACCESS_FILE))?;
+            origin += &format!(" (continued by {ACCESS_FILE})");
+        }
+        NodeConfig::parse(&text, &origin)
     }
 
     /// Parses the text of `node.toml`. `origin` is the name of the file in messages.

@@ -7,7 +7,6 @@ use deploy::execute::under_lock;
 use deploy::facts::{self, AllFacts, survey};
 use deploy::fleet::Fleet;
 use deploy::lock::{self, Holder};
-use deploy::phases::prepare_new_hosts;
 use deploy::plan::{self, Plan};
 use deploy::progress::Progress;
 use deploy::run::Run;
@@ -40,10 +39,9 @@ impl LockWait {
     async fn until_free(&self, context: &Context, fleet: &Fleet) -> bool {
         let mut has_waited = false;
         while self.may_wait(context)
-            && let Some(found) = lock::live(fleet).await
+            && let Some(Holder { who, what, .. }) = lock::live(fleet).await
         {
             if !std::mem::replace(&mut has_waited, true) {
-                let Holder { who, what, .. } = found.holder;
                 context.ui.say(format!("waiting for the operator lock: {who} runs {what:?}"));
             }
             tokio::time::sleep(RETRY_LOCK_AFTER).await;
@@ -64,7 +62,7 @@ impl LockWait {
     ) -> Result<(String, T)> {
         loop {
             self.until_free(context, fleet).await;
-            lock::await_scripts(fleet, progress).await;
+            lock::await_last_requests(fleet, progress).await;
             let outcome = under_lock(inventory, fleet, command, progress, &work).await;
             context.ui.finish_progress();
             match outcome {
@@ -137,11 +135,9 @@ pub async fn apply(
             if lock_wait.until_free(context, fleet).await && lock_wait.may_wait(context) {
                 context.ui.say("the operator lock is free; making the plan");
             }
-            // A killed command may have left a script on a host. Wait for the end of such scripts,
-            // because they may still stop a node.
-            lock::await_scripts(fleet, &progress).await;
+            lock::await_last_requests(fleet, &progress).await;
             let (facts, errors) = survey(fleet).await;
-            let mut plan = match make_plan(change, &facts, &errors) {
+            let mut plan = match make_plan(inventory, change, &facts, &errors) {
                 Ok(plan) => plan,
                 Err(error) => return Err(lock::explain(error, fleet).await),
             };
@@ -150,9 +146,8 @@ pub async fn apply(
                 context.ui.data(text(context, &plan));
             }
             if context.global.dry_run
-                && let Some(found) = lock::live(fleet).await
+                && let Some(Holder { who, what, .. }) = lock::live(fleet).await
             {
-                let Holder { who, what, .. } = found.holder;
                 context.ui.warn(format!(
                     "{who} is changing the hosts with {what:?}, so this plan may be outdated in a \
                      moment"
@@ -162,11 +157,10 @@ pub async fn apply(
                 return Ok(Applied { plan, errors, audit_id: None });
             }
             change.confirm(context, &plan, &facts)?;
-            prepare_new_hosts(inventory, fleet, &plan, &facts).await?;
             // The hosts may have changed while the user answered. So make the plan again.
             let execute = async |fleet: &Fleet| {
                 let (facts, errors) = survey(fleet).await;
-                let now = make_plan(change, &facts, &errors)?;
+                let now = make_plan(inventory, change, &facts, &errors)?;
                 if now.exceeds(&plan) {
                     return Err(plan::outdated());
                 }
@@ -190,10 +184,16 @@ pub async fn apply(
     })
 }
 
-fn make_plan(change: &impl Change, facts: &AllFacts, unasked: &[Error]) -> Result<Plan> {
+fn make_plan(
+    inventory: &Inventory,
+    change: &impl Change,
+    facts: &AllFacts,
+    unasked: &[Error],
+) -> Result<Plan> {
     let plan = change.plan(facts, unasked);
     let plan =
         plan.map_err(|error| cluster_state::explain(error, &facts::by_node(facts), unasked))?;
+    plan.refuse_troubles(inventory, facts)?;
     if facts.is_empty() {
         // Without any answer, an empty plan does not mean that nothing is left to do.
         Error::merge(unasked.to_vec())?;

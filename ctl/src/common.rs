@@ -10,7 +10,7 @@ use deploy::fleet::Fleet;
 use deploy::local_file;
 use deploy::lock;
 use deploy::progress::{Event, Progress};
-use deploy::ssh::quote_path;
+use deploy::ssh::{Destination, quote_path};
 use hosts::{Host, Inventory, Selection, SshAddress};
 use monitoring::format::counted;
 use serde_json::{Value, json};
@@ -235,7 +235,10 @@ pub fn parallel(context: &Context, inventory: &Inventory) -> usize {
 }
 
 async fn connect(context: &Context, inventory: &Inventory, hosts: &[&Host]) -> Fleet {
-    deploy::fleet::connect(hosts, parallel(context, inventory)).await
+    deploy::fleet::connect(hosts, parallel(context, inventory), |host| {
+        Destination::of(inventory, host)
+    })
+    .await
 }
 
 pub async fn connect_selected(context: &Context, inventory: &Inventory) -> Result<Fleet> {

@@ -349,6 +349,32 @@ impl Write for EscapedStderr {
     }
 }
 
+/// Asks for a password without showing it. Returns `None` without a terminal.
+pub fn ask_sudo_password(login: &str) -> Option<String> {
+    use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex};
+    const CTRL_C: u8 = 3;
+    if !io::stderr().is_terminal() {
+        return None;
+    }
+    live::finish();
+    // Ctrl-C ends the line instead of the program, so that the terminal is restored first.
+    let before = termios::tcgetattr(io::stdin()).ok()?;
+    let mut hidden = before.clone();
+    hidden.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
+    hidden.special_codes[SpecialCodeIndex::VEOL] = CTRL_C;
+    termios::tcsetattr(io::stdin(), OptionalActions::Now, &hidden).ok()?;
+    let _ = write!(io::stderr(), "sudo password for {login} (and the other hosts): ");
+    let mut typed = [0; 1024];
+    let length = rustix::io::read(io::stdin(), &mut typed).unwrap_or(0);
+    let _ = termios::tcsetattr(io::stdin(), OptionalActions::Now, &before);
+    let _ = writeln!(io::stderr());
+    if typed[..length].ends_with(&[CTRL_C]) {
+        let _ =
+            rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::INT);
+    }
+    String::from_utf8(typed[..length].strip_suffix(b"\n")?.to_vec()).ok()
+}
+
 fn cannot_ask(question: &str, flag: &str) -> Error {
     Error::usage(format!("cannot ask this question without a terminal: {question}"))
         .hint(format!("use `{flag}` to answer yes"))

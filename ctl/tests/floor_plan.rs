@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-const CRATES: [(&str, &str, &[&str]); 16] = [
+const CRATES: [(&str, &str, &[&str]); 17] = [
     ("ctl", "ctl", &["deploy", "monitoring", "hosts", "config", "proof"]),
     ("ctl/proof", "proof", &[]),
     (
@@ -15,7 +15,8 @@ const CRATES: [(&str, &str, &[&str]); 16] = [
     ),
     ("ctl/dev/bench", "bench", &["proof"]),
     ("ctl/dev/lab", "lab", &["hosts", "config"]),
-    ("deploy", "deploy", &["hosts", "config", "monitoring"]),
+    ("deploy", "deploy", &["hosts", "config", "monitoring", "paxos-host"]),
+    ("deploy/host", "paxos-host", &["config"]),
     ("node", "node", &["paxos", "journal", "store", "rules", "config", "monitoring"]),
     ("node/store", "store", &["lua", "rules", "config"]),
     ("node/lua", "lua", &[]),

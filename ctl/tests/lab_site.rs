@@ -444,7 +444,7 @@ impl Releases {
     }
 
     fn name(&self) -> String {
-        deploy::digest::release_name(&deploy::digest::of_file(&self.binary).unwrap()).to_owned()
+        deploy::digest::name(&deploy::digest::of_file(&self.binary).unwrap()).to_owned()
     }
 
     /// Creates a program that answers `--version`, but exits with an error when it is started as a

@@ -6,13 +6,12 @@ use std::time::{Duration, Instant};
 use config::Members;
 use monitoring::format::harmless_text;
 use monitoring::status::{Configuration, NodeStatus};
+use paxos_host::protocol::AskNode;
 use serde_json::Value;
 
 use crate::cluster_state;
 use crate::error::{Kind, Result};
 use crate::fleet::{Fleet, Member};
-use crate::ssh::quote;
-use crate::supervisor;
 
 /// Time limit for an answer. It is longer than the node's own limit of ten seconds, so that the
 /// node can still report its error.
@@ -50,14 +49,9 @@ async fn request_with(
         return Err(member.session.error(Kind::Guard, &doing).because(cause));
     }
     let words = words.iter().copied().chain(options.iter().map(String::as_str));
-    let words: Vec<String> = words.map(quote).collect();
-    let script = format!(
-        r#"if ! node_find; then echo "error: no node runs on this host" >&2; exit 1; fi
-"/proc/$pid/exe" --config "$d/node.toml" admin {}"#,
-        words.join(" ")
-    );
-    let script = supervisor::prelude(&member.host) + &script;
-    let output = member.session.try_run(&doing, &script, ANSWER_WITHIN).await?;
+    let arguments = ["admin"].into_iter().chain(words).map(str::to_owned).collect();
+    let request = AskNode { arguments, seconds: ANSWER_WITHIN.as_secs() };
+    let output = member.ask(&doing, request).await?;
     if output.status != 0 {
         let said = output.stderr.trim();
         let said = said.strip_prefix("error: ").unwrap_or(said).to_owned();

@@ -2,13 +2,12 @@
 //! and one when it ends. Most arguments are left out, because they could be secret.
 
 use monitoring::format::parse_harmless;
+use paxos_host::protocol::{AppendAudit, ReadAudit};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Result;
 use crate::fleet::{Fleet, Member};
-use crate::ssh::quote;
 
-const FILE: &str = "audit.ndjson";
 /// The result in the first entry of a command. If there is no second entry, the command still runs
 /// or was killed.
 pub const RUNNING: &str = "running";
@@ -32,8 +31,9 @@ pub struct Entry {
 /// error, because a missing entry must not stop the command.
 pub async fn append(fleet: &Fleet, entry: &Entry) -> Vec<String> {
     let line = serde_json::to_string(entry).expect("all keys of an entry are strings");
-    let script = format!("umask 027; printf '%s\\n' {} >> \"$d/{FILE}\"", quote(&line));
-    let write = async |member: Member| member.run("write to the audit log", &script).await;
+    let write = async |member: Member| {
+        member.ask("write to the audit log", AppendAudit(line.clone())).await
+    };
     let (_, errors) = fleet.gather(write).await;
     errors.into_iter().filter_map(|error| Some(error.host?.into())).collect()
 }
@@ -42,9 +42,7 @@ pub async fn append(fleet: &Fleet, entry: &Entry) -> Vec<String> {
 pub async fn read(member: &Member, count: usize) -> Result<Vec<Entry>> {
     /// A longer line is forged. Parsing it would take many times its length in memory.
     const LINE_BYTES_MAX: usize = 256 << 10;
-    let script = format!("tail -n {} \"$d/{FILE}\" 2>/dev/null || true", 2 * count);
-    let member = Member { session: member.session.for_long_output(), ..member.clone() };
-    let said = member.run("read the audit log", &script).await?;
+    let said = member.session.collect("read the audit log", ReadAudit { lines: 2 * count }).await?;
     let mut entries: Vec<Entry> = Vec::new();
     // A hostile host may send more lines, and the search below would then take minutes.
     let lines = said.lines().take(2 * count).filter(|line| line.len() <= LINE_BYTES_MAX);

@@ -6,17 +6,17 @@ use std::time::{Duration, Instant};
 
 use monitoring::backup::BackupFacts;
 use monitoring::status::NodeStatus;
+use paxos_host::protocol::Downloaded;
 use serde::Serialize;
 use tokio::io::AsyncWrite;
 
 use crate::admin;
 use crate::cluster_state;
-use crate::digest;
 use crate::error::{Error, Kind, Result};
-use crate::facts;
+use crate::facts::{self, AllFacts, Facts};
 use crate::fleet::{Fleet, Member};
 use crate::progress::Progress;
-use crate::supervisor;
+use crate::{diagnosis, digest, layout};
 
 /// Pause between two requests for the progress of a snapshot. It doubles up to `PAUSE_MAX`, because
 /// the node writes each request into its trace.
@@ -31,10 +31,8 @@ const WRITTEN_WITHIN: Duration = Duration::from_secs(3600);
 /// Maximum number of attempts to copy a snapshot. An attempt fails if the node has just replaced
 /// the snapshot with a newer one.
 const ATTEMPTS: usize = 3;
-/// Minimum speed at which a host can read and check a backup, in bytes per second.
-const CHECKED_PER_SECOND_MIN: u64 = 4 << 20;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct BackupFile {
     pub path: PathBuf,
     pub bytes: u64,
@@ -51,11 +49,7 @@ impl BackupFile {
 
     /// Returns the file name that the backup gets in the data folder of a new node.
     pub fn name(&self) -> String {
-        format!("backup-{}", digest::release_name(&self.digest))
-    }
-
-    pub(crate) fn checked_within(&self) -> Duration {
-        Duration::from_secs(30 + self.bytes / CHECKED_PER_SECOND_MIN)
+        layout::backup(&self.digest)
     }
 }
 
@@ -74,6 +68,15 @@ pub async fn take(
     progress: &Progress,
 ) -> Result<Copied> {
     let doing = "copy a snapshot of the cluster";
+    let (found, _) = facts::survey(fleet).await;
+    for member in &fleet.members {
+        for trouble in found.get(&member.host.id).iter().flat_map(|facts| &facts.troubles) {
+            progress.step(
+                &member.host.name,
+                format!("warning: {}", diagnosis::of(&member.host, trouble)),
+            );
+        }
+    }
     let now = cluster_state::read(fleet).await;
     let Some((leader, status)) = now.leader() else {
         return Err(now.no_leader(doing));
@@ -88,18 +91,18 @@ pub async fn take(
     followers.sort_by_key(|(_, other)| other.applied_slot);
     let sources = followers.into_iter().rev().map(|(member, _)| member).chain([leader]);
     // A doubtful backup is better than none.
-    let source = first_unchanged(sources, progress).await.unwrap_or(leader);
+    let source = first_unchanged(sources, &found, progress).unwrap_or(leader);
     let mut attempt = 1;
     loop {
         let covered = snapshot(source, below, progress).await?;
-        let script = program(source, &format!("backup send {covered}"));
+        let arguments = vec!["backup".to_owned(), "send".to_owned(), covered.to_string()];
         let show = progress.transfer(&source.host.name, "copy");
         let has_data = AtomicBool::new(false);
         let on_received = |done, all| {
             has_data.store(true, Ordering::Relaxed);
             show(done, all);
         };
-        let received = source.session.download(doing, &script, out, &on_received).await;
+        let received = source.session.download(doing, arguments, out, &on_received).await;
         // Do not try again if `out` already has data, because the data would then be there twice.
         // `out` may be a pipe, so this function cannot remove the data.
         let may_retry = attempt < ATTEMPTS && !has_data.load(Ordering::Relaxed);
@@ -114,13 +117,14 @@ pub async fn take(
 }
 
 /// Returns the first host whose node is as `up` has installed it. Reports the hosts before it.
-async fn first_unchanged<'a>(
+fn first_unchanged<'a>(
     members: impl Iterator<Item = &'a Member>,
+    found: &AllFacts,
     progress: &Progress,
 ) -> Option<&'a Member> {
     for member in members {
-        let found = facts::read(member).await.unwrap_or_default();
-        let Some(part) = found.changed_part() else { return Some(member) };
+        let part = found.get(&member.host.id).and_then(Facts::changed_part);
+        let Some(part) = part else { return Some(member) };
         let text =
             format!("warning: the node {part} was changed or deleted after its installation");
         progress.step(&member.host.name, text);
@@ -128,14 +132,13 @@ async fn first_unchanged<'a>(
     None
 }
 
-/// Returns the description of a copied snapshot. `received` contains two texts from
-/// `Session::download`: a JSON description of the snapshot, and its digest.
+/// Returns the description of a copied snapshot.
 pub(crate) fn copied(
     doing: &str,
     source: &Member,
-    (facts, digest): (String, String),
+    Downloaded { head, digest }: Downloaded,
 ) -> Result<Copied> {
-    Ok(Copied { node: source.host.name.clone(), facts: source.parse(doing, &facts)?, digest })
+    Ok(Copied { node: source.host.name.clone(), facts: source.parse(doing, &head)?, digest })
 }
 
 /// Returns the first log slot that is not chosen yet. All acknowledged writes are in lower slots. A
@@ -200,13 +203,4 @@ async fn snapshot(source: &Member, below: u64, progress: &Progress) -> Result<u6
         tokio::time::sleep(pause).await;
         pause = (2 * pause).min(PAUSE_MAX);
     }
-}
-
-pub(crate) fn program(member: &Member, arguments: &str) -> String {
-    // Use the short option `-c`, because the scripts assume that a process with `--config` is the
-    // running node.
-    format!(
-        "{}\"$program\" -c \"$d/node.toml\" {arguments}\n",
-        supervisor::prelude_with_program(&member.host)
-    )
 }

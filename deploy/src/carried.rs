@@ -1,14 +1,15 @@
-//! The file of `paxosctl` can contain the node program. `make dist` appends this program and a
-//! trailer:
+//! The file of `paxosctl` can contain the programs for the hosts. `make dist` appends each of them
+//! with a trailer of 128 bytes, which is filled with spaces:
 //!
 //! ```text
-//! paxosctl | paxos-node | "paxos-node DIGEST BYTES COMMIT", filled with spaces to 128 bytes
+//! paxosctl | paxos-host | "paxos-host DIGEST BYTES COMMIT" | paxos-node | "paxos-node DIGEST BYTES COMMIT"
 //! ```
 //!
 //! Linux ignores the appended bytes when it runs `paxosctl`.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -16,6 +17,7 @@ use crate::digest;
 use crate::error::{Error, Kind, Result};
 use crate::local_file;
 
+pub const NODE: &str = "paxos-node";
 const TRAILER_BYTES: u64 = 128;
 const KEPT_UNUSED: Duration = Duration::from_secs(30 * 24 * 3600);
 
@@ -25,17 +27,25 @@ pub struct Carried {
     pub bytes: u64,
     /// The git commit that both programs were built from, or `unknown`.
     pub commit: String,
+    /// Where the program begins in the file.
+    offset: u64,
 }
 
-/// Reads the trailer of the running program. Returns `None` if this program does not contain a node
-/// program.
-pub fn find() -> Option<Carried> {
-    read_trailer(&mut own_file().ok()?)
+/// Returns `None` if the file of this `paxosctl` does not contain the program `name`.
+pub fn find(name: &str) -> Option<Carried> {
+    read_trailer(&own_file().ok()?, name)
 }
 
 impl Carried {
     pub fn release_name(&self) -> &str {
-        digest::release_name(&self.digest)
+        digest::name(&self.digest)
+    }
+
+    /// Returns the program, or `None` if it is damaged.
+    pub(crate) fn read(&self) -> Option<Vec<u8>> {
+        let mut bytes = vec![0; usize::try_from(self.bytes).ok()?];
+        own_file().ok()?.read_exact_at(&mut bytes, self.offset).ok()?;
+        (digest::of_bytes(&bytes) == self.digest).then_some(bytes)
     }
 
     /// Copies the node program to the cache folder of the user, unless an intact copy is there.
@@ -76,7 +86,7 @@ impl Carried {
         }
         fs::create_dir_all(path.parent().expect("the path has a folder"))?;
         let mut partial = local_file::create_beside(path, 0o755)?;
-        paxosctl.seek(SeekFrom::End(-((TRAILER_BYTES + self.bytes) as i64)))?;
+        paxosctl.seek(SeekFrom::Start(self.offset))?;
         io::copy(&mut paxosctl.take(self.bytes), partial.as_file_mut())?;
         let is_intact = digest::of_file(partial.path())? == self.digest;
         if is_intact {
@@ -90,7 +100,7 @@ fn remove_unused(cache: &Path) {
     for folder in fs::read_dir(cache).into_iter().flatten().flatten() {
         let folder = folder.path();
         let name = folder.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let is_release = name.len() == 12 && name.bytes().all(|b| b.is_ascii_hexdigit());
+        let is_release = digest::is_name(name);
         // If a copy was interrupted, the folder contains no program. In this case, use the age of
         // the folder.
         let used = fs::metadata(folder.join("paxos-node")).or_else(|_| fs::metadata(&folder));
@@ -106,18 +116,22 @@ fn own_file() -> io::Result<File> {
     File::open("/proc/self/exe")
 }
 
-fn read_trailer(file: &mut File) -> Option<Carried> {
-    let mut trailer = [0; TRAILER_BYTES as usize];
-    file.seek(SeekFrom::End(-(TRAILER_BYTES as i64))).ok()?;
-    file.read_exact(&mut trailer).ok()?;
-    let mut words = std::str::from_utf8(&trailer).ok()?.split_ascii_whitespace();
-    let (name, digest) = (words.next()?, words.next()?);
-    let carried = Carried {
-        digest: digest.to_owned(),
-        bytes: words.next()?.parse().ok()?,
-        commit: words.next()?.to_owned(),
-    };
-    (name == "paxos-node" && digest.len() == 64).then_some(carried)
+/// Walks the trailers from the end of the file.
+fn read_trailer(file: &File, wanted: &str) -> Option<Carried> {
+    let mut end = file.metadata().ok()?.len();
+    loop {
+        let mut trailer = [0; TRAILER_BYTES as usize];
+        end = end.checked_sub(TRAILER_BYTES)?;
+        file.read_exact_at(&mut trailer, end).ok()?;
+        let words = Vec::from_iter(std::str::from_utf8(&trailer).ok()?.split_ascii_whitespace());
+        let [name, digest, bytes, commit] = words[..] else { return None };
+        let bytes = bytes.parse().ok()?;
+        end = end.checked_sub(bytes)?;
+        if name == wanted {
+            let (digest, commit) = (digest.to_owned(), commit.to_owned());
+            return Some(Carried { digest, bytes, commit, offset: end });
+        }
+    }
 }
 
 fn cache_folder() -> Option<PathBuf> {
@@ -136,7 +150,7 @@ mod tests {
         let trailer = format!("paxos-node {digest} {:012} 169ae893f0c1", node.len());
         let bytes = [b"\x7fELF paxosctl", node, format!("{trailer:<128}").as_bytes()].concat();
         fs::write(folder.path().join("paxosctl"), bytes).unwrap();
-        let carried = read_trailer(&mut open(&folder)).expect("a trailer");
+        let carried = read_trailer(&open(&folder), NODE).expect("a trailer");
         (folder, carried)
     }
 
@@ -156,6 +170,17 @@ mod tests {
             fs::write(&path, "changed").unwrap();
         }
         assert_eq!(fs::read_dir(folder.path().join("cache")).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn program_is_found_before_another_one() {
+        let (folder, node) = packed(b"node", &digest::of_bytes(b"node"));
+        let trailer = format!("paxos-host {} 2 169ae893f0c1", digest::of_bytes(b"hi"));
+        let mut file = File::options().append(true).open(folder.path().join("paxosctl")).unwrap();
+        io::Write::write_all(&mut file, format!("hi{trailer:<128}").as_bytes()).unwrap();
+        assert_eq!(read_trailer(&open(&folder), "paxos-host").unwrap().bytes, 2);
+        assert_eq!(read_trailer(&open(&folder), NODE), Some(node));
+        assert_eq!(read_trailer(&open(&folder), "other"), None);
     }
 
     #[test]
@@ -182,6 +207,6 @@ mod tests {
 
     #[test]
     fn a_compiled_program_carries_nothing() {
-        assert_eq!(find(), None);
+        assert_eq!(find(NODE), None);
     }
 }

@@ -1,15 +1,20 @@
-//! The state of the cluster, as the nodes report it. The inventory has only the desired state.
+//! The observer: the state of the cluster, as the nodes report it. [`read_page`] is the only way to
+//! read a node through its host, and [`judge`] is the only definition of "caught up" for changes.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
+use monitoring::format::harmless_text;
+use monitoring::sample::Failure;
 use monitoring::status::{self, Configuration, NodeStatus};
+use paxos_host::protocol::{Page, ReadStatus};
 
-use crate::error::{Error, Kind, Result};
+use crate::error::{Error, Kind, LoginFailure, Result};
 use crate::fleet::{Fleet, Member};
 
 /// Pause between two readings of the state, while a command waits for a change.
-pub(crate) const BETWEEN_READINGS: Duration = Duration::from_millis(250);
+pub(crate) const BETWEEN_READINGS: Duration = Duration::from_millis(50);
 
 /// The answer of a host about its node. A host that could not be asked has no report, but an error.
 #[derive(Clone, Debug, PartialEq)]
@@ -49,15 +54,112 @@ pub async fn read_some(fleet: &Fleet, which: impl Fn(&hosts::Host) -> bool) -> C
     ClusterState { hosts, unasked }
 }
 
+async fn read_page(member: &Member) -> Result<Page> {
+    member.ask("read the status of the node", ReadStatus).await
+}
+
 async fn read_one(member: Member) -> Result<NodeReport> {
-    let script = r#"if ! node_find; then echo stopped; exit 0; fi
-timeout 2 "/proc/$pid/exe" get /status --config "$d/node.toml" 2>/dev/null || echo silent"#;
-    let said = member.run("read the status of the node", script).await?;
-    if said.trim() == "stopped" {
-        return Ok(NodeReport::Stopped);
+    Ok(match read_page(&member).await? {
+        Page::Stopped => NodeReport::Stopped,
+        Page::Silent | Page::Loading(_) => NodeReport::Silent,
+        Page::Text(page) => {
+            serde_json::from_str(&page).map_or(NodeReport::Silent, NodeReport::Running)
+        }
+    })
+}
+
+/// Returns the page `/status` for `paxosctl status`, if this machine cannot reach the HTTP port.
+pub async fn page_through_ssh(member: &Member) -> Result<String, Failure> {
+    match read_page(member).await.map_err(|error| Failure::Silent(reason(&error)))? {
+        Page::Text(page) => Ok(page),
+        Page::Stopped => Err(Failure::Stopped("no node runs on this host".to_owned())),
+        Page::Loading(said) => Err(Failure::Loading(harmless_text(said.trim()))),
+        Page::Silent => Err(Failure::Frozen("the node runs, but it does not answer".to_owned())),
     }
-    let status = serde_json::from_str(&said);
-    Ok(status.map_or(NodeReport::Silent, |status| NodeReport::Running(Box::new(status))))
+}
+
+/// Returns whether the host of a failed login is down, is slow, or refuses the login.
+pub fn failed_login(error: &Error) -> Failure {
+    let failure = match error.login {
+        Some(LoginFailure::Slow) => Failure::Silent,
+        Some(LoginFailure::Unreachable) => Failure::Unreachable,
+        _ => Failure::NoLogin,
+    };
+    failure(reason(error))
+}
+
+/// Returns the first line of the cause of an error, for the status table.
+fn reason(error: &Error) -> String {
+    error.causes.first().unwrap_or(&error.doing).lines().next().unwrap_or_default().to_owned()
+}
+
+/// Whether a node helps the quorum.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NodeState {
+    CaughtUp,
+    /// Number of chosen log slots that the node has not applied yet.
+    Behind(u64),
+    /// The node runs but cannot accept proposals. The text is the reason that the node reports.
+    CannotAccept(String),
+    /// Another node leads, but this node has no contact with it.
+    CutOff,
+    /// The node runs, but its data folder is gone. So its votes do not survive a restart.
+    LostData,
+    /// An interrupted command has left the node on trial. So the host may soon restart the node.
+    OnTrial,
+    /// The node runs but does not answer. It may still vote, so the quorum may need it.
+    Silent,
+    Down,
+    /// ssh has failed, or the host is not in the inventory. The node may be healthy.
+    Unasked,
+}
+
+/// A node has caught up if it is at most `slack` slots behind the slot `goal`. The nodes are read at
+/// slightly different times while clients write. So with a `slack` of 0, take `goal` from an earlier
+/// reading.
+///
+/// `is_led` is true if any node knows a leader. Without a leader no node counts as cut off, because a
+/// restart may be the repair.
+pub fn judge(report: &NodeReport, goal: u64, slack: u64, is_led: bool) -> NodeState {
+    let status = match report {
+        NodeReport::Stopped => return NodeState::Down,
+        NodeReport::Silent => return NodeState::Silent,
+        NodeReport::Running(status) => status,
+    };
+    if status.has_lost_data {
+        return NodeState::LostData;
+    }
+    let behind = goal.saturating_sub(status.applied_slot);
+    if behind > slack {
+        return NodeState::Behind(behind);
+    }
+    if !status.can_accept {
+        let reason = status.can_accept_reason.clone();
+        return NodeState::CannotAccept(reason.unwrap_or_else(|| "no reason given".to_owned()));
+    }
+    if is_led && status.leader.is_none() {
+        return NodeState::CutOff;
+    }
+    NodeState::CaughtUp
+}
+
+impl fmt::Display for NodeState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            NodeState::CaughtUp => f.write_str("has caught up"),
+            NodeState::Behind(slots) => write!(f, "is {slots} slots behind"),
+            NodeState::CannotAccept(reason) => write!(f, "cannot accept proposals ({reason})"),
+            NodeState::CutOff => f.write_str("has no contact with the leader"),
+            NodeState::LostData => f.write_str("has lost its data folder"),
+            NodeState::OnTrial => f.write_str(
+                "may soon restart, because an interrupted `up` or `rollback` has left it on trial (run \
+                 that command again)",
+            ),
+            NodeState::Silent => f.write_str("runs but does not answer"),
+            NodeState::Down => f.write_str("is down"),
+            NodeState::Unasked => f.write_str("could not be asked"),
+        }
+    }
 }
 
 impl ClusterState {

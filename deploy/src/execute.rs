@@ -1,4 +1,4 @@
-//! Executes the phases of a plan in order. The executor makes no decisions of its own.
+//! Executes the steps of a plan in order. The executor makes no decisions of its own.
 
 use std::pin::Pin;
 use std::time::SystemTime;
@@ -10,17 +10,16 @@ use crate::digest;
 use crate::error::{Error, Kind, Result};
 use crate::fleet::Fleet;
 use crate::lock::{self, Holder};
-use crate::phases::{
-    await_removal, catch_up, change, data, install, members_toml, restart, start_stop, wait_healthy,
-};
+use crate::plan::{Scheduled, Step};
 use crate::preflight;
-use crate::procedures::Phase;
 use crate::progress::Progress;
 use crate::run::Run;
+use crate::steps::{
+    await_removal, catch_up, change, data, install, members_toml, restart, start_stop, wait_healthy,
+};
 
-/// Runs `work` while this command holds the operator lock. The ssh sessions of `work` check the
-/// lock before each script. Writes an entry to the audit log of every connected host before and
-/// after `work`. Returns the id of both entries, and the result of `work`.
+/// Runs `work` while this command holds the operator lock. Writes an entry to the audit log of every
+/// connected host before and after `work`. Returns the id of both entries, and the result of `work`.
 pub async fn under_lock<T>(
     inventory: &hosts::Inventory,
     fleet: &Fleet,
@@ -36,7 +35,6 @@ pub async fn under_lock<T>(
         who: who.clone(),
         what: what.to_owned(),
         since: rfc3339(began),
-        machine: lock::own_machine(),
     };
     let renewal = lock::take(fleet, inventory.hosts.len(), &holder, progress).await?;
     let mut entry = audit::Entry {
@@ -49,7 +47,7 @@ pub async fn under_lock<T>(
         duration_ms: 0,
     };
     audit::append(fleet, &entry).await;
-    let outcome = work(&lock::guarded(fleet, &holder)).await;
+    let outcome = work(fleet).await;
     entry.result = match &outcome {
         Ok(_) => audit::OK.to_owned(),
         // Leave out the causes of the error, because they may contain secrets.
@@ -63,23 +61,25 @@ pub async fn under_lock<T>(
         progress.step(&host, "could not write to the audit log of this host");
     }
     drop(renewal);
-    lock::release(fleet, &holder).await;
+    lock::release(fleet).await;
     outcome.map(|value| (id, value))
 }
 
 impl Run<'_> {
-    /// Executes the phases in order. If a phase fails after at least one step was completed, the
-    /// error has the kind [`Kind::Partly`].
-    pub async fn execute(&self, procedure: &[Phase]) -> Result<()> {
-        for (position, &phase) in procedure.iter().enumerate() {
-            let outcome = match self.pause(phase.title()) {
-                Ok(()) if !self.has_work(phase) => continue,
-                Ok(()) => {
-                    self.progress.phase(phase.title());
-                    self.phase(phase).await
+    /// Executes the steps in order. If a step fails after at least one was completed, the error has
+    /// the kind [`Kind::Partly`].
+    pub async fn execute(&self) -> Result<()> {
+        let schedule = self.plan.schedule();
+        let mut shown = None;
+        for (position, scheduled) in schedule.iter().enumerate() {
+            let title = scheduled.step.words().title;
+            let mut outcome = self.pause(title);
+            if outcome.is_ok() {
+                if shown.replace(title) != Some(title) {
+                    self.progress.phase(title);
                 }
-                Err(stopped) => Err(stopped),
-            };
+                outcome = self.step(scheduled).await;
+            }
             if let Err(mut error) = outcome {
                 // If this run was asked to stop, for example because it lost the operator lock, add
                 // this reason to the error, because it is probably the cause.
@@ -89,55 +89,80 @@ impl Run<'_> {
                     error = error.because(why);
                 }
                 let error = self.with_blocked_ports(error).await;
-                return Err(self.with_progress(phase, error, &procedure[position..]));
+                return Err(self.with_progress(error, &schedule[position..]));
             }
         }
         Ok(())
     }
 
-    fn has_work(&self, phase: Phase) -> bool {
-        match phase {
-            Phase::WaitHealthy => wait_healthy::is_needed(self.plan),
-            _ => self.hosts_in(phase).next().is_some(),
-        }
-    }
-
-    /// The future is boxed, so that the compiler does not combine all phases into one large future.
-    fn phase(&self, phase: Phase) -> Pin<Box<dyn Future<Output = Result<()>> + '_>> {
-        match phase {
-            Phase::Upload => Box::pin(self.on_each(phase, install::upload)),
-            Phase::Record => Box::pin(install::record(self)),
-            Phase::Configure => Box::pin(self.on_each(phase, install::configure)),
-            Phase::Switch => Box::pin(self.on_each(phase, install::switch)),
-            Phase::SetUpService => Box::pin(self.on_each(phase, install::set_up_service)),
-            Phase::Reload => Box::pin(self.on_each(phase, install::reload)),
-            Phase::GoBack => Box::pin(self.on_each(phase, install::go_back)),
-            Phase::CopyInventory => Box::pin(self.on_each(phase, install::copy_inventory)),
-            Phase::Format => Box::pin(self.on_each(phase, data::format)),
-            Phase::SetAside => Box::pin(data::set_aside(self)),
-            Phase::CopyBackup => Box::pin(self.on_each(phase, data::copy_backup)),
-            Phase::Wipe => Box::pin(data::wipe(self)),
-            Phase::WriteInitialMembers => Box::pin(members_toml::write_initial(self)),
-            Phase::WriteCurrentMembers => Box::pin(members_toml::write_current(self)),
-            Phase::Start => Box::pin(self.on_each(phase, start_stop::start)),
-            Phase::Stop => Box::pin(start_stop::stop(self)),
-            Phase::StopFormer => Box::pin(self.one_by_one(phase, start_stop::stop_former)),
-            Phase::Restart => Box::pin(restart::run(self)),
-            Phase::Confirm => Box::pin(self.on_each(phase, restart::confirm_trial)),
-            Phase::WaitHealthy => Box::pin(wait_healthy::run(self)),
-            Phase::AddLearner => Box::pin(self.one_by_one(phase, change::add_learner)),
-            Phase::CatchUp => Box::pin(self.one_by_one(phase, catch_up::run)),
-            Phase::Promote => Box::pin(self.one_by_one(phase, change::promote)),
-            Phase::ReplaceVoter => Box::pin(self.one_by_one(phase, change::replace_voter)),
-            Phase::RemoveMember => Box::pin(self.one_by_one(phase, change::remove_member)),
-            Phase::AwaitRemoval => Box::pin(self.one_by_one(phase, await_removal::run)),
-            Phase::ChangeSettings => Box::pin(self.one_by_one(phase, change::change_settings)),
-            Phase::ChangeAddresses => Box::pin(change::change_addresses(self)),
+    /// The future is boxed, so that the compiler does not combine all steps into one large future.
+    fn step<'a>(
+        &'a self,
+        Scheduled { step, hosts }: &'a Scheduled<'_>,
+    ) -> Pin<Box<dyn Future<Output = Result<()>> + 'a>> {
+        match step {
+            Step::Upload { .. } => Box::pin(self.on_each(hosts, install::upload)),
+            Step::SetAside => Box::pin(data::set_aside(self, hosts)),
+            Step::Record => Box::pin(install::record(self, hosts)),
+            Step::Stop => Box::pin(start_stop::stop(self, hosts)),
+            Step::StopFormer { pid } => Box::pin(self.on_each(hosts, async |run, member, _| {
+                start_stop::stop_former(run, member, *pid).await
+            })),
+            Step::SetUpService { .. } => Box::pin(self.on_each(hosts, install::set_up_service)),
+            Step::Deploy { activation, .. } => {
+                Box::pin(self.on_each(hosts, async |_, member, plan| {
+                    install::deploy(member, plan, *activation).await
+                }))
+            }
+            Step::WriteAccess { reloads } => {
+                Box::pin(self.on_each(hosts, async |_, member, plan| {
+                    install::write_access(member, plan, *reloads).await
+                }))
+            }
+            Step::CopyBackup(file) => {
+                Box::pin(self.on_each(hosts, async |run, member, _| {
+                    data::copy_backup(run, member, file).await
+                }))
+            }
+            Step::Format => Box::pin(self.on_each(hosts, data::format)),
+            Step::AddLearner => Box::pin(self.on_each(hosts, change::add_learner)),
+            Step::WriteInitialMembers => Box::pin(members_toml::write_initial(self, hosts)),
+            Step::WriteCurrentMembers => Box::pin(members_toml::write_current(self, hosts)),
+            Step::Start => Box::pin(self.on_each(hosts, start_stop::start)),
+            Step::ChangeAddresses { now, .. } => {
+                Box::pin(self.one_by_one(hosts, async |run, plan| {
+                    change::change_addresses(run, plan, now).await
+                }))
+            }
+            Step::WaitHealthy => Box::pin(wait_healthy::after_starts(self)),
+            Step::Confirm => Box::pin(self.on_each(hosts, restart::confirm_trial)),
+            Step::Restart { .. } => Box::pin(self.on_each(hosts, restart::restart)),
+            Step::CatchUp => Box::pin(self.one_by_one(hosts, catch_up::run)),
+            Step::Promote => Box::pin(self.one_by_one(hosts, change::promote)),
+            Step::ReplaceVoter { old, old_name } => {
+                Box::pin(self.one_by_one(hosts, async |run, plan| {
+                    change::replace_voter(run, plan, *old, old_name).await
+                }))
+            }
+            Step::RemoveMember => Box::pin(self.one_by_one(hosts, change::remove_member)),
+            Step::AwaitRemoval => Box::pin(self.on_each(hosts, await_removal::run)),
+            Step::ChangeSettings(settings) => {
+                Box::pin(self.one_by_one(hosts, async |run, plan| {
+                    change::change_settings(run, plan, settings).await
+                }))
+            }
+            Step::CopyInventory => Box::pin(self.on_each(hosts, install::copy_inventory)),
+            Step::BeginWipe => Box::pin(self.on_each(hosts, data::begin_wipe)),
+            Step::Wipe { incarnation, .. } => {
+                Box::pin(self.on_each(hosts, async |_, member, _| {
+                    data::wipe(member, incarnation.clone()).await
+                }))
+            }
         }
     }
 
     /// If a wait for nodes has failed, adds the blocked peer ports that `paxosctl check` would report.
-    /// This happens after the phase, so that it takes no time from the trial of a release.
+    /// This happens after the step, so that it takes no time from the trial of a release.
     async fn with_blocked_ports(&self, error: Error) -> Error {
         let is_wait = |error: &Error| error.kind == Kind::Unavailable;
         if !is_wait(&error) && !error.others.iter().any(is_wait) {
@@ -151,7 +176,7 @@ impl Run<'_> {
     }
 
     /// Adds to the error how many steps were completed, and how the operator can continue.
-    fn with_progress(&self, phase: Phase, mut error: Error, left: &[Phase]) -> Error {
+    fn with_progress(&self, mut error: Error, left: &[Scheduled<'_>]) -> Error {
         let before = match self.steps_done() {
             0 if error.kind == Kind::Stopped && error.hint.is_none() => {
                 return error.hint(format!("run {} again to continue", self.resume));
@@ -166,12 +191,11 @@ impl Run<'_> {
             Some(_) => format!("{resume} continues after them"),
             None => format!("run {resume} again to continue"),
         };
-        let doing = format!("stopped at: {} ({before})", phase.title());
+        let doing = format!("stopped at: {} ({before})", left[0].step.words().title);
         let mut out = Error { hint: error.hint.take(), ..Error::new(Kind::Partly, doing) }
             .and_hint(&format!("the completed steps stay in effect; {next}"));
         if self.plan.change.is_some() {
-            let left = left.iter().filter(|phase| self.has_work(**phase));
-            let left: Vec<&str> = left.map(|phase| phase.title()).collect();
+            let left: Vec<&str> = left.iter().map(|it| it.step.words().title).collect();
             out = out.because(format!("left to do: {}", left.join(", ")));
         }
         out.others = std::mem::take(&mut error.others);

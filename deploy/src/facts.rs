@@ -2,21 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Deserializer, Serialize};
-
 use monitoring::format::{harmless, harmless_text};
 use monitoring::status::{self, NodeStatus};
+pub use paxos_host::protocol::{Data, Identity, Process};
+use paxos_host::protocol::{Deployment, Disk, Machine, ReadSurvey, Service, Survey, Trouble};
+use serde::Serialize;
 
 use crate::cluster_state::{self, NodeReport, no_leader};
 use crate::differences::Values;
 use crate::error::{Error, Kind, Result};
 use crate::fleet::{Fleet, Member};
-use crate::folders::Mount;
-use crate::history::{self, History};
-use crate::machine::Machine;
-use crate::restore_marks::{REPLACED_BY, UNFINISHED_BACKUP, is_of_restore, old_data};
-use crate::supervisor::Service;
+use crate::history::History;
+use crate::{digest, layout};
 
+/// The key of the settings of the current deployment in [`Facts::files`].
+pub const SETTINGS: &str = "node.toml";
+
+/// The [`Survey`] of a host, after its texts were parsed and made harmless.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Facts {
     /// Output of `uname -m`.
@@ -29,13 +31,13 @@ pub struct Facts {
     /// Names of the releases on the host, oldest first. A release whose program was changed later is
     /// left out.
     pub releases: Vec<String>,
-    /// The release that the link `current` points to.
-    pub current: Option<String>,
-    /// Digests of files on the host, by name: `node.toml`, `inventory.toml`, `preset.toml`,
-    /// `members.toml` (or the node's own copy of it in the data folder), and `wiping`, which marks
-    /// an interrupted wipe.
+    /// The release and settings that the node runs on trial, or else the confirmed ones.
+    pub current: Option<Deployment>,
+    /// Digests of files on the host, by name: [`SETTINGS`], `access.toml`, `inventory.toml`,
+    /// `preset.toml`, `members.toml` (or the node's own copy of it in the data folder), and `wiping`,
+    /// which marks an interrupted wipe.
     pub files: BTreeMap<String, String>,
-    /// The [`start_settings`] of `node.toml`.
+    /// The settings of `current`, which the node reads only at its start.
     #[serde(skip)]
     pub settings: String,
     /// The users and all settings of `node.toml`.
@@ -63,8 +65,8 @@ pub struct Facts {
     pub is_removed: bool,
     /// The ids of the members in `members.toml`.
     pub enrolled: Vec<u32>,
-    pub deploy_disk: Option<Disk>,
     pub data_disk: Option<Disk>,
+    pub troubles: Vec<Trouble>,
     /// The inventory that the last `up` has saved on the host, with the last known addresses of the
     /// members. Empty if a node runs, because the node reports these addresses.
     #[serde(skip)]
@@ -76,77 +78,13 @@ pub struct Facts {
 /// The facts of all hosts that could be read, by host id.
 pub type AllFacts = BTreeMap<u32, Facts>;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Former {
-    pub release: String,
-    /// The [`start_settings`] of the former `node.toml`.
+    #[serde(flatten)]
+    pub deployment: Deployment,
+    /// The text of its settings.
     #[serde(skip)]
-    pub settings: String,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Process {
-    pub pid: u32,
-    /// Start time of the process, in clock ticks since boot. The pid alone does not identify the
-    /// process, because pids are reused.
-    pub start_ticks: u64,
-    pub uptime_seconds: u64,
-    /// Name of the running release: the first 12 digits of the SHA-256 of the running program, even
-    /// if the folder of the program has another name.
-    pub release: String,
-    /// SHA-256 of the `node.toml` with which the node was started. `None` if the pidfile, which
-    /// holds this digest, was lost.
-    pub config: Option<String>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Data {
-    /// The data folder is missing, empty or not formatted.
-    #[default]
-    Blank,
-    /// The folder is formatted for a node with this identity.
-    Identity(Identity),
-    /// The folder has files, but they cannot be read, because the program or the `node.toml` is
-    /// missing.
-    Unread { files: u64 },
-    /// The data cannot be read at this moment, for example because the node is being restarted.
-    NotNow { why: String },
-    /// The node's program on this host tried to read the data folder and failed.
-    Broken { said: String },
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identity {
-    pub id: u32,
-    #[serde(deserialize_with = "read_hex")]
-    pub cluster_uuid: String,
-    #[serde(deserialize_with = "read_hex")]
-    pub incarnation: String,
-    #[serde(deserialize_with = "read_hex")]
-    pub public_key: String,
-    /// The newest store version that the program supports. `None` if the release is too old to
-    /// report it.
-    #[serde(default)]
-    pub store_version_newest: Option<u32>,
-}
-
-/// Reads hex digits, which `-` may separate. The parts of an identity go into files and arguments on
-/// other hosts. So a host must not send a path or an option instead.
-fn read_hex<'a, D: Deserializer<'a>>(from: D) -> Result<String, D::Error> {
-    let text = String::deserialize(from)?;
-    if text.starts_with('-') || !text.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-') {
-        return Err(serde::de::Error::custom("an identity may contain only hex digits"));
-    }
-    Ok(text)
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Disk {
-    pub total_bytes: u64,
-    pub free_bytes: u64,
-    pub free_inodes: u64,
-    pub mount: Mount,
+    pub text: String,
 }
 
 impl Facts {
@@ -160,29 +98,43 @@ impl Facts {
     /// Returns the release that the node runs, or that it would run after a start.
     pub fn runs(&self) -> Option<&str> {
         let running = self.process.as_ref().map(|process| process.release.as_str());
-        running.or(self.current.as_deref())
+        running.or(self.current.as_ref().map(|current| current.release.as_str()))
     }
 
     pub fn set_node_toml(&mut self, text: &str) {
-        self.settings = start_settings(text);
+        config::split_node_toml(text).0.clone_into(&mut self.settings);
         self.values = Values::parse(text);
     }
 
     /// Returns whether the program of the release `current` was changed or deleted after its
     /// installation.
     pub fn has_changed_program(&self) -> bool {
-        self.current.as_ref().is_some_and(|current| !self.releases.contains(current))
+        self.current.as_ref().is_some_and(|current| !self.releases.contains(&current.release))
+    }
+
+    /// Returns whether the settings of `current` were changed after their installation.
+    pub fn has_changed_settings(&self) -> bool {
+        let found = self.current.as_ref().zip(self.files.get(SETTINGS));
+        found.is_some_and(|(current, digest)| digest::name(digest) != current.settings)
+    }
+
+    /// Returns whether the host has all files with the settings of a node.
+    pub fn has_settings(&self) -> bool {
+        self.current.is_some()
+            && [SETTINGS, layout::ACCESS].iter().all(|name| self.files.contains_key(*name))
     }
 
     /// Returns the name of a part of the installation that was changed, if there is one.
     pub fn changed_part(&self) -> Option<&'static str> {
-        let script = (self.service.version == "changed").then_some("start script");
-        // `paxosctl` selects another release only while the node is down.
-        let runs_another = self
-            .process
-            .as_ref()
-            .is_some_and(|process| self.current.as_ref() != Some(&process.release));
-        (self.has_changed_program() || runs_another).then_some("program").or(script)
+        let runs_another =
+            self.process.as_ref().is_some_and(|it| it.release != it.deployment.release);
+        if self.has_changed_program() || runs_another {
+            Some("program")
+        } else if self.service.is_changed {
+            Some("watcher")
+        } else {
+            self.has_changed_settings().then_some("settings file")
+        }
     }
 
     pub fn report(&self) -> NodeReport {
@@ -196,33 +148,21 @@ impl Facts {
     /// Returns a digest of the facts that a plan depends on. Leaves out values that change by
     /// themselves, such as the free disk space, or the pid after the host has restarted its node.
     pub fn pin(&self) -> String {
-        let process = self.process.as_ref().map(|process| (&process.release, &process.config));
+        let process = self.process.as_ref().map(|process| (&process.release, &process.deployment));
         let Facts { arch, releases, current, files, service, data, backup, is_removed, .. } = self;
         let text = format!(
             "{arch} {releases:?} {current:?} {files:?} {process:?} {service:?} {data:?} {backup:?} \
              {is_removed}"
         );
-        crate::digest::of_bytes(text.as_bytes())
+        digest::of_bytes(text.as_bytes())
     }
 }
 
-/// Returns the lines of a `node.toml` that the node reads only at its start, without empty lines.
-pub fn start_settings(node_toml: &str) -> String {
-    let lines = node_toml.lines().take_while(|line| *line != config::RELOADED_BELOW);
-    lines.filter(|line| !line.is_empty()).map(|line| format!("{line}\n")).collect()
-}
-
 pub async fn read(member: &Member) -> Result<Facts> {
-    let names = format!(
-        "tombstone={TOMBSTONE} unfinished={UNFINISHED_BACKUP} replaced_by={REPLACED_BY} history={}",
-        history::FILE
-    );
     let doing = "read the state of the host";
-    let supervisor = member.host.supervisor;
-    let functions = old_data() + SURVEY;
-    let script = format!("{names}\n{functions}\ndescribe_system; read_facts {supervisor}; exit 0");
-    let said = member.run(doing, &script).await?;
-    parse(&said).map_err(|cause| member.session.error(Kind::Internal, doing).because(cause))
+    let allows_systemd = member.host.supervisor != hosts::Supervisor::Process;
+    let survey = member.ask(doing, ReadSurvey { allows_systemd }).await?;
+    validate(survey).map_err(|cause| member.session.error(Kind::Remote, doing).because(cause))
 }
 
 /// Returns the facts, and one error for each host that could not be reached or read.
@@ -250,248 +190,120 @@ pub fn by_node(facts: &AllFacts) -> BTreeMap<u32, NodeReport> {
     cluster_state::by_node(facts.iter().map(|(id, facts)| (*id, facts.report())))
 }
 
-pub(crate) const SURVEY: &str = include_str!("../units/survey.sh");
-/// File that marks the data folder of a removed node. A node with this file never starts again.
-pub const TOMBSTONE: &str = "tombstone";
-/// Exit code of `paxos-node identity` for a data folder that was never formatted.
-const UNFORMATTED: i32 = 4;
-
-fn parse(said: &str) -> Result<Facts, String> {
-    let mut facts = Facts::default();
-    let mut node_toml = String::new();
-    let mut data_files = 0;
-    let (mut is_formatted, mut is_locked) = (false, false);
-    let mut identity_file: Option<Identity> = None;
-    for line in said.lines() {
-        let (key, value) = line.split_once(' ').unwrap_or((line, ""));
-        // Hints contain commands with these words.
-        let word = || harmless(value);
-        let invalid = || {
-            format!("the answer of the host contains the unexpected line {:?}", harmless_text(line))
-        };
-        match key {
-            "arch" => facts.arch = word(),
-            "machine" => facts.machine = Machine::parse(value),
-            "user" => facts.user = word(),
-            "init" => facts.init = word(),
-            "release" | "current" | "former" if !is_release_name(value) => return Err(invalid()),
-            "release" => facts.releases.push(value.to_owned()),
-            "current" => facts.current = Some(value.to_owned()),
-            "file" => {
-                let (name, digest) = value.split_once(' ').ok_or_else(invalid)?;
-                facts.files.insert(name.to_owned(), digest.to_owned());
-            }
-            "data_files" => data_files = value.trim().parse().map_err(|_| invalid())?,
-            // There may be several files `backup-…`. Prefer the files that `restore` has created to
-            // those of the operator. The host sorts the names, so `UNFINISHED_BACKUP` comes last
-            // and is used if it exists.
-            "backup" if facts.backup.is_none() || is_of_restore(value) => {
-                facts.backup = Some(word());
-            }
-            "backup" => {}
-            "missing_backup" => facts.missing_backup = Some(word()),
-            "replaced_by" => facts.replaced_by.push(word()),
-            "old_data" => facts.old_data.push(word()),
-            "enrolled" => {
-                let ids = value.split_whitespace().map(str::parse);
-                facts.enrolled = ids.collect::<Result<_, _>>().map_err(|_| invalid())?;
-            }
-            "setting" => node_toml += &format!("{value}\n"),
-            "history" => facts.history = History::parse(value)?,
-            "former" => {
-                facts.former = Some(Former { release: value.to_owned(), ..Former::default() });
-            }
-            "former_setting" => {
-                facts.former.as_mut().ok_or_else(invalid)?.settings += &format!("{value}\n");
-            }
-            "data_left_in" => facts.data_left_in = Some(word()),
-            "formatted" => is_formatted = true,
-            "locked" => is_locked = true,
-            "removed" => facts.is_removed = true,
-            "process" => facts.process = Some(parse_process(value).ok_or_else(invalid)?),
-            "former_inventory" => facts.former_inventory += &format!("{value}\n"),
-            "service" => facts.service = Service::read(value).ok_or_else(invalid)?,
-            "status" => facts.status = serde_json::from_str(value).ok(),
-            "identity" => facts.data = parse_identity(value).ok_or_else(invalid)?,
-            "identity_file" => identity_file = serde_json::from_str(value).ok(),
-            "deploy_disk" => facts.deploy_disk = parse_disk(value),
-            "data_disk" => facts.data_disk = parse_disk(value),
-            _ => return Err(invalid()),
-        }
+/// Hints contain commands with words of the survey, so no word may have a meaning in a shell.
+fn validate(survey: Survey) -> Result<Facts, String> {
+    let word = |text: String| harmless(&text);
+    if let Some(name) = survey.releases.iter().find(|name| !digest::is_name(name)) {
+        return Err(format!("the host names the invalid release {:?}", harmless_text(name)));
     }
-    if facts.arch.is_empty() {
-        return Err("the host gave no answer".to_owned());
+    let mut facts = Facts {
+        arch: word(survey.arch),
+        machine: survey.machine,
+        user: word(survey.user),
+        init: word(survey.init),
+        releases: survey.releases,
+        current: survey.current,
+        files: survey.digests,
+        history: survey.history.map_or(Ok(History::default()), |json| History::parse(&json))?,
+        former: survey.former.map(|(deployment, text)| Former { deployment, text }),
+        data_left_in: survey.data.left_in.map(word),
+        process: survey.process,
+        service: survey.service,
+        data: match survey.data.content {
+            Data::NotNow { why } => Data::NotNow { why: harmless_text(&why) },
+            Data::Broken { said } => Data::Broken { said: harmless_text(&said) },
+            other => other,
+        },
+        backup: survey.data.backup.map(word),
+        missing_backup: survey.data.missing_backup.map(word),
+        replaced_by: survey.data.replaced_by.into_iter().map(word).collect(),
+        old_data: survey.data.old_data.into_iter().map(word).collect(),
+        is_removed: survey.data.has_tombstone,
+        enrolled: survey.enrolled,
+        data_disk: survey.data_disk,
+        // An honest host names one trouble for each of its two folders.
+        troubles: survey.troubles.into_iter().take(2).collect(),
+        former_inventory: survey.inventory.unwrap_or_default(),
+        status: survey.status.and_then(|page| serde_json::from_str(&page).ok()),
+        ..Facts::default()
+    };
+    let texts = [(SETTINGS, &survey.settings), (layout::ACCESS, &survey.access)];
+    for (name, text) in texts {
+        facts
+            .files
+            .extend(text.as_ref().map(|text| (name.to_owned(), digest::of_bytes(text.as_bytes()))));
     }
-    facts.set_node_toml(&node_toml);
-    // Without a program and a `node.toml`, the host cannot send a line `identity`. Then
-    // `facts.data` still has its default value, although the data folder may hold data.
-    let no_answer = facts.data == Data::Blank && !said.contains("\nidentity ");
-    if is_locked {
-        facts.data =
-            Data::NotNow { why: format!("the user {} may not read the data folder", facts.user) };
-    } else if no_answer && is_formatted {
-        let is_other = |identity: &Identity| {
-            facts.files.contains_key("node.toml")
-                && !facts.settings.contains(&identity.cluster_uuid)
-        };
-        let why = "the data folder holds the data of a node, but the program or the \
-                   node.toml of this node is missing";
-        facts.data = match identity_file.filter(|identity| !is_other(identity)) {
-            Some(identity) => Data::Identity(identity),
-            None => Data::NotNow { why: why.to_owned() },
-        };
-    } else if no_answer && data_files > 0 {
-        facts.data = Data::Unread { files: data_files };
+    if let Some(settings) = survey.settings {
+        facts.set_node_toml(&(settings + &survey.access.unwrap_or_default()));
     }
     Ok(facts)
 }
 
-/// Returns whether `name` is the beginning of a digest. Other names could lead to other folders, also
-/// on the operator's machine, because hints contain these names.
-fn is_release_name(name: &str) -> bool {
-    name.len() == 12 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
-}
-
-fn parse_process(value: &str) -> Option<Process> {
-    let mut words = value.split(' ');
-    Some(Process {
-        pid: words.next()?.parse().ok()?,
-        start_ticks: words.next()?.parse().ok()?,
-        uptime_seconds: words.next()?.parse::<i64>().ok()?.max(0).unsigned_abs(),
-        release: words.next().filter(|name| is_release_name(name))?.to_owned(),
-        config: words.next().filter(|word| !word.is_empty()).map(str::to_owned),
-    })
-}
-
-fn parse_identity(value: &str) -> Option<Data> {
-    let (status, said) = value.split_once(' ').unwrap_or((value, ""));
-    Some(match status.parse().ok()? {
-        0 => match serde_json::from_str(said.trim()) {
-            Ok(identity) => Data::Identity(identity),
-            Err(error) => {
-                Data::Broken { said: harmless_text(&format!("{}: {error}", said.trim())) }
-            }
-        },
-        UNFORMATTED => Data::Blank,
-        // These exit codes mean that the program was killed or could not be started. They say
-        // nothing about the data.
-        124 | 126 | 127 | 137 | 143 => Data::NotNow {
-            why: "the program that reads the data folder was killed or could not be started"
-                .to_owned(),
-        },
-        _ => Data::Broken { said: harmless_text(said.trim()) },
-    })
-}
-
-fn parse_disk(value: &str) -> Option<Disk> {
-    let mut words = value.splitn(4, ' ');
-    let mut number = || words.next()?.parse::<u64>().ok();
-    Some(Disk {
-        total_bytes: number()? * 1024,
-        free_bytes: number()? * 1024,
-        // `df` prints `-` for file systems that create inodes on demand.
-        free_inodes: number().unwrap_or(u64::MAX),
-        mount: Mount::parse(words.next().unwrap_or_default()),
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
-    use crate::supervisor::Boot;
 
-    const FORMATTED: &str = "\
-arch x86_64
-machine b1 net:1 mnt:1
-user root
-init sshd
-release 0123456789ab
-current 0123456789ab
-file node.toml aa
-enrolled 1 2 3 
-data_files 3
-process 42 1234 60 ffffffffffff aa
-service 0123 system system yes yes no -
-identity 0 {\"id\":1,\"cluster_uuid\":\"c0\",\"incarnation\":\"1f\",\"public_key\":\"ab\"}
-deploy_disk 1000 500 77 /opt rw,noexec
-data_disk 1000 500 -
-";
-
-    #[test]
-    fn facts_are_parsed_from_the_answer_of_a_host() {
-        let facts = parse(FORMATTED).unwrap();
-        assert_eq!(facts.identity().unwrap().cluster_uuid, "c0");
-        assert_eq!((facts.enrolled.as_slice(), facts.is_removed), (&[1, 2, 3][..], false));
-        let process = facts.process.unwrap();
-        assert_eq!((process.pid, process.config.as_deref()), (42, Some("aa")));
-        let disk = facts.deploy_disk.unwrap();
-        assert_eq!((disk.free_bytes, disk.mount.at.as_str()), (500 * 1024, "/opt"));
-        assert_eq!((facts.service.boot, facts.service.is_watched), (Boot::System, true));
-        assert_eq!(facts.data_disk.unwrap().free_inodes, u64::MAX);
+    /// Returns the facts of a host that sends `value` at the place `pointer` of its survey.
+    fn with(pointer: &str, value: Value) -> Result<Facts, String> {
+        let deployment = json!({ "release": "0123456789ab", "settings": "ba9876543210" });
+        let identity =
+            json!({ "id": 1, "cluster_uuid": "c0", "incarnation": "1f", "public_key": "ab" });
+        let mut survey = json!(Survey::default());
+        survey["current"] = deployment.clone();
+        survey["former"] = json!([deployment, ""]);
+        survey["process"] = json!({ "pid": 4, "uptime_seconds": 1, "release": "0123456789ab", "deployment": deployment });
+        survey["data"]["content"] = json!({ "identity": identity });
+        *survey.pointer_mut(pointer).unwrap() = value;
+        validate(serde_json::from_value(survey).map_err(|error| error.to_string())?)
     }
 
     #[test]
-    fn unreadable_data_never_counts_as_blank() {
-        let unread = parse("arch x86_64\ndata_files 2\n").unwrap();
-        assert_eq!(unread.data, Data::Unread { files: 2 });
-        let blank = parse("arch x86_64\ndata_files 0\n").unwrap();
-        assert_eq!(blank.data, Data::Blank);
-        let broken = parse("arch x86_64\ndata_files 2\nidentity 3 bad checksum\n").unwrap();
-        assert_eq!(broken.data, Data::Broken { said: "bad checksum".to_owned() });
-        let busy = parse("arch x86_64\ndata_files 2\nformatted yes\n").unwrap();
-        assert!(matches!(busy.data, Data::NotNow { .. }), "{:?}", busy.data);
-        // The host has lost its deploy folder, and only the data folder is left.
-        let file =
-            r#"{"schema":1,"cluster_uuid":"c0","id":1,"incarnation":"1f","public_key":"ab"}"#;
-        let alone = format!("arch x86_64\ndata_files 2\nformatted yes\nidentity_file {file}\n");
-        assert_eq!(parse(&alone).unwrap().identity().unwrap().cluster_uuid, "c0");
-        let other = alone + "file node.toml aa\nsetting cluster_uuid = \"d1\"\n";
-        assert!(matches!(parse(&other).unwrap().data, Data::NotNow { .. }));
-        let stopped = parse("arch x86_64\ndata_files 2\nidentity 127 not found\n").unwrap();
-        assert!(matches!(stopped.data, Data::NotNow { .. }), "{:?}", stopped.data);
-        let locked = parse("arch x86_64\nuser ops\ndata_files 0\nlocked yes\n").unwrap();
-        assert_eq!(
-            locked.data,
-            Data::NotNow { why: "the user ops may not read the data folder".to_owned() }
-        );
-        let unformatted = parse("arch x86_64\ndata_files 1\nidentity 4 not formatted\n").unwrap();
-        assert_eq!(unformatted.data, Data::Blank);
-        assert!(parse("").is_err());
-        for key in ["release", "current", "former", "process 42 1234 60"] {
-            let said = format!("arch x86_64\n{key} /../../.bashrc\n");
-            assert!(parse(&said).is_err(), "{said}");
+    fn name_of_a_release_leads_to_no_other_folder() {
+        for place in
+            ["/current/release", "/current/settings", "/former/0/release", "/process/release"]
+        {
+            assert!(with(place, json!("aaaaaaaaaaaa")).is_ok(), "{place}");
+            assert!(with(place, json!("/../../.bashrc")).is_err(), "{place}");
         }
+        assert!(with("/releases", json!(["../../.bashr"])).is_err());
     }
 
     #[test]
     fn identity_of_a_host_is_no_option_or_path_on_other_hosts() {
-        for (own, forged) in [("1f", "--config=/tmp/x"), ("ab", "-c"), ("c0", r"c0\nid = 7")] {
-            let said = FORMATTED.replace(&format!("\"{own}\""), &format!("\"{forged}\""));
-            assert_eq!(parse(&said).unwrap().identity(), None, "{forged}");
+        let forged = [
+            ("incarnation", "--config=/tmp/x"),
+            ("public_key", "-c"),
+            ("cluster_uuid", "c0\nid = 7"),
+        ];
+        for (field, forged) in forged {
+            let place = format!("/data/content/identity/{field}");
+            assert!(with(&place, json!("0f")).unwrap().identity().is_some());
+            assert!(with(&place, json!(forged)).is_err(), "{forged}");
         }
     }
 
-    /// For example, the account of the node writes `; reboot` into `node.toml`.
     #[test]
     fn words_of_a_host_add_no_command_to_a_hint() {
-        let said = "arch `id`\ndata_left_in /x; reboot\nbackup backup-x'`id`\nuser $(id)\n\
-                    data_disk 1 1 1 /;id rw\n";
-        let facts = parse(said).unwrap();
-        assert_eq!((&*facts.arch, &*facts.data_left_in.unwrap()), ("_id_", "/x__reboot"));
-        assert_eq!((&*facts.backup.unwrap(), &*facts.user), ("backup-x__id_", "__id_"));
-        assert_eq!(facts.data_disk.unwrap().mount.at, "/_id");
-        assert_eq!(harmless("-Hevil-host"), "_Hevil-host");
-        let error = parse("current x; reboot\n").unwrap_err();
-        assert!(error.ends_with("line \"current x; reboot\""), "{error}");
+        let forged = "x; rm -r $HOME";
+        for place in
+            ["/arch", "/user", "/init", "/data/left_in", "/data/backup", "/data/missing_backup"]
+        {
+            let facts = format!("{:?}", with(place, json!(forged)).unwrap());
+            assert!(facts.contains("x__rm_-r__HOME") && !facts.contains(forged), "{place}");
+        }
     }
 
     #[test]
     fn pin_changes_if_an_input_of_the_plan_changes() {
-        let facts = parse(FORMATTED).unwrap();
-        let mut later = facts.clone();
-        later.data_disk = None;
-        assert_eq!(facts.pin(), later.pin());
-        later.process = None;
-        assert_ne!(facts.pin(), later.pin());
+        let pin = |place, value| with(place, value).unwrap().pin();
+        let before = pin("/process/pid", json!(4));
+        assert_eq!(pin("/process/pid", json!(5)), before);
+        assert_eq!(pin("/data_disk", json!({ "free_bytes": 1, "free_inodes": 1 })), before);
+        assert_ne!(pin("/process", Value::Null), before);
+        assert_ne!(pin("/current/settings", json!("aaaaaaaaaaaa")), before);
+        assert_ne!(pin("/access", json!("clients = \"open\"")), before);
+        assert_ne!(pin("/data/content/identity/incarnation", json!("2f")), before);
     }
 }

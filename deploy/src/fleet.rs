@@ -1,16 +1,15 @@
 //! The hosts that one command works on. If one host fails, the work on the others continues.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::join_all;
 use monitoring::format::{harmless_text, parse_harmless};
+use paxos_host::protocol::{AskNode, Output, Request, TextFile, WriteFile};
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
 use crate::error::{Error, Kind, Result};
-use crate::ssh::{COMMAND_TIMEOUT, Destination, Session};
-use crate::supervisor::prelude;
+use crate::ssh::{Destination, Session, last_lines};
 
 #[derive(Clone, Debug)]
 pub struct Member {
@@ -19,24 +18,30 @@ pub struct Member {
 }
 
 impl Member {
-    /// Runs a script on the host and returns its stdout. The script can use the shell functions of
-    /// the [`prelude`]. `doing` describes the action for error messages.
-    pub(crate) async fn run(&self, doing: &str, script: &str) -> Result<String> {
-        self.run_within(doing, script, COMMAND_TIMEOUT).await
+    /// Sends a request to the host. `doing` describes the action for error messages.
+    pub async fn ask<R: Request>(&self, doing: &str, request: R) -> Result<R::Answer> {
+        self.session.ask(doing, request).await
     }
 
-    pub(crate) async fn run_within(
+    /// Runs the node's program with these arguments, and reads the JSON that it prints.
+    pub(crate) async fn ask_node<T: DeserializeOwned>(
         &self,
         doing: &str,
-        script: &str,
-        bound: Duration,
-    ) -> Result<String> {
-        self.session.run_within(doing, &(prelude(&self.host) + script), bound).await
+        arguments: Vec<String>,
+        seconds: u64,
+    ) -> Result<T> {
+        let Output { status, stdout, stderr } =
+            self.ask(doing, AskNode { arguments, seconds }).await?;
+        if status != 0 {
+            let error = self.session.error(Kind::Remote, doing).because(last_lines(&stderr, 8));
+            return Err(error.because(format!("exit status {status}")));
+        }
+        self.parse(doing, &stdout)
     }
 
-    pub(crate) async fn write_file(&self, name: &str, mode: u32, text: &str) -> Result<()> {
-        let path = self.host.deploy_dir.join(name).display().to_string();
-        self.session.write_file(&path, mode, text.as_bytes()).await
+    /// Replaces a file in the deploy folder, or removes it.
+    pub(crate) async fn write_file(&self, file: TextFile, text: Option<String>) -> Result<()> {
+        self.ask(&format!("write {}", file.name()), WriteFile { file, text }).await
     }
 
     pub(crate) fn parse<T: DeserializeOwned>(&self, doing: &str, said: &str) -> Result<T> {
@@ -47,7 +52,7 @@ impl Member {
     }
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Fleet {
     /// The connected hosts.
     pub members: Vec<Member>,
@@ -57,22 +62,18 @@ pub struct Fleet {
     parallel: usize,
 }
 
-pub async fn connect(hosts: &[&hosts::Host], parallel: usize) -> Fleet {
+/// `destination` says how to connect to a host. Usually it is [`Destination::of`].
+pub async fn connect(
+    hosts: &[&hosts::Host],
+    parallel: usize,
+    destination: impl Fn(&hosts::Host) -> Destination,
+) -> Fleet {
     let connect = async |host: &hosts::Host| {
         let session = Session::connect(&destination(host)).await?;
         Ok(Member { host: Arc::new(host.clone()), session })
     };
     let (members, unasked) = divide(in_parallel(hosts.to_vec(), parallel, connect).await);
     Fleet { members, unasked, parallel }
-}
-
-pub fn destination(host: &hosts::Host) -> Destination {
-    Destination {
-        name: host.name.clone(),
-        address: host.address.clone(),
-        ssh: host.ssh.clone(),
-        folders: vec![host.deploy_dir.clone(), host.data_dir.clone()],
-    }
 }
 
 impl Fleet {

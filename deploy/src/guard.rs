@@ -4,12 +4,11 @@
 //! or does not vote.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::time::{Duration, Instant};
 
 use monitoring::status;
 
-use crate::cluster_state::{self, NodeReport};
+use crate::cluster_state::{self, NodeReport, NodeState, judge};
 use crate::facts::{self, AllFacts};
 use crate::fleet::Fleet;
 
@@ -17,27 +16,7 @@ use crate::fleet::Fleet;
 pub struct Voter {
     pub id: u32,
     pub name: String,
-    pub state: VoterState,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum VoterState {
-    CaughtUp,
-    /// Number of chosen log slots that the voter has not applied yet.
-    Behind(u64),
-    /// The voter runs but cannot accept proposals. The text is the reason that the node reports.
-    CannotAccept(String),
-    /// Another node leads, but this voter has no contact with it.
-    CutOff,
-    /// The node runs, but its data folder is gone. So its votes do not survive a restart.
-    LostData,
-    /// An interrupted command has left the node on trial. So the host may soon restart the node.
-    OnTrial,
-    /// The node runs but does not answer. It may still vote, so the quorum may need it.
-    Silent,
-    Down,
-    /// ssh has failed, or the host is not in the inventory. The node may be healthy.
-    Unasked,
+    pub state: NodeState,
 }
 
 /// Returns the voters of the newest configuration that any node reports, or else of the inventory.
@@ -66,55 +45,30 @@ pub fn voters(
     let is_led = statuses().any(|status| status.leader.is_some());
     let voter = |(id, name)| {
         let report = reports.get(&id);
-        let state = report.map_or(VoterState::Unasked, |r| state_of(r, goal, slack, is_led));
+        let state = report.map_or(NodeState::Unasked, |r| judge(r, goal, slack, is_led));
         Voter { id, name, state }
     };
     members.into_iter().map(voter).collect()
 }
 
 /// Returns the state of each voter, according to `facts`. A voter that has caught up but runs on
-/// trial has the state [`VoterState::OnTrial`].
+/// trial has the state [`NodeState::OnTrial`].
 pub fn voters_in_facts(inventory: &hosts::Inventory, facts: &AllFacts) -> Vec<Voter> {
     let max_lag_slots = inventory.guard.max_lag_slots;
     let mut voters = voters(&inventory.hosts, &facts::by_node(facts), max_lag_slots, None);
     let is_on_trial = |voter: &&mut Voter| {
         let found = facts.get(&voter.id).filter(|found| found.process.is_some());
-        voter.state == VoterState::CaughtUp && found.is_some_and(|f| f.service.trial.is_some())
+        voter.state == NodeState::CaughtUp && found.is_some_and(|f| f.service.trial.is_some())
     };
-    voters.iter_mut().filter(is_on_trial).for_each(|voter| voter.state = VoterState::OnTrial);
+    voters.iter_mut().filter(is_on_trial).for_each(|voter| voter.state = NodeState::OnTrial);
     voters
-}
-
-/// `is_led` is true if any node knows a leader. Without a leader no voter counts as cut off, because a
-/// restart may be the repair.
-fn state_of(report: &NodeReport, goal: u64, slack: u64, is_led: bool) -> VoterState {
-    let status = match report {
-        NodeReport::Stopped => return VoterState::Down,
-        NodeReport::Silent => return VoterState::Silent,
-        NodeReport::Running(status) => status,
-    };
-    if status.has_lost_data {
-        return VoterState::LostData;
-    }
-    let behind = goal.saturating_sub(status.applied_slot);
-    if behind > slack {
-        return VoterState::Behind(behind);
-    }
-    if !status.can_accept {
-        let reason = status.can_accept_reason.clone();
-        return VoterState::CannotAccept(reason.unwrap_or_else(|| "no reason given".to_owned()));
-    }
-    if is_led && status.leader.is_none() {
-        return VoterState::CutOff;
-    }
-    VoterState::CaughtUp
 }
 
 /// Returns an error if the cluster would have no quorum of caught-up voters without `nodes`. Voters
 /// that are down may always be stopped. A voter that lags or does not answer does not count as
 /// down, because the cluster may need its vote.
 pub fn may_stop(voters: &[Voter], nodes: &BTreeSet<u32>) -> Result<(), String> {
-    let may_be_of_use = |v: &Voter| nodes.contains(&v.id) && v.state != VoterState::Down;
+    let may_be_of_use = |v: &Voter| nodes.contains(&v.id) && v.state != NodeState::Down;
     if !voters.iter().any(may_be_of_use) {
         return Ok(());
     }
@@ -140,7 +94,7 @@ fn keeps_quorum(
     verb: &str,
 ) -> Result<(), String> {
     let (taken, others): (Vec<_>, Vec<_>) = voters.iter().partition(|v| nodes.contains(&v.id));
-    let weak: Vec<_> = others.iter().filter(|v| v.state != VoterState::CaughtUp).collect();
+    let weak: Vec<_> = others.iter().filter(|v| v.state != NodeState::CaughtUp).collect();
     let (left, needed) = (others.len() - weak.len() + joining, count / 2 + 1);
     if left >= needed {
         return Ok(());
@@ -181,7 +135,7 @@ pub async fn redundancy(fleet: &Fleet) -> Redundancy {
     loop {
         let now = cluster_state::read(fleet).await;
         let voters = voters(&[], &now.by_node(), 0, goal);
-        let counts = |voter: &&Voter| voter.state == VoterState::CaughtUp;
+        let counts = |voter: &&Voter| voter.state == NodeState::CaughtUp;
         let missing = voters.iter().filter(|voter| !counts(voter));
         let found = Redundancy {
             caught_up: voters.iter().filter(counts).count(),
@@ -198,43 +152,24 @@ pub async fn redundancy(fleet: &Fleet) -> Redundancy {
     }
 }
 
-impl fmt::Display for VoterState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            VoterState::CaughtUp => f.write_str("has caught up"),
-            VoterState::Behind(slots) => write!(f, "is {slots} slots behind"),
-            VoterState::CannotAccept(reason) => write!(f, "cannot accept proposals ({reason})"),
-            VoterState::CutOff => f.write_str("has no contact with the leader"),
-            VoterState::LostData => f.write_str("has lost its data folder"),
-            VoterState::OnTrial => f.write_str(
-                "may soon restart, because an interrupted `up` or `rollback` has left it on trial (run \
-                 that command again)",
-            ),
-            VoterState::Silent => f.write_str("runs but does not answer"),
-            VoterState::Down => f.write_str("is down"),
-            VoterState::Unasked => f.write_str("could not be asked"),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn cluster(states: &[VoterState]) -> Vec<Voter> {
-        let voter = |(index, state): (usize, &VoterState)| {
+    fn cluster(states: &[NodeState]) -> Vec<Voter> {
+        let voter = |(index, state): (usize, &NodeState)| {
             let id = u32::try_from(index).unwrap() + 1;
             Voter { id, name: format!("n{id}"), state: state.clone() }
         };
         states.iter().enumerate().map(voter).collect()
     }
 
-    fn check(states: &[VoterState], stopped: &[u32], expect: Result<(), &str>) {
+    fn check(states: &[NodeState], stopped: &[u32], expect: Result<(), &str>) {
         let stopped = stopped.iter().copied().collect();
         assert_eq!(may_stop(&cluster(states), &stopped), expect.map_err(str::to_owned));
     }
 
-    use VoterState::{Behind, CannotAccept, CaughtUp, Down, Silent, Unasked};
+    use NodeState::{Behind, CannotAccept, CaughtUp, Down, Silent, Unasked};
 
     #[test]
     fn pitfall_97_a_selection_beyond_the_quorum_is_refused() {
@@ -271,7 +206,7 @@ mod tests {
 
     #[test]
     fn pitfall_25_a_change_is_judged_by_the_voters_that_there_are_then() {
-        let after = |states: &[VoterState], joining, leaving: &[u32]| {
+        let after = |states: &[NodeState], joining, leaving: &[u32]| {
             let leaving = leaving.iter().copied().collect();
             may_change(&cluster(states), joining, &leaving)
         };
@@ -316,7 +251,7 @@ mod tests {
     fn silent_node_does_not_count_as_down() {
         let reports = [(1, NodeReport::Silent), (2, NodeReport::Stopped)].into_iter();
         let reports = cluster_state::by_node(reports);
-        let states: Vec<VoterState> =
+        let states: Vec<NodeState> =
             reports.values().map(|report| state_of(report, 0, 0, true)).collect();
         assert_eq!(states, [Silent, Down]);
         check(

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::differences::{Difference, Fingerprint, Key, Text, Values};
 
 /// The name of the file in `deploy_dir`. It has one line of JSON.
-pub const FILE: &str = "history.json";
+pub const FILE: &str = crate::layout::HISTORY;
 /// Revoked passwords are never forgotten. This limit and the next one keep the facts of a host
 /// below the size that `paxosctl` reads.
 pub const REVOKED_MAX: usize = 5_000;

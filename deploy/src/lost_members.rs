@@ -6,26 +6,18 @@
 //! cluster runs there.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::ErrorKind;
-use std::time::Duration;
 
 use hosts::{Host, Inventory};
 use monitoring::status::NodeStatus;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::task::JoinSet;
-use tokio::time::timeout;
+use paxos_host::protocol::{Connect, Connection, Target};
 
 use crate::error::{Error, Kind, Result};
 use crate::facts::{AllFacts, Facts};
 use crate::fleet::{Fleet, Member};
 use crate::plan::newest_configuration;
-use crate::ssh::quote;
+use crate::preflight::connect_from_here;
 
-const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
-const ANSWER_BYTES_MAX: u64 = 1 << 18;
-
-/// Hosts name the addresses of former members, and each address costs processes on all hosts.
+/// Hosts name the addresses of former members, and each address costs a thread on all hosts.
 const ADDRESSES_MAX: usize = 100;
 
 /// A member of the former cluster that the operator considers lost.
@@ -181,13 +173,17 @@ pub async fn refuse_living(
             .because("no cluster is that large, so an attacker may have changed a host")
             .hint("check inventory.toml on each host, and leave this host out of the inventory"));
     }
-    let script = script(&addresses);
-    let ask =
-        async |member: Member| member.session.run("look for nodes that still run", &script).await;
-    let (asked, mut reports) = tokio::join!(fleet.all(|_| true, ask), from_here(addresses));
+    let target = |(address, reads_status)| Target { address, attempts: 1, reads_status };
+    let targets: Vec<Target> = addresses.into_iter().map(target).collect();
+    let ask = async |member: Member| {
+        member.ask("look for nodes that still run", Connect(targets.clone())).await
+    };
+    let (asked, from_here) =
+        tokio::join!(fleet.all(|_| true, ask), connect_from_here(targets.clone()));
     let asked = asked?;
-    for (member, said) in &asked {
-        reports.extend(parse(&member.host.name, said));
+    let mut reports = to_reports("this machine", &targets, &from_here);
+    for (member, reach) in &asked {
+        reports.extend(to_reports(&member.host.name, &targets, &reach.connections));
     }
     let machines = asked.len() + 1;
     judge(lost, &reports, machines, former, stopped).map_err(|(name, report, program)| {
@@ -250,86 +246,16 @@ fn judge<'a>(
     unclear.map_or(Ok(unknown), Err)
 }
 
-/// The HTTP request, as a format of `printf`. With HTTP/1.0, the server closes the connection after
-/// its answer.
-const REQUEST: &str = r"GET /status HTTP/1.0\r\n\r\n";
-
-/// Tries to reach all addresses from this machine. The map contains true for each address that has
-/// HTTP pages.
-async fn from_here(addresses: BTreeMap<String, bool>) -> Vec<Report> {
-    let mut attempts = JoinSet::new();
-    for (address, is_http) in addresses {
-        attempts.spawn(async move {
-            let connected = timeout(ANSWERED_WITHIN, TcpStream::connect(&address));
-            let answer = match connected.await.ok()? {
-                Ok(stream) if is_http => Some(read_page(stream).await),
-                Ok(_) => Some(String::new()),
-                Err(error) if error.kind() == ErrorKind::ConnectionRefused => None,
-                Err(_) => return None,
-            };
-            Some(Report { by: "this machine".to_owned(), address, answer })
-        });
-    }
-    attempts.join_all().await.into_iter().flatten().collect()
-}
-
-async fn read_page(mut stream: TcpStream) -> String {
-    let mut bytes = Vec::new();
-    let request = REQUEST.replace(r"\r\n", "\r\n");
-    let read = async {
-        stream.write_all(request.as_bytes()).await?;
-        stream.take(ANSWER_BYTES_MAX).read_to_end(&mut bytes).await
+fn to_reports(by: &str, targets: &[Target], connections: &[Connection]) -> Vec<Report> {
+    let report = |(target, connection): (&Target, &Connection)| {
+        let answer = match connection {
+            Connection::Accepted { answer, .. } => Some(answer.clone()),
+            Connection::Refused { .. } => None,
+            Connection::Blocked => return None,
+        };
+        Some(Report { by: by.to_owned(), address: target.address.clone(), answer })
     };
-    // Ignore errors and the timeout, because the program may have sent an answer before.
-    let _ = timeout(ANSWERED_WITHIN, read).await;
-    String::from_utf8_lossy(&bytes).into_owned()
-}
-
-/// Returns a script that tries to reach all addresses at the same time. It needs bash.
-fn script(addresses: &BTreeMap<String, bool>) -> String {
-    let seconds = ANSWERED_WITHIN.as_secs();
-    // `fold` keeps the lines below 4096 bytes. Linux writes such lines to a pipe atomically, so the
-    // answers from different addresses do not mix.
-    let mut script = format!(
-        r#"connect() {{
-  said=$(timeout {seconds} bash -c 'exec 3<>"/dev/tcp/$0/$1" || exit; echo open
-    [ -z "$2" ] || {{ printf "$2" >&3; head -c {ANSWER_BYTES_MAX} <&3; }}' "$1" "$2" "$4" 2>&1 | tr -cd '[:print:]')
-  case "$said" in
-    open*) printf '%s\n' "${{said#open}}" | fold -w 2000 |
-      while IFS= read -r part; do printf 'accepted %s %s\n' "$3" "$part"; done;;
-    *refused*) echo "refused $3";;
-  esac
-}}
-"#
-    );
-    for (address, is_http) in addresses {
-        let (host, port) = address.rsplit_once(':').unwrap_or((address.as_str(), ""));
-        let request = if *is_http { REQUEST } else { "" };
-        let words = [host.trim_matches(['[', ']']), port, address, request].map(quote).join(" ");
-        script += &format!("connect {words} &\n");
-    }
-    script + "wait\n"
-}
-
-/// Reads the output of the script. A long answer is split into several lines.
-fn parse(by: &str, said: &str) -> Vec<Report> {
-    let mut answers: BTreeMap<&str, Option<String>> = BTreeMap::new();
-    for (word, rest) in said.lines().filter_map(|line| line.split_once(' ')) {
-        let (address, text) = rest.split_once(' ').unwrap_or((rest, ""));
-        match word {
-            "accepted" => {
-                answers.entry(address).or_default().get_or_insert_default().push_str(text);
-            }
-            "refused" => drop(answers.insert(address, None)),
-            _ => {}
-        }
-    }
-    let report = |(address, answer): (&str, _)| Report {
-        by: by.to_owned(),
-        address: address.to_owned(),
-        answer,
-    };
-    answers.into_iter().map(report).collect()
+    targets.iter().zip(connections).filter_map(report).collect()
 }
 
 #[cfg(test)]

@@ -3,54 +3,35 @@
 use std::path::PathBuf;
 
 use hosts::Host;
-use serde::Serialize;
+use paxos_host::protocol::Machine;
 
-/// Identifies the running system of a host. The machine id in `/etc` is not sufficient, because
-/// cloned machines have the same id. Containers on one machine have the same boot id, but different
-/// namespaces.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Machine {
-    boot_id: String,
-    /// The network namespace. Nodes in the same namespace cannot use the same ports.
-    network: String,
-    /// The mount namespace. Nodes in the same namespace see the same folders.
-    mounts: String,
+/// Returns whether two hosts are one machine. Returns false if a host has not reported its namespaces.
+pub(crate) fn is_same(one: &Machine, other: &Machine) -> bool {
+    !one.mounts.is_empty() && one == other
 }
 
-impl Machine {
-    pub fn parse(said: &str) -> Machine {
-        let mut words = said.split_whitespace().map(str::to_owned);
-        let mut next = || words.next().unwrap_or_default();
-        Machine { boot_id: next(), network: next(), mounts: next() }
+/// Returns the port or folder that both nodes would use. Returns `None` if they can run side by side.
+fn conflict(
+    (own, machine): (&Host, &Machine),
+    (theirs, other): (&Host, &Machine),
+) -> Option<String> {
+    if machine.boot_id != other.boot_id || machine.mounts.is_empty() {
+        return None;
     }
-
-    /// Returns whether both hosts are one machine. Returns false if this host has not reported its
-    /// namespaces.
-    pub fn is_same(&self, other: &Machine) -> bool {
-        !self.mounts.is_empty() && self == other
+    let ports = own.shared_ports(theirs);
+    if machine.network == other.network
+        && own.listens_clash(theirs)
+        && let Some((.., port)) = ports.first()
+    {
+        return Some(format!("port {port}"));
     }
-
-    /// Returns the port or folder that both nodes would use. Returns `None` if they can run side by
-    /// side.
-    fn conflict(&self, own: &Host, other: &Machine, theirs: &Host) -> Option<String> {
-        if self.boot_id != other.boot_id || self.mounts.is_empty() {
-            return None;
-        }
-        let ports = own.shared_ports(theirs);
-        if self.network == other.network
-            && own.listens_clash(theirs)
-            && let Some((.., port)) = ports.first()
-        {
-            return Some(format!("port {port}"));
-        }
-        let is_shared = |own: &&PathBuf| {
-            let theirs = [&theirs.deploy_dir, &theirs.data_dir];
-            theirs.iter().any(|theirs| own.starts_with(theirs) || theirs.starts_with(own))
-        };
-        let shared = [&own.deploy_dir, &own.data_dir].into_iter().find(is_shared);
-        let shared = shared.filter(|_| self.mounts == other.mounts)?;
-        Some(format!("the folder {}", shared.display()))
-    }
+    let is_shared = |own: &&PathBuf| {
+        let theirs = [&theirs.deploy_dir, &theirs.data_dir];
+        theirs.iter().any(|theirs| own.starts_with(theirs) || theirs.starts_with(own))
+    };
+    let shared = [&own.deploy_dir, &own.data_dir].into_iter().find(is_shared);
+    let shared = shared.filter(|_| machine.mounts == other.mounts)?;
+    Some(format!("the folder {}", shared.display()))
 }
 
 /// Returns the first host whose node would use the same port or folder as another node on the same
@@ -58,7 +39,7 @@ impl Machine {
 pub fn find_conflict<'a>(machines: &[(&'a Host, &Machine)]) -> Option<(&'a Host, String)> {
     for (position, (host, machine)) in machines.iter().enumerate() {
         for (before, other) in &machines[..position] {
-            if let Some(what) = machine.conflict(host, other, before) {
+            if let Some(what) = conflict((host, machine), (before, other)) {
                 let why = format!(
                     "the addresses {} ({}) and {} ({}) lead to the same machine, and both nodes \
                      would use {what}",

@@ -15,32 +15,32 @@ pub mod member;
 mod membership;
 mod operators;
 mod preconditions;
-mod restarts;
 mod restore;
+mod schedule;
 mod show;
+mod step;
 mod up;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use hosts::{Host, Inventory};
+use paxos_host::protocol::{Boot, Deployment, Trial};
 use serde::Serialize;
 
-use crate::backup::BackupFile;
 use crate::error::{Error, Kind, Result};
 use crate::facts::{AllFacts, Data, Facts};
 use crate::history::History;
-use crate::procedures::Phase;
 use crate::release::Release;
-use crate::restore_marks::is_of_restore;
-use crate::supervisor::Boot;
+use crate::{diagnosis, layout};
 use addresses::Addresses;
-use cluster_settings::ClusterSettings;
 
-pub use drift::{changed_parts, difference};
+pub use drift::{difference, warnings};
 pub use installed::{restart, roll_back, start};
 pub use membership::{Membership, membership_of, newest_configuration};
 pub use operators::{NamedChanges, Transition, Undone};
 pub use restore::{interrupted_restore, read_disks, restore};
+pub use schedule::Scheduled;
+pub use step::{Activation, Step};
 pub use up::up;
 
 #[derive(Clone, Debug, Serialize)]
@@ -74,6 +74,8 @@ pub enum Goal {
     Inventory,
     Stopped,
     Started,
+    /// Like `Started`, but the plan does not wait until the nodes are healthy.
+    Launched,
     /// Running nodes were restarted, perhaps with their former release and settings.
     Restarted,
 }
@@ -105,9 +107,13 @@ pub struct HostPlan {
     /// the quorum, so it may always be stopped.
     #[serde(skip)]
     pub is_cut_off: bool,
-    /// The token of the trial that an interrupted command has left on the host.
+    /// The trial that an interrupted command has left on the host.
     #[serde(skip)]
-    pub trial: Option<String>,
+    pub trial: Option<Trial>,
+    /// The release and settings of [`Step::Deploy`].
+    #[serde(skip)]
+    pub deployment: Option<Deployment>,
+    /// The steps of this host. [`Plan::schedule`] has their order.
     pub steps: Vec<Step>,
     #[serde(skip)]
     pub release: Option<Release>,
@@ -119,69 +125,6 @@ pub struct HostPlan {
     /// The history of the host with all revoked passwords. [`Step::Record`] adds the change to it.
     #[serde(skip)]
     pub history: History,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case", tag = "step")]
-pub enum Step {
-    /// Copy a release (a version of the node's program) to a host that does not have it.
-    Upload { release: String, bytes: u64 },
-    /// Write the change and the revoked passwords into the history of the host.
-    Record,
-    /// Make the link `current` point to another release, which runs after the next start.
-    Switch { from: Option<String>, to: String },
-    /// Write `node.toml`.
-    Configure { is_new: bool },
-    /// Install the service that starts the node after a crash and at boot. `boot` is the mechanism
-    /// for the start at boot.
-    SetUpService { boot: Boot },
-    /// Give the running node the settings that need no restart, such as the users.
-    Reload,
-    /// Give the node the release and settings that it had before its last change.
-    GoBack { from: String, to: String },
-    /// Create the identity and the key of the node on a blank disk. A disk is formatted only once.
-    Format,
-    /// Write the first membership to `members.toml`.
-    WriteInitialMembers,
-    /// Write the current membership to `members.toml`, for a node that joins a running cluster.
-    WriteCurrentMembers,
-    /// Stop the node that ran on this host before the host got its current id.
-    StopFormer { pid: u32 },
-    /// Start a node that is down.
-    Start,
-    /// Add the node to the cluster as a learner.
-    AddLearner,
-    /// Wait until the new node has caught up.
-    CatchUp,
-    /// Make the learner a voter.
-    Promote,
-    /// Make the learner a voter and remove the old voter, with one entry in the log.
-    ReplaceVoter { old: u32, old_name: String },
-    /// Remove the node from the membership.
-    RemoveMember,
-    /// Ensure that a removed node has stopped and never starts again.
-    AwaitRemoval,
-    /// Ask the leader to change the cluster settings.
-    ChangeSettings(ClusterSettings),
-    /// Change the addresses of a member in the log from `from` to `to`. The node can be reached at
-    /// `now` until this run restarts it.
-    ChangeAddresses { from: Addresses, now: Addresses, to: Addresses },
-    /// Stop a running node and start it again, for these reasons.
-    Restart { because: Vec<String> },
-    /// Keep the release and settings that an interrupted run has started on trial. Without
-    /// this step, the host returns to the former ones.
-    Confirm { token: String },
-    /// Copy the newest inventory to the host.
-    CopyInventory,
-    /// Stop the node. It stays stopped after a reboot.
-    Stop,
-    /// Move the data of the host's former node into a separate folder.
-    SetAside,
-    /// Copy the backup to the host. The new node loads its first data from the backup.
-    CopyBackup(BackupFile),
-    /// Remove the data folder, unless it has another `incarnation` (the random id of a formatted
-    /// disk). Also remove the folders `old_data`.
-    Wipe { incarnation: Option<String>, old_data: Vec<String> },
 }
 
 pub struct DesiredState<'a> {
@@ -226,9 +169,10 @@ pub fn stop(
         let traces = found.data != Data::Blank
             || !found.files.is_empty()
             || !found.old_data.is_empty()
-            || found.backup.as_deref().is_some_and(is_of_restore);
+            || found.backup.as_deref().is_some_and(layout::is_of_restore);
         if wipe && traces {
             let incarnation = found.identity().map(|identity| identity.incarnation.clone());
+            steps.push(Step::BeginWipe);
             steps.push(Step::Wipe { incarnation, old_data: found.old_data.clone() });
         }
         Some(HostPlan { steps, ..HostPlan::untouched(host, found, false) })
@@ -268,7 +212,7 @@ impl Plan {
             quorum_risk: None,
             change: None,
             goal,
-            notes: drift::changed_parts(inventory, facts),
+            notes: drift::warnings(inventory, facts),
             undone: Vec::new(),
             pins: BTreeMap::new(),
         }
@@ -285,14 +229,10 @@ impl Plan {
     /// crashed node whose release and settings stay the same, because its host starts it
     /// anyway.
     pub fn exceeds(&self, shown: &Plan) -> bool {
-        let is_changed = |host: &HostPlan| {
-            let phases = [Phase::Switch, Phase::Configure, Phase::GoBack];
-            phases.into_iter().any(|phase| host.step(phase).is_some())
-        };
         let is_known = |host: &HostPlan, step: &Step| {
             let known = shown.hosts.iter().find(|known| known.id == host.id);
             known.is_some_and(|known| known.steps.contains(step))
-                || host.starts_itself && *step == Step::Start && !is_changed(host)
+                || host.starts_itself && *step == Step::Start && host.activation().is_none()
         };
         self.hosts.iter().any(|host| host.steps.iter().any(|step| !is_known(host, step)))
             || self.changes_more_than(shown)
@@ -325,8 +265,10 @@ impl Plan {
         let is_selected = |plan: &HostPlan| selected.iter().any(|host| host.id == plan.id);
         for plan in self.hosts.iter_mut().filter(|plan| !is_selected(plan)) {
             let found = facts.get(&plan.id).filter(|facts| facts.process.is_some());
-            let Some(token) = found.and_then(|facts| facts.service.trial.clone()) else { continue };
-            plan.steps.push(Step::Confirm { token });
+            if found.is_none_or(|facts| facts.service.trial.is_none()) {
+                continue;
+            }
+            plan.steps.push(Step::Confirm);
             self.notes.push(format!(
                 "{0} is not selected, but after an interrupted command it runs its release and \
                  settings on trial. This command keeps them: otherwise, {0} would soon \
@@ -334,6 +276,16 @@ impl Plan {
                 plan.name
             ));
         }
+    }
+
+    /// Returns an error if the plan installs something on a host whose folders have a trouble.
+    pub fn refuse_troubles(&self, inventory: &Inventory, facts: &AllFacts) -> Result<()> {
+        let refusal = |plan: &HostPlan| {
+            let trouble = facts.get(&plan.id)?.troubles.first()?;
+            Some(diagnosis::of(inventory.host_by_id(plan.id)?, trouble).refusal())
+        };
+        let installs = self.hosts.iter().filter(|host| host.steps.iter().any(Step::installs));
+        Error::merge(installs.filter_map(refusal).collect())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -351,59 +303,31 @@ impl Plan {
     }
 }
 
-impl Step {
-    pub fn phase(&self) -> Phase {
-        match self {
-            Step::Upload { .. } => Phase::Upload,
-            Step::Record => Phase::Record,
-            Step::Switch { .. } => Phase::Switch,
-            Step::Configure { .. } => Phase::Configure,
-            Step::SetUpService { .. } => Phase::SetUpService,
-            Step::Confirm { .. } => Phase::Confirm,
-            Step::Reload => Phase::Reload,
-            Step::GoBack { .. } => Phase::GoBack,
-            Step::Format => Phase::Format,
-            Step::WriteInitialMembers => Phase::WriteInitialMembers,
-            Step::WriteCurrentMembers => Phase::WriteCurrentMembers,
-            Step::StopFormer { .. } => Phase::StopFormer,
-            Step::Start => Phase::Start,
-            Step::AddLearner => Phase::AddLearner,
-            Step::CatchUp => Phase::CatchUp,
-            Step::Promote => Phase::Promote,
-            Step::ReplaceVoter { .. } => Phase::ReplaceVoter,
-            Step::RemoveMember => Phase::RemoveMember,
-            Step::AwaitRemoval => Phase::AwaitRemoval,
-            Step::ChangeSettings(_) => Phase::ChangeSettings,
-            // The log already has the addresses that the node uses until its restart.
-            Step::ChangeAddresses { from, now, .. } if from == now => Phase::Restart,
-            Step::ChangeAddresses { .. } => Phase::ChangeAddresses,
-            Step::Restart { .. } => Phase::Restart,
-            Step::CopyInventory => Phase::CopyInventory,
-            Step::Stop => Phase::Stop,
-            Step::SetAside => Phase::SetAside,
-            Step::CopyBackup(_) => Phase::CopyBackup,
-            Step::Wipe { .. } => Phase::Wipe,
-        }
-    }
-}
-
 impl HostPlan {
-    pub(crate) fn takes_part_in(&self, phase: Phase) -> bool {
-        match phase {
-            // If the node is restarted, the restart phase does the work of these phases.
-            Phase::Configure | Phase::Switch | Phase::GoBack if self.restarts() => false,
-            // This phase also deletes old releases, so run it after each upload.
-            Phase::CopyInventory if self.step(Phase::Upload).is_some() => true,
-            _ => self.step(phase).is_some(),
-        }
-    }
-
-    pub(crate) fn step(&self, phase: Phase) -> Option<&Step> {
-        self.steps.iter().find(|step| step.phase() == phase)
+    /// Returns how the step [`Step::Deploy`] takes effect, if the host has this step.
+    pub fn activation(&self) -> Option<Activation> {
+        self.steps.iter().find_map(|step| match step {
+            Step::Deploy { activation, .. } => Some(*activation),
+            _ => None,
+        })
     }
 
     pub(crate) fn goes_back(&self) -> bool {
-        self.step(Phase::GoBack).is_some()
+        self.activation() == Some(Activation::Rollback)
+    }
+
+    /// Returns the trial that the start or the restart of this plan begins.
+    pub(crate) fn new_trial(&self) -> Option<Trial> {
+        let is_tried = self.activation()? != Activation::AtOnce;
+        let deployment = self.deployment.clone().filter(|_| is_tried)?;
+        Some(Trial { deployment, is_rollback: self.goes_back() })
+    }
+
+    /// Returns whether the log must get other addresses before the node restarts.
+    pub(crate) fn moves_now(&self) -> bool {
+        let moves =
+            |step: &Step| matches!(step, Step::ChangeAddresses { from, now, .. } if from != now);
+        self.steps.iter().any(moves)
     }
 
     /// Returns the addresses at which the node can be reached until its restart, and those after

@@ -4,6 +4,10 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use monitoring::format::harmless;
+use paxos_host::layout;
 
 use crate::error::{Error, Result};
 use crate::{carried, digest};
@@ -19,14 +23,14 @@ pub struct Release {
 
 impl Release {
     pub fn name(&self) -> &str {
-        digest::release_name(&self.digest)
+        digest::name(&self.digest)
     }
 }
 
 /// Returns the node program to use if the user names none: the copy in the file of `paxosctl`, or
 /// the program beside this file, where `make compile` builds both.
 pub fn default_program() -> Result<PathBuf> {
-    if let Some(carried) = carried::find() {
+    if let Some(carried) = carried::find(carried::NODE) {
         return carried.unpack();
     }
     let missing = |why: String| {
@@ -60,6 +64,45 @@ pub fn find(binary: &hosts::Binary) -> Result<BTreeMap<String, Release>> {
         ))),
     };
     paths.iter().map(read_one).collect()
+}
+
+/// A `paxos-host` for one architecture.
+#[derive(Debug)]
+pub(crate) struct HostProgram {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) digest: String,
+}
+
+/// Returns the `paxos-host` for a host with the architecture `arch`: the one that comes with this
+/// `paxosctl`, or else the one beside a node program of the inventory. Reads each program only once.
+pub(crate) fn host_program(binary: &hosts::Binary, arch: &str) -> Result<Arc<HostProgram>> {
+    static KNOWN: Mutex<BTreeMap<String, Arc<HostProgram>>> = Mutex::new(BTreeMap::new());
+    let mut known = KNOWN.lock().expect("no holder of this lock panics");
+    if let Some(program) = known.get(arch) {
+        return Ok(program.clone());
+    }
+    let nodes: Vec<PathBuf> = match binary {
+        hosts::Binary::Built => Vec::new(),
+        hosts::Binary::File(path) => vec![path.clone()],
+        hosts::Binary::PerArchitecture(paths) => paths.values().cloned().collect(),
+    };
+    let beside = std::env::current_exe().into_iter().chain(nodes);
+    let beside = beside.filter_map(|path| std::fs::read(path.with_file_name(layout::PROGRAM)).ok());
+    let carried = carried::find(layout::PROGRAM).and_then(|carried| carried.read());
+    let fits =
+        |bytes: &Vec<u8>| bytes.first_chunk().is_some_and(|head| elf_machine(head) == Ok(arch));
+    let Some(bytes) = carried.into_iter().chain(beside).find(fits) else {
+        let arch = harmless(&format!("{arch:.20}"));
+        return Err(Error::usage("there is no paxos-host program for this host")
+            .because(format!("the host has the architecture {arch}"))
+            .hint(format!(
+                "build both programs with `make compile ARCH={arch}`. Set binary.{arch} in the inventory \
+                 to the path of paxos-node, and keep paxos-host beside it"
+            )));
+    };
+    let program = Arc::new(HostProgram { digest: digest::of_bytes(&bytes), bytes });
+    known.insert(arch.to_owned(), program.clone());
+    Ok(program)
 }
 
 fn read(path: &Path, hint: &str) -> Result<(String, Release)> {

@@ -2,17 +2,27 @@
 
 pub mod compose;
 mod template;
-mod unit;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use config::{Behaviour, Listen, MemberConfig, Members, NodeConfig, Trace};
+use paxos_host::protocol::{Identity, Setup};
 
 use crate::error::{Error, Kind, Result};
-use crate::facts::Identity;
 
-pub use unit::{bootstrap, remove_units, setup, unit, unit_name};
+/// The name of the unit includes the cluster, because one machine may run nodes of several clusters.
+pub fn setup(inventory: &hosts::Inventory, host: &hosts::Host) -> Setup {
+    let (cluster, name) = (&inventory.cluster.name, &host.name);
+    Setup {
+        unit: format!("paxos-{cluster}-{name}.service"),
+        description: format!("Paxos node {name} (id {}) of cluster {cluster}", host.id),
+        data_dir: host.data_dir.display().to_string(),
+        allows_systemd: host.supervisor != hosts::Supervisor::Process,
+        nofile: host.limits.nofile,
+        memory_max: host.limits.memory_max,
+    }
+}
 
 pub fn node_toml(
     inventory: &hosts::Inventory,

@@ -1,16 +1,18 @@
-//! The data that all phases of one run share, and the quorum checks.
+//! The data that all steps of one run share, and the quorum checks.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::cluster_state::{self, ClusterState};
+use crate::cluster_state::{self, ClusterState, NodeState};
 use crate::error::{Error, Kind, Result};
 use crate::fleet::{Fleet, Member};
-use crate::guard::{self, VoterState};
+use crate::guard;
 use crate::plan::{Goal, HostPlan, Plan, Quorum};
-use crate::procedures::Phase;
 use crate::progress::Progress;
+
+/// After the time limit of the health check, `paxosctl` has this much time to confirm a trial.
+const TO_CONFIRM: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
 pub struct Run<'a> {
@@ -43,6 +45,11 @@ impl<'a> Run<'a> {
             resume: "the same command".to_owned(),
             done: AtomicUsize::new(0),
         }
+    }
+
+    /// Returns the time after which a host ends a trial that was not confirmed.
+    pub(crate) fn trial_seconds(&self) -> u64 {
+        (self.healthy_within + TO_CONFIRM).as_secs()
     }
 
     /// Returns an error if the run must stop, because of Ctrl-C or the loss of the operator lock.
@@ -84,7 +91,7 @@ impl<'a> Run<'a> {
         let now = cluster_state::read(self.fleet).await;
         let hosts = &self.inventory.hosts;
         let voters = guard::voters(hosts, &now.by_node(), max_lag_slots, None);
-        if !voters.iter().any(|v| matches!(v.state, VoterState::Behind(_) | VoterState::CutOff)) {
+        if !voters.iter().any(|v| matches!(v.state, NodeState::Behind(_) | NodeState::CutOff)) {
             return (voters, now);
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -118,16 +125,13 @@ impl<'a> Run<'a> {
         self.plan.hosts.iter().any(|host| host.id == id && !host.stays_out)
     }
 
-    pub(crate) fn hosts_in(&self, phase: Phase) -> impl Iterator<Item = &'a HostPlan> {
-        self.plan.hosts.iter().filter(move |host| host.takes_part_in(phase))
-    }
-
+    /// Does a step on all its hosts at the same time.
     pub(crate) async fn on_each(
         &self,
-        phase: Phase,
+        hosts: &[&HostPlan],
         work: impl AsyncFn(&Run<'_>, &Member, &HostPlan) -> Result<()>,
     ) -> Result<()> {
-        let planned = |id: u32| self.hosts_in(phase).find(|host| host.id == id);
+        let planned = |id: u32| hosts.iter().find(|host| host.id == id);
         let work = async |member: Member| {
             let plan = planned(member.host.id).expect("the plan contains each chosen host");
             work(self, &member, plan).await
@@ -137,27 +141,17 @@ impl<'a> Run<'a> {
         Error::merge(errors)
     }
 
+    /// Does a step that needs no connection to its hosts.
     pub(crate) async fn one_by_one(
         &self,
-        phase: Phase,
+        hosts: &[&HostPlan],
         work: impl AsyncFn(&Run<'_>, &HostPlan) -> Result<()>,
     ) -> Result<()> {
-        for plan in self.hosts_in(phase) {
+        for plan in hosts {
             work(self, plan).await?;
-            self.did_one();
+            self.done.fetch_add(1, Ordering::SeqCst);
         }
         Ok(())
-    }
-
-    /// Runs a script on all hosts of a phase, to prepare them. `steps_done` does not include this
-    /// work.
-    pub(crate) async fn prepare(&self, phase: Phase, doing: &str, script: &str) -> Result<()> {
-        let which = |host: &hosts::Host| self.hosts_in(phase).any(|plan| plan.id == host.id);
-        self.fleet.all(which, async |member| member.run(doing, script).await).await.map(drop)
-    }
-
-    pub(crate) fn did_one(&self) {
-        self.done.fetch_add(1, Ordering::SeqCst);
     }
 
     pub(crate) fn steps_done(&self) -> usize {

@@ -2,28 +2,31 @@
 //! the rules.
 
 use std::path::Path;
-use std::time::Duration;
 
 use monitoring::backup::{Merged, Survey, SurveyedMember};
+use paxos_host::protocol::{ClearRecovery, Place};
 use tokio::io::AsyncWrite;
 
-use crate::backup::{BackupFile, Copied, copied, program};
+use crate::backup::{BackupFile, Copied, copied};
 use crate::error::{Error, Kind, Result};
 use crate::fleet::{Fleet, Member};
+use crate::layout;
 use crate::local_file;
 use crate::lost_members::LostMember;
 use crate::progress::Progress;
-use crate::restore_marks::WORK;
-use crate::ssh::quote;
 
-const READ_WITHIN: Duration = Duration::from_secs(3600);
+const READ_SECONDS_MAX: u64 = 3600;
+
+/// Returns the arguments for the command `backup` of the node's program.
+fn backup(words: &[&str]) -> Vec<String> {
+    ["backup"].iter().chain(words).map(|word| (*word).to_owned()).collect()
+}
 
 pub async fn survey(fleet: &Fleet, ids: &[u32]) -> Vec<(Member, Result<Survey>)> {
     let read = async |member: Member| {
-        let doing = "read the data of the stopped node";
-        let script = program(&member, "backup survey");
-        let said = member.session.run_within(doing, &script, READ_WITHIN).await?;
-        member.parse(doing, &said)
+        member
+            .ask_node("read the data of the stopped node", backup(&["survey"]), READ_SECONDS_MAX)
+            .await
     };
     fleet.each(|host| ids.contains(&host.id), read).await
 }
@@ -66,55 +69,48 @@ pub async fn merge(
 ) -> Result<(Copied, Merged)> {
     let newest = found.iter().max_by_key(|(_, survey)| (survey.snapshot_below, survey.last_slot));
     let (base, survey) = newest.expect("the caller has found at least one disk with data");
-    let work = base.host.deploy_dir.join(WORK);
-    let folder = quote(&work.display().to_string());
-    let make = format!("umask 077; rm -rf {folder}; mkdir -p {folder}");
-    base.session.run("create a temporary folder", &make).await?;
-    let merged = merge_in(&work, (base, survey), found, local, out, progress).await;
+    base.ask("create a temporary folder", ClearRecovery { keeps_folder: true }).await?;
+    let merged = merge_on((base, survey), found, local, out, progress).await;
     // The folder holds the data of clients, so remove it after an error too.
-    let remove = format!("rm -rf {folder}");
-    if let Err(error) = base.session.run("remove the temporary folder", &remove).await {
-        let folder = work.display();
+    if let Err(error) =
+        base.ask("remove the temporary folder", ClearRecovery { keeps_folder: false }).await
+    {
+        let folder = base.host.data_dir.join(layout::RECOVERY).display().to_string();
         let text = format!("delete {folder} yourself, because it holds data of clients: {error}");
         progress.step(&base.host.name, text);
     }
     merged
 }
 
-async fn merge_in(
-    work: &Path,
+async fn merge_on(
     (base, survey): (&Member, &Survey),
     found: &[(Member, Survey)],
     local: &Path,
     out: &mut (dyn AsyncWrite + Unpin + Send),
     progress: &Progress,
 ) -> Result<(Copied, Merged)> {
-    let mut logs = String::new();
+    let path = |name: &str| base.host.data_dir.join(name).display().to_string();
+    let result = path(&format!("{}/snapshots", layout::RECOVERY));
+    let mut arguments = backup(&["merge", "--into", &result]);
     for (member, _) in found.iter().filter(|(member, _)| member.host.id != base.host.id) {
-        let name = &member.host.name;
-        let path = work.join(format!("{name}.log")).display().to_string();
-        copy_log((member, base), survey.snapshot_below, local, &path, progress).await?;
-        logs = format!("{logs} {}", quote(&path));
+        copy_log((member, base), survey.snapshot_below, local, progress).await?;
+        arguments.push(path(&layout::recovered_log(member.host.id)));
     }
-    let result = quote(&work.join("snapshots").display().to_string());
     let doing = "combine the data of the disks";
     progress.step(&base.host.name, doing);
-    let script = program(base, &format!("backup merge --into {result}{logs}"));
-    let said = base.session.run_within(doing, &script, READ_WITHIN).await?;
-    let merged: Merged = base.parse(doing, &said)?;
+    let merged: Merged = base.ask_node(doing, arguments, READ_SECONDS_MAX).await?;
     let doing = "copy the recovered data";
-    let script = program(base, &format!("backup send {} --dir {result}", merged.below));
+    let arguments = backup(&["send", &merged.below.to_string(), "--dir", &result]);
     let on_received = progress.transfer(&base.host.name, "copy");
-    let received = base.session.download(doing, &script, out, &on_received).await?;
+    let received = base.session.download(doing, arguments, out, &on_received).await?;
     Ok((copied(doing, base, received)?, merged))
 }
 
-/// Copies the log of a stopped node, beginning with the slot `from`, to `path` on another host.
+/// Copies the log of a stopped node, beginning with the slot `from`, to another host.
 async fn copy_log(
     (member, to): (&Member, &Member),
     from: u64,
     local: &Path,
-    path: &str,
     progress: &Progress,
 ) -> Result<()> {
     let name = &member.host.name;
@@ -122,13 +118,14 @@ async fn copy_log(
     let (temporary, mut file) = local_file::create_private(&temporary).map_err(|cause| {
         Error::usage(format!("cannot write a temporary file in {}", local.display())).because(cause)
     })?;
-    let script = program(member, &format!("backup log {from}"));
+    let arguments = backup(&["log", &from.to_string()]);
     let on_received = progress.transfer(name, "read the log");
     let doing = "copy the log entries";
-    member.session.download(doing, &script, &mut file, &on_received).await?;
+    member.session.download(doing, arguments, &mut file, &on_received).await?;
     let log = BackupFile::open(temporary.path())?;
     let on_sent = progress.transfer(&to.host.name, "copy the log");
-    to.session.upload(&log.path, path, 0o600, &log.digest, &on_sent).await
+    let place = Place::RecoveredLog { id: member.host.id };
+    to.session.upload(doing, &log.path, place, &log.digest, &on_sent).await
 }
 
 #[cfg(test)]

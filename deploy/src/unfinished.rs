@@ -8,7 +8,7 @@ use crate::audit::{self, Entry};
 use crate::error::Result;
 use crate::facts;
 use crate::fleet::Member;
-use crate::restore_marks::is_of_restore;
+use crate::layout::is_of_restore;
 
 /// Number of commands that are read from the end of the audit log.
 const COMMANDS: usize = 50;

@@ -97,6 +97,9 @@ pub struct Ssh {
     pub known_hosts: PathBuf,
     pub host_keys: HostKeys,
     pub connect_timeout: Duration,
+    /// Whether a login other than root uses sudo. `None`: only if it neither owns nor can create the
+    /// folders of the node.
+    pub sudo: Option<bool>,
 }
 
 /// What ssh does if the key of a host is not in `known_hosts`: refuse, or store the key and
@@ -144,6 +147,7 @@ impl Ssh {
             known_hosts,
             host_keys: HostKeys::Strict,
             connect_timeout: Duration::from_secs(5),
+            sudo: None,
         }
     }
 }
@@ -242,10 +246,6 @@ impl Host {
 
     pub fn is_loopback(&self) -> bool {
         is_loopback(&self.advertise)
-    }
-
-    pub fn releases_dir(&self) -> PathBuf {
-        self.deploy_dir.join("releases")
     }
 
     /// Returns true if the listen addresses of the two nodes overlap, so that they could not use

@@ -161,6 +161,7 @@ fn read_ssh(table: &Section<'_>, ssh: &mut Ssh, folder: &Path) {
     set(&mut ssh.identity_file, path("identity_file").map(Some));
     set(&mut ssh.jump, table.list("jump", validate::jump));
     set(&mut ssh.known_hosts, path("known_hosts"));
+    set(&mut ssh.sudo, table.boolean("sudo").map(Some));
     set(&mut ssh.host_keys, table.word("host_keys"));
     set(&mut ssh.connect_timeout, table.parsed("connect_timeout", duration));
 }

@@ -31,10 +31,14 @@ pub struct NodeStatus {
     /// Distinguishes builds of the same version. If `paxosctl` has installed the program, this is
     /// the name of its folder (12 hex digits of the program's digest), otherwise the commit.
     pub build: String,
-    /// True if the running program, or the one for the next start, was changed after its installation.
+    /// True if the running program, or its file on the host, was changed after its installation.
     /// Set when the page is read.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_changed_program: bool,
+    /// True if other accounts could replace the folders of the node. `paxosctl` then asks the host for
+    /// the details. Set when the page is read.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_open_folder: bool,
     /// The processor architecture of the program, as `uname -m` names it. Empty in older releases.
     pub arch: String,
     pub role: Role,

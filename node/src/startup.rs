@@ -78,7 +78,7 @@ fn journal_disk(config: &NodeConfig) -> Result<RealDisk> {
 pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     refuse_unprotected_ports(&config)?;
     descriptors::raise_limit()?;
-    crate::os::program::find_installation(config_path);
+    crate::os::program::find_installation(config_path, &config.data_dir);
     // The kernel needs up to 4 ms to provide a huge page of 2 MiB. The event loop would wait for
     // it. If the call fails, the node is only slower.
     let _ = rustix::thread::disable_transparent_huge_pages(true);

@@ -1,17 +1,25 @@
 use std::path::{Path, PathBuf};
 
+use deploy::fleet::Member;
+use deploy::protocol::Bootstrap;
+use deploy::ssh::{Destination, Rights};
+use hosts::Host;
+
 use crate::common::{self, Context};
 use crate::error::{Error, Result};
 
-/// Print a script with which root prepares a host.
+/// Prepare the hosts for a login without root rights.
 ///
-/// Select the host with -n, and run the script once on the host, as root. It creates the account of
-/// the node, its folders and its systemd unit. Afterwards, `paxosctl` needs no root rights on the
-/// host. If `paxosctl` logs in as root, `up` runs this script by itself.
+/// You need this only if the login of the inventory is not root, and may not use sudo. The command logs
+/// in once as an administrator. It creates the account `ssh.user`, gives it the two folders, and lets
+/// it start the node at boot. The node then runs under this account.
 ///
-/// Example: paxosctl bootstrap -n n1 --key ~/.ssh/id_ed25519.pub | ssh root@10.0.0.11 sh
+/// Example: paxosctl bootstrap --as root --key ~/.ssh/id_ed25519.pub
 #[derive(Debug, clap::Args)]
 pub struct Args {
+    /// The login of the administrator: root, or an account that may use sudo.
+    #[arg(long = "as", value_name = "LOGIN", default_value = "root")]
+    administrator: String,
     /// Public ssh key that may log in to the account of the node. Can be repeated.
     #[arg(long, value_name = "FILE")]
     key: Vec<PathBuf>,
@@ -19,16 +27,51 @@ pub struct Args {
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory(context)?;
-    let host = the_one(context, &inventory)?;
+    let hosts = common::select(context, &inventory)?;
     let keys = args.key.iter().map(|path| read_key(path)).collect::<Result<Vec<_>>>()?;
-    context.ui.data(deploy::render::bootstrap(&inventory, host, &keys));
-    Ok(())
+    for host in &hosts {
+        let (account, deploy, data) =
+            (account(host)?, host.deploy_dir.display(), host.data_dir.display());
+        context
+            .ui
+            .data(format!("+ {}  give {deploy} and {data} to the account {account}", host.name));
+    }
+    if context.global.dry_run {
+        context.ui.say("dry run: nothing was changed");
+        return Ok(());
+    }
+    let destination = |host: &Host| {
+        let mut destination =
+            Destination { rights: Rights::Login, ..Destination::of(&inventory, host) };
+        destination.ssh.user = Some(args.administrator.clone());
+        destination.ssh.sudo = Some(true);
+        destination
+    };
+    let fleet =
+        deploy::fleet::connect(&hosts, common::parallel(context, &inventory), destination).await;
+    let prepare = async |member: Member| {
+        let account = account(&member.host)?.to_owned();
+        member.ask("prepare the host", Bootstrap { account, keys: keys.clone() }).await
+    };
+    let (prepared, errors) = fleet.gather(prepare).await;
+    for (member, ()) in prepared {
+        context.ui.step(&member.host.name, "ready");
+    }
+    Error::merge([fleet.unasked, errors].concat())
+}
+
+fn account(host: &Host) -> Result<&str> {
+    host.ssh.user.as_deref().filter(|user| *user != "root").ok_or_else(|| {
+        Error::usage("the inventory names no account for the node").on(&*host.name).hint(
+            "write the account as `ssh.user`. A login as root needs no `bootstrap`, because `paxosctl up` \
+             prepares the host",
+        )
+    })
 }
 
 fn read_key(path: &Path) -> Result<String> {
     let doing = "read the public key";
     let text = std::fs::read_to_string(path).map_err(common::file_error(doing, path))?;
-    // A single word could end the list of keys in the script.
     let line = text.trim();
     if line.contains("PRIVATE KEY") || line.contains('\n') || !line.contains(' ') {
         let error =
@@ -36,14 +79,4 @@ fn read_key(path: &Path) -> Result<String> {
         return Err(error.hint(format!("the public key may be in {}.pub", path.display())));
     }
     Ok(text)
-}
-
-fn the_one<'a>(context: &Context, inventory: &'a hosts::Inventory) -> Result<&'a hosts::Host> {
-    let hosts = common::select(context, inventory)?;
-    let (first, count) = (hosts[0], hosts.len());
-    if count == 1 {
-        return Ok(first);
-    }
-    Err(Error::usage(format!("{count} hosts are selected, but this command needs exactly one"))
-        .hint(format!("select one host, for example with `-n {}`", first.name)))
 }

@@ -1,7 +1,9 @@
 mod trust;
 
-use deploy::fleet::destination;
+use deploy::facts::AllFacts;
+use deploy::plan::{self, DesiredState};
 use deploy::preflight::{self, Finding, Outcome};
+use deploy::ssh::Destination;
 use monitoring::format::counted;
 use serde_json::json;
 
@@ -28,7 +30,9 @@ pub struct Args {
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory(context)?;
     if args.trust {
-        let hosts = common::select(context, &inventory)?.into_iter().map(destination);
+        let hosts = common::select(context, &inventory)?
+            .into_iter()
+            .map(|host| Destination::of(&inventory, host));
         let parallel = common::parallel(context, &inventory);
         trust::hosts(hosts.collect(), parallel, args.replace, context).await?;
         if context.global.dry_run {
@@ -37,19 +41,26 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         }
     }
     let mut findings = Vec::new();
-    let architectures: Vec<String> = match deploy::release::find(&inventory.cluster.binary) {
-        Ok(releases) => releases.into_keys().collect(),
+    let releases = match deploy::release::find(&inventory.cluster.binary) {
+        Ok(releases) => releases,
         Err(error) => {
             let hint = error.hint.unwrap_or_default();
             let message = format!("{}: {}: {hint}", error.doing, error.causes.join(": "));
             let node = "this machine".to_owned();
             findings.push(Finding { node, check: "binary", result: Outcome::Fail, message });
-            Vec::new()
+            Default::default()
         }
     };
+    let architectures: Vec<String> = releases.keys().cloned().collect();
     let fleet = common::connect_selected(context, &inventory).await?;
-    let unreached = !fleet.unasked.is_empty();
-    findings.extend(preflight::check(&inventory, &architectures, &fleet).await);
+    let unreached = fleet.unasked.iter().any(|error| error.kind == Kind::Ssh);
+    let (found, facts) = preflight::check(&inventory, &architectures, &fleet).await;
+    findings.extend(found);
+    if facts.len() == inventory.hosts.len() && findings.iter().all(|it| it.result != Outcome::Fail)
+    {
+        let desired = DesiredState { inventory: &inventory, releases: &releases, fresh_uuid: "" };
+        findings.extend(refusal_of_up(&desired, &facts));
+    }
     findings.extend(fleet.unasked.iter().cloned().map(|error| Finding {
         node: error.host.as_deref().unwrap_or("?").to_owned(),
         check: "ssh",
@@ -69,6 +80,16 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let hosts = counted(fleet.members.len(), "host");
     context.ui.say(format!("{hosts} can run the cluster; {warnings}"));
     Ok(())
+}
+
+/// Makes the plan of `up`, so that `check` passes nothing that `up` would refuse.
+fn refusal_of_up(desired: &DesiredState<'_>, facts: &AllFacts) -> Option<Finding> {
+    let error = plan::up(desired, facts).err()?;
+    let node = error.host.as_deref().unwrap_or("cluster").to_owned();
+    let hint = error.hint.unwrap_or_default();
+    let message =
+        format!("`up` would refuse: {}: {}: {hint}", error.doing, error.causes.join(": "));
+    Some(Finding { node, check: "plan", result: Outcome::Fail, message })
 }
 
 fn show(context: &Context, findings: &[Finding]) {

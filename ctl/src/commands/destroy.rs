@@ -1,6 +1,5 @@
 use deploy::facts::AllFacts;
 use deploy::plan::{self, Plan, Quorum};
-use deploy::procedures;
 use deploy::run::Run;
 use hosts::{Host, Inventory};
 use serde_json::Value;
@@ -82,6 +81,6 @@ impl Change for Destroy<'_> {
     }
 
     async fn execute(&self, run: Run<'_>) -> Result<()> {
-        run.execute(procedures::DESTROY).await
+        run.execute().await
     }
 }

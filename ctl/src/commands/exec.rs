@@ -1,7 +1,8 @@
 use std::time::Duration;
 
 use deploy::fleet::Member;
-use deploy::ssh::{quote, quote_path};
+use deploy::protocol::{Exec, Output};
+use deploy::ssh::{Destination, Rights, quote};
 
 use crate::cli;
 use crate::common::{self, Context};
@@ -16,8 +17,8 @@ pub struct Args {
     /// Time limit for the command on each host.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = cli::duration)]
     within: Duration,
-    /// Run the command in the deploy folder, under the account of the node. Use this option for
-    /// programs and files in the folders of the node, because this account can change them.
+    /// Run the command in the deploy folder, under the account of the node. Use this option for the
+    /// files in the data folder, because this account can change them.
     #[arg(long)]
     as_node: bool,
     /// The command and its arguments. A single argument can also be a whole line for the shell,
@@ -43,17 +44,23 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         [line] => line.clone(),
         words => words.iter().map(|word| quote(word)).collect::<Vec<_>>().join(" "),
     };
-    let fleet = common::connect_selected(context, &inventory).await?;
+    let destination = |host: &hosts::Host| {
+        let mut destination = Destination::of(&inventory, host);
+        if !args.as_node {
+            destination.rights = Rights::Login;
+            destination.ssh.sudo = Some(false);
+        }
+        destination
+    };
+    let (hosts, parallel) =
+        (common::select(context, &inventory)?, common::parallel(context, &inventory));
+    let fleet = deploy::fleet::connect(&hosts, parallel, destination).await;
     let mut errors = fleet.unasked.clone();
-    let run = |member: Member| {
-        let folder = quote_path(&member.host.deploy_dir);
-        // Root must not work in the deploy folder, because many programs load files from the current
-        // folder.
-        let (session, script) = match args.as_node {
-            true => (member.session.clone(), format!("cd {folder} 2>/dev/null; {line}")),
-            false => (member.session.as_login(), line.clone()),
-        };
-        async move { session.for_long_output().try_run("run the command", &script, args.within).await }
+    let run = async |member: Member| {
+        let seconds = args.within.as_secs().max(1);
+        member
+            .ask("run the command", Exec { line: line.clone(), as_node: args.as_node, seconds })
+            .await
     };
     for (member, outcome) in fleet.each(|_| true, run).await {
         let name = &member.host.name;
@@ -82,7 +89,7 @@ fn misplaced<'a>(command: &'a [String], inventory: &hosts::Inventory) -> Option<
 
 /// Prints the output of one host. A host can send millions of lines, so Ctrl-C and `--timeout` can end
 /// the command between two of them.
-async fn show(context: &Context, name: &str, output: &deploy::ssh::Output) {
+async fn show(context: &Context, name: &str, output: &Output) {
     if context.json() {
         context.ui.json(&serde_json::json!({
             "node": name,

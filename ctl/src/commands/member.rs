@@ -12,7 +12,6 @@ use deploy::guard::{self, Redundancy};
 use deploy::plan::cluster_settings::{self, ClusterSettings};
 use deploy::plan::member::{self, DepartingMember};
 use deploy::plan::{DesiredState, Plan};
-use deploy::procedures;
 use deploy::run::Run;
 use serde_json::json;
 
@@ -259,12 +258,7 @@ impl apply::Change for MemberChange<'_> {
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
         run.catch_up_within = self.catch_up_within;
         run.resume = format!("`paxosctl {}`", self.command);
-        run.execute(match self.action {
-            Change::Add(_) | Change::Promote(_) | Change::Replace { .. } => procedures::ADD_MEMBER,
-            Change::Remove { .. } => procedures::REMOVE_MEMBER,
-            Change::Settings { .. } => procedures::CHANGE_SETTINGS,
-        })
-        .await
+        run.execute().await
     }
 }
 

@@ -6,7 +6,6 @@ use deploy::fleet::{Fleet, Member};
 use deploy::local_file;
 use deploy::lost_members::{self, FormerCluster, LostMember, refuse_living};
 use deploy::plan::{self, DesiredState, Plan};
-use deploy::procedures;
 use deploy::progress::Progress;
 use deploy::run::Run;
 use deploy::survivors;
@@ -202,7 +201,7 @@ impl Recover<'_> {
         let (partial, mut file) = created?;
         let read = async {
             let run = Run::new(self.desired.inventory, &now, fleet, &self.progress);
-            run.execute(procedures::READ_DISKS).await?;
+            run.execute().await?;
             let found = self.survey(fleet, &ids(&now)).await?;
             let disks: Vec<(u32, &Survey)> = found.iter().map(|(m, s)| (m.host.id, s)).collect();
             let lost = survivors::lost(&disks)?;
@@ -257,8 +256,9 @@ async fn start_again(inventory: &Inventory, fleet: &Fleet, done: &Plan, error: E
     let progress = Progress::new(|_| ());
     for host in &stopped {
         let start = async {
-            let plan = plan::start(inventory, &[host], &facts)?;
-            Run::new(inventory, &plan, fleet, &progress).execute(procedures::START).await
+            let plan =
+                Plan { goal: plan::Goal::Launched, ..plan::start(inventory, &[host], &facts)? };
+            Run::new(inventory, &plan, fleet, &progress).execute().await
         };
         outcome = outcome.and(start.await);
     }

@@ -6,7 +6,6 @@ use deploy::facts::{AllFacts, survey_all};
 use deploy::fleet::Fleet;
 use deploy::lost_members::{self, FormerCluster, LostMember, refuse_living};
 use deploy::plan::{self, DesiredState, Plan};
-use deploy::procedures;
 use deploy::run::Run;
 use deploy::ssh::quote_path;
 use serde_json::json;
@@ -159,7 +158,7 @@ impl Change for Restore<'_> {
         self.refuse_living(run.fleet).await?;
         run.healthy_within = self.start.settle;
         run.resume = format!("`paxosctl {}`", self.as_typed());
-        run.execute(procedures::UP).await
+        run.execute().await
     }
 }
 
@@ -200,7 +199,7 @@ mod tests {
             former: FormerCluster::default(),
             still_runs: STILL_RUNS,
         };
-        let fleet = deploy::fleet::connect(&[], 1).await;
+        let fleet = Fleet::default();
         let plan = plan::stop(inventory, &[], &AllFacts::new(), Quorum::MayBeLost, false).unwrap();
         let progress = Progress::new(|_| ());
         let run = Run::new(inventory, &plan, &fleet, &progress);

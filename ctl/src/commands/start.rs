@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use deploy::facts::AllFacts;
 use deploy::plan::{self, Plan, Step};
-use deploy::procedures;
 use deploy::run::Run;
 use hosts::{Host, Inventory};
 
@@ -85,7 +84,7 @@ impl Change for Installed<'_> {
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
         run.healthy_within = self.healthy_within;
         run.resume = format!("`paxosctl {}`", self.command);
-        let outcome = run.execute(procedures::RUN_INSTALLED).await;
+        let outcome = run.execute().await;
         let was_asked_to_stop = run.progress.stopped_because().is_some();
         outcome.map_err(|error| match self.verb {
             "rollback" if !was_asked_to_stop => error.and_hint(
@@ -110,7 +109,7 @@ impl Installed<'_> {
         });
         let returned = plan.hosts.iter().find_map(|host| {
             host.steps.iter().find_map(|step| match step {
-                Step::GoBack { from, to } => Some((from, to)),
+                Step::Deploy { from: Some(from), to, .. } => Some((from, to)),
                 _ => None,
             })
         });

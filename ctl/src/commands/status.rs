@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use deploy::fleet::Member;
-use deploy::ssh::Session;
-use deploy::{facts, unfinished};
+use deploy::ssh::{Destination, Session, sudo};
+use deploy::{cluster_state, diagnosis, facts, unfinished};
 use hosts::{Host, Inventory};
 use monitoring::health::{
     self, COLUMNS, ClusterStatus, Expectations, Finding, Health, Hint, Row, State, VERSION_COLUMN,
@@ -94,7 +94,7 @@ const OPTIONAL_COLUMNS: [&str; 8] =
 pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
     let (inventory, local) = run_cluster::load(context, common::load_inventory_quietly)?;
     args.no_ssh |= local.is_some();
-    let reader = StatusReader::new(&inventory, !args.no_ssh);
+    let mut reader = StatusReader::new(&inventory, !args.no_ssh);
     let is_wide = matches!(context.global.output, Format::Wide | Format::WideJson);
     if args.watch && is_wide {
         return Err(Error::usage("--watch cannot show the wide output")
@@ -107,6 +107,11 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
         Some(wanted) => wait(&args, wanted, context, &reader).await,
         None => reader.once(context.global.timeout.unwrap_or(READ_WITHIN)).await,
     };
+    // The user cannot type the password within the time limit of a reading, so read again.
+    if args.wait.is_none() && sudo::was_typed().await {
+        reader = StatusReader::new(&inventory, true);
+        status = reader.once(READ_WITHIN).await;
+    }
     let mut details = Details::default();
     if is_wide {
         details = read_details(&args, context, &inventory, &reader).await?;
@@ -281,7 +286,7 @@ pub struct StatusReader {
     expectations: Expectations,
     fallback: Option<Fallback>,
     hosts: Vec<Host>,
-    sessions: Sessions,
+    logins: Arc<Logins>,
 }
 
 impl StatusReader {
@@ -292,7 +297,7 @@ impl StatusReader {
             host: host.address.clone(),
             http: host.http_endpoint(),
         };
-        let sessions = Sessions::default();
+        let logins = Arc::new(Logins { inventory: inventory.clone(), members: Mutex::default() });
         StatusReader {
             targets: inventory.hosts.iter().map(target).collect(),
             expectations: Expectations {
@@ -300,9 +305,9 @@ impl StatusReader {
                 max_lag_slots: inventory.guard.max_lag_slots,
                 voters: inventory.voters().map(|host| host.id).collect(),
             },
-            fallback: with_ssh.then(|| through_ssh(&inventory.hosts, &sessions)),
+            fallback: with_ssh.then(|| through_ssh(logins.clone())),
             hosts: inventory.hosts.clone(),
-            sessions,
+            logins,
         }
     }
 
@@ -313,7 +318,7 @@ impl StatusReader {
         let samples = scrape::scrape_all(&self.targets, deadlines, self.fallback.clone()).await;
         let mut status = health::judge(&samples, &self.expectations);
         let (changed, unfinished) = tokio::join!(
-            self.changed_without_status(&samples, end),
+            self.diagnose(&samples, end),
             timeout_at(end.into(), self.unfinished(&status.rows))
         );
         status.hints.extend(changed);
@@ -324,34 +329,38 @@ impl StatusReader {
         status
     }
 
-    /// Returns a hint for each changed installation whose node gives no status: it is down or frozen,
-    /// or something else answers at its port. Other nodes report a change themselves.
+    /// Asks the hosts what is wrong with their installations: those whose node has an open folder, or
+    /// gives no status because it is down or frozen. Other nodes report a changed program themselves.
     /// This depends only on the sample of the host. Its row also depends on other hosts, which may lie.
-    async fn changed_without_status(&self, samples: &[Sample], end: Instant) -> Vec<Hint> {
+    async fn diagnose(&self, samples: &[Sample], end: Instant) -> Vec<Hint> {
         use Failure::{NoLogin, Silent, Unreachable};
         let mut reads = JoinSet::new();
-        let needs_ssh = |(_, sample): &(&Host, &Sample)| match sample.outcome {
-            // After these failures, ssh has not worked just now.
-            Ok(_) | Err(Silent(_) | Unreachable(_) | NoLogin(_)) => false,
-            Err(_) => self.fallback.is_some(),
-        };
-        for (host, _) in self.hosts.iter().zip(samples).filter(needs_ssh) {
-            let (host, sessions) = (Arc::new(host.clone()), self.sessions.clone());
+        for (host, sample) in self.hosts.iter().zip(samples).filter(|_| self.fallback.is_some()) {
+            let has_status = match &sample.outcome {
+                Ok(reading) if reading.status.has_open_folder => true,
+                // After these failures, ssh has not worked just now.
+                Ok(_) | Err(Silent(_) | Unreachable(_) | NoLogin(_)) => continue,
+                Err(_) => false,
+            };
+            let (id, logins) = (host.id, self.logins.clone());
             // Another host can use up the time, so do not stay silent then.
             let too_late = format!(
                 "no time was left to check the node program on {}: `paxosctl status -o wide` does it",
                 host.name
             );
             let check = async move {
-                let member = Member { session: session(&host, &sessions).await.ok()?, host };
-                let part = facts::read(&member).await.ok()?.changed_part()?;
-                Some(Finding::changed(&member.host.name, part).hint())
+                let member = logins.member(id).await.ok()?;
+                let found = facts::read(&member).await.ok()?;
+                let part = found.changed_part().filter(|_| !has_status);
+                let changed = part.map(|part| Finding::changed(&member.host.name, part).hint());
+                let hint = |trouble| Hint::from(diagnosis::of(&member.host, trouble).to_string());
+                Some(Vec::from_iter(found.troubles.iter().map(hint).chain(changed)))
             };
             reads.spawn(async move {
-                timeout_at(end.into(), check).await.unwrap_or(Some(too_late.into()))
+                timeout_at(end.into(), check).await.unwrap_or(Some(vec![too_late.into()]))
             });
         }
-        let mut hints = Vec::from_iter(reads.join_all().await.into_iter().flatten());
+        let mut hints = Vec::from_iter(reads.join_all().await.into_iter().flatten().flatten());
         hints.sort_by_key(Hint::to_string);
         hints
     }
@@ -365,8 +374,7 @@ impl StatusReader {
             if !(is_down || has_drift && row.via.is_some()) {
                 continue;
             }
-            let Ok(session) = session(host, &self.sessions).await else { continue };
-            let member = Member { host: Arc::new(host.clone()), session };
+            let Ok(member) = self.logins.member(host.id).await else { continue };
             let found = match is_down {
                 true => unfinished::restore(&member).await,
                 false => unfinished::rollback(&member).await,
@@ -385,43 +393,48 @@ impl StatusReader {
     }
 }
 
-type Sessions = Arc<Mutex<BTreeMap<u32, Result<Session, (Instant, Failure)>>>>;
+/// The connections to the hosts. Each is made when it is first needed.
+struct Logins {
+    inventory: Inventory,
+    /// By host id. A failed login has its time.
+    members: Mutex<BTreeMap<u32, Result<Member, (Instant, Failure)>>>,
+}
 
-fn through_ssh(hosts: &[Host], sessions: &Sessions) -> Fallback {
-    let (hosts, sessions) = (Arc::new(hosts.to_vec()), sessions.clone());
+fn through_ssh(logins: Arc<Logins>) -> Fallback {
     Arc::new(move |target: Target| {
-        let (hosts, sessions) = (hosts.clone(), sessions.clone());
+        let logins = logins.clone();
         Box::pin(async move {
-            let host = hosts.iter().find(|host| host.id == target.id);
-            let host = host.expect("each target is a host of the inventory");
-            let session = session(host, &sessions).await?;
-            let read = deploy::pages::read(&session, host).await;
+            let read = cluster_state::page_through_ssh(&logins.member(target.id).await?).await;
             if matches!(read, Err(Failure::Silent(_))) {
-                sessions.lock().await.remove(&host.id);
+                logins.members.lock().await.remove(&target.id);
             }
             read
         })
     })
 }
 
-async fn session(host: &Host, sessions: &Sessions) -> Result<Session, Failure> {
-    match sessions.lock().await.get(&host.id) {
-        Some(Ok(session)) => return Ok(session.clone()),
-        Some(Err((when, said))) if when.elapsed() < SSH_RETRY_AFTER => return Err(said.clone()),
-        _ => {}
+impl Logins {
+    async fn member(&self, id: u32) -> Result<Member, Failure> {
+        match self.members.lock().await.get(&id) {
+            Some(Ok(member)) => return Ok(member.clone()),
+            Some(Err((when, said))) if when.elapsed() < SSH_RETRY_AFTER => return Err(said.clone()),
+            _ => {}
+        }
+        let host = self.inventory.host_by_id(id).expect("each target is a host of the inventory");
+        let mut destination = Destination::of(&self.inventory, host);
+        // Connecting through a jump host takes longer, because it includes the login there. So use the
+        // short limit only without a jump host.
+        let ssh = &mut destination.ssh;
+        if ssh.jump.is_empty() {
+            ssh.connect_timeout = ssh.connect_timeout.min(CONNECT_WITHIN);
+        }
+        let connected = Session::connect(&destination)
+            .await
+            .map(|session| Member { host: Arc::new(host.clone()), session })
+            .map_err(|error| (Instant::now(), cluster_state::failed_login(&error)));
+        self.members.lock().await.insert(id, connected.clone());
+        connected.map_err(|(_, said)| said)
     }
-    let mut destination = deploy::fleet::destination(host);
-    // Connecting through a jump host takes longer, because it includes the login there. So use the
-    // short limit only without a jump host.
-    let ssh = &mut destination.ssh;
-    if ssh.jump.is_empty() {
-        ssh.connect_timeout = ssh.connect_timeout.min(CONNECT_WITHIN);
-    }
-    let connected = Session::connect(&destination)
-        .await
-        .map_err(|error| (Instant::now(), deploy::pages::failed_login(&error)));
-    sessions.lock().await.insert(host.id, connected.clone());
-    connected.map_err(|(_, said)| said)
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@ use std::collections::BTreeSet;
 use deploy::facts::AllFacts;
 use deploy::guard;
 use deploy::plan::{self, Plan, Quorum};
-use deploy::procedures;
 use deploy::run::Run;
 use hosts::{Host, Inventory};
 
@@ -107,7 +106,7 @@ impl Change for Stop<'_> {
     }
 
     async fn execute(&self, run: Run<'_>) -> Result<()> {
-        run.execute(procedures::STOP).await
+        run.execute().await
     }
 }
 

@@ -10,7 +10,6 @@ use deploy::facts::{self, AllFacts};
 use deploy::fleet::Fleet;
 use deploy::history::Author;
 use deploy::plan::{self, DesiredState, HostPlan, Plan, Step};
-use deploy::procedures;
 use deploy::run::Run;
 use hosts::Host;
 
@@ -167,7 +166,8 @@ impl Change for Up<'_> {
     fn confirm(&self, context: &Context, plan: &Plan, _facts: &AllFacts) -> Result<()> {
         // Some nodes are down, and the plan starts them with a new release. Tell the user how to
         // start them with their old one.
-        let is_replaced = |step: &Step| matches!(step, Step::Switch { from: Some(_), .. });
+        let is_replaced =
+            |step: &Step| matches!(step, Step::Deploy { from: Some(from), to, .. } if from != to);
         let starts = |host: &&HostPlan| {
             host.steps.contains(&Step::Start) && host.steps.iter().any(is_replaced)
         };
@@ -187,7 +187,7 @@ impl Change for Up<'_> {
 
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
         run.healthy_within = self.healthy_within;
-        run.execute(procedures::UP).await?;
+        run.execute().await?;
         self.check_result(run.fleet).await
     }
 }

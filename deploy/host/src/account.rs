@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::process::Command;
 
-use rustix::process::{Gid, Uid, geteuid, getegid};
+use rustix::process::{Gid, Uid, getegid, geteuid};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 
 use crate::failure::{Context, Result, fail};
@@ -47,7 +47,8 @@ impl Account {
     pub(crate) fn find(key: &str) -> Option<Account> {
         let matches = |account: &Account| account.name == key || account.uid.to_string() == key;
         let find_in = |table: String| table.lines().filter_map(Account::parse).find(matches);
-        let ask = |program, arguments: [&str; 2]| tool(process::command(program).args(arguments), "");
+        let ask =
+            |program, arguments: [&str; 2]| tool(process::command(program).args(arguments), "");
         let mut account = find_in(system_text("/etc/passwd"))
             .or_else(|| find_in(ask("getent", ["passwd", key]).ok()?))?;
         if account.uid != own_uid() {
@@ -96,7 +97,9 @@ impl Account {
         }
         match Account::find(name) {
             Some(account) if account.uid != 0 => Ok(account),
-            Some(_) => fail(format!("the account {name} has the rights of root, so no node may use it")),
+            Some(_) => {
+                fail(format!("the account {name} has the rights of root, so no node may use it"))
+            }
             None => fail(format!("the account {name} does not exist after its creation")),
         }
     }

@@ -30,7 +30,8 @@ pub(crate) fn offered(site: &Site, allows_systemd: bool) -> Boot {
             return Boot::User;
         }
     }
-    let is_cron = |pid| matches!(system_text(format!("/proc/{pid}/comm")).trim(), "cron" | "crond" | "fcron");
+    let is_cron =
+        |pid| matches!(system_text(format!("/proc/{pid}/comm")).trim(), "cron" | "crond" | "fcron");
     match process::is_installed("crontab") && process::all_pids().any(is_cron) {
         true => Boot::Cron,
         false => Boot::None,
@@ -66,7 +67,10 @@ pub(crate) fn is_enabled(site: &Site, Installation { setup, boot, .. }: &Install
 }
 
 /// Returns whether the installed unit has the text that [`enable`] would write.
-pub(crate) fn is_unit_current(site: &Site, Installation { setup, boot, .. }: &Installation) -> bool {
+pub(crate) fn is_unit_current(
+    site: &Site,
+    Installation { setup, boot, .. }: &Installation,
+) -> bool {
     !matches!(boot, Boot::System | Boot::User)
         || units(site, *boot).read(&setup.unit) == Ok(Some(unit(&site.deploy.path, setup, *boot)))
 }

@@ -48,14 +48,42 @@ pub const ITEMS: [(&str, &[Source]); 21] = [
     ("audit.ndjson", &[Deploy(layout::AUDIT)]),
     ("deploy_dir.txt", &[Tool("ls -laR DEPLOY"), Deploy(layout::LOCK)]),
     ("data_dir.txt", &[Tool("ls -laR DATA")]),
-    ("disk.txt", &[Tool("df -k DEPLOY DATA"), Tool("df -i DEPLOY DATA"), System("/proc/mounts"), System("/proc/diskstats")]),
+    (
+        "disk.txt",
+        &[
+            Tool("df -k DEPLOY DATA"),
+            Tool("df -i DEPLOY DATA"),
+            System("/proc/mounts"),
+            System("/proc/diskstats"),
+        ],
+    ),
     ("process.txt", &[Process("status"), Process("limits"), Process("io")]),
     ("processes.txt", &[Tool("ps -eo pid,ppid,user,stat,etime,rss,comm")]),
-    ("machine.txt", &[Tool("uname -a"), System("/etc/os-release"), System("/proc/uptime"), System("/proc/loadavg"), System("/proc/meminfo"), System("/proc/pressure/cpu"), System("/proc/pressure/io"), System("/proc/pressure/memory")]),
+    (
+        "machine.txt",
+        &[
+            Tool("uname -a"),
+            System("/etc/os-release"),
+            System("/proc/uptime"),
+            System("/proc/loadavg"),
+            System("/proc/meminfo"),
+            System("/proc/pressure/cpu"),
+            System("/proc/pressure/io"),
+            System("/proc/pressure/memory"),
+        ],
+    ),
     ("clock.txt", &[Tool("date -u"), Tool("timedatectl"), Tool("chronyc tracking")]),
     ("network.txt", &[Tool("ip -s address"), Tool("ss -tni"), System("/proc/net/dev")]),
     ("kernel.log", &[Tool("dmesg")]),
-    ("unit.txt", &[Tool("systemctl status --no-pager UNIT"), Tool("systemctl --user status --no-pager UNIT"), Tool("journalctl --no-pager -n 500 -u UNIT"), System("/proc/1/comm")]),
+    (
+        "unit.txt",
+        &[
+            Tool("systemctl status --no-pager UNIT"),
+            Tool("systemctl --user status --no-pager UNIT"),
+            Tool("journalctl --no-pager -n 500 -u UNIT"),
+            System("/proc/1/comm"),
+        ],
+    ),
 ];
 
 /// An item fails only if all its parts fail, because hosts have different tools.
@@ -82,7 +110,8 @@ pub(crate) fn read(site: &Site, name: &str) -> Result<Output> {
 
 fn read_part(site: &Site, source: Source) -> Result<Output> {
     let (deploy, data) = (&site.deploy, &site.data);
-    let in_deploy = |name: &str| deploy.read_end(name, ITEM_BYTES_MAX).cannot(deploy.doing("read", name));
+    let in_deploy =
+        |name: &str| deploy.read_end(name, ITEM_BYTES_MAX).cannot(deploy.doing("read", name));
     let in_data = |name: &str| data.read_end(name, ITEM_BYTES_MAX).cannot(data.doing("read", name));
     let stdout = match source {
         Node(words) => return node::ask(site, &Vec::from_iter(words.split(' ')), WITHIN),

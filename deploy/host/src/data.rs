@@ -33,7 +33,8 @@ pub(crate) fn examine(site: &Site, readable: &Readable<'_>) -> Result<DataFolder
     let mut folder = DataFolder::default();
     if site.node.is_none() {
         if !is_blank {
-            folder.content = Data::NotNow { why: "the account of the node does not exist".to_owned() };
+            folder.content =
+                Data::NotNow { why: "the account of the node does not exist".to_owned() };
         }
         return Ok(folder);
     }
@@ -78,9 +79,10 @@ fn describe(site: &Site, readable: &Readable<'_>, names: &[String], folder: &mut
             Some(identity) => Data::Identity(identity),
             None if !data.has(IDENTITY) => Data::Unread { files },
             None => Data::NotNow {
-                why: "the data folder holds the data of a node, but the program or the settings of \
+                why:
+                    "the data folder holds the data of a node, but the program or the settings of \
                       this node are missing"
-                    .to_owned(),
+                        .to_owned(),
             },
         }
     });
@@ -91,7 +93,8 @@ fn describe(site: &Site, readable: &Readable<'_>, names: &[String], folder: &mut
 fn old_data<'a>(data: &Dir, names: &'a [String]) -> Vec<&'a String> {
     let is_old = |name: &&String| {
         let Some(rest) = name.strip_prefix(SET_ASIDE_PREFIX) else { return false };
-        let is_time = rest.len() == 16 && rest.chars().all(|c| c.is_ascii_digit() || "TZ".contains(c));
+        let is_time =
+            rest.len() == 16 && rest.chars().all(|c| c.is_ascii_digit() || "TZ".contains(c));
         let is_of_hint = rest.len() == 6 && data.has(&format!("{name}/{IDENTITY}"));
         data.join(name).symlink_metadata().is_ok_and(|found| found.is_dir())
             && (is_time || is_of_hint || *name == RECOVERY)
@@ -109,7 +112,8 @@ fn ask_program(site: &Site, readable: &Readable<'_>) -> Option<Data> {
     let settings = lines.collect::<Vec<_>>().join("\n");
     let mut first_failure = None;
     for release in &readable.releases {
-        let mut command = site.node.as_ref()?.command(site.deploy.path.join(layout::release(release)));
+        let mut command =
+            site.node.as_ref()?.command(site.deploy.path.join(layout::release(release)));
         command.args(["identity", "-c", "/dev/stdin"]);
         let failure = match process::run(&mut command, &settings, IDENTITY_WITHIN) {
             Ok(Output { status: 0, stdout, .. }) => match serde_json::from_str(&stdout) {
@@ -175,7 +179,11 @@ pub(crate) fn set_aside(site: &Site, backup: &str) -> Result<String> {
         data.create(&to, 0o700)?;
         data.write(&format!("{to}/{}", layout::REPLACED_BY), Readers::Nobody, &line)?;
         data.write(UNFINISHED_BACKUP, Readers::Nobody, &line)?;
-        for name in data.list("")?.iter().filter(|name| ![IDENTITY, UNFINISHED_BACKUP].contains(&name.as_str())) {
+        for name in data
+            .list("")?
+            .iter()
+            .filter(|name| ![IDENTITY, UNFINISHED_BACKUP].contains(&name.as_str()))
+        {
             if layout::is_of_restore(name) || [RECOVERY, "admin.sock"].contains(&name.as_str()) {
                 data.remove(name)?;
             } else if layout::is_data(name) || name.starts_with(layout::BACKUP_PREFIX) {
@@ -194,7 +202,12 @@ pub(crate) fn set_aside(site: &Site, backup: &str) -> Result<String> {
     Ok(data.path.join(to).display().to_string())
 }
 
-pub(crate) fn put_backup(site: &Site, source: &mut (dyn Read + Send), digest: &str, within: Duration) -> Result<()> {
+pub(crate) fn put_backup(
+    site: &Site,
+    source: &mut (dyn Read + Send),
+    digest: &str,
+    within: Duration,
+) -> Result<()> {
     install::create_data_dir(site)?;
     let (data, name) = (&site.data, layout::backup(digest));
     site.as_node(|| {
@@ -205,7 +218,9 @@ pub(crate) fn put_backup(site: &Site, source: &mut (dyn Read + Send), digest: &s
             }
             if !layout::is_of_restore(&other) {
                 let path = data.path.join(other).display().to_string();
-                return fail(format!("move {path} to another folder: the node would load it as its backup"));
+                return fail(format!(
+                    "move {path} to another folder: the node would load it as its backup"
+                ));
             }
             data.remove(&other)?;
         }
@@ -220,7 +235,12 @@ pub(crate) fn put_backup(site: &Site, source: &mut (dyn Read + Send), digest: &s
     site.as_node(|| data.remove(UNFINISHED_BACKUP).and_then(|()| data.sync("")))
 }
 
-pub(crate) fn put_log(site: &Site, id: u32, source: &mut (dyn Read + Send), digest: &str) -> Result<()> {
+pub(crate) fn put_log(
+    site: &Site,
+    id: u32,
+    source: &mut (dyn Read + Send),
+    digest: &str,
+) -> Result<()> {
     site.as_node(|| site.data.receive(&layout::recovered_log(id), Readers::Nobody, source, digest))
 }
 
@@ -259,7 +279,8 @@ fn remove_data(data: &Dir, expected: Option<&str>) -> Result<()> {
     }
     let names = data.list("")?;
     let is_own = |name: &&String| layout::is_data(name) || name.starts_with(layout::BACKUP_PREFIX);
-    let mut removed: Vec<&String> = names.iter().filter(is_own).chain(old_data(data, &names)).collect();
+    let mut removed: Vec<&String> =
+        names.iter().filter(is_own).chain(old_data(data, &names)).collect();
     // The identity comes last, so that the next run still knows whose data is left.
     removed.sort_by_key(|name| *name == IDENTITY);
     removed.into_iter().try_for_each(|name| data.remove(name))

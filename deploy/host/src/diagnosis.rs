@@ -93,7 +93,8 @@ fn of_owners_for_root(site: &Site, folder: Folder) -> Option<Trouble> {
         _ => {}
     }
     let is_closed = |above: &&Path| above.metadata().is_ok_and(|it| it.mode() & 0o011 == 0);
-    if let Some(place) = path.ancestors().skip(usize::from(folder == Folder::Data)).find(is_closed) {
+    if let Some(place) = path.ancestors().skip(usize::from(folder == Folder::Data)).find(is_closed)
+    {
         return at(folder, place, Cause::Closed);
     }
     let found = path.metadata().ok()?;
@@ -135,7 +136,9 @@ pub(crate) fn try_to_write<T: Send>(
                 ErrorKind::NotADirectory | ErrorKind::NotFound => Cause::NotAFolder,
                 _ if error.raw_os_error() == Some(libc::EPERM) => Cause::Immutable,
                 ErrorKind::PermissionDenied => Cause::Unwritable,
-                _ => return Failure::Other(format!("cannot write to {}: {error}", place.display())),
+                _ => {
+                    return Failure::Other(format!("cannot write to {}: {error}", place.display()));
+                }
             };
             crate::site::trouble(folder, place, cause)
         })

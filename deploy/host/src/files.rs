@@ -56,7 +56,8 @@ impl Dir {
             Err(error) if is_missing(&error) => Ok((dir(Base::Missing), None)),
             opened => {
                 let file = opened.cannot(format_args!("open {}", path.display()))?;
-                let metadata = file.metadata().cannot(format_args!("examine {}", path.display()))?;
+                let metadata =
+                    file.metadata().cannot(format_args!("examine {}", path.display()))?;
                 Ok((dir(Base::Pinned(file)), Some(metadata)))
             }
         }
@@ -87,7 +88,8 @@ impl Dir {
 
     /// Opens a regular file. A link is an error, and so is a pipe or a device, which may never end.
     pub(crate) fn open_with(&self, name: &str, options: &mut OpenOptions) -> io::Result<File> {
-        let file = options.custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(self.join(name))?;
+        let file =
+            options.custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(self.join(name))?;
         match file.metadata()?.is_file() {
             true => Ok(file),
             false => Err(io::Error::other("it is not a regular file")),
@@ -164,10 +166,13 @@ impl Dir {
         let random = digest::random(6).cannot(&doing)?;
         let partial = self.join(folder).join(format!("{PARTIAL_PREFIX}{random}"));
         let mut options = OpenOptions::new();
-        let mut file = options.write(true).create_new(true).mode(0o600).open(&partial).cannot(&doing)?;
+        let mut file =
+            options.write(true).create_new(true).mode(0o600).open(&partial).cannot(&doing)?;
         let written = digest::copy(source, &mut file).cannot(&doing).and_then(|found| {
             if found != expected {
-                return fail(format!("cannot {doing}: its digest is {found}, but must be {expected}"));
+                return fail(format!(
+                    "cannot {doing}: its digest is {found}, but must be {expected}"
+                ));
             }
             finish(file, readers, &partial, &self.join(name)).cannot(&doing)
         });

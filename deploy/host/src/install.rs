@@ -23,16 +23,6 @@ const OLD_FILES_KEPT: usize = 2;
 const NODE_ANSWERS_WITHIN: Duration = Duration::from_secs(15);
 const OWN_PROGRAM: &str = "/proc/self/exe";
 
-pub(crate) fn name_of(file: TextFile) -> &'static str {
-    match file {
-        TextFile::Members => layout::MEMBERS,
-        TextFile::Inventory => layout::INVENTORY,
-        TextFile::Preset => layout::PRESET,
-        TextFile::History => layout::HISTORY,
-        TextFile::Wiping => layout::WIPING,
-    }
-}
-
 pub(crate) fn own_digest() -> Result<String> {
     digest::of_file(Path::new(OWN_PROGRAM)).cannot("read this program")
 }
@@ -126,7 +116,9 @@ fn may_give(site: &Site, folder: Folder, name: &str, uid: Option<u32>) -> Result
     };
     match obstacle(path) {
         Some((place, Obstacle::Open)) => return Err(trouble(folder, &place, Cause::Open)),
-        Some((place, _)) if place.symlink_metadata().ok().map(|it| it.uid()) == uid => return Ok(()),
+        Some((place, _)) if place.symlink_metadata().ok().map(|it| it.uid()) == uid => {
+            return Ok(());
+        }
         Some((place, _)) => return of_another(&place),
         None => {}
     }
@@ -134,7 +126,9 @@ fn may_give(site: &Site, folder: Folder, name: &str, uid: Option<u32>) -> Result
     let is_closed = path.metadata().is_ok_and(|found| !is_open(&found));
     let is_unused = |name: &String| {
         config::is_name_of_disk(name)
-            || folder == Folder::Deploy && is_closed && [layout::LOCK, layout::AUDIT].contains(&&**name)
+            || folder == Folder::Deploy
+                && is_closed
+                && [layout::LOCK, layout::AUDIT].contains(&&**name)
     };
     match Dir::at(path).list("")?.iter().all(is_unused) {
         true => Ok(()),
@@ -151,7 +145,8 @@ fn authorize(account: &Account, keys: &[String]) -> Result<()> {
         let file = OpenOptions::new().append(true).create(true).mode(0o600).open(home.join(FILE));
         // The last line may have no line break.
         let gap = if known.is_empty() || known.ends_with('\n') { "" } else { "\n" };
-        file.and_then(|mut file| writeln!(file, "{gap}{}", key.trim())).cannot(home.doing("write", FILE))?;
+        file.and_then(|mut file| writeln!(file, "{gap}{}", key.trim()))
+            .cannot(home.doing("write", FILE))?;
     }
     Ok(())
 }
@@ -286,7 +281,8 @@ fn remove_old(
 pub(crate) fn write_access(site: &mut Site, text: &str, reloads: bool) -> Result<()> {
     prepare(site)?;
     // The file has digests of passwords, and may have a private key.
-    let readers = if site.is_root() { Readers::Group(site.account()?.gid) } else { Readers::Nobody };
+    let readers =
+        if site.is_root() { Readers::Group(site.account()?.gid) } else { Readers::Nobody };
     let before = site.deploy.read(layout::ACCESS)?;
     site.deploy.write(layout::ACCESS, readers, text)?;
     let Some(running) = node::running(site)?.filter(|_| reloads) else { return Ok(()) };
@@ -305,8 +301,8 @@ pub(crate) fn write_access(site: &mut Site, text: &str, reloads: bool) -> Result
 pub(crate) fn write_file(site: &Site, file: TextFile, text: Option<&str>) -> Result<()> {
     let readers = if matches!(file, TextFile::Members) { Readers::All } else { Readers::Nobody };
     match text {
-        Some(text) => site.deploy.write(name_of(file), readers, text),
-        None => site.deploy.remove(name_of(file)),
+        Some(text) => site.deploy.write(file.name(), readers, text),
+        None => site.deploy.remove(file.name()),
     }
 }
 

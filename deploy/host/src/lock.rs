@@ -39,7 +39,9 @@ impl Lock {
                     return Ok(lock);
                 }
                 Err(TryLockError::WouldBlock) => std::thread::sleep(ATTEMPT_EVERY),
-                Err(TryLockError::Error(error)) => return Err(error).cannot(deploy.doing("lock", LOCK)),
+                Err(TryLockError::Error(error)) => {
+                    return Err(error).cannot(deploy.doing("lock", LOCK));
+                }
             }
         }
         Err(Failure::Locked(read(deploy)))

@@ -48,7 +48,9 @@ fn connect_to(address: SocketAddr, target: &Target) -> Connection {
         took_us = took_us.min(began.elapsed().as_micros() as u64);
     }
     match stream {
-        Some(stream) if target.reads_status => Connection::Accepted { took_us, answer: read_page(stream) },
+        Some(stream) if target.reads_status => {
+            Connection::Accepted { took_us, answer: read_page(stream) }
+        }
         Some(_) => Connection::Accepted { took_us, answer: String::new() },
         None => Connection::Refused { took_us },
     }
@@ -105,8 +107,15 @@ mod tests {
         let open = listener.local_addr().unwrap();
         assert!(listeners().iter().any(|(address, _)| *address == open));
         let closed = SocketAddr::new([127, 0, 0, 3].into(), open.port());
-        let target = |address: SocketAddr| Target { address: address.to_string(), attempts: 2, reads_status: false };
+        let target = |address: SocketAddr| Target {
+            address: address.to_string(),
+            attempts: 2,
+            reads_status: false,
+        };
         let found = connect_all(&[target(open), target(closed)]);
-        assert!(matches!(found[..], [Connection::Accepted { .. }, Connection::Refused { .. }]), "{found:?}");
+        assert!(
+            matches!(found[..], [Connection::Accepted { .. }, Connection::Refused { .. }]),
+            "{found:?}"
+        );
     }
 }

@@ -77,7 +77,11 @@ pub(crate) fn status(site: &Site, running: Option<&Running>) -> Result<Page> {
 }
 
 /// Runs a program that prints a line of JSON with the length `bytes`, a file, and its digest.
-pub(crate) fn download(site: &Site, arguments: &[String], send: SendData<'_>) -> Result<Downloaded> {
+pub(crate) fn download(
+    site: &Site,
+    arguments: &[String],
+    send: SendData<'_>,
+) -> Result<Downloaded> {
     let mut command = command(site, running(site)?.as_ref())?;
     let doing = "read the file from the node's program";
     site.as_node(|| {
@@ -90,7 +94,10 @@ pub(crate) fn download(site: &Site, arguments: &[String], send: SendData<'_>) ->
         let mut said = vec![0; 4096];
         let length = errors.read_at(&mut said, 0).unwrap_or(0);
         let stderr = String::from_utf8_lossy(&said[..length]).into_owned();
-        process::succeeded(&Command::new("paxos-node"), Output { status, stderr, ..Output::default() })?;
+        process::succeeded(
+            &Command::new("paxos-node"),
+            Output { status, stderr, ..Output::default() },
+        )?;
         sent
     })
 }

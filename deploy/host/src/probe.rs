@@ -68,7 +68,10 @@ fn use_of(port: u16, node_pid: Option<u32>) -> PortUse {
     };
     match node_pid.into_iter().chain(process::all_pids()).find(has_socket) {
         Some(pid) if Some(pid) == node_pid => PortUse::Own,
-        Some(pid) => PortUse::Process { pid, name: system_text(format!("/proc/{pid}/comm")).trim().to_owned() },
+        Some(pid) => PortUse::Process {
+            pid,
+            name: system_text(format!("/proc/{pid}/comm")).trim().to_owned(),
+        },
         None => PortUse::Unknown,
     }
 }
@@ -82,6 +85,11 @@ fn nofile_of(pid: u32) -> Option<u64> {
 
 fn kills_user_processes() -> bool {
     let parts = fs::read_dir("/etc/systemd/logind.conf.d").into_iter().flatten().flatten();
-    let mut files = parts.map(|part| part.path()).chain([Path::new("/etc/systemd/logind.conf").into()]);
-    files.any(|file| system_text(file).lines().any(|line| line.replace([' ', '\t'], "") == "KillUserProcesses=yes"))
+    let mut files =
+        parts.map(|part| part.path()).chain([Path::new("/etc/systemd/logind.conf").into()]);
+    files.any(|file| {
+        system_text(file)
+            .lines()
+            .any(|line| line.replace([' ', '\t'], "") == "KillUserProcesses=yes")
+    })
 }

@@ -94,7 +94,10 @@ fn collect(child: &mut Child, within: Duration) -> Result<Output> {
             // An error means that the pipe is empty now.
             let _ = pipe.take(1 << 20).read_to_end(text);
             if text.len() > OUTPUT_BYTES_MAX {
-                return fail(format!("the command has a longer output than {} MiB", OUTPUT_BYTES_MAX >> 20));
+                return fail(format!(
+                    "the command has a longer output than {} MiB",
+                    OUTPUT_BYTES_MAX >> 20
+                ));
             }
             if text.len() > known {
                 pause = Duration::ZERO;
@@ -103,11 +106,17 @@ fn collect(child: &mut Child, within: Duration) -> Result<Output> {
         let [stdout, stderr] = [&streams[0].1, &streams[1].1];
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         if let Some(status) = ended {
-            return Ok(Output { status: code_of(status), stdout: text(stdout), stderr: text(stderr) });
+            return Ok(Output {
+                status: code_of(status),
+                stdout: text(stdout),
+                stderr: text(stderr),
+            });
         }
         if began.elapsed() > within {
             let said = last_lines(&text(stderr), 4);
-            return fail(format!("the command took longer than {within:?}, so it was stopped\n{said}"));
+            return fail(format!(
+                "the command took longer than {within:?}, so it was stopped\n{said}"
+            ));
         }
         std::thread::sleep(pause);
         pause = (pause + Duration::from_micros(200)).min(PAUSE_MAX);

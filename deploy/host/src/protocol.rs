@@ -39,7 +39,10 @@ pub trait Request: Into<AnyRequest> {
 #[serde(rename_all = "snake_case")]
 pub enum Frame<T> {
     /// This many raw bytes follow the line. `total_bytes` is the length of the whole file, or 0.
-    Data { bytes: usize, total_bytes: u64 },
+    Data {
+        bytes: usize,
+        total_bytes: u64,
+    },
     Done(T),
     Failed(Failure),
 }
@@ -120,13 +123,14 @@ impl AnyRequest {
     /// Returns the time limit of this request. Both sides apply it.
     pub fn within(&self) -> Duration {
         let seconds = match self {
-            AnyRequest::Exec(Exec { seconds, .. }) | AnyRequest::AskNode(AskNode { seconds, .. }) => {
-                seconds.saturating_add(2)
-            }
+            AnyRequest::Exec(Exec { seconds, .. })
+            | AnyRequest::AskNode(AskNode { seconds, .. }) => seconds.saturating_add(2),
             AnyRequest::Put(put) => 30 + put.bytes / BYTES_PER_SECOND_MIN,
-            AnyRequest::ReadLogs(ReadLogs { follows: true, .. }) | AnyRequest::Wipe(_) => 3600,
-            // A download ends much earlier if it stalls.
-            AnyRequest::Download(_) => 7 * 24 * 3600,
+            AnyRequest::Wipe(_) => 3600,
+            // A download ends much earlier if it stalls, and the user ends `logs -f`.
+            AnyRequest::Download(_) | AnyRequest::ReadLogs(ReadLogs { follows: true, .. }) => {
+                7 * 24 * 3600
+            }
             AnyRequest::ReadStatus(_) | AnyRequest::TestLock(_) | AnyRequest::RenewLock(_) => 10,
             AnyRequest::Start(_) | AnyRequest::Undo(_) | AnyRequest::Stop(_) => {
                 STOP_BOUND.as_secs() + 30

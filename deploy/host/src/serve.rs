@@ -32,7 +32,11 @@ static LOCK: Mutex<Option<Lock>> = Mutex::new(None);
 /// True if `paxosctl` has closed the connection.
 static HAS_ENDED: AtomicBool = AtomicBool::new(false);
 
-pub fn run(rights: Rights, deploy_dir: PathBuf, data_dir: PathBuf) -> std::result::Result<u8, Failure> {
+pub fn run(
+    rights: Rights,
+    deploy_dir: PathBuf,
+    data_dir: PathBuf,
+) -> std::result::Result<u8, Failure> {
     leave_login_behind();
     let mut site = Site::enter(rights, deploy_dir, data_dir);
     std::thread::spawn(await_end_of_connection);
@@ -114,7 +118,8 @@ impl Read for Payload<'_> {
 /// Returns the last frame of the answer, as a line.
 fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send)) -> Result<String> {
     // These two requests may come with the rights of the login, and use no file of the node.
-    if !matches!(request, AnyRequest::Exec(Exec { as_node: false, .. }) | AnyRequest::Bootstrap(_)) {
+    if !matches!(request, AnyRequest::Exec(Exec { as_node: false, .. }) | AnyRequest::Bootstrap(_))
+    {
         site.pin()?;
     }
     if request.needs_lock() && !held().as_ref().is_some_and(|lock| lock.is_valid(&site.deploy)) {
@@ -124,11 +129,15 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
     let send = &mut send_data;
     match request {
         AnyRequest::ReadSurvey(it) => done(it, |it| survey::read(site, it.allows_systemd)),
-        AnyRequest::ReadStatus(it) => done(it, |_| node::status(site, node::running(site)?.as_ref())),
-        AnyRequest::ReadFile(it) => done(it, |it| site.deploy.read(install::name_of(it.0))),
+        AnyRequest::ReadStatus(it) => {
+            done(it, |_| node::status(site, node::running(site)?.as_ref()))
+        }
+        AnyRequest::ReadFile(it) => done(it, |it| site.deploy.read(it.0.name())),
         AnyRequest::ReadAudit(it) => done(it, |it| send_audit(site, it.lines)),
         AnyRequest::ReadLogs(it) => done(it, |it| match site.node {
-            Some(_) => site.as_node(|| logs::send(&site.data, &it, send, || HAS_ENDED.load(Ordering::Relaxed))),
+            Some(_) => site.as_node(|| {
+                logs::send(&site.data, &it, send, || HAS_ENDED.load(Ordering::Relaxed))
+            }),
             None => send(b"no node is installed here\n", 0),
         }),
         AnyRequest::ReadItem(it) => done(it, |it| bundle::read(site, &it.0)),
@@ -139,7 +148,9 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
             Ok(Reach { connections: network::connect_all(&it.0), listeners })
         }),
         AnyRequest::Exec(it) => done(it, |it| exec(site, &it)),
-        AnyRequest::AskNode(it) => done(it, |it| node::ask(site, &it.arguments, Duration::from_secs(it.seconds))),
+        AnyRequest::AskNode(it) => {
+            done(it, |it| node::ask(site, &it.arguments, Duration::from_secs(it.seconds)))
+        }
         AnyRequest::Download(it) => done(it, |it| node::download(site, &it.arguments, send)),
         AnyRequest::Bootstrap(it) => done(it, |it| install::bootstrap(site, &it)),
         AnyRequest::AppendAudit(it) => done(it, |it| install::append_audit(site, &it.0)),
@@ -165,9 +176,13 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
             Place::Backup => data::put_backup(site, payload, &digest, within),
             Place::RecoveredLog { id } => data::put_log(site, id, payload, &digest),
         }),
-        AnyRequest::WriteFile(it) => done(it, |it| install::write_file(site, it.file, it.text.as_deref())),
+        AnyRequest::WriteFile(it) => {
+            done(it, |it| install::write_file(site, it.file, it.text.as_deref()))
+        }
         AnyRequest::WriteSettings(it) => done(it, |it| install::write_settings(site, &it.0)),
-        AnyRequest::WriteAccess(it) => done(it, |it| install::write_access(site, &it.text, it.reloads)),
+        AnyRequest::WriteAccess(it) => {
+            done(it, |it| install::write_access(site, &it.text, it.reloads))
+        }
         AnyRequest::SetUp(it) => done(it, |it| install::set_up(site, it.0)),
         AnyRequest::Select(it) => done(it, |it| service::select(site, it.0)),
         AnyRequest::Start(it) => done(it, |it| service::start(site, it)),
@@ -207,7 +222,10 @@ fn send_audit(site: &Site, lines: usize) -> Result<()> {
         Err(error) if is_missing(&error) => return Ok(()),
         text => text.cannot(site.deploy.doing("read", layout::AUDIT))?,
     };
-    last_lines(&text, lines).as_bytes().chunks(CHUNK_BYTES).try_for_each(|chunk| send_data(chunk, 0))
+    last_lines(&text, lines)
+        .as_bytes()
+        .chunks(CHUNK_BYTES)
+        .try_for_each(|chunk| send_data(chunk, 0))
 }
 
 /// A lock file that exists also works on a full disk, so that the node can be stopped there.

@@ -24,7 +24,10 @@ fn report(site: &Site, order: &Order) -> Result<Option<Report>> {
     Ok(node::order(site, order)?.map(|answer| answer.report))
 }
 
-pub(crate) fn start(site: &Site, Start { restarts, trial, trial_seconds }: Start) -> Result<Started> {
+pub(crate) fn start(
+    site: &Site,
+    Start { restarts, trial, trial_seconds }: Start,
+) -> Result<Started> {
     State::read(&site.deploy)?.deployment()?;
     if let Some(trial) = &trial {
         refuse_damaged(site, &trial.deployment)?;
@@ -45,9 +48,14 @@ pub(crate) fn start(site: &Site, Start { restarts, trial, trial_seconds }: Start
 
 /// Returns an error unless both files of the deployment have the digests of their names.
 fn refuse_damaged(site: &Site, Deployment { release, settings }: &Deployment) -> Result<()> {
-    for (file, name) in [(layout::release(release), release), (layout::settings(settings), settings)] {
+    for (file, name) in
+        [(layout::release(release), release), (layout::settings(settings), settings)]
+    {
         if !site.deploy.digest(&file).is_some_and(|digest| digest.starts_with(name)) {
-            return fail(format!("{} is missing or was changed", site.deploy.path.join(file).display()));
+            return fail(format!(
+                "{} is missing or was changed",
+                site.deploy.path.join(file).display()
+            ));
         }
     }
     Ok(())
@@ -85,7 +93,9 @@ fn await_node(site: &Site, order: &Order) -> Result<Running> {
                      node: mount the disk, then run this command again"
                 ));
             }
-            Some(Report { node: Some(_), .. }) => (progress, answered) = (Instant::now(), Instant::now()),
+            Some(Report { node: Some(_), .. }) => {
+                (progress, answered) = (Instant::now(), Instant::now())
+            }
             Some(_) => answered = Instant::now(),
             None => {}
         }
@@ -98,8 +108,12 @@ fn await_node(site: &Site, order: &Order) -> Result<Running> {
 }
 
 fn ends_at_once<T>(site: &Site) -> Result<T> {
-    let output = site.as_node(|| Ok(site.data.read_end(layout::OUTPUT, 4096).unwrap_or_default()))?;
-    fail(format!("the node ends right after its start; its last output:\n{}", last_lines(&output, 6)))
+    let output =
+        site.as_node(|| Ok(site.data.read_end(layout::OUTPUT, 4096).unwrap_or_default()))?;
+    fail(format!(
+        "the node ends right after its start; its last output:\n{}",
+        last_lines(&output, 6)
+    ))
 }
 
 pub(crate) fn confirm(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>> {
@@ -116,7 +130,11 @@ pub(crate) fn confirm(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>>
     }
     let returned_to = State::read(&site.deploy)?.deployment()?.clone();
     let why = "the trial has ended, because the host or its watcher was restarted".to_owned();
-    Ok((returned_to != trial.deployment).then(|| FailedTrial { trial: trial.clone(), why, returned_to }))
+    Ok((returned_to != trial.deployment).then(|| FailedTrial {
+        trial: trial.clone(),
+        why,
+        returned_to,
+    }))
 }
 
 pub(crate) fn undo(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>> {

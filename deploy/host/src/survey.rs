@@ -101,7 +101,10 @@ fn process(site: &Site, node: &Running, intact: &[String]) -> Option<Process> {
     let name_of_program = || {
         let file = |path: &Path| path.metadata().map(|file| (file.dev(), file.ino()));
         Ok(match file(Path::new(&program)) {
-            Ok(running) if file(&installed).ok() == Some(running) && intact.contains(&deployment.release) => {
+            Ok(running)
+                if file(&installed).ok() == Some(running)
+                    && intact.contains(&deployment.release) =>
+            {
                 Some(deployment.release.clone())
             }
             Err(error) if crate::files::is_missing(&error) => None,
@@ -115,7 +118,12 @@ fn process(site: &Site, node: &Running, intact: &[String]) -> Option<Process> {
     Some(Process { pid, uptime_seconds, release, deployment })
 }
 
-fn service(site: &Site, state: &State, report: Option<&Report>, allows_systemd: bool) -> Result<Service> {
+fn service(
+    site: &Site,
+    state: &State,
+    report: Option<&Report>,
+    allows_systemd: bool,
+) -> Result<Service> {
     let offered = boot::offered(site, allows_systemd);
     let running = report.and_then(|report| report.node.as_ref());
     let mut service = Service {
@@ -129,10 +137,12 @@ fn service(site: &Site, state: &State, report: Option<&Report>, allows_systemd: 
     };
     if let Some(installation) = &state.installation {
         service.setup = Some(installation.setup.clone());
-        service.is_changed = site.deploy.digest(layout::PROGRAM).as_ref() != Some(&installation.program);
-        service.is_outdated =
-            installation.program != install::own_digest()? || !boot::is_unit_current(site, installation);
-        service.boot = if boot::is_enabled(site, installation) { installation.boot } else { Boot::None };
+        service.is_changed =
+            site.deploy.digest(layout::PROGRAM).as_ref() != Some(&installation.program);
+        service.is_outdated = installation.program != install::own_digest()?
+            || !boot::is_unit_current(site, installation);
+        service.boot =
+            if boot::is_enabled(site, installation) { installation.boot } else { Boot::None };
     }
     Ok(service)
 }
@@ -145,12 +155,15 @@ fn readable(survey: &Survey) -> Readable<'_> {
     releases.sort_by_key(|name| (Some(*name) != running, Some(*name) != current));
     // Changed settings may be invalid, and their error would look like damaged data.
     let is_intact = |text: &&String| {
-        survey.current.as_ref().is_some_and(|it| digest::of_bytes(text.as_bytes()).starts_with(&it.settings))
+        survey
+            .current
+            .as_ref()
+            .is_some_and(|it| digest::of_bytes(text.as_bytes()).starts_with(&it.settings))
     };
     let settings = survey.settings.as_ref().filter(is_intact);
     Readable {
         releases: releases.into_iter().map(String::as_str).collect(),
-        // The access settings do not matter for the identity. Without them, their defaults apply.
+        // The access settings do not matter for the identity, and may be lost. So use the shortest ones.
         settings: settings.map(|text| format!("{text}clients = \"open\"\n")),
     }
 }

@@ -84,7 +84,8 @@ pub fn run(deploy_dir: &Path, trial: Option<&str>) -> std::result::Result<u8, Fa
     }
     rustix::process::umask(0o077.into());
     rustix::thread::set_no_new_privs(true).cannot("give up new privileges")?;
-    let bound = link::address(deploy_dir).and_then(|it| std::os::unix::net::UnixListener::bind_addr(&it));
+    let bound =
+        link::address(deploy_dir).and_then(|it| std::os::unix::net::UnixListener::bind_addr(&it));
     let listener = match bound {
         Err(error) if error.kind() == ErrorKind::AddrInUse => {
             let _ = writeln!(io::stderr(), "another watcher runs already");
@@ -200,7 +201,10 @@ impl Watcher {
         match self.spawn(&deployment) {
             Ok(child) => {
                 if let Some(TimedTrial { seconds, .. }) = trial {
-                    self.tell(&format!("release {} is on trial for {seconds} s", deployment.release));
+                    self.tell(&format!(
+                        "release {} is on trial for {seconds} s",
+                        deployment.release
+                    ));
                 }
                 let pid = child.id().expect("the child has just started");
                 let began = Instant::now();
@@ -226,8 +230,15 @@ impl Watcher {
         }
         let json = |trial| serde_json::to_string(trial).expect("all keys are strings");
         let mut command = std::process::Command::new(installed);
-        let error = command.arg("watch").arg(&self.deploy.path).args(self.next_trial.iter().map(json)).exec();
-        self.tell(&format!("cannot run the new {}: {error}; the old one continues", layout::PROGRAM));
+        let error = command
+            .arg("watch")
+            .arg(&self.deploy.path)
+            .args(self.next_trial.iter().map(json))
+            .exec();
+        self.tell(&format!(
+            "cannot run the new {}: {error}; the old one continues",
+            layout::PROGRAM
+        ));
     }
 
     /// Without its identity, the node would end with the exit code for a folder that was never
@@ -263,7 +274,10 @@ impl Watcher {
             }
             if nofile.is_some() {
                 // If the limit is too high, the node keeps the limit of its account.
-                let _ = rustix::process::setrlimit(Resource::Nofile, Rlimit { current: nofile, maximum: nofile });
+                let _ = rustix::process::setrlimit(
+                    Resource::Nofile,
+                    Rlimit { current: nofile, maximum: nofile },
+                );
             }
             Ok(())
         };

@@ -1,18 +1,16 @@
 //! Finds members whose addresses in the inventory differ from those in the replicated log.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::SocketAddr;
 
 use hosts::Host;
 use monitoring::status::{Configuration, Member};
 use serde::Serialize;
 
-use super::Step;
 use crate::facts::{AllFacts, Facts};
 
 /// The addresses of a member, each as host:port.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Addresses {
     pub peer: String,
     pub client: String,
@@ -66,22 +64,22 @@ pub(super) fn known(live: Option<&Configuration>, facts: &AllFacts) -> BTreeMap<
         .collect()
 }
 
-/// Returns the step that corrects the member's addresses in the log. If an interrupted `up` has
-/// changed the log, but the node still listens on its former ports, the step writes these ports
-/// into the log again until the node restarts.
+/// If the member's addresses in the log need a correction, returns them: as they are, until the restart,
+/// and after it. An interrupted `up` may have changed the log while the node still listens on its former
+/// ports. Then the log gets these ports again until the node restarts.
 pub(super) fn change(
     host: &Host,
     known: &BTreeMap<u32, Addresses>,
     facts: &Facts,
     restarts: bool,
-) -> Option<Step> {
+) -> Option<[Addresses; 3]> {
     let (from, to) = (known.get(&host.id)?.clone(), Addresses::of(host));
     let now = match restarts {
         true if needs_ipv6(host, facts) => from.clone(),
         true => to.with_ports_of(&listens_on(facts).unwrap_or_else(|| from.clone())),
         false => to.clone(),
     };
-    (from != to || now != to).then_some(Step::ChangeAddresses { from, now, to })
+    (from != to || now != to).then_some([from, now, to])
 }
 
 /// Returns whether the node must listen on IPv6, but its process accepts only IPv4. Then its new
@@ -92,7 +90,7 @@ pub(super) fn needs_ipv6(host: &Host, facts: &Facts) -> bool {
 }
 
 fn listens_on(facts: &Facts) -> Option<Addresses> {
-    let is_current = facts.process.as_ref()?.config.as_ref() == facts.files.get("node.toml");
+    let is_current = Some(&facts.process.as_ref()?.deployment) == facts.current.as_ref();
     let file: toml::Table = toml::from_str(&facts.settings).ok().filter(|_| is_current)?;
     let address = |key: &str| {
         // The port goes to the leader, so a host must not send another text.
@@ -102,15 +100,10 @@ fn listens_on(facts: &Facts) -> Option<Addresses> {
     Some(Addresses { peer: address("peer")?, client: address("client")?, http: address("http")? })
 }
 
-pub(super) fn show(
-    from: &Addresses,
-    now: &Addresses,
-    to: &Addresses,
-    f: &mut fmt::Formatter<'_>,
-) -> fmt::Result {
+pub(super) fn show(from: &Addresses, now: &Addresses, to: &Addresses) -> String {
     let (what, to) = match from == to {
-        true => ("~ write the former ports into the log until the node restarts", now),
-        false => ("~ change the addresses in the log", to),
+        true => ("write the former ports into the log until the node restarts", now),
+        false => ("change the addresses in the log", to),
     };
     let pairs = [
         ("clients", &from.client, &to.client),
@@ -120,5 +113,5 @@ pub(super) fn show(
     let changed = pairs.iter().filter(|(_, from, to)| from != to);
     let words: Vec<String> =
         changed.map(|(who, from, to)| format!("{who} {from} -> {to}")).collect();
-    write!(f, "{what}: {}", words.join(", "))
+    format!("{what}: {}", words.join(", "))
 }

@@ -11,7 +11,7 @@ use crate::error::{Error, Kind, Result};
 use crate::facts::{self, AllFacts};
 
 /// The settings to change. `None` means that a setting stays as it is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct ClusterSettings {
     pub lease_ms: Option<u64>,
     pub drift_percent: Option<u32>,

@@ -6,6 +6,7 @@ use monitoring::membership;
 use monitoring::status::{Configuration, MemberRole};
 
 use super::{Membership, membership_of, newest_configuration};
+use crate::diagnosis;
 use crate::facts::{self, AllFacts};
 
 pub(super) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
@@ -14,16 +15,20 @@ pub(super) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
         None => notes_by_disks(inventory, facts),
     };
     notes.extend(clients_must_log_in(inventory, facts));
-    notes.extend(changed_parts(inventory, facts));
+    notes.extend(warnings(inventory, facts));
     notes
 }
 
-/// Returns a note for each host whose program or start script was changed. Every plan has these
-/// notes, because every command runs these files.
-pub fn changed_parts(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
-    let note =
-        |host: &Host| Some(Finding::changed(&host.name, facts.get(&host.id)?.changed_part()?).what);
-    inventory.hosts.iter().filter_map(note).collect()
+/// Returns a note for each host whose installation was changed, or whose folders have a trouble. Every
+/// plan has these notes, because every command uses these files.
+pub fn warnings(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
+    let mut notes = Vec::new();
+    for host in &inventory.hosts {
+        let Some(found) = facts.get(&host.id) else { continue };
+        notes.extend(found.changed_part().map(|part| Finding::changed(&host.name, part).what));
+        notes.extend(found.troubles.iter().map(|trouble| diagnosis::of(host, trouble).to_string()));
+    }
+    notes
 }
 
 fn notes_by_log(inventory: &Inventory, facts: &AllFacts, live: &Configuration) -> Vec<String> {

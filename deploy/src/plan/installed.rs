@@ -6,12 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use hosts::{Host, Inventory};
 use monitoring::health;
 
-use super::restore::is_prepared;
-use super::{Goal, HostPlan, Membership, Plan, Step, membership_of, operators, preconditions};
+use super::preconditions::is_prepared;
+use super::{
+    Activation, Goal, HostPlan, Membership, Plan, Step, membership_of, operators, preconditions,
+};
 use crate::cluster_state::NodeReport;
 use crate::error::{Error, Kind, Result};
 use crate::facts::{AllFacts, Data, Facts, Former};
-use crate::supervisor::ROLLBACK;
 
 pub fn start(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result<Plan> {
     let mut plan =
@@ -33,7 +34,7 @@ pub fn restart(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Resu
         }
         // An interrupted run may have restarted the node on trial. Confirm the trial first, because
         // otherwise the host returns to the former release and settings.
-        let trial = facts.service.trial.clone().map(|token| Step::Confirm { token });
+        let trial = facts.service.trial.as_ref().map(|_| Step::Confirm);
         let restart = Step::Restart { because: Vec::new() };
         Ok(trial.into_iter().chain([restart]).collect())
     })?;
@@ -48,9 +49,8 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
     // During the trial of a rollback, the former release is the one before the rollback.
     let former = |host: &Host| facts.get(&host.id).filter(|f| !is_under_way(f)).and_then(way_back);
     let versions: BTreeSet<_> = facts.values().filter_map(present).collect();
-    let leads_to_others = |host: &Host| {
-        former(host).is_some_and(|f| versions.contains(&version(&f.release, &f.settings)))
-    };
+    let leads_to_others =
+        |host: &Host| former(host).is_some_and(|f| versions.contains(&version_of(f)));
     // If a selected node is on trial after an interrupted rollback, only finish that rollback. Do
     // not take the other nodes to an even older release.
     let continues = hosts.iter().any(|host| facts.get(&host.id).is_some_and(is_under_way));
@@ -58,23 +58,15 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
     let target = |host: &Host| former(host).filter(|_| !only_some || leads_to_others(host));
     same_version(hosts, facts, target)?;
     let mut plan = plan(inventory, hosts, facts, Goal::Restarted, |host, facts| {
-        if let Some(token) = facts.service.trial.clone().filter(|_| is_under_way(facts)) {
-            return Ok(match (&facts.process, &facts.former, &facts.current) {
-                // The node was stopped during the trial of a rollback. So `current` is already the
-                // release to return to, and `former` is the release before the rollback.
-                (None, Some(Former { release: from, .. }), Some(to)) => {
-                    vec![Step::GoBack { from: from.clone(), to: to.clone() }, Step::Start]
-                }
-                _ => vec![Step::Confirm { token }],
-            });
+        if is_under_way(facts) {
+            return Ok(vec![Step::Confirm]);
         }
         let Some(former) = target(host) else {
-            // An interrupted rollback may have selected the former release of a stopped node
-            // already. Then only the start is missing.
+            // A node that is down may have the release to which the others return.
             let can_start = facts.process.is_none() && is_installed(host, facts).is_ok();
             return Ok(if can_start { vec![Step::Start] } else { Vec::new() });
         };
-        if split_settings(&former.settings).0 != split_settings(&facts.settings).0 {
+        if split_settings(&former.text).0 != split_settings(&facts.settings).0 {
             return Err(Error::new(Kind::Guard, "cannot return to the former settings")
                 .on(&*host.name)
                 .because("the former settings have other ports or folders for this node")
@@ -82,12 +74,12 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
                     "write the former ports and folders into the inventory, then run `paxosctl up`",
                 ));
         }
-        let from = facts.runs().unwrap_or_default().to_owned();
-        let next = match facts.process {
-            Some(_) => Step::Restart { because: Vec::new() },
-            None => Step::Start,
-        };
-        Ok(vec![Step::GoBack { from, to: former.release.clone() }, next])
+        let (from, to) = (facts.runs().map(str::to_owned), former.deployment.release.clone());
+        let deploy = Step::Deploy { from, to, activation: Activation::Rollback };
+        Ok(match facts.process {
+            Some(_) => vec![deploy, Step::Restart { because: Vec::new() }],
+            None => vec![deploy, Step::Start, Step::Confirm],
+        })
     })?;
     if plan.is_empty() {
         return Err(Error::new(Kind::Guard, "cannot return to the former release")
@@ -99,6 +91,7 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
             ));
     }
     for host in &mut plan.hosts {
+        host.deployment = facts[&host.id].former.as_ref().map(|former| former.deployment.clone());
         operators::record_rollback(host, facts)?;
     }
     let others = hosts.iter().filter(|host| former(host).is_some() && target(host).is_none());
@@ -124,7 +117,7 @@ fn same_version<'a>(
     let mut expected = BTreeMap::new();
     for host in hosts.iter().filter(|host| membership_of(host.id, facts) == Membership::Member) {
         let Some(found) = facts.get(&host.id) else { continue };
-        let former = target(host).map(|former| version(&former.release, &former.settings));
+        let former = target(host).map(version_of);
         let Some(after) = former.or_else(|| present(found)) else { continue };
         let (other, first) = expected.entry(&found.arch).or_insert((host, after.clone()));
         if *first != after {
@@ -145,12 +138,16 @@ fn same_version<'a>(
 
 /// Returns whether an interrupted rollback has left the node on trial.
 fn is_under_way(facts: &Facts) -> bool {
-    facts.service.trial.as_ref().is_some_and(|token| token.starts_with(ROLLBACK))
+    facts.service.trial.as_ref().is_some_and(|trial| trial.is_rollback)
 }
 
 /// Returns the present [`version`] of a node.
 fn present(facts: &Facts) -> Option<(String, String)> {
     Some(version(facts.runs()?, &facts.settings))
+}
+
+fn version_of(former: &Former) -> (String, String) {
+    version(&former.deployment.release, &former.text)
 }
 
 /// Returns the name of the release, and the settings that must be the same on all nodes.
@@ -174,9 +171,8 @@ fn split_settings(settings: &str) -> (String, String) {
 /// them already, or if the release is no longer on the host.
 fn way_back(facts: &Facts) -> Option<&Former> {
     let former = facts.former.as_ref()?;
-    let is_present =
-        facts.runs() == Some(former.release.as_str()) && facts.settings == former.settings;
-    (!is_present && facts.releases.contains(&former.release)).then_some(former)
+    let is_present = facts.current.as_ref() == Some(&former.deployment);
+    (!is_present && facts.releases.contains(&former.deployment.release)).then_some(former)
 }
 
 pub(super) fn is_installed(host: &Host, facts: &Facts) -> Result<()> {
@@ -191,7 +187,7 @@ pub(super) fn is_installed(host: &Host, facts: &Facts) -> Result<()> {
         return Err(error("a `restore` or `recover` was interrupted on this host")
             .hint("run the interrupted command again; `paxosctl status` names it"));
     }
-    if facts.current.is_none() || !facts.files.contains_key("node.toml") {
+    if !facts.has_settings() {
         return Err(error("no node is installed on this host"));
     }
     if let Some(part) = facts.changed_part() {
@@ -199,12 +195,11 @@ pub(super) fn is_installed(host: &Host, facts: &Facts) -> Result<()> {
             "the node {part} was changed or deleted after its installation"
         )));
     }
-    if facts.service.version.is_empty() {
-        return Err(error("the script that runs the node is missing on this host"));
+    if facts.service.setup.is_none() {
+        return Err(error("the watcher that runs the node is missing on this host"));
     }
-    let data_dir = format!("data_dir = {}", toml::Value::from(host.data_dir.display().to_string()));
-    if !facts.settings.lines().any(|line| line == data_dir) {
-        return Err(error("node.toml on this host names another data_dir than the inventory"));
+    if !preconditions::has_data_dir_of(host, facts) {
+        return Err(error("the settings on this host name another data_dir than the inventory"));
     }
     if facts.data == Data::Blank {
         let cause = format!("{} holds no data of a node", host.data_dir.display());

@@ -25,7 +25,6 @@ use crate::digest;
 use crate::error::{Error, Kind, Result};
 use crate::facts::{self, AllFacts, Data, Facts, Identity};
 use crate::guard;
-use crate::procedures::{self, Phase};
 use crate::render;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -313,8 +312,8 @@ impl<'a> MembershipPlanner<'a> {
             None => {
                 let uuid = &self.leader.cluster_uuid;
                 let wanted = render::node_toml(self.desired.inventory, host, uuid)?;
-                let wanted = digest::of_bytes(wanted.as_bytes());
-                process.config.as_ref() == Some(&wanted) || facts.identity().is_some()
+                let wanted = digest::of_bytes(config::split_node_toml(&wanted).0.as_bytes());
+                process.deployment.settings == digest::name(&wanted) || facts.identity().is_some()
             }
         };
         Ok((!is_own).then_some(process.pid))
@@ -458,7 +457,7 @@ impl<'a> MembershipPlanner<'a> {
             format!("{name} is the leader, so it first transfers its leadership")
         };
         let missed = leaves.iter().filter_map(|departing| self.missed_removal(departing));
-        let changed = super::drift::changed_parts(inventory, self.facts);
+        let changed = super::drift::warnings(inventory, self.facts);
         let notes = leading.map(note).chain(missed).chain(changed).collect();
         // Copy the inventory to all members, so that it does not exist on one machine only.
         for host in &inventory.hosts {
@@ -471,11 +470,6 @@ impl<'a> MembershipPlanner<'a> {
                 let record = HostPlan::untouched(host, facts, false);
                 hosts.push(HostPlan { steps: vec![Step::CopyInventory], ..record });
             }
-        }
-        for host in &mut hosts {
-            // The plan shows the steps in the order of their execution.
-            let order = [&[Phase::RemoveMember], procedures::ADD_MEMBER].concat();
-            host.steps.sort_by_key(|step| order.iter().position(|phase| *phase == step.phase()));
         }
         Plan {
             cluster_uuid: self.leader.cluster_uuid.clone(),

@@ -61,7 +61,7 @@ pub(super) fn record_rollback(plan: &mut HostPlan, facts: &AllFacts) -> Result<(
     let found = &facts[&plan.id];
     let Some(former) = found.former.as_ref().filter(|_| plan.goes_back()) else { return Ok(()) };
     let present = Values::parse(&found.settings).with_release(found.runs());
-    let wanted = Values::parse(&former.settings).with_release(Some(&former.release));
+    let wanted = Values::parse(&former.text).with_release(Some(&former.deployment.release));
     record(plan, present, wanted, facts)
 }
 
@@ -70,7 +70,7 @@ fn record(plan: &mut HostPlan, present: Values, wanted: Values, facts: &AllFacts
     if present.is_same_node(&wanted) {
         plan.transition = Transition { present, wanted };
     }
-    let configures = plan.steps.iter().any(|step| matches!(step, Step::Configure { .. }));
+    let configures = plan.steps.iter().any(|step| matches!(step, Step::WriteAccess { .. }));
     let is_changed = !plan.transition.differences().is_empty();
     let own = &facts[&plan.id].history;
     plan.history = own.clone();
@@ -89,8 +89,7 @@ fn record(plan: &mut HostPlan, present: Values, wanted: Values, facts: &AllFacts
                 history::FILE
             )));
     }
-    let uploads = plan.steps.iter().take_while(|step| matches!(step, Step::Upload { .. }));
-    plan.steps.insert(uploads.count(), Step::Record);
+    plan.steps.push(Step::Record);
     Ok(())
 }
 

@@ -2,15 +2,15 @@
 
 use hosts::{Host, Inventory};
 use monitoring::status::NodeStatus;
+use paxos_host::layout::UNFINISHED_BACKUP;
+use paxos_host::protocol::Boot;
 
 use super::membership::{has_members, has_started};
 use crate::error::{Error, Kind, Result};
 use crate::facts::{self, AllFacts, Data, Facts, Identity};
-use crate::folders;
 use crate::machine;
 use crate::render;
-use crate::restore_marks::UNFINISHED_BACKUP;
-use crate::supervisor::Boot;
+use crate::{diagnosis, layout};
 
 /// Returns an error if two nodes on the same machine would use the same port or folder.
 pub(super) fn separate_machines(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
@@ -31,18 +31,24 @@ pub(super) fn usable_folders(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
         let Some(found) = facts.get(&host.id).filter(|facts| facts.process.is_none()) else {
             continue;
         };
-        let disks = [&found.deploy_disk, &found.data_disk];
-        for ((folder, runs), disk) in folders::of(host).iter().zip(disks) {
-            if let Some(trouble) = disk.as_ref().and_then(|disk| disk.mount.trouble(folder, *runs))
-            {
-                return Err(Error::new(Kind::Remote, format!("the node cannot use {folder}"))
-                    .on(&*host.name)
-                    .because(trouble.cause)
-                    .hint(format!("{}; nothing was changed", trouble.remedy)));
-            }
+        if let Some(trouble) =
+            found.troubles.iter().find(|trouble| diagnosis::prevents_start(trouble))
+        {
+            return Err(diagnosis::of(host, trouble).refusal());
         }
     }
     Ok(())
+}
+
+/// Returns whether the settings on the host name the data folder of the inventory.
+pub(super) fn has_data_dir_of(host: &Host, facts: &Facts) -> bool {
+    let data_dir = format!("data_dir = {}", toml::Value::from(host.data_dir.display().to_string()));
+    facts.settings.lines().any(|line| line == data_dir)
+}
+
+/// Returns whether `restore` has prepared this host for a node that has never started.
+pub(super) fn is_prepared(found: &Facts) -> bool {
+    found.backup.as_deref().is_some_and(layout::is_of_restore)
 }
 
 /// Returns an error if a `restore` was interrupted, because some nodes would start without data.
@@ -104,6 +110,11 @@ pub(super) fn no_unfinished_wipe(inventory: &Inventory, facts: &AllFacts) -> Res
 /// Returns an error if a host has data that cannot be read, because it may be the only copy.
 pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
     for host in hosts {
+        // If the folder has the wrong owner, this is the cause.
+        let found = facts.get(&host.id).filter(|found| matches!(found.data, Data::NotNow { .. }));
+        if let Some(trouble) = found.and_then(|found| found.troubles.last()) {
+            return Err(diagnosis::of(host, trouble).refusal());
+        }
         let (name, data_dir) = (&host.name, host.data_dir.display());
         let (cause, hint) = match facts.get(&host.id).map(|facts| &facts.data) {
             Some(Data::NotNow { why }) => (why.clone(), TRY_LATER.to_owned()),
@@ -218,7 +229,7 @@ pub(super) fn one_cluster(hosts: &[&Host], facts: &AllFacts) -> Result<Option<St
     }
     let confirms = |facts: &Facts| {
         let is_installed =
-            ["node.toml", "inventory.toml"].iter().any(|f| facts.files.contains_key(*f));
+            [facts::SETTINGS, layout::INVENTORY].iter().any(|f| facts.files.contains_key(*f));
         is_installed && facts.identity().is_some_and(|other| other.cluster_uuid == *cluster_uuid)
     };
     if facts.values().any(confirms) {
@@ -230,10 +241,9 @@ pub(super) fn one_cluster(hosts: &[&Host], facts: &AllFacts) -> Result<Option<St
          shows that this is the cluster of the inventory"
     );
     Err(unusable(host, cause).hint(format!(
-        "if this is the data of {name}, confirm it with `paxosctl exec -n {name} --as-node -- 'mkdir \
-         -p {deploy_dir} && touch {deploy_dir}/inventory.toml'`, then run the command again. \
-         `paxosctl bootstrap -n {name}` helps if the account may not create this folder. If it is \
-         other data, {OTHER_FOLDER}"
+        "if this is the data of {name}, confirm it with `paxosctl exec -n {name} -- 'mkdir -p \
+         {deploy_dir} && touch {deploy_dir}/inventory.toml'`, with sudo if your login needs it. Then run \
+         the command again. If it is other data, {OTHER_FOLDER}"
     )))
 }
 
@@ -252,8 +262,8 @@ pub(super) fn data_is_not_elsewhere(members: &[&Host], facts: &AllFacts) -> Resu
             .on(&**name)
             .because(format!("the data of the node is still in {old}, not in {new}"))
             .hint(format!(
-                "stop the node with `paxosctl stop -n {name}`. If {new} is missing, create it for the \
-                 account of the node: see `paxosctl bootstrap -n {name}`. {aside}Move the data with \
+                "stop the node with `paxosctl stop -n {name}`. If {new} is missing, create it as root, \
+                 and give it to the account of the node. {aside}Move the data with \
                  `paxosctl exec --within 1h -n {name} --as-node -- 'cp -a OLD/. {new} && sync && rm \
                  OLD/identity'`, where OLD is the former data_dir of your inventory. Then run \
                  `paxosctl up -n {name}`, and delete OLD"
@@ -361,8 +371,8 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
                 ),
                 format!(
                     "run `loginctl enable-linger {}` on the host as root, or prepare the host with \
-                     `paxosctl bootstrap -n {name}`",
-                    folders::login_in_hints(host)
+                     `paxosctl bootstrap -n {name} --as root`",
+                    diagnosis::login_in_hints(host)
                 ),
             ),
             init => refused(
@@ -379,9 +389,11 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
                 .to_owned(),
         );
     }
-    let is_current = service.version == render::setup(inventory, host).version();
+    let is_current = service.setup == Some(render::setup(inventory, host))
+        && !service.is_outdated
+        && !service.is_changed;
     // After an interrupted `stop`, a running node can be marked as stopped. Its host would not
     // start this node again after a crash, so the service must be installed again.
-    let is_watched = (service.is_watched && !service.is_stopped) || facts.process.is_none();
+    let is_watched = !service.is_stopped || facts.process.is_none();
     Ok(!is_current || !is_watched || service.boot != service.offered)
 }

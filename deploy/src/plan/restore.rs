@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 use hosts::{Host, Inventory};
 
 use super::installed::is_installed;
-use super::preconditions::{move_data_away, unknown_files};
+use super::preconditions::{is_prepared, move_data_away, unknown_files};
 use super::up::{host_plan, up};
-use super::{DesiredState, Plan, Quorum, Step, stop};
+use super::{Activation, DesiredState, Plan, Quorum, Step, stop};
 use crate::backup::BackupFile;
 use crate::differences::Values;
 use crate::error::{Error, Kind, Result};
 use crate::facts::{self, AllFacts, Data, Facts, Identity};
-use crate::restore_marks::is_of_restore;
+use crate::layout::is_of_restore;
 
 /// Returns the plan for `restore`. Existing data on the hosts is an error, unless `set_aside` is
 /// true: then the plan moves this data into another folder.
@@ -80,11 +80,10 @@ pub fn restore(
     for host in &mut plan.hosts {
         let has_backup = facts[&host.id].backup == Some(file.name());
         if !has_backup || moved.contains(&host.id) {
-            let at = host.steps.iter().position(|step| *step == Step::Format);
-            host.steps.insert(at.unwrap_or(0), Step::CopyBackup(file.clone()));
+            host.steps.push(Step::CopyBackup(file.clone()));
         }
         if moved.contains(&host.id) {
-            host.steps.insert(0, Step::SetAside);
+            host.steps.push(Step::SetAside);
         }
     }
     Ok(plan)
@@ -100,7 +99,7 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
         (found.process, found.status) = (None, None);
     }
     let file = BackupFile { digest: "0".repeat(64), ..BackupFile::default() };
-    restore(desired, &stopped, &file, true)?;
+    restore(desired, &stopped, &file, true)?.refuse_troubles(desired.inventory, facts)?;
     let mut plan = stop(desired.inventory, &holders, facts, Quorum::MayBeLost, false)?;
     for (host, planned) in holders.into_iter().zip(&mut plan.hosts) {
         let found = &stopped[&host.id];
@@ -108,22 +107,20 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
             continue;
         };
         let all = host_plan(desired, host, found, &identity.cluster_uuid, false)?;
+        let deploys = all.activation() == Some(Activation::AtOnce);
         let is_missing = |step: &Step| match step {
-            Step::Upload { .. } | Step::Switch { .. } => {
-                found.current.is_none() || found.has_changed_program()
-            }
-            Step::Configure { .. } | Step::SetUpService { .. } => true,
+            Step::Upload { .. } => deploys || found.has_changed_program(),
+            Step::Deploy { .. } => deploys,
+            Step::WriteAccess { .. } => !found.has_settings(),
+            Step::SetUpService { .. } => true,
             _ => false,
         };
         planned.steps.extend(all.steps.into_iter().filter(is_missing));
-        (planned.release, planned.node_toml) = (all.release, all.node_toml);
+        planned.release = all.release;
+        planned.deployment = all.deployment;
+        planned.node_toml = all.node_toml;
     }
     Ok(plan)
-}
-
-/// Returns whether `restore` has prepared this host for a node that has never started.
-pub(super) fn is_prepared(found: &Facts) -> bool {
-    found.backup.as_deref().is_some_and(is_of_restore)
 }
 
 /// Returns whether an interrupted `restore` or `recover` must be finished, because it has already
@@ -251,6 +248,7 @@ fn without_data(found: &Facts) -> Facts {
     Facts {
         files,
         values: Values::default(),
+        current: None,
         former: None,
         data_left_in: None,
         data: Data::Blank,

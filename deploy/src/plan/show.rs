@@ -1,12 +1,8 @@
 //! Formats plans as text for the operator.
 
-use std::fmt;
-
 use super::member::Change;
-use super::{Goal, HostPlan, Plan, Step, Undone};
+use super::{Goal, HostPlan, Plan, Scheduled, Step, Undone};
 use crate::history::Author;
-use crate::procedures::Phase;
-use crate::supervisor::Boot;
 
 impl Plan {
     pub fn lines(&self) -> Vec<String> {
@@ -15,12 +11,17 @@ impl Plan {
             lines.push(format!("~ users and settings of {}", group.hosts.join(", ")));
             lines.extend(group.changes.iter().map(|change| format!("    {change}")));
         }
-        for host in self.hosts.iter().filter(|host| !host.steps.is_empty()) {
+        for host in self.hosts.iter().filter(|host| host.sign() == '+') {
             let role = if host.votes { "voter" } else { "learner" };
-            lines.push(format!("{} {}  ({role}, id {})", host.sign(), host.name, host.id));
-            for step in &host.steps {
-                lines.push(format!("    {step}"));
-            }
+            lines.push(format!("+ {}  ({role}, id {})", host.name, host.id));
+        }
+        let schedule = self.schedule();
+        let names =
+            |it: &Scheduled<'_>| Vec::from_iter(it.hosts.iter().map(|host| &*host.name)).join(",");
+        let width = schedule.iter().map(|it| names(it).len()).max().unwrap_or(0);
+        for scheduled in &schedule {
+            let words = scheduled.step.words();
+            lines.push(format!("{} {:width$}  {}", words.sign, names(scheduled), words.text));
         }
         for note in &self.notes {
             lines.push(format!("! {note}"));
@@ -39,7 +40,7 @@ impl Plan {
         if self.is_empty() {
             let why = match self.goal {
                 Goal::Stopped => "None of these nodes runs",
-                Goal::Started => "All these nodes run already",
+                Goal::Started | Goal::Launched => "All these nodes run already",
                 Goal::Restarted => "None of these hosts has a node of the cluster",
                 Goal::Inventory if self.hosts.iter().any(|host| host.stays_out) => {
                     "The hosts of all members match the inventory"
@@ -59,7 +60,7 @@ impl Plan {
         }
         if self.goal == Goal::Stopped {
             let stopped = count("node", &|host| host.steps.contains(&Step::Stop));
-            let wipes = |host: &HostPlan| host.step(Phase::Wipe).is_some();
+            let wipes = |host: &HostPlan| host.steps.contains(&Step::BeginWipe);
             if !self.hosts.iter().any(wipes) {
                 return format!("Plan: stop {stopped}. Their data stays.");
             }
@@ -112,72 +113,10 @@ impl HostPlan {
     fn sign(&self) -> char {
         if self.steps.iter().any(|step| matches!(step, Step::Format | Step::AddLearner)) {
             '+'
-        } else if self.steps.iter().all(|step| step.to_string().starts_with('-')) {
+        } else if self.steps.iter().all(|step| step.words().sign == '-') {
             '-'
         } else {
             '~'
-        }
-    }
-}
-
-/// `+` adds something to the host, `-` removes or stops something, and `~` changes something.
-impl fmt::Display for Step {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mib = |bytes: u64| bytes as f64 / 1048576.0;
-        match self {
-            Step::Upload { release, bytes } => {
-                write!(f, "+ copy release {release} ({:.1} MiB)", mib(*bytes))
-            }
-            Step::Record => f.write_str("~ record the change in the history of the host"),
-            Step::Switch { from: None, to } => write!(f, "+ select release {to}"),
-            Step::Switch { from: Some(from), to } => {
-                write!(f, "~ select release {to} instead of {from}")
-            }
-            Step::Configure { is_new: true } => f.write_str("+ write node.toml"),
-            Step::Configure { is_new: false } => f.write_str("~ rewrite node.toml"),
-            Step::SetUpService { boot: Boot::None } => f.write_str(
-                "~ start the node again after a crash (nothing can start it at boot: see `paxosctl check`)",
-            ),
-            Step::SetUpService { boot } => {
-                write!(f, "~ start the node at boot and after a crash, with {boot}")
-            }
-            Step::Confirm { .. } => {
-                f.write_str("~ keep the release and settings that the node runs on trial")
-            }
-            Step::Reload => f.write_str("~ reload users and access settings, without a restart"),
-            Step::GoBack { from, to } if from == to => {
-                f.write_str("~ select the former settings")
-            }
-            Step::GoBack { from, to } => {
-                write!(f, "~ select the former release {to} and its settings instead of {from}")
-            }
-            Step::Format => f.write_str("+ create the node's identity and key (first time only)"),
-            Step::WriteInitialMembers => f.write_str("+ write members.toml"),
-            Step::WriteCurrentMembers => {
-                f.write_str("+ write members.toml with the current members")
-            }
-            Step::StopFormer { pid } => {
-                write!(f, "- stop process {pid}, the former node of this host")
-            }
-            Step::Start => f.write_str("+ start the node"),
-            Step::AddLearner => f.write_str("+ add the node to the cluster as a learner"),
-            Step::CatchUp => f.write_str("~ wait until the node has caught up"),
-            Step::Promote => f.write_str("+ make the node a voter"),
-            Step::ReplaceVoter { old, old_name } => {
-                write!(f, "+ replace {old_name} (id {old}) as voter, in one step")
-            }
-            Step::RemoveMember => f.write_str("- remove the node from the cluster permanently"),
-            Step::ChangeSettings(settings) => write!(f, "~ change cluster settings: {settings}"),
-            Step::ChangeAddresses { from, now, to } => super::addresses::show(from, now, to, f),
-            Step::AwaitRemoval => f.write_str("- make sure that the node has stopped permanently"),
-            Step::Restart { because } if because.is_empty() => f.write_str("~ restart the node"),
-            Step::Restart { because } => write!(f, "~ restart the node: {}", because.join(", ")),
-            Step::CopyInventory => f.write_str("~ save the inventory on the host"),
-            Step::Stop => f.write_str("- stop the node"),
-            Step::SetAside => f.write_str("- move the former data into data_dir/replaced-TIME"),
-            Step::CopyBackup(file) => write!(f, "+ copy the backup ({:.1} MiB)", mib(file.bytes)),
-            Step::Wipe { old_data, .. } if old_data.is_empty() => f.write_str("- remove the node's data"),
-            Step::Wipe { old_data, .. } => write!(f, "- remove the node's data, and the old data in {}", old_data.join(", ")),
         }
     }
 }

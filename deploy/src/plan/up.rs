@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 
 use hosts::{Host, Inventory};
 use monitoring::status::NodeStatus;
+use paxos_host::protocol::Deployment;
 
 use super::{
-    DesiredState, Goal, HostPlan, Membership, Plan, Step, addresses, drift, membership_of,
-    newest_configuration, operators, preconditions,
+    Activation, DesiredState, Goal, HostPlan, Membership, Plan, Step, addresses, drift,
+    membership_of, newest_configuration, operators, preconditions,
 };
-use crate::digest;
+use crate::differences::Values;
 use crate::error::{Error, Result};
-use crate::facts::{AllFacts, Data, Facts, Process, start_settings};
+use crate::facts::{AllFacts, Data, Facts, SETTINGS};
 use crate::render;
+use crate::{digest, layout};
 
 /// Returns the plan for `up`. A host that could not be reached or read is missing in `facts`, and
 /// the plan has no steps for it.
@@ -53,10 +55,8 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
         if restarts {
             preconditions::can_start_again(inventory, host, facts)?;
         }
-        if let Some(step) = addresses::change(host, &known_addresses, found, restarts) {
-            let is_later = |step: &Step| matches!(step, Step::Restart { .. } | Step::CopyInventory);
-            let at = host_plan.steps.iter().position(is_later).unwrap_or(host_plan.steps.len());
-            host_plan.steps.insert(at, step);
+        if let Some([from, now, to]) = addresses::change(host, &known_addresses, found, restarts) {
+            host_plan.steps.push(Step::ChangeAddresses { from, now, to });
         }
         let rendered = digest::of_bytes(host_plan.node_toml.as_bytes());
         plan.pins.insert(format!("node.toml of {}", host.name), rendered);
@@ -89,30 +89,16 @@ pub(super) fn host_plan(
             ))
     })?;
     let node_toml = render::node_toml(desired.inventory, host, uuid)?;
-    let config_digest = digest::of_bytes(node_toml.as_bytes());
+    let (settings, access) = config::split_node_toml(&node_toml);
     let name = release.name();
+    let settings = digest::name(&digest::of_bytes(settings.as_bytes())).to_owned();
+    let deployment = Deployment { release: name.to_owned(), settings };
     let mut steps = Vec::new();
     if !facts.releases.iter().any(|there| there == name) {
         steps.push(Step::Upload { release: name.to_owned(), bytes: release.bytes });
     }
-    if facts.current.as_deref() != Some(name) {
-        steps.push(Step::Switch { from: facts.current.clone(), to: name.to_owned() });
-    }
-    let written = facts.files.get("node.toml");
-    let is_written = written == Some(&config_digest);
-    // If only reloaded settings have changed, the running node needs no restart.
-    let runs_written = |node: &Process| node.release == name && node.config.as_ref() == written;
-    let reloads = !is_written
-        && facts.settings == start_settings(&node_toml)
-        && facts.process.as_ref().is_some_and(runs_written);
-    if reloads {
-        steps.push(Step::Reload);
-    } else if !is_written {
-        steps.push(Step::Configure { is_new: written.is_none() });
-    }
-    // The step `Restart` saves the present `node.toml` for a rollback. If this file is lost, plan
-    // `Stop` and `Start` instead.
-    let has_lost_files = facts.process.is_some() && written.is_none();
+    // A trial needs the present files, to return to them. If they are lost, plan `Stop` and `Start`.
+    let has_lost_files = facts.process.is_some() && !facts.has_settings();
     // If the former IPv4 addresses are gone, the nodes find each other only after all of them listen
     // on IPv6. Restarts one by one would never find a leader.
     let is_alone = |status: &NodeStatus| status.leader.is_none() || status.alone.is_some();
@@ -131,29 +117,44 @@ pub(super) fn host_plan(
     if !facts.files.contains_key("members.toml") {
         steps.push(if lives { Step::WriteCurrentMembers } else { Step::WriteInitialMembers });
     }
-    if let Some(process) = facts.process.as_ref().filter(|_| !stops) {
-        let mut because = Vec::new();
-        if process.release != name {
+    let running = facts.process.as_ref().filter(|_| !stops);
+    let is_deployed = facts.current.as_ref() == Some(&deployment)
+        && facts.files.contains_key(SETTINGS)
+        && !facts.has_changed_settings()
+        && running.is_none_or(|process| process.deployment == deployment);
+    let is_tried =
+        !is_deployed && (running.is_some() || !stops && can_return(host, facts, &node_toml));
+    if !is_deployed {
+        let from = facts.current.as_ref().map(|current| current.release.clone());
+        let activation = if is_tried { Activation::OnTrial } else { Activation::AtOnce };
+        steps.push(Step::Deploy { from, to: name.to_owned(), activation });
+    }
+    let mut because = Vec::new();
+    if let Some(process) = running {
+        if process.release != name || process.deployment.release != name {
             because.push(format!("replace release {} with {name}", process.release));
         }
-        match &process.config {
-            _ if reloads => {}
-            Some(config) if *config != config_digest => {
-                because.push("its settings changed".to_owned());
-            }
-            // The pidfile was lost, so it is unknown with which `node.toml` the node runs.
-            None if !is_written => because.push("its settings may have changed".to_owned()),
-            _ => {}
+        if process.deployment.settings != deployment.settings || facts.has_changed_settings() {
+            because.push("its settings changed".to_owned());
         }
-        if !because.is_empty() {
-            steps.push(Step::Restart { because });
-        } else if let Some(token) = facts.service.trial.clone() {
-            // An interrupted run has restarted the node on trial. Without a confirmation, the host
-            // would return to the former release and settings.
-            steps.push(Step::Confirm { token });
+        if !is_deployed && because.is_empty() {
+            because.push("its host would start another release or other settings".to_owned());
         }
-    } else {
+    }
+    if facts.files.get(layout::ACCESS) != Some(&digest::of_bytes(access.as_bytes())) {
+        // A node that does not answer cannot reload, but reads the file at its restart.
+        let reloads = running.is_some() && (facts.status.is_some() || because.is_empty());
+        steps.push(Step::WriteAccess { reloads });
+    }
+    // An interrupted run may have restarted the node on trial.
+    let is_on_trial = running.is_some() && is_deployed && facts.service.trial.is_some();
+    if is_on_trial || running.is_none() && is_tried {
+        steps.push(Step::Confirm);
+    }
+    if running.is_none() {
         steps.push(Step::Start);
+    } else if !because.is_empty() {
+        steps.push(Step::Restart { because });
     }
     if lacks_copy(desired.inventory, facts)? {
         steps.push(Step::CopyInventory);
@@ -161,10 +162,23 @@ pub(super) fn host_plan(
     Ok(HostPlan {
         steps,
         release: Some(release.clone()),
+        deployment: Some(deployment),
         node_toml,
         is_cut_off,
         ..HostPlan::untouched(host, facts, false)
     })
+}
+
+/// Returns whether a node that is down could run with its present release and settings, if the
+/// trial of `node_toml` fails.
+fn can_return(host: &Host, facts: &Facts, node_toml: &str) -> bool {
+    facts.identity().is_some()
+        && facts.has_settings()
+        && facts.files.contains_key(layout::MEMBERS)
+        && !facts.has_changed_program()
+        && !facts.has_changed_settings()
+        && facts.values.is_same_node(&Values::parse(node_toml))
+        && preconditions::has_data_dir_of(host, facts)
 }
 
 pub(super) fn lacks_copy(inventory: &Inventory, facts: &Facts) -> Result<bool> {

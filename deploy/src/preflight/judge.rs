@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use hosts::Host;
-use monitoring::format::harmless;
+use monitoring::format::harmless_text;
+use paxos_host::protocol::{Boot, Disk, PortUse, Probe};
 
-use super::{Finding, Outcome, Probe, SAMPLES, SYNCS};
-use crate::folders::{self, Mount};
-use crate::machine::{self, Machine};
-use crate::supervisor::{Boot, Service};
+use super::{Examined, Finding, Outcome, SAMPLES, SYNCS};
+use crate::diagnosis;
+use crate::facts::Facts;
+use crate::machine;
 
 const SYNC_WARN_MS: f64 = 10.0;
 const SYNC_FAIL_MS: f64 = 100.0;
@@ -35,21 +36,19 @@ fn fail(message: impl Into<String>) -> Judgement {
     (Outcome::Fail, message.into())
 }
 
-pub(super) fn host(host: &Host, architectures: &[String], probe: &Probe) -> Vec<Finding> {
-    let user = &harmless(probe.one("user").split(' ').next().unwrap_or_default());
-    let service = Service::read(probe.one("service")).unwrap_or_default();
+pub(super) fn host(host: &Host, architectures: &[String], examined: &Examined) -> Vec<Finding> {
+    let Examined { facts, probe, .. } = examined;
     let checks = [
-        ("ssh", vec![pass(format!("logged in as {user}"))]),
-        ("arch", vec![arch(architectures, &harmless(probe.one("arch")))]),
-        ("tools", tools(probe.all("missing"))),
-        ("folders", folders(host, user, probe)),
-        ("ports", ports(host, probe.all("port"))),
-        ("disk", vec![disk(host, probe.one("disk"))]),
+        ("ssh", vec![login(host, facts)]),
+        ("arch", vec![arch(architectures, &facts.arch)]),
+        ("folders", folders(host, facts, probe)),
+        ("ports", ports(host, probe)),
+        ("disk", vec![disk(host, facts)]),
         ("fsync", syncs(host, probe)),
-        ("nofile", vec![nofile(host, &service, probe.one("nofile"))]),
-        ("clock", vec![clock(probe)]),
-        ("logind", logind(host, user, probe)),
-        ("boot", vec![boot(host, probe, &service)]),
+        ("nofile", vec![nofile(host, facts, probe)]),
+        ("clock", vec![clock(examined)]),
+        ("logind", logind(host, facts, probe)),
+        ("boot", vec![boot(host, facts)]),
     ];
     let finding =
         |check, (result, message)| Finding { node: host.name.clone(), check, result, message };
@@ -70,28 +69,25 @@ fn arch(architectures: &[String], arch: &str) -> Judgement {
     ))
 }
 
-fn tools(missing: &[String]) -> Vec<Judgement> {
-    if missing.is_empty() {
-        return Vec::new();
+fn login(host: &Host, facts: &Facts) -> Judgement {
+    match &host.ssh.user {
+        Some(login) if login != "root" && facts.user == "root" => {
+            pass(format!("logged in as {login}, with sudo"))
+        }
+        _ => pass(format!("logged in as {}", facts.user)),
     }
-    vec![fail(format!(
-        "these programs are missing: {}. Install coreutils, util-linux, sed and awk",
-        missing.join(" ")
-    ))]
 }
 
-/// `limits` are the limits of open files of a login, and of the running node if there is one.
-fn nofile(host: &Host, service: &Service, limits: &str) -> Judgement {
+fn nofile(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
     let wanted = host.limits.nofile.unwrap_or(NOFILE_WARN);
-    if service.offered == Boot::System {
+    if facts.service.offered == Boot::System {
         return pass("systemd sets the limit of open files for the node");
     }
-    let (limit, running) = limits.split_once(' ').unwrap_or((limits, ""));
-    let number = |limit: &str| limit.parse().unwrap_or(u64::MAX);
-    if number(limit) >= wanted {
+    let (limit, running) = (probe.nofile, probe.nofile_of_node.unwrap_or(u64::MAX));
+    if limit >= wanted {
         // `paxosctl up` raises the limit of the running node to `nofile`.
-        if number(running) >= wanted || host.limits.nofile.is_some() {
-            return pass(limit);
+        if running >= wanted || host.limits.nofile.is_some() {
+            return pass(limit.to_string());
         }
         return warn(format!(
             "the running node may open only {running} files, but it needs {wanted}: it was started \
@@ -99,7 +95,7 @@ fn nofile(host: &Host, service: &Service, limits: &str) -> Judgement {
              restart the host"
         ));
     }
-    let is_short = host.limits.nofile.is_some() || number(limit) < NOFILE_FAIL;
+    let is_short = host.limits.nofile.is_some() || limit < NOFILE_FAIL;
     let judge = if is_short { fail } else { warn };
     judge(format!(
         "the limit of open files is {limit}, but the node needs {wanted}: raise the limit in \
@@ -107,7 +103,7 @@ fn nofile(host: &Host, service: &Service, limits: &str) -> Judgement {
     ))
 }
 
-fn clock(probe: &Probe) -> Judgement {
+fn clock(probe: &Examined) -> Judgement {
     let (offset, doubt) = (probe.clock_offset_ms, probe.clock_doubt_ms);
     let remedy = ": install chrony or systemd-timesyncd to synchronize the clock";
     let (result, remedy) = match offset.abs() - doubt {
@@ -118,39 +114,22 @@ fn clock(probe: &Probe) -> Judgement {
     (result, format!("the clock differs from this machine by {offset:+} ms (±{doubt} ms){remedy}"))
 }
 
-fn logind(host: &Host, user: &str, probe: &Probe) -> Vec<Judgement> {
-    if probe.all("killuser").is_empty() || user == "root" {
+fn logind(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
+    let user = &facts.user;
+    if !probe.kills_user_processes || matches!(facts.service.offered, Boot::System | Boot::User) {
         return Vec::new();
     }
     vec![warn(format!(
         "systemd stops the node when {user} logs out (KillUserProcesses=yes): run `loginctl \
          enable-linger {}` to prevent this",
-        folders::login_in_hints(host)
+        diagnosis::login_in_hints(host)
     ))]
 }
 
-fn folders(host: &Host, user: &str, probe: &Probe) -> Vec<Judgement> {
-    let about = |key: &str, folder: &str| {
-        let lines = probe.all(key).iter();
-        lines.filter_map(|line| line.split_once(' ')).find(|(named, _)| *named == folder)
-    };
-    let trouble = |(folder, runs): (String, bool)| {
-        let mount = about("mount", &folder).map(|(_, said)| Mount::parse(said));
-        if let Some(trouble) = mount.and_then(|mount| mount.trouble(&folder, runs)) {
-            return Some(fail(format!("{}: {}", trouble.cause, trouble.remedy)));
-        }
-        if let Some((_, said)) = about("unwritable", &folder) {
-            let (place, said) = said.split_once(' ').unwrap_or((said, ""));
-            return Some(fail(unwritable(host, &folder, place, said, user)));
-        }
-        let (_, said) = about("unrunnable", &folder)?;
-        let (place, said) = said.split_once(' ').unwrap_or((said, ""));
-        Some(fail(format!(
-            "no program can run in {place} ({said}): allow it in the security settings of the \
-             host, or choose another deploy_dir in the inventory"
-        )))
-    };
-    let troubles: Vec<Judgement> = folders::of(host).into_iter().filter_map(trouble).collect();
+fn folders(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
+    let troubles = facts.troubles.iter().chain(probe.troubles.iter().take(2));
+    let diagnoses = troubles.map(|trouble| diagnosis::of(host, trouble));
+    let troubles = Vec::from_iter(diagnoses.map(|it| fail(format!("{}: {}", it.cause, it.remedy))));
     if troubles.is_empty() {
         let (deploy_dir, data_dir) = (host.deploy_dir.display(), host.data_dir.display());
         return vec![pass(format!("{deploy_dir} and {data_dir}"))];
@@ -158,39 +137,15 @@ fn folders(host: &Host, user: &str, probe: &Probe) -> Vec<Judgement> {
     troubles
 }
 
-/// Returns why `user` cannot write to `folder`, and what to do. `place` is `folder`, or the nearest
-/// folder above it that exists. `said` is the error text of the system.
-fn unwritable(host: &Host, folder: &str, place: &str, said: &str, user: &str) -> String {
-    // The remedy names `place`, so the host must not choose any other path.
-    let mut above = std::path::Path::new(folder).ancestors().filter_map(|above| above.to_str());
-    let place = above.find(|above| *above == place).unwrap_or(folder);
-    let remedy = if said.contains("No space left") {
-        "delete files on that disk".to_owned()
-    } else if said.contains("quota") {
-        format!("raise the disk quota of {user}, or delete files")
-    } else if said.contains("Not a directory") || said.contains("No such file") {
-        format!("{place} is a file or a broken link: remove it, or choose another folder")
-    } else if said.contains("Operation not permitted") {
-        format!("`lsattr -d {place}` shows whether the folder is protected against changes")
-    } else {
-        return format!(
-            "{user} may not write to {place}: prepare the host with `paxosctl bootstrap -n {}`",
-            host.name
-        );
-    };
-    let reason = said.rsplit(": ").next().unwrap_or_default();
-    format!("cannot write to {place} ({reason}): {remedy}")
-}
-
-fn boot(host: &Host, probe: &Probe, service: &Service) -> Judgement {
+fn boot(host: &Host, Facts { service, init, .. }: &Facts) -> Judgement {
     if service.offered != Boot::None {
         return pass(format!("{} starts the node at boot and after a crash", service.offered));
     }
-    let remedy = match probe.one("init") {
+    let remedy = match init.as_str() {
         "systemd" if host.supervisor != hosts::Supervisor::Process => format!(
             "run `loginctl enable-linger {}` on the host as root, or prepare the host with \
-             `paxosctl bootstrap -n {}`",
-            folders::login_in_hints(host),
+             `paxosctl bootstrap -n {} --as root`",
+            diagnosis::login_in_hints(host),
             host.name
         ),
         _ => "install cron, or run `paxosctl start` after each reboot".to_owned(),
@@ -198,35 +153,32 @@ fn boot(host: &Host, probe: &Probe, service: &Service) -> Judgement {
     warn(format!("nothing can start the node when this host starts: {remedy}"))
 }
 
-fn ports(host: &Host, ports: &[String]) -> Vec<Judgement> {
-    let held = |port: &String| {
-        let (number, holder) = port.split_once(" held")?;
-        let holder = match holder.trim().split_once(' ') {
-            Some((pid, name)) => format!("{name} (pid {pid})"),
-            None => "a process of another user".to_owned(),
+fn ports(host: &Host, probe: &Probe) -> Vec<Judgement> {
+    let (mut held, mut fine) = (Vec::new(), Vec::new());
+    for ((key, port), (_, found)) in host.ports().into_iter().zip(&probe.ports) {
+        let holder = match found {
+            PortUse::Free => {
+                fine.push(format!("{port} is free"));
+                continue;
+            }
+            PortUse::Own => {
+                fine.push(format!("{port} is used by this node"));
+                continue;
+            }
+            PortUse::Process { pid, name } => format!("{:.20} (pid {pid})", harmless_text(name)),
+            PortUse::Unknown => "a process of another user".to_owned(),
         };
-        let named = host.ports().into_iter().find(|(_, port)| port.to_string() == number);
-        let key = named.map_or("port", |(key, _)| key);
-        Some(fail(format!(
-            "port {number} is used by {holder}: stop that program, or choose another {key} in the \
-             inventory"
-        )))
-    };
-    let held: Vec<Judgement> = ports.iter().filter_map(held).collect();
-    if held.is_empty() {
-        let states = ports.join(", ").replace(" ours", " is used by this node");
-        return vec![pass(states.replace(" free", " is free"))];
+        held.push(fail(format!(
+            "port {port} is used by {holder}: stop that program, or choose another {key} in the inventory"
+        )));
     }
-    held
+    if held.is_empty() { vec![pass(fine.join(", "))] } else { held }
 }
 
-fn disk(host: &Host, said: &str) -> Judgement {
-    let mut words = said.split(' ').map(|word| word.parse::<u64>().ok());
-    let free = words.next().flatten().map(|kib| kib * 1024);
-    let inodes = words.next().flatten().unwrap_or(u64::MAX);
+fn disk(host: &Host, facts: &Facts) -> Judgement {
     let data_dir = host.data_dir.display();
-    let Some(free) = free else {
-        return warn(format!("cannot find out the free space of {data_dir}: df gave no answer"));
+    let Some(Disk { free_bytes: free, free_inodes: inodes }) = facts.data_disk else {
+        return warn(format!("cannot find out the free space of {data_dir}"));
     };
     let gib = free as f64 / (1_u64 << 30) as f64;
     if inodes < INODES_FAIL {
@@ -241,14 +193,10 @@ fn disk(host: &Host, said: &str) -> Judgement {
 }
 
 fn syncs(host: &Host, probe: &Probe) -> Vec<Judgement> {
-    let mut syncs: Vec<f64> = probe.all("sync").iter().filter_map(|s| s.parse().ok()).collect();
-    if syncs.len() < SYNCS / 2 {
-        // Report nothing if the folder is not writable, because the check `folders` reports this
-        // already.
-        return match probe.all("unwritable") {
-            [] => vec![warn("cannot measure the duration of a sync: dd failed")],
-            _ => Vec::new(),
-        };
+    let mut syncs = Vec::from_iter(probe.syncs_us.iter().map(|us| *us as f64 / 1e6));
+    // Nothing was measured if the folder is not writable. The check `folders` reports this already.
+    if syncs.is_empty() {
+        return Vec::new();
     }
     let p99 = |syncs: &mut [f64]| {
         syncs.sort_by(f64::total_cmp);
@@ -276,24 +224,25 @@ fn syncs(host: &Host, probe: &Probe) -> Vec<Judgement> {
 
 /// Compares the hosts. Reports two hosts that are the same machine, cloned machines, and clocks
 /// that differ.
-pub(super) fn together(probes: &[(Arc<Host>, Probe)]) -> Vec<Finding> {
+pub(super) fn together(probes: &[(Arc<Host>, Examined)]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut say = |host: &Host, check, result, message| {
         findings.push(Finding { node: host.name.clone(), check, result, message });
     };
-    let machines: Vec<Machine> =
-        probes.iter().map(|(_, probe)| Machine::parse(probe.one("machine"))).collect();
+    let machines = Vec::from_iter(probes.iter().map(|(_, examined)| &examined.facts.machine));
     let hosts = probes.iter().map(|(host, _)| &**host);
-    if let Some((host, why)) = machine::find_conflict(&hosts.zip(&machines).collect::<Vec<_>>()) {
+    if let Some((host, why)) =
+        machine::find_conflict(&hosts.zip(machines.clone()).collect::<Vec<_>>())
+    {
         let message = format!("{why}: correct the address of this host in the inventory");
         say(host, "machine", Outcome::Fail, message);
     }
     for (position, (host, probe)) in probes.iter().enumerate() {
-        let id = probe.one("machine_id");
+        let id = &probe.probe.machine_id;
         // Cloned machines have the same machine id, but are different machines.
         let is_clone = |before: &usize| {
-            probes[*before].1.one("machine_id") == id
-                && !machines[*before].is_same(&machines[position])
+            probes[*before].1.probe.machine_id == *id
+                && !machine::is_same(machines[*before], machines[position])
         };
         if let Some(first) = (0..position).find(is_clone).filter(|_| !id.is_empty()) {
             let message = format!(

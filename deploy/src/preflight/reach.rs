@@ -4,22 +4,18 @@
 //! A port is blocked if a connection gets no answer. A refused connection shows a firewall only
 //! while a program listens on the port, because a closed port gives the same answer.
 
-use std::io::ErrorKind;
-use std::net::IpAddr;
-use std::time::Duration;
+use std::net::SocketAddr;
 
 use futures_util::future::join_all;
 use hosts::{Host, Inventory};
-use tokio::net::TcpStream;
+use paxos_host::network::connect_all;
+use paxos_host::protocol::{Connect, Connection, Target};
 
-use super::{Finding, Outcome, Probe, SAMPLES};
-use crate::facts::SURVEY;
+use super::{Finding, Outcome, SAMPLES};
+use crate::error::Result;
 use crate::fleet::{Fleet, Member};
-use crate::ssh::quote;
 
 const RTT_WARN_MS: f64 = 20.0;
-/// The same limit as in the shell function `probe_port`.
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 const THIS_MACHINE: &str = "this machine";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,8 +72,23 @@ pub(crate) async fn blocked_peer_ports(inventory: &Inventory, fleet: &Fleet) -> 
 /// Returns true if no client port of `hosts` accepts a connection from this machine, and at least
 /// one does not even refuse it.
 pub async fn are_client_ports_blocked(hosts: &[&Host]) -> bool {
-    let answers = join_all(hosts.iter().map(|host| connect(host, host.client_port))).await;
+    let targets = hosts.iter().map(|host| target(host, host.client_port, 1)).collect();
+    let connections = connect_from_here(targets).await;
+    let answers = Vec::from_iter(connections.iter().map(Answer::of));
     answers.contains(&Answer::Blocked) && !answers.contains(&Answer::Open)
+}
+
+pub(crate) async fn connect_from_here(targets: Vec<Target>) -> Vec<Connection> {
+    let connected = tokio::task::spawn_blocking(move || connect_all(&targets)).await;
+    connected.expect("an attempt to connect does not panic")
+}
+
+fn target(host: &Host, port: u16, attempts: usize) -> Target {
+    let address = match host.advertise.contains(':') {
+        true => format!("[{}]:{port}", host.advertise),
+        false => format!("{}:{port}", host.advertise),
+    };
+    Target { address, attempts, reads_status: false }
 }
 
 /// Returns the hosts whose ports are tried. A host that ssh does not reach is left out, because it
@@ -89,67 +100,80 @@ fn targets<'a>(inventory: &'a Inventory, fleet: &Fleet) -> Vec<&'a Host> {
 }
 
 async fn try_from_hosts(targets: &[&Host], fleet: &Fleet) -> Network {
-    let ask = async |member: Member| {
-        member.run("try the ports of the other hosts", &script(&member.host, targets)).await
-    };
     let mut network = Network::default();
-    for (member, outcome) in fleet.each(|_| true, ask).await {
+    for (member, outcome) in
+        fleet.each(|_| true, async |member| try_from(&member, targets).await).await
+    {
         match outcome {
-            Ok(said) => network.add(&member.host, &said),
-            Err(error) => network.add_untried(&member.host, &error.causes.join("; ")),
+            Ok(found) => {
+                network.attempts.extend(found.attempts);
+                network.listeners.extend(found.listeners);
+            }
+            Err(error) => {
+                let why = error.causes.join("; ");
+                let message = format!("the connections to the other hosts were not checked: {why}");
+                network.untried.push(finding(&member.host.name, Outcome::Warn, message));
+            }
         }
     }
     network
 }
 
-fn script(host: &Host, targets: &[&Host]) -> String {
-    let mut script = format!("{SURVEY}\n");
-    for (_, port) in host.ports() {
-        script += &format!("probe_listener {port} {}\n", as_in_proc(host.listen, port));
+async fn try_from(member: &Member, hosts: &[&Host]) -> Result<Network> {
+    let own = &member.host;
+    let others = || hosts.iter().copied().filter(|other| other.id != own.id);
+    let peers = Vec::from_iter(others().map(|host| (host, host.peer_port)));
+    let public = Vec::from_iter(
+        others().flat_map(|host| [(host, host.client_port), (host, host.http_port)]),
+    );
+    let mut network = Network::default();
+    // The peer ports have a round of their own, because their times are measured.
+    for (ports, attempts) in [(peers, SAMPLES), (public, 1)] {
+        let targets = ports.iter().map(|(host, port)| target(host, *port, attempts)).collect();
+        let reach = member.ask("try the ports of the other hosts", Connect(targets)).await?;
+        for ((host, port), connection) in ports.into_iter().zip(&reach.connections) {
+            network.attempts.push(Attempt::new(&own.name, host, port, connection));
+        }
+        let listens = |port: &u16| reach.listeners.contains(&SocketAddr::new(own.listen, *port));
+        let ports = own.ports().into_iter().map(|(_, port)| port).filter(listens);
+        network.listeners = ports.map(|port| (own.id, port)).collect();
     }
-    let (mut peers, mut public) = (String::new(), String::new());
-    for other in targets.iter().filter(|other| other.id != host.id) {
-        let probe = format!("probe_port {} {}", other.id, quote(&other.advertise));
-        peers += &format!("{probe} {} {SAMPLES} & ", other.peer_port);
-        public += &format!("{probe} {} 1 & {probe} {} 1 & ", other.client_port, other.http_port);
-    }
-    // The attempts run in parallel, because each blocked port takes seconds. The peer ports have
-    // a round of their own, because their times are measured.
-    script + &format!("({peers}wait); ({public}wait); exit 0\n")
-}
-
-/// Returns a socket address as /proc/net/tcp shows it on a little-endian host.
-fn as_in_proc(address: IpAddr, port: u16) -> String {
-    let octets = match address {
-        IpAddr::V4(address) => address.octets().to_vec(),
-        IpAddr::V6(address) => address.octets().to_vec(),
-    };
-    let swapped = octets.chunks(4).flat_map(|word| word.iter().rev());
-    let digits: String = swapped.map(|octet| format!("{octet:02X}")).collect();
-    format!("{digits}:{port:04X}")
+    Ok(network)
 }
 
 async fn try_from_here(host: &Host) -> Vec<Attempt> {
-    let attempt = async |port| {
-        let answer = connect(host, port).await;
-        Attempt { from: THIS_MACHINE.to_owned(), to: host.id, port, answer, took_ms: None }
-    };
     if is_private(host) {
         return Vec::new();
     }
-    let attempts = join_all([host.client_port, host.http_port].map(attempt)).await;
+    let ports = [host.client_port, host.http_port];
+    let connections = connect_from_here(ports.map(|port| target(host, port, 1)).to_vec()).await;
+    let attempt = |(port, connection)| Attempt::new(THIS_MACHINE, host, port, connection);
+    let attempts = Vec::from_iter(ports.into_iter().zip(&connections).map(attempt));
     // If ssh takes another way to the host, this machine may have no route to the node at all.
     let has_route = host.advertise == host.address && host.ssh.jump.is_empty()
         || attempts.iter().any(|attempt| attempt.answer != Answer::Blocked);
     if has_route { attempts } else { Vec::new() }
 }
 
-async fn connect(host: &Host, port: u16) -> Answer {
-    let connecting = TcpStream::connect((&*host.advertise, port));
-    match tokio::time::timeout(ANSWER_WITHIN, connecting).await {
-        Ok(Ok(_)) => Answer::Open,
-        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Answer::Closed,
-        Ok(Err(_)) | Err(_) => Answer::Blocked,
+impl Answer {
+    fn of(connection: &Connection) -> Answer {
+        match connection {
+            Connection::Accepted { .. } => Answer::Open,
+            Connection::Refused { .. } => Answer::Closed,
+            Connection::Blocked => Answer::Blocked,
+        }
+    }
+}
+
+impl Attempt {
+    fn new(from: &str, to: &Host, port: u16, connection: &Connection) -> Attempt {
+        let took_ms = match connection {
+            Connection::Accepted { took_us, .. } | Connection::Refused { took_us } => {
+                Some(*took_us as f64 / 1_000.0)
+            }
+            Connection::Blocked => None,
+        };
+        Attempt { from: from.to_owned(), to: to.id, port, answer: Answer::of(connection), took_ms }
     }
 }
 
@@ -167,31 +191,6 @@ fn sources(attempts: &[&Attempt]) -> String {
 }
 
 impl Network {
-    /// Adds the output of [`script`] on `host`.
-    fn add(&mut self, host: &Host, said: &str) {
-        let probe = Probe::parse(said);
-        let ports = probe.all("listens").iter().filter_map(|port| port.parse().ok());
-        self.listeners.extend(ports.map(|port| (host.id, port)));
-        for line in probe.all("reach") {
-            let words: Vec<&str> = line.split(' ').collect();
-            let [to, port, answer, rest @ ..] = words.as_slice() else { continue };
-            let (Ok(to), Ok(port)) = (to.parse(), port.parse()) else { continue };
-            let answer = match *answer {
-                "open" => Answer::Open,
-                "closed" => Answer::Closed,
-                "blocked" => Answer::Blocked,
-                _ => return self.add_untried(host, "the host has no bash"),
-            };
-            let took_ms = rest.first().and_then(|us| us.parse::<f64>().ok()).map(|us| us / 1_000.0);
-            self.attempts.push(Attempt { from: host.name.clone(), to, port, answer, took_ms });
-        }
-    }
-
-    fn add_untried(&mut self, host: &Host, why: &str) {
-        let message = format!("the connections to the other hosts were not checked: {why}");
-        self.untried.push(finding(&host.name, Outcome::Warn, message));
-    }
-
     /// Returns the attempts that have reached this port, and those that were blocked.
     fn divide(&self, host: &Host, port: u16) -> (Vec<&Attempt>, Vec<&Attempt>) {
         let listens = self.listeners.contains(&(host.id, port));

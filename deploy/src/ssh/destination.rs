@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use hosts::Ssh;
+use hosts::{Binary, Host, Inventory, Ssh};
+use paxos_host::site::Rights;
 
 use crate::error::{Error, Result};
 
@@ -13,9 +14,31 @@ pub struct Destination {
     pub name: String,
     pub address: String,
     pub ssh: Ssh,
-    /// The folders of the node. If the login account is root, scripts run under the account that
-    /// owns them.
-    pub folders: Vec<PathBuf>,
+    pub deploy_dir: PathBuf,
+    pub data_dir: PathBuf,
+    /// The node programs. The `paxos-host` for another architecture lies beside its node program.
+    pub binary: Binary,
+    pub rights: Rights,
+}
+
+impl Destination {
+    pub fn of(inventory: &Inventory, host: &Host) -> Destination {
+        Destination {
+            name: host.name.clone(),
+            address: host.address.clone(),
+            ssh: host.ssh.clone(),
+            deploy_dir: host.deploy_dir.clone(),
+            data_dir: host.data_dir.clone(),
+            binary: inventory.cluster.binary.clone(),
+            rights: Rights::Owner,
+        }
+    }
+
+    /// Returns `USER@ADDRESS`, or only the address.
+    pub(super) fn login(&self) -> String {
+        let user = self.ssh.user.as_ref().map(|user| format!("{user}@"));
+        user.unwrap_or_default() + &self.address
+    }
 }
 
 pub(super) fn refuse_option_like(destination: &Destination) -> Result<()> {

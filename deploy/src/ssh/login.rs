@@ -1,7 +1,7 @@
 //! Logs in to a host with `openssh::SessionBuilder`.
 //!
 //! A background process of `ssh` (a ControlMaster) then holds the connection. It ends when `paxosctl`
-//! drops the [`Connection`]. If `paxosctl` is killed, ssh ends [`IDLE_SECONDS`] after its last script.
+//! drops the [`Connection`]. If `paxosctl` is killed, ssh ends [`IDLE_SECONDS`] after its last request.
 
 use std::future::poll_fn;
 use std::io;
@@ -9,6 +9,7 @@ use std::num::NonZeroUsize;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use std::{env, fs};
 
@@ -21,7 +22,7 @@ use super::destination::Destination;
 use super::login_errors::{connect_error, explain, reason, unreachable_hint};
 use crate::error::{Error, Kind, LoginFailure, Result};
 
-/// ssh ends after this time without a script and without a client of its socket.
+/// ssh ends after this time without a session and without a client of its socket.
 const IDLE_SECONDS: NonZeroUsize = NonZeroUsize::new(10).expect("it is not zero");
 /// Extra time for the login. Some hosts ask a slow directory service about the account.
 const HANDSHAKE_GRACE: Duration = Duration::from_secs(25);
@@ -31,9 +32,9 @@ const TMPDIR_BYTES_MAX: usize = 45;
 /// A background process of `ssh` that has logged in.
 #[derive(Debug)]
 pub(super) struct Connection {
-    pub(super) ssh: openssh::Session,
-    /// A client of ssh's socket that sends nothing. It keeps ssh running while `paxosctl` runs no
-    /// script, for example while it waits for an answer of the user.
+    pub(super) ssh: Arc<openssh::Session>,
+    /// A client of ssh's socket that sends nothing. It keeps ssh running while no `paxos-host`
+    /// runs, for example after a request has broken off.
     _idle_client: UnixStream,
     _folder: TempDir,
 }
@@ -80,17 +81,7 @@ impl Connection {
         let idle_client = UnixStream::connect(ssh.control_socket()).map_err(|cause| {
             explain(destination, &format!("ssh ended after the login: {cause}"))
         })?;
-        Ok(Connection { ssh, _idle_client: idle_client, _folder: folder })
-    }
-
-    /// Returns a connection that leads nowhere, for tests that only need error messages.
-    #[cfg(test)]
-    pub(super) fn closed() -> Connection {
-        Connection {
-            ssh: openssh::Session::resume_mux(Path::new("").into(), None),
-            _idle_client: UnixStream::pair().unwrap().0,
-            _folder: private_folder().unwrap(),
-        }
+        Ok(Connection { ssh: Arc::new(ssh), _idle_client: idle_client, _folder: folder })
     }
 }
 

@@ -21,9 +21,8 @@ pub(super) fn cannot_run(destination: &Destination, cause: &io::Error) -> Error 
 }
 
 pub(super) fn connect_error(destination: &Destination, failure: LoginFailure) -> Error {
-    let user = destination.ssh.user.as_ref().map(|user| format!("{user}@")).unwrap_or_default();
     let port = destination.ssh.port.map(|port| format!(" port {port}")).unwrap_or_default();
-    let doing = format!("cannot connect to {user}{}{port}", destination.address);
+    let doing = format!("cannot connect to {}{port}", destination.login());
     Error { login: Some(failure), ..Error::new(Kind::Ssh, doing).on(&*destination.name) }
 }
 

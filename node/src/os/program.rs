@@ -1,5 +1,5 @@
-//! Identifies this program, and notices if it was changed on the host. `paxosctl` installs a program in
-//! the folder `releases/DIGEST`, and the link `current` selects the program for the next start.
+//! Identifies this program, and notices if its installation was changed on the host. `paxosctl` installs
+//! a program in the folder `releases/DIGEST`.
 
 use std::fs::File;
 use std::io::Read;
@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex, OnceLock};
 
+use config::owners::{Obstacle, is_open, obstacle};
 use ring::digest::{Context, SHA256};
 
 /// The name of a release is this many bytes of its digest, as hex digits.
@@ -21,10 +22,12 @@ pub static BUILD: LazyLock<String> = LazyLock::new(|| {
 
 /// The folder into which `paxosctl` has installed this node. Not set for other nodes.
 static DEPLOY_FOLDER: OnceLock<PathBuf> = OnceLock::new();
+static DATA_FOLDER: OnceLock<PathBuf> = OnceLock::new();
 
 /// Finds out whether `paxosctl` has installed this node. Call this before the first use of [`BUILD`].
 /// The place of the settings decides, because a changed program can run from any folder.
-pub(crate) fn find_installation(config_path: &Path) {
+pub(crate) fn find_installation(config_path: &Path, data_dir: &Path) {
+    DATA_FOLDER.get_or_init(|| data_dir.to_owned());
     if let Some(folder) = deploy_folder(config_path) {
         DEPLOY_FOLDER.get_or_init(|| folder);
     }
@@ -32,7 +35,7 @@ pub(crate) fn find_installation(config_path: &Path) {
 
 fn deploy_folder(config_path: &Path) -> Option<PathBuf> {
     let folder = std::path::absolute(config_path).ok()?.with_file_name("");
-    folder.join("service.sh").exists().then_some(folder)
+    folder.join("releases").exists().then_some(folder)
 }
 
 fn release_name(program: &Path) -> Option<String> {
@@ -44,26 +47,35 @@ fn release_name(program: &Path) -> Option<String> {
     Some(hex::encode(&digest.finish().as_ref()[..NAME_BYTES]))
 }
 
-/// Returns true if this program is no installed release, or if the next start would run
-/// another program. `paxosctl` selects another release only while the node is down.
+/// Returns true if the installed release of this name is missing, or is another program.
 pub(crate) fn is_changed() -> bool {
     DEPLOY_FOLDER.get().is_some_and(|folder| {
-        !folder.join("releases").join(&*BUILD).exists()
-            || next_release(folder).as_ref() != Some(&*BUILD)
+        let installed = folder.join("releases").join(&*BUILD).join("paxos-node");
+        name_of_installed(&installed).as_ref() != Some(&*BUILD)
     })
 }
 
-/// Returns the release name of the program for the next start, or `None` if it is no regular file.
-/// Reads the program again only if its inode or the time of its last change is new.
-fn next_release(deploy_folder: &Path) -> Option<String> {
+/// Returns true if root has installed this node, but other accounts could replace its folders.
+pub(crate) fn has_open_folder() -> bool {
+    let (Some(folder), Some(data_dir)) = (DEPLOY_FOLDER.get(), DATA_FOLDER.get()) else {
+        return false;
+    };
+    let Some(found) = folder.metadata().ok().filter(|found| found.uid() == 0) else { return false };
+    is_open(&found)
+        || obstacle(folder).is_some()
+        || matches!(obstacle(data_dir), Some((_, Obstacle::Open)))
+}
+
+/// Returns the release name of a program, or `None` if it is no regular file. Reads the program again
+/// only if its inode or the time of its last change is new.
+fn name_of_installed(program: &Path) -> Option<String> {
     type FileVersion = (u64, i64, i64);
     static LAST_READ: Mutex<Option<(FileVersion, String)>> = Mutex::new(None);
-    let program = deploy_folder.join("current/paxos-node");
     let file = program.metadata().ok().filter(|file| file.is_file())?;
     let version = (file.ino(), file.ctime(), file.ctime_nsec());
     let mut last_read = LAST_READ.lock().expect("no holder of this lock panics");
     if last_read.as_ref().is_none_or(|(known, _)| *known != version) {
-        *last_read = Some((version, release_name(&program)?));
+        *last_read = Some((version, release_name(program)?));
     }
     last_read.as_ref().map(|(_, name)| name.clone())
 }
@@ -73,9 +85,6 @@ mod tests {
     /// Reading a device or a named pipe may never end.
     #[test]
     fn only_a_regular_file_is_a_release() {
-        let deploy = tempfile::tempdir().unwrap();
-        std::fs::create_dir(deploy.path().join("current")).unwrap();
-        std::os::unix::fs::symlink("/dev/null", deploy.path().join("current/paxos-node")).unwrap();
-        assert_eq!(super::next_release(deploy.path()), None);
+        assert_eq!(super::name_of_installed("/dev/null".as_ref()), None);
     }
 }

@@ -1,5 +1,5 @@
 use deploy::audit::{self, Entry};
-use deploy::lock::{self, Found};
+use deploy::lock;
 use serde_json::json;
 
 use crate::common::{self, Context};
@@ -35,7 +35,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let mut logs = Vec::new();
     for (member, (earlier, lock, entries)) in found {
         started.extend(earlier.into_iter().map(|entry| entry.id));
-        holders.extend(lock.filter(Found::is_live).map(|found| found.holder.token));
+        holders.extend(lock.filter(|held| !held.is_ending).map(|held| held.holder.token));
         logs.push((member.host.name.clone(), entries));
     }
     let mut merged = merge(logs);

@@ -1,7 +1,7 @@
 use clap::Subcommand;
 use deploy::audit;
 use deploy::fleet::Member;
-use deploy::lock::{self, Found};
+use deploy::lock::{self, Held};
 use monitoring::date::rfc3339;
 use serde_json::json;
 
@@ -16,7 +16,8 @@ pub enum Action {
     Show,
     /// Release the lock, even if another operator holds it.
     ///
-    /// Usually this is not needed, because the lock of a killed command expires after 30 seconds.
+    /// Usually this is not needed, because a host frees the lock when its command has ended, or 30
+    /// seconds after the connection was lost.
     Release,
 }
 
@@ -33,13 +34,12 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
     }
     Error::merge(errors)?;
     let found = found.into_iter().find_map(|(_, found)| found);
-    let Some(Found { holder, renewed_seconds_ago }) = found else {
+    let Some(Held { holder, .. }) = found else {
         context.ui.say("no operator holds the lock, so there is nothing to release");
         return Ok(());
     };
     context.ui.confirm(&format!(
-        "{} holds the operator lock for {:?} since {}, and renewed it {renewed_seconds_ago} s ago. \
-         Release the lock?",
+        "{} holds the operator lock for {:?} since {}. Release the lock?",
         holder.who, holder.what, holder.since
     ))?;
     let release = |member: Member| async move { lock::force_release(&member).await };
@@ -58,24 +58,21 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
     Ok(())
 }
 
-fn show(locks: &[(Member, Option<Found>)], context: &Context) {
-    let items = locks.iter().map(|(member, found)| {
-        let (name, live) = (&member.host.name, found.as_ref().is_some_and(Found::is_live));
-        (json!({ "node": name, "lock": found, "live": live }), row(name, found.as_ref(), live))
+fn show(locks: &[(Member, Option<Held>)], context: &Context) {
+    let items = locks.iter().map(|(member, held)| {
+        let (name, live) = (&member.host.name, held.as_ref().is_some_and(|held| !held.is_ending));
+        (json!({ "node": name, "lock": held, "live": live }), row(name, held.as_ref()))
     });
-    context.print_list("locks", &["NODE", "LOCK", "WHO", "WHAT", "SINCE", "RENEWED"], items);
+    context.print_list("locks", &["NODE", "LOCK", "WHO", "WHAT", "SINCE"], items);
 }
 
-fn row(name: &str, found: Option<&Found>, live: bool) -> Vec<Cell> {
-    let Some(Found { holder, renewed_seconds_ago }) = found else {
-        return vec![name.into(), "free".into()];
-    };
+fn row(name: &str, held: Option<&Held>) -> Vec<Cell> {
+    let Some(Held { holder, is_ending }) = held else { return vec![name.into(), "free".into()] };
     vec![
         name.into(),
-        if live { Cell::new("held", Style::Warn) } else { "expired".into() },
+        if *is_ending { "ending".into() } else { Cell::new("held", Style::Warn) },
         (&holder.who).into(),
         (&holder.what).into(),
         (&holder.since).into(),
-        format!("{renewed_seconds_ago} s ago").into(),
     ]
 }

@@ -9,7 +9,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use deploy::LoginFailure;
-use deploy::ssh::{Destination, Session, Ssh, quote_path};
+use deploy::protocol::{ReadFile, TextFile};
+use deploy::ssh::{Destination, Rights, Session, Ssh};
 use hosts::SshAddress;
 use monitoring::format::{harmless, harmless_text};
 use toml::{Table, Value};
@@ -96,7 +97,10 @@ fn destination(place: &str, identity_file: Option<PathBuf>) -> Result<Destinatio
     let ssh = Ssh::new("/dev/null".into());
     let ssh = Ssh { port, user: user.map(str::to_owned), identity_file, ..ssh };
     let (name, address) = (address.to_owned(), address.to_owned());
-    Ok(Destination { name, address, ssh, folders: vec![folder.into()] })
+    // Only the deploy folder is read.
+    let (deploy_dir, data_dir) = (folder.into(), folder.into());
+    let binary = hosts::Binary::Built;
+    Ok(Destination { name, address, ssh, deploy_dir, data_dir, binary, rights: Rights::Owner })
 }
 
 async fn fetch(host: &Destination) -> Result<Saved> {
@@ -108,15 +112,15 @@ async fn fetch(host: &Destination) -> Result<Saved> {
         _ => error,
     })?;
     let doing = "read the inventory that `up` saved on the host";
-    let file = |name| quote_path(&host.folders[0].join(name));
-    let inventory = session.run(doing, &format!("cat {}", file("inventory.toml"))).await?;
-    // The empty line distinguishes an empty file from a missing one.
-    let read_preset = format!("[ ! -f {0} ] || {{ echo; cat {0}; }}", file(PRESET));
-    let preset = session.run(doing, &read_preset).await?;
-    clean(&inventory, preset.strip_prefix('\n')).map_err(|cause| {
-        let cause = harmless_text(&cause);
-        Error::new(Kind::Remote, format!("cannot {doing}")).on(&*host.name).because(cause)
-    })
+    let inventory = session.ask(doing, ReadFile(TextFile::Inventory)).await?;
+    let preset = session.ask(doing, ReadFile(TextFile::Preset)).await?;
+    let missing = || format!("there is no file {}/inventory.toml", host.deploy_dir.display());
+    inventory.ok_or_else(missing).and_then(|text| clean(&text, preset.as_deref())).map_err(
+        |cause| {
+            let cause = harmless_text(&cause);
+            Error::new(Kind::Remote, format!("cannot {doing}")).on(&*host.name).because(cause)
+        },
+    )
 }
 
 /// Removes the comments and the settings about this machine, and checks the rest.

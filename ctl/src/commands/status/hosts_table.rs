@@ -1,7 +1,7 @@
 //! The table of hosts in `paxosctl status -o wide`: the process, release and data on each host.
 
 use deploy::facts::{Data, Facts, Identity};
-use deploy::supervisor::Boot;
+use deploy::protocol::Boot;
 use hosts::{Host, Inventory};
 use monitoring::format::duration;
 use serde_json::{Value, json};
@@ -45,10 +45,14 @@ pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Det
         Some(hint) => format!("{error}: {hint}"),
         None => error.to_string(),
     });
+    let diagnoses = |host: &&Host| {
+        let troubles = facts.get(&host.id).into_iter().flat_map(|facts| &facts.troubles);
+        Vec::from_iter(troubles.map(|trouble| deploy::diagnosis::of(host, trouble).to_string()))
+    };
     Ok(Details {
         json: json!({ "hosts": hosts.iter().map(json).collect::<Vec<Value>>() }),
         text: format!("\n{}", context.ui.table(&COLUMNS, rows)),
-        hints: hints.collect(),
+        hints: hints.chain(hosts.iter().flat_map(diagnoses)).collect(),
     })
 }
 
@@ -80,7 +84,7 @@ fn row(host: &Host, facts: Option<&Facts>) -> Vec<Cell> {
                 true => Cell::new("crashed, starts again", Style::Bad),
                 false => Cell::new("stopped", Style::Warn),
             };
-            (state, "-".to_owned(), release(facts.current.as_ref()))
+            (state, "-".to_owned(), release(facts.current.as_ref().map(|current| &current.release)))
         }
     };
     let boot = facts.service.boot;

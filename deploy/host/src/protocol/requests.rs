@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::values::{Deployment, Holder, Setup, Trial};
+use crate::layout;
 
 /// Reads the state of the host. Changes nothing.
 #[derive(Debug, Serialize, Deserialize)]
@@ -23,6 +24,18 @@ pub enum TextFile {
     Preset,
     History,
     Wiping,
+}
+
+impl TextFile {
+    pub fn name(self) -> &'static str {
+        match self {
+            TextFile::Members => layout::MEMBERS,
+            TextFile::Inventory => layout::INVENTORY,
+            TextFile::Preset => layout::PRESET,
+            TextFile::History => layout::HISTORY,
+            TextFile::Wiping => layout::WIPING,
+        }
+    }
 }
 
 /// The answer is `None` if the file does not exist.

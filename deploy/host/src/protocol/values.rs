@@ -279,7 +279,10 @@ pub enum PortUse {
     Free,
     /// The node of this host listens on the port.
     Own,
-    Process { pid: u32, name: String },
+    Process {
+        pid: u32,
+        name: String,
+    },
     /// A process of another account listens on the port.
     Unknown,
 }
@@ -295,8 +298,13 @@ pub struct Reach {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Connection {
     /// `answer` is what the program has sent after the request for `/status`.
-    Accepted { took_us: u64, answer: String },
-    Refused { took_us: u64 },
+    Accepted {
+        took_us: u64,
+        answer: String,
+    },
+    Refused {
+        took_us: u64,
+    },
     /// No answer has come. A dead host and a firewall look the same.
     Blocked,
 }
@@ -364,7 +372,9 @@ impl fmt::Display for Boot {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Failure::Disk(text) | Failure::BadBackup(text) | Failure::Other(text) => f.write_str(text),
+            Failure::Disk(text) | Failure::BadBackup(text) | Failure::Other(text) => {
+                f.write_str(text)
+            }
             Failure::Trouble(Trouble { place, .. }) => {
                 write!(f, "cannot use {place}: `paxosctl check` shows the reason")
             }

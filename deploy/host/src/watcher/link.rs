@@ -27,7 +27,10 @@ pub(super) const MESSAGE_BYTES_MAX: u64 = 64 << 10;
 pub(crate) enum Order {
     Report,
     /// Start the node now. If `restarts` is true, end a running node first.
-    Start { restarts: bool, trial: Option<TimedTrial> },
+    Start {
+        restarts: bool,
+        trial: Option<TimedTrial>,
+    },
     /// Start nothing until this connection closes. Then end the trial, if the state file confirms it.
     AwaitConfirmation,
     Undo(Trial),
@@ -124,6 +127,9 @@ fn connect(deploy_dir: &Path) -> io::Result<UnixStream> {
     let socket = rustix::net::socket_with(family, SocketType::STREAM, flags, None)?;
     set_socket_timeout(&socket, Timeout::Send, Some(ANSWER_WITHIN))?;
     set_socket_timeout(&socket, Timeout::Recv, Some(ANSWER_WITHIN))?;
-    rustix::net::connect(&socket, &SocketAddrUnix::new_abstract_name(name(deploy_dir).as_bytes())?)?;
+    rustix::net::connect(
+        &socket,
+        &SocketAddrUnix::new_abstract_name(name(deploy_dir).as_bytes())?,
+    )?;
     Ok(socket.into())
 }

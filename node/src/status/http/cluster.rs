@@ -26,6 +26,7 @@ impl Pages {
             memory_free_bytes: memory::left_bytes().unwrap_or(0),
             memory_total_bytes: memory::available_bytes().unwrap_or(0),
             has_changed_program: crate::os::program::is_changed(),
+            has_open_folder: crate::os::program::has_open_folder(),
             events: self.history.lock().expect("no holder of this lock panics").events(),
             ..self.latest_status.newest()?
         })

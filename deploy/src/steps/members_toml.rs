@@ -3,22 +3,25 @@
 
 use std::collections::BTreeMap;
 
+use paxos_host::protocol::{ReadFile, TextFile};
+
 use crate::admin;
 use crate::error::{Error, Kind, Result};
 use crate::facts::Identity;
 use crate::fleet::Member;
-use crate::procedures::Phase;
+use crate::plan::{HostPlan, Step};
 use crate::render;
 use crate::run::Run;
 
-const FILE: &str = "members.toml";
+const FILE: &str = crate::layout::MEMBERS;
+const IDENTITY_SECONDS_MAX: u64 = 20;
 
 /// Writes the first list of members. It comes only from the inventory and from the identity of each
 /// disk. Returns an error if a host already has another list.
-pub(crate) async fn write_initial(run: &Run<'_>) -> Result<()> {
+pub(crate) async fn write_initial(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     let read = async |member: Member| {
-        let script = "cat \"$d/members.toml\" 2>/dev/null || true";
-        let text = member.run("read members.toml", script).await?;
+        let text =
+            member.ask("read members.toml", ReadFile(TextFile::Members)).await?.unwrap_or_default();
         Ok((identity(&member).await?, text))
     };
     let (mut identities, mut written) = (BTreeMap::new(), Vec::new());
@@ -29,31 +32,32 @@ pub(crate) async fn write_initial(run: &Run<'_>) -> Result<()> {
         }
     }
     let text = first_list(run.inventory, &run.plan.cluster_uuid, &identities, &written)?;
-    let write =
-        async |_: &Run<'_>, member: &Member, _: &_| member.write_file(FILE, 0o644, &text).await;
-    run.on_each(Phase::WriteInitialMembers, write).await
+    let write = async |_: &Run<'_>, member: &Member, _: &_| {
+        member.write_file(TextFile::Members, Some(text.clone())).await
+    };
+    run.on_each(hosts, write).await
 }
 
 /// Writes `members.toml` for a node that joins an existing cluster. The leader reports the current
 /// members.
-pub(crate) async fn write_current(run: &Run<'_>) -> Result<()> {
-    let phase = Phase::WriteCurrentMembers;
-    let (leader, _) = admin::await_leader(run.fleet, phase.title()).await?;
+pub(crate) async fn write_current(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
+    let (leader, _) =
+        admin::await_leader(run.fleet, Step::WriteCurrentMembers.words().title).await?;
     let members = admin::members(&leader).await?;
     let write = async |_: &Run<'_>, member: &Member, _: &_| {
         let mut members = members.clone();
         // Leave out the member with the address of this host. It is the new node itself, or a
         // former node.
         members.members.retain(|known| known.peer != member.host.peer_endpoint());
-        member.write_file(FILE, 0o644, &members.to_toml()).await
+        member.write_file(TextFile::Members, Some(members.to_toml())).await
     };
-    run.on_each(phase, write).await
+    run.on_each(hosts, write).await
 }
 
 pub(super) async fn identity(member: &Member) -> Result<Identity> {
-    let doing = "read the node's identity";
-    let script = "\"$d/current/paxos-node\" identity --config \"$d/node.toml\"";
-    member.parse(doing, &member.run(doing, script).await?)
+    member
+        .ask_node("read the node's identity", vec!["identity".to_owned()], IDENTITY_SECONDS_MAX)
+        .await
 }
 
 /// Returns the first list of members. `written` holds the names of the hosts that already have a

@@ -4,49 +4,50 @@
 
 use std::time::{Duration, Instant};
 
-use crate::cluster_state::{self, NodeReport};
+use crate::cluster_state::{self, NodeReport, NodeState, judge};
 use crate::error::{Error, Kind, Result};
-use crate::phases::wait_healthy;
-use crate::plan::HostPlan;
-use crate::procedures::Phase;
+use crate::plan::{HostPlan, Step};
 use crate::run::Run;
+use crate::steps::wait_healthy;
 
 /// Time between two progress lines if the output is not a terminal.
 const SAY_EVERY: Duration = Duration::from_secs(5);
+/// A node that is found down again after this time has failed.
+const DOWN_MAX: Duration = Duration::from_millis(250);
 
 pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     let (began, mut said_at) = (Instant::now(), Instant::now());
-    let (mut goal, mut exits) = (None, 0);
+    let (mut goal, mut stopped_at) = (None, None);
     loop {
-        run.pause(Phase::CatchUp.title())?;
+        run.pause(Step::CatchUp.words().title)?;
         let now = cluster_state::read(run.fleet).await;
         let chosen = now.chosen_slot().unwrap_or(0);
         let own = now.hosts.iter().find(|(member, _)| member.host.id == plan.id);
         let behind = match own {
             None => "ssh does not reach the host".to_owned(),
             Some((member, NodeReport::Stopped)) => {
-                exits += 1;
-                if exits > 1 {
+                // The host may start the node again after a crash.
+                if stopped_at.get_or_insert_with(Instant::now).elapsed() > DOWN_MAX {
                     return Err(wait_healthy::exited(member).await);
                 }
                 "the node does not run".to_owned()
             }
             Some((_, NodeReport::Silent)) => "the node does not answer yet".to_owned(),
-            Some((_, NodeReport::Running(status))) => {
-                let knows = status.configuration.member(plan.id).is_some();
-                match goal {
-                    Some(goal) if knows && status.applied_slot >= goal => {
-                        let seconds = began.elapsed().as_secs_f64();
-                        let slots = status.applied_slot;
-                        let text = format!("has caught up after {seconds:.1} s, at slot {slots}");
+            Some((_, NodeReport::Running(status)))
+                if status.configuration.member(plan.id).is_none() =>
+            {
+                "the node does not know yet that it is a member".to_owned()
+            }
+            Some((_, report @ NodeReport::Running(status))) => {
+                match judge(report, goal.unwrap_or(chosen), 0, true) {
+                    NodeState::CaughtUp if goal.is_some() => {
+                        let (seconds, slot) = (began.elapsed().as_secs_f64(), status.applied_slot);
+                        let text = format!("has caught up after {seconds:.1} s, at slot {slot}");
                         run.progress.step(&plan.name, text);
                         return Ok(());
                     }
-                    _ if !knows => "the node does not know yet that it is a member".to_owned(),
-                    _ => {
-                        let lag = goal.unwrap_or(chosen).saturating_sub(status.applied_slot);
-                        format!("{lag} slots behind")
-                    }
+                    NodeState::Behind(lag) => format!("{lag} slots behind"),
+                    other => format!("the node {other}"),
                 }
             }
         };

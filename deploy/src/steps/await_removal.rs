@@ -1,6 +1,6 @@
 //! Waits until a removed node has stopped by itself, and has left a tombstone on its disk: a file
-//! that prevents another start. If the node was down when it was removed, this phase writes the
-//! tombstone. If the node does not stop, this phase stops it. That is safe because a removed node
+//! that prevents another start. If the node was down when it was removed, this step writes the
+//! tombstone. If the node does not stop, this step stops it. That is safe because a removed node
 //! no longer votes.
 //!
 //! First, a quorum of the remaining voters must report the new configuration. Until then, they may
@@ -14,43 +14,42 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use monitoring::status::{Configuration, NodeStatus};
+use paxos_host::protocol::Retire;
 
 use crate::cluster_state;
 use crate::error::{Error, Kind, Result};
-use crate::facts::TOMBSTONE;
+use crate::facts;
 use crate::fleet::Member;
-use crate::phases::start_stop::stop_node;
 use crate::plan::HostPlan;
 use crate::run::Run;
+use crate::steps::start_stop::stop_node;
 
 /// Maximum time until the node stops by itself, and until a quorum reports the new configuration.
 const STOPS_WITHIN: Duration = Duration::from_secs(20);
 
-pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
-    let Some(member) = run.fleet.member(plan.id) else { return Ok(()) };
-    let wait = format!(
-        r#"until=$(($(now) + {}))
-while node_find && [ "$(now)" -lt "$until" ]; do sleep 0.1; done
-if node_find; then echo runs; elif [ -f "$data/{TOMBSTONE}" ]; then echo removed; else echo stopped; fi"#,
-        STOPS_WITHIN.as_secs()
-    );
-    let doing = "wait until the removed node has stopped";
-    let state = member.run_within(doing, &wait, STOPS_WITHIN * 2).await?;
-    let said = match state.trim() {
-        "removed" => "has stopped permanently".to_owned(),
-        left => {
-            let number = known_by_a_quorum(run, &plan.name).await?;
-            if left == "runs" {
-                run.progress.step(&plan.name, "still runs; stopping it now");
-                stop_node(run, member).await?;
-            }
-            leave_tombstone(member, plan.id, number).await?
-        }
+pub(crate) async fn run(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
+    let began = Instant::now();
+    let mut found = facts::read(member).await?;
+    while found.process.is_some() && began.elapsed() < STOPS_WITHIN {
+        tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;
+        found = facts::read(member).await?;
+    }
+    let has_stopped_itself = found.process.is_none() && found.is_removed;
+    // The number goes only into a new tombstone.
+    let configuration =
+        if has_stopped_itself { 0 } else { known_by_a_quorum(run, &plan.name).await? };
+    if found.process.is_some() {
+        run.progress.step(&plan.name, "still runs; stopping it now");
+        stop_node(run, member).await?;
+    }
+    let doing = "record the removal on the disk of the node";
+    let text = match member.ask(doing, Retire { id: plan.id, configuration }).await? {
+        true if has_stopped_itself => "has stopped permanently",
+        true => "has stopped; a mark on its disk prevents another start",
+        false => "has no data on this host",
     };
-    run.progress.step(&plan.name, said);
-    // A node with a tombstone never starts again. So remove everything that would start it at boot.
-    let remove = format!("if [ -f \"$data/{TOMBSTONE}\" ] && ! node_find; then node_uninstall; fi");
-    member.run("remove the service of the removed node", &remove).await.map(drop)
+    run.progress.step(&plan.name, text);
+    Ok(())
 }
 
 /// Waits until a quorum of the voters in the newest configuration reports this configuration.
@@ -94,21 +93,6 @@ fn unaware<'a>(
     let aware: BTreeSet<u32> = aware.map(|status| status.id).collect();
     let unaware = newest.voters().filter(|voter| !aware.contains(&voter.id));
     unaware.map(|voter| newest.name_of(voter.id)).collect()
-}
-
-async fn leave_tombstone(member: &Member, id: u32, number: u32) -> Result<String> {
-    let script = format!(
-        r#"if node_find; then echo "still runs as process $pid"; exit 0; fi
-if [ -f "$data/{TOMBSTONE}" ]; then echo "has stopped permanently"; exit 0; fi
-said=$("$d/current/paxos-node" identity --config "$d/node.toml" 2>/dev/null | tr -d ' \n')
-case "$said" in *'"id":{id},'*) ;; *) echo "has no data on this host"; exit 0;; esac
-part="$data/{TOMBSTONE}.part"
-printf 'removed by configuration %s\nversion 2\n' {number} > "$part" && sync "$part" &&
-  mv -f "$part" "$data/{TOMBSTONE}" && sync "$data" && echo "has stopped; a mark on its disk prevents another start"
-"#
-    );
-    let said = member.run("record the removal on the disk of the node", &script).await?;
-    Ok(said.trim().to_owned())
 }
 
 #[cfg(test)]

@@ -6,29 +6,27 @@ use monitoring::status::{Configuration, NodeStatus};
 
 use crate::admin;
 use crate::cluster_state;
-use crate::error::{Error, Kind, Result};
-use crate::phases::{connect_members, members_toml};
+use crate::error::{Kind, Result};
+use crate::fleet::Member;
 use crate::plan::addresses::Addresses;
+use crate::plan::cluster_settings::ClusterSettings;
 use crate::plan::{HostPlan, Step};
-use crate::procedures::Phase;
 use crate::run::Run;
+use crate::steps::{connect_members, members_toml};
 
-/// Calls [`admin::change`] for a phase of this run. Returns the status of the leader after the change.
+/// Calls [`admin::change`] for a step of this run. Returns the status of the leader after the change.
 async fn ask_leader(
     run: &Run<'_>,
-    phase: Phase,
+    doing: &str,
     is_done: impl Fn(&Configuration) -> bool,
     words: &[&str],
     options: &[String],
 ) -> Result<NodeStatus> {
-    admin::change(run.fleet, run.healthy_within, phase.title(), is_done, words, options).await
+    admin::change(run.fleet, run.healthy_within, doing, is_done, words, options).await
 }
 
-pub(crate) async fn add_learner(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
-    let phase = Phase::AddLearner;
-    let error = |kind| Error::new(kind, format!("cannot {}", phase.title())).on(&*plan.name);
-    let member = run.fleet.member(plan.id);
-    let member = member.ok_or_else(|| error(Kind::Ssh).because("ssh does not reach the host"))?;
+pub(crate) async fn add_learner(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
+    let doing = "add the node as a learner";
     let identity = members_toml::identity(member).await?;
     let host = &member.host;
     let mut words = vec![
@@ -44,8 +42,10 @@ pub(crate) async fn add_learner(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     ];
     // Name the voter that this node replaces. Otherwise, the leader refuses a new node with the
     // same name or address.
-    if let Some(Step::ReplaceVoter { old, .. }) = plan.step(Phase::ReplaceVoter) {
-        words.push(old.to_string());
+    for step in &plan.steps {
+        if let Step::ReplaceVoter { old, .. } = step {
+            words.push(old.to_string());
+        }
     }
     // Leave out the store version if it is 1, because every release supports it.
     let mut options = Vec::new();
@@ -54,14 +54,16 @@ pub(crate) async fn add_learner(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     }
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let is_done = |c: &Configuration| c.member(plan.id).is_some();
-    let leader = ask_leader(run, phase, is_done, &words, &options).await?;
+    let leader = ask_leader(run, doing, is_done, &words, &options).await?;
     // Another run may have added a member with the same id but with another disk. Report this as an
     // error.
     if let Some(leader) = run.fleet.member(leader.id) {
         let known = admin::members(leader).await?;
         let known = known.members.iter().find(|known| known.id == plan.id);
         if known.is_some_and(|known| known.incarnation != identity.incarnation) {
-            return Err(error(Kind::Guard)
+            return Err(member
+                .session
+                .error(Kind::Guard, doing)
                 .because(format!("id {} already belongs to a member with another disk", plan.id))
                 .hint("in the inventory, give this host an id that was never used"));
         }
@@ -70,32 +72,34 @@ pub(crate) async fn add_learner(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn change_settings(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
-    let phase = Phase::ChangeSettings;
-    let Some(Step::ChangeSettings(settings)) = plan.step(phase) else { return Ok(()) };
+pub(crate) async fn change_settings(
+    run: &Run<'_>,
+    plan: &HostPlan,
+    settings: &ClusterSettings,
+) -> Result<()> {
     let (words, options) = (["member", "settings"], settings.flags());
     let is_done = |c: &Configuration| settings.are_in_effect(c);
-    let leader = ask_leader(run, phase, is_done, &words, &options).await?;
+    let leader = ask_leader(run, "change cluster settings", is_done, &words, &options).await?;
     let number = leader.configuration.number;
     let text = format!("cluster settings changed: {settings} (configuration {number})");
     run.progress.step(&plan.name, text);
     Ok(())
 }
 
-/// Changes the addresses of members in the log. If there is no leader, first tells each member the
-/// new addresses of the others, so that they can elect a leader. Ports that a node uses only after
-/// a restart are changed by the restart phase.
-pub(crate) async fn change_addresses(run: &Run<'_>) -> Result<()> {
-    let plans = run.hosts_in(Phase::ChangeAddresses);
-    let changes: Vec<_> =
-        plans.filter_map(|plan| plan.new_addresses().map(|(now, _)| (plan, now))).collect();
-    let moved = changes.iter().map(|(plan, now)| (plan.id, now.peer.clone()));
-    connect_members::announce_addresses(run, &moved.collect()).await?;
-    for (plan, now) in changes {
-        set_addresses(run, plan, now).await?;
-        run.did_one();
+/// Changes the addresses of a member in the log to those that it has now. If there is no leader, first
+/// tells each member the new addresses of all others, so that they can elect a leader.
+pub(crate) async fn change_addresses(
+    run: &Run<'_>,
+    plan: &HostPlan,
+    now: &Addresses,
+) -> Result<()> {
+    if !plan.moves_now() {
+        return Ok(());
     }
-    Ok(())
+    let moving = run.plan.hosts.iter().filter(|plan| plan.moves_now());
+    let moved = moving.filter_map(|plan| Some((plan.id, plan.new_addresses()?.0.peer.clone())));
+    connect_members::announce_addresses(run, &moved.collect()).await?;
+    set_addresses(run, plan, now).await
 }
 
 /// Changes the addresses of one member in the log. The other members keep their open connections,
@@ -103,7 +107,7 @@ pub(crate) async fn change_addresses(run: &Run<'_>) -> Result<()> {
 pub(super) async fn set_addresses(run: &Run<'_>, plan: &HostPlan, to: &Addresses) -> Result<()> {
     let is_done = |c: &Configuration| c.member(plan.id).is_some_and(|member| to.are_of(member));
     let words = ["member", "move", &plan.id.to_string(), &to.peer, &to.client, &to.http];
-    ask_leader(run, Phase::ChangeAddresses, is_done, &words, &[]).await?;
+    ask_leader(run, "change addresses of members in the log", is_done, &words, &[]).await?;
     run.progress.step(&plan.name, format!("clients now find this node at {}", to.client));
     Ok(())
 }
@@ -112,19 +116,22 @@ pub(crate) async fn promote(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     run.check_quorum_after_change(1, &BTreeSet::new()).await?;
     let words = ["member", "promote", &plan.id.to_string()];
     let is_done = |c: &Configuration| c.is_voter(plan.id);
-    ask_leader(run, Phase::Promote, is_done, &words, &[]).await?;
+    ask_leader(run, "make the node a voter", is_done, &words, &[]).await?;
     run.progress.step(&plan.name, "is a voter now");
     Ok(())
 }
 
-pub(crate) async fn replace_voter(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
-    let phase = Phase::ReplaceVoter;
-    let Some(Step::ReplaceVoter { old, old_name }) = plan.step(phase) else { return Ok(()) };
-    run.check_quorum_after_change(1, &BTreeSet::from([*old])).await?;
-    transfer_leadership_from(run, *old, old_name).await?;
+pub(crate) async fn replace_voter(
+    run: &Run<'_>,
+    plan: &HostPlan,
+    old: u32,
+    old_name: &str,
+) -> Result<()> {
+    run.check_quorum_after_change(1, &BTreeSet::from([old])).await?;
+    transfer_leadership_from(run, old, old_name).await?;
     let words = ["member", "replace", &old.to_string(), &plan.id.to_string()];
-    let is_done = |c: &Configuration| c.is_voter(plan.id) && c.member(*old).is_none();
-    ask_leader(run, phase, is_done, &words, &[]).await?;
+    let is_done = |c: &Configuration| c.is_voter(plan.id) && c.member(old).is_none();
+    ask_leader(run, "replace the old voter with the new node", is_done, &words, &[]).await?;
     let text = format!("is a voter now; {old_name} (id {old}) is no longer a member");
     run.progress.step(&plan.name, text);
     Ok(())
@@ -137,7 +144,7 @@ pub(crate) async fn remove_member(run: &Run<'_>, plan: &HostPlan) -> Result<()> 
     }
     let words = ["member", "remove", &plan.id.to_string()];
     let is_done = |c: &Configuration| c.member(plan.id).is_none();
-    let leader = ask_leader(run, Phase::RemoveMember, is_done, &words, &[]).await?;
+    let leader = ask_leader(run, "remove the node from the cluster", is_done, &words, &[]).await?;
     let number = leader.configuration.number;
     run.progress.step(&plan.name, format!("is no longer a member (configuration {number})"));
     Ok(())

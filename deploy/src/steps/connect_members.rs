@@ -9,7 +9,7 @@ use std::time::Instant;
 use config::MemberConfig;
 
 use crate::admin;
-use crate::cluster_state;
+use crate::cluster_state::{self, NodeReport};
 use crate::error::{Error, Kind, Result};
 use crate::fleet::Member;
 use crate::run::Run;
@@ -18,12 +18,9 @@ use monitoring::status::{Ballot, NodeStatus, Role};
 /// Helps running nodes that have an old membership and find no leader, or reach no other member,
 /// because their votes may be needed. Gives them the address of the leader. If there is no leader, gives them the address of a
 /// node with the newest membership.
-pub(super) async fn connect_lost(
-    run: &Run<'_>,
-    readings: &[(Member, Option<NodeStatus>)],
-) -> Result<()> {
+pub(super) async fn connect_lost(run: &Run<'_>, readings: &[(Member, NodeReport)]) -> Result<()> {
     let statuses =
-        || readings.iter().filter_map(|(member, status)| Some((member, status.as_ref()?)));
+        || readings.iter().filter_map(|(member, report)| Some((member, report.status()?)));
     let ranked =
         statuses().filter_map(|(at, status)| Some((rank(at.host.id, status)?, at, status)));
     let Some((_, at, guide)) = ranked.max_by_key(|(rank, ..)| *rank) else { return Ok(()) };

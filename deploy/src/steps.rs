@@ -1,4 +1,5 @@
-//! The phases of all procedures. Phases that belong together are in one file. `execute` calls them.
+//! The work of each [`crate::plan::Step`]. Steps that belong together are in one file. `execute` calls
+//! them.
 
 pub(crate) mod await_removal;
 pub(crate) mod catch_up;
@@ -10,5 +11,3 @@ pub(crate) mod members_toml;
 pub(crate) mod restart;
 pub(crate) mod start_stop;
 pub(crate) mod wait_healthy;
-
-pub use install::prepare_new_hosts;

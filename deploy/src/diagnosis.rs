@@ -1,0 +1,157 @@
+//! The text and the remedy for each trouble that a host finds with its folders. `check`, `up`, `status`
+//! and `backup` all show these words.
+
+use std::fmt;
+use std::path::Path;
+
+use hosts::Host;
+use monitoring::format::harmless;
+use paxos_host::protocol::{Cause, Folder, NODE_ACCOUNT, Trouble};
+
+use crate::error::{Error, Kind};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Diagnosis {
+    /// The name of the host.
+    name: String,
+    folder: String,
+    pub cause: String,
+    pub remedy: String,
+}
+
+pub fn of(host: &Host, trouble: &Trouble) -> Diagnosis {
+    let folder = if trouble.folder == Folder::Deploy { &host.deploy_dir } else { &host.data_dir };
+    explain(&host.name, folder, trouble)
+}
+
+/// `name` is the name of the host, and `path` is the folder in the inventory.
+pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
+    let (folder, place) =
+        (path.display().to_string(), harmless(&format!("{:.200}", trouble.place)));
+    // A host must not choose the words of a command for root. So a remedy names only folders above ours.
+    let mut above = path.ancestors().filter_map(Path::to_str);
+    let known = above.find(|above| *above == place).unwrap_or("FOLDER");
+    let as_root = |command: String| format!("run `{command}` as root on the host");
+    let or_move = ", or choose another folder in the inventory";
+    let (cause, remedy) = match trouble.cause {
+        Cause::Unmounted => (
+            format!("the disk for {folder} is not mounted at {place}, where /etc/fstab expects it"),
+            as_root("mount -a".to_owned()),
+        ),
+        Cause::ReadOnly => (
+            format!("{folder} is read-only: {place} is mounted with the option `ro`"),
+            as_root(format!("mount -o remount,rw {known}"))
+                + ". If `dmesg` shows disk errors, the kernel has made the disk read-only: replace the disk",
+        ),
+        Cause::NoExec => (
+            format!("no program can run in {folder}: {place} is mounted with the option `noexec`"),
+            as_root(format!("mount -o remount,exec {known}"))
+                + " and remove `noexec` from /etc/fstab"
+                + or_move,
+        ),
+        Cause::Open => (
+            format!(
+                "other accounts than root can write to {place}, so they could replace the files in {folder}"
+            ),
+            as_root(format!("chmod go-w {known}")) + or_move,
+        ),
+        Cause::Foreign => (
+            format!(
+                "{place} belongs to another account than root, which could replace the files in {folder}"
+            ),
+            format!(
+                "check its files, then {}{or_move}",
+                as_root(format!("chown -h root: {known}"))
+            ),
+        ),
+        Cause::Closed => (
+            format!(
+                "the account {NODE_ACCOUNT} may not enter {place}, so the node cannot use {folder}"
+            ),
+            as_root(format!("chmod o+x {known}")) + or_move,
+        ),
+        Cause::DataOfOtherAccount => (
+            format!("{folder} is in use, but does not belong to the account {NODE_ACCOUNT}"),
+            format!(
+                "if it holds the data of this node, {}. Otherwise, choose another data_dir in the inventory",
+                as_root(format!("chown -hR {NODE_ACCOUNT}: {folder}"))
+            ),
+        ),
+        Cause::Unwritable => (
+            format!("the account of the node may not write to {place}"),
+            format!(
+                "correct its permissions, or prepare the host with `paxosctl bootstrap -n {name} --as root`"
+            ),
+        ),
+        Cause::NotAFolder => {
+            (format!("{place} is a file or a broken link"), format!("remove it{or_move}"))
+        }
+        Cause::NoSpace => (
+            format!("cannot write to {place} (No space left on device)"),
+            "delete files on that disk".to_owned(),
+        ),
+        Cause::Quota => (
+            format!("cannot write to {place} (Disk quota exceeded)"),
+            "raise the disk quota of the node's account, or delete files".to_owned(),
+        ),
+        Cause::Immutable => (
+            format!("cannot write to {place} (Operation not permitted)"),
+            format!("`lsattr -d {known}` shows whether the folder is protected against changes"),
+        ),
+        Cause::FormerLayout => (
+            format!("an older paxosctl has installed the node in {folder}"),
+            format!(
+                "stop the cluster with that paxosctl, and remove its unit or its line in the crontab. Move \
+                 all files of {folder} except inventory.toml away. If you log in as root, give the folder \
+                 to root. Then run `paxosctl up`: the data stays"
+            ),
+        ),
+    };
+    Diagnosis { name: name.to_owned(), folder, cause, remedy }
+}
+
+/// Returns whether a node that is down cannot start with this trouble. The other troubles only
+/// prevent an installation.
+pub(crate) fn prevents_start(trouble: &Trouble) -> bool {
+    use Cause::{FormerLayout, NoExec, ReadOnly, Unmounted};
+    matches!(trouble.cause, Unmounted | ReadOnly | NoExec | FormerLayout)
+}
+
+/// Returns the login account for a suggested command. The name does not come from the host, because
+/// a host must not choose the words of a command for root.
+pub(crate) fn login_in_hints(host: &Host) -> &str {
+    host.ssh.user.as_deref().unwrap_or("ACCOUNT")
+}
+
+impl Diagnosis {
+    pub(crate) fn refusal(self) -> Error {
+        Error::new(Kind::Remote, format!("the node cannot use {}", self.folder))
+            .on(self.name)
+            .because(self.cause)
+            .hint(format!("{}; nothing was changed", self.remedy))
+    }
+}
+
+impl fmt::Display for Diagnosis {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "on {}, {}: {}", self.name, self.cause, self.remedy)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn remedy_names_only_the_folders_of_the_inventory() {
+        let remedy = |place: &str| {
+            let trouble =
+                Trouble { folder: Folder::Deploy, place: place.to_owned(), cause: Cause::Open };
+            explain("n1", Path::new("/opt/paxos"), &trouble).remedy
+        };
+        assert!(remedy("/opt").contains("`chmod go-w /opt`"));
+        for forged in ["/etc/shadow", "/opt; reboot", "/op"] {
+            assert!(remedy(forged).contains("`chmod go-w FOLDER`"), "{forged}");
+        }
+    }
+}

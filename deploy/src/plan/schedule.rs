@@ -1,0 +1,79 @@
+//! The one list of steps, which the display and the executor walk. Also finds out whether the quorum
+//! allows its restarts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hosts::Inventory;
+
+use super::{Goal, HostPlan, Plan, Step};
+use crate::cluster_state::NodeState;
+use crate::facts::AllFacts;
+use crate::guard;
+
+/// A step, and the hosts that do it at the same time.
+#[derive(Clone, Debug)]
+pub struct Scheduled<'a> {
+    pub step: &'a Step,
+    /// Empty for a step of the whole cluster.
+    pub hosts: Vec<&'a HostPlan>,
+}
+
+impl Plan {
+    /// Returns all steps in the order of their execution.
+    pub fn schedule(&self) -> Vec<Scheduled<'_>> {
+        let mut together: BTreeMap<&Step, Vec<&HostPlan>> = BTreeMap::new();
+        for host in &self.hosts {
+            for step in &host.steps {
+                together.entry(step).or_default().push(host);
+            }
+        }
+        if self.awaits_health() {
+            together.insert(&Step::WaitHealthy, Vec::new());
+        }
+        let (mut schedule, mut restarts) = (Vec::new(), Vec::new());
+        let mut restarts_at = 0;
+        for (step, hosts) in together {
+            if let Step::Restart { .. } = step {
+                restarts_at = schedule.len();
+                restarts
+                    .extend(hosts.into_iter().map(|host| Scheduled { step, hosts: vec![host] }));
+            } else {
+                schedule.push(Scheduled { step, hosts });
+            }
+        }
+        // The leader comes last. Nodes on trial come first, because otherwise a trial could end while
+        // another node restarts.
+        restarts
+            .sort_by_key(|it| (it.hosts[0].trial.is_none(), it.hosts[0].is_leader, it.hosts[0].id));
+        schedule.splice(restarts_at..restarts_at, restarts);
+        schedule
+    }
+
+    /// A restart waits for healthy nodes by itself, and a new member has its own step for this.
+    fn awaits_health(&self) -> bool {
+        let needs_wait = |host: &HostPlan| {
+            host.steps.iter().any(|step| matches!(step, Step::Start | Step::Confirm))
+                || host.moves_now()
+        };
+        self.change.is_none() && self.goal != Goal::Launched && self.hosts.iter().any(needs_wait)
+    }
+
+    /// Sets `quorum_risk`, so that the summary promises no restart that the quorum guard would
+    /// refuse. The guard still decides before each restart, because a voter may recover or fail.
+    pub fn foresee_quorum(&mut self, inventory: &Inventory, facts: &AllFacts) {
+        let mut voters = guard::voters_in_facts(inventory, facts);
+        let mut risk = None;
+        for Scheduled { step, hosts } in self.schedule() {
+            let ids: BTreeSet<u32> = hosts.iter().map(|host| host.id).collect();
+            match step {
+                Step::Restart { .. } => risk = risk.or(guard::may_stop(&voters, &ids).err()),
+                Step::Start | Step::Confirm => {}
+                _ => continue,
+            }
+            for voter in voters.iter_mut().filter(|voter| ids.contains(&voter.id)) {
+                voter.state = NodeState::CaughtUp;
+            }
+        }
+        self.quorum_risk = risk;
+    }
+}

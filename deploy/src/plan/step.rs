@@ -1,0 +1,261 @@
+//! The steps of all plans. The order of the variants is the order of their execution, for every
+//! command. Each step can be repeated, so the operator can run an interrupted command again.
+
+use paxos_host::protocol::Boot;
+use serde::Serialize;
+
+use super::addresses::{self, Addresses};
+use super::cluster_settings::ClusterSettings;
+use crate::backup::BackupFile;
+
+/// New nodes are prepared completely before any of them starts. Running nodes restart one at a time,
+/// and only after the other nodes are up.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case", tag = "step")]
+pub enum Step {
+    /// Copy a release (a version of the node's program) to a host that does not have it.
+    Upload { release: String, bytes: u64 },
+    /// Move the data of the host's former node into a separate folder.
+    SetAside,
+    /// Write the change and the revoked passwords into the history of the host.
+    Record,
+    /// Stop the node. It stays stopped after a reboot. This comes before lost files are written again,
+    /// because after an interruption nothing else would show that the node must restart.
+    Stop,
+    /// Stop the node that ran on this host before the host got its current id.
+    StopFormer { pid: u32 },
+    /// Install the watcher that starts the node after a crash. `boot` starts it at boot.
+    SetUpService { boot: Boot },
+    /// Give the node the release `to` with the settings of the plan.
+    Deploy { from: Option<String>, to: String, activation: Activation },
+    /// Write the settings that need no restart, such as the users. A running node reloads them.
+    WriteAccess { reloads: bool },
+    /// Copy the backup to the host. The new node loads its first data from the backup.
+    CopyBackup(BackupFile),
+    /// Create the identity and the key of the node on a blank disk. A disk is formatted only once.
+    Format,
+    /// Add the node as a learner, which does not count for a quorum. This comes before it can start: a
+    /// node outside the cluster would not learn of removals, and would trust the removed keys.
+    AddLearner,
+    /// Write the first membership to `members.toml`.
+    WriteInitialMembers,
+    /// Write the current membership to `members.toml`, for a node that joins a running cluster.
+    WriteCurrentMembers,
+    /// Start a node that is down.
+    Start,
+    /// Change the addresses of a member in the log from `from` to `now`, where the node can be reached
+    /// until its restart. The restart changes them to `to`.
+    ChangeAddresses { from: Addresses, now: Addresses, to: Addresses },
+    /// Wait until there is a leader, and all nodes have caught up.
+    WaitHealthy,
+    /// Keep the release and settings that the node runs on trial. Without this step, the host returns
+    /// to the former ones.
+    Confirm,
+    /// Stop a running node and start it again, for these reasons. This step confirms its own trial.
+    Restart { because: Vec<String> },
+    /// Wait until the new node has caught up.
+    CatchUp,
+    /// Make the learner a voter.
+    Promote,
+    /// Make the learner a voter and remove the old voter, with one entry in the log.
+    ReplaceVoter { old: u32, old_name: String },
+    /// Remove the node from the membership.
+    RemoveMember,
+    /// Ensure that a removed node has stopped and never starts again.
+    AwaitRemoval,
+    /// Ask the leader to change the cluster settings.
+    ChangeSettings(ClusterSettings),
+    /// Copy the newest inventory to the host.
+    CopyInventory,
+    /// Mark all hosts before any of them loses its data. `up` refuses to run while a mark is left.
+    BeginWipe,
+    /// Remove the data folder, unless it has another `incarnation` (the random id of a formatted
+    /// disk). Also remove the folders `old_data`.
+    Wipe { incarnation: Option<String>, old_data: Vec<String> },
+}
+
+/// When a release and its settings become those that a host starts after a crash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Activation {
+    /// The host has nothing that it could return to.
+    AtOnce,
+    /// After the node has started with them, and has become healthy.
+    OnTrial,
+    /// Like `OnTrial`, for the release and settings before the last change.
+    Rollback,
+}
+
+/// How a step is shown.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Words {
+    /// `+` adds something to the host, `-` removes or stops something, and `~` changes something.
+    pub sign: char,
+    /// The line in the plan.
+    pub text: String,
+    /// The heading while steps of this kind are executed.
+    pub title: &'static str,
+}
+
+impl Step {
+    pub fn words(&self) -> Words {
+        let words = |sign, title, text: &str| Words { sign, text: text.to_owned(), title };
+        let mib = |bytes: u64| bytes as f64 / 1048576.0;
+        match self {
+            Step::Upload { release, bytes } => words(
+                '+',
+                "copy releases",
+                &format!("copy release {release} ({:.1} MiB)", mib(*bytes)),
+            ),
+            Step::SetAside => words(
+                '-',
+                "set the former data aside",
+                "move the former data into data_dir/replaced-TIME",
+            ),
+            Step::Record => words(
+                '~',
+                "record the change on the hosts",
+                "record the change in the history of the host",
+            ),
+            Step::Stop => words('-', "stop nodes", "stop the node"),
+            Step::StopFormer { pid } => words(
+                '-',
+                "stop the former node of the host",
+                &format!("stop process {pid}, the former node of this host"),
+            ),
+            Step::SetUpService { boot } => {
+                let text = match boot {
+                    Boot::None => {
+                        "start the node again after a crash (nothing can start it at boot: see `paxosctl check`)"
+                    }
+                    _ => &format!("start the node at boot and after a crash, with {boot}"),
+                };
+                words('~', "install the service that starts each node", text)
+            }
+            Step::Deploy { from, to, activation } => {
+                let sign = if from.is_some() { '~' } else { '+' };
+                words(
+                    sign,
+                    "select releases and settings",
+                    &deployment(from.as_deref(), to, *activation),
+                )
+            }
+            Step::WriteAccess { reloads } => {
+                let text = match reloads {
+                    true => "reload users and access settings, without a restart",
+                    false => "write users and access settings",
+                };
+                words('~', "write users and access settings", text)
+            }
+            Step::CopyBackup(file) => words(
+                '+',
+                "copy the backup to the hosts",
+                &format!("copy the backup ({:.1} MiB)", mib(file.bytes)),
+            ),
+            Step::Format => words(
+                '+',
+                "format new nodes",
+                "create the node's identity and key (first time only)",
+            ),
+            Step::AddLearner => {
+                words('+', "add the node as a learner", "add the node to the cluster as a learner")
+            }
+            Step::WriteInitialMembers => {
+                words('+', "write the list of members", "write members.toml")
+            }
+            Step::WriteCurrentMembers => words(
+                '+',
+                "write the list of current members",
+                "write members.toml with the current members",
+            ),
+            Step::Start => words('+', "start nodes", "start the node"),
+            Step::ChangeAddresses { from, now, to } => words(
+                '~',
+                "change addresses of members in the log",
+                &addresses::show(from, now, to),
+            ),
+            Step::WaitHealthy => {
+                let text = "wait for a leader, and until all nodes have caught up";
+                words('~', text, text)
+            }
+            Step::Confirm => words(
+                '~',
+                "keep the changes that are on trial",
+                "keep the release and settings that the node runs on trial",
+            ),
+            Step::Restart { because } => {
+                let colon = if because.is_empty() { "" } else { ": " };
+                words(
+                    '~',
+                    "restart nodes one by one",
+                    &format!("restart the node{colon}{}", because.join(", ")),
+                )
+            }
+            Step::CatchUp => words(
+                '~',
+                "wait until the new node has caught up",
+                "wait until the node has caught up",
+            ),
+            Step::Promote => words('+', "make the node a voter", "make the node a voter"),
+            Step::ReplaceVoter { old, old_name } => words(
+                '+',
+                "replace the old voter with the new node",
+                &format!("replace {old_name} (id {old}) as voter, in one step"),
+            ),
+            Step::RemoveMember => words(
+                '-',
+                "remove the node from the cluster",
+                "remove the node from the cluster permanently",
+            ),
+            Step::AwaitRemoval => words(
+                '-',
+                "make sure that the removed node has stopped",
+                "make sure that the node has stopped permanently",
+            ),
+            Step::ChangeSettings(settings) => words(
+                '~',
+                "change cluster settings",
+                &format!("change cluster settings: {settings}"),
+            ),
+            Step::CopyInventory => {
+                words('~', "copy the inventory to the hosts", "save the inventory on the host")
+            }
+            Step::BeginWipe => {
+                words('-', "mark the hosts", "record that the removal of the data has begun")
+            }
+            Step::Wipe { old_data, .. } if old_data.is_empty() => {
+                words('-', "remove data", "remove the node's data")
+            }
+            Step::Wipe { old_data, .. } => words(
+                '-',
+                "remove data",
+                &format!("remove the node's data, and the old data in {}", old_data.join(", ")),
+            ),
+        }
+    }
+
+    /// Returns whether the step writes programs or settings. This needs safe folders.
+    pub(super) fn installs(&self) -> bool {
+        match self {
+            Step::Deploy { activation, .. } => *activation != Activation::Rollback,
+            Step::Upload { .. }
+            | Step::SetUpService { .. }
+            | Step::WriteAccess { .. }
+            | Step::Format => true,
+            _ => false,
+        }
+    }
+}
+
+fn deployment(from: Option<&str>, to: &str, activation: Activation) -> String {
+    let trial = if activation == Activation::OnTrial { ", on trial" } else { "" };
+    match (from, activation) {
+        (Some(from), Activation::Rollback) if from == to => "select the former settings".to_owned(),
+        (Some(from), Activation::Rollback) => {
+            format!("select the former release {to} and its settings instead of {from}")
+        }
+        (Some(from), _) if from == to => format!("select the new settings{trial}"),
+        (Some(from), _) => format!("select release {to} instead of {from}{trial}"),
+        (None, _) => format!("select release {to}, and write its settings"),
+    }
+}

@@ -1,0 +1,196 @@
+//! One process of `paxos-host serve`, and the frames that it sends. An attacker may control the host,
+//! so each answer has limits for its size and its time.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use monitoring::format::harmless_text;
+use openssh::Stdio;
+use paxos_host::protocol::{AnyRequest, BYTES_PER_SECOND_MIN, CHUNK_BYTES, Failure, Frame};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::io::{AsyncBufRead, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::time::timeout;
+
+use super::destination::Destination;
+use super::loader::{Loader, login_command};
+use super::login::Connection;
+use super::login_errors::reason;
+use super::text::{last_lines, read_line};
+use crate::digest;
+use crate::error::{Error, Kind, Result};
+
+/// Time for the host to open a session on the connection.
+const OPENED_WITHIN: Duration = Duration::from_secs(30);
+/// Parsed TOML can take several hundred times its length.
+const PARSED_BYTES_MAX: u64 = 384 << 10;
+/// For answers that are only shown or saved, and for all data of a request that collects it.
+pub(super) const LONG_BYTES_MAX: u64 = 16 << 20;
+/// Before the first byte of a download, the host reads and checks the whole file.
+const PREPARED_WITHIN: Duration = Duration::from_secs(3600);
+const STALLED_AFTER: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 60_000 });
+
+/// Gets the data of an answer, with the length of the whole file.
+pub(super) trait Receiver: Send {
+    fn receive(
+        &mut self,
+        bytes: &[u8],
+        total_bytes: u64,
+    ) -> impl Future<Output = io::Result<()>> + Send;
+}
+
+/// The bytes that follow a request, and a function that gets the number of bytes sent so far.
+pub(super) type Payload<'a> =
+    (&'a mut (dyn AsyncRead + Send + Unpin), &'a (dyn Fn(u64) + Send + Sync));
+
+pub(super) struct Channel {
+    to: Box<dyn AsyncWrite + Send + Unpin>,
+    from: Box<dyn AsyncBufRead + Send + Unpin>,
+    _child: Option<openssh::Child<Arc<openssh::Session>>>,
+}
+
+impl Channel {
+    pub(super) async fn open(
+        connection: &Connection,
+        destination: &Destination,
+    ) -> Result<Channel> {
+        let lost = |cause: String| {
+            Error::new(Kind::Ssh, "cannot start paxos-host on the host")
+                .on(&*destination.name)
+                .because("the ssh connection was lost")
+                .because(cause)
+                .hint("check the host and the network, then run the command again")
+        };
+        let mark = format!("paxosctl-{}", digest::random(8).expect("the system has random bytes"));
+        let mut ssh = connection.ssh.clone().arc_raw_command(login_command(&mark));
+        ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let spawned = timeout(OPENED_WITHIN, ssh.spawn()).await;
+        let spawned = spawned
+            .map_err(|_| lost(format!("the host has not answered within {OPENED_WITHIN:?}")))?;
+        let mut child = spawned.map_err(|error| lost(reason(&error)))?;
+        let mut to = child.stdin().take().expect("stdin was piped");
+        let mut from = BufReader::new(child.stdout().take().expect("stdout was piped"));
+        let mut errors = child.stderr().take().expect("stderr was piped");
+        // Only the login shell and its profile write to stderr. A full pipe would block them.
+        let errors = tokio::spawn(async move {
+            let mut first = Vec::new();
+            let _ = (&mut errors).take(4096).read_to_end(&mut first).await;
+            let _ = tokio::io::copy(&mut errors, &mut tokio::io::sink()).await;
+            last_lines(&String::from_utf8_lossy(&first), 4)
+        });
+        if let Err(error) = Loader::new(destination, &mark, &mut to, &mut from).load().await {
+            drop(to);
+            let said = timeout(Duration::from_millis(200), errors).await;
+            return Err(match said {
+                Ok(Ok(said)) if error.kind == Kind::Ssh => error.because(said),
+                _ => error,
+            });
+        }
+        Ok(Channel { to: Box::new(to), from: Box::new(from), _child: Some(child) })
+    }
+
+    /// Sends a request and reads its answer. After an `io::Error`, the channel is useless.
+    pub(super) async fn exchange<T: DeserializeOwned>(
+        &mut self,
+        request: &AnyRequest,
+        payload: Option<Payload<'_>>,
+        receiver: &mut impl Receiver,
+    ) -> io::Result<Result<T, Failure>> {
+        let line = serde_json::to_string(request)? + "\n";
+        self.to.write_all(line.as_bytes()).await?;
+        if let Some((source, on_sent)) = payload {
+            let (mut buffer, mut sent) = (vec![0; CHUNK_BYTES], 0);
+            while let count @ 1.. = source.read(&mut buffer).await? {
+                self.to.write_all(&buffer[..count]).await?;
+                sent += count as u64;
+                on_sent(sent);
+            }
+        }
+        // `waited` leaves out the time for the receiver, which may write to a slow pipe.
+        let (mut received, mut waited) = (0, Duration::ZERO);
+        loop {
+            let patience = match request {
+                AnyRequest::Download(_) if received == 0 => PREPARED_WITHIN,
+                AnyRequest::Download(_) => {
+                    let allowed =
+                        STALLED_AFTER + Duration::from_secs(received / BYTES_PER_SECOND_MIN);
+                    allowed.saturating_sub(waited).min(STALLED_AFTER)
+                }
+                _ => request.within() * 2,
+            };
+            let began = Instant::now();
+            let slow = |_| {
+                io::Error::other(format!(
+                    "the host sends less than {BYTES_PER_SECOND_MIN} bytes a second"
+                ))
+            };
+            let (frame, data) =
+                timeout(patience, self.read_frame(request)).await.map_err(slow)??;
+            if received > 0 {
+                waited += began.elapsed();
+            }
+            match frame {
+                Frame::Data { total_bytes, .. } => receiver.receive(&data, total_bytes).await?,
+                Frame::Done(answer) => return Ok(Ok(answer)),
+                Frame::Failed(failure) => return Ok(Err(failure)),
+            }
+            received += data.len() as u64;
+        }
+    }
+
+    async fn read_frame<T: DeserializeOwned>(
+        &mut self,
+        request: &AnyRequest,
+    ) -> io::Result<(Frame<T>, Vec<u8>)> {
+        let is_passed_on = matches!(request, AnyRequest::Exec(_) | AnyRequest::ReadItem(_));
+        let bytes_max = if is_passed_on { LONG_BYTES_MAX } else { PARSED_BYTES_MAX };
+        let lost = || io::Error::other("the ssh connection was lost before the host had answered");
+        let line = read_line(&mut self.from, bytes_max).await?.ok_or_else(lost)?;
+        if !line.starts_with('{') {
+            return Err(io::Error::other(format!(
+                "paxos-host has ended on the host: {:.200}",
+                harmless_text(&line)
+            )));
+        }
+        let frame = if is_passed_on {
+            serde_json::from_str(&line)
+        } else {
+            parse_without_backquotes(&line)
+        };
+        // The error of serde quotes a text of the host.
+        let invalid = |error: serde_json::Error| {
+            io::Error::other(format!(
+                "the answer of the host is invalid: {:.200}",
+                harmless_text(&error.to_string())
+            ))
+        };
+        let frame = frame.map_err(invalid)?;
+        let mut data = Vec::new();
+        if let Frame::Data { bytes, .. } = frame {
+            if !(1..=CHUNK_BYTES).contains(&bytes) {
+                return Err(io::Error::other(format!(
+                    "the host has announced a frame of {bytes} bytes"
+                )));
+            }
+            data.resize(bytes, 0);
+            self.from.read_exact(&mut data).await.map_err(|_| lost())?;
+        }
+        Ok((frame, data))
+    }
+}
+
+/// Backquotes mark the commands that `paxosctl` suggests, so no text of a host may contain one.
+fn parse_without_backquotes<T: DeserializeOwned>(json: &str) -> serde_json::Result<T> {
+    fn clean(value: &mut Value) {
+        match value {
+            Value::String(text) => *text = text.replace('`', "'"),
+            Value::Array(items) => items.iter_mut().for_each(clean),
+            Value::Object(fields) => fields.values_mut().for_each(clean),
+            _ => {}
+        }
+    }
+    let mut value = serde_json::from_str(json)?;
+    clean(&mut value);
+    serde_json::from_value(value)
+}

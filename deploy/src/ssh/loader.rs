@@ -1,0 +1,238 @@
+//! Starts `paxos-host` on a host, through the script `loader.sh`. This must work with every login
+//! shell and every login profile. Profiles may print texts, read stdin, and change `PATH`.
+//!
+//! - *The login shell gets a short text* ([`login_command`]), which all shells read in the same way. It
+//!   starts `/bin/sh`, which reads our commands from stdin.
+//! - *A random mark* begins each of our commands, and each answer. No other line of stdin is run, and
+//!   all other output comes from the profile.
+//! - *Empty lines* come before our first command, for profiles that read a line.
+
+use std::time::Duration;
+
+use monitoring::format::harmless;
+use paxos_host::protocol::{BYTES_PER_SECOND_MIN, GREETING, VERSION};
+use paxos_host::site::Rights;
+use tokio::io::{AsyncBufRead, AsyncWrite, AsyncWriteExt};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::destination::Destination;
+use super::sudo;
+use super::text::{last_lines, quote, quote_path, read_line};
+use crate::error::{Error, Kind, Result};
+use crate::release;
+
+const SCRIPT: &str = include_str!("loader.sh");
+/// The host prints this word if stdin has ended.
+const NO_MORE_COMMANDS: &str = "no-command-arrived";
+/// Number of lines that a login profile may read before our command.
+const LINES_FOR_PROFILE: usize = 8;
+/// Time for a host to answer. Some hosts need seconds to start a shell.
+const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+const LINE_BYTES_MAX: u64 = 256 << 10;
+/// An honest host asks for the program once for each temporary folder.
+const ANSWERS_MAX: usize = 12;
+
+/// Returns the command that ssh passes to the login shell. It runs each line of stdin that begins with
+/// `mark`. Some profiles remove the system folders from `PATH`, or name startup files for each shell.
+///
+/// The text must not contain `!`, `\` or line breaks, because each login shell treats them
+/// differently. A restricted login shell refuses the path `/bin/sh`, so it runs `sh` by its name.
+pub(super) fn login_command(mark: &str) -> String {
+    let read_commands = format!(
+        "'unset ENV BASH_ENV; export LC_ALL=C PATH=\"$PATH:/usr/local/bin:/usr/bin:/bin\"; \
+         (while read -r m s; do case $m in {mark}) eval \"$s\";; esac; done; echo {NO_MORE_COMMANDS}); exit 0'"
+    );
+    format!("/bin/sh -c {read_commands} || sh -c {read_commands}")
+}
+
+/// The dialogue with the shell of [`login_command`].
+pub(super) struct Loader<'a, To, From> {
+    destination: &'a Destination,
+    mark: &'a str,
+    to: &'a mut To,
+    from: &'a mut From,
+    /// The last lines without a mark. They say why a command has failed.
+    said: String,
+    has_answered: bool,
+    uses_sudo: bool,
+}
+
+impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From> {
+    pub(super) fn new(
+        destination: &'a Destination,
+        mark: &'a str,
+        to: &'a mut To,
+        from: &'a mut From,
+    ) -> Self {
+        Loader {
+            destination,
+            mark,
+            to,
+            from,
+            said: String::new(),
+            has_answered: false,
+            uses_sudo: false,
+        }
+    }
+
+    /// Returns when `paxos-host` waits for its first request.
+    pub(super) async fn load(mut self) -> Result<()> {
+        let sudo = match self.destination.ssh.sudo {
+            None => "auto",
+            Some(true) => "always",
+            Some(false) => "never",
+        };
+        let first = "\n".repeat(LINES_FOR_PROFILE) + &self.command("", sudo);
+        self.send(first.as_bytes()).await?;
+        let (mut program, mut has_sent_password) = (None, false);
+        for _ in 0..ANSWERS_MAX {
+            let answer = self.next_answer().await?;
+            match Vec::from_iter(answer.split_whitespace())[..] {
+                ["needs-root"] => {
+                    // The script ends after this answer.
+                    self.next_answer().await?;
+                    self.uses_sudo = true;
+                    let sudo = format!("sudo -S -p \"$(printf '\\n{} password\\n ')\" ", self.mark);
+                    self.send(self.command(&sudo, "never").as_bytes()).await?;
+                }
+                ["password"] if !self.uses_sudo => break,
+                ["password"] if has_sent_password => {
+                    return Err(self.no_sudo("sudo refuses the password"));
+                }
+                ["password"] => {
+                    let Some(password) = sudo::password(&self.destination.login()).await else {
+                        let cause = "sudo needs a password, but there is no terminal to ask for it";
+                        return Err(self.no_sudo(cause));
+                    };
+                    has_sent_password = true;
+                    self.send(format!("{password}\n").as_bytes()).await?;
+                }
+                ["found", arch, ref digest @ ..] => {
+                    self.uses_sudo = false;
+                    let found = release::host_program(&self.destination.binary, arch);
+                    let line = match (found, digest.first()) {
+                        (Ok(own), Some(digest)) if own.digest == *digest => "installed".to_owned(),
+                        (Ok(own), _) => program.insert(own).bytes.len().to_string(),
+                        // For another architecture, the installed copy serves if its protocol is ours.
+                        (Err(_), Some(_)) => "installed".to_owned(),
+                        (Err(error), None) => return Err(error.on(&*self.destination.name)),
+                    };
+                    self.send(format!("{line}\n").as_bytes()).await?;
+                }
+                ["send"] => match program.clone() {
+                    Some(program) => self.send(&program.bytes).await?,
+                    None => break,
+                },
+                [GREETING, version] if version == VERSION.to_string() => return Ok(()),
+                [GREETING, version] => return Err(self.other_protocol(version)),
+                _ => break,
+            }
+        }
+        Err(match self.uses_sudo {
+            true => self.no_sudo(&self.said),
+            false => self.error(Kind::Remote).because(&self.said).hint(
+                "the program needs sha256sum, and one folder of /tmp, /var/tmp, /dev/shm and the home \
+                 folder that has free space and allows programs",
+            ),
+        })
+    }
+
+    /// Returns the line that runs the script, and then says that it has ended.
+    fn command(&self, prefix: &str, sudo: &str) -> String {
+        let Destination { rights, deploy_dir, data_dir, .. } = self.destination;
+        let lines = SCRIPT.lines().filter(|line| !line.starts_with('#'));
+        let script = quote(&lines.collect::<Vec<_>>().join("\\n"));
+        let rights = if *rights == Rights::Owner { "owner" } else { "login" };
+        let (mark, deploy_dir, data_dir) =
+            (self.mark, quote_path(deploy_dir), quote_path(data_dir));
+        format!(
+            "{mark} echo; {prefix}/bin/sh -c \"$(printf %b {script})\" paxosctl {mark} {sudo} {rights} \
+             {deploy_dir} {data_dir} 2>&1; echo; echo {mark} ended\n"
+        )
+    }
+
+    /// A failed write is no error, because the answer of the host says more.
+    async fn send(&mut self, bytes: &[u8]) -> Result<()> {
+        let within = ANSWER_WITHIN + Duration::from_secs(bytes.len() as u64 / BYTES_PER_SECOND_MIN);
+        let sent = timeout(within, self.to.write_all(bytes)).await;
+        sent.map(drop).map_err(|_| self.silent(within))
+    }
+
+    /// Returns the next line with the mark, without the mark, or the greeting of `paxos-host`.
+    async fn next_answer(&mut self) -> Result<String> {
+        let deadline = Instant::now() + ANSWER_WITHIN;
+        loop {
+            let read = timeout_at(deadline, read_line(self.from, LINE_BYTES_MAX)).await;
+            let read = read.map_err(|_| self.silent(ANSWER_WITHIN))?;
+            let line = read.map_err(|cause| self.error(Kind::Ssh).because(cause))?;
+            let Some(line) = line else { return Err(self.ended()) };
+            if line.starts_with(GREETING) {
+                return Ok(line);
+            }
+            if let Some((_, answer)) = line.split_once(self.mark) {
+                // Only the text after the first answer comes from our commands.
+                if !std::mem::replace(&mut self.has_answered, true) {
+                    self.said.clear();
+                }
+                return Ok(answer.to_owned());
+            }
+            self.said = last_lines(&format!("{}\n{line:.500}", self.said), 4);
+        }
+    }
+
+    fn error(&self, kind: Kind) -> Error {
+        Error::new(kind, "cannot start paxos-host on the host").on(&*self.destination.name)
+    }
+
+    fn silent(&self, within: Duration) -> Error {
+        let error =
+            self.error(Kind::Ssh).because(format!("the host gave no answer within {within:?}"));
+        error.hint(match self.has_answered {
+            true => "check the host and the network, then run the command again",
+            false => {
+                "check the host and the network. If the login profile reads stdin, for example in \
+                 ~/.bashrc, let it do so only in interactive shells"
+            }
+        })
+    }
+
+    fn ended(&self) -> Error {
+        let error = self.error(Kind::Ssh);
+        if self.has_answered {
+            return error
+                .because("the ssh connection was lost")
+                .hint("check the host and the network, then run the command again");
+        }
+        error.because("the login shell of this account did not run the command").because(&self.said).hint(
+            "log in with ssh to see the reason. The account needs a normal login shell (`usermod \
+             --shell /bin/sh USER`, as root on the host), and its profile must not end the shell or \
+             start another one",
+        )
+    }
+
+    fn no_sudo(&self, cause: &str) -> Error {
+        let Destination { name, deploy_dir, data_dir, ssh, .. } = self.destination;
+        let login = ssh.user.as_deref().unwrap_or("the login");
+        let need = match ssh.sudo {
+            Some(_) => format!("{login} is not root, and must use sudo"),
+            None => format!(
+                "{login} may not write to {} and {}, so paxosctl needs sudo",
+                deploy_dir.display(),
+                data_dir.display()
+            ),
+        };
+        Error::new(Kind::Remote, "cannot use sudo").on(&**name).because(need).because(cause).hint(format!(
+            "type the password on a terminal, or allow sudo without a password (NOPASSWD). For a login \
+             without sudo, prepare the host once with `paxosctl bootstrap -n {name} --as root`"
+        ))
+    }
+
+    fn other_protocol(&self, version: &str) -> Error {
+        let version = harmless(version);
+        self.error(Kind::Usage)
+            .because(format!(
+                "it speaks protocol {version}, but this paxosctl speaks protocol {VERSION}"
+            ))
+            .hint("put the paxos-host of this release beside the node program that `binary` names")
+    }
+}

@@ -1,0 +1,15 @@
+# Starts paxos-host, and installs nothing. loader.rs is the other side of this dialogue.
+# $1: the mark of our lines, $2: sudo (auto, always, never), $3: the rights, $4: deploy_dir, $5: data_dir
+may_write() { while [ ! -e "$1" ]; do set -- "$(dirname "$1")"; done; [ -w "$1" ]; }
+has_folders() { [ -O "$1" ] || [ -O "$2" ] || { may_write "$1" && may_write "$2"; }; }
+[ -O / ] || [ "$2" = never ] || { [ "$2" = auto ] && has_folders "$4" "$5"; } || { echo "$1 needs-root"; exit; }
+# Check and run the same open file, because another account may replace the folder in between.
+digest=; [ -f "$4/paxos-host" ] && command exec 3<"$4/paxos-host" && [ -O /proc/self/fd/3 ] && [ -x /proc/self/fd/3 ] && digest=$(sha256sum <&3)
+echo "$1 found $(uname -m) $digest"; read -r bytes || exit
+[ "$bytes" != installed ] || exec /proc/self/fd/3 serve "$3" "$4" "$5"
+# A folder may be full or `noexec`. The file loses its name before it gets its content.
+for folder in /tmp /var/tmp /dev/shm "$HOME"; do
+  file=$(mktemp "$folder/paxos-host.XXXXXX") || continue
+  exec 3<"$file" 4>"$file"; chmod 755 "$file"; rm -f "$file"; echo "$1 send"
+  head -c "$bytes" | { cat >&4 || { cat >/dev/null; false; }; } && exec 4>&- && /proc/self/fd/3 --version >/dev/null && exec /proc/self/fd/3 serve "$3" "$4" "$5"
+done
