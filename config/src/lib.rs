@@ -2,7 +2,8 @@
 //!
 //! [`NodeConfig`] is `node.toml`: the identity of the node, its listen addresses, its users and its
 //! behaviour. [`Members`] is `members.toml`: the first membership of the cluster, with the public
-//! keys of all members. `deploy` or `paxosctl run` generates both files. They contain no secrets.
+//! keys of all members. `deploy` or `paxosctl run` generates both files. Their only secret is the
+//! key in [`ClientTls`].
 //!
 //! The [`Behaviour`] holds settings such as timeouts and limits. They come from a *preset* (a named
 //! set of settings that is built into the program) or from a user's file with the same keys.
@@ -19,6 +20,7 @@ mod problem;
 mod read;
 pub mod reader;
 pub mod spanned;
+mod tls;
 pub mod validate;
 
 pub use behaviour::{Behaviour, Election, Reads};
@@ -27,3 +29,4 @@ pub use node::*;
 pub use presets::{PRESETS, is_path, preset, preset_names, unknown_preset};
 pub use problem::{NOWHERE, Problem, Problems, Severity, Span};
 pub use read::{revoked_passwords, users};
+pub use tls::{ClientTls, hide_private_keys};

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use crate::behaviour::Behaviour;
 use crate::reader::{Section, set, settings};
+use crate::tls::ClientTls;
 use crate::validate::Parsed;
 use crate::{validate, words};
 
@@ -29,10 +30,13 @@ pub struct NodeConfig {
     pub listen: Listen,
     pub behaviour: Behaviour,
     pub trace: Trace,
-    // These two fields are last, because of `RELOADED_BELOW`.
+    // These three fields are last, because of `RELOADED_BELOW`.
     pub security: Security,
     #[serde(rename = "user", skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<User>,
+    /// `None` if the client port has no TLS.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls: Option<ClientTls>,
 }
 
 impl NodeConfig {
@@ -47,18 +51,20 @@ impl NodeConfig {
             listen,
             security: Security::default(),
             users: Vec::new(),
+            tls: None,
             behaviour: Behaviour::default(),
             trace: Trace::default(),
         }
     }
 
     /// Returns the settings of a running node after it has reloaded `file`. The reloaded settings
-    /// say who has access to the node. All other settings need a restart.
+    /// say who has access to the node, and how. All other settings need a restart.
     pub fn reloaded_from(&self, file: NodeConfig) -> NodeConfig {
         let mut reloaded = self.clone();
         reloaded.security.clients = file.security.clients;
         reloaded.security.scrape_from = file.security.scrape_from;
         reloaded.users = file.users;
+        reloaded.tls = file.tls;
         reloaded
     }
 
@@ -251,6 +257,11 @@ pub(crate) mod tests {
                 role: UserRole::Rw,
                 password_sha256: vec!["ab".repeat(32)],
             }],
+            tls: Some(ClientTls {
+                allow_plain: true,
+                certificate: "a long line\n".repeat(1_000),
+                key: "two\nlines\n".to_owned(),
+            }),
             behaviour: Behaviour::default(),
             trace: Trace::default(),
         }
@@ -285,6 +296,7 @@ pub(crate) mod tests {
         file.behaviour.lease_ms += 1;
         file.trace.files_max += 1;
         file.users.clear();
+        file.tls = None;
         file.security = Security {
             peers: PeerSecurity::Plain,
             clients: ClientSecurity::Open,

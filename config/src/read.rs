@@ -9,6 +9,7 @@ use crate::node::{Listen, MemberConfig, Members, NodeConfig, Security, Trace, Us
 use crate::problem::{NOWHERE, Problem, Problems, Span};
 use crate::reader::{Findings, Section};
 use crate::spanned::{self, Spanned, Value};
+use crate::tls::{ClientTls, hide_private_keys};
 use crate::validate;
 
 /// The hint in the error for a file whose format is newer than this program supports.
@@ -63,13 +64,15 @@ fn parse<T>(
     read: impl FnOnce(&Section<'_>) -> Option<T>,
     check: impl FnOnce(&T, &Spanned, &Findings),
 ) -> Result<T, Problems> {
-    let root = spanned::parse(text).map_err(|errors| Problems::new(origin, text, errors))?;
+    // Messages quote the lines around a problem.
+    let shown = &hide_private_keys(text);
+    let root = spanned::parse(text).map_err(|errors| Problems::new(origin, shown, errors))?;
     let findings = Findings::default();
     let value = Section::read(title, &root, &findings, read).flatten();
     if let Some(value) = &value {
         check(value, &root, &findings);
     }
-    findings.into_result(value, origin, text).map(|(value, _)| value)
+    findings.into_result(value, origin, shown).map(|(value, _)| value)
 }
 
 fn node(root: &Section<'_>) -> Option<NodeConfig> {
@@ -83,6 +86,7 @@ fn node(root: &Section<'_>) -> Option<NodeConfig> {
         data_dir: root.parsed("data_dir", validate::absolute_path).unwrap_or_default(),
         security: root.table("security", Security::read).unwrap_or_default(),
         users: users(root),
+        tls: root.table("tls", ClientTls::read),
         behaviour: root.table("behaviour", Behaviour::read).unwrap_or_default(),
         trace: root.table("trace", Trace::read).unwrap_or_default(),
         // Keep this field last. If an address is wrong, `?` ends the function here, and problems in

@@ -178,6 +178,12 @@ impl<'a> Section<'a> {
         self.parse(key, self.get(key)?, parse)
     }
 
+    /// Reads a string of any length. No message quotes it, so it may be a secret.
+    pub(crate) fn long_text(&self, key: &'static str) -> Option<String> {
+        let item = self.get(key)?;
+        item.as_str().map(str::to_owned).or_else(|| self.wrong_type(key, item, "a string"))
+    }
+
     pub fn list<T>(&self, key: &'static str, parse: impl Fn(&str) -> Parsed<T>) -> Option<Vec<T>> {
         let list = self.get(key)?;
         if !matches!(list.value, Value::Array(_)) {

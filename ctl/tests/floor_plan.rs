@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-const CRATES: [(&str, &str, &[&str]); 16] = [
+const CRATES: [(&str, &str, &[&str]); 17] = [
     ("ctl", "ctl", &["deploy", "monitoring", "hosts", "config", "proof"]),
     ("ctl/proof", "proof", &[]),
     (
@@ -15,8 +15,12 @@ const CRATES: [(&str, &str, &[&str]); 16] = [
     ),
     ("ctl/dev/bench", "bench", &["proof"]),
     ("ctl/dev/lab", "lab", &["hosts", "config"]),
-    ("deploy", "deploy", &["hosts", "config", "monitoring"]),
-    ("node", "node", &["paxos", "journal", "store", "rules", "config", "monitoring"]),
+    ("deploy", "deploy", &["hosts", "config", "certificate", "monitoring"]),
+    (
+        "node",
+        "node",
+        &["paxos", "journal", "store", "rules", "config", "certificate", "monitoring"],
+    ),
     ("node/store", "store", &["lua", "rules", "config"]),
     ("node/lua", "lua", &[]),
     ("node/paxos", "paxos", &["rules"]),
@@ -25,6 +29,7 @@ const CRATES: [(&str, &str, &[&str]); 16] = [
     ("node/rules", "rules", &[]),
     ("hosts", "hosts", &["config"]),
     ("config", "config", &[]),
+    ("config/certificate", "certificate", &[]),
     ("monitoring", "monitoring", &[]),
 ];
 

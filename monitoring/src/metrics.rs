@@ -236,6 +236,10 @@ table! {
     CLIENT_REQUEST_DURATION = histogram("paxos_client_request_duration_seconds", COMMIT_BUCKETS,
         "Time from reading a command until its reply is passed to the socket.").by(&["op"]);
     CLIENT_CONNECTIONS = gauge("paxos_client_connections", "Client connections that are open.");
+    CLIENT_PLAIN_CONNECTIONS = gauge("paxos_client_plain_connections",
+        "Client connections that are open and do not use TLS.");
+    CERTIFICATE_EXPIRY = gauge("paxos_certificate_expiry_time_seconds",
+        "When the certificate of the client port expires, seconds since 1970. 0 without TLS.");
     CLIENT_INFLIGHT = gauge("paxos_client_inflight_requests",
         "Client commands that were read and not answered yet.");
     CLIENT_MEMORY = gauge("paxos_client_memory_bytes",

@@ -13,6 +13,9 @@ use crate::format::{grouped, read_harmless_json, read_name};
 /// Version of the page `/status`. It is raised if a field is removed or changes its meaning.
 pub const SCHEMA_VERSION: u32 = 1;
 
+/// `status` warns this many days before a certificate expires (PaxosCertificateExpiresSoon).
+pub const CERTIFICATE_WARNING_DAYS: u64 = 30;
+
 /// The content of the page `/status`. This node knows that all slots up to `chosen_slot` are
 /// chosen, has applied all slots up to `applied_slot`, and has a snapshot of all slots up to
 /// `snapshot_slot`. These fields are 0 if there is no such slot yet.
@@ -137,6 +140,9 @@ pub struct NodeStatus {
     pub loop_load: Option<LoopLoad>,
     /// The security settings that are switched off, one word for each.
     pub insecure: Vec<String>,
+    /// When the certificate of the client port expires, in milliseconds since 1970. `None` without TLS.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate_expires_ms: Option<u64>,
     /// The newest store version (how commands are executed) that this program supports.
     pub store_version_newest: u32,
     /// Cluster settings in this node's `node.toml` that the configuration in effect overrides.

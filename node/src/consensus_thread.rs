@@ -32,6 +32,7 @@ use self::membership::Membership;
 pub use self::metrics::woke_up;
 use self::shutdown::NodeShutdown;
 use self::status_tracker::StatusTracker;
+use crate::client_tls::ClientTls;
 use crate::consensus::{Consensus, Effects};
 use crate::disk::ADMIN_SOCKET;
 use crate::disk::identity::Identity;
@@ -57,6 +58,7 @@ pub struct Setup {
     pub identity: Identity,
     pub latest_status: Arc<LatestStatus>,
     pub scrape_from: ScrapeFrom,
+    pub tls: Option<ClientTls>,
     pub mailboxes: Arc<Mailboxes>,
 }
 

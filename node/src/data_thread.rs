@@ -5,8 +5,10 @@
 pub mod connection;
 mod connection_scheduler;
 mod connections;
+mod encryption;
 mod replies;
 mod stopping;
+mod transport;
 mod users;
 mod view;
 
@@ -23,6 +25,7 @@ use tokio::sync::mpsc;
 
 use self::connection_scheduler::ConnectionScheduler;
 use self::connections::Connections;
+use crate::client_tls::ClientTls;
 use crate::data::{Data, Effects, LongRead, ServedRead};
 use crate::exchange::ToData;
 use crate::mailboxes::{Mailboxes, Order};
@@ -42,6 +45,7 @@ pub struct Setup {
     pub data: Data,
     pub behaviour: Behaviour,
     pub users: Vec<User>,
+    pub tls: Option<ClientTls>,
     pub latest_status: Arc<LatestStatus>,
     pub mailboxes: Arc<Mailboxes>,
 }
@@ -54,6 +58,7 @@ pub struct DataThread {
     effects: Effects,
     behaviour: Behaviour,
     users: Vec<User>,
+    tls: Option<ClientTls>,
     connections: Connections,
     latest_status: Arc<LatestStatus>,
     /// When the metrics are updated next. `None` if nothing has happened since the last update.
@@ -96,7 +101,7 @@ pub fn start(
 
 impl Handle {
     pub fn new(setup: Setup) -> Rc<Handle> {
-        let Setup { mut data, behaviour, users, latest_status, mailboxes } = setup;
+        let Setup { mut data, behaviour, users, tls, latest_status, mailboxes } = setup;
         data.clients.metrics = Some(Arc::clone(&latest_status.metrics));
         data.clients.activity = Activity::new(clock::mono_us);
         let thread = DataThread {
@@ -105,6 +110,7 @@ impl Handle {
             effects: Effects::default(),
             behaviour,
             users,
+            tls,
             connections: Connections::default(),
             latest_status,
             publish_us: None,
@@ -129,6 +135,7 @@ pub async fn run(
             biased;
             Some(order) = orders.recv() => match order {
                 Order::ReplaceUsers(users, done) => done(handle.thread.borrow_mut().replace_users(users)),
+                Order::ReplaceTls(tls) => handle.thread.borrow_mut().replace_tls(tls),
                 Order::CloseConnections => handle.thread.borrow_mut().begin_stop(clock::now()),
                 Order::Sleep(time) => std::thread::sleep(time),
                 Order::End => return,
@@ -198,9 +205,14 @@ impl DataThread {
 
     fn publish(&mut self) {
         self.publish_us = None;
+        let plain_count = match self.tls {
+            Some(_) => self.connections.plain().count(),
+            None => self.connections.sockets.len(),
+        };
         let (e, clients) = (&self.latest_status.metrics.exposition, &self.data.clients);
         for (metric, value) in [
             (&table::CLIENT_CONNECTIONS, self.connections.sockets.len()),
+            (&table::CLIENT_PLAIN_CONNECTIONS, plain_count),
             (&table::CLIENT_MEMORY, clients.bytes()),
             (&table::CLIENT_MEMORY_LIMIT, clients.bytes_max()),
             (&table::CLIENT_INFLIGHT, self.data.pending_count()),

@@ -21,6 +21,7 @@ pub mod startup;
 pub mod survivor;
 
 // The parts that the threads use.
+pub mod client_tls;
 pub mod disk;
 pub mod log;
 pub mod os;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc};
 
+use crate::client_tls::ClientTls;
 use crate::exchange::{ToConsensus, ToData};
 use store::commands::User;
 
@@ -28,6 +29,8 @@ pub struct Mailboxes {
 pub enum Order {
     /// Replaces the users. The function gets the number of connections that were closed.
     ReplaceUsers(Vec<User>, Box<dyn FnOnce(usize) + Send>),
+    /// Replaces the TLS settings of the client port. `None` turns TLS off.
+    ReplaceTls(Option<ClientTls>),
     /// Answers the requests that have arrived, and closes all connections.
     CloseConnections,
     /// Does nothing for this time. Only for tests, which use the admin request `chaos`.

@@ -11,6 +11,7 @@ use journal::{Disk, Journal, Options, RealDisk};
 use paxos::{Configuration, NodeId};
 use tokio::sync::{Notify, mpsc, oneshot};
 
+use crate::client_tls::ClientTls;
 use crate::consensus_thread::membership::Membership;
 use crate::consensus_thread::{self, ConsensusThread, Setup, admin};
 use crate::data_thread;
@@ -77,6 +78,7 @@ fn journal_disk(config: &NodeConfig) -> Result<RealDisk> {
 
 pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     refuse_unprotected_ports(&config)?;
+    let tls = ClientTls::of(&config)?;
     descriptors::raise_limit()?;
     crate::os::program::find_installation(config_path);
     // The kernel needs up to 4 ms to provide a huge page of 2 MiB. The event loop would wait for
@@ -182,12 +184,13 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
         data,
         behaviour: config.behaviour.clone(),
         users,
+        tls: tls.clone(),
         latest_status: Arc::clone(&latest_status),
         mailboxes: Arc::clone(&mailboxes),
     };
     let listener = client_port.listen(sockets::BACKLOG).and_then(|listener| listener.into_std());
     let listener = listener.with_context(cannot_listen)?;
-    let setup = Setup { config, identity, latest_status, scrape_from, mailboxes };
+    let setup = Setup { config, identity, latest_status, scrape_from, tls, mailboxes };
     let mut thread =
         ConsensusThread::new(setup, consensus, links, log_writer, snapshots, membership);
     (thread.memory_guard, thread.restarts) = (MemoryGuard::of_this_process(), restarts);

@@ -5,7 +5,7 @@ use std::fmt;
 
 use crate::format::{counted, duration, mebibytes, millis, used_percent};
 use crate::sample::Sample;
-use crate::status::{NodeStatus, RESTARTS_WITHIN_MS};
+use crate::status::{CERTIFICATE_WARNING_DAYS, NodeStatus, RESTARTS_WITHIN_MS};
 
 /// The most urgent first. Each severity except `Advice` makes the cluster degraded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,10 +58,11 @@ const SLOW_LEADER_US: u64 = 40_000;
 const RESTARTS_MIN: usize = 3;
 /// A series of crashes is over at the latest when the node has run for this time.
 const STABLE_MS: u64 = 60_000;
+const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// Returns the findings about one member.
 pub(super) fn of_node(status: &NodeStatus) -> impl Iterator<Item = Finding> {
-    let all = [lost_data, stuck, restarts, disk, memory, slow_sync];
+    let all = [lost_data, stuck, restarts, disk, memory, slow_sync, certificate];
     all.into_iter().filter_map(|of| of(status))
 }
 
@@ -207,6 +208,25 @@ fn slow_sync(status: &NodeStatus) -> Option<Finding> {
     })
 }
 
+/// PaxosCertificateExpiresSoon.
+fn certificate(status: &NodeStatus) -> Option<Finding> {
+    let left_ms = status.certificate_expires_ms?.saturating_sub(status.time_ms);
+    let (severity, state) = match left_ms.div_ceil(DAY_MS) {
+        0 => (Severity::Degrades, "has expired, so clients refuse to connect".to_owned()),
+        days @ ..=CERTIFICATE_WARNING_DAYS => {
+            (Severity::Advice, format!("expires within {}", counted(days as usize, "day")))
+        }
+        _ => return None,
+    };
+    Some(Finding {
+        severity,
+        what: format!("the certificate of {} {state}", status.name),
+        next_step: "`paxosctl up` replaces it without a restart. If the inventory names your own \
+                    certificate files, renew them first"
+            .to_owned(),
+    })
+}
+
 /// PaxosLeaderSlow: the leader has work, but waits for a processor most of the time, and a follower
 /// does not. If all nodes wait, for example on one busy machine, another leader would not help.
 fn slow_processor(leader: &NodeStatus, choice: &[&NodeStatus]) -> Option<Finding> {
@@ -241,4 +261,23 @@ fn slower_disk(leader: &NodeStatus, choice: &[&NodeStatus]) -> Option<Finding> {
         ),
         next_step: format!("`paxosctl member lead {other}` makes writes faster"),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certificate_is_named_30_days_before_it_expires() {
+        let on_day = |day: u64, certificate_expires_ms| {
+            let (name, time_ms) = ("n1".to_owned(), day * DAY_MS);
+            let status = NodeStatus { name, time_ms, certificate_expires_ms, ..Default::default() };
+            of_node(&status).next().map(|finding| (finding.severity, finding.what))
+        };
+        let expires_ms = Some(100 * DAY_MS);
+        assert_eq!((on_day(69, expires_ms), on_day(200, None)), (None, None));
+        let soon = "the certificate of n1 expires within 30 days".to_owned();
+        assert_eq!(on_day(70, expires_ms), Some((Severity::Advice, soon)));
+        assert_eq!(on_day(101, expires_ms).unwrap().0, Severity::Degrades);
+    }
 }

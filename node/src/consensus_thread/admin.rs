@@ -29,6 +29,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
 
 use super::ConsensusThread;
+use crate::client_tls::ClientTls;
 use crate::disk::ADMIN_SOCKET;
 use crate::mailboxes::Order;
 use crate::os::{clock, sockets};
@@ -203,8 +204,11 @@ impl ConsensusThread {
         }
         let config = running.reloaded_from(file);
         settings::refuse_unprotected_ports(&config)?;
+        let tls = ClientTls::of(&config)?;
         self.setup.scrape_from.set(&config.security.scrape_from)?;
         self.setup.config = config;
+        self.setup.tls.clone_from(&tls);
+        self.setup.mailboxes.order(Order::ReplaceTls(tls));
         let users = settings::users(&self.setup.config);
         let count = users.len();
         let done = move |closed| {

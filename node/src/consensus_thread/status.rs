@@ -99,6 +99,7 @@ impl ConsensusThread {
             restarts_ago_ms: self.restarts.ago_ms(now.wall_ms),
             loop_load: self.tracker.load_meter.load(),
             insecure: self.insecure(),
+            certificate_expires_ms: self.setup.tls.as_ref().map(|tls| tls.expires_ms),
             chaos: self.faults.keys().map(ToString::to_string).collect(),
             store_version_newest: replica.store_version_newest(),
             file_differs: self.file_differs(),

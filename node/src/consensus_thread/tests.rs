@@ -107,11 +107,12 @@ impl Alone {
             data,
             behaviour: config.behaviour.clone(),
             users: Vec::new(),
+            tls: None,
             latest_status: Arc::clone(&latest_status),
             mailboxes: Arc::clone(&mailboxes),
         });
         let scrape_from = crate::status::http::ScrapeFrom::default();
-        let setup = Setup { config, identity, latest_status, scrape_from, mailboxes };
+        let setup = Setup { config, identity, latest_status, scrape_from, tls: None, mailboxes };
         let thread =
             ConsensusThread::new(setup, consensus, links, log_writer, snapshots, membership);
         let timer = TickTimer::new().expect("create a timer");

@@ -2,6 +2,7 @@
 //! writes the replies, and the task writes the rest if the socket does not take all of them.
 
 use std::cell::RefCell;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
@@ -14,12 +15,13 @@ use tokio::time::{Instant, sleep_until};
 
 use super::connections::ClientSocket;
 use super::stopping::close_if_all_is_read;
+use super::transport::Transport;
 use super::view::NodeView;
 use super::{DataThread, Handle};
 use crate::data::clients::{Client, ClientId};
 use crate::os::clock;
 use crate::os::descriptors;
-use crate::os::sockets::{self, forget_readiness};
+use crate::os::sockets;
 use store::commands::{self, CommandContext, ConnectionState};
 use store::resp::{Command, Reply, RequestLimits, RequestParser};
 
@@ -114,7 +116,8 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
     let now_ms = clock::now().wall_ms;
     let state = |id| ConnectionState::new(id, peer.to_string(), local, open, now_ms);
     let id = thread.data.clients.open(state);
-    let connection = thread.connections.open(id, stream, peer.ip(), !open);
+    let transport = Transport::new(thread.tls.is_some());
+    let connection = thread.connections.open(id, stream, peer.ip(), transport, !open);
     drop(thread);
     let handle = Rc::clone(handle);
     tokio::task::spawn_local(async move {
@@ -127,6 +130,7 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
             // Other clients may get the element of a blocked one, and the log counts a subscriber.
             handle.mailboxes.wake_data.notify_one();
             if ended_here {
+                connection.transport.announce_end(&connection.stream);
                 sockets::say_goodbye(&connection.stream, PATIENCE, ignored_bytes_max).await;
             }
         };
@@ -141,6 +145,7 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
 /// Serves one client. Returns true if all replies were sent and the caller has to close the
 /// connection, and false if the connection was lost or has timed out.
 async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> bool {
+    let ClientSocket { stream, transport, .. } = connection;
     // The received bytes of an incomplete request.
     let mut rest = BytesMut::new();
     let mut parser = RequestParser::default();
@@ -186,26 +191,36 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
                 let _pass = take_turn().await;
                 has_requests = parse_requests(handle, id, connection, &mut parser, &mut rest, &[]);
             }
-            ready = connection.stream.readable(), if has_room && !has_requests => {
+            ready = transport.readable(stream), if has_room && !has_requests => {
                 if ready.is_err() {
                     return false;
                 }
-                let _pass = take_turn().await;
+                let mut pass = take_turn().await;
                 // Check the memory limit again: other connections may have reached it while this
                 // task waited.
                 if !handle.thread.borrow().data.clients.has_room(id) {
                     continue;
                 }
                 is_early = false;
+                if transport.is_in_handshake() {
+                    pass.use_for_handshake();
+                }
+                if transport.is_undecided() {
+                    match handle.thread.borrow_mut().choose_transport(id, connection) {
+                        Ok(true) => {}
+                        Err(error) if error.kind() != ErrorKind::WouldBlock => return false,
+                        Ok(false) | Err(_) => {
+                            handle.mailboxes.wake_data.notify_one();
+                            continue;
+                        }
+                    }
+                }
                 // A long read would let each modest client exceed the memory limit by much.
                 let reads_little = is_stranger || handle.thread.borrow().data.clients.is_at_limit();
                 let read_bytes = if reads_little { SHORT_READ_BYTES } else { READ_BYTES };
                 let read = SCRATCH.with_borrow_mut(|scratch| {
                     let scratch = &mut scratch[..read_bytes];
-                    let count = connection.stream.try_read(scratch)?;
-                    if count < scratch.len() {
-                        forget_readiness(&connection.stream);
-                    }
+                    let count = transport.try_read(stream, scratch)?;
                     let bytes = &scratch[..count];
                     has_requests =
                         parse_requests(handle, id, connection, &mut parser, &mut rest, bytes);
@@ -213,11 +228,17 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
                 });
                 match read {
                     Ok(0) => end_of_input(handle, id, &mut rest),
-                    Err(error) if error.kind() != std::io::ErrorKind::WouldBlock => return false,
+                    Err(error) if error.kind() == ErrorKind::InvalidData => {
+                        handle.thread.borrow_mut().connections.trace_tls_failure(connection, error);
+                        return false;
+                    }
+                    Err(error) if error.kind() != ErrorKind::WouldBlock => return false,
                     _ => {}
                 }
             }
-            ready = connection.stream.readable(), if is_blocked && rest.len() < blocked_bytes_max => {
+            ready = transport.readable(stream), if is_blocked && rest.len() < blocked_bytes_max => {
+                // `blocked_bytes_max` does not limit the work for TLS, because records can be padded.
+                let _pass = if transport.is_plain() { None } else { Some(take_turn().await) };
                 if ready.and_then(|()| read_while_blocked(handle, id, connection, &mut rest)).is_err() {
                     return false;
                 }
@@ -230,6 +251,11 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
                 let _pass = take_turn().await;
                 connection.backlog.set(false);
                 handle.thread.borrow_mut().flush_replies(id);
+            }
+            ready = stream.writable(), if transport.has_unsent_handshake() => {
+                if ready.and_then(|()| transport.send_handshake(stream)).is_err() {
+                    return false;
+                }
             }
             () = connection.wake.notified() => {}
             () = async { sleep_until(check_at).await }, if needs_checks => {}
@@ -247,7 +273,7 @@ fn read_while_blocked(
 ) -> std::io::Result<()> {
     let mut bytes = [0; SHORT_READ_BYTES];
     let mut thread = handle.thread.borrow_mut();
-    match connection.stream.try_read(&mut bytes) {
+    match connection.transport.try_read(&connection.stream, &mut bytes) {
         Ok(0) if thread.data.is_blocked(id) => {
             thread.data.unblock(id, &Reply::NullArray);
             drop(thread);
@@ -258,7 +284,7 @@ fn read_while_blocked(
             thread.data.clients.activity.totals.received_bytes += count as u64;
             thread.data.clients.received(id, rest.len());
         }
-        Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
+        Err(error) if error.kind() == ErrorKind::WouldBlock => {}
         Err(error) => return Err(error),
     }
     Ok(())

@@ -20,6 +20,10 @@ const INTERVAL_US: u64 = 1_000;
 /// After a stranger (a client that has not logged in) has worked, all strangers pause. Work and pause
 /// together are this many times as long as the work.
 const STRANGER_SHARE: u64 = 4;
+/// The longest turn of a stranger, and its longest turn in a TLS handshake, which may sign with a large RSA
+/// key. A longer time means that the process was paused, which is not the stranger's fault.
+const TURN_US_MAX: u64 = 2 * INTERVAL_US;
+const HANDSHAKE_TURN_US_MAX: u64 = 20 * INTERVAL_US;
 
 pub(super) struct ConnectionScheduler {
     /// Holds a single permit, which a task must have while it works. After each [`INTERVAL_US`] of
@@ -41,6 +45,7 @@ pub(super) struct WorkPermit<'a> {
     scheduler: &'a ConnectionScheduler,
     /// For a stranger: its place in the queue, and when it began to work.
     stranger: Option<(MutexGuard<'a, ()>, u64)>,
+    worked_us_max: u64,
 }
 
 impl Default for ConnectionScheduler {
@@ -61,7 +66,7 @@ impl ConnectionScheduler {
     pub(super) async fn enter(&self) -> WorkPermit<'_> {
         self.permits.acquire().await.expect("the semaphore is never closed").forget();
         self.began_us.set(self.began_us.get().or_else(|| Some(clock::mono_us())));
-        WorkPermit { scheduler: self, stranger: None }
+        WorkPermit { scheduler: self, stranger: None, worked_us_max: TURN_US_MAX }
     }
 
     /// Like `enter`, for a client that has not logged in. It first waits for other strangers from its
@@ -93,11 +98,16 @@ impl ConnectionScheduler {
     }
 }
 
+impl WorkPermit<'_> {
+    pub(super) fn use_for_handshake(&mut self) {
+        self.worked_us_max = HANDSHAKE_TURN_US_MAX;
+    }
+}
+
 impl Drop for WorkPermit<'_> {
     fn drop(&mut self) {
         if let Some((_, began_us)) = self.stranger {
-            // A longer time means that the process was paused, which is not the stranger's fault.
-            let worked_us = (clock::mono_us() - began_us).min(2 * INTERVAL_US);
+            let worked_us = (clock::mono_us() - began_us).min(self.worked_us_max);
             let due_us = &self.scheduler.strangers_due_us;
             due_us.set(due_us.get().max(began_us) + STRANGER_SHARE * worked_us);
         }
@@ -187,6 +197,17 @@ mod tests {
             scheduler.reopen();
         }
         assert!(clock::mono_us() - began_us >= 10 * STRANGER_SHARE * INTERVAL_US);
+    }
+
+    /// A signature with a large RSA key takes several intervals.
+    #[tokio::test]
+    async fn long_handshake_counts_in_full_against_the_share_of_strangers() {
+        let (scheduler, began_us) = (ConnectionScheduler::default(), clock::mono_us());
+        let mut pass = scheduler.enter_as_stranger(&Default::default()).await;
+        pass.use_for_handshake();
+        std::thread::sleep(Duration::from_micros(6 * INTERVAL_US));
+        drop(pass);
+        assert!(scheduler.strangers_due_us.get() >= began_us + 6 * STRANGER_SHARE * INTERVAL_US);
     }
 
     /// Five connections have work for a whole interval each. The scheduler must let one of them

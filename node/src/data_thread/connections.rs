@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
 
+use super::transport::Transport;
 use crate::data::clients::ClientId;
 use crate::os::descriptors;
 use crate::os::sockets::{
@@ -30,6 +32,8 @@ const REFUSED_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct ClientSocket {
     pub(super) stream: TcpStream,
+    /// Requests and replies must pass through this, and not directly through `stream`.
+    pub(super) transport: Transport,
     address: IpAddr,
     opened_at: Instant,
     /// The strangers from one address share the first lock, and those from one network the second.
@@ -101,6 +105,7 @@ impl Connections {
         id: ClientId,
         stream: TcpStream,
         address: IpAddr,
+        transport: Transport,
         is_stranger: bool,
     ) -> Rc<ClientSocket> {
         let address = address.to_canonical();
@@ -110,6 +115,7 @@ impl Connections {
         };
         let socket = Rc::new(ClientSocket {
             stream,
+            transport,
             address,
             turns: [turn(0, |address| address), turn(1, network)],
             opened_at: Instant::now(),
@@ -127,6 +133,17 @@ impl Connections {
     pub(super) fn close(&mut self, id: ClientId) {
         self.sockets.remove(&id);
         self.strangers.remove(&id);
+    }
+
+    /// Returns the clients that do not use TLS.
+    pub(super) fn plain(&self) -> impl Iterator<Item = ClientId> {
+        self.sockets.iter().filter(|(_, socket)| socket.transport.is_plain()).map(|(id, _)| *id)
+    }
+
+    pub(super) fn trace_tls_failure(&mut self, socket: &ClientSocket, why: impl Display) {
+        self.quiet.trace("TLS".to_owned(), |more| {
+            tracing::warn!(client = %socket.address, "TLS failed: {why}; closing the connection{more}");
+        });
     }
 
     /// Call this when a client has logged in, and when it has logged out with `RESET`.

@@ -20,7 +20,7 @@ impl DataThread {
                 // client then knows that it must send its next request on another connection.
                 let _ = SockRef::from(&connection.stream).set_tcp_cork(true);
             }
-            match connection.stream.try_write(client.next_write()) {
+            match connection.transport.try_write(&connection.stream, client.next_write()) {
                 Ok(count) => {
                     client.has_sent(count);
                     written_bytes = count;
@@ -37,6 +37,7 @@ impl DataThread {
         let (closing, is_blocked) = (client.is_closing(), client.connection.is_blocked);
         let has_written = written_bytes > 0;
         if has_written && client.has_ended() {
+            connection.transport.announce_end(&connection.stream);
             let _ = SockRef::from(&connection.stream).shutdown(Shutdown::Write);
         }
         self.data.clients.activity.totals.sent_bytes += written_bytes as u64;

@@ -60,7 +60,8 @@ impl DataThread {
 pub(super) fn close_if_all_is_read(clients: &mut Clients, id: ClientId, socket: &ClientSocket) {
     let is_between_requests =
         |client: &Client| !client.is_ending() && !client.has_partial_request();
-    let has_read_all = rustix::io::ioctl_fionread(&socket.stream).unwrap_or(0) == 0;
+    let has_read_all = rustix::io::ioctl_fionread(&socket.stream).unwrap_or(0) == 0
+        && !socket.transport.has_unread();
     if clients.get(id).is_some_and(is_between_requests) && has_read_all {
         clients.close_after_replies(id);
     }

@@ -32,6 +32,7 @@ pub(super) fn set(e: &Exposition, status: &NodeStatus) {
         (&table::STORE_BYTES_LIMIT, status.store_limit_bytes),
         (&table::RECENT_RESTARTS, status.restarts_ago_ms.len() as u64),
         (&table::SNAPSHOT_SLOT, status.snapshot_slot),
+        (&table::CERTIFICATE_EXPIRY, status.certificate_expires_ms.unwrap_or(0) / 1_000),
     ] {
         e.gauge(metric).set(value as f64);
     }

@@ -1,0 +1,112 @@
+//! Reads the certificates and keys of the client port from PEM text. The node and `paxosctl` both use
+//! this crate, so that a node accepts each certificate that `paxosctl` has accepted.
+
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::crypto::ring::default_provider;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::sign::CertifiedKey;
+use rustls::{CertificateError, RootCertStore};
+
+/// No message quotes the text, because the text may contain a private key.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Invalid {
+    #[error("there is no X.509 certificate of version 3 in PEM form")]
+    Certificate,
+    #[error("there is no private key in PEM form, or it has a passphrase")]
+    Key,
+    #[error("the key must be ECDSA (P-256, P-384), Ed25519, or RSA with 2048 to 4096 bits")]
+    KindOfKey,
+    #[error("the key does not belong to the certificate")]
+    OtherKey,
+}
+
+/// The certificate of a node, followed by the certificates of intermediate CAs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Chain {
+    certificates: Vec<CertificateDer<'static>>,
+    expires_ms: u64,
+}
+
+pub struct Key(PrivateKeyDer<'static>);
+
+impl Chain {
+    /// Ignores all other parts of the text, such as comments and keys.
+    pub fn parse(pem: &str) -> Result<Chain, Invalid> {
+        let certificates: Result<Vec<_>, _> =
+            CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+        let certificates = certificates.map_err(|_| Invalid::Certificate)?;
+        let expires = certificates.first().and_then(expiry).ok_or(Invalid::Certificate)?;
+        Ok(Chain { certificates, expires_ms: expires.as_secs() * 1_000 })
+    }
+
+    pub fn own(&self) -> &CertificateDer<'static> {
+        &self.certificates[0]
+    }
+
+    pub fn intermediates(&self) -> &[CertificateDer<'static>] {
+        &self.certificates[1..]
+    }
+
+    /// Returns when the first certificate expires, in milliseconds since 1970.
+    pub fn expires_ms(&self) -> u64 {
+        self.expires_ms
+    }
+
+    /// Checks that the key belongs to the first certificate, and returns both for rustls.
+    pub fn with_key(&self, key: &Key) -> Result<CertifiedKey, Invalid> {
+        let certificates = self.certificates.clone();
+        match CertifiedKey::from_der(certificates, key.0.clone_key(), &default_provider()) {
+            Ok(both) => Ok(both),
+            Err(rustls::Error::InconsistentKeys(_)) => Err(Invalid::OtherKey),
+            Err(_) => Err(Invalid::KindOfKey),
+        }
+    }
+
+    pub fn to_pem(&self) -> String {
+        self.certificates.iter().map(|der| pem("CERTIFICATE", der)).collect()
+    }
+}
+
+impl Key {
+    /// Ignores all other parts of the text, such as comments and certificates.
+    pub fn parse(pem: &str) -> Result<Key, Invalid> {
+        PrivateKeyDer::from_pem_slice(pem.as_bytes()).map(Key).map_err(|_| Invalid::Key)
+    }
+
+    pub fn der(&self) -> &PrivateKeyDer<'static> {
+        &self.0
+    }
+
+    pub fn to_pem(&self) -> String {
+        let label = match self.0 {
+            PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
+            PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",
+            _ => "PRIVATE KEY",
+        };
+        pem(label, self.0.secret_der())
+    }
+}
+
+pub fn pem(label: &str, der: &[u8]) -> String {
+    let lines: String = der.chunks(48).map(|line| BASE64_STANDARD.encode(line) + "\n").collect();
+    format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
+}
+
+/// Returns when a certificate expires. rustls names this time only in the error for an expired
+/// certificate. So this function verifies the certificate at the end of time, and needs no second parser.
+fn expiry(der: &CertificateDer<'_>) -> Option<UnixTime> {
+    let parsed = ParsedCertificate::try_from(der).ok()?;
+    let (roots, end) = (RootCertStore::empty(), UnixTime::since_unix_epoch(Duration::MAX));
+    match verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], end, &[]) {
+        Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext {
+            not_after,
+            ..
+        })) => Some(not_after),
+        _ => None,
+    }
+}

@@ -1,0 +1,84 @@
+//! The table `[tls]` of `node.toml`. It holds the only secret of this file: a private key.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::reader::Section;
+
+/// TLS on the client port.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientTls {
+    /// Whether the port also serves clients without TLS.
+    #[serde(default)]
+    pub allow_plain: bool,
+    /// The certificate of the node and those of intermediate CAs, as PEM text.
+    pub certificate: String,
+    /// The private key of the certificate, as PEM text.
+    pub key: String,
+}
+
+impl ClientTls {
+    pub(crate) fn read(table: &Section<'_>) -> ClientTls {
+        table.require(&["certificate", "key"]);
+        ClientTls {
+            allow_plain: table.boolean("allow_plain").unwrap_or(false),
+            certificate: table.long_text("certificate").unwrap_or_default(),
+            key: table.long_text("key").unwrap_or_default(),
+        }
+    }
+
+    /// Returns the text that `node.toml` has at its end.
+    pub fn to_toml(&self) -> String {
+        let keys = toml::to_string(self).expect("all keys are strings, as TOML requires");
+        format!("\n[tls]\n{keys}")
+    }
+}
+
+impl fmt::Debug for ClientTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientTls")
+            .field("allow_plain", &self.allow_plain)
+            .field("certificate", &self.certificate)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Replaces the letters and digits of all private keys in PEM form with `*`. The text keeps its length,
+/// so positions in it stay valid. A key is also hidden if its last line is missing.
+pub fn hide_private_keys(text: &str) -> String {
+    let mut hidden = String::with_capacity(text.len());
+    let mut is_key = false;
+    // Five dashes enclose each label, such as `BEGIN RSA PRIVATE KEY`.
+    for part in text.split_inclusive("-----") {
+        if is_key {
+            hidden +=
+                &part.replace(|it: char| it.is_ascii_alphanumeric() || "+/".contains(it), "*");
+        } else {
+            hidden += part;
+        }
+        is_key = part.starts_with("BEGIN ") && part.ends_with("PRIVATE KEY-----");
+    }
+    hidden
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::NodeConfig;
+    use crate::tls::ClientTls;
+
+    #[test]
+    fn error_in_node_toml_does_not_show_the_key() {
+        let key = "-----BEGIN EC PRIVATE KEY-----\nSecret+1\n-----END EC PRIVATE KEY-----\n";
+        let tls = ClientTls { allow_plain: false, certificate: "c".into(), key: key.into() };
+        assert!(!format!("{tls:?}").contains("Secret"));
+        let text = tls.to_toml();
+        let cut = &text[..text.find("-----END").unwrap()];
+        for damaged in [cut, &text.replace("key = \"\"\"", "key = \""), &text.replace("+1", "\\q")]
+        {
+            let problems = NodeConfig::parse(damaged, "node.toml").unwrap_err();
+            let shown = format!("{problems} {problems:?}");
+            assert!(!shown.contains("Secret"), "{shown}");
+        }
+    }
+}

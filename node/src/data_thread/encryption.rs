@@ -1,0 +1,46 @@
+//! Decides which clients must use TLS, and replaces the TLS settings while the node runs.
+
+use std::io;
+
+use super::DataThread;
+use super::connections::ClientSocket;
+use crate::client_tls::ClientTls;
+use crate::data::clients::ClientId;
+
+const TLS_REQUIRED: &[u8] =
+    b"-ERR this port accepts only TLS: connect with rediss:// or with redis-cli --tls\r\n";
+
+impl DataThread {
+    fn requires_tls(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| !tls.allows_plain)
+    }
+
+    /// Looks at the first byte of a client. Returns false if the client gets an error instead of
+    /// replies, because it does not use TLS.
+    pub(super) fn choose_transport(
+        &mut self,
+        id: ClientId,
+        socket: &ClientSocket,
+    ) -> io::Result<bool> {
+        socket.transport.decide(&socket.stream, self.tls.as_ref())?;
+        let is_refused = self.requires_tls() && socket.transport.is_plain();
+        if is_refused {
+            self.data.clients.refuse_protocol(id, TLS_REQUIRED);
+            self.connections.trace_tls_failure(socket, "the client does not use TLS");
+        }
+        Ok(!is_refused)
+    }
+
+    /// New connections get the new certificate, and open TLS connections stay. If TLS is now
+    /// required, closes the plain connections.
+    pub(super) fn replace_tls(&mut self, tls: Option<ClientTls>) {
+        self.tls = tls;
+        let plain: Vec<ClientId> = self.connections.plain().collect();
+        if self.requires_tls() && !plain.is_empty() {
+            tracing::warn!(count = plain.len(), "TLS is now required; closing plain connections");
+            for id in plain {
+                self.kill(id);
+            }
+        }
+    }
+}

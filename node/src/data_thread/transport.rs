@@ -1,0 +1,234 @@
+//! Reads and writes the bytes of one client, with or without TLS. Both kinds of clients use the same
+//! port: the first byte of TLS is never the first byte of a Redis request.
+//!
+//! No function here waits. The task of the connection calls them during its turn, so a handshake counts
+//! against the limits for strangers like any other request.
+
+use std::cell::RefCell;
+use std::io::{self, BufRead, ErrorKind, IoSlice, Write};
+use std::sync::Arc;
+
+use bytes::{Buf, BytesMut};
+use rustix::net::{RecvFlags, recv};
+use rustls::ServerConnection;
+use tokio::io::Interest;
+use tokio::net::TcpStream;
+
+use crate::client_tls::ClientTls;
+use crate::os::sockets::forget_readiness;
+
+/// The first byte of a TLS connection: the type of a handshake record.
+const HANDSHAKE_RECORD: u8 = 0x16;
+/// A client may send this much before the handshake is complete. A hello has up to 2 KiB, and may come
+/// twice. A much longer one would take milliseconds to parse.
+const HANDSHAKE_BYTES_MAX: usize = 8 << 10;
+
+pub(super) struct Transport(RefCell<State>);
+
+enum State {
+    /// TLS is on, and the client has sent no byte yet.
+    Undecided,
+    Plain,
+    Tls(Box<Session>),
+}
+
+struct Session {
+    tls: ServerConnection,
+    /// Number of bytes that were received during the handshake.
+    handshake_bytes: usize,
+    /// Decrypted bytes that did not fit into the buffer of the last read.
+    unread: BytesMut,
+    /// True if the client has announced the end of its requests.
+    has_ended: bool,
+    /// Number of bytes of the replies that are encrypted, but not completely in the socket.
+    encrypted_bytes: usize,
+}
+
+impl Transport {
+    pub(super) fn new(is_tls_on: bool) -> Transport {
+        Transport(RefCell::new(if is_tls_on { State::Undecided } else { State::Plain }))
+    }
+
+    pub(super) fn is_undecided(&self) -> bool {
+        matches!(*self.0.borrow(), State::Undecided)
+    }
+
+    pub(super) fn is_plain(&self) -> bool {
+        matches!(*self.0.borrow(), State::Plain)
+    }
+
+    pub(super) fn is_in_handshake(&self) -> bool {
+        match &*self.0.borrow() {
+            State::Undecided => true,
+            State::Plain => false,
+            State::Tls(session) => session.tls.is_handshaking(),
+        }
+    }
+
+    /// Chooses TLS or plain by the first byte, and leaves this byte in the socket.
+    pub(super) fn decide(&self, stream: &TcpStream, tls: Option<&ClientTls>) -> io::Result<()> {
+        let mut first = [0];
+        let peek = || Ok(recv(stream, &mut first, RecvFlags::PEEK)?);
+        if let (0, _) = stream.try_io(Interest::READABLE, peek)? {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        *self.0.borrow_mut() = match tls {
+            Some(tls) if first == [HANDSHAKE_RECORD] => State::Tls(Box::new(Session {
+                tls: ServerConnection::new(Arc::clone(&tls.server)).map_err(io::Error::other)?,
+                handshake_bytes: 0,
+                unread: BytesMut::new(),
+                has_ended: false,
+                encrypted_bytes: 0,
+            })),
+            _ => State::Plain,
+        };
+        Ok(())
+    }
+
+    /// Whether a read returns something that has already left the socket.
+    pub(super) fn has_unread(&self) -> bool {
+        matches!(&*self.0.borrow(), State::Tls(session) if session.has_unread())
+    }
+
+    /// Waits until [`Transport::try_read`] may return something.
+    pub(super) async fn readable(&self, stream: &TcpStream) -> io::Result<()> {
+        if self.has_unread() { Ok(()) } else { stream.readable().await }
+    }
+
+    /// Like [`TcpStream::try_read`]. A violation of TLS is an error of the kind `InvalidData`.
+    pub(super) fn try_read(&self, stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
+        match &mut *self.0.borrow_mut() {
+            State::Undecided => Err(ErrorKind::WouldBlock.into()),
+            State::Plain => read_socket(stream, buffer),
+            State::Tls(session) => session.try_read(stream, buffer),
+        }
+    }
+
+    /// Like [`TcpStream::try_write`]. After `WouldBlock`, the next call must begin with the same bytes.
+    ///
+    /// Bytes count as written only when the socket has their whole record. So the memory limit still
+    /// counts them until then, and the connection is not closed too early.
+    pub(super) fn try_write(&self, stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
+        let State::Tls(session) = &mut *self.0.borrow_mut() else { return stream.try_write(bytes) };
+        if session.encrypted_bytes == 0 {
+            session.flush(stream)?;
+            session.encrypted_bytes = session.tls.writer().write(bytes)?;
+        }
+        session.flush(stream)?;
+        Ok(std::mem::take(&mut session.encrypted_bytes))
+    }
+
+    /// Whether the socket has not taken all messages of TLS itself, such as a long certificate chain.
+    pub(super) fn has_unsent_handshake(&self) -> bool {
+        let State::Tls(session) = &*self.0.borrow() else { return false };
+        session.encrypted_bytes == 0 && session.tls.wants_write()
+    }
+
+    pub(super) fn send_handshake(&self, stream: &TcpStream) -> io::Result<()> {
+        let State::Tls(session) = &mut *self.0.borrow_mut() else { return Ok(()) };
+        unless_would_block(session.flush(stream))
+    }
+
+    /// Tells a TLS client that no more replies follow. Otherwise its library reports a broken connection.
+    pub(super) fn announce_end(&self, stream: &TcpStream) {
+        if let State::Tls(session) = &mut *self.0.borrow_mut() {
+            session.tls.send_close_notify();
+            // If the socket is full, the client still gets all replies, and then the end of the stream.
+            let _ = session.flush(stream);
+        }
+    }
+}
+
+impl Session {
+    fn has_unread(&self) -> bool {
+        !self.unread.is_empty() || self.has_ended
+    }
+
+    fn try_read(&mut self, stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
+        if !self.has_unread() {
+            let count = read_socket(stream, buffer)?;
+            if count == 0 {
+                // Many clients do not announce their end. That is safe: an incomplete request is not executed.
+                return Ok(0);
+            }
+            let decrypted = self.decrypt(&buffer[..count]);
+            // Send the next part of the handshake, or the reason for the error.
+            let sent = unless_would_block(self.flush(stream));
+            decrypted.and(sent)?;
+            if !self.has_unread() {
+                return Err(ErrorKind::WouldBlock.into());
+            }
+        }
+        let count = self.unread.len().min(buffer.len());
+        self.unread.copy_to_slice(&mut buffer[..count]);
+        if self.unread.is_empty() {
+            // An idle connection must not keep this buffer: no memory limit counts it.
+            self.unread = BytesMut::new();
+        }
+        Ok(count)
+    }
+
+    fn decrypt(&mut self, mut received: &[u8]) -> io::Result<()> {
+        while !received.is_empty() && !self.has_ended {
+            let count = self.tls.read_tls(&mut received)?;
+            let state = self.tls.process_new_packets().map_err(invalid)?;
+            self.has_ended = state.peer_has_closed();
+            if self.tls.is_handshaking() {
+                self.handshake_bytes += count;
+                if self.handshake_bytes > HANDSHAKE_BYTES_MAX {
+                    return Err(invalid("the handshake of the client is too long"));
+                }
+            }
+            let mut reader = self.tls.reader();
+            while let Ok(bytes @ [_, ..]) = reader.fill_buf() {
+                self.unread.extend_from_slice(bytes);
+                let count = bytes.len();
+                reader.consume(count);
+            }
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self, stream: &TcpStream) -> io::Result<()> {
+        while self.tls.wants_write() {
+            self.tls.write_tls(&mut Socket(stream))?;
+        }
+        Ok(())
+    }
+}
+
+fn read_socket(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
+    let count = stream.try_read(buffer)?;
+    if count < buffer.len() {
+        forget_readiness(stream);
+    }
+    Ok(count)
+}
+
+fn unless_would_block(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
+        result => result,
+    }
+}
+
+fn invalid(cause: impl ToString) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, cause.to_string())
+}
+
+/// Lets rustls write to a socket without waiting.
+struct Socket<'a>(&'a TcpStream);
+
+impl Write for Socket<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.try_write(bytes)
+    }
+
+    fn write_vectored(&mut self, records: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.0.try_write_vectored(records)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
