@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use crate::certificates::hide_private_keys;
 use crate::fleet::{Fleet, Member};
 use crate::ssh::Output;
 use crate::supervisor;
@@ -87,7 +88,10 @@ async fn collect_one(member: &Member) -> Vec<Item> {
             .try_run("read this item", &script(&member.host, command), ITEM_WITHIN)
             .await;
         items.push(match output {
-            Ok(output) => Item::within(&mut bytes_left, name, output),
+            Ok(mut output) => {
+                output.stdout = hide_private_keys(&output.stdout);
+                Item::within(&mut bytes_left, name, output)
+            }
             Err(error) => Item { name, text: String::new(), problem: Some(error.to_string()) },
         });
     }

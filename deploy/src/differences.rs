@@ -7,7 +7,7 @@ use std::fmt;
 use monitoring::format::harmless_text;
 use serde::{Deserialize, Serialize};
 
-use crate::digest;
+use crate::{certificates, digest};
 
 /// A text that may come from a host. It cannot forge a line of output, or a command in a hint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -29,6 +29,8 @@ pub enum Key {
     Password(Text, Fingerprint),
     /// A key of `node.toml` with its table, such as `behaviour.lease_ms`.
     Setting(Text),
+    /// The value says when the certificate of the client port expires. Its key is no value.
+    Certificate,
     Release,
 }
 
@@ -94,7 +96,7 @@ impl Values {
             role: Text,
             password_sha256: Vec<String>,
         }
-        let file: File = toml::from_str(node_toml).unwrap_or_default();
+        let mut file: File = toml::from_str(node_toml).unwrap_or_default();
         let mut values = BTreeMap::new();
         for User { name, role, password_sha256 } in file.user {
             // A valid user has at most two passwords.
@@ -103,6 +105,14 @@ impl Values {
                     .insert(Key::Password(name.clone(), Fingerprint::of(&digest)), Text::default());
             }
             values.insert(Key::User(name), role);
+        }
+        // Take only the known keys of this table, because it contains a private key.
+        if file.settings.remove("tls").is_some()
+            && let Some(tls) = certificates::installed(node_toml)
+        {
+            let clients = if tls.allow_plain { "allowed" } else { "required" };
+            values.insert(Key::Setting("tls".into()), clients.into());
+            values.insert(Key::Certificate, certificates::describe(&tls.certificate).into());
         }
         let mut set = |key: String, value: &toml::Value| {
             values.insert(Key::Setting(key.into()), value.to_string().into());
@@ -184,6 +194,7 @@ impl fmt::Display for Difference {
             (Key::Password(user, _), _, None) => write!(f, "- a password of user {user}"),
             (Key::Password(user, _), _, Some(_)) => write!(f, "+ a password of user {user}"),
             (Key::Setting(name), old, new) => write!(f, "~ {name}: {}", arrow(old, new)),
+            (Key::Certificate, old, new) => write!(f, "~ certificate: {}", arrow(old, new)),
             (Key::Release, old, new) => write!(f, "~ release: {}", arrow(old, new)),
         }
     }

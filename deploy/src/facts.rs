@@ -41,6 +41,9 @@ pub struct Facts {
     /// The users and all settings of `node.toml`.
     #[serde(skip)]
     pub values: Values,
+    /// The table `[tls]` of `node.toml`. It is not verified, and it contains a private key.
+    #[serde(skip)]
+    pub tls: Option<config::ClientTls>,
     #[serde(skip)]
     pub history: History,
     /// The release and settings before the last change. `None` after a rollback.
@@ -166,6 +169,7 @@ impl Facts {
     pub fn set_node_toml(&mut self, text: &str) {
         self.settings = start_settings(text);
         self.values = Values::parse(text);
+        self.tls = crate::certificates::installed(text);
     }
 
     /// Returns whether the program of the release `current` was changed or deleted after its

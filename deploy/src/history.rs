@@ -108,12 +108,15 @@ impl History {
     /// An outdated inventory lacks *all* changes since some moment. So if `wanted` keeps a newer
     /// change, it may revert an older one: that is an ordinary edit. The release is judged
     /// separately, because an operator may have a new `paxosctl` and an old inventory, or the reverse.
+    /// So is the certificate, because an outdated inventory keeps a renewed certificate too.
     pub fn undone(&self, present: &Values, wanted: &Values) -> Vec<(&Author, &Difference)> {
         let mut undone = Vec::new();
-        for of_release in [false, true] {
+        let separate =
+            |key: &Key| matches!(key, Key::Release | Key::Certificate).then(|| key.clone());
+        for group in [None, Some(Key::Release), Some(Key::Certificate)] {
             let mut changes = Vec::new();
             for Change { author, differences } in &self.changes {
-                let own = differences.iter().filter(|it| (it.key == Key::Release) == of_release);
+                let own = differences.iter().filter(|it| separate(&it.key) == group);
                 changes.push((author, own.collect::<Vec<_>>()));
             }
             changes.retain(|(_, differences)| !differences.is_empty());

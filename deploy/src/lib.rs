@@ -10,6 +10,8 @@ pub mod audit;
 pub mod backup;
 pub mod bundle;
 pub mod carried;
+pub mod certificate_findings;
+pub mod certificates;
 pub mod cluster_state;
 pub mod differences;
 pub mod digest;

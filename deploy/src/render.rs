@@ -14,6 +14,7 @@ use crate::facts::Identity;
 
 pub use unit::{bootstrap, remove_units, setup, unit, unit_name};
 
+/// The text lacks its last table, [`crate::certificates::table`], which depends on the state of the host.
 pub fn node_toml(
     inventory: &hosts::Inventory,
     host: &hosts::Host,
@@ -34,6 +35,7 @@ pub fn node_toml(
         ),
         security: inventory.security.clone(),
         users: inventory.users.clone(),
+        tls: None,
         behaviour: behaviour(inventory)?,
         // Write the trace only to its own files, because their size is limited. The file that
         // stores stderr would grow without a limit.

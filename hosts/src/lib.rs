@@ -16,6 +16,7 @@ mod model;
 mod read;
 mod select;
 mod ssh_address;
+mod tls;
 mod validate;
 
 use config::reader::{Findings, Section};
@@ -30,6 +31,7 @@ pub use model::{
 };
 pub use select::{Selection, SelectionError};
 pub use ssh_address::SshAddress;
+pub use tls::{Certificates, Tls};
 pub use validate::cluster_name;
 
 /// Reads the inventory at `path`. The path `-` means standard input.

@@ -9,6 +9,8 @@ use config::{
     ClientSecurity, NOWHERE, PeerSecurity, Problem, Problems, Role, Security, User, words,
 };
 
+use crate::tls::{Certificates, Tls};
+
 /// The machines of one cluster and their settings. Names and ids of hosts are unique, and no two
 /// nodes have the same address and port. There are 1 to 9 voters. Hosts are in the order of the
 /// file.
@@ -18,6 +20,8 @@ pub struct Inventory {
     pub hosts: Vec<Host>,
     pub guard: Guard,
     pub security: Security,
+    /// `None` if the client ports have no TLS.
+    pub tls: Option<Tls>,
     pub users: Vec<User>,
     /// Digests of the passwords that an operator has removed on purpose. If the inventory lacks any
     /// other password of the cluster, it may be outdated.
@@ -170,6 +174,13 @@ impl Inventory {
         for Host { ssh, .. } in &self.hosts {
             files.extend(ssh.identity_file.iter().chain([&ssh.known_hosts]));
         }
+        match self.tls.as_ref().map(|tls| &tls.certificates) {
+            Some(Certificates::Issued { ca, ca_key }) => files.extend([ca, ca_key]),
+            Some(Certificates::Files { ca, certificate, key }) => {
+                files.extend(ca.iter().chain([certificate, key]));
+            }
+            None => {}
+        }
         files.into_iter().map(PathBuf::as_path)
     }
 
@@ -238,6 +249,11 @@ impl Host {
 
     pub fn http_endpoint(&self) -> String {
         endpoint(&self.advertise, self.http_port)
+    }
+
+    /// Returns the path with the name of this host in place of `{name}`.
+    pub fn own_file(&self, pattern: &Path) -> PathBuf {
+        pattern.to_string_lossy().replace("{name}", &self.name).into()
     }
 
     pub fn is_loopback(&self) -> bool {

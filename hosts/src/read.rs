@@ -15,7 +15,7 @@ use crate::model::{
     Binary, Cluster, ConfigChoice, Guard, Host, Inventory, Limits, Monitoring, Ssh, Supervisor,
     listen_for, local_path,
 };
-use crate::validate;
+use crate::{tls, validate};
 
 /// An inventory that was read but not checked yet, with the positions of its values.
 pub(crate) struct Draft<'a> {
@@ -41,6 +41,7 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
         hosts: Vec::new(),
         guard: Guard { spread: None, max_lag_slots: 1_000 },
         security: Default::default(),
+        tls: None,
         users: Vec::new(),
         revoked: Vec::new(),
         monitoring: Monitoring { scrape_interval: Duration::from_secs(5) },
@@ -63,7 +64,11 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
         let max_lag_slots = table.integer("max_lag_slots", 0..=i64::MAX.into());
         set(&mut inventory.guard.max_lag_slots, max_lag_slots);
     });
-    set(&mut inventory.security, root.table("security", config::Security::read));
+    root.table("security", |table| {
+        inventory.security = config::Security::read(table);
+        let read_tls = |table: &Section<'_>| tls::read(table, |text| local_path(text, folder));
+        inventory.tls = table.table("tls", read_tls).flatten();
+    });
     inventory.users = config::users(root);
     inventory.revoked = config::revoked_passwords(root);
     root.table("monitoring", |table| {

@@ -12,7 +12,7 @@ use super::{
 use crate::digest;
 use crate::error::{Error, Result};
 use crate::facts::{AllFacts, Data, Facts, Process, start_settings};
-use crate::render;
+use crate::{certificate_findings, certificates, render};
 
 /// Returns the plan for `up`. A host that could not be reached or read is missing in `facts`, and
 /// the plan has no steps for it.
@@ -37,7 +37,8 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
     let known_addresses = addresses::known(live, facts);
     let mut plan = Plan {
         cluster_uuid,
-        notes: drift::notes(inventory, facts),
+        notes: [drift::notes(inventory, facts), certificate_findings::notes(inventory, facts)]
+            .concat(),
         pins: pins(desired, facts),
         ..Plan::new(inventory, facts, Goal::Inventory)
     };
@@ -58,7 +59,7 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
             let at = host_plan.steps.iter().position(is_later).unwrap_or(host_plan.steps.len());
             host_plan.steps.insert(at, step);
         }
-        let rendered = digest::of_bytes(host_plan.node_toml.as_bytes());
+        let rendered = certificates::pin(inventory, &host_plan.node_toml, found.tls.as_ref());
         plan.pins.insert(format!("node.toml of {}", host.name), rendered);
         plan.hosts.push(host_plan);
     }
@@ -88,7 +89,8 @@ pub(super) fn host_plan(
                 facts.arch
             ))
     })?;
-    let node_toml = render::node_toml(desired.inventory, host, uuid)?;
+    let node_toml = render::node_toml(desired.inventory, host, uuid)?
+        + &certificates::table(desired.inventory, host, facts.tls.as_ref())?;
     let config_digest = digest::of_bytes(node_toml.as_bytes());
     let name = release.name();
     let mut steps = Vec::new();

@@ -1,0 +1,182 @@
+//! Chooses the certificate for the client port of each node. It travels in the reloaded part of
+//! `node.toml`, so `up` installs and replaces it without a restart.
+//!
+//! A host keeps its certificate while this is valid. So plans are equal for all operators, and most plans
+//! need no secret of the operator. A host may be hostile, so its certificate is verified first.
+
+mod authority;
+mod files;
+mod trust;
+
+use std::path::Path;
+use std::sync::LazyLock;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use certificate::{Chain, Invalid, Key};
+use config::ClientTls;
+use hosts::{Certificates, Host, Inventory, Tls};
+use monitoring::date::rfc3339;
+use monitoring::status::CERTIFICATE_WARNING_DAYS;
+use serde::Deserialize;
+
+use crate::digest;
+use crate::error::{Error, Result};
+pub use authority::Authority;
+pub use config::hide_private_keys;
+pub use trust::Trust;
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+/// `up` renews a certificate that expires within this many days. This is long before the warning.
+const RENEW_DAYS: u64 = 90;
+
+/// All plans of one command use the same time, so that their new certificates expire at the same time.
+static NOW: LazyLock<SystemTime> = LazyLock::new(SystemTime::now);
+
+/// A certificate chain with its private key.
+pub struct Pair {
+    pub chain: Chain,
+    pub key: Key,
+}
+
+impl Pair {
+    fn parse(tls: &ClientTls) -> Result<Pair, Invalid> {
+        let pair = Pair { chain: Chain::parse(&tls.certificate)?, key: Key::parse(&tls.key)? };
+        pair.chain.with_key(&pair.key)?;
+        Ok(pair)
+    }
+
+    pub fn settings(&self, allow_plain: bool) -> ClientTls {
+        ClientTls { allow_plain, certificate: self.chain.to_pem(), key: self.key.to_pem() }
+    }
+}
+
+/// Returns the table `[tls]` in the text of a `node.toml`, without any check.
+pub fn installed(node_toml: &str) -> Option<ClientTls> {
+    #[derive(Deserialize)]
+    struct File {
+        tls: ClientTls,
+    }
+    toml::from_str(node_toml).ok().map(|file: File| file.tls)
+}
+
+/// Returns the end of the `node.toml` of a host: the table `[tls]`, or nothing if TLS is off.
+pub fn table(inventory: &Inventory, host: &Host, installed: Option<&ClientTls>) -> Result<String> {
+    let Some(tls) = &inventory.tls else { return Ok(String::new()) };
+    Ok(choose(tls, host, installed)?.settings(tls.allow_plain).to_toml())
+}
+
+fn choose(tls: &Tls, host: &Host, installed: Option<&ClientTls>) -> Result<Pair> {
+    let installed = installed.and_then(|installed| Pair::parse(installed).ok());
+    let chosen = match &tls.certificates {
+        Certificates::Issued { ca, ca_key } => keep_or_issue(ca, ca_key, host, installed),
+        Certificates::Files { ca, certificate, key } => {
+            let (certificate, key) = (host.own_file(certificate), host.own_file(key));
+            from_files(ca.as_deref(), &certificate, &key, host, installed)
+        }
+    };
+    chosen.map_err(|error| error.on(&*host.name))
+}
+
+fn keep_or_issue(ca: &Path, ca_key: &Path, host: &Host, installed: Option<Pair>) -> Result<Pair> {
+    if !ca.exists() {
+        return Err(Error::usage(format!("the certificate of the CA is not in {}", ca.display()))
+            .hint(
+                "get this file from the operator who has turned TLS on, for example with `git pull`. \
+                 If there is no CA, `paxosctl up --new-ca` creates one",
+            ));
+    }
+    let trust = Trust::of(Some(ca))?;
+    let valid = installed.filter(|pair| trust.verify(&pair.chain, &host.advertise, *NOW).is_ok());
+    if let Some(pair) = valid
+        && (!expires_within(&pair.chain, RENEW_DAYS) || !ca_key.exists())
+    {
+        return Ok(pair);
+    }
+    Authority::load(ca, ca_key)?.issue(&host.advertise, *NOW)
+}
+
+fn from_files(
+    ca: Option<&Path>,
+    certificate: &Path,
+    key: &Path,
+    host: &Host,
+    installed: Option<Pair>,
+) -> Result<Pair> {
+    let chain = files::chain(certificate)?;
+    // An installed certificate is not verified again. Otherwise its expiry would block all other changes.
+    if let Some(pair) = installed.filter(|pair| pair.chain == chain) {
+        return Ok(pair);
+    }
+    verify_file(ca, certificate, host)?;
+    Ok(Pair { key: files::key_of(&chain, key)?, chain })
+}
+
+fn verify_file(ca: Option<&Path>, certificate: &Path, host: &Host) -> Result<()> {
+    let verified = Trust::of(ca)?.verify(&files::chain(certificate)?, &host.advertise, *NOW);
+    let doing = format!("clients would refuse the certificate {}", certificate.display());
+    verified.map_err(|error| Error { doing, ..error })
+}
+
+fn expiry(chain: &Chain) -> SystemTime {
+    UNIX_EPOCH + Duration::from_millis(chain.expires_ms())
+}
+
+fn expires_within(chain: &Chain, days: u64) -> bool {
+    expiry(chain) < *NOW + DAY * days as u32
+}
+
+/// Describes a certificate for plans and for the history. All plans of a command get the same text.
+pub(crate) fn describe(pem: &str) -> String {
+    match Chain::parse(pem) {
+        Ok(chain) => format!("expires {}", rfc3339(expiry(&chain))),
+        Err(_) => "damaged".to_owned(),
+    }
+}
+
+/// Returns the digest of a `node.toml` for a saved plan. Leaves out a certificate that this plan has
+/// issued, because it is another one each time.
+pub(crate) fn pin(inventory: &Inventory, node_toml: &str, before: Option<&ClientTls>) -> String {
+    let issues = inventory.tls.as_ref().is_some_and(|tls| tls.certificates.authority().is_some());
+    let is_new =
+        |tls: &ClientTls| before.is_none_or(|before| before.certificate != tls.certificate);
+    let pinned = match installed(node_toml) {
+        Some(tls) if issues && is_new(&tls) => node_toml.replace(&tls.to_toml(), "new certificate"),
+        _ => node_toml.to_owned(),
+    };
+    digest::of_bytes(pinned.as_bytes())
+}
+
+/// The result of [`check`] for a certificate that clients accept.
+pub(crate) struct Checked {
+    pub(crate) description: String,
+    /// What to do, if the certificate expires soon although `up` has run.
+    pub(crate) warning: Option<String>,
+}
+
+/// Checks the certificate that a host has after the next `up`, and the operator's files for it.
+pub(crate) fn check(tls: &Tls, host: &Host, installed: Option<&ClientTls>) -> Result<Checked> {
+    let Pair { chain, .. } = choose(tls, host, installed)?;
+    let (days, remedy) = match &tls.certificates {
+        Certificates::Issued { ca, ca_key } => {
+            if ca_key.exists() {
+                Authority::load(ca, ca_key)?;
+            }
+            let remedy = format!(
+                "the key of the CA is not in {}, so ask an operator with this key to run `paxosctl up`",
+                ca_key.display()
+            );
+            (RENEW_DAYS, remedy)
+        }
+        Certificates::Files { ca, certificate, key } => {
+            let (certificate, key) = (host.own_file(certificate), host.own_file(key));
+            verify_file(ca.as_deref(), &certificate, host)?;
+            if key.exists() {
+                files::key_of(&chain, &key)?;
+            }
+            let remedy = format!("renew {}, then run `paxosctl up`", certificate.display());
+            (CERTIFICATE_WARNING_DAYS, remedy)
+        }
+    };
+    let description = format!("for {}, expires {}", host.advertise, rfc3339(expiry(&chain)));
+    Ok(Checked { description, warning: expires_within(&chain, days).then_some(remedy) })
+}

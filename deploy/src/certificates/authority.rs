@@ -1,0 +1,109 @@
+//! The CA of a cluster: two files on the operator's machine. No host ever gets its key.
+
+use std::io::Write;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use certificate::{Chain, Key, pem};
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose,
+};
+
+use super::trust::Trust;
+use super::{DAY, Pair, files};
+use crate::error::{Error, Kind, Result};
+use crate::{digest, local_file};
+
+/// Nothing warns before the CA expires, so it must outlive the cluster.
+const AUTHORITY_DAYS: u32 = 100 * 365;
+const CERTIFICATE_DAYS: u32 = 365;
+/// A certificate is valid this long before it was made, because the clock of a client may be behind.
+const BACKDATED: Duration = DAY;
+
+pub struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    trust: Trust,
+}
+
+impl Authority {
+    /// Writes the certificate and the key of a new CA. Never replaces a file.
+    pub fn create(ca: &Path, ca_key: &Path, now: SystemTime) -> Result<()> {
+        if let Some(path) = [ca, ca_key].into_iter().find(|path| path.exists()) {
+            return Err(Error::new(Kind::Guard, "cannot create a CA")
+                .because(format!("{} exists", path.display()))
+                .hint("name two new files with `tls.ca` and `tls.ca_key` in the inventory"));
+        }
+        let key = KeyPair::generate().map_err(cannot_make)?;
+        let mut params = authority_params(&key);
+        params.not_before = (now - BACKDATED).into();
+        params.not_after = (now + DAY * AUTHORITY_DAYS).into();
+        let certificate = params.self_signed(&key).map_err(cannot_make)?;
+        // Write the key first. A certificate without its key looks like the CA of another operator.
+        write(ca_key, 0o600, &pem("PRIVATE KEY", key.serialized_der()))?;
+        write(ca, 0o666, &pem("CERTIFICATE", certificate.der()))
+    }
+
+    pub fn load(ca: &Path, ca_key: &Path) -> Result<Authority> {
+        if !ca_key.exists() {
+            return Err(Error::usage("cannot make a certificate for the client port")
+                .because(format!("the key of the CA is not in {}", ca_key.display()))
+                .hint(
+                    "get the key from the operator who has turned TLS on, or let this operator run \
+                     the command. If the key is lost, see `paxosctl up --help` for `--new-ca`",
+                ));
+        }
+        let key = files::key_of(&files::chain(ca)?, ca_key)?;
+        let key = KeyPair::try_from(key.der()).map_err(|cause| files::cannot_use(ca_key, cause))?;
+        let issuer = Issuer::new(authority_params(&key), key);
+        Ok(Authority { issuer, trust: Trust::of(Some(ca))? })
+    }
+
+    /// Makes a new key, and a certificate that is valid only for `address`.
+    pub fn issue(&self, address: &str, now: SystemTime) -> Result<Pair> {
+        let key = KeyPair::generate().map_err(cannot_make)?;
+        let mut params = CertificateParams::new([address.to_owned()]).map_err(cannot_make)?;
+        params.distinguished_name.push(DnType::CommonName, "paxos node");
+        params.not_before = (now - BACKDATED).into();
+        params.not_after = (now + DAY * CERTIFICATE_DAYS).into();
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        // Python 3.13 refuses a certificate without this extension.
+        params.use_authority_key_identifier_extension = true;
+        let signed = params.signed_by(&key, &self.issuer).map_err(cannot_make)?;
+        let chain = Chain::parse(&pem("CERTIFICATE", signed.der())).map_err(cannot_make)?;
+        self.trust.verify(&chain, address, now).map_err(|error| {
+            error.hint(
+                "`tls.ca_key` works only with a CA that `paxosctl` has created. For another CA, name \
+                 your own files with `tls.certificate` and `tls.key`",
+            )
+        })?;
+        let key = Key::parse(&pem("PRIVATE KEY", key.serialized_der())).map_err(cannot_make)?;
+        Ok(Pair { chain, key })
+    }
+}
+
+/// The name of a CA follows from its key. So clients can tell two CAs apart, and the key is enough to sign.
+fn authority_params(key: &KeyPair) -> CertificateParams {
+    let name = format!("paxosctl CA {:.12}", digest::of_bytes(key.public_key_raw()));
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    params
+}
+
+fn write(path: &Path, mode: u32, text: &str) -> Result<()> {
+    let write = || {
+        std::fs::create_dir_all(local_file::folder_of(path))?;
+        let mut part = local_file::create_beside(path, mode)?;
+        part.write_all(text.as_bytes())?;
+        local_file::persist(part, path)
+    };
+    write().map_err(|cause| Error::usage(format!("cannot write {}", path.display())).because(cause))
+}
+
+fn cannot_make(cause: impl std::fmt::Display) -> Error {
+    Error::new(Kind::Internal, "cannot make a certificate").because(cause)
+}

@@ -1,0 +1,30 @@
+//! Reads certificates and keys on the operator's machine.
+
+use std::fmt::Display;
+use std::path::Path;
+
+use certificate::{Chain, Key};
+
+use crate::error::{Error, Result};
+
+pub(super) fn cannot_use(path: &Path, cause: impl Display) -> Error {
+    Error::usage(format!("cannot use {}", path.display()))
+        .because(cause)
+        .hint("correct this file, or its path under `tls` in the inventory")
+}
+
+fn read(path: &Path) -> Result<String> {
+    let bytes = std::fs::read(path).map_err(|cause| cannot_use(path, cause))?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+pub(super) fn chain(path: &Path) -> Result<Chain> {
+    Chain::parse(&read(path)?).map_err(|cause| cannot_use(path, cause))
+}
+
+/// Reads the key that belongs to `chain`.
+pub(super) fn key_of(chain: &Chain, path: &Path) -> Result<Key> {
+    let key = Key::parse(&read(path)?).map_err(|cause| cannot_use(path, cause))?;
+    chain.with_key(&key).map_err(|cause| cannot_use(path, cause))?;
+    Ok(key)
+}

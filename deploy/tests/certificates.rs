@@ -1,0 +1,265 @@
+//! Tests of the plans that install and renew the certificates of the client ports.
+
+mod world;
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use certificate::Chain;
+use deploy::backup::BackupFile;
+use deploy::certificate_findings::{findings, needs_first_authority};
+use deploy::certificates::{Authority, Pair, Trust, hide_private_keys, installed};
+use deploy::history::Author;
+use deploy::plan::{self, DesiredState, Plan, Step};
+use deploy::preflight::Outcome;
+use deploy::{digest, render};
+use hosts::{Certificates, Tls};
+use tempfile::TempDir;
+use world::{UUID, World, refused, text};
+
+/// A running cluster, and the folder with the operator's files.
+struct Site {
+    world: World,
+    folder: TempDir,
+}
+
+impl Site {
+    /// The inventory names a CA, but the nodes have no certificates yet.
+    fn plain() -> Site {
+        let mut site = Site { world: World::running(), folder: tempfile::tempdir().unwrap() };
+        for id in 1..=3 {
+            site.install(id, None);
+        }
+        let (ca, ca_key) = (site.path("ca.pem"), site.path("ca.key"));
+        Authority::create(&ca, &ca_key, days_ago(1_000)).unwrap();
+        let certificates = Certificates::Issued { ca, ca_key };
+        site.world.inventory.tls = Some(Tls { certificates, allow_plain: false });
+        site
+    }
+
+    fn encrypted() -> Site {
+        let mut site = Site::plain();
+        site.up("ann");
+        site
+    }
+
+    /// The inventory names the operator's own files, and the nodes have no certificates yet.
+    fn with_own_files() -> Site {
+        let mut site = Site::plain();
+        for id in 1..=3 {
+            site.write_files(id, &site.issue(id, 0));
+        }
+        site.world.inventory.tls.as_mut().unwrap().certificates = Certificates::Files {
+            ca: Some(site.path("ca.pem")),
+            certificate: site.path("{name}.pem"),
+            key: site.path("{name}.key"),
+        };
+        site
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn issue(&self, id: u32, age_days: u64) -> Pair {
+        let authority = Authority::load(&self.path("ca.pem"), &self.path("ca.key")).unwrap();
+        authority.issue(&format!("10.0.0.1{id}"), days_ago(age_days)).unwrap()
+    }
+
+    fn write_files(&self, id: u32, pair: &Pair) {
+        fs::write(self.path(&format!("n{id}.pem")), pair.chain.to_pem()).unwrap();
+        fs::write(self.path(&format!("n{id}.key")), pair.key.to_pem()).unwrap();
+    }
+
+    fn install(&mut self, id: u32, pair: Option<Pair>) {
+        let inventory = &self.world.inventory;
+        let plain = render::node_toml(inventory, inventory.host_by_id(id).unwrap(), UUID).unwrap();
+        let table = pair.map(|pair| pair.settings(false).to_toml()).unwrap_or_default();
+        self.set_node_toml(id, &(plain + &table));
+    }
+
+    fn set_node_toml(&mut self, id: u32, text: &str) {
+        let (found, config) = (self.world.of(id), digest::of_bytes(text.as_bytes()));
+        found.set_node_toml(text);
+        found.files.insert("node.toml".to_owned(), config.clone());
+        found.process.as_mut().unwrap().config = Some(config);
+    }
+
+    /// Simulates `up`, and checks that a second one has nothing to do.
+    fn up(&mut self, who: &str) -> Plan {
+        let plan = self.world.plan().unwrap();
+        assert_eq!(plan.restarts(), 0);
+        for host in &plan.hosts {
+            let mut history = host.history.clone();
+            let author = Author { who: who.into(), when: "2026-01-02T03:04:05Z".into() };
+            history.record(author, &host.transition.differences());
+            self.world.of(host.id).history = history;
+            self.set_node_toml(host.id, &host.node_toml);
+        }
+        assert!(self.world.plan().unwrap().is_empty());
+        plan
+    }
+
+    fn finding_of_n1(&self) -> (Outcome, String) {
+        let finding = findings(&self.world.inventory, &self.world.facts).remove(0);
+        (finding.result, finding.message)
+    }
+}
+
+fn days_ago(days: u64) -> SystemTime {
+    SystemTime::now() - Duration::from_secs(days * 24 * 60 * 60)
+}
+
+fn reloaded(plan: &Plan) -> Vec<u32> {
+    let hosts = plan.hosts.iter().filter(|host| host.steps.contains(&Step::Reload));
+    hosts.map(|host| host.id).collect()
+}
+
+#[test]
+fn each_host_gets_a_certificate_for_its_own_address_and_never_the_key_of_the_ca() {
+    let mut site = Site::plain();
+    let plan = site.up("ann");
+    assert_eq!(reloaded(&plan), [1, 2, 3]);
+    assert!(text(&plan).contains("first set `allow_plain = true`"), "{}", text(&plan));
+    let trust = Trust::of(Some(&site.path("ca.pem"))).unwrap();
+    let ca_key = fs::read_to_string(site.path("ca.key")).unwrap();
+    for host in &plan.hosts {
+        let tls = config::NodeConfig::parse(&host.node_toml, "node.toml").unwrap().tls.unwrap();
+        let chain = Chain::parse(&tls.certificate).unwrap();
+        for id in 1..=3 {
+            let verified = trust.verify(&chain, &format!("10.0.0.1{id}"), SystemTime::now());
+            assert_eq!(verified.is_ok(), id == host.id);
+        }
+        assert!(!host.node_toml.contains(ca_key.lines().nth(2).unwrap()));
+    }
+}
+
+#[test]
+fn new_keys_change_neither_the_plan_nor_its_pins() {
+    let site = Site::plain();
+    let (shown, again) = (site.world.plan().unwrap(), site.world.plan().unwrap());
+    assert_ne!(shown.hosts[0].node_toml, again.hosts[0].node_toml);
+    assert!(!again.exceeds(&shown));
+    assert_eq!((text(&again), &again.pins), (text(&shown), &shown.pins));
+}
+
+#[test]
+fn private_key_is_in_no_plan_history_or_bundle() {
+    let mut site = Site::plain();
+    let plan = site.up("ann");
+    let (node_toml, found) = (&plan.hosts[0].node_toml, &site.world.facts[&1]);
+    let json = serde_json::to_string(&(&plan, plan.named_changes(), found)).unwrap();
+    let shown = [text(&plan), json, found.history.to_json(), format!("{found:?}")].concat()
+        + &hide_private_keys(node_toml);
+    assert!(shown.contains("~ certificate: not set -> expires 2"), "{shown}");
+    for line in installed(node_toml).unwrap().key.lines().filter(|line| !line.starts_with('-')) {
+        assert!(!shown.contains(&line[..20]), "{shown}");
+    }
+}
+
+#[test]
+fn certificate_is_renewed_90_days_before_it_expires() {
+    let mut site = Site::encrypted();
+    for (id, age_days) in [(1, 274), (2, 276), (3, 400)] {
+        site.install(id, Some(site.issue(id, age_days)));
+    }
+    assert_eq!(reloaded(&site.up("ann")), [2, 3]);
+}
+
+#[test]
+fn certificate_of_a_host_is_kept_only_if_its_name_ca_and_key_are_right() {
+    let mut site = Site::encrypted();
+    site.install(1, Some(site.issue(2, 0)));
+    site.install(2, Some(Site::plain().issue(2, 0)));
+    site.install(3, Some(Pair { key: site.issue(3, 0).key, ..site.issue(3, 0) }));
+    assert_eq!(reloaded(&site.up("ann")), [1, 2, 3]);
+}
+
+#[test]
+fn operator_without_the_key_of_the_ca_can_do_all_but_make_certificates() {
+    let mut site = Site::encrypted();
+    site.install(1, Some(site.issue(1, 300)));
+    fs::remove_file(site.path("ca.key")).unwrap();
+    let plan = site.world.plan().unwrap();
+    assert!(plan.is_empty() && text(&plan).contains("ask an operator with this key"));
+    assert_eq!(site.finding_of_n1().0, Outcome::Warn);
+    site.world.inventory.users[0].name = "other".to_owned();
+    assert_eq!(reloaded(&site.up("bob")), [1, 2, 3]);
+    site.install(2, None);
+    refused(&site.world, &["n2", "the key of the CA is not in"], "get the key from the operator");
+}
+
+#[test]
+fn no_second_ca_is_created_while_a_host_has_a_certificate() {
+    let mut site = Site::encrypted();
+    fs::remove_file(site.path("ca.key")).unwrap();
+    fs::remove_file(site.path("ca.pem")).unwrap();
+    site.install(1, None);
+    site.install(2, None);
+    assert!(!needs_first_authority(&site.world.inventory, &site.world.facts));
+    refused(&site.world, &["the certificate of the CA is not in"], "git pull");
+    site.install(3, None);
+    assert!(needs_first_authority(&site.world.inventory, &site.world.facts));
+}
+
+#[test]
+fn renewal_does_not_hide_that_an_inventory_is_outdated() {
+    let mut site = Site::encrypted();
+    let older = site.world.inventory.clone();
+    for id in 1..=3 {
+        site.install(id, Some(site.issue(id, 300)));
+    }
+    site.world.inventory.tls.as_mut().unwrap().allow_plain = true;
+    site.up("ann");
+    site.world.inventory = older;
+    let mut plan = site.world.plan().unwrap();
+    plan.review("bob", &site.world.inventory, &site.world.facts);
+    assert_eq!(plan.undone.len(), 1, "{}", text(&plan));
+}
+
+#[test]
+fn restore_gives_certificates_to_new_hosts() {
+    let mut site = Site::plain();
+    site.world.facts = World::new().facts;
+    let World { inventory, releases, facts } = &site.world;
+    let file = BackupFile { digest: "b".repeat(64), ..BackupFile::default() };
+    let desired = DesiredState { inventory, releases, fresh_uuid: UUID };
+    let plan = plan::restore(&desired, facts, &file, false).unwrap();
+    assert!(plan.hosts.iter().all(|host| installed(&host.node_toml).is_some()));
+}
+
+#[test]
+fn own_files_are_installed_and_their_keys_are_needed_only_for_that() {
+    let mut site = Site::with_own_files();
+    let saved = site.world.plan().unwrap();
+    site.write_files(2, &site.issue(2, 340));
+    assert_eq!(site.up("ann").changes_since(&saved.pins), ["node.toml of n2"]);
+    assert!(text(&site.world.plan().unwrap()).contains("n2.pem, then run `paxosctl up`"));
+    fs::remove_file(site.path("n1.key")).unwrap();
+    site.write_files(2, &site.issue(2, 0));
+    assert_eq!(reloaded(&site.up("bob")), [2]);
+    assert_eq!(site.finding_of_n1().0, Outcome::Pass);
+}
+
+#[test]
+fn check_and_up_find_a_wrong_name_key_ca_or_date() {
+    let site = Site::with_own_files();
+    for (pair, words) in [
+        (site.issue(2, 0), "not valid for name \"10.0.0.11\""),
+        (
+            Pair { key: site.issue(1, 0).key, ..site.issue(1, 0) },
+            "does not belong to the certificate",
+        ),
+        (Site::plain().issue(1, 0), "UnknownIssuer"),
+        (site.issue(1, 400), "expired"),
+    ] {
+        site.write_files(1, &pair);
+        let (outcome, message) = site.finding_of_n1();
+        assert!(outcome == Outcome::Fail && message.contains(words), "{message}");
+        refused(&site.world, &["n1", words], "");
+    }
+    let site = Site::encrypted();
+    fs::copy(Site::plain().path("ca.key"), site.path("ca.key")).unwrap();
+    assert_eq!(site.finding_of_n1().0, Outcome::Fail);
+}
