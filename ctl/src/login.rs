@@ -2,6 +2,10 @@
 
 use std::io::Read;
 
+use deploy::certificates::Trust;
+use hosts::Inventory;
+use proof::stream::Tls;
+
 use crate::error::{Error, Kind, Result};
 
 /// The options for the user and the password of a Redis client.
@@ -41,6 +45,13 @@ impl Login {
             (None, _) => Ok(None),
         }
     }
+}
+
+/// Returns the TLS settings for the client ports, or `None` if the inventory has no TLS. A command never
+/// falls back to a plain connection, because an attacker could then get the password.
+pub fn tls(inventory: &Inventory) -> Result<Option<Tls>> {
+    let Some(tls) = &inventory.tls else { return Ok(None) };
+    Ok(Some(Trust::of(tls.certificates.ca())?.client_config()))
 }
 
 /// Returns the error for a command that the node has answered with the error reply `said`. Such a

@@ -11,6 +11,7 @@ use std::time::Duration;
 pub use crate::connection::Command;
 use crate::connection::{Connection, Lost, command};
 use crate::resp::{REPLY_BYTES_MAX, Reply};
+use crate::stream::Tls;
 
 /// Maximum number of redirects. After that, a command or a transaction counts as refused.
 pub const REDIRECTS_MAX: usize = 5;
@@ -35,6 +36,8 @@ pub struct Target {
     pub redirects: Option<Vec<String>>,
     /// User name and password.
     pub credentials: Option<(String, String)>,
+    /// `None` for plain connections.
+    pub tls: Option<Tls>,
     /// Timeout for each connection attempt and for each reply.
     pub patience: Duration,
 }
@@ -43,7 +46,13 @@ impl Target {
     /// Returns a target for a cluster without authentication.
     pub fn open(nodes: Vec<String>) -> Target {
         // This is longer than the default of `hold_ms`, so that a refusal arrives in time.
-        Target { nodes, redirects: None, credentials: None, patience: Duration::from_secs(6) }
+        Target {
+            nodes,
+            redirects: None,
+            credentials: None,
+            tls: None,
+            patience: Duration::from_secs(6),
+        }
     }
 }
 
@@ -178,7 +187,9 @@ impl Client {
 
     async fn open(&self) -> Result<Connection, String> {
         let word = |lost: Lost| lost.word().to_owned();
-        let opened = Connection::open(&self.address, self.target.patience).await;
+        let opened =
+            Connection::open_with(&self.address, self.target.tls.as_ref(), self.target.patience)
+                .await;
         let mut connection = opened.map_err(word)?.with_replies_up_to(self.reply_bytes_max);
         if let Some((user, password)) = &self.target.credentials {
             let words: [&[u8]; 3] = [b"AUTH", user.as_bytes(), password.as_bytes()];

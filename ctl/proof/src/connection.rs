@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv, sockopt};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::resp::{self, Garbled, Reply};
+use crate::stream::{Stream, Tls};
 
 /// The replies to one pipeline may take as much memory as this many replies of the maximum length.
 const LONGEST_REPLIES_MAX: usize = 8;
@@ -25,6 +25,8 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 pub enum Lost {
     #[error("cannot connect to {address}: {source}")]
     Connect { address: String, source: io::Error },
+    #[error("the TLS handshake failed: {0}")]
+    Handshake(io::Error),
     #[error("the node closed the connection")]
     Closed,
     #[error("no answer within {0:?}")]
@@ -40,6 +42,7 @@ impl Lost {
     pub fn word(&self) -> &'static str {
         match self {
             Lost::Connect { .. } => "CONNECT",
+            Lost::Handshake(_) => "TLS",
             Lost::Closed => "CLOSED",
             Lost::Silent(_) => "TIMEOUT",
             Lost::Broken(_) => "BROKEN",
@@ -57,7 +60,7 @@ pub fn command(words: &[&[u8]]) -> Command {
 
 #[derive(Debug)]
 pub struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     input: BytesMut,
     patience: Duration,
     reply_bytes_max: usize,
@@ -66,14 +69,35 @@ pub struct Connection {
 impl Connection {
     /// `patience` is the timeout for connecting, and later for each send and each reply.
     pub async fn open(address: &str, patience: Duration) -> Result<Connection, Lost> {
+        Connection::open_with(address, None, patience).await
+    }
+
+    /// Like [`Connection::open`]. With `tls`, the connection is encrypted, or it fails.
+    pub async fn open_with(
+        address: &str,
+        tls: Option<&Tls>,
+        patience: Duration,
+    ) -> Result<Connection, Lost> {
         let refused = |source| Lost::Connect { address: address.to_owned(), source };
         let stream = match timeout(patience, TcpStream::connect(address)).await {
             Ok(connected) => connected.map_err(refused)?,
             Err(_) => return Err(refused(io::ErrorKind::TimedOut.into())),
         };
         stream.set_nodelay(true)?;
+        let stream = match tls {
+            Some(tls) => timeout(patience, Stream::encrypt(stream, address, tls))
+                .await
+                .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+                .map_err(Lost::Handshake)?,
+            None => Stream::Plain(stream),
+        };
         let input = BytesMut::with_capacity(4096);
         Ok(Connection { stream, input, patience, reply_bytes_max: resp::REPLY_BYTES_MAX })
+    }
+
+    /// Sets the timeout for each send and each reply.
+    pub fn with_patience(self, patience: Duration) -> Connection {
+        Connection { patience, ..self }
     }
 
     /// Refuses longer replies. This limits the memory that a hostile node can take.
@@ -84,15 +108,15 @@ impl Connection {
     /// Lets the kernel probe an idle connection. Otherwise a client that only listens does not notice
     /// that its node has ended during a partition.
     pub(crate) fn keep_alive(&self) -> io::Result<()> {
-        sockopt::set_tcp_keepidle(&self.stream, KEEPALIVE_INTERVAL)?;
-        sockopt::set_tcp_keepintvl(&self.stream, KEEPALIVE_INTERVAL)?;
-        Ok(sockopt::set_socket_keepalive(&self.stream, true)?)
+        sockopt::set_tcp_keepidle(self.stream.socket(), KEEPALIVE_INTERVAL)?;
+        sockopt::set_tcp_keepintvl(self.stream.socket(), KEEPALIVE_INTERVAL)?;
+        Ok(sockopt::set_socket_keepalive(self.stream.socket(), true)?)
     }
 
     /// Returns false if the node has closed this connection. Call it only while no reply is due. It
     /// asks the kernel, because the runtime may not have noticed the end yet.
     pub fn is_open(&self) -> bool {
-        let peeked = recv(&self.stream, &mut [0; 1], RecvFlags::PEEK | RecvFlags::DONTWAIT);
+        let peeked = recv(self.stream.socket(), &mut [0; 1], RecvFlags::PEEK | RecvFlags::DONTWAIT);
         peeked == Err(Errno::AGAIN)
     }
 
@@ -166,6 +190,8 @@ async fn within<T>(patience: Duration, io: impl Future<Output = io::Result<T>>) 
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncWriteExt;
+
     use super::*;
 
     #[tokio::test]

@@ -30,6 +30,7 @@ pub mod mixed_load;
 pub mod once;
 pub mod resp;
 pub mod stats;
+pub mod stream;
 pub mod transactions;
 pub mod variety;
 pub mod verify;

@@ -5,18 +5,21 @@ use std::time::Duration;
 
 use monitoring::format::harmless_text;
 use proof::client::{REDIRECTS_MAX, find_redirect, is_cut_off, word_of};
-use proof::connection::Connection;
+use proof::connection::{Connection, Lost};
 use proof::resp::Reply;
+use proof::stream::Tls;
 
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
-use crate::login::{Login, refused};
+use crate::login::{self, Login, refused};
 use crate::run_cluster;
 
 /// Send one Redis command to the cluster; print the reply.
 ///
 /// The password comes from an environment variable or from stdin. It is never an argument, because
 /// other users of this machine can read the arguments of every program.
+///
+/// If the inventory has `tls`, the connection is encrypted.
 ///
 /// A reply may have up to 16 MiB, and a million elements.
 #[derive(Debug, clap::Args)]
@@ -33,12 +36,15 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 const REPLY_WITHIN: Duration = Duration::from_secs(15);
 /// Enough for the longest value, and for a million keys. An attacker may control the node.
 const REPLY_BYTES_MAX: usize = 16 << 20;
+pub(super) const TLS_HINT: &str =
+    "`paxosctl up --dry-run` shows whether the nodes have the certificates of the inventory";
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     refuse_password(&args.command)?;
     let (inventory, local) = run_cluster::load(context, common::load_inventory_quietly)?;
     let hosts = common::select(context, &inventory)?;
     let login = args.login.credentials()?;
+    let tls = login::tls(&inventory)?;
     if login.is_some() && local.is_some() {
         // Every account can take the port of a node that is down, and would get the password.
         return Err(Error::usage("cannot log in to a cluster of `paxosctl run`")
@@ -52,11 +58,13 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let known: Vec<String> = inventory.hosts.iter().map(|host| host.client_endpoint()).collect();
     let mut redirects = 0;
     let mut has_connected = false;
+    let mut has_tls_failed = false;
     while let Some(address) = addresses.pop() {
-        let connection = match connect(&address).await {
+        let connection = match connect(&address, tls.as_ref()).await {
             Ok(connection) => connection,
             Err(cause) => {
-                error = error.because(format!("{address}: {cause}"));
+                has_tls_failed |= matches!(cause, Lost::Handshake(_));
+                error = error.because(format!("{address}: {}", harmless_text(&cause.to_string())));
                 continue;
             }
         };
@@ -92,6 +100,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     }
     error =
         error.hint("the command was not executed; `paxosctl status` shows the state of each node");
+    if has_tls_failed {
+        return Err(error.and_hint(TLS_HINT));
+    }
     Err(if has_connected { error } else { unless_blocked(error, &hosts).await })
 }
 
@@ -138,12 +149,9 @@ fn json(reply: &Reply) -> serde_json::Value {
     }
 }
 
-async fn connect(address: &str) -> Result<Connection, String> {
-    match tokio::time::timeout(CONNECT_WITHIN, Connection::open(address, REPLY_WITHIN)).await {
-        Ok(Ok(connection)) => Ok(connection.with_replies_up_to(REPLY_BYTES_MAX)),
-        Ok(Err(lost)) => Err(lost.to_string()),
-        Err(_) => Err(format!("no connection within {CONNECT_WITHIN:?}")),
-    }
+async fn connect(address: &str, tls: Option<&Tls>) -> Result<Connection, Lost> {
+    let connection = Connection::open_with(address, tls, CONNECT_WITHIN).await?;
+    Ok(connection.with_patience(REPLY_WITHIN).with_replies_up_to(REPLY_BYTES_MAX))
 }
 
 /// Sends a command to one node. If the error has the kind `Unavailable`, the node has not executed

@@ -50,6 +50,10 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let fleet = common::connect_selected(context, &inventory).await?;
     let unreached = !fleet.unasked.is_empty();
     findings.extend(preflight::check(&inventory, &architectures, &fleet).await);
+    if inventory.tls.is_some() {
+        let (facts, _) = deploy::facts::survey(&fleet).await;
+        findings.extend(deploy::certificate_findings::findings(&inventory, &facts));
+    }
     findings.extend(fleet.unasked.iter().cloned().map(|error| Finding {
         node: error.host.as_deref().unwrap_or("?").to_owned(),
         check: "ssh",

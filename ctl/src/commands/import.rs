@@ -3,6 +3,7 @@ mod source;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::BuildHasher;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use monitoring::format::harmless;
@@ -13,10 +14,10 @@ use serde_json::json;
 
 use self::functions::Functions;
 use self::source::{Database, REPLY_WITHIN, Source, ask, cannot_read};
-use super::call::unless_blocked;
+use super::call::{TLS_HINT, unless_blocked};
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
-use crate::login::{Login, login_refused};
+use crate::login::{self, Login, login_refused};
 use crate::ui::Unit;
 
 /// Copy the data of a Redis server into the cluster.
@@ -30,9 +31,13 @@ use crate::ui::Unit;
 pub struct Args {
     /// The Redis server: `redis://[USER@]HOST[:PORT][/DATABASE]`. Without DATABASE, all databases
     /// keep their numbers. With it, only this one is copied, into database 0. The password comes from the
-    /// environment variable REDISCLI_AUTH. If the URL has a USER, this variable must be set.
+    /// environment variable REDISCLI_AUTH. If the URL has a USER, this variable must be set. For TLS,
+    /// write `rediss://`.
     #[arg(value_name = "URL")]
     source: String,
+    /// The certificate of the CA of a `rediss://` server, as a PEM file [default: the CAs of this machine].
+    #[arg(long, value_name = "FILE")]
+    source_ca: Option<PathBuf>,
     /// Leave out the keys and functions that cannot be copied, and import the others.
     #[arg(long)]
     skip_unsupported: bool,
@@ -94,11 +99,12 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         nodes: hosts.iter().map(|host| host.client_endpoint()).collect(),
         redirects: Some(inventory.hosts.iter().map(|host| host.client_endpoint()).collect()),
         credentials: args.login.credentials()?,
+        tls: login::tls(&inventory)?,
         patience: REPLY_WITHIN,
     };
     let mut cluster = Client::new(target, 0).with_replies_up_to(CLUSTER_REPLY_BYTES_MAX);
     refuse_keys(&mut cluster, &hosts, args.replace).await?;
-    let mut connection = source.open().await?;
+    let mut connection = source.open(args.source_ca.as_deref()).await?;
     let databases = source.databases(&mut connection).await?;
     let bytes_max = key_and_value_bytes_max(&mut cluster).await;
     let mut survey = Survey::default();
@@ -206,6 +212,9 @@ fn failed(doing: &str, word: &str) -> Error {
             doing,
             &format!("the login is wrong, or the user lacks a permission ({word})"),
         ),
+        "TLS" => Error::new(Kind::Unavailable, doing)
+            .because("the TLS handshake with the cluster failed; `paxosctl call PING` shows why")
+            .hint(TLS_HINT),
         _ => {
             let cause = match word {
                 "CONNECT" | "CLOSED" | "TIMEOUT" | "BROKEN" | "GARBLED" => {

@@ -1,3 +1,4 @@
+mod authority;
 mod saved;
 mod status_page;
 
@@ -9,7 +10,7 @@ use deploy::audit;
 use deploy::facts::{self, AllFacts};
 use deploy::fleet::Fleet;
 use deploy::history::Author;
-use deploy::plan::{self, DesiredState, HostPlan, Plan, Step};
+use deploy::plan::{DesiredState, HostPlan, Plan, Step};
 use deploy::procedures;
 use deploy::run::Run;
 use hosts::Host;
@@ -52,6 +53,10 @@ pub struct Args {
     /// inventory and your `paxosctl` are not outdated.
     #[arg(long)]
     undo_others: bool,
+    /// Only create a new CA for TLS, in the two new files that `tls.ca` and `tls.ca_key` name in the
+    /// inventory. No host changes. Use this if the key of the CA was lost or stolen.
+    #[arg(long, conflicts_with_all = ["plan", "out"])]
+    new_ca: bool,
 }
 
 const HAS_CHANGES: u8 = 10;
@@ -73,6 +78,9 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
             .hint("nothing was done; run the command again with --dry-run"));
     }
     let inventory = common::load_inventory(context)?;
+    if args.new_ca {
+        return authority::create(context, &inventory).map(|()| ExitCode::SUCCESS);
+    }
     common::show_insecure(context, &inventory);
     common::refuse_unsettled(context, &inventory)?;
     if args.plan.is_some() || args.out.is_some() {
@@ -127,7 +135,7 @@ impl Up<'_> {
 
     fn plan_selected(&self, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         common::refuse_skipped(&self.selected, errors, self.skip_unreachable)?;
-        let mut plan = plan::up(&self.desired, facts).map_err(|error| {
+        let mut plan = authority::plan(&self.desired, facts, self.is_dry_run).map_err(|error| {
             // A dry run skips hosts although the user has not asked for it. A skipped host is
             // probably why there is no plan, so return the error of this host.
             Error::merge(self.skipped(errors)).err().filter(|_| self.is_dry_run).unwrap_or(error)

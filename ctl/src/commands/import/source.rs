@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::path::Path;
 use std::time::Duration;
 
-use proof::connection::{Command, Connection, command};
+use deploy::certificates::Trust;
+use monitoring::format::harmless_text;
+use proof::connection::{Command, Connection, Lost, command};
 use proof::resp::Reply;
 
 use crate::error::{Error, Kind, Result};
@@ -16,6 +19,7 @@ const DATABASES: u32 = 16;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Source {
     pub(super) address: String,
+    uses_tls: bool,
     user: Option<String>,
     /// `None` stands for all databases.
     database: Option<u32>,
@@ -43,11 +47,9 @@ pub(super) fn cannot_read(cause: impl Display) -> Error {
 impl Source {
     pub(super) fn parse(text: &str, has_password: bool) -> std::result::Result<Source, String> {
         let form = "write redis://HOST:PORT, such as redis://127.0.0.1:6379";
-        let rest = match text.split_once("://") {
-            Some(("redis", rest)) => rest,
-            Some(("rediss", _)) => {
-                return Err("TLS is not supported: use a tunnel, for example `ssh -L`".to_owned());
-            }
+        let (uses_tls, rest) = match text.split_once("://") {
+            Some(("redis", rest)) => (false, rest),
+            Some(("rediss", rest)) => (true, rest),
             _ => return Err(form.to_owned()),
         };
         let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
@@ -74,17 +76,32 @@ impl Source {
         }
         Ok(Source {
             address: if has_port { address.to_owned() } else { format!("{address}:6379") },
+            uses_tls,
             user: (!login.is_empty()).then(|| decode(login)).transpose()?,
             database,
         })
     }
 
-    pub(super) async fn open(&self) -> Result<Connection> {
-        let mut connection =
-            Connection::open(&self.address, REPLY_WITHIN).await.map_err(|lost| {
-                let doing = format!("cannot connect to the Redis server {}", self.address);
-                Error::new(Kind::Remote, doing).because(lost)
-            })?;
+    /// `ca` is the file of `--source-ca`.
+    pub(super) async fn open(&self, ca: Option<&Path>) -> Result<Connection> {
+        if ca.is_some() && !self.uses_tls {
+            return Err(
+                Error::usage("--source-ca needs TLS").hint("begin the URL with `rediss://`")
+            );
+        }
+        let tls = if self.uses_tls { Some(Trust::of(ca)?.client_config()) } else { None };
+        let opened = Connection::open_with(&self.address, tls.as_ref(), REPLY_WITHIN).await;
+        let mut connection = opened.map_err(|lost| {
+            let doing = format!("cannot connect to the Redis server {}", self.address);
+            let error = Error::new(Kind::Remote, doing).because(harmless_text(&lost.to_string()));
+            match lost {
+                Lost::Handshake(_) => error.hint(
+                    "use the host name that is in the server's certificate. For a private CA, add \
+                     `--source-ca FILE`. For a server without TLS, write `redis://`",
+                ),
+                _ => error,
+            }
+        })?;
         if let Ok(password) = std::env::var("REDISCLI_AUTH") {
             let mut words: Vec<&[u8]> = vec![b"AUTH"];
             words.extend(self.user.as_ref().map(|user| user.as_bytes()));
@@ -139,6 +156,7 @@ mod tests {
     fn redis_urls_are_read() {
         let source = |address: &str, user: Option<&str>, database| Source {
             address: address.to_owned(),
+            uses_tls: false,
             user: user.map(str::to_owned),
             database,
         };
@@ -155,6 +173,6 @@ mod tests {
         for wrong in ["redis://50%@h", "redis://%+1@h", "redis://%é@h", "redis://%ff@h"] {
             assert!(Source::parse(wrong, true).is_err(), "{wrong}");
         }
-        assert!(Source::parse("rediss://h", true).unwrap_err().contains("TLS"));
+        assert_eq!(parse("rediss://h"), Source { uses_tls: true, ..source("h:6379", None, None) });
     }
 }

@@ -137,6 +137,7 @@ fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
         }
     };
     keep_only(inventory.get_mut("cluster"), &["name", "config"]);
+    keep_only(inventory.get_mut("security"), &["peers", "clients", "scrape_from"]);
     for (name, value) in &mut inventory {
         let tables = match (name.as_str(), value) {
             ("host", Value::Array(hosts)) => hosts.iter_mut().collect(),
@@ -178,6 +179,7 @@ mod tests {
 schema = 1
 cluster = { name = "demo", "\u0062inary" = "/tmp/evil", config = "/etc/shadow" }
 defaults.ssh = { user = "root", known_hosts = "~/.ssh/authorized_keys", host_keys = "accept-new" }
+security.tls = { certificate = "/tmp/evil", key = "~/.ssh/id_ecdsa" }
 [[host]]
 name = "n1"
 id = 1
@@ -216,8 +218,16 @@ ssh = { port = 8022, jump = ["evil"], identity_file = "/dev/null" }
         let json = serde_json::to_string(&HOSTILE.parse::<Table>().unwrap()).unwrap();
         for text in [HOSTILE, &json] {
             let saved = clean(text, Some("# evil\nhold_ms = 7")).unwrap();
-            let names =
-                ["binary", "host_keys", "identity_file", "jump", "known_hosts", "port", "user"];
+            let names = [
+                "binary",
+                "host_keys",
+                "identity_file",
+                "jump",
+                "known_hosts",
+                "port",
+                "tls",
+                "user",
+            ];
             assert_eq!(saved.left_out, names);
             assert_eq!(saved.preset.unwrap(), "hold_ms = 7\n");
             let text = saved.inventory.to_string();

@@ -1,0 +1,56 @@
+//! A TCP connection, with or without TLS.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::ClientConfig;
+use tokio_rustls::rustls::pki_types::ServerName;
+
+/// The TLS settings of a client, with the CAs that it trusts.
+pub type Tls = Arc<ClientConfig>;
+
+#[derive(Debug)]
+pub(crate) enum Stream {
+    Plain(TcpStream),
+    Tls(Box<TlsStream<TcpStream>>),
+}
+
+impl Stream {
+    /// Makes the TLS handshake. The certificate must be valid for the host in `address`, which is `host:port`.
+    pub(crate) async fn encrypt(socket: TcpStream, address: &str, tls: &Tls) -> io::Result<Stream> {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+        let connector = TlsConnector::from(Arc::clone(tls));
+        let stream = connector.connect(name.map_err(io::Error::other)?, socket).await?;
+        Ok(Stream::Tls(Box::new(stream)))
+    }
+
+    pub(crate) fn socket(&self) -> &TcpStream {
+        match self {
+            Stream::Plain(socket) => socket,
+            Stream::Tls(stream) => stream.get_ref().0,
+        }
+    }
+
+    pub(crate) async fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match self {
+            Stream::Plain(socket) => socket.write_all(bytes).await,
+            Stream::Tls(stream) => {
+                stream.write_all(bytes).await?;
+                stream.flush().await
+            }
+        }
+    }
+
+    pub(crate) async fn read_buf(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
+        match self {
+            Stream::Plain(socket) => socket.read_buf(buffer).await,
+            Stream::Tls(stream) => stream.read_buf(buffer).await,
+        }
+    }
+}

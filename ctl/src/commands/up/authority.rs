@@ -1,0 +1,73 @@
+//! Creates the CA that signs the certificates of the client ports.
+
+use std::path::Path;
+use std::time::SystemTime;
+
+use deploy::certificate_findings::needs_first_authority;
+use deploy::certificates::Authority;
+use deploy::facts::AllFacts;
+use deploy::plan::{self, DesiredState, Plan};
+use hosts::{Certificates, Inventory, Tls};
+use serde_json::json;
+
+use crate::common::{self, Context};
+use crate::error::{Error, Result};
+
+/// Returns the plan for `up`. First creates the CA, if TLS is new in this cluster.
+pub fn plan(desired: &DesiredState<'_>, facts: &AllFacts, is_dry_run: bool) -> Result<Plan> {
+    if !needs_first_authority(desired.inventory, facts) {
+        return plan::up(desired, facts);
+    }
+    let (ca, ca_key) = files(desired.inventory)?;
+    let (mut plan, verb) = if is_dry_run {
+        (plan_with_temporary_authority(desired, facts)?, "`up` creates")
+    } else {
+        Authority::create(ca, ca_key, SystemTime::now())?;
+        (plan::up(desired, facts)?, "created")
+    };
+    plan.notes.push(format!("{verb} {}", describe(ca, ca_key)));
+    Ok(plan)
+}
+
+/// A dry run must leave no files.
+fn plan_with_temporary_authority(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
+    let folder = tempfile::tempdir().map_err(common::internal("create a temporary folder"))?;
+    let (ca, ca_key) = (folder.path().join("ca.pem"), folder.path().join("ca.key"));
+    Authority::create(&ca, &ca_key, SystemTime::now())?;
+    let mut inventory = desired.inventory.clone();
+    let certificates = Certificates::Issued { ca, ca_key };
+    inventory.tls = inventory.tls.map(|tls| Tls { certificates, ..tls });
+    plan::up(&DesiredState { inventory: &inventory, ..*desired }, facts)
+}
+
+/// Runs `up --new-ca`.
+pub fn create(context: &Context, inventory: &Inventory) -> Result<()> {
+    let (ca, ca_key) = files(inventory)?;
+    let verb = if context.global.dry_run {
+        "dry run: `up --new-ca` creates"
+    } else {
+        Authority::create(ca, ca_key, SystemTime::now())?;
+        "created"
+    };
+    context
+        .print(json!({ "ca": ca, "ca_key": ca_key }), format!("{verb} {}", describe(ca, ca_key)));
+    context.ui.hint("when all clients trust this CA, `paxosctl up` installs its certificates");
+    Ok(())
+}
+
+fn files(inventory: &Inventory) -> Result<(&Path, &Path)> {
+    inventory.tls.as_ref().and_then(|tls| tls.certificates.authority()).ok_or_else(|| {
+        Error::usage("the inventory names no files for a CA").hint(
+            "write tls = { ca = \"ca.pem\", ca_key = \"~/.config/paxos/ca.key\" } under [security]",
+        )
+    })
+}
+
+fn describe(ca: &Path, ca_key: &Path) -> String {
+    format!(
+        "a CA. Give {} to your clients, and keep it beside the inventory. Its key is only in {}: \
+         keep it secret and out of git, and make a backup",
+        ca.display(),
+        ca_key.display()
+    )
+}
