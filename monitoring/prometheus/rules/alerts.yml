@@ -270,6 +270,16 @@ groups:
           description: "Clients notice nothing yet. Writes that add data are refused (OOM) when the disk of the leader is full, or the disks of too many followers. Free some space, but never delete files of the data directory."
           runbook_url: "monitoring/RUNBOOK.md#paxosdisknearlyfull"
 
+      - alert: PaxosCertificateExpiresSoon
+        # The metric is 0 without TLS. The alert keeps firing after the certificate has expired.
+        expr: (paxos_certificate_expiry_time_seconds > 0) - time() < 30 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: the certificate of {{ $labels.node }} expires within 30 days, or has expired"
+          description: "Clients refuse new connections to {{ $labels.node }} when its certificate has expired. `paxosctl up` replaces it without a restart. If the inventory names your own certificate files, renew them first."
+          runbook_url: "monitoring/RUNBOOK.md#paxoscertificateexpiressoon"
+
       - alert: PaxosInodesNearlyUsedUp
         expr: paxos_data_disk_free_inodes / (paxos_data_disk_inodes > 0) < 0.1
         for: 1m

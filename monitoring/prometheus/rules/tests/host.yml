@@ -443,3 +443,27 @@ tests:
       - alertname: PaxosStoreNearlyFull
         eval_time: 20m
         exp_alerts: []
+
+  - name: 'PaxosCertificateExpiresSoon fires 29 days before the end'
+    interval: 1m
+    input_series:
+      - {series: 'paxos_certificate_expiry_time_seconds{cluster="demo",node="n1",host="h-n1"}', values: '2505600x60'}
+    alert_rule_test:
+      - alertname: PaxosCertificateExpiresSoon
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: demo, node: n1, host: h-n1}
+            exp_annotations:
+              summary: 'demo: the certificate of n1 expires within 30 days, or has expired'
+              description: 'Clients refuse new connections to n1 when its certificate has expired. `paxosctl up` replaces it without a restart. If the inventory names your own certificate files, renew them first.'
+              runbook_url: 'monitoring/RUNBOOK.md#paxoscertificateexpiressoon'
+
+  - name: 'PaxosCertificateExpiresSoon stays silent 31 days before the end, and without TLS'
+    interval: 1m
+    input_series:
+      - {series: 'paxos_certificate_expiry_time_seconds{cluster="demo",node="n1",host="h-n1"}', values: '2678400x60'}
+      - {series: 'paxos_certificate_expiry_time_seconds{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+    alert_rule_test:
+      - alertname: PaxosCertificateExpiresSoon
+        eval_time: 20m
+        exp_alerts: []
