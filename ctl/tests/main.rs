@@ -61,6 +61,7 @@ mod status;
 mod team;
 mod terminal;
 mod thin_link;
+mod tls;
 mod verbs;
 mod wan;
 
