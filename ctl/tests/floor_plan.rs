@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-const CRATES: [(&str, &str, &[&str]); 17] = [
+const CRATES: [(&str, &str, &[&str]); 18] = [
     ("ctl", "ctl", &["deploy", "monitoring", "hosts", "config", "proof"]),
     ("ctl/proof", "proof", &[]),
     (
@@ -15,9 +15,13 @@ const CRATES: [(&str, &str, &[&str]); 17] = [
     ),
     ("ctl/dev/bench", "bench", &["proof"]),
     ("ctl/dev/lab", "lab", &["hosts", "config"]),
-    ("deploy", "deploy", &["hosts", "config", "monitoring", "paxos-host"]),
+    ("deploy", "deploy", &["hosts", "config", "certificate", "monitoring", "paxos-host"]),
     ("deploy/host", "paxos-host", &["config"]),
-    ("node", "node", &["paxos", "journal", "store", "rules", "config", "monitoring"]),
+    (
+        "node",
+        "node",
+        &["paxos", "journal", "store", "rules", "config", "certificate", "monitoring"],
+    ),
     ("node/store", "store", &["lua", "rules", "config"]),
     ("node/lua", "lua", &[]),
     ("node/paxos", "paxos", &["rules"]),
@@ -26,6 +30,7 @@ const CRATES: [(&str, &str, &[&str]); 17] = [
     ("node/rules", "rules", &[]),
     ("hosts", "hosts", &["config"]),
     ("config", "config", &[]),
+    ("config/certificate", "certificate", &[]),
     ("monitoring", "monitoring", &[]),
 ];
 

@@ -63,6 +63,7 @@ mod status;
 mod team;
 mod terminal;
 mod thin_link;
+mod tls;
 mod verbs;
 mod wan;
 

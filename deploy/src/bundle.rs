@@ -5,6 +5,7 @@ use paxos_host::bundle::ITEMS;
 use paxos_host::layout;
 use paxos_host::protocol::{Output, ReadItem};
 
+use crate::certificates::hide_private_keys;
 use crate::fleet::{Fleet, Member};
 
 /// Maximum length of all items of one host together. A hostile host ignores the limit of an item.
@@ -49,6 +50,7 @@ async fn collect_one(member: &Member) -> Vec<Item> {
                 if WITH_SECRETS.contains(&file) {
                     output.stdout = without_digests(&output.stdout);
                 }
+                output.stdout = hide_private_keys(&output.stdout);
                 Item::within(&mut bytes_left, name, output)
             }
             Err(error) => Item { name, text: String::new(), problem: Some(error.to_string()) },

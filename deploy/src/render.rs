@@ -24,6 +24,7 @@ pub fn setup(inventory: &hosts::Inventory, host: &hosts::Host) -> Setup {
     }
 }
 
+/// The text lacks its last table, [`crate::certificates::table`], which depends on the state of the host.
 pub fn node_toml(
     inventory: &hosts::Inventory,
     host: &hosts::Host,
@@ -44,6 +45,7 @@ pub fn node_toml(
         ),
         security: inventory.security.clone(),
         users: inventory.users.clone(),
+        tls: None,
         behaviour: behaviour(inventory)?,
         // Write the trace only to its own files, because their size is limited. The file that
         // stores stderr would grow without a limit.

@@ -1,12 +1,13 @@
 mod trust;
 
 use deploy::facts::AllFacts;
-use deploy::plan::{self, DesiredState};
+use deploy::plan::DesiredState;
 use deploy::preflight::{self, Finding, Outcome};
 use deploy::ssh::Destination;
 use monitoring::format::counted;
 use serde_json::json;
 
+use super::up;
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
 use crate::ui::{Cell, Style};
@@ -56,6 +57,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let unreached = fleet.unasked.iter().any(|error| error.kind == Kind::Ssh);
     let (found, facts) = preflight::check(&inventory, &architectures, &fleet).await;
     findings.extend(found);
+    findings.extend(deploy::certificate_findings::findings(&inventory, &facts));
     if facts.len() == inventory.hosts.len() && findings.iter().all(|it| it.result != Outcome::Fail)
     {
         let desired = DesiredState { inventory: &inventory, releases: &releases, fresh_uuid: "" };
@@ -84,7 +86,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 
 /// Makes the plan of `up`, so that `check` passes nothing that `up` would refuse.
 fn refusal_of_up(desired: &DesiredState<'_>, facts: &AllFacts) -> Option<Finding> {
-    let error = plan::up(desired, facts).err()?;
+    let error = up::authority::plan(desired, facts, true).err()?;
     let node = error.host.as_deref().unwrap_or("cluster").to_owned();
     let hint = error.hint.unwrap_or_default();
     let message =

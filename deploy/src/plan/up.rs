@@ -13,8 +13,7 @@ use super::{
 use crate::differences::Values;
 use crate::error::{Error, Result};
 use crate::facts::{AllFacts, Data, Facts, SETTINGS};
-use crate::render;
-use crate::{digest, layout};
+use crate::{certificate_findings, certificates, digest, layout, render};
 
 /// Returns the plan for `up`. A host that could not be reached or read is missing in `facts`, and
 /// the plan has no steps for it.
@@ -39,7 +38,8 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
     let known_addresses = addresses::known(live, facts);
     let mut plan = Plan {
         cluster_uuid,
-        notes: drift::notes(inventory, facts),
+        notes: [drift::notes(inventory, facts), certificate_findings::notes(inventory, facts)]
+            .concat(),
         pins: pins(desired, facts),
         ..Plan::new(inventory, facts, Goal::Inventory)
     };
@@ -58,7 +58,7 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
         if let Some([from, now, to]) = addresses::change(host, &known_addresses, found, restarts) {
             host_plan.steps.push(Step::ChangeAddresses { from, now, to });
         }
-        let rendered = digest::of_bytes(host_plan.node_toml.as_bytes());
+        let rendered = certificates::pin(inventory, &host_plan.node_toml, found.tls.as_ref());
         plan.pins.insert(format!("node.toml of {}", host.name), rendered);
         plan.hosts.push(host_plan);
     }
@@ -88,7 +88,8 @@ pub(super) fn host_plan(
                 facts.arch
             ))
     })?;
-    let node_toml = render::node_toml(desired.inventory, host, uuid)?;
+    let node_toml = render::node_toml(desired.inventory, host, uuid)?
+        + &certificates::table(desired.inventory, host, facts.tls.as_ref())?;
     let (settings, access) = config::split_node_toml(&node_toml);
     let name = release.name();
     let settings = digest::name(&digest::of_bytes(settings.as_bytes())).to_owned();
