@@ -24,7 +24,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::account::own_uid;
-use crate::failure::{Context, Result, fail};
+use crate::failure::{Context, fail};
 use crate::files::{Dir, last_lines};
 use crate::layout;
 use crate::protocol::{Deployment, FailedTrial, Failure, STOP_BOUND};
@@ -78,7 +78,7 @@ struct Node {
 
 /// Watches the node in `deploy_dir`, and returns the exit code of the watcher. `trial` is the JSON
 /// of a trial that the former program of this process has passed on.
-pub fn run(deploy_dir: &Path, trial: Option<&str>) -> std::result::Result<u8, Failure> {
+pub fn run(deploy_dir: &Path, trial: Option<&str>) -> Result<u8, Failure> {
     if own_uid() == 0 {
         return fail("a node must not run as root: `paxosctl start` starts it under its account");
     }

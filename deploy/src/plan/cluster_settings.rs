@@ -77,8 +77,7 @@ pub fn change(
         quorum: Quorum::Keep,
         change: Some(change),
         hosts: vec![host],
-        notes: [notes(settings, leader), super::drift::changed_parts(desired.inventory, facts)]
-            .concat(),
+        notes: [notes(settings, leader), super::drift::warnings(desired.inventory, facts)].concat(),
         ..Plan::new(desired.inventory, facts, Goal::Inventory)
     })
 }

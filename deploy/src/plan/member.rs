@@ -355,7 +355,7 @@ impl<'a> MembershipPlanner<'a> {
                     "if this file is not needed, remove it with `paxosctl exec -n {name} --as-node \
                      -- 'rm {data_dir}/{}'`, then run the command again",
                     // The host chooses the name, which could lead to another folder.
-                    if crate::restore_marks::is_of_restore(backup) { backup } else { "FILE" }
+                    if crate::layout::is_of_restore(backup) { backup } else { "FILE" }
                 ),
             ),
             (Data::Blank, _) if is_member => (

@@ -229,6 +229,7 @@ fn certificate(status: &NodeStatus) -> Option<Finding> {
         _ => return None,
     };
     Some(Finding {
+        needs_up: true,
         severity,
         what: format!("the certificate of {} {state}", status.name),
         next_step: "`paxosctl up` replaces it without a restart. If the inventory names your own \

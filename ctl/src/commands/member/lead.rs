@@ -27,7 +27,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory_quietly(context)?;
     let fleet = common::connect_all(context, &inventory).await;
     let (facts, _) = deploy::facts::survey(&fleet).await;
-    for note in deploy::plan::changed_parts(&inventory, &facts) {
+    for note in deploy::plan::warnings(&inventory, &facts) {
         context.ui.warn(note);
     }
     let now = cluster_state::read(&fleet).await;
