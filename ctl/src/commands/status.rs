@@ -393,11 +393,14 @@ impl StatusReader {
     }
 }
 
+/// A failed login has its time.
+type Login = Result<Member, (Instant, Failure)>;
+
 /// The connections to the hosts. Each is made when it is first needed.
 struct Logins {
     inventory: Inventory,
-    /// By host id. A failed login has its time.
-    members: Mutex<BTreeMap<u32, Result<Member, (Instant, Failure)>>>,
+    /// By host id.
+    members: Mutex<BTreeMap<u32, Login>>,
 }
 
 fn through_ssh(logins: Arc<Logins>) -> Fallback {
