@@ -323,4 +323,28 @@ pub(crate) mod tests {
         assert_eq!(NodeConfig::parse(&node.to_toml(), "node.toml").unwrap(), node);
         assert_eq!(Members::parse(&members.to_toml(), "members.toml").unwrap(), members);
     }
+
+    #[test]
+    fn file_that_ends_with_the_mark_is_continued_by_the_access_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, access_path) =
+            (folder.path().join("node-1.toml"), folder.path().join(ACCESS_FILE));
+        let config = NodeConfig { tls: None, ..example() };
+        let text = config.to_toml();
+        let (settings, access) = split_node_toml(&text);
+        assert!(!settings.contains("[[user]]") && access.contains("[[user]]"), "{text}");
+        let load = |settings: &str, access: &str| {
+            std::fs::write(&path, settings).unwrap();
+            std::fs::write(&access_path, access).unwrap();
+            NodeConfig::load(&path).map_err(|problems| problems.to_string())
+        };
+        assert_eq!(load(settings, access), Ok(config.clone()));
+        assert_eq!(load(&text, "a complete file ignores this one"), Ok(config));
+        assert!(
+            load(settings, "no_such_key = 1").unwrap_err().contains("continued by access.toml")
+        );
+        // Without its users, a node must not start.
+        std::fs::remove_file(&access_path).unwrap();
+        assert!(NodeConfig::load(&path).unwrap_err().to_string().contains(ACCESS_FILE));
+    }
 }

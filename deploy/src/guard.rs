@@ -251,8 +251,10 @@ mod tests {
     fn silent_node_does_not_count_as_down() {
         let reports = [(1, NodeReport::Silent), (2, NodeReport::Stopped)].into_iter();
         let reports = cluster_state::by_node(reports);
-        let states: Vec<NodeState> =
-            reports.values().map(|report| state_of(report, 0, 0, true)).collect();
+        let states: Vec<NodeState> = reports
+            .values()
+            .map(|report| crate::cluster_state::judge(report, 0, 0, true))
+            .collect();
         assert_eq!(states, [Silent, Down]);
         check(
             &[CaughtUp, Silent, Down],

@@ -262,7 +262,6 @@ fn to_reports(by: &str, targets: &[Target], connections: &[Connection]) -> Vec<R
 mod tests {
     use std::io::{Read, Write};
     use std::net::TcpListener;
-    use std::process::Command;
 
     use monitoring::status::{Configuration, Member, MemberRole};
 
@@ -281,15 +280,20 @@ mod tests {
         NodeStatus { cluster_uuid: uuid.to_owned(), id, ..NodeStatus::default() }
     }
 
-    /// The answer of a node with this status, as the script prints it.
+    /// The answer of a node with this status, as it arrives.
     fn page(status: &NodeStatus) -> String {
         let status = serde_json::to_string(status).unwrap();
-        format!("HTTP/1.1 200 OKcontent-type: application/jsonconnection: close{status}")
+        format!("HTTP/1.1 200 OK\r\ncontent-type: application/json\r\n\r\n{status}")
+    }
+
+    /// `answer` is `None` for a refused connection.
+    fn report(by: &str, address: &str, answer: Option<&str>) -> Report {
+        Report { by: by.to_owned(), address: address.to_owned(), answer: answer.map(str::to_owned) }
     }
 
     #[tokio::test]
     async fn forged_list_of_members_is_not_probed() {
-        let fleet = crate::fleet::connect(&[], 1).await;
+        let fleet = crate::fleet::connect(&[], 1, |_| unreachable!("there is no host")).await;
         let members: Vec<_> =
             (1..=150).map(|n| lost("n1", &format!("127.0.1.{n}:1"), "")).collect();
         let refused = refuse_living(&fleet, &members, &former(), &[], "cannot", "").await;
@@ -303,17 +307,17 @@ mod tests {
             let judged = judge(&members, reports, 2, &former(), stopped);
             judged.map_err(|(name, _, program)| (name.to_owned(), program))
         };
-        let mut reports = parse("n4", "refused a:1\nrefused a:2\nrefused b:1\n");
-        reports.extend(parse("n5", "refused a:1\nrefused a:2\n"));
+        let mut reports = ["a:1", "a:2", "b:1"].map(|address| report("n4", address, None)).to_vec();
+        reports.extend(["a:1", "a:2"].map(|address| report("n5", address, None)));
         assert_eq!(judge(&reports, &[]).unwrap(), ["n2"]);
         assert_eq!(judge(&reports[1..], &[]).unwrap(), ["n1", "n2"]);
         // A program accepts connections at an address of n2. It may be n2 or another program.
-        reports.extend(parse("n5", "accepted b:2 \n"));
+        reports.push(report("n5", "b:2", Some("")));
         assert_eq!(judge(&reports, &[]).unwrap_err(), ("n2".to_owned(), Program::Unknown));
         let stopped = &["n2".to_owned()];
         assert!(judge(&reports, stopped).unwrap().is_empty());
         // The operator says that n2 does not run, but it does.
-        reports.extend(parse("n5", &format!("accepted b:1 {}\n", page(&status("c0", 2)))));
+        reports.push(report("n5", "b:1", Some(&page(&status("c0", 2)))));
         assert_eq!(judge(&reports, stopped).unwrap_err(), ("n2".to_owned(), Program::Member));
     }
 
@@ -344,8 +348,6 @@ mod tests {
         assert_eq!(recognised(&page(&other_uuid)), Program::Member);
     }
 
-    /// The script for hosts and the check from this machine must give the same answers: the text of
-    /// the page for a port where a program listens, and `None` for a closed port.
     #[tokio::test]
     async fn open_and_closed_ports_are_told_apart() {
         let open = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -361,13 +363,14 @@ mod tests {
                 stream.write_all(answer.as_bytes()).unwrap();
             }
         });
-        let addresses = BTreeMap::from([(open_at.clone(), true), (closed.clone(), false)]);
-        let said = Command::new("sh").args(["-c", &script(&addresses)]).output().unwrap();
-        let by_script = parse("this machine", &String::from_utf8(said.stdout).unwrap());
-        for reports in [from_here(addresses).await, by_script] {
-            let answer = |address: &String| reports.iter().find(|r| r.address == *address).unwrap();
-            assert_eq!(answer(&open_at).answer, Some(page.clone()));
-            assert_eq!(answer(&closed).answer, None);
-        }
+        let targets = [(open_at, true), (closed, false)].map(|(address, reads_status)| Target {
+            address,
+            attempts: 1,
+            reads_status,
+        });
+        let reports = to_reports("n1", &targets, &connect_from_here(targets.to_vec()).await);
+        let answers = Vec::from_iter(reports.into_iter().map(|report| report.answer));
+        assert_eq!(answers, [Some(page), None]);
+        assert_eq!(to_reports("n1", &targets, &[Connection::Blocked]), []);
     }
 }

@@ -68,7 +68,11 @@ mod tests {
 
     fn check(second: &str, machines: [&str; 2], expect: Option<&str>) {
         let hosts = hosts(second);
-        let machines = machines.map(Machine::parse);
+        let machines = machines.map(|text| {
+            let mut words = text.split(' ').map(str::to_owned);
+            let [boot_id, network, mounts] = [(); 3].map(|()| words.next().unwrap_or_default());
+            Machine { boot_id, network, mounts }
+        });
         let found = find_conflict(&[(&hosts[0], &machines[0]), (&hosts[1], &machines[1])]);
         match (&found, expect) {
             (Some((host, why)), Some(word)) => {

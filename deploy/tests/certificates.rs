@@ -13,10 +13,10 @@ use deploy::certificates::{Authority, Pair, Trust, hide_private_keys, installed}
 use deploy::history::Author;
 use deploy::plan::{self, DesiredState, Plan, Step};
 use deploy::preflight::Outcome;
-use deploy::{digest, render};
+use deploy::render;
 use hosts::{Certificates, Tls};
 use tempfile::TempDir;
-use world::{UUID, World, refused, text};
+use world::{UUID, World, configure, refused, text};
 
 /// A running cluster, and the folder with the operator's files.
 struct Site {
@@ -28,9 +28,6 @@ impl Site {
     /// The inventory names a CA, but the nodes have no certificates yet.
     fn plain() -> Site {
         let mut site = Site { world: World::running(), folder: tempfile::tempdir().unwrap() };
-        for id in 1..=3 {
-            site.install(id, None);
-        }
         let (ca, ca_key) = (site.path("ca.pem"), site.path("ca.key"));
         Authority::create(&ca, &ca_key, days_ago(1_000)).unwrap();
         let certificates = Certificates::Issued { ca, ca_key };
@@ -76,14 +73,7 @@ impl Site {
         let inventory = &self.world.inventory;
         let plain = render::node_toml(inventory, inventory.host_by_id(id).unwrap(), UUID).unwrap();
         let table = pair.map(|pair| pair.settings(false).to_toml()).unwrap_or_default();
-        self.set_node_toml(id, &(plain + &table));
-    }
-
-    fn set_node_toml(&mut self, id: u32, text: &str) {
-        let (found, config) = (self.world.of(id), digest::of_bytes(text.as_bytes()));
-        found.set_node_toml(text);
-        found.files.insert("node.toml".to_owned(), config.clone());
-        found.process.as_mut().unwrap().config = Some(config);
+        configure(self.world.of(id), &(plain + &table));
     }
 
     /// Simulates `up`, and checks that a second one has nothing to do.
@@ -95,7 +85,7 @@ impl Site {
             let author = Author { who: who.into(), when: "2026-01-02T03:04:05Z".into() };
             history.record(author, &host.transition.differences());
             self.world.of(host.id).history = history;
-            self.set_node_toml(host.id, &host.node_toml);
+            configure(self.world.of(host.id), &host.node_toml);
         }
         assert!(self.world.plan().unwrap().is_empty());
         plan
@@ -112,7 +102,8 @@ fn days_ago(days: u64) -> SystemTime {
 }
 
 fn reloaded(plan: &Plan) -> Vec<u32> {
-    let hosts = plan.hosts.iter().filter(|host| host.steps.contains(&Step::Reload));
+    let hosts =
+        plan.hosts.iter().filter(|host| host.steps.contains(&Step::WriteAccess { reloads: true }));
     hosts.map(|host| host.id).collect()
 }
 

@@ -3,13 +3,16 @@
 
 mod world;
 
-use deploy::facts::{Data, Disk, Former};
-use deploy::folders::Mount;
+use deploy::facts::{Data, Facts, Former};
 use deploy::plan::{self, Plan, Step};
-use deploy::supervisor::Boot;
-use world::{World, refused, text};
+use deploy::protocol::{Boot, Cause};
+use world::{
+    World, configure, data_trouble, deployment, leave_on_trial, refused, select_release, steps_of,
+    text,
+};
 
-const OWN: &str = "data_dir = \"/var/lib/paxos\"\n[listen]\nclient = \"0.0.0.0:6379\"\n";
+const SETTINGS: &str = "data_dir = \"/var/lib/paxos\"\n[listen]\nclient = \"0.0.0.0:6379\"\n\
+                        [behaviour]\nlease_ms = 100\n";
 
 /// Returns a cluster of three running nodes. The string of each node has two letters: the release
 /// that it runs, and the release that it ran before the last change.
@@ -17,16 +20,19 @@ fn changed(releases: [&str; 3]) -> World {
     let mut world = World::running();
     for (id, pair) in (1..).zip(releases) {
         let facts = world.of(id);
-        let [present, former] = [0, 1].map(|at| pair[at..=at].repeat(12));
-        facts.releases = vec![former.clone(), present.clone()];
-        facts.current = Some(present.clone());
-        facts.process.as_mut().unwrap().release = present;
-        facts.settings = format!("{OWN}[behaviour]\nlease_ms = 100\n");
-        facts.former = Some(Former { release: former, settings: facts.settings.clone() });
-        facts.service.version = "1".to_owned();
+        let (present, former) = pair.split_at(1);
+        facts.releases = vec![former.repeat(12)];
+        select_release(facts, present);
+        configure(facts, SETTINGS);
+        let text = SETTINGS.to_owned();
+        facts.former = Some(Former { deployment: deployment(former, SETTINGS), text });
         facts.service.boot = Boot::System;
     }
     world
+}
+
+fn edit_settings(facts: &mut Facts, from: &str, to: &str) {
+    configure(facts, &SETTINGS.replace(from, to));
 }
 
 fn hosts(world: &World) -> Vec<&hosts::Host> {
@@ -60,8 +66,7 @@ fn rollback_restarts_only_updated_nodes() {
     assert_eq!(going_back(&world), ["n3"]);
     // All nodes run the same release, but n2 has new settings.
     let mut world = changed(["ac", "aa", "ac"]);
-    let n2 = world.of(2);
-    n2.settings = n2.settings.replace("100", "200");
+    edit_settings(world.of(2), "100", "200");
     assert_eq!(going_back(&world), ["n2"]);
 }
 
@@ -70,28 +75,30 @@ fn rollback_restarts_only_updated_nodes() {
 #[test]
 fn second_rollback_finishes_the_interrupted_one() {
     let mut world = changed(["ab", "ac", "ac"]);
-    world.of(1).service.trial = Some("rollback-abc".to_owned());
+    leave_on_trial(world.of(1), true);
     insta::assert_snapshot!(steps(&world), @r"
-    ~ n1  (voter, id 1)
-        ~ keep the release and settings that the node runs on trial
+    ~     wait for a leader, and until all nodes have caught up
+    ~ n1  keep the release and settings that the node runs on trial
     ! the present release stays on n2,n3. To return to the former release there too, run `paxosctl rollback -n n2,n3`
     ");
     // If only n2 is selected, the plan also confirms the trial of n1. Otherwise, n1 could restart
     // together with n2.
     let n2 = &hosts(&world)[1..2];
     let plan = plan::roll_back(&world.inventory, n2, &world.facts).unwrap();
-    insta::assert_snapshot!(plan.lines()[..5].join("\n"), @r"
-    ~ n1  (voter, id 1)
-        ~ keep the release and settings that the node runs on trial
-    ~ n2  (voter, id 2)
-        ~ select the former release cccccccccccc and its settings instead of aaaaaaaaaaaa
-        ~ restart the node
+    insta::assert_snapshot!(plan.lines()[..4].join("\n"), @r"
+    ~ n2  select the former release cccccccccccc and its settings instead of aaaaaaaaaaaa
+    ~     wait for a leader, and until all nodes have caught up
+    ~ n1  keep the release and settings that the node runs on trial
+    ~ n2  restart the node
     ");
+    // A trial ends with its process, so the host has selected release b again.
+    world = changed(["ba", "ac", "ac"]);
     world.of(1).process = None;
     insta::assert_snapshot!(steps(&world), @r"
-    ~ n1  (voter, id 1)
-        ~ select the former release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
-        + start the node
+    ~ n1  select the former release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
+    + n1  start the node
+    ~     wait for a leader, and until all nodes have caught up
+    ~ n1  keep the release and settings that the node runs on trial
     ! the present release stays on n2,n3. To return to the former release there too, run `paxosctl rollback -n n2,n3`
     ");
 }
@@ -103,19 +110,16 @@ fn second_rollback_starts_stopped_nodes() {
     let mut world = changed(["aa", "aa", "ba"]);
     world.facts.values_mut().for_each(|facts| facts.process = None);
     insta::assert_snapshot!(steps(&world), @r"
-    ~ n1  (voter, id 1)
-        + start the node
-    ~ n2  (voter, id 2)
-        + start the node
-    ~ n3  (voter, id 3)
-        ~ select the former release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
-        + start the node
+    ~ n3        select the former release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
+    + n1,n2,n3  start the node
+    ~           wait for a leader, and until all nodes have caught up
+    ~ n3        keep the release and settings that the node runs on trial
     ");
     world = changed(["aa", "aa", "aa"]);
     world.of(3).process = None;
     insta::assert_snapshot!(steps(&world), @r"
-    ~ n3  (voter, id 3)
-        + start the node
+    + n3  start the node
+    ~     wait for a leader, and until all nodes have caught up
     ");
 }
 
@@ -127,9 +131,8 @@ fn rollback_names_the_nodes_that_it_does_not_change() {
     world.of(1).former = None;
     world.of(3).arch = "aarch64".to_owned();
     insta::assert_snapshot!(steps(&world), @r"
-    ~ n2  (voter, id 2)
-        ~ select the former release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
-        ~ restart the node
+    ~ n2  select the former release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
+    ~ n2  restart the node
     ! the present release stays on n3. To return to the former release there too, run `paxosctl rollback -n n3`
     ");
 }
@@ -154,22 +157,18 @@ fn rollback_shows_its_steps_or_is_refused() {
     let mut world = changed(["ba", "ba", "ba"]);
     world.of(3).process = None;
     insta::assert_snapshot!(text(&roll_back(&world).unwrap()), @r"
-    ~ n1  (voter, id 1)
-        ~ select the former release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
-        ~ restart the node
-    ~ n2  (voter, id 2)
-        ~ select the former release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
-        ~ restart the node
-    ~ n3  (voter, id 3)
-        ~ select the former release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
-        + start the node
+    ~ n1,n2,n3  select the former release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
+    + n3        start the node
+    ~           wait for a leader, and until all nodes have caught up
+    ~ n3        keep the release and settings that the node runs on trial
+    ~ n1        restart the node
+    ~ n2        restart the node
     Plan: 3 hosts to update, 0 hosts to add, 2 nodes to restart, 0 leader transfers. The quorum is kept at every step (at least 2 of 3 voters run).
     ");
     // The log contains the new port of n1. A rollback to its former settings must be refused,
     // because n1 would listen on the old port, and the other nodes could not reach it.
     let mut moved = changed(["ba", "ba", "ba"]);
-    let n1 = moved.of(1);
-    n1.settings = n1.settings.replace("6379", "7479");
+    edit_settings(moved.of(1), "6379", "7479");
     let error = roll_back(&moved).unwrap_err().to_string();
     assert!(error.contains("n1: cannot return to the former settings"), "{error}");
     assert!(roll_back(&changed(["aa", "aa", "aa"])).is_err(), "there is nothing to return to");
@@ -184,8 +183,8 @@ fn a_start_uses_what_is_installed() {
     // n1 returns its status, but n3 does not.
     world.of(1).status = Some(monitoring::status::NodeStatus::default());
     insta::assert_snapshot!(text(&start(&world).unwrap()), @r"
-    ~ n2  (voter, id 2)
-        + start the node
+    + n2  start the node
+    ~     wait for a leader, and until all nodes have caught up
     ! n3 runs, but it does not answer: if it stays frozen, `paxosctl restart -n n3` ends it and starts it again
     Plan: start 1 node with the installed release and settings.
     ");
@@ -193,11 +192,11 @@ fn a_start_uses_what_is_installed() {
     let data = std::mem::take(&mut world.of(2).data);
     let error = start(&world).unwrap_err();
     assert!(error.hint.as_ref().unwrap().contains("a disk that is not mounted"), "{error:?}");
-    let mount = Mount { at: "/var/lib/paxos".to_owned(), options: "unmounted".to_owned() };
-    world.of(2).data_disk = Some(Disk { total_bytes: 9, free_bytes: 9, free_inodes: 9, mount });
+    world.of(2).troubles = data_trouble("/var/lib/paxos", Cause::Unmounted);
     let error = start(&world).unwrap_err();
     assert!(error.hint.as_ref().unwrap().contains("run `mount -a`"), "{error:?}");
-    (world.of(2).data, world.of(2).data_disk) = (data, None);
+    world.of(2).data = data;
+    world.of(2).troubles.clear();
 
     world.of(2).current = None;
     assert!(start(&world).unwrap_err().to_string().contains("no node is installed"));
@@ -206,24 +205,23 @@ fn a_start_uses_what_is_installed() {
 #[test]
 fn new_users_need_no_restart() {
     let mut world = World::running();
-    let before = world.plan().unwrap().hosts[0].node_toml.clone();
-    world.of(1).set_node_toml(&before);
     world.inventory.users[0].name = "web".to_owned();
-    assert_eq!(world.plan().unwrap().hosts[0].steps, [Step::Record, Step::Reload]);
+    assert_eq!(
+        steps_of(&world.plan().unwrap(), 1),
+        [Step::Record, Step::WriteAccess { reloads: true }]
+    );
     // An interrupted run has left n1 on trial. The plan must confirm the trial, because otherwise
     // the host would return to the former release.
-    world.of(1).service.trial = Some("abc".to_owned());
-    let confirm = Step::Confirm { token: "abc".to_owned() };
-    assert_eq!(world.plan().unwrap().hosts[0].steps, [Step::Record, Step::Reload, confirm]);
+    leave_on_trial(world.of(1), false);
+    let steps = [Step::Record, Step::WriteAccess { reloads: true }, Step::Confirm];
+    assert_eq!(steps_of(&world.plan().unwrap(), 1), steps);
 }
 
 #[test]
 fn up_of_selected_nodes_changes_no_other_node() {
     let mut world = World::running();
     for id in [1, 2] {
-        world.of(id).process.as_mut().unwrap().release = "b".repeat(12);
-        world.of(id).releases.push("b".repeat(12));
-        world.of(id).current = Some("b".repeat(12));
+        select_release(world.of(id), "b");
     }
     world.of(3).process = None;
     let limited = |world: &World, names: &[&str]| -> deploy::Result<Plan> {
@@ -233,16 +231,17 @@ fn up_of_selected_nodes_changes_no_other_node() {
         Ok(plan)
     };
     let plan = limited(&world, &["n1"]).unwrap();
-    assert_eq!((plan.restarts(), plan.lines().len()), (1, 3));
+    assert!(plan.restarts() == 1 && plan.hosts[1].steps.is_empty(), "{}", text(&plan));
     // n3 is down and is not part of the plan, so the health checks must not wait for it.
     let names: Vec<&str> = plan.hosts.iter().map(|host| host.name.as_str()).collect();
     assert_eq!(names, ["n1", "n2"]);
     // An interrupted `up -n n2` has restarted n2 on trial. The plan for n1 must confirm the trial.
     // Otherwise, the host would restart n2 with the former release, perhaps while n1 restarts.
-    world.of(2).service.trial = Some("abc".to_owned());
+    leave_on_trial(world.of(2), false);
     let lines = limited(&world, &["n1"]).unwrap().lines().join("\n");
-    let (_, n2) = lines.split_once("~ n2").unwrap();
-    assert!(n2.contains("runs on trial\n! n2 is not selected"), "{lines}");
+    let at = |text: &str| lines.find(text).unwrap_or_else(|| panic!("no {text} in {lines}"));
+    assert!(at("~ n2  keep the release") < at("~ n1  restart the node"), "{lines}");
+    assert!(lines.contains("! n2 is not selected"), "{lines}");
     let error = limited(&World::new(), &["n1"]).unwrap_err();
     assert!(error.to_string().contains("a new cluster starts with all its nodes"), "{error}");
 }

@@ -11,7 +11,7 @@ use deploy::plan::cluster_settings::{self, ClusterSettings};
 use deploy::plan::{DesiredState, Plan, member};
 use deploy::{Kind, Result};
 use monitoring::status::{Ballot, Configuration, Member, MemberRole, NodeStatus, Role};
-use world::{UUID, World, identity, text};
+use world::{UUID, World, configure, identity, leave_on_trial, text};
 
 const LEADER: u32 = 2;
 
@@ -84,9 +84,8 @@ fn start_n4_as(world: &mut World, name: &str) {
     facts.data = Data::Identity(identity(4));
     let host = world.inventory.host(name).unwrap();
     let node_toml = deploy::render::node_toml(&world.inventory, host, UUID).unwrap();
-    let config = deploy::digest::of_bytes(node_toml.as_bytes());
-    facts.files.insert("node.toml".to_owned(), config.clone());
-    facts.process.as_mut().unwrap().config = Some(config);
+    configure(&mut facts, &node_toml);
+    facts.service.setup = Some(deploy::render::setup(&world.inventory, host));
     facts.status = None;
     world.facts.insert(4, facts);
 }
@@ -139,17 +138,17 @@ fn host_with_the_rest_of_a_restore_is_not_added() {
 fn a_bare_host_becomes_a_voter() {
     insta::assert_snapshot!(text(&add(&serving(), "n4").unwrap()), @r"
     + n4  (voter, id 4)
-        + copy release aaaaaaaaaaaa (1.0 MiB)
-        + write node.toml
-        + select release aaaaaaaaaaaa
-        ~ start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
-        + create the node's identity and key (first time only)
-        + add the node to the cluster as a learner
-        + write members.toml with the current members
-        + start the node
-        ~ wait until the node has caught up
-        + make the node a voter
-        ~ save the inventory on the host
+    + n4  copy release aaaaaaaaaaaa (1.0 MiB)
+    ~ n4  start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
+    + n4  select release aaaaaaaaaaaa, and write its settings
+    ~ n4  write users and access settings
+    + n4  create the node's identity and key (first time only)
+    + n4  add the node to the cluster as a learner
+    + n4  write members.toml with the current members
+    + n4  start the node
+    ~ n4  wait until the node has caught up
+    + n4  make the node a voter
+    ~ n4  save the inventory on the host
     Plan: change the voters from n1, n2, n3 to n1, n2, n3, n4. Afterwards, the cluster can lose 1 of them. The quorum is kept at every step.
     ");
 }
@@ -162,16 +161,15 @@ fn interrupted_addition_continues_with_the_remaining_steps() {
     start_n4(&mut world);
     insta::assert_snapshot!(text(&add(&world, "n4").unwrap()), @r"
     + n4  (voter, id 4)
-        + add the node to the cluster as a learner
-        ~ wait until the node has caught up
-        + make the node a voter
+    + n4  add the node to the cluster as a learner
+    ~ n4  wait until the node has caught up
+    + n4  make the node a voter
     Plan: change the voters from n1, n2, n3 to n1, n2, n3, n4. Afterwards, the cluster can lose 1 of them. The quorum is kept at every step.
     ");
     let voter = MemberRole::Voter;
     members(&mut world, &[(1, voter), (2, voter), (3, voter), (4, MemberRole::Learner)]);
     insta::assert_snapshot!(text(&add(&world, "n4").unwrap()), @r"
-    ~ n4  (voter, id 4)
-        + make the node a voter
+    + n4  make the node a voter
     Plan: change the voters from n1, n2, n3 to n1, n2, n3, n4. Afterwards, the cluster can lose 1 of them. The quorum is kept at every step.
     ");
     members(&mut world, &[(1, voter), (2, voter), (3, voter), (4, voter)]);
@@ -200,32 +198,29 @@ fn member_is_replaced_in_one_step() {
     stop(&mut world, 3);
     insta::assert_snapshot!(text(&replace(&world, "n3", "n4").unwrap()), @r"
     + n4  (voter, id 4)
-        + copy release aaaaaaaaaaaa (1.0 MiB)
-        + write node.toml
-        + select release aaaaaaaaaaaa
-        ~ start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
-        + create the node's identity and key (first time only)
-        + add the node to the cluster as a learner
-        + write members.toml with the current members
-        + start the node
-        ~ wait until the node has caught up
-        + replace n3 (id 3) as voter, in one step
-        ~ save the inventory on the host
-    - n3  (voter, id 3)
-        - make sure that the node has stopped permanently
+    + n4  copy release aaaaaaaaaaaa (1.0 MiB)
+    ~ n4  start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
+    + n4  select release aaaaaaaaaaaa, and write its settings
+    ~ n4  write users and access settings
+    + n4  create the node's identity and key (first time only)
+    + n4  add the node to the cluster as a learner
+    + n4  write members.toml with the current members
+    + n4  start the node
+    ~ n4  wait until the node has caught up
+    + n4  replace n3 (id 3) as voter, in one step
+    - n3  make sure that the node has stopped permanently
+    ~ n4  save the inventory on the host
     Plan: change the voters from n1, n2, n3 to n1, n2, n4. Afterwards, the cluster can lose 1 of them. The quorum is kept at every step.
     ");
     insta::assert_snapshot!(text(&remove(&world, "n3").unwrap()), @r"
-    - n3  (voter, id 3)
-        - remove the node from the cluster permanently
-        - make sure that the node has stopped permanently
+    - n3  remove the node from the cluster permanently
+    - n3  make sure that the node has stopped permanently
     Plan: change the voters from n1, n2, n3 to n1, n2. Afterwards, the cluster can lose 0 of them. The quorum is kept at every step.
     ");
     let world = serving();
     insta::assert_snapshot!(text(&remove(&world, "n2").unwrap()), @r"
-    - n2  (voter, id 2)
-        - remove the node from the cluster permanently
-        - make sure that the node has stopped permanently
+    - n2  remove the node from the cluster permanently
+    - n2  make sure that the node has stopped permanently
     ! n2 is the leader, so it first transfers its leadership
     Plan: change the voters from n1, n2, n3 to n1, n3. Afterwards, the cluster can lose 0 of them. The quorum is kept at every step.
     ");
@@ -246,15 +241,15 @@ fn host_with_a_new_id_stops_its_former_node_first() {
     world.facts.insert(4, wiped);
     insta::assert_snapshot!(text(&replace(&world, "n3", "n4").unwrap()), @r"
     + n4  (voter, id 4)
-        - stop process 103, the former node of this host
-        ~ rewrite node.toml
-        ~ start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
-        + create the node's identity and key (first time only)
-        + add the node to the cluster as a learner
-        + write members.toml with the current members
-        + start the node
-        ~ wait until the node has caught up
-        + replace n3 (id 3) as voter, in one step
+    - n4  stop process 103, the former node of this host
+    ~ n4  start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
+    ~ n4  select the new settings
+    + n4  create the node's identity and key (first time only)
+    + n4  add the node to the cluster as a learner
+    + n4  write members.toml with the current members
+    + n4  start the node
+    ~ n4  wait until the node has caught up
+    + n4  replace n3 (id 3) as voter, in one step
     Plan: change the voters from n1, n2, n3 to n1, n2, n4. Afterwards, the cluster can lose 1 of them. The quorum is kept at every step.
     ");
     refuses(add(&world, "n4"), Kind::Guard, &["same peer address", "member replace n3 n4"]);
@@ -361,7 +356,7 @@ fn harmful_change_is_refused_with_a_solution() {
 #[test]
 fn node_on_trial_does_not_count_for_the_quorum() {
     let mut world = serving();
-    world.of(3).service.trial = Some("abc".to_owned());
+    leave_on_trial(world.of(3), false);
     let words = ["n3 may soon restart", "leaves 1 caught-up voter of 2"];
     refuses(remove(&world, "n1"), Kind::Guard, &words);
     remove(&world, "n3").unwrap();
@@ -394,8 +389,7 @@ fn change_of_settings_takes_one_request_to_the_leader() {
     assert_eq!(
         plan.lines(),
         [
-            "~ n2  (voter, id 2)",
-            "    ~ change cluster settings: leases of 80 ms, clock drift of 10 %, store version 3",
+            "~ n2  change cluster settings: leases of 80 ms, clock drift of 10 %, store version 3",
             "! a clock drift below 20 % is safe only if NTP never adjusts the speed of the clocks. \
              Otherwise a deposed leader may serve stale reads",
             "! the store version can never be lowered. After this change, no member can return to a release \
@@ -442,10 +436,12 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     let n1 = "name = \"n1\"\n";
     rewrite(&mut world, |text| text.replace(n1, &format!("{n1}client_port = 7479\n")));
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
-    ~ n1  (voter, id 1)
-        ~ rewrite node.toml
-        ~ change the addresses in the log: clients 10.0.0.11:6379 -> 10.0.0.11:7479
-        ~ restart the node: its settings changed
+    ~ users and settings of n1
+        ~ listen.client: "0.0.0.0:6379" -> "0.0.0.0:7479"
+    ~ n1  record the change in the history of the host
+    ~ n1  select the new settings, on trial
+    ~ n1  change the addresses in the log: clients 10.0.0.11:6379 -> 10.0.0.11:7479
+    ~ n1  restart the node: its settings changed
     ! n4 (id 4) is in the inventory, but not a member of the cluster: `paxosctl member add n4` adds it
     Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leader transfers. The quorum is kept at every step (at least 2 of 3 voters run).
     ");
@@ -454,35 +450,28 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     // be changed.
     let wanted =
         deploy::render::node_toml(&world.inventory, &world.inventory.hosts[0], UUID).unwrap();
-    let digest = deploy::digest::of_bytes(wanted.as_bytes());
-    let facts = world.of(1);
-    facts.process.as_mut().unwrap().config = Some(digest.clone());
-    facts.files.insert("node.toml".to_owned(), digest);
+    configure(world.of(1), &wanted);
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
-    ~ n1  (voter, id 1)
-        ~ change the addresses in the log: clients 10.0.0.11:6379 -> 10.0.0.11:7479
+    ~ n1  change the addresses in the log: clients 10.0.0.11:6379 -> 10.0.0.11:7479
+    ~     wait for a leader, and until all nodes have caught up
     ! n4 (id 4) is in the inventory, but not a member of the cluster: `paxosctl member add n4` adds it
     Plan: 1 host to update, 0 hosts to add, 0 nodes to restart, 0 leader transfers.
     ");
 
     // `paxosctl` was killed after it had changed the log, and the host has returned to the former
     // ports.
-    let facts = world.of(1);
-    let former = "f".repeat(64);
-    facts.process.as_mut().unwrap().config = Some(former.clone());
-    facts.files.insert("node.toml".to_owned(), former);
-    facts.settings =
-        ["client = \"0.0.0.0:6379\"", "peer = \"0.0.0.0:7380\"", "http = \"0.0.0.0:7381\""]
-            .iter()
-            .fold("[listen]\n".to_owned(), |text, line| format!("{text}{line}\n"));
+    configure(world.of(1), &wanted.replace(":7479", ":6379"));
     for status in world.facts.values_mut().filter_map(|facts| facts.status.as_mut()) {
         status.configuration.members[0].client = "10.0.0.11:7479".to_owned();
     }
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
-    ~ n1  (voter, id 1)
-        ~ rewrite node.toml
-        ~ write the former ports into the log until the node restarts: clients 10.0.0.11:7479 -> 10.0.0.11:6379
-        ~ restart the node: its settings changed
+    ~ users and settings of n1
+        ~ listen.client: "0.0.0.0:6379" -> "0.0.0.0:7479"
+    ~ n1  record the change in the history of the host
+    ~ n1  select the new settings, on trial
+    ~ n1  write the former ports into the log until the node restarts: clients 10.0.0.11:7479 -> 10.0.0.11:6379
+    ~     wait for a leader, and until all nodes have caught up
+    ~ n1  restart the node: its settings changed
     ! n4 (id 4) is in the inventory, but not a member of the cluster: `paxosctl member add n4` adds it
     Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leader transfers. The quorum is kept at every step (at least 2 of 3 voters run).
     ");

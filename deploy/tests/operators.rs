@@ -7,20 +7,10 @@ use std::path::Path;
 use deploy::facts::{Facts, Former};
 use deploy::history::{Author, History, REVOKED_MAX};
 use deploy::plan::{self, DesiredState, Plan, Step, member};
-use deploy::{Kind, Result, digest, render};
+use deploy::{Kind, Result, digest};
 use hosts::{Inventory, User, UserRole};
 use monitoring::status::{Configuration, Member, MemberRole, NodeStatus, Role};
-use world::{UUID, World, text};
-
-/// Returns a running cluster with the user `app`.
-fn cluster() -> World {
-    let mut world = World::running();
-    for host in world.inventory.hosts.clone() {
-        let node_toml = render::node_toml(&world.inventory, &host, UUID).unwrap();
-        world.of(host.id).set_node_toml(&node_toml);
-    }
-    world
-}
+use world::{UUID, World, configure, select_release, steps_of, text};
 
 fn add_user(world: &mut World, name: &str) {
     let password_sha256 = vec![digest::of_bytes(name.as_bytes())];
@@ -64,19 +54,11 @@ fn up(world: &mut World, who: &str) {
     record(world, &plan, who);
     for host in &plan.hosts {
         let Some(release) = &host.release else { continue };
-        let config = digest::of_bytes(host.node_toml.as_bytes());
         let found = world.of(host.id);
-        let release = release.name().to_owned();
-        found.former = Some(Former {
-            release: found.current.clone().unwrap(),
-            settings: found.settings.clone(),
-        });
-        found.set_node_toml(&host.node_toml);
-        found.files.insert("node.toml".to_owned(), config.clone());
-        found.releases.push(release.clone());
-        found.current = Some(release.clone());
-        let process = found.process.as_mut().unwrap();
-        (process.release, process.config) = (release, Some(config));
+        let deployment = found.current.clone().unwrap();
+        found.former = Some(Former { deployment, text: found.settings.clone() });
+        configure(found, &host.node_toml);
+        select_release(found, &release.name()[..1]);
     }
     assert!(plan_of(world, who).unwrap().is_empty());
 }
@@ -97,7 +79,7 @@ fn refuses(outcome: Result<Plan>, words: &[&str]) {
 
 #[test]
 fn plan_names_each_change_once_and_shows_no_digest() {
-    let mut world = cluster();
+    let mut world = World::running();
     add_user(&mut world, "old");
     up(&mut world, "ann");
     remove_user(&mut world, "old");
@@ -107,7 +89,7 @@ fn plan_names_each_change_once_and_shows_no_digest() {
     allow(&mut world, "10.0.9.0/24");
     world.inventory.hosts[2].http_port = 9000;
     let plan = plan_of(&world, "ann").unwrap();
-    insta::assert_snapshot!(plan.lines()[..13].join("\n"), @r#"
+    insta::assert_snapshot!(plan.lines().join("\n"), @r#"
     ~ users and settings of n1, n2, n3
         ~ role of user app: rw -> ro
         - user old
@@ -117,10 +99,11 @@ fn plan_names_each_change_once_and_shows_no_digest() {
         ~ security.scrape_from: [] -> ["10.0.9.0/24"]
     ~ users and settings of n3
         ~ listen.http: "0.0.0.0:7381" -> "0.0.0.0:9000"
-    ~ n1  (voter, id 1)
-        ~ record the change in the history of the host
-        ~ reload users and access settings, without a restart
-    ~ n2  (voter, id 2)
+    ~ n1,n2,n3  record the change in the history of the host
+    ~ n3        select the new settings, on trial
+    ~ n3        write users and access settings
+    ~ n1,n2     reload users and access settings, without a restart
+    ~ n3        restart the node: its settings changed
     "#);
     assert_eq!(plan.restarts(), 1, "only the new port of n3 needs a restart");
     let json = serde_json::to_string(&(&plan, plan.named_changes())).unwrap();
@@ -129,7 +112,7 @@ fn plan_names_each_change_once_and_shows_no_digest() {
 
 #[test]
 fn outdated_inventory_names_all_changes_of_others_that_it_undoes() {
-    let mut world = cluster();
+    let mut world = World::running();
     let older = world.inventory.clone();
     add_user(&mut world, "pay");
     up(&mut world, "ann");
@@ -157,7 +140,7 @@ fn outdated_inventory_names_all_changes_of_others_that_it_undoes() {
 
 #[test]
 fn ordinary_edits_undo_nothing() {
-    let mut world = cluster();
+    let mut world = World::running();
     type Edit = fn(&mut World);
     let edits: [(&str, Edit); 9] = [
         ("ann", |world| add_user(world, "pay")),
@@ -181,7 +164,7 @@ fn ordinary_edits_undo_nothing() {
 
 #[test]
 fn added_password_is_revoked_unasked_only_if_the_inventory_says_so() {
-    let mut world = cluster();
+    let mut world = World::running();
     let older = world.inventory.clone();
     add_user(&mut world, "pay");
     up(&mut world, "ann");
@@ -203,7 +186,7 @@ fn added_password_is_revoked_unasked_only_if_the_inventory_says_so() {
 
 #[test]
 fn plan_warns_that_a_member_outside_the_inventory_keeps_a_removed_password() {
-    let mut world = cluster();
+    let mut world = World::running();
     let configuration =
         Configuration { members: (1..=4).map(voter).collect(), ..Default::default() };
     add_user(&mut world, "pay");
@@ -216,7 +199,7 @@ fn plan_warns_that_a_member_outside_the_inventory_keeps_a_removed_password() {
 
 #[test]
 fn older_release_and_undone_rollback_are_named() {
-    let mut world = cluster();
+    let mut world = World::running();
     for (who, release) in [("ann", "b"), ("ci", "c")] {
         use_release(&mut world, release);
         up(&mut world, who);
@@ -234,15 +217,14 @@ fn older_release_and_undone_rollback_are_named() {
     let rollback = plan::roll_back(&world.inventory, &hosts, &world.facts).unwrap();
     record(&mut world, &rollback, "ann");
     for found in world.facts.values_mut() {
-        found.current = Some(c.clone());
-        found.process.as_mut().unwrap().release = c.clone();
+        select_release(found, "c");
     }
     assert_eq!(undone(&world, "ci"), [format!("ann: ~ release: dddddddddddd -> {c}")]);
 }
 
 #[test]
 fn failed_change_of_a_colleague_is_not_undone() {
-    let mut world = cluster();
+    let mut world = World::running();
     use_release(&mut world, "b");
     let failed = plan_of(&world, "ann").unwrap();
     record(&mut world, &failed, "ann");
@@ -254,7 +236,7 @@ fn failed_change_of_a_colleague_is_not_undone() {
 /// Ann changes the cluster while Bob reads his plan. His new plan has the same steps as before.
 #[test]
 fn plan_under_the_lock_must_not_undo_a_change_that_was_not_shown() {
-    let mut world = cluster();
+    let mut world = World::running();
     let mut of_bob = world.inventory.clone();
     of_bob.security.scrape_from = vec!["10.0.1.0/24".to_owned()];
     let of_ann = std::mem::replace(&mut world.inventory, of_bob.clone());
@@ -272,7 +254,7 @@ fn plan_under_the_lock_must_not_undo_a_change_that_was_not_shown() {
 /// Returns a cluster in which Ann has replaced the user `app` by `pay` while n3 was unreachable, and
 /// the inventory from before this change.
 fn after_a_revocation() -> (World, Inventory) {
-    let mut world = cluster();
+    let mut world = World::running();
     let older = world.inventory.clone();
     let n3 = world.facts.remove(&3).unwrap();
     add_user(&mut world, "pay");
@@ -299,7 +281,7 @@ fn revoked_password_is_refused_for_every_operator_and_user() {
 
 #[test]
 fn renamed_user_keeps_the_password() {
-    let mut world = cluster();
+    let mut world = World::running();
     world.inventory.users[0].name = "web".to_owned();
     up(&mut world, "ann");
     assert!(world.of(1).history.revoked.is_empty());
@@ -316,8 +298,8 @@ fn node_that_has_missed_a_revocation_starts_only_with_up() {
     for command in [plan::start, plan::restart, plan::roll_back] {
         refuses(command(&inventory, &hosts, &world.facts), &[missed, "`paxosctl up -n n3`"]);
     }
-    let steps = plan_of(&world, "bob").unwrap().hosts.remove(2).steps;
-    assert_eq!(steps, [Step::Record, Step::Configure { is_new: false }, Step::Start]);
+    let steps = steps_of(&plan_of(&world, "bob").unwrap(), 3);
+    assert_eq!(steps, [Step::Record, Step::WriteAccess { reloads: false }, Step::Start]);
 }
 
 fn voter(id: u32) -> Member {
@@ -368,7 +350,7 @@ fn new_member_learns_the_revocations_and_gets_no_outdated_users() {
 
 #[test]
 fn older_inventory_without_users_does_not_open_the_cluster_unasked() {
-    let mut world = cluster();
+    let mut world = World::running();
     world.inventory.users.clear();
     world.inventory.security.clients = config::ClientSecurity::Open;
     let open = world.inventory.clone();
@@ -389,7 +371,7 @@ fn history_of_a_hostile_host_is_limited_and_hides_nothing() {
     assert!(revoked(0..REVOKED_MAX + 1).unwrap_err().contains("history.json"));
     assert!(History::parse(r#"{"revoked":["; reboot"],"changes":[]}"#).is_err());
 
-    let mut world = cluster();
+    let mut world = World::running();
     let older = world.inventory.clone();
     add_user(&mut world, "pay");
     up(&mut world, "ann");
@@ -413,7 +395,7 @@ fn history_of_a_hostile_host_is_limited_and_hides_nothing() {
 
 #[test]
 fn history_forgets_old_changes_but_no_revoked_password() {
-    let mut world = cluster();
+    let mut world = World::running();
     let older = world.inventory.clone();
     for round in 0..60 {
         world.inventory.users.clear();

@@ -5,43 +5,27 @@ mod world;
 use std::collections::BTreeMap;
 
 use deploy::digest;
-use deploy::facts::{Data, Disk, Facts, Identity};
-use deploy::folders::Mount;
-use deploy::plan::{self, Quorum, Step};
-use deploy::supervisor::Boot;
-use world::{UUID, World, identity, refused, text};
+use deploy::facts::{Data, Facts, Identity};
+use deploy::plan::{self, Activation, Quorum, Step};
+use deploy::protocol::{Boot, Cause, Service};
+use world::{UUID, World, data_trouble, identity, leave_on_trial, refused, select_release, text};
 
 #[test]
 fn a_first_up_formats_each_node_once() {
     let plan = World::new().plan().unwrap();
     insta::assert_snapshot!(text(&plan), @r"
     + n1  (voter, id 1)
-        + copy release aaaaaaaaaaaa (1.0 MiB)
-        + select release aaaaaaaaaaaa
-        + write node.toml
-        ~ start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
-        + create the node's identity and key (first time only)
-        + write members.toml
-        + start the node
-        ~ save the inventory on the host
     + n2  (voter, id 2)
-        + copy release aaaaaaaaaaaa (1.0 MiB)
-        + select release aaaaaaaaaaaa
-        + write node.toml
-        ~ start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
-        + create the node's identity and key (first time only)
-        + write members.toml
-        + start the node
-        ~ save the inventory on the host
     + n3  (voter, id 3)
-        + copy release aaaaaaaaaaaa (1.0 MiB)
-        + select release aaaaaaaaaaaa
-        + write node.toml
-        ~ start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
-        + create the node's identity and key (first time only)
-        + write members.toml
-        + start the node
-        ~ save the inventory on the host
+    + n1,n2,n3  copy release aaaaaaaaaaaa (1.0 MiB)
+    ~ n1,n2,n3  start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
+    + n1,n2,n3  select release aaaaaaaaaaaa, and write its settings
+    ~ n1,n2,n3  write users and access settings
+    + n1,n2,n3  create the node's identity and key (first time only)
+    + n1,n2,n3  write members.toml
+    + n1,n2,n3  start the node
+    ~           wait for a leader, and until all nodes have caught up
+    ~ n1,n2,n3  save the inventory on the host
     Plan: 0 hosts to update, 3 hosts to add, 0 nodes to restart, 0 leader transfers.
     ");
 }
@@ -58,8 +42,8 @@ fn a_killed_node_is_only_started() {
     let mut world = World::running();
     world.of(2).process = None;
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
-    ~ n2  (voter, id 2)
-        + start the node
+    + n2  start the node
+    ~     wait for a leader, and until all nodes have caught up
     Plan: 1 host to update, 0 hosts to add, 0 nodes to restart, 0 leader transfers.
     ");
 }
@@ -70,8 +54,8 @@ fn pitfall_96_running_program_is_compared_with_the_release() {
     world.of(3).process.as_mut().unwrap().release = "b".repeat(12);
     world.of(3).releases.push("b".repeat(12));
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
-    ~ n3  (voter, id 3)
-        ~ restart the node: replace release bbbbbbbbbbbb with aaaaaaaaaaaa
+    ~ n3  record the change in the history of the host
+    ~ n3  restart the node: replace release bbbbbbbbbbbb with aaaaaaaaaaaa
     ! the node program on n3 was changed or deleted after its installation
     Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leader transfers. The quorum is kept at every step (at least 2 of 3 voters run).
     ");
@@ -88,16 +72,11 @@ fn pitfall_90_interrupted_first_up_continues() {
     }
     world.of(3).data = Data::Blank;
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
-    ~ n1  (voter, id 1)
-        + write members.toml
-        + start the node
-    ~ n2  (voter, id 2)
-        + write members.toml
-        + start the node
     + n3  (voter, id 3)
-        + create the node's identity and key (first time only)
-        + write members.toml
-        + start the node
+    + n3        create the node's identity and key (first time only)
+    + n1,n2,n3  write members.toml
+    + n1,n2,n3  start the node
+    ~           wait for a leader, and until all nodes have caught up
     Plan: 2 hosts to update, 1 host to add, 0 nodes to restart, 0 leader transfers.
     ");
 }
@@ -105,10 +84,10 @@ fn pitfall_90_interrupted_first_up_continues() {
 #[test]
 fn pitfall_90_a_config_written_but_never_started_is_seen() {
     let mut world = World::running();
-    world.of(1).process.as_mut().unwrap().config = Some("c".repeat(64));
+    world.of(1).process.as_mut().unwrap().deployment.settings = "c".repeat(12);
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
-    ~ n1  (voter, id 1)
-        ~ restart the node: its settings changed
+    ~ n1  select the new settings, on trial
+    ~ n1  restart the node: its settings changed
     Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leader transfers. The quorum is kept at every step (at least 2 of 3 voters run).
     ");
 }
@@ -183,14 +162,12 @@ fn plan_is_still_valid_after_a_host_has_restarted_its_node() {
     assert!(restarted.plan().unwrap().changes_since(&before.pins).is_empty());
 }
 
-/// The user has confirmed a restart with a new release, which the host undoes if the release fails.
-/// Then the node crashes, and the plan becomes a start, which the host does not undo. So the user
-/// must confirm the new plan.
+/// The user has confirmed a restart with a new release. Then the node crashes, and the plan becomes a
+/// start, which the quorum guard does not check. So the user must confirm the new plan.
 #[test]
 fn confirmed_restart_does_not_allow_a_start_with_a_new_release() {
     let mut world = World::running();
-    world.of(2).current = Some("b".repeat(12));
-    world.of(2).process.as_mut().unwrap().release = "b".repeat(12);
+    select_release(world.of(2), "b");
     let shown = world.plan().unwrap();
     assert_eq!(shown.restarts(), 1);
     world.of(2).process = None;
@@ -268,17 +245,18 @@ fn a_host_that_lost_its_deploy_dir_is_installed_again() {
         let facts = world.of(id);
         facts.files.retain(|name, _| name == "members.toml");
         (facts.releases, facts.current, facts.process) = (Vec::new(), None, None);
-        facts.service = deploy::supervisor::Service::default();
+        facts.service = Service::default();
     };
     lose(&mut world, 2);
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
-    ~ n2  (voter, id 2)
-        + copy release aaaaaaaaaaaa (1.0 MiB)
-        + select release aaaaaaaaaaaa
-        + write node.toml
-        ~ start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
-        + start the node
-        ~ save the inventory on the host
+    + n2  copy release aaaaaaaaaaaa (1.0 MiB)
+    ~ n2  record the change in the history of the host
+    ~ n2  start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
+    + n2  select release aaaaaaaaaaaa, and write its settings
+    ~ n2  write users and access settings
+    + n2  start the node
+    ~     wait for a leader, and until all nodes have caught up
+    ~ n2  save the inventory on the host
     Plan: 1 host to update, 0 hosts to add, 0 nodes to restart, 0 leader transfers.
     ");
     // The node of n2 still runs, although its folder was removed. `up` must stop it before it
@@ -287,7 +265,7 @@ fn a_host_that_lost_its_deploy_dir_is_installed_again() {
     running.of(2).process = World::running().of(2).process.clone();
     let steps = running.plan().unwrap().lines();
     let at = |step: &str| steps.iter().position(|line| line.ends_with(step)).unwrap();
-    assert!(at("- stop the node") < at("+ start the node"), "{steps:?}");
+    assert!(at("  stop the node") < at("  start the node"), "{steps:?}");
     for (data, says) in [
         (Identity { cluster_uuid: "ff".to_owned(), ..identity(2) }, "cluster ff"),
         (identity(3), "node id 3"),
@@ -302,7 +280,7 @@ fn a_host_that_lost_its_deploy_dir_is_installed_again() {
     refused(
         &world,
         &["n1", UUID, "no other host"],
-        "--as-node -- 'mkdir -p /opt/paxos && touch /opt/paxos/inventory.toml'",
+        "-n n1 -- 'mkdir -p /opt/paxos && touch /opt/paxos/inventory.toml'",
     );
     let hosts: Vec<&hosts::Host> = world.inventory.hosts.iter().collect();
     plan::stop(&world.inventory, &hosts, &world.facts, Quorum::MayBeLost, true).unwrap_err();
@@ -376,12 +354,10 @@ fn a_password_for_clients_that_needed_none_is_announced() {
 #[test]
 fn a_node_that_is_down_needs_folders_that_work() {
     let mut world = World::running();
-    let mount = Mount { at: "/data".to_owned(), options: "ro,relatime".to_owned() };
-    let disk = Disk { total_bytes: 1 << 40, free_bytes: 1 << 40, free_inodes: 9_999, mount };
-    world.of(2).data_disk = Some(disk);
+    world.of(2).troubles = data_trouble("/data", Cause::ReadOnly);
     world.plan().unwrap();
     world.of(2).process = None;
-    refused(&world, &["n2", "/data is mounted with the option `ro`"], "remount,rw MOUNT_POINT");
+    refused(&world, &["n2", "/data is mounted with the option `ro`"], "remount,rw FOLDER");
 }
 
 #[test]
@@ -423,8 +399,8 @@ fn unreachable_host_is_skipped_but_not_in_a_new_cluster() {
     world.facts.remove(&3);
     world.of(2).process = None;
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
-    ~ n2  (voter, id 2)
-        + start the node
+    + n2  start the node
+    ~     wait for a leader, and until all nodes have caught up
     Plan: 1 host to update, 0 hosts to add, 0 nodes to restart, 0 leader transfers.
     ");
     let mut world = World::new();
@@ -442,6 +418,58 @@ fn saved_plan_names_the_hosts_that_have_changed() {
     world.inventory.text.push('\n');
     let moved = world.plan().unwrap().changes_since(&saved);
     assert_eq!(moved, ["host n2", "inventory"]);
+}
+
+#[test]
+fn stopped_node_gets_a_trial_only_if_it_can_return() {
+    let activation = |change: fn(&mut Facts)| {
+        let mut world = World::running();
+        world.of(2).process = None;
+        select_release(world.of(2), "b");
+        change(world.of(2));
+        let n2 = world.plan().unwrap().hosts.remove(1);
+        let activation = n2.activation().unwrap();
+        assert_eq!(n2.steps.contains(&Step::Confirm), activation == Activation::OnTrial);
+        activation
+    };
+    assert_eq!(activation(|_| ()), Activation::OnTrial);
+    assert_eq!(activation(|facts| facts.releases.clear()), Activation::AtOnce);
+    assert_eq!(activation(|facts| drop(facts.files.remove("node.toml"))), Activation::AtOnce);
+    assert_eq!(activation(|facts| drop(facts.files.remove("access.toml"))), Activation::AtOnce);
+}
+
+/// The executor walks `Plan::schedule`. n1 leads, and n3 is on trial after an interrupted `up`.
+#[test]
+fn display_has_the_order_of_the_execution_and_the_leader_restarts_last() {
+    let mut world = World::running();
+    for id in 1..=3 {
+        select_release(world.of(id), "b");
+        let status = monitoring::status::NodeStatus { id, leader: Some(1), ..Default::default() };
+        world.of(id).status = Some(status);
+    }
+    // The reasons for a restart must not decide the order.
+    world.of(2).process.as_mut().unwrap().release = "c".repeat(12);
+    world.inventory.users[0].name = "web".to_owned();
+    let restarts = |world: &World| {
+        let mut plan = world.plan().unwrap();
+        plan.notes.clear();
+        let (lines, schedule) = (plan.lines(), plan.schedule());
+        let mut restarted = Vec::new();
+        for (line, scheduled) in lines[lines.len() - schedule.len()..].iter().zip(&schedule) {
+            let names = Vec::from_iter(scheduled.hosts.iter().map(|host| &*host.name)).join(",");
+            assert_eq!(line.split_whitespace().nth(1), Some(&*names), "{lines:#?}");
+            assert!(line.ends_with(&scheduled.step.words().text), "{lines:#?}");
+            if let Step::Restart { .. } = scheduled.step {
+                restarted.push(names);
+            }
+        }
+        let steps = plan.hosts.iter().map(|host| host.steps.len()).sum::<usize>();
+        assert_eq!(schedule.iter().map(|it| it.hosts.len()).sum::<usize>(), steps);
+        restarted
+    };
+    assert_eq!(restarts(&world), ["n2", "n3", "n1"]);
+    leave_on_trial(world.of(3), false);
+    assert_eq!(restarts(&world), ["n3", "n2", "n1"]);
 }
 
 #[test]

@@ -4,12 +4,12 @@ mod world;
 
 use deploy::backup::BackupFile;
 use deploy::digest;
-use deploy::facts::{Data, Facts, Identity, Process};
+use deploy::facts::{Data, Facts, Identity, SETTINGS};
 use deploy::lost_members;
 use deploy::plan::{self, DesiredState, HostPlan, Plan, Step};
-use deploy::procedures;
+use deploy::protocol::Service;
 use deploy::render;
-use world::{UUID, World, identity, refused, text};
+use world::{UUID, World, identity, process, refused, text};
 
 fn backup_file() -> BackupFile {
     BackupFile { path: "demo.paxos".into(), bytes: 1 << 20, digest: "b".repeat(64) }
@@ -44,29 +44,19 @@ fn restore_refuses_running_nodes_and_data() {
     assert_eq!(plan.cluster_uuid, "f".repeat(32));
     insta::assert_snapshot!(text(&plan), @r"
     + n1  (voter, id 1)
-        - move the former data into data_dir/replaced-TIME
-        + write node.toml
-        + copy the backup (1.0 MiB)
-        + create the node's identity and key (first time only)
-        + write members.toml
-        + start the node
     + n2  (voter, id 2)
-        - move the former data into data_dir/replaced-TIME
-        + write node.toml
-        + copy the backup (1.0 MiB)
-        + create the node's identity and key (first time only)
-        + write members.toml
-        + start the node
     + n3  (voter, id 3)
-        + copy release aaaaaaaaaaaa (1.0 MiB)
-        + select release aaaaaaaaaaaa
-        + write node.toml
-        ~ start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
-        + copy the backup (1.0 MiB)
-        + create the node's identity and key (first time only)
-        + write members.toml
-        + start the node
-        ~ save the inventory on the host
+    + n3        copy release aaaaaaaaaaaa (1.0 MiB)
+    - n1,n2     move the former data into data_dir/replaced-TIME
+    ~ n3        start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
+    + n1,n2,n3  select release aaaaaaaaaaaa, and write its settings
+    ~ n1,n2,n3  write users and access settings
+    + n1,n2,n3  copy the backup (1.0 MiB)
+    + n1,n2,n3  create the node's identity and key (first time only)
+    + n1,n2,n3  write members.toml
+    + n1,n2,n3  start the node
+    ~           wait for a leader, and until all nodes have caught up
+    ~ n3        save the inventory on the host
     Plan: 0 hosts to update, 3 hosts to add, 0 nodes to restart, 0 leader transfers.
     ");
 }
@@ -124,18 +114,29 @@ fn ids(plan: &Plan) -> Vec<u32> {
 /// Simulates a step of `restore`: changes the facts of the host that later plans depend on.
 fn carry_out(step: &Step, planned: &HostPlan, uuid: &str, world: &mut World) {
     let host = world.inventory.host_by_id(planned.id).unwrap();
-    let version = render::setup(&world.inventory, host).version();
+    let setup = render::setup(&world.inventory, host);
+    let (settings, access) = config::split_node_toml(&planned.node_toml);
     let inventory = digest::of_bytes(world.inventory.text.as_bytes());
     let found = world.of(planned.id);
     let mut write = |name: &str, digest: String| drop(found.files.insert(name.to_owned(), digest));
     match step {
-        Step::Configure { .. } => {
-            write("node.toml", digest::of_bytes(planned.node_toml.as_bytes()))
+        Step::Record => {}
+        Step::Deploy { .. } => {
+            write(SETTINGS, digest::of_bytes(settings.as_bytes()));
+            found.current.clone_from(&planned.deployment);
+            found.set_node_toml(settings);
+        }
+        Step::WriteAccess { .. } => {
+            write("access.toml", digest::of_bytes(access.as_bytes()));
+            found.set_node_toml(&planned.node_toml);
         }
         Step::WriteInitialMembers => write("members.toml", "e".repeat(64)),
         Step::CopyInventory => write("inventory.toml", inventory),
         Step::SetAside => {
             found.files.retain(|name, _| name == "inventory.toml");
+            found.current = None;
+            found.settings.clear();
+            found.values = Default::default();
             found.data = Data::Blank;
             found.backup = Some("backup-unfinished".to_owned());
             found.missing_backup = Some(backup_file().name());
@@ -143,8 +144,7 @@ fn carry_out(step: &Step, planned: &HostPlan, uuid: &str, world: &mut World) {
         }
         Step::CopyBackup(file) => (found.backup, found.missing_backup) = (Some(file.name()), None),
         Step::Upload { release, .. } => found.releases.push(release.clone()),
-        Step::Switch { to, .. } => found.current = Some(to.clone()),
-        Step::SetUpService { .. } => found.service.version = version,
+        Step::SetUpService { .. } => found.service.setup = Some(setup),
         Step::Format => {
             let cluster_uuid = uuid.to_owned();
             found.data = Data::Identity(Identity { cluster_uuid, ..identity(planned.id) });
@@ -152,34 +152,25 @@ fn carry_out(step: &Step, planned: &HostPlan, uuid: &str, world: &mut World) {
         Step::Start => {
             found.backup = None;
             found.service.is_watched = true;
-            found.process = Some(Process {
-                pid: 7,
-                start_ticks: 5,
-                uptime_seconds: 1,
-                release: found.current.clone().unwrap(),
-                config: found.files.get("node.toml").cloned(),
-            });
+            found.process = Some(process(7, found.current.clone().unwrap()));
         }
-        other => panic!("`restore` has no such step: {other}"),
+        other => panic!("`restore` has no such step: {other:?}"),
     }
 }
 
 /// Carries out the first `count` steps of the plan. Returns true if other steps remain. If
-/// `is_reversed` is true, each phase begins with the last host.
+/// `is_reversed` is true, each step begins with the last host.
 fn carry_out_some(plan: &Plan, mut count: usize, is_reversed: bool, world: &mut World) -> bool {
-    let mut hosts: Vec<&HostPlan> = plan.hosts.iter().collect();
-    if is_reversed {
-        hosts.reverse();
-    }
-    for phase in procedures::UP {
-        for host in &hosts {
-            for step in host.steps.iter().filter(|step| step.phase() == *phase) {
-                if count == 0 {
-                    return true;
-                }
-                count -= 1;
-                carry_out(step, host, &plan.cluster_uuid, world);
+    for mut scheduled in plan.schedule() {
+        if is_reversed {
+            scheduled.hosts.reverse();
+        }
+        for host in scheduled.hosts {
+            if count == 0 {
+                return true;
             }
+            count -= 1;
+            carry_out(scheduled.step, host, &plan.cluster_uuid, world);
         }
     }
     false
@@ -195,8 +186,8 @@ fn interrupted_recover_is_finished_by_the_next_one() {
             let plan = restore_as(&first, &world, true).unwrap();
             let is_interrupted = carry_out_some(&plan, count, is_reversed, &mut world);
             let all_run = world.facts.values().all(|facts| facts.process.is_some());
-            if count == 0 {
-                // Nothing was changed yet, so `recover` reads the disk again.
+            if world.facts.values().all(|facts| facts.replaced_by.is_empty()) {
+                // No data was set aside yet, so `recover` reads the disk again.
                 assert_eq!(plan::interrupted_restore(&world.facts), None);
                 assert_eq!(ids(&read_disks(&world).unwrap()), [3]);
             } else if !all_run {
@@ -250,21 +241,20 @@ fn recover_installs_the_program_that_reads_a_disk() {
     let facts = world.of(3);
     facts.files.remove("node.toml");
     (facts.releases, facts.current) = (Vec::new(), None);
-    facts.service = deploy::supervisor::Service::default();
+    facts.service = Service::default();
     refused(&world, &["holds no data"], "`paxosctl recover`");
     insta::assert_snapshot!(read_disks(&world).unwrap().lines().join("\n"), @r"
-    ~ n3  (voter, id 3)
-        + copy release aaaaaaaaaaaa (1.0 MiB)
-        + select release aaaaaaaaaaaa
-        + write node.toml
-        ~ start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
+    + n3  copy release aaaaaaaaaaaa (1.0 MiB)
+    ~ n3  start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
+    + n3  select release aaaaaaaaaaaa, and write its settings
     ");
 }
 
 #[test]
 fn recover_does_not_read_a_disk_with_a_changed_program() {
     let mut world = majority_lost();
-    (world.of(3).releases, world.of(3).current) = (Vec::new(), Some("b".repeat(12)));
+    world::select_release(world.of(3), "b");
+    world.of(3).releases.clear();
     let plan = read_disks(&world).unwrap().lines().join("\n");
     assert!(plan.contains("copy release aaaaaaaaaaaa"), "{plan}");
     assert!(plan.contains("the node program on n3 was changed"), "{plan}");

@@ -222,4 +222,26 @@ mod tests {
         let user = unit(Path::new("/opt/paxos"), &setup, Boot::User);
         assert!(!user.contains("User=") && user.ends_with("WantedBy=default.target\n"), "{user}");
     }
+
+    #[test]
+    fn systemd_understands_the_unit_and_finds_it_hardened() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("paxos-demo-n1.service");
+        let setup = Setup { data_dir: "/var/lib/paxos".to_owned(), ..Setup::default() };
+        // `systemd-analyze verify` fails if the account or the program does not exist on this machine.
+        let text = unit(Path::new("/opt/paxos"), &setup, Boot::System)
+            .replace("User=paxos", "User=root")
+            .replace("ExecStart=/opt/paxos/paxos-host", "ExecStart=/bin/true");
+        std::fs::write(&path, text).unwrap();
+        let analyze = |arguments: &[&str]| {
+            std::process::Command::new("systemd-analyze").args(arguments).arg(&path).output()
+        };
+        let Ok(verified) = analyze(&["verify", "--man=no"]) else { return };
+        let said = String::from_utf8_lossy(&verified.stderr);
+        assert!(!said.contains("paxos-demo-n1"), "{said}");
+        // systemd rates the exposure of a unit from 0 (fully protected) to 100 (not protected).
+        let rated =
+            analyze(&["security", "--offline=true", "--threshold=20", "--no-pager"]).unwrap();
+        assert!(rated.status.success(), "{}", String::from_utf8_lossy(&rated.stdout));
+    }
 }

@@ -272,6 +272,8 @@ pub(super) fn together(probes: &[(Arc<Host>, Examined)]) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use paxos_host::protocol::{Cause, Folder, Machine, Trouble};
+
     use super::*;
 
     fn host() -> hosts::Host {
@@ -280,19 +282,23 @@ mod tests {
         hosts::parse(text, "t", folder).unwrap().hosts[0].clone()
     }
 
-    fn sound() -> String {
-        let mut said = "arch x86_64\nuser ops 1000\nnofile 1048576\n\
-                        disk 100000000 1000000\nport 6379 free\nport 7380 ours\n\
-                        service - none cron no no no -\n"
-            .to_owned();
-        for _ in 0..SYNCS {
-            said += "sync 0.0001\n";
-        }
-        said
+    fn sound() -> Examined {
+        let mut facts =
+            Facts { arch: "x86_64".to_owned(), user: "ops".to_owned(), ..Facts::default() };
+        facts.data_disk = Some(Disk { free_bytes: 100 << 30, free_inodes: 1_000_000 });
+        facts.service.offered = Boot::Cron;
+        let ports = vec![(6379, PortUse::Free), (7380, PortUse::Own)];
+        let probe =
+            Probe { ports, nofile: 1 << 20, syncs_us: vec![100; SYNCS], ..Probe::default() };
+        Examined { facts, probe, clock_offset_ms: 0, clock_doubt_ms: 0 }
     }
 
-    fn check(said: &str, expect: &[(&str, Outcome, &str)]) {
-        let findings = super::host(&host(), &["x86_64".to_owned()], &Probe::parse(said));
+    /// Checks all findings that do not pass, for a sound host after `change`.
+    #[track_caller]
+    fn check(change: impl FnOnce(&mut Examined), expect: &[(&str, Outcome, &str)]) {
+        let mut examined = sound();
+        change(&mut examined);
+        let findings = super::host(&host(), &["x86_64".to_owned()], &examined);
         let odd: Vec<&Finding> =
             findings.iter().filter(|finding| finding.result != Outcome::Pass).collect();
         assert_eq!(odd.len(), expect.len(), "{odd:?}");
@@ -304,65 +310,52 @@ mod tests {
 
     #[test]
     fn healthy_host_passes_and_each_problem_has_a_remedy() {
-        let sound = sound();
-        check(&sound, &[]);
-        let with = |from: &str, to: &str| sound.replace(from, to);
         use Outcome::{Fail, Warn};
-        check(&with("x86_64", "aarch64"), &[("arch", Fail, "binary.aarch64")]);
-        check(
-            &with("6379 free", "6379 held 812 redis-server"),
-            &[("ports", Fail, "redis-server (pid 812)")],
-        );
-        check(&with("7380 ours", "7380 held 812 etcd"), &[("ports", Fail, "peer_port")]);
-        check(&with("6379 free", "6379 held "), &[("ports", Fail, "another user")]);
-        check(
-            &with("100000000 1000000", "1000000 1000000"),
-            &[("disk", Warn, "delete files on that disk soon")],
-        );
-        check(&with("100000000 1000000", "100000000 5"), &[("disk", Fail, "5 inodes")]);
-        check(&with("nofile 1048576", "nofile 1024"), &[("nofile", Warn, "1024")]);
-        check(&with("nofile 1048576", "nofile 256"), &[("nofile", Fail, "256")]);
-        check(&with("nofile 1048576", "nofile 1048576 1048576"), &[]);
-        check(
-            &with("nofile 1048576", "nofile 1048576 4096"),
-            &[("nofile", Warn, "running node may open only 4096")],
-        );
-        check(&with("none cron", "none none"), &[("boot", Warn, "install cron")]);
-        check(&with("sync 0.0001", "sync 0.02"), &[("fsync", Warn, "p99 20.00 ms")]);
-        check(&with("sync 0.0001", "sync 0.5"), &[("fsync", Fail, "faster disk")]);
-        check(&(sound.clone() + "missing flock\n"), &[("tools", Fail, "flock")]);
-        let and = |line: &str| format!("{sound}{line}\n");
-        let folders = |word| [("folders", Fail, word)];
-        let unwritable =
-            |said: &str| and(&format!("unwritable /opt/paxos /opt dd: failed: {said}"));
-        check(&unwritable("Permission denied"), &folders("`paxosctl bootstrap -n n1`"));
-        let forged = and("unwritable /opt/paxos /etc/shadow Not a directory");
-        check(&forged, &folders("/opt/paxos is a file"));
-        check(&unwritable("No space left on device"), &folders("delete files on that disk"));
-        check(&unwritable("Disk quota exceeded"), &folders("disk quota of ops"));
-        check(&unwritable("Not a directory"), &folders("/opt is a file"));
-        let mount = |said: &str| and(&format!("mount {said}"));
-        check(&mount("/opt/paxos /opt rw,noexec"), &folders("option `noexec`"));
-        check(&mount("/var/lib/paxos /data ro"), &folders("option `ro`"));
-        check(&mount("/var/lib/paxos /data rw,noexec"), &[]);
-        check(&and("unrunnable /opt/paxos /opt Permission denied"), &folders("security settings"));
+        check(|_| (), &[]);
+        check(|it| it.facts.arch = "aarch64".to_owned(), &[("arch", Fail, "binary.aarch64")]);
+        let held = |name: &str| PortUse::Process { pid: 812, name: name.to_owned() };
+        check(|it| it.probe.ports[0].1 = held("redis"), &[("ports", Fail, "redis (pid 812)")]);
+        check(|it| it.probe.ports[1].1 = held("etcd"), &[("ports", Fail, "peer_port")]);
+        check(|it| it.probe.ports[0].1 = PortUse::Unknown, &[("ports", Fail, "another user")]);
+        let disk = |free_bytes, free_inodes| Some(Disk { free_bytes, free_inodes });
+        check(|it| it.facts.data_disk = disk(1 << 30, 9_999), &[("disk", Warn, "that disk soon")]);
+        check(|it| it.facts.data_disk = disk(9 << 30, 5), &[("disk", Fail, "5 inodes")]);
+        check(|it| it.probe.nofile = 1024, &[("nofile", Warn, "1024")]);
+        check(|it| it.probe.nofile = 256, &[("nofile", Fail, "256")]);
+        check(|it| it.probe.nofile_of_node = Some(1 << 20), &[]);
+        check(|it| it.probe.nofile_of_node = Some(4096), &[("nofile", Warn, "open only 4096")]);
+        check(|it| it.facts.service.offered = Boot::None, &[("boot", Warn, "install cron")]);
+        check(|it| it.probe.syncs_us.fill(20_000), &[("fsync", Warn, "p99 20.00 ms")]);
+        check(|it| it.probe.syncs_us.fill(500_000), &[("fsync", Fail, "faster disk")]);
         // Half of the syncs are slow, as on a busy machine. The other half is fast, so the check
         // must not report a slow disk.
-        let busy = sound.replacen("sync 0.0001", "sync 0.5", SYNCS / 2);
-        check(&busy, &[]);
-        check(&(sound.clone() + "killuser yes\n"), &[("logind", Warn, "enable-linger ACCOUNT")]);
+        check(|it| it.probe.syncs_us[..SYNCS / 2].fill(500_000), &[]);
+        check(|it| it.probe.kills_user_processes = true, &[("logind", Warn, "linger ACCOUNT")]);
+        for (cause, words) in [
+            (Cause::Unwritable, "`paxosctl bootstrap -n n1 --as root`"),
+            (Cause::NoSpace, "delete files on that disk"),
+            (Cause::Quota, "raise the disk quota"),
+            (Cause::NotAFolder, "/opt is a file"),
+            (Cause::NoExec, "`mount -o remount,exec /opt`"),
+            (Cause::ReadOnly, "option `ro`"),
+        ] {
+            let trouble = || Trouble { folder: Folder::Deploy, place: "/opt".to_owned(), cause };
+            check(|it| it.facts.troubles.push(trouble()), &[("folders", Fail, words)]);
+            check(|it| it.probe.troubles.push(trouble()), &[("folders", Fail, words)]);
+        }
     }
 
     #[test]
     fn cloned_machines_and_different_clocks_are_found() {
         let hosts: Vec<Arc<Host>> =
             (1..=3).map(|id| Arc::new(Host { name: format!("n{id}"), id, ..host() })).collect();
-        let probes = |known: [(&str, &str, i64); 3]| -> Vec<(Arc<Host>, Probe)> {
+        let probes = |known: [(&str, &str, i64); 3]| -> Vec<(Arc<Host>, Examined)> {
             let probe = |(machine, machine_id, offset): (&str, &str, i64)| {
-                let mut probe =
-                    Probe::parse(&format!("machine {machine} net mnt\nmachine_id {machine_id}\n"));
-                probe.clock_offset_ms = offset;
-                probe
+                let mut examined = Examined { clock_offset_ms: offset, ..sound() };
+                let [boot_id, network, mounts] = [machine, "net", "mnt"].map(str::to_owned);
+                examined.facts.machine = Machine { boot_id, network, mounts };
+                examined.probe.machine_id = machine_id.to_owned();
+                examined
             };
             hosts.iter().cloned().zip(known.map(probe)).collect()
         };

@@ -267,12 +267,18 @@ mod tests {
         hosts::parse(&text, "t", std::path::Path::new("/tmp")).unwrap().hosts[0].clone()
     }
 
-    /// Returns the warnings and failures about `n1`. `own` is its output, and `other` that of n2.
+    /// Returns the warnings and failures about `n1`. `other` is an attempt of n2 with the port of `n1`.
     /// `here` is the answer of its client port to this machine.
-    fn problems(n1: &Host, own: &str, other: &str, here: Option<Answer>) -> String {
+    fn problems(
+        n1: &Host,
+        listens: bool,
+        other: (u16, Connection),
+        here: Option<Answer>,
+    ) -> String {
+        let (port, connection) = other;
         let mut network = Network::default();
-        network.add(n1, own);
-        network.add(&host(2), other);
+        network.listeners.extend(listens.then_some((1, port)));
+        network.attempts.push(Attempt::new("n2", n1, port, &connection));
         let from = THIS_MACHINE.to_owned();
         let here = here.map(|answer| Attempt { from, to: 1, port: 6379, answer, took_ms: None });
         network.attempts.extend(here);
@@ -286,44 +292,30 @@ mod tests {
     fn blocked_port_is_told_from_a_closed_one() {
         use Answer::{Blocked, Closed, Open};
         let (peer, client) = ("Fail the peer port 7380", "Warn the client port 6379");
-        for (own, other, here, expected, from) in [
-            ("", "reach 1 7380 closed 400", Some(Closed), "", ""),
-            ("listens 7380", "reach 1 7380 open 400", None, "", ""),
-            ("listens 7380", "reach 1 7380 closed 400", None, peer, "from n2:"),
-            ("", "reach 1 7380 blocked", None, peer, "from n2:"),
-            ("", "reach 1 7380 open 80000", None, "Warn n1 answers in 80.0 ms", "wan"),
-            ("", "reach 1 7380 unknown", None, "Warn the connections", "no bash"),
-            ("", "reach 1 6379 blocked", Some(Blocked), client, "from n2, this machine:"),
-            ("", "reach 1 6379 blocked", None, client, "from n2:"),
-            ("listens 6379", "reach 1 6379 open 1", Some(Closed), client, "from this machine:"),
-            ("listens 6379", "reach 1 6379 blocked", Some(Open), "", ""),
-            ("", "reach 1 7381 blocked", None, "Warn the HTTP port 7381", "from n2:"),
+        let open = |took_us| Connection::Accepted { took_us, answer: String::new() };
+        let (closed, blocked) = (|| Connection::Refused { took_us: 400 }, || Connection::Blocked);
+        for (listens, other, here, expected, from) in [
+            (false, (7380, closed()), Some(Closed), "", ""),
+            (true, (7380, open(400)), None, "", ""),
+            (true, (7380, closed()), None, peer, "from n2:"),
+            (false, (7380, blocked()), None, peer, "from n2:"),
+            (false, (7380, open(80_000)), None, "Warn n1 answers in 80.0 ms", "wan"),
+            (false, (6379, blocked()), Some(Blocked), client, "from n2, this machine:"),
+            (false, (6379, blocked()), None, client, "from n2:"),
+            (true, (6379, open(1)), Some(Closed), client, "from this machine:"),
+            (true, (6379, blocked()), Some(Open), "", ""),
+            (false, (7381, blocked()), None, "Warn the HTTP port 7381", "from n2:"),
         ] {
-            let said = problems(&host(1), own, other, here);
-            assert_eq!(said.is_empty(), expected.is_empty(), "{own}, {other}: {said}");
-            assert!(said.starts_with(expected) && said.contains(from), "{own}, {other}: {said}");
+            let said = problems(&host(1), listens, other.clone(), here);
+            assert_eq!(said.is_empty(), expected.is_empty(), "{other:?}: {said}");
+            assert!(said.starts_with(expected) && said.contains(from), "{other:?}: {said}");
         }
     }
 
     #[test]
     fn node_for_local_clients_gets_no_warning() {
         let n1 = Host { listen: [127, 0, 0, 1].into(), ..host(1) };
-        assert_eq!(
-            problems(&n1, "listens 6379", "reach 1 6379 closed 1", Some(Answer::Closed)),
-            ""
-        );
-    }
-
-    #[test]
-    fn script_finds_the_listener_only_at_its_address() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = listener.local_addr().unwrap().port();
-        for (listen, is_found) in [([127, 0, 0, 1], true), ([127, 0, 0, 2], false)] {
-            let n1 = Host { listen: listen.into(), client_port: port, ..host(1) };
-            let mut shell = std::process::Command::new("sh");
-            let said = shell.args(["-c", &script(&n1, &[])]).output().unwrap().stdout;
-            let said = String::from_utf8(said).unwrap();
-            assert_eq!(said.contains(&format!("listens {port}\n")), is_found, "{said}");
-        }
+        let refused = (6379, Connection::Refused { took_us: 1 });
+        assert_eq!(problems(&n1, true, refused, Some(Answer::Closed)), "");
     }
 }

@@ -194,3 +194,74 @@ fn parse_without_backquotes<T: DeserializeOwned>(json: &str) -> serde_json::Resu
     clean(&mut value);
     serde_json::from_value(value)
 }
+
+#[cfg(test)]
+mod tests {
+    use paxos_host::protocol::{Download, ReadFile, TextFile};
+
+    use super::*;
+
+    impl Receiver for Vec<u8> {
+        async fn receive(&mut self, bytes: &[u8], _: u64) -> io::Result<()> {
+            self.extend(bytes);
+            Ok(())
+        }
+    }
+
+    async fn exchange(
+        request: impl Into<AnyRequest>,
+        host: impl AsyncRead + Send + Unpin + 'static,
+    ) -> io::Result<Result<String, Failure>> {
+        let (to, from) = (Box::new(tokio::io::sink()), Box::new(BufReader::new(host)));
+        Channel { to, from, _child: None }.exchange(&request.into(), None, &mut Vec::new()).await
+    }
+
+    async fn answer(text: &'static str) -> io::Result<Result<String, Failure>> {
+        exchange(ReadFile(TextFile::History), text.as_bytes()).await
+    }
+
+    #[tokio::test]
+    async fn invalid_answer_is_refused_without_its_control_characters() {
+        for (text, says) in [
+            ("{\"done\":\"cut off", "connection was lost"),
+            ("{\"data\":{\"bytes\":9,\"total_bytes\":9}}\ncut", "connection was lost"),
+            ("Killed\x1b[2J\n", "paxos-host has ended on the host: Killed"),
+            ("{\"done\":7}\n", "is invalid"),
+            ("{\"\\u001b[2J`reboot`\":7}\n", "is invalid"),
+            ("{\"data\":{\"bytes\":0,\"total_bytes\":0}}\n", "a frame of 0 bytes"),
+            ("{\"data\":{\"bytes\":99999999999,\"total_bytes\":0}}\n", "a frame of 99999999999"),
+        ] {
+            let said = answer(text).await.unwrap_err().to_string();
+            assert!(said.contains(says) && !said.contains(['\x1b', '`']), "{said}");
+        }
+    }
+
+    #[tokio::test]
+    async fn endless_line_is_refused() {
+        let endless = exchange(ReadFile(TextFile::History), tokio::io::repeat(b'{')).await;
+        assert_eq!(endless.unwrap_err().to_string(), "the host sent a longer answer than 384 KiB");
+    }
+
+    #[tokio::test]
+    async fn host_cannot_suggest_a_command() {
+        let done = answer("{\"done\":\"run `a` or \\u0060b\\u0060\"}\n").await.unwrap();
+        assert_eq!(done.unwrap(), "run 'a' or 'b'");
+        let failed = answer("{\"failed\":{\"Other\":\"run `a`\"}}\n").await.unwrap();
+        assert_eq!(failed, Err(Failure::Other("run 'a'".to_owned())));
+    }
+
+    #[tokio::test]
+    async fn host_cannot_make_a_download_endless() {
+        for pause in [STALLED_AFTER / 10, Duration::from_secs(3600)] {
+            let (mut host, from) = tokio::io::duplex(4096);
+            tokio::spawn(async move {
+                let frame = b"{\"data\":{\"bytes\":1,\"total_bytes\":99999999}}\nx";
+                while host.write_all(frame).await.is_ok() {
+                    tokio::time::sleep(pause).await;
+                }
+            });
+            let error = exchange(Download { arguments: Vec::new() }, from).await.unwrap_err();
+            assert!(error.to_string().contains("bytes a second"), "{error}");
+        }
+    }
+}

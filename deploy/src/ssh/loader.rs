@@ -236,3 +236,6 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
             .hint("put the paxos-host of this release beside the node program that `binary` names")
     }
 }
+
+#[cfg(test)]
+mod tests;

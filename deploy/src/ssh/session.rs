@@ -293,3 +293,34 @@ impl Receiver for Saver<'_> {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn host_cannot_send_more_data_than_a_request_expects() {
+        Collector::new(0).receive(b"x", 0).await.unwrap_err();
+        let mut collector = Collector::new(3);
+        collector.receive(b"ab", 0).await.unwrap();
+        collector.receive(b"cd", 0).await.unwrap_err();
+
+        let (mut out, digest) = (Vec::new(), Context::new(&SHA256));
+        let mut saver =
+            Saver { out: &mut out, progress: &|_, _| (), digest, bytes: 0, failure: None };
+        saver.receive(b"ab", 3).await.unwrap();
+        saver.receive(b"cd", 3).await.unwrap_err();
+        assert_eq!(out, b"ab");
+    }
+
+    #[tokio::test]
+    async fn endless_line_of_a_log_is_passed_on_in_parts() {
+        let mut lengths = Vec::new();
+        let mut lines =
+            Lines { unfinished: Vec::new(), on_line: |line: &str| lengths.push(line.len()) };
+        for part in [&b"a"[..], b"b\nc\n", &[b'x'; 40_000], &[b'x'; 40_000], b"x"] {
+            lines.receive(part, 0).await.unwrap();
+        }
+        assert_eq!(lengths, [2, 1, 80_000]);
+    }
+}

@@ -1,127 +1,152 @@
 //! Restarts and updates of a simulated node, through a real sshd.
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
 
-use deploy::facts::{Facts, Former, Process};
-use deploy::plan::{self, HostPlan, Step};
-use deploy::procedures::{self, Phase};
-use deploy::release::Release;
+use deploy::facts::{self, AllFacts, Facts};
+use deploy::fleet::{Fleet, Member};
+use deploy::plan::{self, HostPlan, Plan, Step};
+use deploy::progress::Progress;
+use deploy::protocol::{Deployment, Place, Start, TakeLock, Trial, Undo, WriteSettings};
 use deploy::run::Run;
-use deploy::supervisor;
+use deploy::{digest, layout, render};
+use serde_json::json;
 
-use super::*;
+use crate::sshd::{Sshd, host_program};
 
-/// The program of a simulated node. It prints the file `status` beside `node.toml` as its status. It
-/// accepts each request of an administrator, and does nothing.
-const NODE: &str = r#"
-#include <libgen.h>
-#include <string.h>
-#include <unistd.h>
-int main(int count, char **words) {
-    if (count > 3 && strcmp(words[3], "admin") == 0) return write(1, "{}", 2) != 2;
-    if (strcmp(words[1], "get") != 0) return pause();
-    if (chdir(dirname(words[4])) != 0) return 1;
-    return execlp("cat", "cat", "status", (char *)0);
-}
-"#;
+const HEALTHY: &str = r#"{"id":1,"leader":1,"can_accept":true}"#;
 
-/// Gives the folders of n1 to another account, because root runs no node. Does nothing without root.
-fn give_away(sshd: &Sshd) {
-    let give = "chmod 755 . && chown -R daemon n1 n1-data";
-    Command::new("sh").args(["-c", give]).current_dir(&sshd.folder).output().unwrap();
+/// Two hosts. n1 runs the `new` deployment, and has run the `old` one before. n2 has no node.
+struct Cluster {
+    inventory: hosts::Inventory,
+    fleet: Fleet,
+    old: Deployment,
+    new: Deployment,
+    sshd: Sshd,
 }
 
-/// While n1 restarts with its former release on trial, n2 exits. Only the state of n1 decides
-/// whether n1 keeps this release.
+impl Cluster {
+    async fn start() -> Option<Cluster> {
+        let sshd = Sshd::start()?;
+        sshd.give_folders_away();
+        let (inventory, fleet) = sshd.hosts(&["n1", "n2"]).await;
+        let (n1, path) = (&fleet.members[0], |name: &str| sshd.folder.path().join(name));
+        n1.session.ask("lock", TakeLock(Default::default())).await.unwrap();
+
+        // The program `cc` exists on this machine, because Cargo has linked this test with it.
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/host/tests/host/node.c");
+        let built = Command::new("cc").arg(source).arg("-o").arg(path("node")).status();
+        assert!(built.unwrap().success());
+        let release = digest::of_file(&path("node")).unwrap();
+        n1.session
+            .upload("copy", &path("node"), Place::Release, &release, &|_, _| ())
+            .await
+            .unwrap();
+        let deploy = async |name: &str| {
+            let text = format!("data_dir = {:?}\n[behaviour]\n# {name}\n", path("n1-data"));
+            let settings = digest::name(&digest::of_bytes(text.as_bytes())).to_owned();
+            n1.session.ask("write", WriteSettings(text)).await.unwrap();
+            Deployment { release: digest::name(&release).to_owned(), settings }
+        };
+        let (old, new) = (deploy("old").await, deploy("new").await);
+
+        // The request `SetUp` could write to a crontab of this machine, so install the watcher here.
+        fs::copy(host_program(), path("n1/paxos-host")).unwrap();
+        let setup = render::setup(&inventory, &n1.host);
+        let program = digest::of_file(&host_program()).unwrap();
+        let installation = json!({ "setup": setup, "boot": "none", "program": program });
+        let state = json!({ "current": new, "previous": old, "installation": installation });
+        fs::write(path("n1/state.json"), state.to_string()).unwrap();
+        fs::write(path("n1/access.toml"), "").unwrap();
+        fs::write(path("n1/members.toml"), "id = 1\nid = 2\n").unwrap();
+        let identity =
+            json!({ "id": 1, "cluster_uuid": "c0", "incarnation": "1f", "public_key": "ab" });
+        fs::write(path("n1-data").join(layout::IDENTITY), identity.to_string()).unwrap();
+        sshd.give_folders_away();
+
+        let cluster = Cluster { inventory, fleet, old, new, sshd };
+        cluster.set_status(HEALTHY);
+        let start = Start { restarts: false, trial: None, trial_seconds: 0 };
+        cluster.n1().session.ask("start", start).await.unwrap();
+        Some(cluster)
+    }
+
+    fn n1(&self) -> &Member {
+        &self.fleet.members[0]
+    }
+
+    fn set_status(&self, page: &str) {
+        fs::write(self.sshd.folder.path().join("n1-data/status"), page).unwrap();
+    }
+
+    async fn facts(&self) -> Facts {
+        Facts { status: None, ..facts::read(self.n1()).await.unwrap() }
+    }
+
+    fn rollback(&self, facts: &AllFacts) -> Plan {
+        plan::roll_back(&self.inventory, &[&self.inventory.hosts[0]], facts).unwrap()
+    }
+
+    async fn execute(&self, plan: &Plan, healthy_within: Duration) -> deploy::Result<()> {
+        let progress = Progress::new(|_| ());
+        let mut run = Run::new(&self.inventory, plan, &self.fleet, &progress);
+        run.healthy_within = healthy_within;
+        run.execute().await
+    }
+}
+
+/// The watcher ends if its node stops in an orderly way.
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        let starts = fs::read_to_string(self.sshd.folder.path().join("n1-data/starts"));
+        if let Some(pid) = starts.unwrap_or_default().lines().last() {
+            let _ = Command::new("kill").arg(pid).output();
+        }
+    }
+}
+
+/// While n1 restarts with its former settings on trial, n2 exits. Only the state of n1 decides
+/// whether n1 keeps these settings.
 #[tokio::test]
 async fn trial_depends_only_on_the_restarted_node() {
-    let Some(sshd) = Sshd::start() else { return };
-    let (inventory, fleet) = sshd.hosts(&["n1", "n2"]).await;
-    let path = |name: &str| sshd.folder.path().join(name);
-    for name in ["n1/service", "n1/releases/new", "n1/releases/old", "n1-data"] {
-        fs::create_dir_all(path(name)).unwrap();
-    }
-    let node_toml = format!("data_dir = {:?}\n", path("n1-data"));
-    let files = [
-        ("n1-data/identity", ""),
-        ("n1/service/settings", ""),
-        ("n1/service.sh", include_str!("../../units/service.sh")),
-        ("n1/node.toml", &node_toml),
-        ("n1/node.toml.former", &node_toml),
-        ("node.c", NODE),
-    ];
-    for (name, text) in files {
-        fs::write(path(name), text).unwrap();
-    }
-    let program = path("n1/releases/new/paxos-node");
-    // The program `cc` exists on this machine, because Cargo has linked this test with it.
-    assert!(
-        Command::new("cc").arg("-o").args([&program, &path("node.c")]).status().unwrap().success()
-    );
-    fs::copy(&program, path("n1/releases/old/paxos-node")).unwrap();
-    symlink("releases/new", path("n1/current")).unwrap();
-    symlink("releases/old", path("n1/former")).unwrap();
-    give_away(&sshd);
-    let n1 = &fleet.members[0];
-    let run = async |script: &str| {
-        n1.session.run("test", &(supervisor::prelude(&n1.host) + script)).await.unwrap()
-    };
-    run("node_start").await;
-
-    let running = Facts {
-        releases: vec!["new".to_owned(), "old".to_owned()],
-        current: Some("new".to_owned()),
-        process: Some(Process {
-            pid: 1,
-            start_ticks: 1,
-            uptime_seconds: 1,
-            release: "new".to_owned(),
-            config: None,
-        }),
-        enrolled: vec![1, 2],
-        data: deploy::facts::Data::Unread { files: 1 },
-        ..Facts::default()
-    };
-    let former = Some(Former { release: "old".to_owned(), settings: String::new() });
-    let facts = BTreeMap::from([(1, Facts { former, ..running.clone() }), (2, running)]);
-    let plan = plan::roll_back(&inventory, &[&inventory.hosts[0]], &facts).unwrap();
-    let progress = Progress::new(|_| ());
-    for (leader, says, release) in [
-        ("null", "does not work with its new release", "releases/new"),
-        ("1", "keeps the former release", "releases/old"),
+    let Some(cluster) = Cluster::start().await else { return };
+    let n1 = cluster.facts().await;
+    let plan = cluster.rollback(&BTreeMap::from([(1, n1.clone()), (2, n1)]));
+    for (status, says, kept) in [
+        (r#"{"id":1,"can_accept":true}"#, "does not work with its new release", &cluster.new),
+        (HEALTHY, "keeps the former release", &cluster.old),
     ] {
-        let status = format!("{{\"id\":1,\"leader\":{leader},\"can_accept\":true}}");
-        fs::write(path("n1/status"), status).unwrap();
-        let mut rollback = Run::new(&inventory, &plan, &fleet, &progress);
-        rollback.healthy_within = Duration::from_secs(1);
-        let error = rollback.execute(procedures::RUN_INSTALLED).await.unwrap_err();
+        cluster.set_status(status);
+        let seconds = if status == HEALTHY { 60 } else { 1 };
+        let error = cluster.execute(&plan, Duration::from_secs(seconds)).await.unwrap_err();
         assert!(error.to_string().contains(says), "{error:?}");
-        assert_eq!(fs::read_link(path("n1/current")).unwrap(), Path::new(release));
+        let n1 = cluster.facts().await;
+        assert_eq!((&n1.process.unwrap().deployment, n1.service.trial), (kept, None));
     }
+}
 
-    // An interrupted `up` has left n1 on trial. The host ends this trial right before the rollback.
-    // So n1 runs the right release already, and the rollback must not change it again.
-    run("node_change up-1 new 60 -; node_return up-1 late").await;
-    let mut n1 = facts[&1].clone();
-    n1.service.trial = Some("up-1".to_owned());
-    let facts = BTreeMap::from([(1, n1)]);
-    let plan = plan::roll_back(&inventory, &[&inventory.hosts[0]], &facts).unwrap();
-    let rollback = Run::new(&inventory, &plan, &fleet, &progress);
-    rollback.execute(procedures::RUN_INSTALLED).await.unwrap();
-    assert_eq!(fs::read_link(path("n1/current")).unwrap(), Path::new("releases/old"));
-    hostile_answers_about_members_are_refused(&inventory, &fleet, &path("n1/status")).await;
-    run("node_stop 5").await;
+/// An interrupted `up` has left n1 on trial. The host ends this trial right before the rollback. So
+/// n1 runs the right deployment already, and the rollback must not take it further back.
+#[tokio::test]
+async fn rollback_of_a_trial_that_has_just_ended_undoes_no_second_change() {
+    let Some(cluster) = Cluster::start().await else { return };
+    let trial = Trial { deployment: cluster.old.clone(), is_rollback: false };
+    let start = Start { restarts: true, trial: Some(trial.clone()), trial_seconds: 600 };
+    cluster.n1().session.ask("restart", start).await.unwrap();
+    let plan = cluster.rollback(&BTreeMap::from([(1, cluster.facts().await)]));
+    cluster.n1().session.ask("undo", Undo(trial)).await.unwrap();
+    cluster.execute(&plan, Duration::from_secs(60)).await.unwrap();
+    assert_eq!(cluster.facts().await.current.as_ref(), Some(&cluster.new));
 }
 
 /// n1 leads. It accepts each change of an address, but never shows it.
-async fn hostile_answers_about_members_are_refused(
-    inventory: &hosts::Inventory,
-    fleet: &Fleet,
-    status: &Path,
-) {
-    fs::write(status, r#"{"id":1,"role":"leader"}"#).unwrap();
-    let progress = Progress::new(|_| ());
-    let mut plan = plan::start(inventory, &[], &BTreeMap::new()).unwrap();
+#[tokio::test]
+async fn hostile_answers_about_members_are_refused() {
+    let Some(cluster) = Cluster::start().await else { return };
+    cluster.set_status(r#"{"id":1,"role":"leader"}"#);
+    let mut plan = plan::start(&cluster.inventory, &[], &BTreeMap::new()).unwrap();
     // Another host has named these addresses.
     for (address, says) in [("--config=/x:1", "would be an option"), ("a:1", "does not show it")] {
         let at = |address: &str| {
@@ -130,45 +155,9 @@ async fn hostile_answers_about_members_are_refused(
         };
         let step = Step::ChangeAddresses { from: at("b:1"), now: at(address), to: at("c:1") };
         plan.hosts = vec![HostPlan { id: 1, steps: vec![step], ..HostPlan::default() }];
-        let mut run = Run::new(inventory, &plan, fleet, &progress);
-        run.healthy_within = Duration::ZERO;
-        let change = run.execute(&[Phase::ChangeAddresses]);
-        let ended = tokio::time::timeout(Duration::from_secs(20), change).await;
+        let change = cluster.execute(&plan, Duration::ZERO);
+        let ended = tokio::time::timeout(Duration::from_secs(60), change).await;
         let error = ended.expect("the change never ends").unwrap_err();
         assert!(error.to_string().contains(says), "{error}");
     }
-}
-
-/// A node is down. A first `up` is interrupted after the phase `Configure`, and a second `up`
-/// installs the new release. The former release must keep its own settings.
-#[tokio::test]
-async fn interrupted_update_of_a_stopped_node_can_be_rolled_back() {
-    let Some(sshd) = Sshd::start() else { return };
-    let (inventory, fleet) = sshd.hosts(&["n1"]).await;
-    let path = |name: &str| sshd.folder.path().join(name);
-    let read = |name: &str| fs::read_to_string(path(name)).unwrap();
-    let release = Release { path: path("new"), digest: "b".repeat(64), bytes: 0 };
-    let folder = path("n1/releases").join(release.name());
-    fs::create_dir_all(&folder).unwrap();
-    fs::copy("/bin/true", folder.join("paxos-node")).unwrap();
-    symlink("releases/old", path("n1/current")).unwrap();
-    fs::write(path("n1/node.toml"), "old").unwrap();
-    fs::create_dir(path("n1-data")).unwrap();
-    fs::write(path("n1-data/identity"), "").unwrap();
-    give_away(&sshd);
-
-    let progress = Progress::new(|_| ());
-    let mut plan = plan::start(&inventory, &[], &BTreeMap::new()).unwrap();
-    for phases in [&[Phase::Configure][..], &[Phase::Configure, Phase::Switch]] {
-        let mut steps = vec![Step::Switch { from: None, to: release.name().to_owned() }];
-        // Like `up`, plan this step only if the file is not written yet.
-        if read("n1/node.toml") == "old" {
-            steps.push(Step::Configure { is_new: false });
-        }
-        let (release, node_toml) = (Some(release.clone()), "new".to_owned());
-        plan.hosts = vec![HostPlan { id: 1, steps, release, node_toml, ..HostPlan::default() }];
-        Run::new(&inventory, &plan, &fleet, &progress).execute(phases).await.unwrap();
-    }
-    assert_eq!(fs::read_link(path("n1/former")).unwrap(), Path::new("releases/old"));
-    assert_eq!([read("n1/node.toml.former"), read("n1/node.toml")], ["old", "new"]);
 }

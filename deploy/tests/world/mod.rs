@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use deploy::digest;
-use deploy::facts::{Data, Facts, Identity, Process};
-use deploy::plan::{self, DesiredState, Plan};
+use deploy::facts::{Data, Facts, Identity, Process, SETTINGS};
+use deploy::plan::{self, DesiredState, Plan, Step};
+use deploy::protocol::{Cause, Deployment, Folder, Trial, Trouble};
 use deploy::release::Release;
-use deploy::render;
+use deploy::{digest, layout, render};
 
 pub(crate) const UUID: &str = "00112233445566778899aabbccddeeff";
 
@@ -18,6 +18,13 @@ pub(crate) fn text(plan: &Plan) -> String {
     let mut lines = plan.lines();
     lines.push(plan.summary());
     lines.join("\n")
+}
+
+/// Returns the steps of one host, in the order of their execution.
+pub(crate) fn steps_of(plan: &Plan, id: u32) -> Vec<Step> {
+    let schedule = plan.schedule().into_iter();
+    let own = schedule.filter(|scheduled| scheduled.hosts.iter().any(|host| host.id == id));
+    own.map(|scheduled| scheduled.step.clone()).collect()
 }
 
 pub(crate) fn refused(world: &World, says: &[&str], hint: &str) {
@@ -37,6 +44,47 @@ pub(crate) fn identity(id: u32) -> Identity {
         public_key: format!("{id:064x}"),
         store_version_newest: Some(1),
     }
+}
+
+/// Returns a deployment of the release whose name repeats `letter`.
+pub(crate) fn deployment(letter: &str, node_toml: &str) -> Deployment {
+    let settings = digest::of_bytes(config::split_node_toml(node_toml).0.as_bytes());
+    Deployment { release: letter.repeat(12), settings: digest::name(&settings).to_owned() }
+}
+
+pub(crate) fn process(pid: u32, deployment: Deployment) -> Process {
+    Process { pid, uptime_seconds: 60, release: deployment.release.clone(), deployment }
+}
+
+/// Gives the host these settings. If its node runs, it uses them.
+pub(crate) fn configure(facts: &mut Facts, node_toml: &str) {
+    let (settings, access) = config::split_node_toml(node_toml);
+    facts.set_node_toml(node_toml);
+    facts.files.insert(SETTINGS.to_owned(), digest::of_bytes(settings.as_bytes()));
+    facts.files.insert(layout::ACCESS.to_owned(), digest::of_bytes(access.as_bytes()));
+    let running = facts.process.as_mut().map(|process| &mut process.deployment);
+    for used in facts.current.iter_mut().chain(running) {
+        used.settings = deployment("a", node_toml).settings;
+    }
+}
+
+/// Gives the host the release whose name repeats `letter`. If its node runs, it uses this release.
+pub(crate) fn select_release(facts: &mut Facts, letter: &str) {
+    let current = facts.current.as_mut().unwrap();
+    current.release = letter.repeat(12);
+    facts.releases.push(current.release.clone());
+    if let Some(running) = &mut facts.process {
+        *running = process(running.pid, current.clone());
+    }
+}
+
+/// Simulates that an interrupted command has left the node on trial.
+pub(crate) fn leave_on_trial(facts: &mut Facts, is_rollback: bool) {
+    facts.service.trial = Some(Trial { deployment: facts.current.clone().unwrap(), is_rollback });
+}
+
+pub(crate) fn data_trouble(place: &str, cause: Cause) -> Vec<Trouble> {
+    vec![Trouble { folder: Folder::Data, place: place.to_owned(), cause }]
 }
 
 /// An inventory with three hosts, a binary, and the facts of each host.
@@ -75,26 +123,17 @@ impl World {
         let mut world = World::new();
         for host in &world.inventory.hosts {
             let node_toml = render::node_toml(&world.inventory, host, UUID).unwrap();
-            let config = digest::of_bytes(node_toml.as_bytes());
             let facts = world.facts.get_mut(&host.id).unwrap();
             facts.releases = vec!["a".repeat(12)];
-            facts.current = Some("a".repeat(12));
+            facts.current = Some(deployment("a", &node_toml));
+            facts.process = Some(process(100 + host.id, deployment("a", &node_toml)));
             facts.data = Data::Identity(identity(host.id));
-            facts.service.version = render::setup(&world.inventory, host).version();
+            facts.service.setup = Some(render::setup(&world.inventory, host));
             facts.service.is_watched = true;
-            facts.process = Some(Process {
-                pid: 100 + host.id,
-                start_ticks: 5,
-                uptime_seconds: 60,
-                release: "a".repeat(12),
-                config: Some(config.clone()),
-            });
+            configure(facts, &node_toml);
             let copy = digest::of_bytes(world.inventory.text.as_bytes());
-            for (name, digest) in
-                [("node.toml", config), ("members.toml", "e".repeat(64)), ("inventory.toml", copy)]
-            {
-                facts.files.insert(name.to_owned(), digest);
-            }
+            facts.files.insert(layout::INVENTORY.to_owned(), copy);
+            facts.files.insert(layout::MEMBERS.to_owned(), "e".repeat(64));
         }
         world
     }

@@ -1,0 +1,114 @@
+//! The rules for replacing and removing the data of a node.
+
+use paxos_host::layout;
+use paxos_host::protocol::{Data, Failure, Format, Place, Retire, Select, SetAside, Stop, Wipe};
+
+use crate::host::{Host, START, SURVEY, name};
+
+fn wipe(incarnation: &str) -> Wipe {
+    Wipe { incarnation: Some(incarnation.to_owned()) }
+}
+
+fn set_aside() -> SetAside {
+    SetAside { backup: "backup-0123456789ab".to_owned() }
+}
+
+#[test]
+fn data_of_a_running_node_is_never_touched() {
+    let host = Host::plain();
+    let (mut serve, _) = host.up();
+    serve.refuses(wipe("1f"), "still runs");
+    serve.refuses(set_aside(), "still runs");
+    serve.refuses(Format, "still runs");
+    serve.refuses(Retire { id: 1, configuration: 7 }, "still runs");
+    assert_eq!(host.sh("ls disk/data"), "identity\nstarts\ntrace\n");
+    assert!(!serve.ask(SURVEY).service.is_stopped);
+}
+
+#[test]
+fn wipe_removes_only_the_expected_data() {
+    let host = Host::plain();
+    let (mut serve, first) = host.up();
+    serve.ask(Stop);
+    serve.as_node(
+        "cd ../data && mkdir ../elsewhere lost+found replaced-by-hand replaced-20260102T030405Z && \
+         touch ../elsewhere/kept backup-0123456789ab && ln -s ../elsewhere link",
+    );
+    let before = host.sh("ls disk/data");
+    serve.refuses(wipe("2f"), "other data than the plan expects");
+    serve.refuses(Wipe { incarnation: None }, "other data than the plan expects");
+    assert_eq!(host.sh("ls disk/data"), before);
+    for _ in 0..2 {
+        serve.ask(wipe("1f"));
+    }
+    assert_eq!(host.sh("ls disk/data"), "lost+found\nreplaced-by-hand\n");
+    assert_eq!(host.sh("ls disk/elsewhere"), "kept\n");
+    assert_eq!(host.sh("ls disk/deploy"), "lock\nreleases\n");
+    let survey = serve.ask(SURVEY);
+    assert_eq!((survey.data.content, survey.releases), (Data::Blank, vec![first.release]));
+}
+
+#[test]
+fn set_aside_keeps_all_data_and_deletes_only_copies_of_backups() {
+    let host = Host::plain();
+    let (mut serve, _) = host.up();
+    serve.ask(Stop);
+    serve.as_node("cd ../data && mkdir lost+found && touch backup-aaaaaaaaaaaa backup-2026.tar");
+    let folder = serve.ask(set_aside());
+    let moved = "backup-2026.tar\nidentity\nreplaced-by\nstarts\ntrace\n";
+    assert_eq!(host.sh(&format!("ls {folder}")), moved);
+    assert_eq!(host.sh("ls disk/data | grep -v replaced-"), "backup-unfinished\nlost+found\n");
+    let survey = serve.ask(SURVEY);
+    assert_eq!((survey.current, survey.access, survey.data.content), (None, None, Data::Blank));
+    assert_eq!(survey.data.missing_backup, Some(set_aside().backup));
+    assert_eq!(survey.data.replaced_by, [set_aside().backup]);
+    assert_eq!(survey.data.old_data, [folder]);
+    serve.refuses(START, "no node is installed");
+}
+
+#[test]
+fn backup_counts_only_if_it_is_complete_and_the_node_can_read_it() {
+    let host = Host::plain();
+    let mut serve = host.locked();
+    let first = host.deployment(&mut serve, "first");
+    serve.ask(Select(first));
+    assert!(matches!(serve.put(Place::Backup, b"damaged"), Err(Failure::BadBackup(_))));
+    assert_eq!(serve.ask(SURVEY).data.backup.unwrap(), layout::UNFINISHED_BACKUP);
+    for backup in [b"one", b"two"] {
+        serve.put(Place::Backup, backup).unwrap();
+        assert_eq!(host.sh("ls disk/data"), format!("backup-{}\n", name(backup)));
+    }
+    assert_eq!(host.sh("stat -c %a disk/data disk/data/*"), "700\n600\n");
+    serve.as_node("touch ../data/backup-2026.tar");
+    let failure = serve.put(Place::Backup, b"three").unwrap_err();
+    assert!(failure.to_string().contains("backup-2026.tar to another folder"), "{failure}");
+    assert!(host.data.join("backup-2026.tar").exists());
+}
+
+#[test]
+fn only_the_removed_node_is_retired_and_it_never_starts_again() {
+    let host = Host::plain();
+    let (mut serve, _) = host.up();
+    serve.ask(Stop);
+    assert!(!serve.ask(Retire { id: 2, configuration: 7 }));
+    let survey = serve.ask(SURVEY);
+    assert!(!survey.data.has_tombstone && survey.service.setup.is_some());
+    for _ in 0..2 {
+        assert!(serve.ask(Retire { id: 1, configuration: 7 }));
+    }
+    let survey = serve.ask(SURVEY);
+    assert!(survey.data.has_tombstone && matches!(survey.data.content, Data::Identity(_)));
+    serve.refuses(START, "not installed");
+}
+
+#[test]
+fn data_in_a_former_folder_and_unknown_files_are_reported() {
+    let mut host = Host::plain();
+    host.up().0.ask(Stop);
+    let former = std::mem::replace(&mut host.data, "/nowhere".into());
+    let data = host.connect().ask(SURVEY).data;
+    assert_eq!((data.content, data.left_in), (Data::Blank, Some(former.display().to_string())));
+    host.data = former;
+    host.sh("rm -r disk/deploy disk/data/identity");
+    assert_eq!(host.connect().ask(SURVEY).data.content, Data::Unread { files: 2 });
+}

@@ -1,0 +1,80 @@
+//! Files arrive whole or not at all, and old ones are removed.
+
+use paxos_host::digest;
+use paxos_host::protocol::{Place, Put, Select, TextFile, WriteFile};
+
+use crate::host::{Host, SURVEY, former, name, program};
+
+fn put(bytes: &[u8]) -> Put {
+    Put { place: Place::Release, bytes: bytes.len() as u64, digest: digest::of_bytes(bytes) }
+}
+
+#[test]
+fn partial_or_damaged_copy_replaces_no_file() {
+    let host = Host::plain();
+    let (mut serve, good) = (host.locked(), program("good"));
+    serve.put(Place::Release, &good).unwrap();
+    serve.send(put(&good), &program("evil"));
+    let failure = serve.answer::<()>().unwrap_err();
+    assert!(failure.to_string().contains("its digest is"), "{failure}");
+    serve.send(put(&good), &good[..100]);
+    serve.await_end();
+    assert_eq!(host.sh("ls -A disk/deploy/releases/*"), "paxos-node\n");
+    assert_eq!(host.connect().ask(SURVEY).releases, [name(&good)]);
+}
+
+#[test]
+fn bytes_of_a_refused_file_are_not_taken_for_requests() {
+    let host = Host::plain();
+    let mut serve = host.connect();
+    let request = br#"{"TakeLock":{"token":"","who":"","what":"","since":""}}"#;
+    serve.put(Place::Backup, &[&request[..], b"\n"].concat()).unwrap_err();
+    serve.ask(SURVEY);
+    assert!(!host.deploy.exists());
+}
+
+/// Otherwise, the next `up` would skip the copy with its test, and would stop a node for this release.
+#[test]
+fn release_that_cannot_run_is_not_kept() {
+    let host = Host::plain();
+    let mut serve = host.locked();
+    let broken = b"#!/bin/sh\necho a library is missing >&2; exit 127\n";
+    let failure = serve.put(Place::Release, broken).unwrap_err();
+    assert!(failure.to_string().contains("a library is missing"), "{failure}");
+    assert_eq!(serve.ask(SURVEY).releases, [""; 0]);
+}
+
+#[test]
+fn file_is_not_written_through_a_link_and_rests_of_a_power_cut_are_removed() {
+    let host = Host::plain();
+    let mut serve = host.locked();
+    serve.as_node("echo kept > ../other && ln -s ../other members.toml && touch replaced-part.1");
+    serve.ask(WriteFile { file: TextFile::Members, text: Some("new".to_owned()) });
+    assert_eq!([host.read("disk/other"), host.read("disk/deploy/members.toml")], ["kept\n", "new"]);
+    assert_eq!(host.sh("ls -A disk/deploy"), "lock\nmembers.toml\n");
+}
+
+#[test]
+fn old_releases_and_settings_are_removed_unless_they_are_in_use() {
+    let host = Host::plain();
+    let (mut serve, first) = host.up();
+    let second = host.update(&mut serve, "second");
+    let on_trial = host.begin_trial(&mut serve, "third").deployment;
+    let mut unused = Vec::new();
+    for day in 1..=5 {
+        // Files that are written quickly one after the other may have the same time.
+        serve.as_node(&format!(
+            "find releases/* node-* -prune -newermt 2001-01-01 -exec touch -d 2000-01-0{day} {{}} +"
+        ));
+        unused.push(host.deployment(&mut serve, &format!("unused {day}")));
+    }
+    let survey = serve.ask(SURVEY);
+    for kept in [&first, &second, &on_trial].into_iter().chain(&unused[2..]) {
+        assert!(survey.releases.contains(&kept.release), "{kept:?}");
+        assert!(host.deploy.join(format!("node-{}.toml", kept.settings)).exists(), "{kept:?}");
+    }
+    assert_eq!(survey.releases.len(), 6);
+    assert_eq!(host.sh("ls disk/deploy/node-*").lines().count(), 6);
+    assert_eq!(former(survey), Some(second));
+    serve.refuses(Select(unused.remove(0)), "is missing");
+}

@@ -1,0 +1,283 @@
+//! A host in a temporary folder. Its `PATH` has stand-ins for all tools that would change this machine.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+
+use paxos_host::digest;
+use paxos_host::protocol::{
+    Confirm, Deployment, Format, Place, Process, ReadSurvey, Select, SetUp, Setup, Start, Survey,
+    Trial, WriteAccess, WriteSettings,
+};
+use rustix::process::{Pid, Signal, geteuid, kill_process};
+
+use crate::serve::Serve;
+
+/// The accounts of a host with a root login. They exist only in its mount namespace.
+pub(crate) const PAXOS: u32 = 61_001;
+pub(crate) const OPS: u32 = 61_002;
+pub(crate) const STRANGER: u32 = 61_003;
+const NOBODY: u32 = 65_534;
+
+pub(crate) const START: Start = Start { restarts: false, trial: None, trial_seconds: 0 };
+pub(crate) const RESTART: Start = Start { restarts: true, trial: None, trial_seconds: 0 };
+pub(crate) const SURVEY: ReadSurvey = ReadSurvey { allows_systemd: false };
+
+/// The program `cc` exists on this machine, because Cargo has linked this test with it.
+static NODE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let folder = tempfile::tempdir().unwrap();
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/host/node.c");
+    sh(folder.path(), &format!("cc -o node '{source}'"));
+    fs::read(folder.path().join("node")).unwrap()
+});
+
+pub(crate) struct Host {
+    folder: tempfile::TempDir,
+    /// The account of the login, if it is not that of the test.
+    login: Option<u32>,
+    mounts: Vec<PathBuf>,
+    pub(crate) deploy: PathBuf,
+    pub(crate) data: PathBuf,
+}
+
+impl Host {
+    /// Returns a blank host whose login is not root.
+    pub(crate) fn plain() -> Host {
+        let host = Host::new(geteuid().is_root().then_some(NOBODY));
+        chown(host.path("disk"), host.login, host.login).unwrap();
+        host
+    }
+
+    /// Returns a blank host with a root login, or `None` if this test lacks the rights.
+    #[expect(clippy::print_stderr, reason = "a test says why it is skipped")]
+    pub(crate) fn with_root() -> Option<Host> {
+        // SAFETY: the call has no pointers. It concerns only this thread and its children.
+        if unsafe { libc::unshare(libc::CLONE_NEWNS) } != 0 {
+            eprintln!("skipped: this test needs root and a mount namespace");
+            return None;
+        }
+        let mut host = Host::new(None);
+        let mut passwd = "root:x:0:0::/:/bin/sh\n".to_owned();
+        for (name, uid) in [("paxos", PAXOS), ("ops", OPS), ("stranger", STRANGER)] {
+            let home = host.path(name);
+            fs::create_dir(&home).unwrap();
+            chown(&home, Some(uid), Some(uid)).unwrap();
+            passwd += &format!("{name}:x:{uid}:{uid}::{}:/bin/sh\n", home.display());
+        }
+        fs::write(host.path("passwd"), passwd).unwrap();
+        host.sh("mount --make-rprivate /");
+        host.mount("--bind passwd", "/etc/passwd".into());
+        Some(host)
+    }
+
+    fn new(login: Option<u32>) -> Host {
+        rustix::process::umask(0o022.into());
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name: &str| folder.path().join(name);
+        let host = Host {
+            login,
+            mounts: Vec::new(),
+            deploy: path("disk/deploy"),
+            data: path("disk/data"),
+            folder,
+        };
+        // Another account may not reach the folder of Cargo, so it needs a copy of the program.
+        let program = env!("CARGO_BIN_EXE_paxos-host");
+        host.sh(&format!("chmod 755 . && mkdir disk bin && cp '{program}' bin/paxos-host"));
+        host.sh("touch crontab && chmod 666 crontab");
+        let table = host.path("crontab").display().to_string();
+        // The pause lets a second writer read the old table, unless it waits for a lock.
+        let crontab = format!("[ $1 = -l ] && exec cat {table}; sleep 0.1; cat > {table}");
+        host.add_tool("crontab", &crontab);
+        for tool in ["useradd", "systemctl", "loginctl"] {
+            host.add_tool(tool, "exit 1");
+        }
+        host
+    }
+
+    pub(crate) fn add_tool(&self, name: &str, script: &str) -> PathBuf {
+        let path = self.path("bin").join(name);
+        fs::write(&path, format!("#!/bin/sh\n{script}\n")).unwrap();
+        fs::set_permissions(&path, PermissionsExt::from_mode(0o755)).unwrap();
+        path
+    }
+
+    pub(crate) fn mount(&mut self, arguments: &str, place: PathBuf) {
+        self.sh(&format!("mount {arguments} {}", place.display()));
+        self.mounts.push(place);
+    }
+
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    pub(crate) fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap_or_default()
+    }
+
+    /// Runs a line in the folder of the host, with the rights of the test.
+    #[track_caller]
+    pub(crate) fn sh(&self, line: &str) -> String {
+        sh(self.folder.path(), line)
+    }
+
+    /// Returns a command for `paxos-host`, with the account and the environment of the login.
+    pub(crate) fn command(&self) -> Command {
+        let mut command = Command::new(self.path("bin/paxos-host"));
+        command.env("PATH", self.path("bin")).env("HOME", self.path("disk")).current_dir("/");
+        if let Some(uid) = self.login {
+            command.uid(uid).gid(uid);
+        }
+        command
+    }
+
+    pub(crate) fn connect(&self) -> Serve {
+        Serve::start(self.command().args(["serve", "owner"]).args([&self.deploy, &self.data]))
+    }
+
+    pub(crate) fn locked(&self) -> Serve {
+        let mut serve = self.connect();
+        serve.lock("ann").unwrap();
+        serve
+    }
+
+    pub(crate) fn setup(&self) -> Setup {
+        let data_dir = self.data.display().to_string();
+        Setup { unit: "paxos-test.service".to_owned(), data_dir, ..Setup::default() }
+    }
+
+    /// Copies a release and its settings. Both depend on `word`, which may break the node.
+    pub(crate) fn deployment(&self, serve: &mut Serve, word: &str) -> Deployment {
+        let (program, text) = (program(word), format!("data_dir = {:?}\n# {word}\n", self.data));
+        serve.put(Place::Release, &program).unwrap();
+        let deployment = Deployment { release: name(&program), settings: name(text.as_bytes()) };
+        serve.ask(WriteSettings(text));
+        deployment
+    }
+
+    /// Does what the first `up` does. Returns the connection, which holds the lock.
+    pub(crate) fn up(&self) -> (Serve, Deployment) {
+        let mut serve = self.locked();
+        let first = self.deployment(&mut serve, "first");
+        serve.ask(SetUp(self.setup()));
+        serve.ask(Select(first.clone()));
+        serve.ask(WriteAccess { text: "first password".to_owned(), reloads: false });
+        serve.ask(Format);
+        serve.ask(START);
+        self.await_node(&mut serve, &first);
+        (serve, first)
+    }
+
+    /// Restarts the node on trial with a new deployment.
+    pub(crate) fn begin_trial(&self, serve: &mut Serve, word: &str) -> Trial {
+        let trial = Trial { deployment: self.deployment(serve, word), is_rollback: false };
+        serve.ask(on_trial(&trial, 600));
+        trial
+    }
+
+    pub(crate) fn update(&self, serve: &mut Serve, word: &str) -> Deployment {
+        let trial = self.begin_trial(serve, word);
+        assert_eq!(serve.ask(Confirm(trial.clone())), None);
+        trial.deployment
+    }
+
+    /// Waits until a node runs this deployment, and has set up its signals.
+    #[track_caller]
+    pub(crate) fn await_node(&self, serve: &mut Serve, deployment: &Deployment) -> Process {
+        wait_for("the node", || {
+            let process = serve.ask(SURVEY).process?;
+            let starts = fs::read_to_string(self.data.join("starts")).ok()?;
+            let is_ready = starts.lines().any(|pid| pid == process.pid.to_string());
+            (is_ready && process.deployment == *deployment).then_some(process)
+        })
+    }
+
+    /// Starts the watcher, as cron does at boot.
+    pub(crate) fn boot(&self) -> std::process::Child {
+        let mut command = self.command();
+        command.arg("watch").arg(&self.deploy).stderr(std::process::Stdio::null()).spawn().unwrap()
+    }
+
+    /// Returns the process ids of the watchers of this host.
+    pub(crate) fn watchers(&self) -> Vec<u32> {
+        let own = format!("\0watch\0{}/", self.folder.path().display());
+        let is_own = |pid: &u32| {
+            fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|it| it.contains(&own))
+        };
+        let entries = fs::read_dir("/proc").unwrap().flatten();
+        entries.filter_map(|it| it.file_name().to_str()?.parse().ok()).filter(is_own).collect()
+    }
+
+    pub(crate) fn kill_watcher(&self) {
+        for pid in self.watchers() {
+            kill(pid);
+        }
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        self.kill_watcher();
+        for place in self.mounts.iter().rev() {
+            let _ = Command::new("umount").arg("-l").arg(place).status();
+        }
+    }
+}
+
+#[track_caller]
+fn sh(folder: &Path, line: &str) -> String {
+    let output = Command::new("sh").args(["-c", line]).current_dir(folder).output().unwrap();
+    assert!(output.status.success(), "{line}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Returns a release of the simulated node. Each word makes another one.
+pub(crate) fn program(word: &str) -> Vec<u8> {
+    [&NODE, word.as_bytes()].concat()
+}
+
+pub(crate) fn name(bytes: &[u8]) -> String {
+    digest::name(&digest::of_bytes(bytes)).to_owned()
+}
+
+pub(crate) fn on_trial(trial: &Trial, trial_seconds: u64) -> Start {
+    Start { restarts: true, trial: Some(trial.clone()), trial_seconds }
+}
+
+/// Returns the deployment that a rollback would select.
+pub(crate) fn former(survey: Survey) -> Option<Deployment> {
+    survey.former.map(|(deployment, _)| deployment)
+}
+
+pub(crate) fn signal(pid: u32, signal: Signal) {
+    let _ = kill_process(Pid::from_raw(pid.try_into().unwrap()).unwrap(), signal);
+}
+
+pub(crate) fn kill(pid: u32) {
+    signal(pid, Signal::KILL);
+    await_end(pid);
+}
+
+/// Waits until the process is gone, or is a zombie.
+pub(crate) fn await_end(pid: u32) {
+    wait_for("the end of a process", || {
+        let state = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+        (state.is_empty() || state.contains(") Z ")).then_some(())
+    });
+}
+
+#[track_caller]
+pub(crate) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + Duration::from_secs(90);
+    loop {
+        if let Some(found) = look() {
+            return found;
+        }
+        assert!(Instant::now() < deadline, "waited in vain for {what}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}

@@ -1,0 +1,97 @@
+//! The operator lock of one host.
+
+use paxos_host::protocol::{
+    BreakLock, Exec, Failure, Format, Place, ReleaseLock, RenewLock, ShowLock, Stop, TestLock,
+    TextFile, Wipe, WriteFile,
+};
+
+use crate::host::{Host, START, SURVEY, program, wait_for};
+
+fn mark() -> WriteFile {
+    WriteFile { file: TextFile::Wiping, text: Some(String::new()) }
+}
+
+#[test]
+fn second_command_gets_the_lock_only_after_the_first() {
+    let host = Host::plain();
+    let (mut ann, mut bob) = (host.locked(), host.connect());
+    let Err(Failure::Locked(held)) = bob.lock("bob") else { panic!("two holders") };
+    assert_eq!((held.holder.who.as_str(), held.is_ending), ("ann", false));
+    bob.ask(ReleaseLock);
+    assert_eq!(bob.ask(ShowLock), Some(held));
+    ann.ask(ReleaseLock);
+    assert_eq!(bob.ask(ShowLock), None);
+    bob.lock("bob").unwrap();
+    drop(bob);
+    ann.lock("ann").unwrap();
+    assert_eq!(host.sh("stat -c %a disk/deploy/lock"), "600\n", "others could hold it for ever");
+}
+
+#[test]
+fn watcher_and_node_do_not_inherit_the_lock() {
+    let host = Host::plain();
+    drop(host.up());
+    assert!(host.locked().ask(SURVEY).process.is_some());
+}
+
+#[test]
+fn request_is_finished_under_the_lock_after_the_end_of_the_connection() {
+    let host = Host::plain();
+    let (mut ann, mut bob) = (host.locked(), host.connect());
+    let line = "until [ -e go ]; do sleep 0.05; done; touch finished".to_owned();
+    ann.send(Exec { line, as_node: true, seconds: 120 }, &[]);
+    ann.hang_up();
+    wait_for("the end of the connection", || bob.ask(ShowLock).unwrap().is_ending.then_some(()));
+    assert!(matches!(bob.lock("bob"), Err(Failure::Locked(held)) if held.is_ending));
+    bob.as_node("touch go");
+    wait_for("the lock", || bob.lock("bob").ok());
+    assert!(host.deploy.join("finished").exists());
+}
+
+#[test]
+fn silent_holder_loses_the_lock() {
+    let host = Host::plain();
+    let (_silent, mut bob) = (host.locked(), host.connect());
+    wait_for("the lock", || bob.lock("bob").ok());
+}
+
+#[test]
+fn broken_lock_refuses_further_changes() {
+    let host = Host::plain();
+    let (mut ann, mut bob) = (host.locked(), host.connect());
+    bob.ask(BreakLock);
+    assert_eq!(ann.try_ask(RenewLock), Err(Failure::LockLost));
+    bob.lock("bob").unwrap();
+    assert_eq!(ann.try_ask(mark()), Err(Failure::LockLost));
+    ann.await_end();
+    assert_eq!(host.connect().ask(ShowLock).unwrap().holder.who, "bob");
+    bob.ask(mark());
+}
+
+#[test]
+fn changes_without_the_lock_are_refused() {
+    let host = Host::plain();
+    let (_ann, _) = host.up();
+    let (mut bob, refusal) = (host.connect(), "does not hold the operator lock");
+    bob.refuses(Stop, refusal);
+    bob.refuses(START, refusal);
+    bob.refuses(Format, refusal);
+    bob.refuses(mark(), refusal);
+    bob.refuses(Wipe { incarnation: Some("1f".to_owned()) }, refusal);
+    assert_eq!(bob.put(Place::Release, &program("second")), Err(Failure::LockLost));
+    let survey = bob.ask(SURVEY);
+    assert!(survey.process.is_some() && survey.releases.len() == 1, "{survey:?}");
+}
+
+#[test]
+fn test_of_the_lock_creates_nothing_and_no_lock_is_written_through_a_link() {
+    let host = Host::plain();
+    let mut serve = host.connect();
+    serve.ask(TestLock);
+    serve.ask(SURVEY);
+    assert_eq!(host.sh("ls -A disk"), "");
+    serve.as_node("cd $HOME && mkdir deploy && echo kept > other && ln -s ../other deploy/lock");
+    serve.refuses(TestLock, "deploy/lock");
+    serve.lock("ann").unwrap_err();
+    assert_eq!(host.read("disk/other"), "kept\n");
+}

@@ -1,0 +1,285 @@
+//! After a login as root, no other account gains rights through `paxos-host`.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
+
+use paxos_host::digest;
+use paxos_host::protocol::{
+    AskNode, Bootstrap, Cause, ClearRecovery, Failure, Folder, Format, Place, ReadLogs, Retire,
+    SetAside, SetUp, Setup, Stop, Trouble, Wipe,
+};
+use rustix::process::Uid;
+use serde_json::{Value, json};
+
+use crate::host::{Host, OPS, PAXOS, START, STRANGER, SURVEY, program, wait_for};
+use crate::serve::Serve;
+
+/// Returns the names, owners, modes and contents of all files in `folders`.
+fn snapshot(host: &Host, folders: &str) -> String {
+    host.sh(&format!("find {folders} -printf '%p %U %m\\n' -type f -exec cat {{}} ';'"))
+}
+
+fn as_account<T: Send + 'static>(
+    uid: u32,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> std::thread::JoinHandle<T> {
+    std::thread::spawn(move || {
+        let uid = Uid::from_raw(uid);
+        rustix::thread::set_thread_res_uid(uid, uid, uid).unwrap();
+        work()
+    })
+}
+
+/// The name must never change, because a watcher of an older release may still run.
+fn socket_of_watcher(host: &Host) -> SocketAddr {
+    let root = fs::metadata("/").unwrap();
+    let place = format!("{:?} {}", (root.dev(), root.ino()), host.deploy.display());
+    let name = format!("paxos-host-{:.32}", digest::of_bytes(place.as_bytes()));
+    SocketAddr::from_abstract_name(name).unwrap()
+}
+
+/// Answers each order with `report`, under the account `uid`, until the test program ends.
+fn pose_as_watcher(host: &Host, uid: u32, report: Value) {
+    let address = socket_of_watcher(host);
+    let listener = as_account(uid, move || UnixListener::bind_addr(&address).unwrap());
+    let listener = listener.join().unwrap();
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let _ = BufReader::new(&stream).read_line(&mut String::new());
+            let _ = writeln!(&stream, "{report}");
+        }
+    });
+}
+
+#[test]
+fn node_owns_only_its_data_and_inherits_nothing_from_root() {
+    let Some(host) = Host::with_root() else { return };
+    host.up().0.ask(Stop);
+    // The profile of root has exported a secret, has opened a file, and has an open umask.
+    let mut login = Command::new("/bin/sh");
+    login.args(["-c", "umask 0; exec 7<passwd; exec bin/paxos-host serve owner \"$@\"", "sh"]);
+    login.args([&host.deploy, &host.data]).current_dir(host.path(""));
+    let mut serve = Serve::start(login.env("SECRET", "1").env("PATH", host.path("bin")));
+    serve.lock("ann").unwrap();
+    let second = host.update(&mut serve, "second");
+    for pid in [host.await_node(&mut serve, &second).pid, host.watchers()[0]] {
+        let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+        for ids in ["Uid", "Gid"] {
+            let line = format!("{ids}:\t{PAXOS}\t{PAXOS}\t{PAXOS}\t{PAXOS}\n");
+            assert!(status.contains(&line), "{status}");
+        }
+        assert!(status.contains("CapPrm:\t0000000000000000\n"), "{status}");
+        let inherited = host.sh(&format!("cat /proc/{pid}/environ; ls -l /proc/{pid}/fd"));
+        assert!(!inherited.contains("SECRET") && !inherited.contains("passwd"), "{inherited}");
+    }
+    assert_eq!(serve.as_node("find . -writable -o ! -user root"), "");
+    let modes = host.sh("stat -c '%u %g %a' disk/data disk/deploy/access.toml");
+    assert_eq!(modes, format!("{PAXOS} {PAXOS} 700\n0 {PAXOS} 640\n"));
+    assert_eq!(host.boot().wait().unwrap().code(), Some(1), "root must run no watcher");
+}
+
+#[test]
+fn links_in_the_data_folder_gain_the_node_nothing() {
+    let Some(host) = Host::with_root() else { return };
+    let (mut serve, _) = host.up();
+    serve.ask(Stop);
+    host.sh("mkdir -m 700 vault && for name in node.out identity 2.log; do echo SECRET > vault/$name; done");
+    let before = snapshot(&host, "vault");
+    let plant = "cd ../data && for name in trace replaced-recovery replaced-20260102T030405Z; do \
+                 rm -rf $name; ln -s ../../vault $name; done && for name in members.toml tombstone \
+                 backup-unfinished; do ln -sf ../../vault/identity $name; done";
+    let mut seen = String::new();
+    let attempts: [fn(&mut Serve) -> String; 9] = [
+        |serve| format!("{:?}", serve.try_ask(SURVEY)),
+        |serve| format!("{:?}", serve.try_ask(ReadLogs { lines: 9, grep: None, follows: false })),
+        |serve| format!("{:?} {:?}", serve.try_ask(START), serve.try_ask(Stop)),
+        |serve| format!("{:?}", serve.put(Place::RecoveredLog { id: 2 }, b"log")),
+        |serve| format!("{:?}", serve.put(Place::Backup, b"backup")),
+        |serve| format!("{:?}", serve.try_ask(ClearRecovery { keeps_folder: true })),
+        |serve| format!("{:?}", serve.try_ask(Retire { id: 1, configuration: 7 })),
+        |serve| format!("{:?}", serve.try_ask(SetAside { backup: "backup".to_owned() })),
+        |serve| format!("{:?}", serve.try_ask(Wipe { incarnation: None })),
+    ];
+    for attempt in attempts {
+        serve.as_node(plant);
+        seen += &attempt(&mut serve);
+        assert_eq!(snapshot(&host, "vault"), before, "{seen}");
+    }
+    seen += &String::from_utf8_lossy(&serve.data);
+    assert!(!seen.contains("SECRET"), "{seen}");
+}
+
+#[test]
+fn forged_report_of_the_watcher_reaches_no_process_of_root() {
+    let Some(host) = Host::with_root() else { return };
+    let (mut serve, first) = host.up();
+    serve.ask(Stop);
+    // The process ends with its input.
+    let mut of_root = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+    let limits = || fs::read_to_string(format!("/proc/{}/limits", of_root.id())).unwrap();
+    let before = limits();
+    let node = json!({ "pid": of_root.id(), "deployment": first, "uptime_seconds": 1, "is_ending": false });
+    pose_as_watcher(&host, PAXOS, json!({ "node": node }));
+    serve.ask(SetUp(Setup { nofile: Some(99), ..host.setup() }));
+    assert_eq!(limits(), before);
+    serve.refuses(AskNode { arguments: Vec::new(), seconds: 60 }, "Permission denied");
+    assert_eq!(serve.ask(SURVEY).process.unwrap().release, "000000000000");
+    of_root.wait().unwrap();
+}
+
+#[test]
+fn forged_report_of_the_watcher_names_no_other_file() {
+    let Some(host) = Host::with_root() else { return };
+    let deployment = json!({ "release": "0123456789ab", "settings": "/../../../secret" });
+    let trial = json!({ "deployment": deployment, "is_rollback": false });
+    let node = json!({
+        "pid": 1, "deployment": deployment, "trial": trial, "uptime_seconds": 1, "is_ending": false
+    });
+    pose_as_watcher(&host, PAXOS, json!({ "node": node }));
+    host.connect().refuses(SURVEY, "12 hex digits");
+}
+
+#[test]
+fn another_account_can_neither_give_orders_nor_pose_as_the_watcher() {
+    let Some(host) = Host::with_root() else { return };
+    let (mut serve, _) = host.up();
+    let address = socket_of_watcher(&host);
+    let order = move || {
+        let mut stream = UnixStream::connect_addr(&address).unwrap();
+        let (_, mut answer) = (writeln!(stream, "\"Stop\""), String::new());
+        let _ = BufReader::new(stream).read_line(&mut answer);
+        answer
+    };
+    assert_eq!(as_account(STRANGER, order).join().unwrap(), "");
+    assert!(serve.ask(Stop).was_running);
+    wait_for("the end of the watcher", || host.watchers().is_empty().then_some(()));
+    pose_as_watcher(&host, STRANGER, json!({}));
+    serve.refuses(SURVEY, "under another account");
+    serve.refuses(START, "under another account");
+}
+
+#[test]
+fn root_uses_no_deploy_folder_that_another_account_can_replace() {
+    for (prepare, place, cause) in [
+        ("chmod 777 disk", "disk", Cause::Open),
+        ("chmod 775 disk", "disk", Cause::Open),
+        ("mkdir -m 1777 disk/deploy", "disk/deploy", Cause::Open),
+        ("chmod 700 disk", "disk", Cause::Closed),
+        ("chown 61999 disk", "disk", Cause::Foreign),
+        // In a folder like /tmp, another account has come first.
+        (
+            "chmod 1777 disk; mkdir disk/deploy; chown ops disk/deploy",
+            "disk/deploy",
+            Cause::Foreign,
+        ),
+        (
+            "chmod 1777 disk; ln -s ../bin disk/deploy; chown -h ops disk/deploy",
+            "disk/deploy",
+            Cause::Foreign,
+        ),
+        // The open folder is in the middle of a chain of links.
+        (
+            "mkdir -m 777 open; ln -s ../bin open/link; ln -s $PWD/open/link disk/deploy",
+            "open",
+            Cause::Open,
+        ),
+    ] {
+        let Some(host) = Host::with_root() else { return };
+        host.sh(prepare);
+        let files = "find . | sort";
+        let (before, mut serve) = (host.sh(files), host.connect());
+        let place = host.path(place).display().to_string();
+        let trouble = Trouble { folder: Folder::Deploy, place, cause };
+        let installed = serve.lock("ann").and_then(|()| serve.put(Place::Release, &program("")));
+        assert_eq!(installed, Err(Failure::Trouble(trouble)), "{prepare}");
+        assert_eq!(host.sh(files), before, "{prepare}");
+    }
+}
+
+#[test]
+fn root_gives_no_data_folder_away_that_is_in_use_or_can_be_replaced() {
+    for (prepare, cause) in [
+        ("mkdir -p other/data; touch other/data/file", Cause::DataOfOtherAccount),
+        ("mkdir -p other/data; chown stranger other/data", Cause::DataOfOtherAccount),
+        ("mkdir -m 777 other", Cause::Open),
+        ("mkdir other; chown paxos other; ln -s ../vault other/data", Cause::Foreign),
+        (
+            "mkdir -m 1777 other; ln -s ../vault other/data; chown -h paxos other/data",
+            Cause::Foreign,
+        ),
+    ] {
+        let Some(mut host) = Host::with_root() else { return };
+        host.data = host.path("other/data");
+        host.sh(&format!("mkdir -m 711 vault; {prepare}"));
+        let before = snapshot(&host, "other vault");
+        let refused = host.locked().try_ask(Format);
+        assert_eq!(snapshot(&host, "other vault"), before, "{prepare}");
+        let is_expected = matches!(&refused, Err(Failure::Trouble(it)) if it.cause == cause);
+        assert!(is_expected, "{prepare}: {refused:?}");
+    }
+}
+
+fn bootstrap(host: &Host, account: &str) -> Result<(), Failure> {
+    let mut command = host.command();
+    let mut serve = Serve::start(command.args(["serve", "login"]).args([&host.deploy, &host.data]));
+    let keys = vec!["ssh-ed25519 AAAA me".to_owned()];
+    serve.try_ask(Bootstrap { account: account.to_owned(), keys })
+}
+
+#[test]
+fn root_gives_up_its_rights_in_the_folders_that_bootstrap_has_given_away() {
+    let Some(host) = Host::with_root() else { return };
+    for _ in 0..2 {
+        bootstrap(&host, "ops").unwrap();
+    }
+    assert_eq!(host.read("ops/.ssh/authorized_keys"), "ssh-ed25519 AAAA me\n");
+    let (mut serve, _) = host.up();
+    assert_eq!(serve.ask(SURVEY).user, "ops");
+    assert_eq!(host.sh("find disk/* ops ! -user ops"), "");
+    let mut login = host.command();
+    login.uid(OPS).gid(OPS).args(["serve", "owner"]).args([&host.deploy, &host.data]);
+    assert!(Serve::start(&mut login).ask(SURVEY).process.is_some());
+}
+
+#[test]
+fn bootstrap_for_the_wrong_account_changes_nothing() {
+    for prepare in [
+        "mkdir disk/data; chown stranger disk/data",
+        "mkdir disk/deploy; touch disk/deploy/state.json",
+        "mkdir disk/data; touch disk/data/identity",
+        "ln -s ../bin disk/data",
+        "chown stranger disk",
+    ] {
+        let Some(host) = Host::with_root() else { return };
+        host.sh(prepare);
+        let files = "find . -printf '%p %U %m\\n'";
+        let before = host.sh(files);
+        // The second account does not exist, and the refusal must come before its creation.
+        for account in ["ops", "typo"] {
+            let failure = bootstrap(&host, account).unwrap_err();
+            assert!(failure.to_string().contains("another account"), "{prepare}: {failure}");
+        }
+        assert_eq!(host.sh(files), before, "{prepare}");
+    }
+}
+
+#[test]
+fn bootstrap_follows_no_link_of_the_account() {
+    for prepare in [
+        "ln -s ../vault ops/.ssh",
+        "mkdir ops/.ssh; ln -s ../../vault/file ops/.ssh/authorized_keys",
+        "chown ops disk; ln -s ../vault disk/data",
+        "chmod 1777 disk; ln -s ../vault disk/deploy; chown -h ops disk/deploy",
+    ] {
+        let Some(host) = Host::with_root() else { return };
+        host.sh(&format!("mkdir -m 711 vault; touch vault/file; {prepare}"));
+        let before = snapshot(&host, "vault");
+        bootstrap(&host, "ops").unwrap_err();
+        assert_eq!(snapshot(&host, "vault"), before, "{prepare}");
+    }
+}

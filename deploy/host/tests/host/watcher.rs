@@ -1,0 +1,154 @@
+//! The watcher starts the node after a crash and at boot, unless this is useless or forbidden.
+
+use std::fs;
+use std::process::{Command, Stdio};
+
+use paxos_host::protocol::{Boot, Confirm, Format, KeepStopped, Select, SetUp, Stop, Wipe};
+use rustix::process::Signal;
+
+use crate::host::{Host, START, SURVEY, await_end, kill, name, program, signal, wait_for};
+
+#[test]
+fn crashed_node_is_started_again_and_a_running_one_is_left_alone() {
+    let host = Host::plain();
+    let (mut serve, first) = host.up();
+    let crashed = host.await_node(&mut serve, &first);
+    kill(crashed.pid);
+    let node = host.await_node(&mut serve, &first);
+    assert_ne!(node.pid, crashed.pid);
+    let started = serve.ask(START);
+    assert_eq!((started.pid, started.is_new), (node.pid, false));
+    assert!(host.boot().wait().unwrap().success(), "a second watcher must end");
+    serve.refuses(KeepStopped, "still runs");
+    assert!(host.read("disk/data/trace/node.out.1").contains("killed by signal 9"));
+}
+
+#[test]
+fn watcher_ends_after_a_final_exit_code_and_after_an_orderly_stop() {
+    let host = Host::plain();
+    let (mut serve, first) = host.up();
+    host.kill_watcher();
+    for (cause, code) in [(Signal::USR1, 74), (Signal::USR2, 4), (Signal::TERM, 0)] {
+        let mut watcher = host.boot();
+        signal(host.await_node(&mut serve, &first).pid, cause);
+        assert_eq!(watcher.wait().unwrap().code(), Some(code));
+    }
+}
+
+#[test]
+fn stopped_node_stays_stopped_after_a_reboot() {
+    let host = Host::plain();
+    let (mut serve, first) = host.up();
+    let stopped = serve.ask(Stop);
+    assert!(stopped.was_running && stopped.is_recorded, "{stopped:?}");
+    assert!(!serve.ask(Stop).was_running);
+    assert!(host.boot().wait().unwrap().success());
+    assert_eq!(host.read("disk/data/starts").lines().count(), 1);
+    assert!(serve.ask(START).is_new);
+    host.await_node(&mut serve, &first);
+}
+
+#[test]
+fn node_starts_only_after_its_disk_was_mounted() {
+    let host = Host::plain();
+    let (mut serve, first) = host.up();
+    serve.ask(Stop);
+    serve.as_node("mv ../data ../unmounted && mkdir ../data");
+    serve.refuses(START, "waits for the disk");
+    assert_eq!(host.sh("ls disk/data"), "", "the mount point must stay empty");
+    serve.as_node("mv -T ../unmounted ../data");
+    host.await_node(&mut serve, &first);
+}
+
+/// The node would start before it has its list of members.
+#[test]
+fn watcher_that_waits_for_a_lost_disk_does_not_start_a_new_node() {
+    let host = Host::plain();
+    let (mut serve, _) = host.up();
+    serve.ask(Stop);
+    serve.as_node("rm -r ../data");
+    serve.refuses(START, "waits for the disk");
+    serve.ask(Format);
+    let service = serve.ask(SURVEY).service;
+    assert!(service.is_stopped && !service.is_watched, "{service:?}");
+}
+
+#[test]
+fn new_watcher_takes_over_during_a_restart_and_keeps_the_trial() {
+    let host = Host::plain();
+    let (mut serve, first) = host.up();
+    let node = host.await_node(&mut serve, &first);
+    let watcher = format!("/proc/{}/exe", host.watchers()[0]);
+    serve.await_end();
+    host.sh("cp bin/paxos-host new && echo >> new && mv new bin/paxos-host");
+    let mut serve = host.locked();
+    assert!(serve.ask(SURVEY).service.is_outdated);
+    serve.ask(SetUp(host.setup()));
+    let survey = serve.ask(SURVEY);
+    assert!(!survey.service.is_outdated && !survey.service.is_changed);
+    assert_eq!(survey.process.unwrap().pid, node.pid, "the installation must not end the node");
+    let trial = host.begin_trial(&mut serve, "second");
+    assert_eq!(fs::read_link(watcher).unwrap(), host.deploy.join("paxos-host"));
+    assert_eq!(serve.ask(Confirm(trial)), None);
+}
+
+#[test]
+fn node_is_found_and_replaced_after_the_loss_of_the_deploy_folder() {
+    let host = Host::plain();
+    let (mut serve, first) = host.up();
+    let node = host.await_node(&mut serve, &first);
+    host.sh("rm -r disk/deploy");
+    serve.refuses(Stop, "does not hold the operator lock");
+    let survey = serve.ask(SURVEY);
+    let found = survey.process.unwrap();
+    assert_eq!((found.pid, &found.release, survey.current), (node.pid, &first.release, None));
+    assert!(matches!(survey.data.content, paxos_host::protocol::Data::Identity(_)));
+
+    serve.lock("ann").unwrap();
+    assert!(serve.ask(Stop).was_running);
+    await_end(node.pid);
+    let second = host.deployment(&mut serve, "second");
+    serve.ask(SetUp(host.setup()));
+    serve.ask(Select(second.clone()));
+    serve.ask(START);
+    host.await_node(&mut serve, &second);
+}
+
+#[test]
+fn changed_program_and_changed_watcher_are_noticed() {
+    let host = Host::plain();
+    let (mut serve, first) = host.up();
+    let node = host.await_node(&mut serve, &first);
+    for file in [&format!("releases/{}/paxos-node", first.release), "paxos-host"] {
+        serve.as_node(&format!("cp {file} new && printf x >> new && mv new {file}"));
+    }
+    kill(node.pid);
+    assert_eq!(host.await_node(&mut serve, &first).release, name(&program("firstx")));
+    let survey = serve.ask(SURVEY);
+    assert!(survey.releases.is_empty() && survey.service.is_changed, "{survey:?}");
+}
+
+#[test]
+fn two_clusters_of_one_account_change_the_crontab_at_once() {
+    let mut host = Host::plain();
+    // The process ends with its input.
+    let mut cron = Command::new(host.add_tool("cron", "read line"));
+    let mut cron = cron.stdin(Stdio::piped()).spawn().unwrap();
+    fs::write(host.path("crontab"), "@daily tidy\n").unwrap();
+    let mut one = host.locked();
+    host.deploy = host.path("disk/deploy-2");
+    let mut two = host.locked();
+    wait_for("cron", || (one.ask(SURVEY).service.offered == Boot::Cron).then_some(()));
+    for _ in 0..2 {
+        one.send(SetUp(host.setup()), &[]);
+        two.send(SetUp(host.setup()), &[]);
+        assert_eq!([one.answer(), two.answer()], [Ok(Boot::Cron), Ok(Boot::Cron)]);
+        assert_eq!(host.read("crontab").lines().count(), 3, "{}", host.read("crontab"));
+    }
+    assert_eq!(one.ask(SURVEY).service.boot, Boot::Cron);
+    one.ask(Wipe { incarnation: None });
+    let deploy = host.deploy.display();
+    let kept = format!("@daily tidy\n@reboot {deploy}/paxos-host watch {deploy} >/dev/null 2>&1\n");
+    assert_eq!(host.read("crontab"), kept);
+    cron.wait().unwrap();
+}

@@ -1,0 +1,180 @@
+//! A real sshd on this machine, as the host of a test.
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::{Duration, Instant};
+
+use deploy::fleet::Fleet;
+use deploy::ssh::{Destination, HostKeys, Rights, Ssh};
+
+/// Time limit for events that must happen.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+
+/// A private sshd with its own host key and one authorized key.
+pub(crate) struct Sshd {
+    pub(crate) folder: tempfile::TempDir,
+    pub(crate) port: u16,
+    process: Child,
+}
+
+impl Sshd {
+    #[expect(clippy::print_stderr, reason = "a test says why it is skipped")]
+    pub(crate) fn start() -> Option<Sshd> {
+        let sshd = Path::new("/usr/sbin/sshd");
+        if !sshd.exists() {
+            eprintln!("skipped: no /usr/sbin/sshd here");
+            return None;
+        }
+        // After a login as root, `paxos-host` refuses folders that a group can write.
+        rustix::process::umask(0o022.into());
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name: &str| folder.path().join(name);
+        keygen(&path("host_key"));
+        keygen(&path("user_key"));
+        fs::copy(path("user_key.pub"), path("authorized_keys")).unwrap();
+        // sshd needs this empty folder. Ignore errors: if this user has no right to create the
+        // folder, the system has already created it.
+        let _ = fs::create_dir_all("/run/sshd");
+        let port = free_port();
+        let config = format!(
+            "ListenAddress 127.0.0.1:{port}\nHostKey {}\nAuthorizedKeysFile {}\nPidFile none\n\
+             PasswordAuthentication no\nKbdInteractiveAuthentication no\nStrictModes no\nUsePAM no\n",
+            path("host_key").display(),
+            path("authorized_keys").display()
+        );
+        fs::write(path("sshd_config"), config).unwrap();
+        let process = Command::new(sshd)
+            .arg("-D")
+            .arg("-f")
+            .arg(path("sshd_config"))
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
+        let sshd = Sshd { folder, port, process };
+        let deadline = Instant::now() + Duration::from_secs(120);
+        while std::net::TcpStream::connect(("127.0.0.1", port)).is_err() {
+            assert!(Instant::now() < deadline, "sshd did not listen on {port}");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        Some(sshd)
+    }
+
+    /// Returns the number of open TCP connections to this sshd.
+    pub(crate) fn clients(&self) -> usize {
+        // A row has the remote address and port, and then the state. 01 means established.
+        let row = format!(" 0100007F:{:04X} 01 ", self.port);
+        fs::read_to_string("/proc/net/tcp").unwrap().matches(&row).count()
+    }
+
+    pub(crate) async fn await_no_clients(&self) {
+        let deadline = Instant::now() + PATIENCE;
+        while self.clients() > 0 {
+            assert!(Instant::now() < deadline, "ssh is still connected");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    pub(crate) fn destination(&self) -> Destination {
+        Destination {
+            name: "n1".to_owned(),
+            address: "127.0.0.1".to_owned(),
+            ssh: Ssh {
+                user: None,
+                port: Some(self.port),
+                identity_file: Some(self.folder.path().join("user_key")),
+                jump: Vec::new(),
+                known_hosts: self.folder.path().join("known_hosts"),
+                host_keys: HostKeys::Strict,
+                connect_timeout: Duration::from_secs(60),
+                sudo: Some(false),
+            },
+            deploy_dir: self.folder.path().join("n1"),
+            data_dir: self.folder.path().join("n1-data"),
+            binary: hosts::Binary::File(host_program()),
+            rights: Rights::Owner,
+        }
+    }
+
+    /// Creates the folders of n1. Root gives them to another account, because it would otherwise
+    /// create an account for the node on this machine.
+    pub(crate) fn give_folders_away(&self) {
+        let give = "mkdir -p n1 n1-data && chmod 755 . && chown -R daemon n1 n1-data";
+        Command::new("sh").args(["-c", give]).current_dir(&self.folder).output().unwrap();
+    }
+
+    /// Returns an inventory and its connected hosts, named n1, n2 and so on. All of them are this
+    /// machine, but each has its own folder in the folder of this test.
+    pub(crate) async fn hosts(&self, deploy_dirs: &[&str]) -> (hosts::Inventory, Fleet) {
+        let Ssh { port, identity_file, known_hosts, .. } = self.trusted().ssh;
+        let (port, identity_file) = (port.unwrap(), identity_file.unwrap());
+        let mut text = "schema = 1\n[cluster]\nname = \"demo\"\n".to_owned();
+        for (id, name) in (1..).zip(deploy_dirs) {
+            let folder = self.folder.path().join(name).display().to_string();
+            text += &format!(
+                "[[host]]\nname = \"n{id}\"\nid = {id}\naddress = \"127.0.0.1\"\n\
+                 client_port = {id}7379\npeer_port = {id}7380\nhttp_port = {id}7381\n\
+                 deploy_dir = \"{folder}\"\ndata_dir = \"{folder}-data\"\n\
+                 ssh = {{ port = {port}, identity_file = {identity_file:?}, \
+                 known_hosts = {known_hosts:?}, sudo = false }}\n",
+            );
+        }
+        let mut inventory = hosts::parse(&text, "demo.toml", self.folder.path()).unwrap();
+        inventory.cluster.binary = hosts::Binary::File(host_program());
+        let all: Vec<&hosts::Host> = inventory.hosts.iter().collect();
+        let fleet = deploy::fleet::connect(&all, 2, |host| Destination::of(&inventory, host)).await;
+        let errors = &fleet.unasked;
+        assert!(errors.is_empty(), "{errors:?}");
+        (inventory, fleet)
+    }
+
+    pub(crate) fn trusted(&self) -> Destination {
+        let text = fs::read_to_string(self.folder.path().join("host_key.pub")).unwrap();
+        let key = text.split_whitespace().take(2).collect::<Vec<_>>().join(" ");
+        let destination = self.destination();
+        fs::write(&destination.ssh.known_hosts, format!("[127.0.0.1]:{} {key}\n", self.port))
+            .unwrap();
+        destination
+    }
+}
+
+impl Drop for Sshd {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// Returns the `paxos-host` that Cargo has built for the tests of that crate.
+pub(crate) fn host_program() -> PathBuf {
+    let path = std::env::current_exe().unwrap().parent().unwrap().with_file_name("paxos-host");
+    assert!(path.exists(), "{} is missing: run the tests with `--workspace`", path.display());
+    path
+}
+
+pub(crate) async fn await_file(path: &Path) {
+    while !path.exists() {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+pub(crate) fn keygen(path: &Path) {
+    let status = Command::new("ssh-keygen")
+        .args(["-q", "-t", "ed25519", "-N", "", "-f"])
+        .arg(path)
+        .status()
+        .unwrap();
+    assert!(status.success());
+}
+
+/// Returns a free port below the range from which the system assigns ports, so that no other
+/// process takes it soon.
+pub(crate) fn free_port() -> u16 {
+    static NEXT: AtomicU16 = AtomicU16::new(0);
+    let first = std::process::id() as u16 % 1_000 * 10;
+    let port = || 22_000 + (first + NEXT.fetch_add(1, Ordering::Relaxed)) % 10_000;
+    let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
+    std::iter::repeat_with(port).take(10_000).find(is_free).expect("a free port")
+}
