@@ -44,10 +44,10 @@ impl Site {
         let mut owner = Account::own();
         if owner.uid == 0
             && rights == Rights::Owner
-            && let Some((place, Obstacle::Given { uid })) = obstacle(&deploy_dir)
+            && let Some(uid) = plain_owner(&deploy_dir, &data_dir)
         {
             let Some(account) = Account::find(&uid.to_string()) else {
-                return Err(trouble(Folder::Deploy, &place, Cause::Foreign));
+                return Err(trouble(Folder::Deploy, &deploy_dir, Cause::Foreign));
             };
             account.switch_to()?;
             owner = account;
@@ -95,6 +95,17 @@ impl Site {
             work()
         })
     }
+}
+
+/// Returns the account to which root has given the folders, if there is one. It is not enough that an
+/// account owns a folder above the deploy folder: then root could not use its own installation.
+fn plain_owner(deploy_dir: &Path, data_dir: &Path) -> Option<u32> {
+    let given_to = |path| match obstacle(path)? {
+        (_, Obstacle::Given { uid }) => Some(uid),
+        _ => None,
+    };
+    let owner = deploy_dir.metadata().map(|found| found.uid()).ok().or_else(|| given_to(data_dir));
+    given_to(deploy_dir).filter(|uid| Some(*uid) == owner)
 }
 
 pub(crate) fn trouble(folder: Folder, place: &Path, cause: Cause) -> Failure {

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::data::{self, Readable};
 use crate::failure::Result;
-use crate::files::system_text;
+use crate::files::{is_missing, is_same_file, system_text};
 use crate::protocol::{Boot, Machine, Page, Process, Service, Survey};
 use crate::site::Site;
 use crate::state::State;
@@ -99,19 +99,13 @@ fn process(site: &Site, node: &Running, intact: &[String]) -> Option<Process> {
     let installed = site.deploy.path.join(layout::release(&deployment.release));
     let program = format!("/proc/{pid}/exe");
     let name_of_program = || {
-        let file = |path: &Path| path.metadata().map(|file| (file.dev(), file.ino()));
-        Ok(match file(Path::new(&program)) {
-            Ok(running)
-                if file(&installed).ok() == Some(running)
-                    && intact.contains(&deployment.release) =>
-            {
-                Some(deployment.release.clone())
-            }
-            Err(error) if crate::files::is_missing(&error) => None,
-            _ => Some(match digest::of_file(Path::new(&program)) {
-                Ok(digest) => digest::name(&digest).to_owned(),
-                Err(_) => NO_RELEASE.to_owned(),
-            }),
+        if intact.contains(&deployment.release) && is_same_file(&installed, Path::new(&program)) {
+            return Ok(Some(deployment.release.clone()));
+        }
+        Ok(match digest::of_file(Path::new(&program)) {
+            Ok(digest) => Some(digest::name(&digest).to_owned()),
+            Err(error) if is_missing(&error) => None,
+            Err(_) => Some(NO_RELEASE.to_owned()),
         })
     };
     let release = site.as_node(name_of_program).ok()??;
@@ -139,8 +133,12 @@ fn service(
         service.setup = Some(installation.setup.clone());
         service.is_changed =
             site.deploy.digest(layout::PROGRAM).as_ref() != Some(&installation.program);
-        service.is_outdated = installation.program != install::own_digest()?
-            || !boot::is_unit_current(site, installation);
+        let is_own_program =
+            match is_same_file(&site.deploy.join(layout::PROGRAM), "/proc/self/exe".as_ref()) {
+                true => !service.is_changed,
+                false => installation.program == install::own_digest()?,
+            };
+        service.is_outdated = !is_own_program || !boot::is_unit_current(site, installation);
         service.boot =
             if boot::is_enabled(site, installation) { installation.boot } else { Boot::None };
     }

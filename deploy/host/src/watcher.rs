@@ -11,7 +11,6 @@ pub(crate) mod link;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
@@ -25,7 +24,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::account::own_uid;
 use crate::failure::{Context, fail};
-use crate::files::{Dir, last_lines};
+use crate::files::{Dir, is_same_file, last_lines};
 use crate::layout;
 use crate::protocol::{Deployment, FailedTrial, Failure, STOP_BOUND};
 use crate::state::{State, data_dir_in};
@@ -224,8 +223,7 @@ impl Watcher {
     /// while no node runs.
     fn continue_in_new_program(&self) {
         let installed = self.deploy.join(layout::PROGRAM);
-        let file = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
-        if file(&installed).is_none_or(|new| Some(new) == file(Path::new("/proc/self/exe"))) {
+        if !installed.exists() || is_same_file(&installed, Path::new("/proc/self/exe")) {
             return;
         }
         let json = |trial| serde_json::to_string(trial).expect("all keys are strings");

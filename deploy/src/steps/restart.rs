@@ -39,7 +39,10 @@ pub(crate) async fn restart(run: &Run<'_>, member: &Member, plan: &HostPlan) -> 
         return wait_healthy::wait_for_all(run, Duration::ZERO).await.map(drop);
     };
     let (failed, error) = match begin_trial(run, member, plan).await {
-        None => (confirm(member, trial).await?, None),
+        None => {
+            let still_open = |error: Error| error.because(wait_healthy::open_trial(run, plan));
+            (confirm(member, trial).await.map_err(still_open)?, None)
+        }
         Some((state, error)) => {
             let (failed, error) = end_trial(run, member, plan, trial, state, error).await?;
             (failed, Some(error))
