@@ -145,10 +145,11 @@ measures: compile ## measure snapshots, join and restart with KEYS keys, and ROU
 	$(PROGRAMS) ROUNDS=$(or $(ROUNDS),100) cargo test --locked --profile quick -p ctl --test all -- --nocapture no_doubt::
 
 # Uses the same build as `make test`: clippy-driver compiles like rustc, and also reports lints. PROFILE=sim
-# takes longer to build but runs faster. Use it for tens of thousands of seeds.
+# takes longer to build but runs faster. Use it for tens of thousands of seeds. Without `--bins`, cargo would
+# build the build scripts with other settings, and then everything again.
 sim: export RUSTC_WORKSPACE_WRAPPER = $(if $(PROFILE),,$(shell clippy-driver --version >/dev/null 2>&1 && echo clippy-driver))
 sim: ## simulate the protocol and whole nodes with SEEDS random seeds, starting at FROM=n, on all cores
-	SEEDS=$(SEEDS) cargo test --locked $(if $(PROFILE),--profile '$(PROFILE)') --workspace \
+	SEEDS=$(SEEDS) cargo test --locked $(if $(PROFILE),--profile '$(PROFILE)',--bins) --workspace \
 	  --features node/mutants,paxos/mutants,journal/mutants --test simulator -- --nocapture seeds pitfall_21
 
 model: ## check the states of each protocol model; STATES=n sets the maximum number (0: no limit), ONLY=part of a name

@@ -9,6 +9,7 @@ use deploy::local_file::{self, NamedTempFile};
 use deploy::release::Release;
 use monitoring::backup::{BackupFacts, CheckedBackup};
 use monitoring::date::rfc3339;
+use rustix::process::{Resource, Rlimit, setrlimit};
 use tokio::fs::File;
 
 use crate::common::{self, internal};
@@ -19,7 +20,7 @@ const ENDING: &str = ".paxos";
 const STAMP_LEN: usize = 16;
 /// Maximum memory for the check of a backup. The check keeps no keys, so only a forged file needs
 /// more.
-const CHECK_KIB_MAX: u32 = 1536 << 10;
+const CHECK_BYTES_MAX: u64 = 1536 << 20;
 
 /// Returns a new file name. It contains the time, so backups that are sorted by name are in the
 /// order of their age.
@@ -107,9 +108,15 @@ pub async fn check_for_restore(
 /// node program for this machine.
 async fn check(releases: &BTreeMap<String, Release>, path: &Path) -> Result<Option<CheckedBackup>> {
     let Some(release) = releases.get(std::env::consts::ARCH) else { return Ok(None) };
-    let mut program = tokio::process::Command::new("/bin/sh");
-    let limited = format!("ulimit -c 0; ulimit -d {CHECK_KIB_MAX} 2>/dev/null; exec \"$@\"");
-    program.args(["-c", &limited, "sh"]).arg(&release.path);
+    let mut program = tokio::process::Command::new(&release.path);
+    let limit = || {
+        let only = |bytes| Rlimit { current: Some(bytes), maximum: Some(bytes) };
+        // If a limit is lower already, it stays.
+        let _ = setrlimit(Resource::Data, only(CHECK_BYTES_MAX));
+        Ok(setrlimit(Resource::Core, only(0))?)
+    };
+    // SAFETY: `limit` only makes system calls.
+    unsafe { program.pre_exec(limit) };
     program.args(["backup", "check"]).arg(path).stdin(Stdio::null()).kill_on_drop(true);
     let doing = format!("read the backup {}", path.display());
     let output = program.output().await.map_err(internal(&doing))?;

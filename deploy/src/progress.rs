@@ -11,7 +11,7 @@ const TRANSFER_TOLD_EVERY: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "event", rename_all = "lowercase")]
 pub enum Event {
-    /// A phase begins.
+    /// Steps of another kind begin.
     Phase { title: &'static str },
     /// A step on a host begins or ends. There are few of these events.
     Step { host: String, text: String },

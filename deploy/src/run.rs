@@ -104,7 +104,7 @@ impl<'a> Run<'a> {
         let wait = "run the command again when the other nodes have caught up; `paxosctl status` \
                     shows their state";
         let hint = if is_up && nodes.len() > 1 {
-            // `up` stops several nodes at once only if they have lost `node.toml`. Such nodes never
+            // `up` stops several nodes at once only if they have lost their settings. Such nodes never
             // count as caught up, so do not tell the user to wait.
             "these hosts have lost files of their nodes. First run `paxosctl stop --all` to stop the whole \
              cluster, then `paxosctl up` to repair and start it"

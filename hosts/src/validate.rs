@@ -77,7 +77,7 @@ pub(crate) fn jump(text: &str) -> Parsed<String> {
     Ok(parts.to_string())
 }
 
-/// Checks the path of a folder on a host. It must not need quotes in scripts. System folders are
+/// Checks the path of a folder on a host. It must not need quotes in units and crontabs. System folders are
 /// not allowed, because `destroy` deletes files in the folder.
 pub(crate) fn host_dir(text: &str) -> Parsed<PathBuf> {
     const SYSTEM: &str = "/ /home /lib /lib64 /media /mnt /opt /root /run /srv /tmp /usr /usr/bin \

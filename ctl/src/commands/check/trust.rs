@@ -1,6 +1,7 @@
 //! `paxosctl check --trust`: records the ssh keys of hosts.
 
 use std::collections::BTreeSet;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -168,8 +169,9 @@ fn show(context: &Context, keys: &[NodeKey]) {
 }
 
 fn fingerprint(line: &str) -> Option<String> {
-    let script = "printf '%s\\n' \"$0\" | ssh-keygen -lf -";
-    let output = Command::new("sh").args(["-c", script, line]).output().ok()?;
+    let mut file = tempfile::NamedTempFile::new().ok()?;
+    writeln!(file, "{line}").ok()?;
+    let output = Command::new("ssh-keygen").arg("-lf").arg(file.path()).output().ok()?;
     // The output is the length of the key, the fingerprint, the host and the type of the key.
     String::from_utf8_lossy(&output.stdout).split_whitespace().nth(1).map(str::to_owned)
 }
