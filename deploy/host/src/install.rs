@@ -244,7 +244,12 @@ pub(crate) fn put_release(site: &mut Site, source: &mut dyn Read, digest: &str) 
     site.deploy.receive(&layout::release(name), Readers::AllAsProgram, source, digest)?;
     site.deploy.sync(layout::RELEASES)?;
     let mut test = site.account()?.command(site.deploy.path.join(layout::release(name)));
-    site.as_node(|| process::tool(test.arg("--version"), "")).map(drop)
+    let tested = site.as_node(|| process::tool(test.arg("--version"), ""));
+    if tested.is_err() {
+        // Otherwise, the next `up` would skip this test, and would stop a node for this release.
+        site.deploy.remove(&folder(name))?;
+    }
+    tested.map(drop)
 }
 
 pub(crate) fn write_settings(site: &mut Site, text: &str) -> Result<()> {

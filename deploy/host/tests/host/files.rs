@@ -33,7 +33,6 @@ fn bytes_of_a_refused_file_are_not_taken_for_requests() {
     assert!(!host.deploy.exists());
 }
 
-/// Otherwise, the next `up` would skip the copy with its test, and would stop a node for this release.
 #[test]
 fn release_that_cannot_run_is_not_kept() {
     let host = Host::plain();
