@@ -86,7 +86,10 @@ fn of_owners(site: &Site, folder: Folder) -> Option<Trouble> {
 
 fn of_owners_for_root(site: &Site, folder: Folder) -> Option<Trouble> {
     let path = site.path_of(folder);
-    let is_data_dir = |place: &Path| folder == Folder::Data && real_path(place) == real_path(path);
+    // The owner of a link could let it point to the data of another node.
+    let is_data_dir = |place: &Path| {
+        folder == Folder::Data && !place.is_symlink() && real_path(place) == real_path(path)
+    };
     match obstacle(path) {
         Some((place, Obstacle::Open)) => return at(folder, &place, Cause::Open),
         Some((place, _)) if !is_data_dir(&place) => return at(folder, &place, Cause::Foreign),

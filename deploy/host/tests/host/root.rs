@@ -191,7 +191,7 @@ fn root_uses_no_deploy_folder_that_another_account_can_replace() {
     ] {
         let Some(host) = Host::with_root() else { return };
         host.sh(prepare);
-        let files = "find . | sort";
+        let files = "find . ! -name lock | sort";
         let (before, mut serve) = (host.sh(files), host.connect());
         let place = host.path(place).display().to_string();
         let trouble = Trouble { folder: Folder::Deploy, place, cause };
