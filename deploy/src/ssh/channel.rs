@@ -117,7 +117,8 @@ impl Channel {
                         STALLED_AFTER + Duration::from_secs(received / BYTES_PER_SECOND_MIN);
                     allowed.saturating_sub(waited).min(STALLED_AFTER)
                 }
-                _ => request.within() * 2,
+                // The session applies the time limit of the request.
+                _ => Duration::MAX,
             };
             let began = Instant::now();
             let slow = |_| {
