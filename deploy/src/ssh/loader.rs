@@ -88,7 +88,7 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         for _ in 0..ANSWERS_MAX {
             let answer = self.next_answer().await?;
             match Vec::from_iter(answer.split_whitespace())[..] {
-                ["needs-root"] => {
+                ["needs-root"] if sudo != "never" => {
                     // The script ends after this answer.
                     self.next_answer().await?;
                     self.uses_sudo = true;

@@ -259,7 +259,7 @@ async fn sudo_gets_the_password_once_and_its_refusal_is_explained() {
 
 #[tokio::test]
 async fn hostile_host_cannot_prolong_the_dialogue_or_ask_for_a_password() {
-    let host = Host::new();
+    let mut host = Host::new();
     for (answers, says) in [
         (format!("{MARK} password\n"), "cannot start paxos-host"),
         (format!("{MARK} needs-root\n").repeat(1_000), "cannot use sudo"),
@@ -273,4 +273,12 @@ async fn hostile_host_cannot_prolong_the_dialogue_or_ask_for_a_password() {
         assert!(said.contains(says) && !said.contains('\x1b'), "{said}");
         assert!(!String::from_utf8(sent).unwrap().contains("ecret"));
     }
+    host.destination.ssh.sudo = Some(false);
+    let answers = format!("{MARK} needs-root\n{MARK} ended\n{MARK} password\n");
+    let mut sent = Vec::new();
+    Loader::new(&host.destination, MARK, &mut sent, &mut answers.as_bytes())
+        .load()
+        .await
+        .unwrap_err();
+    assert!(!String::from_utf8(sent).unwrap().contains("sudo -S"));
 }
