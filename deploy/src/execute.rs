@@ -10,7 +10,7 @@ use crate::digest;
 use crate::error::{Error, Kind, Result};
 use crate::fleet::Fleet;
 use crate::lock::{self, Holder};
-use crate::plan::{Scheduled, Step};
+use crate::plan::{Activation, Scheduled, Step};
 use crate::preflight;
 use crate::progress::Progress;
 use crate::run::Run;
@@ -109,11 +109,14 @@ impl Run<'_> {
                 start_stop::stop_former(run, member, *pid).await
             })),
             Step::SetUpService { .. } => Box::pin(self.on_each(hosts, install::set_up_service)),
-            Step::Deploy { activation, .. } => {
-                Box::pin(self.on_each(hosts, async |_, member, plan| {
-                    install::deploy(member, plan, *activation).await
-                }))
+            Step::Deploy { activation: Activation::AtOnce, .. } => {
+                Box::pin(self.on_each(hosts, install::select))
             }
+            Step::Deploy { activation: Activation::OnTrial, .. } => {
+                Box::pin(install::prepare_trial(self, hosts))
+            }
+            // The host has the former files already. The start or the restart selects them.
+            Step::Deploy { activation: Activation::Rollback, .. } => Box::pin(async { Ok(()) }),
             Step::WriteAccess { reloads } => {
                 Box::pin(self.on_each(hosts, async |_, member, plan| {
                     install::write_access(member, plan, *reloads).await

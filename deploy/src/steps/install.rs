@@ -10,7 +10,7 @@ use crate::audit;
 use crate::error::Result;
 use crate::fleet::Member;
 use crate::history::Author;
-use crate::plan::{Activation, HostPlan};
+use crate::plan::HostPlan;
 use crate::render;
 use crate::run::Run;
 
@@ -37,19 +37,26 @@ pub(crate) async fn record(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     run.fleet.all(|host| planned(host).is_some(), write).await.map(drop)
 }
 
-/// A deployment on trial takes effect with the start or the restart that follows.
-pub(crate) async fn deploy(member: &Member, plan: &HostPlan, activation: Activation) -> Result<()> {
-    if activation == Activation::Rollback {
-        return Ok(());
-    }
+/// A deployment on trial takes effect with the start or the restart that follows. So this does not
+/// count as a completed step.
+pub(crate) async fn prepare_trial(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
+    let planned = |host: &Host| hosts.iter().find(|plan| plan.id == host.id);
+    let write = async |member: Member| {
+        let plan = planned(&member.host).expect("the plan contains each chosen host");
+        write_settings(&member, plan).await
+    };
+    run.fleet.all(|host| planned(host).is_some(), write).await.map(drop)
+}
+
+pub(crate) async fn select(_: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
+    write_settings(member, plan).await?;
+    let deployment = plan.deployment.clone().expect("a plan with the step Deploy has a deployment");
+    member.ask("select the release and settings", Select(deployment)).await
+}
+
+async fn write_settings(member: &Member, plan: &HostPlan) -> Result<()> {
     let (settings, _) = config::split_node_toml(&plan.node_toml);
-    member.ask("write the settings", WriteSettings(settings.to_owned())).await?;
-    if activation == Activation::AtOnce {
-        let deployment =
-            plan.deployment.clone().expect("a plan with the step Deploy has a deployment");
-        member.ask("select the release and settings", Select(deployment)).await?;
-    }
-    Ok(())
+    member.ask("write the settings", WriteSettings(settings.to_owned())).await
 }
 
 pub(crate) async fn write_access(member: &Member, plan: &HostPlan, reloads: bool) -> Result<()> {
