@@ -435,7 +435,7 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     let mut world = serving();
     let n1 = "name = \"n1\"\n";
     rewrite(&mut world, |text| text.replace(n1, &format!("{n1}client_port = 7479\n")));
-    insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
+    insta::assert_snapshot!(text(&world.plan().unwrap()), @r#"
     ~ users and settings of n1
         ~ listen.client: "0.0.0.0:6379" -> "0.0.0.0:7479"
     ~ n1  record the change in the history of the host
@@ -444,7 +444,7 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     ~ n1  restart the node: its settings changed
     ! n4 (id 4) is in the inventory, but not a member of the cluster: `paxosctl member add n4` adds it
     Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leader transfers. The quorum is kept at every step (at least 2 of 3 voters run).
-    ");
+    "#);
 
     // An operator has already started the node with the new port. Only the address in the log must
     // be changed.
@@ -464,7 +464,7 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     for status in world.facts.values_mut().filter_map(|facts| facts.status.as_mut()) {
         status.configuration.members[0].client = "10.0.0.11:7479".to_owned();
     }
-    insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
+    insta::assert_snapshot!(text(&world.plan().unwrap()), @r#"
     ~ users and settings of n1
         ~ listen.client: "0.0.0.0:6379" -> "0.0.0.0:7479"
     ~ n1  record the change in the history of the host
@@ -474,7 +474,7 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     ~ n1  restart the node: its settings changed
     ! n4 (id 4) is in the inventory, but not a member of the cluster: `paxosctl member add n4` adds it
     Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leader transfers. The quorum is kept at every step (at least 2 of 3 voters run).
-    ");
+    "#);
 }
 
 /// n2 is hostile, and says that it leads. It has swapped its name with that of n1.

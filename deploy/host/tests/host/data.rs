@@ -1,7 +1,9 @@
 //! The rules for replacing and removing the data of a node.
 
 use paxos_host::layout;
-use paxos_host::protocol::{Data, Failure, Format, Place, Retire, Select, SetAside, Stop, Wipe};
+use paxos_host::protocol::{
+    Data, Download, Failure, Format, Place, Retire, Select, SetAside, Stop, Wipe,
+};
 
 use crate::host::{Host, START, SURVEY, name};
 
@@ -83,6 +85,23 @@ fn backup_counts_only_if_it_is_complete_and_the_node_can_read_it() {
     let failure = serve.put(Place::Backup, b"three").unwrap_err();
     assert!(failure.to_string().contains("backup-2026.tar to another folder"), "{failure}");
     assert!(host.data.join("backup-2026.tar").exists());
+}
+
+#[test]
+fn download_is_complete_or_fails_with_its_reason() {
+    let host = Host::plain();
+    let (mut serve, _) = host.up();
+    let download =
+        |words: &[&str]| Download { arguments: words.iter().map(|it| it.to_string()).collect() };
+    // The simulated node prints the file `status` for the word `get`.
+    serve.as_node(
+        r#"printf '{"bytes":4}\ndataDIGEST' > ../data/status; echo damaged > ../data/old"#,
+    );
+    assert_eq!(serve.ask(download(&["get"])).digest, "DIGEST");
+    assert_eq!(serve.data, b"data");
+    serve.refuses(download(&["backup", "send", "old"]), "the file is damaged");
+    serve.as_node(r#"printf '{"bytes":99}\ncut off' > ../data/status"#);
+    serve.refuses(download(&["get"]), "cannot read the file");
 }
 
 #[test]
