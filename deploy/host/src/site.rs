@@ -47,7 +47,8 @@ impl Site {
             && let Some(uid) = plain_owner(&deploy_dir, &data_dir)
         {
             let Some(account) = Account::find(&uid.to_string()) else {
-                return Err(trouble(Folder::Deploy, &deploy_dir, Cause::Foreign));
+                let place = obstacle(&deploy_dir).map_or(deploy_dir, |(place, _)| place);
+                return Err(trouble(Folder::Deploy, &place, Cause::Foreign));
             };
             account.switch_to()?;
             owner = account;
