@@ -173,9 +173,7 @@ fn interrupted_addition_continues_with_the_remaining_steps() {
     Plan: change the voters from n1, n2, n3 to n1, n2, n3, n4. Afterwards, the cluster can lose 1 of them. The quorum is kept at every step.
     ");
     members(&mut world, &[(1, voter), (2, voter), (3, voter), (4, voter)]);
-    insta::assert_snapshot!(text(&add(&world, "n4").unwrap()), @r"
-    No changes. The voters are n1, n2, n3, n4.
-    ");
+    assert_eq!(text(&add(&world, "n4").unwrap()), "No changes. The voters are n1, n2, n3, n4.");
 }
 
 /// A member that is down would believe a stolen key after its start. The operator has to know this.

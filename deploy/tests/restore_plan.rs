@@ -124,7 +124,8 @@ fn carry_out(step: &Step, planned: &HostPlan, uuid: &str, world: &mut World) {
         Step::Deploy { .. } => {
             write(SETTINGS, digest::of_bytes(settings.as_bytes()));
             found.current.clone_from(&planned.deployment);
-            found.set_node_toml(settings);
+            let has_access = found.files.contains_key("access.toml");
+            found.set_node_toml(if has_access { &planned.node_toml } else { settings });
         }
         Step::WriteAccess { .. } => {
             write("access.toml", digest::of_bytes(access.as_bytes()));
@@ -210,7 +211,8 @@ fn interrupted_recover_is_finished_by_the_next_one() {
                 assert!(facts.process.is_some(), "after {count} steps");
                 assert_eq!(facts.identity().unwrap().cluster_uuid, *uuid);
             }
-            assert!(world.plan().unwrap().is_empty());
+            let up = world.plan().unwrap();
+            assert!(up.is_empty(), "after {count} steps:\n{}", text(&up));
             if !is_interrupted {
                 break;
             }
