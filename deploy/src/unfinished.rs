@@ -1,6 +1,7 @@
-//! Finds a `rollback` or `restore` that has begun but has not finished. After such a command, the
-//! nodes look as if they needed `up` or `start`. But `up` would undo the rollback, and `start` cannot
-//! finish a restore. Only the audit log of a host shows which command has run.
+//! Finds a command that has begun but has not finished. After such a command, the state of the nodes
+//! suggests a wrong next step: `up` would undo a rollback, `start` cannot finish an installation or a
+//! restore, and `member add` would keep the member that is being replaced. Only the audit log of a host
+//! shows which command has run.
 //!
 //! An attacker may control the host. So the hints contain no word of its audit log.
 
@@ -8,7 +9,7 @@ use crate::audit::{self, Entry};
 use crate::error::Result;
 use crate::facts;
 use crate::fleet::Member;
-use crate::layout::is_of_restore;
+use crate::layout::{self, is_of_restore};
 
 /// Number of commands that are read from the end of the audit log.
 const COMMANDS: usize = 50;
@@ -22,6 +23,30 @@ pub async fn rollback(member: &Member) -> Result<Option<String>> {
     Ok(last_unfinished(&entries, "rollback").map(|_| hint.to_owned()))
 }
 
+/// Returns the hint for an interrupted `member replace`. Call this function only if the role of this
+/// node differs from the inventory.
+pub async fn replacement(member: &Member) -> Result<Option<String>> {
+    let hint = "a `member replace` has begun, but has not finished. If it no longer runs, the same \
+                `paxosctl member replace OLD NEW` finishes it. Do this before any other step";
+    let entries = audit::read(member, COMMANDS).await?;
+    let last = entries.iter().rfind(|entry| is(entry, "member") && !is(entry, "member lead"));
+    let is_unfinished = |last: &&Entry| is(last, "member replace") && last.result != audit::OK;
+    Ok(last.filter(is_unfinished).map(|_| hint.to_owned()))
+}
+
+/// Returns the hint for an interrupted `up`, if it has not started the node of this host yet.
+pub async fn up(member: &Member) -> Result<Option<String>> {
+    let hint = "an `up` has begun, but has not finished. If it no longer runs, `paxosctl up` \
+                finishes it";
+    let entries = audit::read(member, COMMANDS).await?;
+    if !entries.last().is_some_and(|last| is(last, "up") && last.result != audit::OK) {
+        return Ok(None);
+    }
+    let found = facts::read(member).await?;
+    let waits = found.service.is_stopped || !found.files.contains_key(layout::MEMBERS);
+    Ok(waits.then(|| hint.to_owned()))
+}
+
 /// Returns the hint for an interrupted `restore` or `recover`, if the node of this host waits for it.
 pub async fn restore(member: &Member) -> Result<Option<String>> {
     let entries = audit::read(member, COMMANDS).await?;
@@ -30,7 +55,7 @@ pub async fn restore(member: &Member) -> Result<Option<String>> {
     // backup, and must not be restored again.
     let found = facts::read(member).await?;
     let has_backup = found.backup.as_deref().is_some_and(is_of_restore);
-    let option = if entry.what.starts_with("restore --set-aside ") { " --set-aside" } else { "" };
+    let option = if is(entry, "restore --set-aside") { " --set-aside" } else { "" };
     Ok((has_backup || !found.files.contains_key("members.toml")).then(|| {
         format!(
             "a `restore` or `recover` has begun, but has not finished. If it no longer runs, \
@@ -40,10 +65,14 @@ pub async fn restore(member: &Member) -> Result<Option<String>> {
     }))
 }
 
+/// Returns whether the command of the entry begins with these whole words.
+fn is(entry: &Entry, words: &str) -> bool {
+    entry.what.strip_prefix(words).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
+}
+
 /// Returns the last command that has chosen the release or the data of the nodes, if it is `verb`
 /// and has not succeeded.
 fn last_unfinished<'a>(entries: &'a [Entry], verb: &str) -> Option<&'a Entry> {
-    let is = |entry: &Entry, verb: &str| entry.what.split(' ').next() == Some(verb);
     let chooses = |entry: &&Entry| match entry.result.as_str() {
         audit::OK => ["up", "rollback", "restore", "destroy"].iter().any(|verb| is(entry, verb)),
         // A failed `up` counts after a rollback, because it may have installed a release.

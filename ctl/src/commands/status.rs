@@ -365,21 +365,32 @@ impl StatusReader {
         hints
     }
 
-    /// Returns a hint if a `rollback` or `restore` has left the nodes in this state.
+    /// Returns a hint if an interrupted command has left the nodes in this state.
     async fn unfinished(&self, rows: &[Row]) -> Option<String> {
         self.fallback.as_ref()?;
         let has_drift = rows.iter().any(|row| row.version_drift);
         for (host, row) in self.hosts.iter().zip(rows) {
             let is_down = row.state == State::Down;
-            if !(is_down || has_drift && row.via.is_some()) {
+            let has_other_role = row.state == State::NonMember
+                || row.state == State::Learner && host.role == hosts::Role::Voter;
+            let may_roll_back = has_drift && row.via.is_some();
+            if !(is_down || has_other_role || may_roll_back) {
                 continue;
             }
             let Ok(member) = self.logins.member(host.id).await else { continue };
-            let found = match is_down {
-                true => unfinished::restore(&member).await,
-                false => unfinished::rollback(&member).await,
-            };
-            if let Ok(Some(hint)) = found {
+            if is_down && let Ok(Some(hint)) = unfinished::restore(&member).await {
+                return Some(hint);
+            }
+            if is_down && let Ok(Some(hint)) = unfinished::up(&member).await {
+                return Some(hint);
+            }
+            // A new member is down until the replacement starts it.
+            if (is_down || has_other_role)
+                && let Ok(Some(hint)) = unfinished::replacement(&member).await
+            {
+                return Some(hint);
+            }
+            if may_roll_back && let Ok(Some(hint)) = unfinished::rollback(&member).await {
                 return Some(hint);
             }
         }
