@@ -58,6 +58,9 @@ pub struct Plan {
     pub change: Option<member::Change>,
     #[serde(skip)]
     pub goal: Goal,
+    /// True if some hosts of the inventory could not be reached or read.
+    #[serde(skip)]
+    pub has_unread_hosts: bool,
     pub notes: Vec<String>,
     /// The changes of other operators that this plan undoes, oldest first. See [`Plan::review`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -212,6 +215,7 @@ impl Plan {
             quorum_risk: None,
             change: None,
             goal,
+            has_unread_hosts: inventory.hosts.iter().any(|host| !facts.contains_key(&host.id)),
             notes: drift::warnings(inventory, facts),
             undone: Vec::new(),
             pins: BTreeMap::new(),

@@ -42,6 +42,7 @@ impl Plan {
                 Goal::Stopped => "None of these nodes runs",
                 Goal::Started | Goal::Launched => "All these nodes run already",
                 Goal::Restarted => "None of these hosts has a node of the cluster",
+                Goal::Inventory if self.has_unread_hosts => "Some hosts could not be read",
                 Goal::Inventory if self.hosts.iter().any(|host| host.stays_out) => {
                     "The hosts of all members match the inventory"
                 }
