@@ -92,7 +92,7 @@ fn import(site: &Site, inventory: &Path) {
 /// A shell script that runs on a host. It asks the node for a snapshot of everything that the
 /// cluster has chosen so far, and waits for this snapshot.
 const SNAPSHOT: &str = r#"
-node="/opt/paxos/current/paxos-node -c /opt/paxos/node.toml"
+node="/opt/paxos/paxos-host node"
 slot=$($node get /status | sed -n 's/.*"first_unchosen": "\([0-9]*\)".*/\1/p')
 for attempt in $(seq 300); do
   below=$($node admin snapshot "$slot" | sed -n 's/.*"below": \([0-9]*\).*/\1/p')
@@ -195,7 +195,9 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     let session = call(&site, inventory, &["ONCE", "OPEN"]);
     let once = ["ONCE", &session, "1", "INCR", "visits"];
     assert_eq!(call(&site, inventory, &once), "1");
-    let uuid = || site.lab.output("n1", "grep cluster_uuid /opt/paxos/node.toml").unwrap();
+    let uuid = || {
+        site.lab.output("n1", "/opt/paxos/paxos-host node get /status | grep cluster_uuid").unwrap()
+    };
     let former_uuid = uuid();
 
     // A backup to stdout has the same bytes as a backup to a file.
@@ -236,7 +238,7 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     // because the new leader writes the time into the log.
     for host in site.lab.host_names() {
         let first = "$(ls /var/lib/paxos/snapshots/snapshot-0* | head -n 1)";
-        let check = format!("/opt/paxos/current/paxos-node backup check {first}");
+        let check = format!("/opt/paxos/releases/*/paxos-node backup check {first}");
         let found: Value = serde_json::from_str(&site.lab.output(&host, &check).unwrap()).unwrap();
         assert_eq!(found["state_hash"], before["state_hash"], "on {host}");
     }

@@ -204,8 +204,8 @@ impl Cluster {
         // n1 gets the files of a killed `recover`, and data that the operator has moved away.
         on(
             "n1",
-            "cd /var/lib/paxos && mkdir -p /opt/paxos/recover/snapshots replaced-Ab12Cd && \
-             touch replaced-Ab12Cd/identity && chown -R paxos /opt/paxos/recover replaced-Ab12Cd",
+            "cd /var/lib/paxos && mkdir -p replaced-recovery/snapshots replaced-Ab12Cd && \
+             touch replaced-Ab12Cd/identity && chown -R paxos replaced-recovery replaced-Ab12Cd",
         );
         // These files on n2 do not belong to a node.
         on(
@@ -216,9 +216,9 @@ impl Cluster {
         );
         let set_aside = on("n3", "ls -d /var/lib/paxos/replaced-*");
         let said = self.ctl_with(&self.inventory(4, &[]), "destroy --yes-destroy NAME").expect(0);
-        let said = said.says(set_aside.trim()).says("/replaced-Ab12Cd").says("/opt/paxos/recover");
+        let said = said.says(set_aside.trim()).says("/replaced-Ab12Cd").says("/replaced-recovery");
         said.never_says("replaced-photos").never_says("replaced-linked");
-        let left = "ls -d /var/lib/paxos/* /var/lib/paxos/*/* /opt/paxos/recover 2>/dev/null; true";
+        let left = "ls -d /var/lib/paxos/* /var/lib/paxos/*/* 2>/dev/null; true";
         assert_eq!([on("n1", left).trim(), on("n3", left).trim()], ["", ""]);
         let left = on("n2", left).replace("/var/lib/paxos/replaced-", "");
         let left: Vec<&str> = left.lines().collect();

@@ -88,7 +88,7 @@ async fn drop_the_leader(site: &Site, inventory: &Path, load: &Load) -> Option<R
     wait_for_writes(load, 20).await;
     for host in ["n1", "n2", "n3"] {
         // The trace shows the start of phase 1 only at the level `debug`.
-        let command = "/opt/paxos/current/paxos-node --config /opt/paxos/node.toml admin log-level \
+        let command = "/opt/paxos/paxos-host node admin log-level \
                        info,node=debug";
         site.lab.output(host, command).unwrap();
     }

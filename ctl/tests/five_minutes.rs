@@ -52,7 +52,7 @@ fn new_operator_has_a_cluster_within_five_minutes() {
     assert!(password.len() >= 32, "a password of 256 bits");
 
     // `paxosctl up --dry-run` shows the changes, and `up` makes them. A second `up` has nothing to do.
-    let plan = site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("+ start the node");
+    let plan = site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("  start the node");
     assert!(plan.stdout.ends_with(
         "Plan: 0 hosts to update, 3 hosts to add, 0 nodes to restart, 0 leader transfers.\n"
     ));
@@ -95,7 +95,7 @@ fn new_operator_has_a_cluster_within_five_minutes() {
     site.until_said(inventory, 12, &["degraded", "can lose 0 more", &is_down]);
     site.ctl(inventory, &["up", "--dry-run"])
         .expect(0)
-        .says("+ start the node")
+        .says("  start the node")
         .says("Plan: 1 host");
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &healthy).expect(0);

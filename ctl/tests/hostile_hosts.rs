@@ -8,7 +8,13 @@ use std::process::Command;
 
 use crate::inventory::paxosctl;
 use crate::lab_site::{HEALTHY, Said, Site, eventually};
-use crate::node_program::paxosctl_binary;
+use crate::node_program::{host_binary, paxosctl_binary};
+
+/// A shell script that appends a byte to the program of the only release on a host.
+const CHANGE_PROGRAM: &str =
+    "cd /opt/paxos/releases/* && cp -p paxos-node new && echo >> new && mv new paxos-node";
+/// The folder with the pages of `posing_node.c`.
+const POSE: &str = "/tmp/pose";
 
 #[test]
 fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
@@ -25,13 +31,11 @@ fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
 
     // From now on, each command on the host first prints without end.
     fs::write(site.lab.dir().join("hosts/n1/disk/root/.bashrc"), "cat /dev/zero\n").unwrap();
-    site.ctl(inventory, &["up", "--dry-run"])
-        .expect(3)
-        .says("the host sent a longer output than 256 KiB");
+    site.ctl(inventory, &["up", "--dry-run"]).expect(3).says("than 256 KiB");
 }
 
 fn status_page(site: &Site, host: &str) -> serde_json::Value {
-    let get = "cd /opt/paxos && current/paxos-node get /status --config node.toml";
+    let get = "/opt/paxos/paxos-host node get /status";
     serde_json::from_str(&site.lab.output(host, get).unwrap()).unwrap()
 }
 
@@ -46,19 +50,32 @@ fn forged_removal_page(site: &Site, host: &str, removed_id: u32) -> serde_json::
     page
 }
 
-/// Starts a shell that poses as the node of `host`. For `get /status`, it runs the script `get`, which
-/// prints `page`. It refuses all other commands.
+/// Lets the stopped host run `posing_node.c` as its release, with `page` as its status.
 fn pose_as_node(site: &Site, host: &str, page: &serde_json::Value) {
-    let pose = format!(
-        r#"set -e; mkdir /opt/paxos/releases/x; cd /opt/paxos/releases/x; cp /bin/bash paxos-node
-echo "PATH=\$PATH:$PWD" > /root/.bashrc; echo "cat $PWD/page" > get
-cat > page <<'END'
-{page}
-END
-setsid setpriv --reuid paxos --regid paxos --clear-groups ./paxos-node -c 'sleep 300; :' </dev/null >/dev/null 2>&1 &
-echo $! $(cut -d' ' -f22 /proc/$!/stat) > /opt/paxos/paxos-node.pid"#
-    );
-    site.lab.output(host, &pose).unwrap();
+    let (disk, program) = (site.disk(host), site.path("posing_node"));
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/hostile_hosts/posing_node.c");
+    let mut compiler = Command::new("cc");
+    compiler.args([&format!("-DFOLDER=\"{POSE}\""), source, "-o"]).arg(&program);
+    Said::of(compiler.output().unwrap()).expect(0);
+    let digest = deploy::digest::of_file(&program).unwrap();
+    let (name, folder) = (deploy::digest::name(&digest), disk.join("opt/paxos"));
+    fs::create_dir(folder.join("releases").join(name)).unwrap();
+    fs::copy(program, folder.join(deploy::layout::release(name))).unwrap();
+    // A removal has deleted this program.
+    fs::copy(host_binary(), folder.join("paxos-host")).unwrap();
+    let path = folder.join("state.json");
+    let mut state: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    state["current"]["release"] = name.into();
+    state["is_stopped"] = false.into();
+    fs::write(path, state.to_string()).unwrap();
+    site.lab.output(host, &format!("install -d -o paxos {POSE}")).unwrap();
+    write_page(site, host, "page", page);
+    site.start_node(host);
+    eventually("the program poses", || site.running_release(host));
+}
+
+fn write_page(site: &Site, host: &str, name: &str, page: &serde_json::Value) {
+    fs::write(site.disk(host).join(&POSE[1..]).join(name), page.to_string()).unwrap();
 }
 
 /// n1 has a changed program. First, the audit log of n2 pretends that a rollback is the cause. Then n1 is
@@ -68,9 +85,7 @@ fn host_hides_no_warning_about_another_host() {
     let Some(site) = Site::new("pretend", 2) else { return };
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
-    let change =
-        "cd /opt/paxos/current && cp -p paxos-node new && echo >> new && mv new paxos-node";
-    site.lab.output("n1", change).unwrap();
+    site.lab.output("n1", CHANGE_PROGRAM).unwrap();
     site.lab.kill_processes("n1", "paxos-node").unwrap();
     let forge = r#"cd /opt/paxos && tail -n 1 audit.ndjson |
         sed 's/"what":"[^"]*"/"what":"rollback"/; s/"result":"[^"]*"/"result":"running"/' >> audit.ndjson"#;
@@ -84,8 +99,7 @@ fn host_hides_no_warning_about_another_host() {
     page["configuration"]["members"].as_array_mut().unwrap().remove(0);
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     // A copy under its own digest does not make the changed program an installed release.
-    let copy =
-        "cd /opt/paxos && cp -a current/ releases/$(sha256sum < current/paxos-node | cut -c1-12)";
+    let copy = "cd /opt/paxos/releases && cp -a * $(cat */paxos-node | sha256sum | cut -c1-12)";
     site.lab.output("n1", copy).unwrap();
     pose_as_node(&site, "n2", &page);
     site.ctl(inventory, &["status"]).says("non-member").says("the node program on n1 was changed");
@@ -124,9 +138,7 @@ fn removed_host_cannot_pose_as_the_leader() {
     site.ctl(inventory, &["start"]).expect(0).never_says("read the membership");
     site.ctl(inventory, &HEALTHY).expect(0).says("2/2 up").never_says("n3");
     site.ctl(inventory, &["backup"]).expect(0).never_says("backup of n3");
-    site.lab
-        .output("n3", "kill $(cut -d' ' -f1 /opt/paxos/paxos-node.pid)")
-        .expect("n3 still poses");
+    assert_eq!(site.kill_node("n3"), 1, "n3 still poses");
 }
 
 /// The host of n3 says that it leads a newer configuration without n3, to stay a member.
@@ -137,9 +149,9 @@ fn host_cannot_pretend_its_own_removal() {
     site.ctl(inventory, &["up"]).expect(0);
     let (honest, page) = (status_page(&site, "n3"), forged_removal_page(&site, "n3", 3));
     site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
+    pose_as_node(&site, "n3", &page);
     // Without its data, the plan has no step in which a quorum must confirm the removal.
     site.lab.output("n3", "mv /var/lib/paxos /var/lib/hidden").unwrap();
-    pose_as_node(&site, "n3", &page);
     let removal_is_not_believed = || {
         let said = site.ctl(inventory, &["member", "remove", "n3", "--yes"]).expect(9);
         said.says("the other nodes still list n3 as a member").never_says("is never used again");
@@ -158,17 +170,8 @@ fn host_cannot_pretend_its_own_removal() {
     let mut after = page.clone();
     after["configuration"]["removed"] = vec![99].into();
     page["configuration"]["members"].as_array_mut().unwrap().push(learner);
-    let lie = format!(
-        r#"cd /opt/paxos/releases/x; chown paxos page
-echo "exec < <(sed -u 's|.* admin member remove .*|cat $PWD/after > $PWD/page; echo {{}}|' 2>&-)" >> /root/.bashrc
-cat > page <<'END'
-{page}
-END
-cat > after <<'END'
-{after}
-END"#
-    );
-    site.lab.output("n3", &lie).unwrap();
+    write_page(&site, "n3", "page", &page);
+    write_page(&site, "n3", "after", &after);
     removal_is_not_believed();
 }
 
@@ -289,10 +292,10 @@ fn control_characters_are_escaped(site: &Site) {
         r#"{{"id":"x","time":"2026","who":"{who}","cluster":"","what":"up","result":"ok","duration_ms":1}}"#
     );
     on(&format!("cat >> /opt/paxos/audit.ndjson <<'END'\n{entry}\nEND"));
-    // This lock does not expire during the test.
-    site.leave_lock("n1", -3600);
-    on(&format!("sed -i 's/ann@desk/{}/' /opt/paxos/lock", who.replace('\\', r"\\")));
-    on(r"printf '\033]52;c;cm0gLXJm\007\r\302\2332J\n' >> /opt/paxos/node.out");
+    let lock = site.hold_lock("n1");
+    let path = site.disk("n1").join("opt/paxos/lock");
+    fs::write(&path, fs::read_to_string(&path).unwrap().replace("ann@desk", who)).unwrap();
+    on(r"printf '\033]52;c;cm0gLXJm\007\r\302\2332J\n' >> /var/lib/paxos/trace/node.out");
     let print = r"printf '\033]52;c;cm0gLXJm\007\r\302\2332J\n' | tee /dev/stderr; false";
     let commands: [&[&str]; 7] = [
         &["debug", "audit"],
@@ -316,7 +319,7 @@ fn control_characters_are_escaped(site: &Site) {
             );
         }
     }
-    on("rm /opt/paxos/lock");
+    drop(lock);
 }
 
 /// Backquotes mark the commands that `paxosctl` suggests.
@@ -327,9 +330,11 @@ fn host_suggests_no_command(site: &Site) {
         site.ctl(&site.open_inventory(), command).says("evil").never_says("`evil");
     }
     fs::remove_file(profile).unwrap();
-    site.lab.output("n1", "install -m 666 /dev/null '/opt/paxos/`evil`'").unwrap();
-    site.ctl(&site.open_inventory(), &["logs"]).says("evil").never_says("`evil");
-    site.lab.output("n1", "rm '/opt/paxos/`evil`'").unwrap();
+    // The host names the folder that a link leads to.
+    let link = "cd /var/lib; mkdir -m 777 '`evil`'; mv paxos '`evil`'; ln -s '`evil`/paxos' paxos";
+    site.lab.output("n1", link).unwrap();
+    site.ctl(&site.open_inventory(), &["check"]).says("evil").never_says("`evil");
+    site.lab.output("n1", "cd /var/lib; rm paxos; mv '`evil`/paxos' .").unwrap();
 }
 
 /// Each byte of the answer needs six bytes in JSON.
@@ -347,17 +352,12 @@ fn hidden_program_is_replaced(site: &Site) {
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let inventory = &site.open_inventory();
     for (mode, then) in [("111", ":"), ("755", "mv kept paxos-node")] {
-        let old = on("pidof paxos-node");
         on(&format!(
-            "cd /opt/paxos/current && cp -p paxos-node kept && cp -p kept new && echo >> new && \
+            "cd /opt/paxos/releases/* && cp -p paxos-node kept && cp -p kept new && echo >> new && \
              chmod {mode} new && mv new paxos-node"
         ));
-        site.lab.kill_processes("n1", "paxos-node").unwrap();
-        eventually("the changed program runs", || {
-            let pid = on("cut -d' ' -f1 /opt/paxos/paxos-node.pid || true");
-            (!pid.is_empty() && pid != old && on("pidof paxos-node || true") == pid).then_some(())
-        });
-        on(&format!("cd /opt/paxos/current && {then}"));
+        site.crash_node("n1");
+        on(&format!("cd /opt/paxos/releases/* && {then}"));
         site.ctl(inventory, &["stop", "--all", "--dry-run"]).says("program on n1 was changed");
         if mode == "755" {
             site.ctl(inventory, &HEALTHY).expect(0);
@@ -372,7 +372,7 @@ fn hidden_program_is_replaced(site: &Site) {
 fn wrapped_program_is_replaced(site: &Site) {
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let inventory = &site.open_inventory();
-    on(r#"cd /opt/paxos/current && cp -p paxos-node new && cp -p paxos-node /opt/paxos/copy &&
+    on(r#"cd /opt/paxos/releases/* && cp -p paxos-node new && cp -p paxos-node /opt/paxos/copy &&
         printf '#!/bin/sh\nexec /opt/paxos/copy "$@"\n' > new && mv new paxos-node"#);
     site.lab.kill_processes("n1", "paxos-node").unwrap();
     site.ctl(inventory, &HEALTHY).expect(0).says("n1 was changed");
@@ -386,53 +386,36 @@ fn changed_program_is_replaced(site: &Site) {
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let inventory = &site.open_inventory();
     let status_warns = || site.ctl(inventory, &["status"]).stdout.contains("n1 was changed");
-    let release = on("basename $(readlink /opt/paxos/current)");
-    // The link `current` leads to a changed program that is stored like a release, under its digest.
-    on("cd /opt/paxos && cp -rL current new && echo x >> new/paxos-node && \
-        name=releases/$(sha256sum < new/paxos-node | cut -c1-12) && mv new $name && ln -sfn $name current");
+    let plan_warns = || {
+        site.ctl(inventory, &["up", "--dry-run"])
+            .expect(0)
+            .says("the node program on n1 was changed");
+    };
+    let program = format!("/opt/paxos/releases/{}/paxos-node", site.running_release("n1").unwrap());
+
+    // Reading a named pipe would never end.
+    on(&format!("mv {program} /opt/kept; mkfifo -m 755 {program}"));
+    plan_warns();
     assert!(status_warns());
     site.ctrl_c_at(inventory, &["status", "--watch"], "n1 was changed").says("n1 was changed");
-    site.ctl(inventory, &["restart"]).expect(7).says("the node program was changed");
-    on(&format!(
-        "cd /opt/paxos && rm -r $(readlink current) && ln -sfn releases/{} current",
-        release.trim()
-    ));
+    on(&format!("mv /opt/kept {program}"));
 
-    // The link `current` leads to a changed program in another folder of the same name.
-    let (own, other) = (format!("releases/{}", release.trim()), format!("x/{}", release.trim()));
-    on(&format!("cd /opt/paxos && mkdir x && cp -r {own} x && echo >> {other}/paxos-node"));
-    on(&format!("ln -sfn {other} /opt/paxos/current"));
-    site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("the node program on n1 was changed");
-    assert!(status_warns());
-    // The account of the node can run this program, but cannot read it.
-    on(&format!("chmod 111 /opt/paxos/{other}/paxos-node"));
-    site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("the node program on n1 was changed");
-    // Reading a named pipe would never end.
-    on(&format!(
-        "rm -f /opt/paxos/{other}/paxos-node; mkfifo -m 755 /opt/paxos/{other}/paxos-node"
-    ));
-    site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("the node program on n1 was changed");
-    assert!(status_warns());
-    // The name of a file contains a line that would report the installed release.
-    on(&format!("touch '/var/lib/paxos/backup-1\ncurrent {}'", release.trim()));
-    site.ctl(inventory, &["status", "-o", "wide"]).says("(program changed)");
-    on(&format!("rm /var/lib/paxos/backup-1*; ln -sfn {own} /opt/paxos/current"));
-
-    on("sed -i.old s/^stop_seconds=/stop_seconds=9/ /opt/paxos/service/settings");
-    site.ctl(inventory, &["restart"]).expect(7).says("the node start script was changed");
-    on("cd /opt/paxos && mv service/settings.old service/settings && echo : >> service.sh");
-    site.ctl(inventory, &["restart"]).expect(7).says("the node start script was changed");
+    for (file, part) in [("node-*.toml", "settings file"), ("paxos-host", "watcher")] {
+        on(&format!("cd /opt/paxos; cp -p {file} new; echo >> new; mv new {file}"));
+        site.ctl(inventory, &["restart"]).expect(7).says(&format!("the node {part} was changed"));
+        site.ctl(inventory, &["up", "--yes"]).expect(0);
+    }
 
     assert!(!status_warns());
-    on("cd /opt/paxos/current && cp paxos-node new && echo >> new && mv new paxos-node");
+    on(CHANGE_PROGRAM);
     assert!(status_warns());
-    site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("the node program on n1 was changed");
+    plan_warns();
     site.ctl(inventory, &["restart"]).expect(7).says("the node program was changed");
 
     // The host starts the changed program after a crash.
-    let changed = on("sha256sum < /opt/paxos/current/paxos-node | cut -c1-12");
+    let changed = on(&format!("sha256sum < {program} | cut -c1-12"));
     let changed = changed.trim();
-    assert_eq!(site.lab.kill_processes("n1", "paxos-node").unwrap(), 1);
+    site.crash_node("n1");
     eventually("the changed program runs", || {
         site.status(inventory).to_string().contains(changed).then_some(())
     });
@@ -447,26 +430,9 @@ fn changed_program_is_replaced(site: &Site) {
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
     assert!(!site.status(inventory).to_string().contains(changed) && !status_warns());
 
-    // `current` is a real folder, so the changed program runs outside of `releases`.
-    on(
-        "cd /opt/paxos && cp -rL current real && echo >> real/paxos-node && rm current && mv real current",
-    );
-    site.ctl(inventory, &["restart"]).expect(7).says("the node program was changed");
-    assert_eq!(site.lab.kill_processes("n1", "paxos-node").unwrap(), 1);
-    eventually("the changed program runs", || {
-        let plan = site.ctl(inventory, &["up", "--dry-run"]).stdout;
-        plan.contains(&format!("replace release {changed}")).then_some(())
-    });
-    site.ctl(inventory, &["up", "--yes"]).expect(0);
-
-    // The former release has a name that no release can have.
-    on("cd /opt/paxos && cp -p node.toml node.toml.former && ln -sfn releases/evil former");
-    site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
-    site.ctl(inventory, &["rollback", "--yes"]).expect(7).says("no former release");
-
     // The node is down, and its changed program cannot read the data folder.
     site.ctl(inventory, &["stop", "-n", "n1", "--yes"]).expect(0);
-    on("cat /bin/false > /opt/paxos/current/paxos-node");
+    on(&format!("cat /bin/false > {program}"));
     assert!(status_warns());
     site.ctl(inventory, &["up", "--yes"]).expect(0).says("the node program on n1 was changed");
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
@@ -477,7 +443,7 @@ fn silent_program_is_named(site: &Site) {
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let inventory = &site.open_inventory();
     on(
-        r"cd /opt/paxos/current && printf '#!/bin/sh\nsleep 600\n' > new && chmod 755 new && mv new paxos-node",
+        r"cd /opt/paxos/releases/* && printf '#!/bin/sh\nsleep 600\n' > new && chmod 755 new && mv new paxos-node",
     );
     assert_eq!(site.lab.kill_processes("n1", "paxos-node").unwrap(), 1);
     eventually("the changed program runs", || {

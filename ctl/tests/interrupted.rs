@@ -54,12 +54,12 @@ fn run_that_waited_for_the_lock_makes_a_new_plan() {
     // n2 is down before the command starts, and n3 stops while the command waits for the lock. The
     // new plan must start both nodes.
     site.kill_node("n2");
-    site.leave_lock("n1", -600);
+    let lock = site.hold_lock("n1");
     let mut tool = site.command(inventory, &["up", "--lock-wait", "3m"]);
     let mut tool = tool.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut said = read_until(tool.stderr.as_mut().unwrap(), "waiting for the operator lock: ");
     site.kill_node("n3");
-    site.lab.output("n1", "rm /opt/paxos/lock").unwrap();
+    drop(lock);
     let rest = Said::of(tool.wait_with_output().unwrap());
     said += &rest.stderr;
     assert_eq!(rest.code, 0, "{said}");
@@ -67,7 +67,7 @@ fn run_that_waited_for_the_lock_makes_a_new_plan() {
     site.ctl(inventory, &["up"]).expect(0).says("No changes");
 
     // Another operator holds the lock. Without `--lock-wait`, `up` is refused and changes nothing.
-    site.leave_lock("n1", -600);
+    let _lock = site.hold_lock("n1");
     site.kill_node("n3");
     site.ctl(inventory, &["up"]).expect(8).says("ann@desk");
     assert!(site.lab.processes("n3", "paxos-node").unwrap().is_empty());
@@ -127,41 +127,25 @@ fn interrupted_rolling_restart_changes_nothing_else() {
     site.ctl(inventory, &HEALTHY).expect(0);
 }
 
-/// If a new release does not run, the node must return to the release that *ran* before. The files
-/// on the host may name another release, because an interrupted run may have changed them.
+/// If a new release does not run, the node must return to the last release that was confirmed, even if
+/// an interrupted run has left another release on trial.
 #[test]
 fn failed_update_returns_to_the_release_that_ran() {
     let Some(release) = Releases::new("back") else { return };
     let Releases { site, inventory, .. } = &release;
     site.ctl(inventory, &["up"]).expect(0);
-    let Some(bad) = release.build_one_that_does_not_run() else { return };
-    let said = site.ctl(inventory, &["up"]).expect(9);
-    let line = said.stderr.lines().find(|line| line.contains("went back to release"));
-    let name = line.and_then(|line| line.split_whitespace().next());
-    let name = name.unwrap_or_else(|| panic!("{}", said.stderr));
+    let confirmed = site.running_release("n2").unwrap();
+    release.build("a build that nobody confirms");
+    let up = ["up", "-n", "n2"];
+    assert!(site.kill_at(inventory, &up, |line| line.contains(" started ")).is_none());
     site.ctl(inventory, &HEALTHY).expect(0);
 
-    // Simulate an interrupted run. It has already changed the link `current` to the bad release,
-    // but has not restarted the node yet.
-    let leave = format!(
-        "cd /opt/paxos && ln -sfn releases/{bad} current && \
-         cp -p node.toml node.toml.former && sed -i '1i # by the run that broke off' node.toml"
-    );
-    site.lab.output(name, &leave).unwrap();
-    let said = site.ctl(inventory, &["up"]);
-    assert_ne!(said.code, 0, "{said:?}");
-    assert!(said.stderr.contains("went back to release"), "{}", said.stderr);
-    assert!(
-        said.stderr.contains("I will not run"),
-        "the output of the failed node is missing: {}",
-        said.stderr
-    );
-    assert_eq!(site.lab.processes(name, "paxos-node").unwrap().len(), 1, "{name} runs again");
+    let Some(bad) = release.build_one_that_does_not_run() else { return };
+    let said = site.ctl(inventory, &up).expect(9).says("I will not run");
+    said.says(&format!("went back to release {confirmed}"));
     site.ctl(inventory, &HEALTHY).expect(0);
-    let current = site.lab.output(name, "readlink /opt/paxos/current").unwrap();
-    assert!(!current.contains(&bad), "current is {current}");
-    let config = site.lab.output(name, "cat /opt/paxos/node.toml").unwrap();
-    assert!(!config.contains("broke off"), "{config}");
+    assert_eq!(site.running_release("n2"), Some(confirmed));
+    assert!(!site.lab.output("n2", "cat /opt/paxos/state.json").unwrap().contains(&bad));
 }
 
 /// The nodes of a cluster can be started and stopped although one of its hosts does not work.
@@ -177,7 +161,7 @@ fn cluster_with_a_broken_host_can_be_started_and_stopped() {
     site.ctl(inventory, &["start", "--dry-run"]).expect(0).says("Plan: start 1 node");
     site.ctl(inventory, &["start"]).expect(4).says("error[REMOTE] n3").says("--skip-unreachable");
     let said = site.ctl(inventory, &["start", "--skip-unreachable"]).expect(9);
-    said.says("Plan: start 1 node").says("Read-only file system");
+    said.says("Plan: start 1 node").says("is read-only");
     site.lab.output("n3", "umount -l /opt/paxos").unwrap();
 
     site.lab.switch_off("n3").unwrap();

@@ -114,18 +114,10 @@ fn invalid_inventory_shows_all_errors_and_exits_with_2() {
 }
 
 #[test]
-fn bootstrap_script_needs_exactly_one_host() {
+fn bootstrap_needs_an_account_and_a_public_key() {
     let (_folder, path) = initialised();
-    let all = paxosctl(&["-i", &path, "bootstrap"]);
-    assert_eq!(all.code, 2);
-    assert!(
-        all.stderr.contains("hint: select one host, for example with `-n n1`"),
-        "{}",
-        all.stderr
-    );
-    let script = paxosctl(&["-i", &path, "-n", "n2", "bootstrap"]);
-    assert!(script.stdout.starts_with("#!/bin/sh\n"), "{}", script.stdout);
-    assert!(script.stdout.contains("\nUser=ops\n"), "the script has the unit: {}", script.stdout);
+    paxosctl(&["-i", &path, "bootstrap"]).expect(2).says("names no account for the node");
+    paxosctl(&["-i", &path, "-n", "n2", "bootstrap", "--dry-run"]).expect(0).says("account ops");
     let private = paxosctl(&["-i", &path, "-n", "n2", "bootstrap", "--key", &path]);
     assert_eq!(private.code, 2, "not one line with a public key");
     let word = path.replace("mine.toml", "word.pub");

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -46,8 +46,9 @@ impl Site {
             skipped(&reason.to_string());
             return None;
         }
-        // Build `paxos-node` if necessary, because `paxosctl` needs it in its own folder.
+        // Build `paxos-node` and `paxos-host` if necessary, because `paxosctl` needs them in its own folder.
         crate::node_program::node_binary();
+        crate::node_program::host_binary();
         let folder = tempfile::tempdir().unwrap();
         let name = format!("{purpose}-{}", std::process::id());
         let dir = folder.path().join("labs");
@@ -91,17 +92,23 @@ impl Site {
         command
     }
 
-    /// Kills the node of a host, and the script that would start it again. So the node stays down
+    /// Kills the node of a host, and the watcher that would start it again. So the node stays down
     /// until a command starts it. Returns the number of killed nodes.
     pub(crate) fn kill_node(&self, host: &str) -> usize {
-        for shell in self.lab.processes(host, "sh").unwrap() {
-            let words = fs::read_to_string(format!("/proc/{shell}/cmdline")).unwrap_or_default();
-            if words.contains("service.sh") {
-                let pid = rustix::process::Pid::from_raw(shell).unwrap();
-                let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
+        let nodes = || self.lab.processes(host, "paxos-node").unwrap().len();
+        let count = nodes();
+        for pid in self.lab.processes(host, "paxos-host").unwrap() {
+            if command_line(pid).contains("\0watch\0") {
+                kill(pid);
             }
         }
-        self.lab.kill_processes(host, "paxos-node").unwrap()
+        eventually("the node ends with its watcher", || (nodes() == 0).then_some(()));
+        count
+    }
+
+    /// Starts the node of a host without `paxosctl`, as cron does at boot.
+    pub(crate) fn start_node(&self, host: &str) {
+        self.lab.output(host, START_WATCHER).unwrap();
     }
 
     /// Cuts a host off from the network: it drops all packets silently, until [`Site::heal`] is
@@ -120,23 +127,23 @@ impl Site {
         self.lab.output(host, &format!("nft delete table {TABLE}")).unwrap();
     }
 
-    /// Creates an operator lock on a host, as if another operator had renewed it `seconds_ago`
-    /// seconds ago.
-    pub(crate) fn leave_lock(&self, host: &str, seconds_ago: i64) {
-        let holder = "{\"token\":\"abc\",\"who\":\"ann@desk\",\"what\":\"upgrade\",\
-                      \"since\":\"2026-01-02T03:04:05Z\"}";
-        let script = format!(
-            "mkdir -p /opt/paxos && printf '%s\\n%s\\n' \"{STAMP}\" '{holder}' > /opt/paxos/lock; \
-             chown paxos /opt/paxos /opt/paxos/lock"
-        );
-        self.lab.output(host, &script.replace("AGO", &seconds_ago.to_string())).unwrap();
+    /// Holds the operator lock of a host for another operator, until the returned file is dropped.
+    pub(crate) fn hold_lock(&self, host: &str) -> fs::File {
+        let holder = serde_json::json!({
+            "token": "abc", "who": "ann@desk", "what": "upgrade", "since": "2026-01-02T03:04:05Z",
+        });
+        let folder = self.disk(host).join("opt/paxos");
+        fs::create_dir_all(&folder).unwrap();
+        let mut file = fs::File::create(folder.join("lock")).unwrap();
+        file.lock().unwrap();
+        writeln!(file, "{}", serde_json::json!({ "holder": holder, "is_ending": false })).unwrap();
+        file
     }
 
-    /// Makes the operator lock on a host expire now, so that tests need not wait for half a minute.
-    pub(crate) fn expire_lock(&self, host: &str) {
-        let script =
-            format!("[ ! -f /opt/paxos/lock ] || sed -i \"1s/.*/{STAMP}/\" /opt/paxos/lock");
-        self.lab.output(host, &script.replace("AGO", "31")).unwrap();
+    /// Returns whether a command holds the operator lock of a host.
+    pub(crate) fn is_locked(&self, host: &str) -> bool {
+        let file = fs::File::open(self.disk(host).join("opt/paxos/lock"));
+        file.is_ok_and(|file| file.try_lock_shared().is_err())
     }
 
     /// Runs a `paxosctl` command, and kills it at the first line on stderr for which `is_mark`
@@ -161,11 +168,6 @@ impl Site {
             stderr += &format!("{line}\n");
         }
         let code = tool.wait().unwrap().code().unwrap_or(-1);
-        // PITFALLS 92: the lock of a killed tool expires after half a minute. Let it expire now, so
-        // that the test does not have to wait.
-        for host in self.lab.host_names() {
-            self.expire_lock(&host);
-        }
         (!is_killed).then_some(Said { code, stdout: String::new(), stderr })
     }
 
@@ -317,10 +319,9 @@ fn kill(pid: i32) {
 /// Long timeouts, because a busy machine may stop a node for longer than the default timeouts.
 const PATIENT: &str = "silence_ms = 3000\nstalled_ms = 3000\nphase1_ms = 1000\nhold_ms = 5000\n";
 
-/// Shell text that writes the first line of a lock file: the boot id of the host, and the uptime in
-/// seconds at which the lock was last renewed. `AGO` is replaced by the age of the lock in seconds.
-const STAMP: &str =
-    "$(cat /proc/sys/kernel/random/boot_id) $(( $(cut -d. -f1 /proc/uptime) - (AGO) ))";
+/// A shell command that starts the watcher of a host in the background.
+pub(crate) const START_WATCHER: &str = "setsid setpriv --reuid paxos --regid paxos --clear-groups \
+    /opt/paxos/paxos-host watch /opt/paxos </dev/null >/dev/null 2>&1 &";
 
 impl Drop for Site {
     fn drop(&mut self) {

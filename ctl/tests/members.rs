@@ -199,13 +199,14 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
     // Start a node with the old data of n2, on other ports. The cluster must not accept this node
     // as a member.
     let old = "cd /opt && chown -R root found && mkdir old && \
-               cp /opt/paxos/node.toml /opt/paxos/members.toml old/ && \
+               cp $(ls -t paxos/node-*.toml | head -n 1) old/node.toml && \
+               cp paxos/access.toml paxos/members.toml paxos/releases/*/paxos-node old/ && \
                sed -i 's/^id = 6/id = 2/; s/^name = \"n6\"/name = \"n2\"/; \
                s|/var/lib/paxos|/opt/found|; s/:6379/:8379/; s/:7380/:8380/; s/:7381/:8381/' \
                old/node.toml && \
-               (setsid /opt/paxos/current/paxos-node --config old/node.toml >old/out 2>&1 </dev/null &)";
+               (setsid old/paxos-node --config old/node.toml >old/out 2>&1 </dev/null &)";
     lab.output("n2", old).unwrap();
-    let ask = "/opt/paxos/current/paxos-node --config /opt/old/node.toml";
+    let ask = "/opt/old/paxos-node --config /opt/old/node.toml";
     eventually("the old node runs, or has gone for good", || {
         let runs = lab.run("n2", &format!("{ask} get /status")).unwrap();
         let gone = lab.run("n2", "test -e /opt/found/tombstone").unwrap();
@@ -218,7 +219,7 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
             assert_ne!(status["role"], "leader", "{status}");
         }
         for host in ["n1", "n3"] {
-            let ask = "/opt/paxos/current/paxos-node --config /opt/paxos/node.toml get /status";
+            let ask = "/opt/paxos/paxos-host node get /status";
             let status: serde_json::Value =
                 serde_json::from_str(&lab.output(host, ask).unwrap()).unwrap();
             let peers = status["peers"].as_array().unwrap();
@@ -406,8 +407,7 @@ fn removal_warns_if_it_is_not_on_the_disk_of_a_learner() {
     cluster.write_host("n3", 3, "n3", "role = \"learner\"\n");
     cluster.ctl(&["member", "add", "n3", "--yes"]).expect(0);
     let admin = |words: &str| {
-        let line =
-            format!("/opt/paxos/current/paxos-node --config /opt/paxos/node.toml admin {words}");
+        let line = format!("/opt/paxos/paxos-host node admin {words}");
         cluster.ctl(&["exec", "-n", "n3", "--as-node", "--", &line]).expect(0).stdout
     };
     admin("chaos disk 10000 600");

@@ -18,6 +18,16 @@ pub(crate) fn node_binary() -> &'static Path {
     })
 }
 
+/// Returns the path of `paxos-host`. It lies beside the program that `PAXOS_NODE` names. If this
+/// variable is not set, builds the program, once per test binary.
+pub(crate) fn host_binary() -> &'static Path {
+    static BINARY: LazyLock<PathBuf> = LazyLock::new(|| match std::env::var_os("PAXOS_NODE") {
+        Some(node) => Path::new(&node).with_file_name("paxos-host"),
+        None => built("paxos-host", &["--package", "paxos-host"]),
+    });
+    &BINARY
+}
+
 /// Returns the path of `paxos-dev`. It lies beside the program that `PAXOS_NODE` names. If this
 /// variable is not set, builds the program, once per test binary.
 pub(crate) fn dev_binary() -> &'static Path {

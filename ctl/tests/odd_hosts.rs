@@ -134,7 +134,7 @@ fn hosts_move_to_ipv6(site: &Site, inventory: &Path, password: &str) {
     fs::write(inventory, ipv6).unwrap();
     eventually("no node knows a leader", || {
         let plan = site.ctl(inventory, &["up", "--dry-run"]).expect(0).stdout;
-        (plan.matches("- stop the node").count() == 3).then_some(())
+        plan.contains("- n1,n2,n3  stop the node").then_some(())
     });
     site.ctl(inventory, &["up", "--yes"]).expect(0).says(&format!("[fd77:{lab}::3]:7380"));
     site.ctl(inventory, &HEALTHY).expect(0);

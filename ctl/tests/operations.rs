@@ -10,6 +10,9 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::interrupted::read_until;
 use crate::lab_site::{HEALTHY, Releases, Said, Site, eventually};
 use crate::node_program::paxosctl_binary;
 
@@ -53,25 +56,40 @@ fn pitfall_89_failed_step_is_reported_with_its_host() {
 fn pitfall_92_lock_names_its_holder_and_expires() {
     let Some(site) = Site::new("locked", 3) else { return };
     let inventory = &site.open_inventory();
-    site.leave_lock("n2", -600);
+    let _lock = site.hold_lock("n2");
     let said = site.ctl(inventory, &["up"]).expect(8);
     for word in
         ["error[LOCK] n2", "ann@desk", "\"upgrade\"", "2026-01-02T03:04:05Z", "lock release"]
     {
         assert!(said.stderr.contains(word), "no {word} in {}", said.stderr);
     }
-    // This run was refused because of the lock on n2. It had already taken the lock on n1, and must
-    // have released it.
-    let n1 = site.lab.output("n1", "ls /opt/paxos").unwrap();
-    assert!(!n1.lines().any(|name| name == "lock"), "{n1}");
+    // This run had already taken the lock on n1, and must have released it.
+    assert!(!site.is_locked("n1"));
     site.ctl(inventory, &["debug", "lock", "show"]).expect(0).says("ann@desk").says("held");
     site.ctl(inventory, &["debug", "lock", "release"]).expect(2).says("--yes");
     site.ctl(inventory, &["debug", "lock", "release", "--yes"]).expect(0);
     site.ctl(inventory, &["debug", "audit"]).expect(0).says("lock release (of ann@desk");
 
-    // An expired lock does not block other operators.
-    site.leave_lock("n3", 31);
+    // The file of a command that has ended does not block other operators.
+    drop(site.hold_lock("n3"));
     site.ctl(inventory, &["up"]).expect(0);
+}
+
+/// The laptop of an operator falls asleep during a command. The hosts must free the lock by themselves,
+/// and the command must change nothing after it wakes up.
+#[test]
+fn pitfall_92_lock_of_a_silent_operator_expires() {
+    let Some(site) = Site::new("asleep", 1) else { return };
+    let inventory = &site.open_inventory();
+    let mut up = site.command(inventory, &["up"]);
+    let mut up = up.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    read_until(up.stderr.as_mut().unwrap(), "==> ");
+    kill_process(Pid::from_child(&up), Signal::STOP).unwrap();
+    let other = site.ctl(inventory, &["up", "--lock-wait", "5m"]);
+    kill_process(Pid::from_child(&up), Signal::CONT).unwrap();
+    other.expect(0).says("waiting for the operator lock");
+    assert_ne!(Said::of(up.wait_with_output().unwrap()).code, 0);
+    site.ctl(inventory, &["up"]).expect(0).says("No changes");
 }
 
 /// Two runs start at the same time, but must not overlap. One does the work. The other is refused
@@ -100,7 +118,7 @@ fn pitfall_95_two_runs_never_overlap() {
 fn ctrl_c_finishes_the_current_step_and_releases_the_lock() {
     let Some(site) = Site::new("ctrlc", 3) else { return };
     let inventory = &site.open_inventory();
-    let said = site.ctrl_c_at(inventory, &["up"], "write settings").expect(9);
+    let said = site.ctrl_c_at(inventory, &["up"], "select releases and settings").expect(9);
     let said = said.says("stopping after the current step").says("error[PARTLY]");
     said.says("run the same command again");
     site.ctl(inventory, &["debug", "lock", "show"]).expect(0).says("free");
@@ -136,7 +154,7 @@ fn pitfall_94_secrets_appear_in_no_output() {
     }
     assert!(said.contains("OK"), "the command went through: {said}");
     assert!(!said.contains(&password), "the output contains the password");
-    let files = "cat /opt/paxos/*.ndjson /opt/paxos/node.out* /opt/paxos/*.toml; \
+    let files = "cat /opt/paxos/*.ndjson /opt/paxos/*.toml; \
                  find /var/lib/paxos/trace -type f -exec cat {} +; cat /proc/[0-9]*/cmdline";
     let found = site.lab.run("n1", files).unwrap();
     let found = String::from_utf8_lossy(&found.stdout);
@@ -169,9 +187,9 @@ fn pitfall_52_only_our_own_processes_and_data_are_touched() {
     let left = site.lab.run("n1", "ls -A /var/lib/paxos 2>/dev/null").unwrap();
     assert!(left.stdout.is_empty(), "the first one's data is gone");
 
-    // The pidfile of the first cluster now has the pid of the other cluster's node. This node must
-    // not be stopped.
-    site.lab.output("n1", "cp /opt/paxos-second/paxos-node.pid /opt/paxos/paxos-node.pid").unwrap();
+    // The state of the first cluster is now a copy of the other one's. The other node must not be
+    // stopped.
+    site.lab.output("n1", "cp /opt/paxos-second/state.json /opt/paxos").unwrap();
     site.ctl(first, &["stop", "--all", "--yes"]).expect(0);
     assert_eq!(site.lab.processes("n1", "paxos-node").unwrap().len(), 1);
 }
@@ -247,11 +265,11 @@ fn unreadable_host_blocks_only_commands_that_select_it() {
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
-    // `paxosctl` cannot read the facts of n2, because an id in its list of members is too large.
-    let spoil = "echo 'id = 99999999999' >> /opt/paxos/members.toml";
+    // `paxosctl` cannot read the facts of n2, because one of its files is a folder.
+    let spoil = "cd /opt/paxos && rm members.toml && mkdir members.toml";
     site.lab.output("n2", spoil).unwrap();
     site.ctl(inventory, &["start", "-n", "n3"]).expect(0).says("Plan: start 1 node");
-    site.ctl(inventory, &["start"]).expect(1).says("error[INTERNAL] n2").says("--skip-unreachable");
+    site.ctl(inventory, &["start"]).expect(4).says("error[REMOTE] n2").says("--skip-unreachable");
     site.kill_node("n3");
     let said = site.ctl(inventory, &["start", "--skip-unreachable"]).expect(9);
     said.says("Plan: start 1 node").says("done, except on n2");
@@ -259,15 +277,15 @@ fn unreadable_host_blocks_only_commands_that_select_it() {
     site.kill_node("n3");
     site.ctl(inventory, &["up", "--dry-run"])
         .expect(9)
-        .says("+ start the node")
-        .says("error[INTERNAL] n2");
-    site.ctl(inventory, &["up", "-n", "n3"]).expect(0).says("+ start the node");
+        .says("n3  start the node")
+        .says("error[REMOTE] n2");
+    site.ctl(inventory, &["up", "-n", "n3"]).expect(0).says("n3  start the node");
     let said = site.ctl(inventory, &["up", "--dry-run"]).expect(9);
     said.says("No changes").never_says("The hosts match the inventory");
     site.kill_node("n3");
-    site.ctl(inventory, &["up"]).expect(1).says("error[INTERNAL] n2").says("--skip-unreachable");
+    site.ctl(inventory, &["up"]).expect(4).says("error[REMOTE] n2").says("--skip-unreachable");
     let said = site.ctl(inventory, &["up", "--skip-unreachable"]).expect(9);
-    said.says("+ start the node").says("done, except on n2");
+    said.says("n3  start the node").says("done, except on n2");
 }
 
 /// PITFALLS 96: `up` must compare the running program with the release, not only the files. If a

@@ -1,138 +1,150 @@
 //! Tests that an account of a host gets no root rights through `paxosctl`, even if the operator logs
-//! in to this host as root. The account of the node owns the node's files, so an attacker who has
-//! taken over this account can replace all of them.
+//! in to this host as root. An attacker who has taken over the account can replace all its files.
 
-use crate::lab_site::{HEALTHY, Site, eventually};
+use std::fs;
+use std::path::{Path, PathBuf};
 
-/// Runs a script on a host under the account of the node.
-fn as_account(site: &Site, script: &str) {
-    let account = "setpriv --reuid paxos --regid paxos --clear-groups";
-    let script = format!("{account} sh -e <<'END_OF_SCRIPT'\n{script}\nEND_OF_SCRIPT");
+use crate::lab_site::{HEALTHY, Site};
+
+fn as_account(site: &Site, account: &str, script: &str) {
+    let switch = format!("setpriv --reuid {account} --regid {account} --clear-groups");
+    let script = format!("{switch} sh -e <<'END_OF_SCRIPT'\n{script}\nEND_OF_SCRIPT");
     site.lab.output("n1", &script).unwrap();
 }
 
-/// Replaces all files of the node that scripts of `paxosctl` could run, read or write. Each planted
-/// program records the user id under which it runs.
-const PLANT: &str = r#"cd /opt/paxos
-trap='id -u >> /tmp/runs_as'
-for release in releases/*; do
-    printf '#!/bin/sh\n%s\n' "$trap" > $release/new; chmod 755 $release/new
-    mv -f $release/new $release/paxos-node
-done
-sed -i "2i $trap" service.sh
-printf '%s\n' "$trap" "unit=\$($trap)" >> service/settings
-"#;
+/// Returns a copy of the inventory with the login `user`.
+fn inventory_of(site: &Site, user: &str) -> PathBuf {
+    let path = site.lab.dir().join(format!("{user}.toml"));
+    let text = fs::read_to_string(site.open_inventory()).unwrap();
+    fs::write(&path, text.replace("user = \"root\"", &format!("user = \"{user}\""))).unwrap();
+    path
+}
 
-/// Replaces files that `paxosctl` writes by links to a file of root.
-const LINK: &str = "cd /opt/paxos
-for file in lock lock.guard lock.scripts audit.ndjson node.toml.new; do ln -sf /opt/victim $file; done";
+/// Runs the commands that use files of the node. They may fail.
+fn run_all(site: &Site, inventory: &Path) {
+    let commands = [
+        "status -o wide",
+        "check",
+        "logs",
+        "debug audit",
+        "debug bundle bundle.tar",
+        "backup .",
+        "restart --yes --settle 1s",
+        "up --yes --settle 1s",
+    ];
+    for command in commands {
+        let words: Vec<&str> = command.split(' ').collect();
+        site.ctl(inventory, &words).never_says("of root only");
+    }
+    let bundle = fs::read(site.path("bundle.tar")).unwrap_or_default();
+    assert!(!String::from_utf8_lossy(&bundle).contains("of root only"));
+    let _ = fs::remove_file(site.path("bundle.tar"));
+}
+
+const VICTIM: &str = "echo of root only > /opt/victim; chmod 600 /opt/victim";
+
+#[track_caller]
+fn victim_is_unchanged(site: &Site) {
+    let found = site.lab.output("n1", "cat /opt/victim; stat -c '%U %a' /opt/victim").unwrap();
+    assert_eq!(found, "of root only\nroot 600\n", "root has followed a link");
+}
 
 #[test]
 fn account_of_a_node_gets_no_root_rights_from_an_operator_who_logs_in_as_root() {
     let Some(site) = Site::new("rootless", 1) else { return };
     let inventory = &site.open_inventory();
     let on = |script: &str| site.lab.output("n1", script).unwrap();
-    // Writing to this file needs root rights.
-    on("touch /opt/victim");
-    // This command must not stay as root.
+    on(VICTIM);
     site.ctl(inventory, &["logs", "-f", "--timeout", "30s"]).expect(0).says("no node is installed");
-    // `up` gives the folders to the account only when no script runs there as root.
-    let slow = "touch /tmp/begun; sleep 4; stat -c %U /opt/paxos 2>&1; true";
-    std::thread::scope(|scope| {
-        let script = scope.spawn(|| site.ctl(inventory, &["exec", "--as-node", slow]));
-        eventually("the script runs", || site.lab.output("n1", "test -e /tmp/begun").ok());
-        site.ctl(inventory, &["up"]).expect(0);
-        script.join().unwrap().expect(0).never_says("n1: paxos");
-    });
+    site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &HEALTHY).expect(0);
     assert_eq!(on("stat -c %U /proc/$(pidof paxos-node)"), "paxos\n", "the node runs as root");
+    as_account(&site, "paxos", "test -z \"$(find /opt/paxos -writable)\"");
+    site.ctl(inventory, &["exec", "id -un; pwd"]).says("n1: root\nn1: /root\n");
+    site.ctl(inventory, &["exec", "--as-node", "id -un; pwd"]).says("n1: paxos\nn1: /opt/paxos\n");
 
-    // An administrator has restored the folders from an archive, without their owners.
+    // An administrator has restored the data from an archive, without its owner.
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
-    on("chown -R root /opt/paxos /var/lib/paxos");
+    on("chown -R root /var/lib/paxos");
+    let fix = "chown -hR paxos: /var/lib/paxos";
     for command in ["start", "restart", "up"] {
-        let said = site.ctl(inventory, &[command, "--yes"]).says("belongs to root and has files");
-        assert_ne!(said.never_says("chown").code, 0);
+        assert_ne!(site.ctl(inventory, &[command, "--yes"]).says(fix).code, 0);
     }
-    on(&site.ctl(inventory, &["bootstrap", "-n", "n1"]).expect(0).stdout);
+    on(fix);
     site.ctl(inventory, &["start"]).expect(0);
 
-    // The planted program runs as soon as the host starts the node again.
-    as_account(&site, PLANT);
+    // The account replaces the files that `paxosctl` reads or writes by links to a file of root.
+    let links = "cd /var/lib/paxos
+        for file in trace/* trace/node.out.1 members.toml backup-unfinished; do ln -sf /opt/victim $file; done";
+    as_account(&site, "paxos", links);
+    run_all(&site, inventory);
+    as_account(&site, "paxos", "cd /var/lib/paxos; ln -sf /opt/victim identity");
+    run_all(&site, inventory);
+    victim_is_unchanged(&site);
+}
+
+/// A plain login owns all files of its node. Then another operator logs in to the host as root.
+#[test]
+fn root_runs_no_program_of_a_plain_login() {
+    let Some(site) = Site::new("planted", 1) else { return };
+    let (of_ops, of_root) = (&inventory_of(&site, "ops"), &site.open_inventory());
+    site.lab.output("n1", VICTIM).unwrap();
+    site.ctl(of_ops, &["bootstrap"]).expect(0);
+    site.ctl(of_ops, &["up"]).expect(0);
+    // Each planted program records the user id under which it runs.
+    let plant = r"cd /opt/paxos
+        for program in paxos-host releases/*/paxos-node; do
+            printf '#!/bin/sh\nid -u >> /tmp/runs_as\n' > new; chmod 755 new; mv -f new $program
+        done";
+    as_account(&site, "ops", plant);
     site.lab.kill_processes("n1", "paxos-node").unwrap();
-    let commands = [
-        "status",
-        "status -o wide",
-        "check",
-        "up --dry-run",
-        "logs",
-        "debug audit",
-        "restart --yes",
-        "up --yes",
-        "exec --as-node -- current/paxos-node",
-    ];
-    let run_all = || {
-        for command in commands {
-            let words: Vec<&str> = command.split(' ').collect();
-            site.ctl(inventory, &words);
-        }
-    };
-    run_all();
-    as_account(&site, LINK);
-    run_all();
-    let ran = on("sort -u /tmp/runs_as");
-    assert_eq!(ran, "4243\n", "the planted files must have run, but never as root");
-    assert_eq!(on("cat /opt/victim"), "", "root has written through a link");
-    site.ctl(inventory, &["exec", "pwd"]).says("n1: /root\n");
-    site.ctl(inventory, &["exec", "--as-node", "pwd"]).says("n1: /opt/paxos\n");
+    site.ctl(of_root, &["exec", "--as-node", "--", "./paxos-host"]).expect(0);
+    run_all(&site, of_root);
+    let links = "cd /opt/paxos; for file in lock audit.ndjson *.toml *.json; do ln -sf /opt/victim $file; done";
+    as_account(&site, "ops", links);
+    run_all(&site, of_root);
+    let ran = site.lab.output("n1", "sort -u /tmp/runs_as").unwrap();
+    assert_eq!(ran, "4242\n", "the planted files must have run, but never as root");
+    victim_is_unchanged(&site);
 }
 
 #[test]
 fn second_bootstrap_follows_no_link_of_the_account() {
     let Some(site) = Site::new("bootstrap", 1) else { return };
-    let inventory = &site.open_inventory();
+    let inventory = &inventory_of(&site, "paxos");
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let key = site.lab.identity_file().with_extension("pub");
-    let key = key.to_str().unwrap();
-    let script = site.ctl(inventory, &["bootstrap", "-n", "n1", "--key", key]).expect(0).stdout;
+    let bootstrap = || site.ctl(inventory, &["bootstrap", "--key", key.to_str().unwrap()]);
     // Another account has put a backup into the new data folder. The node would load it.
     on("mkdir -pm 1777 /var/lib/paxos; cd /var/lib/paxos; touch backup-x; chown 4242 backup-x");
-    site.lab.output("n1", &script).unwrap_err();
+    bootstrap().expect(4);
     on("rm /var/lib/paxos/backup-x");
-    // In a folder like /tmp, an account removes its folder after the `mkdir` of root. Right before
-    // root changes the folder, the account creates a link there.
-    let race =
-        "mkdir() { :; }; chmod() { ln -s /root/given /tmp/paxos; }; command mkdir /root/given\n";
-    site.lab.run("n1", &(race.to_owned() + &script.replace("/opt/paxos", "/tmp/paxos"))).unwrap();
-    assert_eq!(on("stat -c %U /root/given"), "root\n");
     // With an access control list, the permissions of the group can stand for any account.
     on("chmod g+w /var/lib");
-    site.lab.output("n1", &script).unwrap_err();
+    bootstrap().expect(4).says("chmod go-w /var/lib");
+    assert_eq!(on("ls -A /opt"), "", "a refusal changes nothing");
     on("chmod g-w /var/lib");
-    on(&script);
-    let keys = on("cat /home/paxos/.ssh/authorized_keys");
-    assert_eq!(keys, std::fs::read_to_string(key).unwrap());
+    bootstrap().expect(0);
+    assert_eq!(on("cat /home/paxos/.ssh/authorized_keys"), fs::read_to_string(&key).unwrap());
+    site.ctl(inventory, &["up"]).expect(0);
 
-    // With `sudo sh FILE`, root has a terminal. No command of the account may get it.
-    let disk = site.lab.dir().join("hosts/n1/disk");
-    let spy = "seen=$(ls -l /proc/$$/fd; (: </dev/tty) 2>/dev/null && echo /dev/pts)";
-    std::fs::write(disk.join("tmp/spy"), format!("{spy}; echo \"$seen\" > /tmp/seen")).unwrap();
-    let spied = script.replace("\ncd /\n", "\ncd /\nas_user sh /tmp/spy\n");
-    std::fs::write(disk.join("root/bootstrap.sh"), spied).unwrap();
-    on("script -qec 'sh /root/bootstrap.sh' /dev/null");
-    let seen = on("cat /tmp/seen");
-    assert!(seen.contains("pipe:") && !seen.contains("/dev/pts"), "{seen}");
+    // A `bootstrap` for the wrong account must leave the node alone.
+    let files = "find /opt/paxos -printf '%p %u %m\\n'; cat /mnt/cron/paxos";
+    let before = on(files);
+    site.ctl(&inventory_of(&site, "ops"), &["bootstrap"]).expect(4).says("another account");
+    assert_eq!(on(files), before);
 
     // The account replaces its files by links to files of root.
     on("echo old > /root/keys; mkdir /root/folder; chmod 755 /root /root/folder");
     as_account(
         &site,
+        "paxos",
         "rm -rf /home/paxos/.ssh/* /opt/paxos/*
          ln -s /root/keys /home/paxos/.ssh/authorized_keys; ln -s /root/folder /opt/paxos/releases",
     );
-    site.lab.run("n1", &script).unwrap();
+    bootstrap();
     assert_eq!(on("cat /root/keys; stat -c %U /root/keys /root/folder"), "old\nroot\nroot\n");
-    site.ctl(inventory, &["up"]);
+    site.ctl(&site.open_inventory(), &["up"]);
     assert_eq!(on("ls -A /root/folder; stat -c %U /root/folder"), "root\n");
 }
 
@@ -144,17 +156,19 @@ fn systemd_follows_no_link_of_the_account() {
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
 
-    // The account wants to learn when a file of root is written, and whether it exists.
-    on("touch /root/secret");
+    // systemd opens the files of these keys as root, so they must not be in the folder of the node.
     let units = on("cat /etc/systemd/system/paxos-*");
-    let is_used_by_root = |line: &&str| line.starts_with("Path") || line.starts_with("Condition");
-    for (_, file) in units.lines().filter(is_used_by_root).flat_map(|line| line.split_once('=')) {
-        as_account(&site, &format!("if ln -sfT /root/secret {file}; then exit 1; fi"));
+    let keys = ["Path", "Condition", "Standard", "EnvironmentFile", "PIDFile"];
+    for line in units.lines().filter(|line| keys.iter().any(|key| line.starts_with(key))) {
+        assert!(!line.contains("/var/lib/paxos"), "{line}");
     }
+    on(VICTIM);
+    as_account(&site, "paxos", "cd /var/lib/paxos/trace; ln -sf /opt/victim node.out");
     site.ctl(inventory, &["start"]).expect(0);
     assert_eq!(on("systemctl is-active 'paxos-*.service'"), "active\n");
+    victim_is_unchanged(&site);
 
-    // The folder of the node stays, but the units do not.
+    // The folder of the node stays, but the unit does not.
     site.ctl(inventory, &["destroy", "--yes-destroy", site.lab.name()]).expect(0);
     site.ctl(inventory, &["up"]).expect(0).says("with systemd");
 }

@@ -225,7 +225,7 @@ impl Net {
     fn up_has_nothing_to_do(&self) {
         self.hosts.ctl(&["up"]).expect(0).says("No changes");
         for host in FIRST_HOSTS {
-            let left = self.hosts.on(host, "find /opt/paxos -name '.*' -o -name '*.part'");
+            let left = self.hosts.on(host, "find /opt/paxos -name 'replaced-part.*'");
             assert_eq!(left, "", "on {host}");
         }
     }

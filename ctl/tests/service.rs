@@ -89,8 +89,8 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
     // restart.
     let pids = || HOSTS.map(|host| node(&site, host));
     let before = pids();
-    site.lab.output("n1", "rm -r /opt/paxos/service").unwrap();
-    site.lab.output("n2", "rm /opt/paxos/service.sh").unwrap();
+    site.lab.output("n1", &format!("rm /etc/systemd/system/{unit}")).unwrap();
+    site.lab.output("n2", "rm /opt/paxos/paxos-host").unwrap();
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &["up"]).expect(0).says("No changes");
     assert_eq!(pids(), before);
@@ -100,7 +100,7 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
     // Delete the program and the settings of n2 while its node runs, but keep its data. `up` must
     // install the node again.
     site.lab.output("n2", "rm -rf /opt/paxos").unwrap();
-    site.ctl(inventory, &["up"]).expect(0).says("- stop the node").says("+ start the node");
+    site.ctl(inventory, &["up"]).expect(0).says("n2  stop the node").says("n2  start the node");
     site.ctl(inventory, &["up"]).expect(0).says("No changes");
     site.ctl(inventory, &HEALTHY).expect(0);
 
@@ -113,12 +113,12 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
         (state.stdout == b"running\n").then_some(())
     });
     assert_eq!(node(&site, "n3"), None);
-    site.ctl(inventory, &["up"]).expect(0).says("+ start the node");
+    site.ctl(inventory, &["up"]).expect(0).says("n3  start the node");
 
     let name = site.lab.name();
     site.ctl(inventory, &["destroy", "--yes-destroy", name]).expect(0);
     let left = site.lab.output("n1", "ls /etc/systemd/system /opt/paxos").unwrap();
-    assert!(!left.contains("paxos-") && !left.contains("service.sh"), "{left}");
+    assert!(!left.contains("paxos-"), "{left}");
 
     // Use the account `ops`, which has no root rights. systemd runs the services of this account
     // only after root has allowed it once, with `enable-linger`.
@@ -146,16 +146,8 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
     };
     assert_eq!(boot(), "user");
 
-    // `bootstrap` writes the script for root that lets the systemd of the machine start the node.
-    // Afterwards, the account needs no root rights to start its node.
-    for host in HOSTS {
-        let script = site.ctl(inventory, &["bootstrap", "-n", host]).expect(0).stdout;
-        site.lab.output(host, &script).unwrap();
-    }
-    site.ctl(inventory, &["up"]).expect(0).says("with systemd");
-    assert_eq!(boot(), "system");
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
-    site.ctl(inventory, &["up"]).expect(0).says("+ start the node");
+    site.ctl(inventory, &["up"]).expect(0).says("start the node");
     site.ctl(inventory, &HEALTHY).expect(0);
 }
 

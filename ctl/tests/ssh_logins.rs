@@ -274,7 +274,7 @@ fn ctrl_c_does_not_close_the_connection(site: &Site, inventory: &Path) {
     let mut up = site.command(inventory, &["up"]);
     up.env("SHELL", "/bin/sh").process_group(0).stdout(Stdio::piped()).stderr(Stdio::piped());
     let up = up.spawn().unwrap();
-    let is_locked = || site.lab.output("n2", "test -e /opt/paxos/lock").is_ok();
+    let is_locked = || site.is_locked("n2");
     eventually("`up` takes the lock", || is_locked().then_some(()));
     kill_process_group(Pid::from_child(&up), Signal::INT).unwrap();
     let said = Said::of(up.wait_with_output().unwrap());

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::lab_site::{HEALTHY, Said, Site, eventually};
+use crate::lab_site::{HEALTHY, START_WATCHER, Said, Site, eventually};
 use crate::local_cluster::within;
 use serde_json::Value;
 
@@ -90,13 +90,10 @@ impl Cluster {
     }
 
     fn start(&self, host: &str) {
-        self.on(host, START);
+        self.site.start_node(host);
     }
 }
 
-/// A shell command that starts the node of a host without `paxosctl`.
-const START: &str = "cd /opt/paxos; setsid setpriv --reuid paxos --regid paxos --clear-groups \
-                     ./current/paxos-node --config /opt/paxos/node.toml >/dev/null 2>&1 </dev/null &";
 const FOLLOWER_COPY: &str = "data folder is an older copy";
 
 #[test]
@@ -121,9 +118,9 @@ fn status_is_correct_and_suggests_the_next_step() {
 
 fn builds_differ_in_the_version(cluster: &Cluster) {
     let status = cluster.site.status(&cluster.inventory);
-    let current = cluster.on("n1", "basename $(readlink /opt/paxos/current)");
+    let current = cluster.site.running_release("n1").unwrap();
     let version = row(&status, "n1")["version"].as_str().unwrap();
-    assert!(version.ends_with(&format!("+{}", current.trim())), "{version}, {current}");
+    assert!(version.ends_with(&format!("+{current}")), "{version}, {current}");
 }
 
 fn what_cannot_be_read_is_not_called_dead(cluster: &Cluster) {
@@ -202,8 +199,7 @@ fn disks_are_judged_by_the_last_minute(cluster: &Cluster) {
     cluster.on("n3", "rm /var/lib/paxos/trace/filler");
 
     let leader = cluster.leader();
-    let slow =
-        "/opt/paxos/current/paxos-node --config /opt/paxos/node.toml admin chaos disk 150 600";
+    let slow = "/opt/paxos/paxos-host node admin chaos disk 150 600";
     cluster.on(&leader, slow);
     eventually("the slow disk of the leader is named", || {
         cluster.ctl(&["call", "SET", "k", "v"]);
@@ -217,10 +213,10 @@ fn disks_are_judged_by_the_last_minute(cluster: &Cluster) {
 }
 
 fn plans_beside_another_operators_restart_do_no_harm(cluster: &Cluster) {
-    cluster.site.leave_lock("n1", -600);
+    let lock = cluster.site.hold_lock("n1");
     let restarts = format!(
-        "setsid sh -c 'while [ -e /tmp/restarts ]; do kill -9 $(pidof paxos-node); {START} \
-         sleep 0.3; done' >/dev/null 2>&1 </dev/null &"
+        "setsid sh -c 'while [ -e /tmp/restarts ]; do {START_WATCHER} sleep 0.3; kill -9 $!; \
+         done' >/dev/null 2>&1 </dev/null &"
     );
     cluster.kill("n2");
     cluster.on("n2", &format!("touch /tmp/restarts; {restarts}"));
@@ -230,11 +226,12 @@ fn plans_beside_another_operators_restart_do_no_harm(cluster: &Cluster) {
         said.says("ann@desk is changing the hosts with \"upgrade\"");
     }
     cluster.on("n2", "rm /tmp/restarts; sleep 0.5");
+    cluster.site.kill_node("n2");
 
     // Simulate the moment between two steps of another operator's command, when the identity file
     // of the node is missing. If no command is running, the plan then advises the operator to move
     // the data away. It must not do so now.
-    cluster.on("n2", "kill -9 $(pidof paxos-node); cd /var/lib/paxos; mv identity away");
+    cluster.on("n2", "cd /var/lib/paxos; mv identity away");
     let said =
         cluster.ctl(&["up", "--dry-run"]).expect(7).says("ann@desk has been changing the hosts");
     assert!(!said.stdout.contains("mv ") && !said.stderr.contains("mv "), "{said:?}");
@@ -244,7 +241,7 @@ fn plans_beside_another_operators_restart_do_no_harm(cluster: &Cluster) {
     let mut voice = BufReader::new(up.stderr.take().unwrap()).lines().map(Result::unwrap);
     assert!(voice.any(|line| line.contains("waiting for the operator lock: ann@desk")));
     cluster.on("n2", "cd /var/lib/paxos; mv away identity");
-    cluster.on("n1", "rm /opt/paxos/lock");
+    drop(lock);
     assert!(voice.any(|line| line.contains("the operator lock is free; making the plan")));
     voice.for_each(drop);
     assert!(up.wait().unwrap().success());

@@ -55,9 +55,7 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
     if !change_queues(&site, far, "replace", &queue) {
         return skipped("tc cannot throttle a cable (Debian: iproute2; kernel module: sch_tbf)");
     }
-    let start = "setsid setpriv --reuid paxos --regid paxos --clear-groups \
-                 /opt/paxos/current/paxos-node --config /opt/paxos/node.toml </dev/null >/opt/paxos/out 2>&1 &";
-    site.lab.output(far, start).unwrap();
+    site.start_node(far);
     let (began, writes) = (Instant::now(), load.stats().total().writes_ok);
     let incoming = || incoming_bytes(&site, far);
     wait_for("a third of the snapshot", || incoming() > SNAPSHOT_BYTES_MIN / 3).await;
@@ -184,7 +182,7 @@ async fn slowed(site: &Site, inventory: &Path, host: &str) -> (String, String) {
         let status = site.status(inventory);
         let Some(told) = told_of(&status) else { return false };
         let Some(leader) = leader(&status) else { return false };
-        let ask = "/opt/paxos/current/paxos-node --config /opt/paxos/node.toml get /status";
+        let ask = "/opt/paxos/paxos-host node get /status";
         let page: Value = serde_json::from_str(&site.lab.output(&leader, ask).unwrap()).unwrap();
         let Some(words) = page["writers_slowed"].as_str() else { return false };
         seen = Some((told, words.to_owned()));

@@ -105,7 +105,10 @@ impl Cluster {
         let canary = self.releases();
         assert!(canary[0] == old[0] && canary[1] != old[1] && canary[2] == old[2], "{canary:?}");
         // Only n2 runs the new release, so `rollback` changes only n2.
-        self.ctl(&["rollback", "--dry-run"]).expect(0).says("~ n2").says("1 node to restart,");
+        self.ctl(&["rollback", "--dry-run"])
+            .expect(0)
+            .says("~ n2  restart")
+            .says("1 node to restart,");
 
         self.ctl(&["up"]).expect(0).says("2 nodes to restart").says("undo: ");
         self.ctl(&["rollback"]).expect(2).says("use `--yes`");
@@ -148,8 +151,7 @@ impl Cluster {
         tool.wait().unwrap();
         self.ctl(&["debug", "audit"]).expect(0).says("broken off");
         self.ctl(&HEALTHY).expect(0);
-        let said = self.ctl(&["member", "lead", "--lock-wait", "1s"]).expect(0);
-        said.says("taking over the lock of your command \"restart -n n2\", which has ended");
+        self.ctl(&["member", "lead"]).expect(0);
     }
 
     fn a_member_gets_another_port_and_another_folder(&self, web: &str) {
@@ -164,8 +166,7 @@ impl Cluster {
         // still runs with its former ports.
         self.ctl(&["member", "lead", "n2"]).expect(0);
         let (new, http) = (format!("{address}:7480 {address}:7479"), format!("{address}:7381"));
-        let change =
-            format!("current/paxos-node --config node.toml admin member move 1 {new} {http}");
+        let change = format!("./paxos-host node admin member move 1 {new} {http}");
         self.ctl(&["exec", "-n", "n2", "--as-node", "--", &change]).expect(0);
         let before = self.pids();
         self.releases.site.lab.kill_processes("n1", "paxos-node").unwrap();
@@ -198,10 +199,7 @@ impl Cluster {
             let program = paxosctl_binary();
             let line = step.replacen("paxosctl", &format!("{program} --yes"), 1);
             let line = line.replace("OLD/", "/var/lib/paxos/");
-            let said = Said::of(Command::new("sh").args(["-c", &line]).output().unwrap()).expect(0);
-            if step.contains(" bootstrap ") {
-                self.releases.site.lab.output("n2", &said.stdout).unwrap();
-            }
+            Said::of(Command::new("sh").args(["-c", &line]).output().unwrap()).expect(0);
         }
         self.ctl(&["up"]).expect(0).says("0 nodes to restart");
         self.ctl(&HEALTHY).expect(0);

@@ -135,7 +135,6 @@ fn frozen_node_needs_a_restart(cluster: &Cluster) {
     assert!(!said.stdout.contains("unknown"), "{}", said.stdout);
     cluster.ctl(&["start", "-n", "n3"]).says(words);
     cluster.ctl(&["restart", "-n", "n3", "--yes"]).expect(0);
-    cluster.on("n3", "test ! -e /opt/paxos/service/killed");
     cluster.is_healthy_again();
 }
 
