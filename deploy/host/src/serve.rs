@@ -135,10 +135,10 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
         AnyRequest::ReadFile(it) => done(it, |it| site.deploy.read(it.0.name())),
         AnyRequest::ReadAudit(it) => done(it, |it| send_audit(site, it.lines)),
         AnyRequest::ReadLogs(it) => done(it, |it| match site.node {
-            Some(_) => site.as_node(|| {
+            Some(_) if site.data.path.exists() => site.as_node(|| {
                 logs::send(&site.data, &it, send, || HAS_ENDED.load(Ordering::Relaxed))
             }),
-            None => send(b"no node is installed here\n", 0),
+            _ => send(b"no node is installed here\n", 0),
         }),
         AnyRequest::ReadItem(it) => done(it, |it| bundle::read(site, &it.0)),
         AnyRequest::ReadClock(it) => done(it, |_| Ok(jiff::Timestamp::now().as_millisecond())),
