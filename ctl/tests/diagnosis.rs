@@ -227,7 +227,7 @@ impl Cluster {
 }
 
 /// An administrator lets a shared group write to `/opt`. Each member of this group could now replace
-/// a program that root runs. So `up` must refuse, but commands that read, stop or save data must work.
+/// a program that root runs. So `up` must install nothing, but commands that read, stop or save data must work.
 #[test]
 fn commands_name_the_same_fix_for_a_shared_folder() {
     let Some(site) = Site::new("shared", 3) else { return };
@@ -246,7 +246,11 @@ fn commands_name_the_same_fix_for_a_shared_folder() {
 
     on_all(share);
     assert_ne!(names_the_fix(ctl("check")).code, 0);
-    assert_ne!(names_the_fix(ctl("up")).code, 0);
+    names_the_fix(ctl("up")).says("No changes");
+    let settings = fs::read_to_string(site.path("patient.toml")).unwrap();
+    fs::write(site.path("patient.toml"), "hold_ms = 4000\n").unwrap();
+    names_the_fix(ctl("up")).expect(4);
+    fs::write(site.path("patient.toml"), settings).unwrap();
     names_the_fix(ctl("status")).says("3/3 up");
     names_the_fix(ctl("backup saved.paxos")).expect(0);
     ctl("logs").expect(0).says("n1");

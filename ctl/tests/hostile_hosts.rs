@@ -339,12 +339,12 @@ fn host_suggests_no_command(site: &Site) {
 
 /// Each byte of the answer needs six bytes in JSON.
 fn json_of_a_long_answer_takes_little_memory(site: &Site) {
-    let answer = r"head -c 16000000 /dev/zero | tr '\0' '\177' | tee /dev/stderr";
+    let answer = r"head -c 8000000 /dev/zero | tr '\0' '\177' | tee /dev/stderr";
     let exec = site.command(&site.open_inventory(), &["exec", "-o", "json", "--", answer]);
     let mut limited = Command::new("sh");
-    limited.args(["-c", r#"ulimit -d 300000; "$@" | wc -c"#, "sh"]);
+    limited.args(["-c", r#"ulimit -d 170000; "$@" | wc -c"#, "sh"]);
     let said = Said::of(limited.arg(exec.get_program()).args(exec.get_args()).output().unwrap());
-    assert!(said.stdout.trim().parse::<u64>().unwrap() > 192_000_000, "{said:?}");
+    assert!(said.stdout.trim().parse::<u64>().unwrap() > 96_000_000, "{said:?}");
 }
 
 /// The attacker runs a changed program that no account may read, or puts the installed file back.

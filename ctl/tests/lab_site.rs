@@ -13,6 +13,7 @@ use crate::node_program::paxosctl_binary;
 use crate::skipped;
 
 use lab::{Lab, LabSettings};
+use rustix::process::{Pid, Signal, kill_process};
 
 /// Name of the nftables table with the rules that drop packets on a host.
 pub(crate) const TABLE: &str = "inet cut";
@@ -155,12 +156,22 @@ impl Site {
         args: &[&str],
         mut is_mark: impl FnMut(&str) -> bool,
     ) -> Option<Said> {
+        self.disturb(inventory, args, |line, _| is_mark(line))
+    }
+
+    /// Like [`Site::kill_at`], but `is_mark` also gets the process of the command.
+    fn disturb(
+        &self,
+        inventory: &Path,
+        args: &[&str],
+        mut is_mark: impl FnMut(&str, Pid) -> bool,
+    ) -> Option<Said> {
         let mut command = self.command(inventory, args);
         let mut tool = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         let (mut stderr, mut is_killed) = (String::new(), false);
         for line in BufReader::new(tool.stderr.take().unwrap()).lines() {
             let line = line.unwrap();
-            if is_mark(&line) {
+            if is_mark(&line, Pid::from_child(&tool)) {
                 tool.kill().unwrap();
                 is_killed = true;
                 break;
@@ -176,12 +187,12 @@ impl Site {
     pub(crate) fn ctrl_c_at(&self, inventory: &Path, args: &[&str], mark: &str) -> Said {
         let mut command = self.command(inventory, args);
         let mut tool = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-        let pid = rustix::process::Pid::from_child(&tool);
+        let pid = Pid::from_child(&tool);
         let mut stderr = String::new();
         for line in BufReader::new(tool.stderr.take().unwrap()).lines() {
             let line = line.unwrap();
             if line.contains(mark) && !stderr.contains(mark) {
-                rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
+                kill_process(pid, Signal::INT).unwrap();
             }
             stderr += &format!("{line}\n");
         }
@@ -207,7 +218,7 @@ impl Site {
         let (mut seen, mut how) = (BTreeSet::new(), first);
         for _ in 0..100 {
             let mut step = None;
-            let ended = self.kill_at(inventory, args, |line| {
+            let ended = self.disturb(inventory, args, |line, tool| {
                 let (first, text) = line.split_once(' ').unwrap_or((line, ""));
                 // Ignore digits, because process ids, slots and times differ from run to run.
                 let words: String = text.chars().filter(|c| !c.is_ascii_digit()).collect();
@@ -217,9 +228,12 @@ impl Site {
                 }
                 step = Some(line.to_owned());
                 if how == Break::CutSsh {
+                    // Freeze the command, or it would be several steps further at the cut.
+                    kill_process(tool, Signal::STOP).unwrap();
                     for host in host_of(line).map_or(&hosts[..], std::slice::from_ref) {
                         self.cut_ssh(host);
                     }
+                    kill_process(tool, Signal::CONT).unwrap();
                 }
                 how == Break::Kill
             });
@@ -312,8 +326,8 @@ fn command_line(pid: i32) -> String {
 }
 
 fn kill(pid: i32) {
-    let pid = rustix::process::Pid::from_raw(pid).unwrap();
-    let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
+    let pid = Pid::from_raw(pid).unwrap();
+    let _ = kill_process(pid, Signal::KILL);
 }
 
 /// Long timeouts, because a busy machine may stop a node for longer than the default timeouts.

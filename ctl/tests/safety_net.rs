@@ -85,7 +85,7 @@ fn replace_a_member(kinds: &[HostKind], first: Break) {
     let replace = ["member", "replace", "n1", "n4", "--yes"];
     let replaced = ["n2", "n3", "n4"];
     let mut identities = BTreeSet::new();
-    net.break_each_step(&replace, 12, || {
+    net.break_each_step(&replace, 8, || {
         net.writes_go_on();
         eventually("all voters run", || {
             let voters = net.members(&["voter"]);
@@ -212,7 +212,7 @@ impl Net {
 
     fn first_up(&self) {
         let mut identities = BTreeSet::new();
-        self.break_each_step(&["up", "--yes"], 10, || {
+        self.break_each_step(&["up", "--yes"], 8, || {
             identities.extend(FIRST_HOSTS.iter().filter_map(|host| self.identity(host)));
             self.status_names("up", |said| said.code == 0);
         });
@@ -262,7 +262,7 @@ impl Net {
     fn start_new_cluster(&self, command: &[&str]) {
         let identities = || FIRST_HOSTS.map(|host| self.identity(host));
         let before = identities();
-        let said = self.break_off(command, 10, || {
+        let said = self.break_off(command, 8, || {
             self.status_names("restore --set-aside", |said| {
                 said.code == 0 || identities() == before
             });
@@ -271,7 +271,8 @@ impl Net {
         assert!([0, 7].contains(&said.code), "{said:?}");
         self.hosts.until_healthy();
         self.writes_go_on();
-        self.hosts.ctl(&["up"]).expect(0).says("No changes");
+        // Only the copies of the inventory may be missing.
+        self.hosts.ctl(&["up"]).expect(0).never_says(" started ");
         assert!(identities().iter().all(|identity| !before.contains(identity)));
     }
 }
