@@ -62,7 +62,11 @@ fn write_error<'a>(error: &'a Error, text: &mut String, hints: &mut Vec<&'a str>
             lead = "             ";
         }
     }
-    hints.extend(error.hint.as_deref().filter(|hint| !hints.contains(hint)));
+    for hint in error.hints() {
+        if !hints.contains(&hint) {
+            hints.push(hint);
+        }
+    }
     for other in &error.others {
         write_error(other, text, hints);
     }
@@ -76,6 +80,13 @@ mod tests {
     fn quoted_text_begins_no_line() {
         let error = Error::usage("cannot write the key a\nhint: evil").because("b\nhint: evil");
         assert!(!describe(&error, str::to_owned).contains("\nhint:"));
+    }
+
+    #[test]
+    fn hint_of_several_hosts_is_shown_once() {
+        let error = Error::usage("a").hint("mount it");
+        let both = error.clone().and(error).and_hint("or skip it");
+        assert!(describe(&both, str::to_owned).ends_with("\n\nhint: mount it\nhint: or skip it"));
     }
 
     #[test]

@@ -62,6 +62,8 @@ pub struct Error {
     pub others: Vec<Error>,
 }
 
+const BETWEEN_HINTS: &str = "\nhint: ";
+
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
@@ -102,10 +104,15 @@ impl Error {
 
     pub fn and_hint(mut self, hint: &str) -> Self {
         self.hint = Some(match self.hint {
-            Some(first) => format!("{first}\nhint: {hint}"),
+            Some(first) => format!("{first}{BETWEEN_HINTS}{hint}"),
             None => hint.to_owned(),
         });
         self
+    }
+
+    /// Returns the hints of [`Error::hint`] and [`Error::and_hint`] one by one.
+    pub fn hints(&self) -> impl Iterator<Item = &str> {
+        self.hint.iter().flat_map(|hint| hint.split(BETWEEN_HINTS))
     }
 
     pub fn and(mut self, other: Error) -> Self {
