@@ -6,6 +6,8 @@ use std::io::{Read, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::lab_site::{HEALTHY, Releases, Said, Site};
 use crate::node_program::paxosctl_binary;
 
@@ -84,8 +86,7 @@ fn interrupted_rolling_restart_changes_nothing_else() {
     // First interruption: Ctrl-C while the first node catches up.
     release.build("second");
     let (tool, first) = release.up_until_a_restart();
-    let pid = rustix::process::Pid::from_raw(i32::try_from(tool.id()).unwrap()).unwrap();
-    rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
+    kill_process(Pid::from_child(&tool), Signal::INT).unwrap();
     let said = Said::of(tool.wait_with_output().unwrap()).expect(9);
     assert!(
         said.stderr.contains(&format!("{first} runs the new release and settings")),
@@ -100,9 +101,12 @@ fn interrupted_rolling_restart_changes_nothing_else() {
     // stop, and must not take the lock again.
     release.build("third");
     let (tool, _) = release.up_until_a_restart();
-    site.ctl(inventory, &["debug", "lock", "release", "--yes"]).expect(0);
+    kill_process(Pid::from_child(&tool), Signal::STOP).unwrap();
+    let released = site.ctl(inventory, &["debug", "lock", "release", "--yes"]);
+    kill_process(Pid::from_child(&tool), Signal::CONT).unwrap();
+    released.expect(0);
     let said = Said::of(tool.wait_with_output().unwrap()).expect(9);
-    assert!(said.stderr.contains("the operator lock was lost"), "{}", said.stderr);
+    assert!(said.stderr.contains("and settings on trial"), "{}", said.stderr);
     assert!(
         said.stderr.contains("another operator removed the lock that this command was holding"),
         "{}",

@@ -51,9 +51,9 @@ fn cluster_works_on_unusual_hosts() {
     let said = site.ctl(&twice, &["check"]).expect(4);
     let said = said.says("/opt is mounted with the option `noexec`").says("with the option `ro`");
     said.says("lead to the same machine");
-    site.ctl(&twice, &["up"]).expect(7).says("lead to the same machine");
     site.ctl(inventory, &["up"]).expect(4).says("error[REMOTE] n2").says("`noexec`");
     on("n2", "mount -o remount,bind,exec /opt");
+    site.ctl(&twice, &["up"]).expect(7).says("lead to the same machine");
     site.ctl(inventory, &["up"]).expect(4).says("error[REMOTE] n3").says("`ro`");
     on("n3", "mount -o remount,rw /var/lib/paxos");
     for (host, expect) in [("n1", ""), ("n2", ""), ("n3", "lost+found\n")] {

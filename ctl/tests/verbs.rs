@@ -7,6 +7,8 @@ use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::lab_site::{HEALTHY, Releases, Said, eventually};
 use crate::node_program::paxosctl_binary;
 
@@ -146,6 +148,7 @@ impl Cluster {
         let mut tool = restart.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(tool.stderr.take().unwrap()).lines();
         assert!(lines.any(|line| line.unwrap().contains("==> restart nodes")));
+        kill_process(Pid::from_child(&tool), Signal::STOP).unwrap();
         self.ctl(&["debug", "audit"]).expect(0).says("running");
         tool.kill().unwrap();
         tool.wait().unwrap();
