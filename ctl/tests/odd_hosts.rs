@@ -51,9 +51,9 @@ fn cluster_works_on_unusual_hosts() {
     let said = site.ctl(&twice, &["check"]).expect(4);
     let said = said.says("/opt is mounted with the option `noexec`").says("with the option `ro`");
     said.says("lead to the same machine");
-    site.ctl(&twice, &["up"]).expect(7).says("lead to the same machine");
     site.ctl(inventory, &["up"]).expect(4).says("error[REMOTE] n2").says("`noexec`");
     on("n2", "mount -o remount,bind,exec /opt");
+    site.ctl(&twice, &["up"]).expect(7).says("lead to the same machine");
     site.ctl(inventory, &["up"]).expect(4).says("error[REMOTE] n3").says("`ro`");
     on("n3", "mount -o remount,rw /var/lib/paxos");
     for (host, expect) in [("n1", ""), ("n2", ""), ("n3", "lost+found\n")] {
@@ -134,7 +134,7 @@ fn hosts_move_to_ipv6(site: &Site, inventory: &Path, password: &str) {
     fs::write(inventory, ipv6).unwrap();
     eventually("no node knows a leader", || {
         let plan = site.ctl(inventory, &["up", "--dry-run"]).expect(0).stdout;
-        (plan.matches("- stop the node").count() == 3).then_some(())
+        plan.contains("- n1,n2,n3  stop the node").then_some(())
     });
     site.ctl(inventory, &["up", "--yes"]).expect(0).says(&format!("[fd77:{lab}::3]:7380"));
     site.ctl(inventory, &HEALTHY).expect(0);
