@@ -342,7 +342,7 @@ fn json_of_a_long_answer_takes_little_memory(site: &Site) {
     let answer = r"head -c 8000000 /dev/zero | tr '\0' '\177' | tee /dev/stderr";
     let exec = site.command(&site.open_inventory(), &["exec", "-o", "json", "--", answer]);
     let mut limited = Command::new("sh");
-    limited.args(["-c", r#"ulimit -d 170000; "$@" | wc -c"#, "sh"]);
+    limited.args(["-c", r#"ulimit -d 300000; "$@" | wc -c"#, "sh"]);
     let said = Said::of(limited.arg(exec.get_program()).args(exec.get_args()).output().unwrap());
     assert!(said.stdout.trim().parse::<u64>().unwrap() > 96_000_000, "{said:?}");
 }

@@ -161,7 +161,7 @@ impl Cluster {
         // sshd already uses port 22, so the node cannot start with it. The node must run with its
         // former port again, and `up` must correct the port in the list of members.
         self.edit("name = \"n1\"", "name = \"n1\"\nclient_port = 22");
-        self.ctl(&["up"]).expect(4).says("went back to release");
+        self.ctl(&["up"]).expect(9).says("went back to release");
         let address = self.releases.site.address("n1");
         self.ctl(&["status", "-o", "wide"]).says(&format!("{address}:6379"));
 
