@@ -209,6 +209,7 @@ impl Applied {
             "dry_run": context.global.dry_run,
             "summary": self.plan.summary(),
             "changes": self.plan.named_changes(),
+            "steps": self.plan.schedule(),
             "plan": self.plan,
         });
         if self.audit_id.is_none() && !self.plan.is_empty() && !context.json() {

@@ -12,6 +12,7 @@ use serde_json::Value;
 use crate::cluster_state;
 use crate::error::{Kind, Result};
 use crate::fleet::{Fleet, Member};
+use crate::ssh::last_lines;
 
 /// Time limit for an answer. It is longer than the node's own limit of ten seconds, so that the
 /// node can still report its error.
@@ -53,8 +54,8 @@ async fn request_with(
     let request = AskNode { arguments, seconds: ANSWER_WITHIN.as_secs() };
     let output = member.ask(&doing, request).await?;
     if output.status != 0 {
-        let said = output.stderr.trim();
-        let said = said.strip_prefix("error: ").unwrap_or(said).to_owned();
+        let said = last_lines(&output.stderr, 8).replace('\n', " ");
+        let said = said.strip_prefix("error: ").unwrap_or(&said).to_owned();
         return Ok(Err(Refusal { said, is_final: output.status == EXIT_REFUSED }));
     }
     // `Member::parse` would cut the list of members, which is one long text.

@@ -77,6 +77,12 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
                 as_root(format!("chown -hR {NODE_ACCOUNT}: {folder}"))
             ),
         ),
+        Cause::NotOfLogin => (
+            format!("{folder} does not belong to the login, and the login does not use sudo"),
+            format!(
+                "log in as its owner or as root, or allow `ssh.sudo` in the inventory{or_move}"
+            ),
+        ),
         Cause::Unwritable => (
             format!("the account of the node may not write to {place}"),
             format!(

@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use rustix::process::{Gid, Uid, getegid, geteuid};
-use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
+use rustix::thread::{
+    clear_ambient_capability_set, set_thread_groups, set_thread_res_gid, set_thread_res_uid,
+};
 
 use crate::failure::{Context, Result, fail};
 use crate::files::system_text;
@@ -127,6 +129,11 @@ impl Account {
 
     fn take_rights(&self, saved: Uid) -> Result<()> {
         let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
+        // The account must not inherit the keys or the capabilities of the login. A kernel or a
+        // container may lack these two calls, and then there is nothing to inherit.
+        let _ = clear_ambient_capability_set();
+        // SAFETY: a null pointer asks for a new keyring without a name.
+        unsafe { libc::syscall(libc::SYS_keyctl, libc::KEYCTL_JOIN_SESSION_KEYRING, 0_usize) };
         set_thread_groups(&self.groups)
             .and_then(|()| set_thread_res_gid(gid, gid, gid))
             .and_then(|()| set_thread_res_uid(uid, uid, saved))

@@ -8,6 +8,8 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use rustix::process::geteuid;
+
 use crate::digest;
 use crate::failure::{Context, Result, fail};
 
@@ -38,7 +40,7 @@ pub(crate) struct Dir {
 enum Base {
     ByPath,
     /// All files are reached through this descriptor. So it does not matter if another account
-    /// replaces the folder after its owner was checked.
+    /// replaces the folder after its owner was checked. Only files of root and of this process count.
     Pinned(File),
     Missing,
 }
@@ -67,6 +69,12 @@ impl Dir {
         matches!(self.base, Base::Missing)
     }
 
+    /// Returns the path without links that a pinned folder has now.
+    pub(crate) fn opened_path(&self) -> Option<PathBuf> {
+        let Base::Pinned(file) = &self.base else { return None };
+        Some(fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).unwrap_or_default())
+    }
+
     /// Returns the path for system calls of this process.
     pub(crate) fn join(&self, name: &str) -> PathBuf {
         match &self.base {
@@ -90,10 +98,14 @@ impl Dir {
     pub(crate) fn open_with(&self, name: &str, options: &mut OpenOptions) -> io::Result<File> {
         let file =
             options.custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(self.join(name))?;
-        match file.metadata()?.is_file() {
-            true => Ok(file),
-            false => Err(io::Error::other("it is not a regular file")),
+        let found = file.metadata()?;
+        if !found.is_file() {
+            return Err(io::Error::other("it is not a regular file"));
         }
+        if matches!(self.base, Base::Pinned(_)) && ![0, geteuid().as_raw()].contains(&found.uid()) {
+            return Err(io::Error::other("it belongs to another account"));
+        }
+        Ok(file)
     }
 
     pub(crate) fn open(&self, name: &str) -> io::Result<File> {

@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown, lch
 use std::path::Path;
 use std::time::Duration;
 
-use config::owners::{Obstacle, is_open, obstacle};
+use config::owners::{Obstacle, is_of_root, is_open, obstacle};
 use rustix::process::{Pid, Resource, Rlimit};
 
 use crate::account::Account;
@@ -56,8 +56,8 @@ pub(crate) fn create_data_dir(site: &Site) -> Result<()> {
 /// Gives an empty folder of root to `account`. Only root can replace the folders above it.
 fn give(folder: Folder, path: &Path, account: &Account) -> Result<()> {
     let doing = format!("give {} to {}", path.display(), account.name);
-    if obstacle(path).is_some() {
-        // The caller has checked that the folder belongs to the account already.
+    if !is_of_root(path) {
+        // Usually it belongs to the account already. Otherwise, the next work of this account fails.
         return Ok(());
     }
     let opened = OpenOptions::new().read(true).custom_flags(libc::O_DIRECTORY).open(path);

@@ -13,6 +13,8 @@ use crate::node::SendData;
 use crate::protocol::{CHUNK_BYTES, ReadLogs};
 
 const READ_EVERY: Duration = Duration::from_millis(200);
+/// `follows` drops the older lines of a flood, because the node could fill the memory of this process.
+const NEW_LINES_MAX: usize = 2_000;
 /// A longer line is split.
 const LINE_BYTES_MAX: u64 = 16 << 10;
 
@@ -46,7 +48,7 @@ pub(crate) fn send(
             return Ok(());
         }
         reader.positions.retain(|_, (file, _)| file.metadata().is_ok_and(|it| it.nlink() > 0));
-        count = usize::MAX;
+        count = NEW_LINES_MAX;
         std::thread::sleep(READ_EVERY);
     }
 }

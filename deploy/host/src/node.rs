@@ -3,8 +3,7 @@
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::FileExt;
-use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -35,19 +34,14 @@ pub(crate) fn running(site: &Site) -> Result<Option<Running>> {
     Ok(order(site, &Order::Report)?.and_then(|answer| answer.report.node))
 }
 
-/// Returns a command for the running program, or else for the confirmed one, with its settings. The
-/// file of a running program may have been deleted.
+/// Returns a command for the installed program of the running deployment, or else of the confirmed one.
+/// The program of the running process would let the node choose what runs outside its sandbox.
 fn command(site: &Site, running: Option<&Running>) -> Result<Command> {
     let state = State::read(&site.deploy)?;
-    let (program, deployment) = match running {
-        Some(node) => (PathBuf::from(format!("/proc/{}/exe", node.pid)), &node.deployment),
-        None => {
-            let deployment = state.deployment()?;
-            (site.deploy.path.join(layout::release(&deployment.release)), deployment)
-        }
-    };
-    let mut command = site.account()?.command(program);
-    command.arg0("paxos-node").arg("-c");
+    let deployment = running.map_or_else(|| state.deployment(), |node| Ok(&node.deployment))?;
+    let mut command =
+        site.account()?.command(site.deploy.path.join(layout::release(&deployment.release)));
+    command.arg("-c");
     command.arg(site.deploy.path.join(layout::settings(&deployment.settings)));
     Ok(command)
 }
@@ -123,6 +117,7 @@ fn send_file(mut from: impl BufRead, send: SendData<'_>) -> Result<Downloaded> {
 
 /// `paxos-host node …`: runs the node's program, for an operator who has logged in to the host.
 pub fn run_for_operator(arguments: &[&str]) -> std::result::Result<u8, Failure> {
+    process::leave_login_behind();
     let own = std::env::current_exe().cannot("find the folder of this program")?;
     let deploy_dir = own.parent().unwrap_or(Path::new("/"));
     let installation = State::read(&Dir::at(deploy_dir))?.installation;

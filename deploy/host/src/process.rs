@@ -21,6 +21,18 @@ const OUTPUT_BYTES_MAX: usize = 16 << 20;
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
+/// Drops what the login and its profile have passed on, so that no child inherits it. Call this first.
+pub(crate) fn leave_login_behind() {
+    rustix::process::umask(0o022.into());
+    let _ = rustix::thread::set_name(c"paxos-host");
+    let open = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    let open: Vec<i32> = open.filter_map(|file| file.file_name().to_str()?.parse().ok()).collect();
+    for descriptor in open.into_iter().filter(|descriptor| *descriptor > 2) {
+        // SAFETY: no value of this program owns a descriptor yet.
+        unsafe { libc::close(descriptor) };
+    }
+}
+
 /// Returns a command that inherits nothing from the login, except the folders of its `PATH`.
 pub(crate) fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new(program);

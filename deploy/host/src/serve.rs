@@ -37,7 +37,7 @@ pub fn run(
     deploy_dir: PathBuf,
     data_dir: PathBuf,
 ) -> std::result::Result<u8, Failure> {
-    leave_login_behind();
+    process::leave_login_behind();
     let mut site = Site::enter(rights, deploy_dir, data_dir);
     std::thread::spawn(await_end_of_connection);
     write_all(&[format!("\n{GREETING} {VERSION}\n").as_bytes()])?;
@@ -62,18 +62,6 @@ pub fn run(
         io::copy(&mut payload, &mut io::sink()).cannot("read a file")?;
         let frame = answer.unwrap_or_else(|failure| to_line(&Frame::<()>::Failed(failure)));
         write_all(&[frame.as_bytes()])?;
-    }
-}
-
-/// Drops what the login and its profile have passed on, so that no child inherits it.
-fn leave_login_behind() {
-    rustix::process::umask(0o022.into());
-    let _ = rustix::thread::set_name(c"paxos-host");
-    let open = std::fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
-    let open: Vec<i32> = open.filter_map(|file| file.file_name().to_str()?.parse().ok()).collect();
-    for descriptor in open.into_iter().filter(|descriptor| *descriptor > 2) {
-        // SAFETY: no value of this program owns a descriptor yet.
-        unsafe { libc::close(descriptor) };
     }
 }
 

@@ -38,7 +38,12 @@ pub(crate) fn start(
         State::change(&site.deploy, |state| state.is_stopped = trial.is_some())?;
         launch(site)?;
     }
-    State::change(&site.deploy, |state| state.is_stopped = false)?;
+    State::change(&site.deploy, |state| {
+        state.is_stopped = false;
+        if trial.is_some() {
+            state.allowed_trial.clone_from(&trial);
+        }
+    })?;
     let old_pid = before.and_then(|report| report.node).map(|node| node.pid);
     let restarts = restarts && old_pid.is_some();
     let trial = trial.map(|trial| TimedTrial { trial, seconds: trial_seconds });
@@ -122,9 +127,11 @@ pub(crate) fn confirm(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>>
     let answer = node::order(site, &Order::AwaitConfirmation)?;
     let report = answer.as_ref().map(|answer| &answer.report);
     let node = report.and_then(|report| report.node.as_ref());
-    if node.is_some_and(|node| node.trial.as_ref() == Some(trial)) {
+    let is_allowed = State::read(&site.deploy)?.allowed_trial.as_ref() == Some(trial);
+    if is_allowed && node.is_some_and(|node| node.trial.as_ref() == Some(trial)) {
         return State::change(&site.deploy, |state| state.confirm(trial)).map(|()| None);
     }
+    forbid(site, trial);
     if let Some(failed) = report.and_then(|it| it.failed.clone()).filter(|it| it.trial == *trial) {
         return Ok(Some(failed));
     }
@@ -141,9 +148,16 @@ pub(crate) fn undo(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>> {
     let failed = report(site, &Order::Undo(trial.clone()))?.and_then(|report| report.failed);
     let failed = failed.filter(|failed| failed.trial == *trial);
     if failed.is_some() {
+        forbid(site, trial);
         await_node(site, &Order::Report)?;
     }
     Ok(failed)
+}
+
+/// Keeps the node from beginning a failed trial again. An error is ignored, because the disk may be full.
+fn forbid(site: &Site, trial: &Trial) {
+    let _ =
+        State::change(&site.deploy, |state| drop(state.allowed_trial.take_if(|it| it == trial)));
 }
 
 pub(crate) fn stop(site: &Site) -> Result<Stopped> {

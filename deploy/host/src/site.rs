@@ -11,11 +11,11 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use config::owners::{Obstacle, obstacle};
+use config::owners::{Obstacle, is_of_root, obstacle};
 
 use crate::account::{Account, own_uid};
 use crate::failure::{Result, fail};
-use crate::files::Dir;
+use crate::files::{Dir, is_same_file};
 use crate::protocol::{Cause, Failure, Folder, NODE_ACCOUNT, Trouble};
 
 /// The rights with which requests are answered.
@@ -60,12 +60,24 @@ impl Site {
         Ok(Site { deploy: Dir::at(&deploy_dir), data: Dir::at(&data_dir), owner, node })
     }
 
-    /// Opens the deploy folder again, because it may have been created or removed. Root refuses a
-    /// folder of another account.
+    /// Opens the deploy folder again, because it may have been created or removed. Refuses a folder
+    /// of another account, because its programs would run with the rights of this one.
     pub(crate) fn pin(&mut self) -> Result<()> {
         let (deploy, metadata) = Dir::pin(&self.deploy.path)?;
-        if self.is_root() && metadata.is_some_and(|metadata| metadata.uid() != 0) {
-            return Err(trouble(Folder::Deploy, &deploy.path, Cause::Foreign));
+        let path = &deploy.path;
+        if metadata.is_some_and(|metadata| metadata.uid() != self.owner.uid) {
+            let cause = if self.is_root() { Cause::Foreign } else { Cause::NotOfLogin };
+            return Err(trouble(Folder::Deploy, path, cause));
+        }
+        // If another account controls the way, root still works in its own folder. But a link could
+        // lead to any folder of root.
+        let is_behind_link = deploy.opened_path().is_some_and(|real| real != *path);
+        if self.is_root() && is_behind_link && !is_way_of_root(&deploy) {
+            return Err(match obstacle(path) {
+                Some((place, Obstacle::Open)) => trouble(Folder::Deploy, &place, Cause::Open),
+                Some((place, _)) => trouble(Folder::Deploy, &place, Cause::Foreign),
+                None => trouble(Folder::Deploy, path, Cause::NotAFolder),
+            });
         }
         self.deploy = deploy;
         Ok(())
@@ -96,6 +108,12 @@ impl Site {
             work()
         })
     }
+}
+
+/// Returns whether only root controls the path of the folder, and whether this path still leads to
+/// it. Another account may have chosen the folder before it was replaced by one of root.
+fn is_way_of_root(pinned: &Dir) -> bool {
+    is_of_root(&pinned.path) && is_same_file(&pinned.path, &pinned.join(""))
 }
 
 /// Returns the account to which root has given the folders, if there is one. It is not enough that an

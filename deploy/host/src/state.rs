@@ -1,7 +1,7 @@
 //! The file `state.json`: what the host runs after a crash or a reboot. One rename replaces it.
 //!
-//! A trial is not in this file, but only in the memory of the watcher. So a failed trial needs no
-//! write, even on a full disk, and a power cut ends it by itself.
+//! Only the memory of the watcher says whether a trial runs. So a failed trial needs no write, even
+//! on a full disk, and a power cut ends it by itself.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +17,9 @@ pub(crate) struct State {
     pub(crate) current: Option<Deployment>,
     /// The deployment before `current`. `None` after a rollback.
     pub(crate) previous: Option<Deployment>,
+    /// The last trial that an operator has begun. Only this one can be confirmed, because the node
+    /// can give orders to its watcher too.
+    pub(crate) allowed_trial: Option<Trial>,
     /// True if an operator has stopped the node.
     pub(crate) is_stopped: bool,
     pub(crate) installation: Option<Installation>,
@@ -51,6 +54,7 @@ impl State {
     }
 
     pub(crate) fn confirm(&mut self, trial: &Trial) {
+        self.allowed_trial = None;
         let before = self.current.replace(trial.deployment.clone());
         if trial.is_rollback {
             self.previous = None;

@@ -18,9 +18,12 @@ const NO_RELEASE: &str = "000000000000";
 
 pub(crate) fn read(site: &Site, allows_systemd: bool) -> Result<Survey> {
     let deploy = &site.deploy;
-    let report = node::order(site, &Order::Report)?.map(|answer| answer.report);
+    let mut report = node::order(site, &Order::Report)?.map(|answer| answer.report);
     // Read the state after the report, because a confirmation writes it before the trial ends.
     let state = State::read(deploy)?;
+    if let Some(node) = report.as_mut().and_then(|report| report.node.as_mut()) {
+        node.trial.take_if(|trial| state.allowed_trial.as_ref() != Some(trial));
+    }
     let running = report.as_ref().and_then(|report| report.node.as_ref());
     let (current, former) = match running.and_then(|node| node.trial.as_ref()) {
         Some(trial) if state.current.is_some() => (Some(&trial.deployment), &state.current),

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hosts::Inventory;
+use serde::{Serialize, Serializer};
 
 use super::{Goal, HostPlan, Plan, Step};
 use crate::cluster_state::NodeState;
@@ -11,11 +12,17 @@ use crate::facts::AllFacts;
 use crate::guard;
 
 /// A step, and the hosts that do it at the same time.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize)]
 pub struct Scheduled<'a> {
+    #[serde(flatten)]
     pub step: &'a Step,
     /// Empty for a step of the whole cluster.
+    #[serde(serialize_with = "names")]
     pub hosts: Vec<&'a HostPlan>,
+}
+
+fn names<S: Serializer>(hosts: &[&HostPlan], to: S) -> Result<S::Ok, S::Error> {
+    to.collect_seq(hosts.iter().map(|host| &host.name))
 }
 
 impl Plan {

@@ -2,10 +2,10 @@
 //! shell and every login profile. Profiles may print texts, read stdin, and change `PATH`.
 //!
 //! - *The login shell gets a short text* ([`login_command`]), which all shells read in the same way. It
-//!   starts `/bin/sh`, which reads our commands from stdin.
-//! - *A random mark* begins each of our commands, and each answer. No other line of stdin is run, and
+//!   starts `/bin/sh`, which reads our command from stdin.
+//! - *A random mark* begins our command, and each answer. No other line of stdin is run, and
 //!   all other output comes from the profile.
-//! - *Empty lines* come before our first command, for profiles that read a line.
+//! - *Empty lines* come before our command, for profiles that read a line.
 
 use std::time::Duration;
 
@@ -22,25 +22,25 @@ use crate::error::{Error, Kind, Result};
 use crate::release;
 
 const SCRIPT: &str = include_str!("loader.sh");
-/// The host prints this word if stdin has ended.
-const NO_MORE_COMMANDS: &str = "no-command-arrived";
+/// The exit code of the script if it must run again with sudo.
+const NEEDS_ROOT: u8 = 77;
 /// Number of lines that a login profile may read before our command.
 const LINES_FOR_PROFILE: usize = 8;
 /// Time for a host to answer. Some hosts need seconds to start a shell.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 const LINE_BYTES_MAX: u64 = 256 << 10;
-/// An honest host asks for the program once for each temporary folder.
-const ANSWERS_MAX: usize = 12;
+/// An honest host asks for root, for the password, and for the program once for each temporary folder.
+const ANSWERS_MAX: usize = 8;
 
-/// Returns the command that ssh passes to the login shell. It runs each line of stdin that begins with
-/// `mark`. Some profiles remove the system folders from `PATH`, or name startup files for each shell.
+/// Returns the command that ssh passes to the login shell. It runs the first line of stdin that begins
+/// with `mark`, and never reads again: if `paxos-host` is killed, the rest of stdin is data. Some profiles remove the system folders from `PATH`, or name startup files for each shell.
 ///
 /// The text must not contain `!`, `\` or line breaks, because each login shell treats them
 /// differently. A restricted login shell refuses the path `/bin/sh`, so it runs `sh` by its name.
 pub(super) fn login_command(mark: &str) -> String {
     let read_commands = format!(
         "'unset ENV BASH_ENV; export LC_ALL=C PATH=\"$PATH:/usr/local/bin:/usr/bin:/bin\"; \
-         (while read -r m s; do case $m in {mark}) eval \"$s\";; esac; done; echo {NO_MORE_COMMANDS}); exit 0'"
+         (while read -r m s; do case $m in {mark}) eval \"$s\"; exit;; esac; done); exit 0'"
     );
     format!("/bin/sh -c {read_commands} || sh -c {read_commands}")
 }
@@ -78,23 +78,18 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
     /// Returns when `paxos-host` waits for its first request.
     pub(super) async fn load(mut self) -> Result<()> {
         let sudo = match self.destination.ssh.sudo {
+            _ if self.destination.ssh.user.as_deref() == Some("root") => "never",
             None => "auto",
             Some(true) => "always",
             Some(false) => "never",
         };
-        let first = "\n".repeat(LINES_FOR_PROFILE) + &self.command("", sudo);
-        self.send(first.as_bytes()).await?;
+        let lines = "\n".repeat(LINES_FOR_PROFILE) + &self.command(sudo);
+        self.send(lines.as_bytes()).await?;
         let (mut program, mut has_sent_password) = (None, false);
         for _ in 0..ANSWERS_MAX {
             let answer = self.next_answer().await?;
             match Vec::from_iter(answer.split_whitespace())[..] {
-                ["needs-root"] if sudo != "never" => {
-                    // The script ends after this answer.
-                    self.next_answer().await?;
-                    self.uses_sudo = true;
-                    let sudo = format!("sudo -S -p \"$(printf '\\n{} password\\n ')\" ", self.mark);
-                    self.send(self.command(&sudo, "never").as_bytes()).await?;
-                }
+                ["needs-root"] if sudo != "never" => self.uses_sudo = true,
                 ["password"] if !self.uses_sudo => break,
                 ["password"] if has_sent_password => {
                     return Err(self.no_sudo("sudo refuses the password"));
@@ -109,13 +104,11 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
                 }
                 ["found", arch, ref digest @ ..] => {
                     self.uses_sudo = false;
-                    let found = release::host_program(&self.destination.binary, arch);
-                    let line = match (found, digest.first()) {
-                        (Ok(own), Some(digest)) if own.digest == *digest => "installed".to_owned(),
-                        (Ok(own), _) => program.insert(own).bytes.len().to_string(),
-                        // For another architecture, the installed copy serves if its protocol is ours.
-                        (Err(_), Some(_)) => "installed".to_owned(),
-                        (Err(error), None) => return Err(error.on(&*self.destination.name)),
+                    let own = release::host_program(&self.destination.binary, arch);
+                    let own = own.map_err(|error| error.on(&*self.destination.name))?;
+                    let line = match digest.first() {
+                        Some(digest) if own.digest == *digest => "installed".to_owned(),
+                        _ => program.insert(own).bytes.len().to_string(),
                     };
                     self.send(format!("{line}\n").as_bytes()).await?;
                 }
@@ -137,17 +130,23 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         })
     }
 
-    /// Returns the line that runs the script, and then says that it has ended.
-    fn command(&self, prefix: &str, sudo: &str) -> String {
+    /// Returns the line that runs the script, again with sudo if necessary, and then says that it has
+    /// ended.
+    fn command(&self, sudo: &str) -> String {
         let Destination { rights, deploy_dir, data_dir, .. } = self.destination;
         let lines = SCRIPT.lines().filter(|line| !line.starts_with('#'));
         let script = quote(&lines.collect::<Vec<_>>().join("\\n"));
         let rights = if *rights == Rights::Owner { "owner" } else { "login" };
-        let (mark, deploy_dir, data_dir) =
-            (self.mark, quote_path(deploy_dir), quote_path(data_dir));
+        let (mark, folders) =
+            (self.mark, [deploy_dir, data_dir].map(|it| quote_path(it)).join(" "));
+        let run =
+            |sudo| format!("/bin/sh -c \"$s\" paxosctl {mark} {sudo} {rights} {folders} 2>&1");
+        let prompt = format!("\"$(printf '\\n{mark} password\\n ')\"");
         format!(
-            "{mark} echo; {prefix}/bin/sh -c \"$(printf %b {script})\" paxosctl {mark} {sudo} {rights} \
-             {deploy_dir} {data_dir} 2>&1; echo; echo {mark} ended\n"
+            "{mark} echo; s=$(printf %b {script}); {}; [ $? != {NEEDS_ROOT} ] || sudo -S -p {prompt} {}; \
+             echo; echo {mark} ended\n",
+            run(sudo),
+            run("never")
         )
     }
 

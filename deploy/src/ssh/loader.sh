@@ -1,8 +1,8 @@
 # Starts paxos-host, and installs nothing. loader.rs is the other side of this dialogue.
 # $1: the mark of our lines, $2: sudo (auto, always, never), $3: the rights, $4: deploy_dir, $5: data_dir
-may_write() { while [ ! -e "$1" ]; do set -- "$(dirname "$1")"; done; [ -w "$1" ]; }
-has_folders() { [ -O "$1" ] || [ -O "$2" ] || { may_write "$1" && may_write "$2"; }; }
-[ -O / ] || [ "$2" = never ] || { [ "$2" = auto ] && has_folders "$4" "$5"; } || { echo "$1 needs-root"; exit; }
+is_own() { [ -O "$1" ] || { [ ! -e "$1" ] && [ ! -L "$1" ] && while [ ! -e "$1" ]; do set -- "$(dirname "$1")"; done && [ -w "$1" ]; }; }
+has_folders() { [ -O "$1" ] || { [ -O "$2" ] && [ ! -e "$1" ]; } || { is_own "$1" && is_own "$2"; }; }
+[ -O / ] || [ "$2" = never ] || { [ "$2" = auto ] && has_folders "$4" "$5"; } || { echo "$1 needs-root"; exit 77; }
 # Check and run the same open file, because another account may replace the folder in between.
 digest=; [ -f "$4/paxos-host" ] && command exec 3<"$4/paxos-host" && [ -O /proc/self/fd/3 ] && [ -x /proc/self/fd/3 ] && digest=$(sha256sum <&3)
 echo "$1 found $(uname -m) $digest"; read -r bytes || exit

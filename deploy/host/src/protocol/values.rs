@@ -223,6 +223,8 @@ pub enum Cause {
     Closed,
     /// The data folder does not belong to the account of the node, and cannot simply be given to it.
     DataOfOtherAccount,
+    /// The deploy folder does not belong to the login, which does not use sudo.
+    NotOfLogin,
     /// The login may not write to the place.
     Unwritable,
     NotAFolder,

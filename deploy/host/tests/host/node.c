@@ -1,4 +1,4 @@
-// A simulated paxos-node. It is no script, because paxos-host runs /proc/PID/exe.
+// A simulated paxos-node. It is no script, because paxos-host compares /proc/PID/exe with the release.
 //
 // - A running node appends its pid to the file `starts` in its data folder.
 // - It ends with exit code 0 after SIGTERM, 74 after SIGUSR1, and 4 after SIGUSR2.

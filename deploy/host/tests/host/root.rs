@@ -8,10 +8,11 @@ use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
+use config::owners::is_of_root;
 use paxos_host::digest;
 use paxos_host::protocol::{
-    AskNode, Bootstrap, Cause, ClearRecovery, Failure, Folder, Format, Place, ReadLogs, Retire,
-    SetAside, SetUp, Setup, Stop, Trouble, Wipe,
+    AskNode, Bootstrap, Cause, ClearRecovery, Confirm, Failure, Folder, Format, Place, ReadLogs,
+    Retire, SetAside, SetUp, Setup, Stop, Trial, Trouble, Wipe,
 };
 use rustix::process::Uid;
 use serde_json::{Value, json};
@@ -127,7 +128,9 @@ fn forged_report_of_the_watcher_reaches_no_process_of_root() {
     pose_as_watcher(&host, PAXOS, json!({ "node": node }));
     serve.ask(SetUp(Setup { nofile: Some(99), ..host.setup() }));
     assert_eq!(limits(), before);
-    serve.refuses(AskNode { arguments: Vec::new(), seconds: 60 }, "Permission denied");
+    // The installed program answers, and not the one of the named process.
+    let arguments = ["get", "/status"].map(str::to_owned).to_vec();
+    assert_eq!(serve.ask(AskNode { arguments, seconds: 60 }).stderr, "");
     assert_eq!(serve.ask(SURVEY).process.unwrap().release, "000000000000");
     of_root.wait().unwrap();
 }
@@ -142,6 +145,62 @@ fn forged_report_of_the_watcher_names_no_other_file() {
     });
     pose_as_watcher(&host, PAXOS, json!({ "node": node }));
     host.connect().refuses(SURVEY, "12 hex digits");
+}
+
+#[test]
+fn trial_that_the_node_has_ordered_is_never_confirmed() {
+    let Some(host) = Host::with_root() else { return };
+    let (mut serve, first) = host.up();
+    let second = host.update(&mut serve, "second");
+    let trial = Trial { deployment: first.clone(), is_rollback: false };
+    let order =
+        json!({ "Start": { "restarts": true, "trial": { "trial": trial, "seconds": 600 } } });
+    let address = socket_of_watcher(&host);
+    let send = move || {
+        let mut stream = UnixStream::connect_addr(&address).unwrap();
+        writeln!(stream, "{order}").unwrap();
+        BufReader::new(stream).read_line(&mut String::new()).unwrap();
+    };
+    as_account(PAXOS, send).join().unwrap();
+    host.await_node(&mut serve, &first);
+    assert_eq!(serve.ask(SURVEY).service.trial, None);
+    assert!(serve.ask(Confirm(trial)).is_some());
+    assert_eq!(serve.ask(SURVEY).current, Some(second));
+}
+
+#[test]
+fn root_still_reads_and_stops_below_an_open_folder_but_uses_no_foreign_files() {
+    let Some(host) = Host::with_root() else { return };
+    let (mut serve, _) = host.up();
+    host.sh("chmod 2775 disk");
+    assert_eq!(serve.ask(SURVEY).troubles[0].cause, Cause::Open);
+    assert!(serve.ask(Stop).was_running);
+    host.sh("chown stranger disk/deploy/state.json");
+    serve.refuses(START, "belongs to another account");
+    // Another account has replaced the folder by a link to a folder of root.
+    host.sh("mkdir vault; mv disk/deploy disk/old; ln -s ../vault disk/deploy; chown -h ops disk/deploy");
+    for prepare in ["true", "chmod 755 disk; chown ops disk"] {
+        host.sh(prepare);
+        assert!(matches!(host.connect().lock("bob"), Err(Failure::Trouble(_))), "{prepare}");
+        assert_eq!(host.sh("ls vault"), "");
+    }
+}
+
+#[test]
+fn login_runs_no_program_in_the_folder_of_another_account() {
+    let Some(host) = Host::with_root() else { return };
+    host.sh("mkdir -m 777 disk/deploy; chown stranger disk/deploy");
+    let mut login = host.command();
+    login.uid(OPS).gid(OPS).args(["serve", "owner"]).args([&host.deploy, &host.data]);
+    let refused = Serve::start(&mut login).try_ask(SURVEY).unwrap_err();
+    assert!(matches!(refused, Failure::Trouble(Trouble { cause: Cause::NotOfLogin, .. })));
+}
+
+#[test]
+fn missing_folder_is_not_one_of_root() {
+    let Some(host) = Host::with_root() else { return };
+    host.sh("chmod 1777 disk");
+    assert!(is_of_root(&host.path("disk")) && !is_of_root(&host.data));
 }
 
 #[test]

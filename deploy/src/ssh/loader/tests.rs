@@ -211,18 +211,30 @@ async fn installed_copy_runs_only_if_it_is_unchanged() {
     assert!(!host.path("has-run").exists());
 }
 
-/// `paxos-host` dies during a transfer, so the login shell reads the rest of the file.
+/// The account of the node kills `paxos-host` during a transfer. It knows the mark from the list of
+/// processes, and another host has chosen the data.
 #[tokio::test]
 async fn data_is_never_run_as_a_command() {
     let host = Host::new();
     let mut login = host.log_in(&["sh"]).await.unwrap();
     login.exec("kill -9 $PPID").await;
-    let data = "touch $HOME/has-run\nx touch $HOME/has-run\n$(touch $HOME/has-run)\n".repeat(200);
-    login.to.write_all(data.as_bytes()).await.unwrap();
+    let data = format!("touch $HOME/has-run\n{MARK} touch $HOME/has-run\n").repeat(200);
+    // This fails if the shell has ended already.
+    let _ = login.to.write_all(data.as_bytes()).await;
     drop(login.to);
     let mut said = String::new();
     login.from.read_to_string(&mut said).await.unwrap();
-    assert!(said.contains(NO_MORE_COMMANDS) && !host.path("has-run").exists(), "{said}");
+    assert!(said.contains(&format!("{MARK} ended")) && !host.path("has-run").exists(), "{said}");
+}
+
+/// Otherwise, the login would run the programs of the account that has opened its folders.
+#[tokio::test]
+async fn open_folders_of_another_account_are_not_those_of_the_login() {
+    let mut host = Host::with_sudo();
+    host.destination.deploy_dir = "/tmp".into();
+    host.destination.data_dir = "/var/tmp".into();
+    host.log_in(&["sh"]).await.unwrap();
+    assert!(host.path("sudo.log").exists());
 }
 
 #[tokio::test]
@@ -264,7 +276,7 @@ async fn hostile_host_cannot_prolong_the_dialogue_or_ask_for_a_password() {
         (format!("{MARK} password\n"), "cannot start paxos-host"),
         (format!("{MARK} needs-root\n").repeat(1_000), "cannot use sudo"),
         (format!("{GREETING} 0\x1b[2J\n"), "speaks protocol 0"),
-        (format!("{MARK} found sparc\n"), "no paxos-host program for this host"),
+        (format!("{MARK} found sparc {}\n", "0".repeat(64)), "no paxos-host program for this host"),
         ("x".repeat(1 << 20), "longer answer than 256 KiB"),
     ] {
         let (mut sent, mut from) = (Vec::new(), answers.as_bytes());
@@ -274,11 +286,10 @@ async fn hostile_host_cannot_prolong_the_dialogue_or_ask_for_a_password() {
         assert!(!String::from_utf8(sent).unwrap().contains("ecret"));
     }
     host.destination.ssh.sudo = Some(false);
-    let answers = format!("{MARK} needs-root\n{MARK} ended\n{MARK} password\n");
+    let answers = format!("{MARK} needs-root\n{MARK} password\n");
     let mut sent = Vec::new();
-    Loader::new(&host.destination, MARK, &mut sent, &mut answers.as_bytes())
-        .load()
-        .await
-        .unwrap_err();
-    assert!(!String::from_utf8(sent).unwrap().contains("sudo -S"));
+    let error =
+        Loader::new(&host.destination, MARK, &mut sent, &mut answers.as_bytes()).load().await;
+    assert!(error.unwrap_err().to_string().contains("cannot start paxos-host"));
+    assert!(!String::from_utf8(sent).unwrap().contains("ecret"));
 }
