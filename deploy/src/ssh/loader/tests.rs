@@ -55,6 +55,8 @@ impl Host {
             deploy_dir: home.path().join("it's $HOME"),
             data_dir: home.path().join("data"),
             binary: hosts::Binary::File(program()),
+            // In a user namespace, no folder belongs to root, so `Rights::Owner` would be refused.
+            rights: Rights::Login,
             ..Destination::of(&inventory, &inventory.hosts[0])
         };
         Host { home, destination, uid: None }
