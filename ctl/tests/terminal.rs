@@ -4,9 +4,9 @@ pub(crate) mod tmux;
 
 use std::path::Path;
 
-use crate::lab_site::{Site, eventually};
+use crate::lab_site::{Site, TABLE, eventually};
 use crate::make_target::free_base_port;
-use crate::node_program::{node_binary, paxosctl_binary};
+use crate::node_program::{host_binary, node_binary, paxosctl_binary};
 use tmux::Tmux;
 
 /// The widths that each test goes through. They get narrower and wider.
@@ -156,14 +156,6 @@ fn run_with_chaos_tells_its_faults_above_the_view() {
     assert!(screen.contains("No confirmed write was lost."), "{screen}");
 }
 
-/// A `cat` for a host. It does not read a release while the file `/mnt/bin/paused` exists.
-const PAUSING_CAT: &str = r#"#!/bin/sh
-case $(readlink /proc/$$/fd/1) in
-  */paxos-node.*.part) while [ -e /mnt/bin/paused ]; do sleep 0.1; done;;
-esac
-exec /bin/cat "$@"
-"#;
-
 /// Returns the percentage and the width of each bar of `name`.
 fn bars(screen: &str, name: &str) -> Vec<(u32, usize)> {
     let bar = |line: &str| {
@@ -179,11 +171,13 @@ fn each_host_has_a_bar_that_fits_and_ends_with_its_copy() {
     let Some(site) = Site::new("bars", 2) else { return };
     let Some(terminal) = open(site.folder.path(), 80) else { return };
     let paxosctl = format!("{PAXOSCTL} -i {}", site.open_inventory().display());
-    let install = format!(
-        "cat > /mnt/bin/new <<'END'\n{PAUSING_CAT}END\n\
-         cd /mnt/bin && chmod 755 new && mv new cat && touch paused"
+    // The link to n2 gets very slow after `paxos-host` and the beginning of the release.
+    let fast_bytes = host_binary().metadata().unwrap().len() + (2 << 20);
+    let rule = format!(
+        "type filter hook input priority 0; \
+         quota over {fast_bytes} bytes limit rate over 64 kbytes/second drop;"
     );
-    site.lab.output("n2", &install).unwrap();
+    site.lab.output("n2", &format!("nft 'table {TABLE} {{ chain in {{ {rule} }}; }}'")).unwrap();
     terminal.enter(&format!("{paxosctl} up --yes"));
     for columns in WIDTHS {
         terminal.resize(columns);
@@ -194,7 +188,7 @@ fn each_host_has_a_bar_that_fits_and_ends_with_its_copy() {
                 && screen.matches("% of ").count() == 2
         });
     }
-    site.lab.output("n2", "rm /mnt/bin/paused").unwrap();
+    site.heal("n2");
     terminal.until_exit(0);
     let history = terminal.history();
     assert!(matches!(bars(&history, "n2")[..], [.., (100, _)]), "{history}");

@@ -196,7 +196,9 @@ impl Cluster {
         assert!(said.stderr.contains("is still in /var/lib/paxos"), "{}", said.stderr);
         let (_, hint) = said.stderr.split_once("stop the node with ").unwrap();
         let steps: Vec<&str> = hint.lines().next().unwrap().split('`').skip(1).step_by(2).collect();
-        assert_eq!(steps.len(), 4, "{}", said.stderr);
+        assert_eq!(steps.len(), 3, "{}", said.stderr);
+        assert!(hint.contains("create it as root, and give it to the account"), "{hint}");
+        self.releases.site.lab.output("n2", "install -d -o paxos /var/lib/paxos-data").unwrap();
         for step in steps {
             // The command must contain `-i`, because the inventory is not in this folder.
             let program = paxosctl_binary();

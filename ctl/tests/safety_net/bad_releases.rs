@@ -109,7 +109,7 @@ impl Trials {
     #[track_caller]
     fn update_fails(&self, host: &str, settle: &str) -> Said {
         let said = self.hosts().ctl(&["up", "--yes", "-n", host, "--settle", settle]);
-        let said = said.expect(9);
+        assert!([4, 9].contains(&said.code), "{said:?}");
         said.says(&format!("went back to release {}", self.good))
     }
 

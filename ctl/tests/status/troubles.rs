@@ -87,7 +87,7 @@ fn one_small_memory_limit_refuses_all_writes(cluster: &Cluster) {
     let without_limit = fs::read_to_string(&settings).unwrap();
     assert!((0..20).all(|key| cluster.write(key, 100_000)));
     fs::write(&settings, format!("{without_limit}{SMALL_LIMIT}")).unwrap();
-    let said = cluster.ctl(&["up", "-n", "n2"]).expect(9).says("went back to release");
+    let said = cluster.ctl(&["up", "-n", "n2"]).expect(4).says("went back to release");
     crate::show(&said.stderr);
     said.says("no memory for more data").says("the new limit is 2.0 MiB");
     cluster.is_healthy_again();
