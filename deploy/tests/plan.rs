@@ -8,6 +8,7 @@ use deploy::digest;
 use deploy::facts::{Data, Facts, Identity};
 use deploy::plan::{self, Activation, Quorum, Step};
 use deploy::protocol::{Boot, Cause, Service};
+use monitoring::status::NodeStatus;
 use world::{UUID, World, data_trouble, identity, leave_on_trial, refused, select_release, text};
 
 #[test]
@@ -477,4 +478,21 @@ fn same_facts_same_plan() {
     let world = World::new();
     let (one, two) = (world.plan().unwrap(), world.plan().unwrap());
     assert_eq!(serde_json::to_string(&one).unwrap(), serde_json::to_string(&two).unwrap());
+}
+
+#[test]
+fn lowered_memory_max_must_leave_room_for_the_data() {
+    let limited = |limit_mib: u64, former_mib: Option<u64>| {
+        let mut world = World::running();
+        world.inventory.hosts[0].limits.memory_max = Some(limit_mib << 20);
+        let facts = world.of(1);
+        facts.service.limits_memory = true;
+        facts.service.setup.as_mut().unwrap().memory_max = former_mib.map(|mib| mib << 20);
+        facts.status = Some(NodeStatus { id: 1, store_bytes: 100 << 20, ..NodeStatus::default() });
+        world
+    };
+    for former_mib in [None, Some(700)] {
+        refused(&limited(300, former_mib), &["needs about 460"], "raise memory_max");
+    }
+    assert!(limited(500, None).plan().is_ok() && limited(300, Some(300)).plan().is_ok());
 }

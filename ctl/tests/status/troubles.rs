@@ -92,6 +92,10 @@ fn one_small_memory_limit_refuses_all_writes(cluster: &Cluster) {
     said.says("no memory for more data").says("the new limit is 2.0 MiB");
     cluster.is_healthy_again();
 
+    cluster.ctl(&["stop", "-n", "n2"]).expect(0);
+    cluster.ctl(&["up", "-n", "n2"]).expect(4).says("the new limit is 2.0 MiB");
+    cluster.is_healthy_again();
+
     // Without data, the trial passes. The limit is reached later.
     cluster.ctl(&["call", "FLUSHALL"]).expect(0);
     cluster.ctl(&["up", "-n", "n2"]).expect(0);
@@ -103,7 +107,7 @@ fn one_small_memory_limit_refuses_all_writes(cluster: &Cluster) {
     said.says("raise `store_bytes_max`").says(" up -n n2`");
     fs::write(&settings, without_limit).unwrap();
     cluster.ctl(&["up", "-n", "n2"]).expect(0);
-    // n2 has had four planned restarts, and `status` must not mention them.
+    // n2 has had several planned restarts, and `status` must not mention them.
     cluster.is_healthy_again();
     cluster.ctl(&["call", "FLUSHALL"]).expect(0);
 }

@@ -32,6 +32,8 @@ pub const WIPING: &str = "wiping";
 pub const IDENTITY: &str = "identity";
 /// Marks the data folder of a removed node. A node with this file never starts again.
 pub const TOMBSTONE: &str = "tombstone";
+/// A running node keeps this file open, and has written its process id into it.
+pub const JOURNAL_LOCK: &str = "journal/lock";
 pub const TRACE: &str = "trace";
 pub const OUTPUT: &str = "trace/node.out";
 /// The [`OUTPUT`] before the last start. After a crash, it has the reason.

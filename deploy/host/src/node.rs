@@ -1,21 +1,26 @@
 //! Asks the watcher about the node, and runs the node's program for short tasks. The program always
 //! runs under the account of the node.
 
+use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use crate::failure::{Context, Result, fail};
-use crate::files::Dir;
+use crate::files::{Dir, is_same_file};
 use crate::layout;
 use crate::process;
 use crate::protocol::{CHUNK_BYTES, Downloaded, Failure, Output, Page};
 use crate::site::{Rights, Site};
 use crate::state::State;
-use crate::watcher::link::{self, Answer, Order, Running};
+use crate::watcher::link::{self, Answer, Order, Report, Running};
 
+pub(crate) const ASK_EVERY: Duration = Duration::from_millis(5);
+/// A watcher does not answer for a moment while it changes to a newly installed program.
+pub(crate) const ABSENT_MAX: Duration = Duration::from_secs(2);
 const PAGE_WITHIN: Duration = Duration::from_secs(2);
 const LINE_BYTES_MAX: u64 = 64 << 10;
 
@@ -30,17 +35,55 @@ pub(crate) fn order(site: &Site, order: &Order) -> Result<Option<Answer>> {
     }
 }
 
+/// Like [`order`], but `None` also means that no node uses the data. A watcher is found by its deploy
+/// folder, so it is not found if this folder has changed while its node runs.
+pub(crate) fn report(site: &Site, sent: &Order) -> Result<Option<Report>> {
+    let began = Instant::now();
+    loop {
+        if let Some(answer) = order(site, sent)? {
+            return Ok(Some(answer.report));
+        }
+        let Some(pid) = user_of_data(site) else { return Ok(None) };
+        if began.elapsed() > ABSENT_MAX {
+            return fail(format!(
+                "process {pid} uses the data in {}, but it was not started from {}. If you have \
+                 changed or moved deploy_dir, undo this until the node is stopped. Otherwise, end the \
+                 process",
+                site.data.path.display(),
+                site.deploy.path.display()
+            ));
+        }
+        sleep(ASK_EVERY);
+    }
+}
+
+/// Does not try to take the lock, because a node that starts at this moment would fail.
+fn user_of_data(site: &Site) -> Option<u32> {
+    let find = || {
+        let pid: u32 = site.data.read(layout::JOURNAL_LOCK).ok()??.trim().parse().ok()?;
+        let lock = site.data.join(layout::JOURNAL_LOCK);
+        let mut files = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
+        files.any(|file| is_same_file(&file.path(), &lock)).then_some(pid)
+    };
+    site.as_node(|| Ok(find())).ok()?
+}
+
 pub(crate) fn running(site: &Site) -> Result<Option<Running>> {
     Ok(order(site, &Order::Report)?.and_then(|answer| answer.report.node))
 }
 
 /// Returns a command for the installed program of the running deployment, or else of the confirmed one.
-/// The program of the running process would let the node choose what runs outside its sandbox.
+/// The node can forge the report with its process, so the program of this process is used only if the
+/// confirmed release is lost.
 fn command(site: &Site, running: Option<&Running>) -> Result<Command> {
     let state = State::read(&site.deploy)?;
     let deployment = running.map_or_else(|| state.deployment(), |node| Ok(&node.deployment))?;
-    let mut command =
-        site.account()?.command(site.deploy.path.join(layout::release(&deployment.release)));
+    let release = layout::release(&deployment.release);
+    let is_lost = state.current.as_ref() == Some(deployment) && !site.deploy.has(&release);
+    let mut command = site.account()?.command(match running {
+        Some(node) if is_lost => format!("/proc/{}/exe", node.pid).into(),
+        _ => site.deploy.path.join(release),
+    });
     command.arg("-c");
     command.arg(site.deploy.path.join(layout::settings(&deployment.settings)));
     Ok(command)

@@ -6,23 +6,17 @@ use std::time::{Duration, Instant};
 
 use crate::failure::{Result, fail};
 use crate::files::last_lines;
+use crate::node::{ABSENT_MAX, ASK_EVERY, report};
 use crate::protocol::{Deployment, FailedTrial, STOP_BOUND, Start, Started, Stopped, Trial};
 use crate::site::Site;
 use crate::state::State;
 use crate::watcher::link::{Order, Report, Running, TimedTrial};
 use crate::{boot, layout, node};
 
-const ASK_EVERY: Duration = Duration::from_millis(5);
 /// Time for a watcher to answer after its launch, and to start the node.
 const STARTS_WITHIN: Duration = Duration::from_secs(10);
 /// systemd ignores a start while the former watcher is still ending. So the launch is repeated.
 const LAUNCH_EVERY: Duration = Duration::from_millis(500);
-/// A watcher does not answer for a moment while it changes to a newly installed program.
-const ABSENT_MAX: Duration = Duration::from_secs(2);
-
-fn report(site: &Site, order: &Order) -> Result<Option<Report>> {
-    Ok(node::order(site, order)?.map(|answer| answer.report))
-}
 
 pub(crate) fn start(
     site: &Site,

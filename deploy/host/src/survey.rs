@@ -18,7 +18,7 @@ const NO_RELEASE: &str = "000000000000";
 
 pub(crate) fn read(site: &Site, allows_systemd: bool) -> Result<Survey> {
     let deploy = &site.deploy;
-    let mut report = node::order(site, &Order::Report)?.map(|answer| answer.report);
+    let mut report = node::report(site, &Order::Report)?;
     // Read the state after the report, because a confirmation writes it before the trial ends.
     let state = State::read(deploy)?;
     if let Some(node) = report.as_mut().and_then(|report| report.node.as_mut()) {

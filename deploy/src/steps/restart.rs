@@ -23,7 +23,7 @@ use paxos_host::protocol::{Confirm, FailedTrial, Trial, Undo};
 use crate::cluster_state;
 use crate::error::{Error, Kind, Result};
 use crate::fleet::Member;
-use crate::plan::HostPlan;
+use crate::plan::{HostPlan, Step};
 use crate::run::Run;
 use crate::ssh::last_lines;
 use crate::steps::wait_healthy::{self, TRIAL_WATCHED_FOR};
@@ -156,8 +156,7 @@ async fn end_trial(
             Err(second) => Err(error.and(second)),
         };
     }
-    let mut error = match member.ask("return to the former release and settings", Undo(trial)).await
-    {
+    let mut error = match undo(member, trial).await {
         Ok(Some(failed)) => return Ok((Some(failed), error)),
         // The restart has failed before the trial began.
         Ok(None) => error,
@@ -171,7 +170,22 @@ async fn end_trial(
 /// All nodes are healthy now.
 pub(crate) async fn confirm_trial(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     let trial = plan.new_trial().or_else(|| plan.trial.clone());
-    match confirm(member, trial.expect("a plan with the step Confirm has a trial")).await? {
+    let trial = trial.expect("a plan with the step Confirm has a trial");
+    // It is not known whether the node was full before its trial, so the other nodes stand in for it.
+    let is_on_trial =
+        |id| run.plan.hosts.iter().any(|it| it.id == id && it.steps.contains(&Step::Confirm));
+    let state = cluster_state::read(run.fleet).await;
+    let full = || state.statuses().filter(|status| status.lacks_memory());
+    if let Some(own) = full().find(|status| status.id == plan.id)
+        && full().all(|status| is_on_trial(status.id))
+    {
+        let error = without_memory(plan, own);
+        return Err(match undo(member, trial).await? {
+            Some(failed) => returned(run, plan, &failed).and(error),
+            None => error,
+        });
+    }
+    match confirm(member, trial).await? {
         Some(failed) => Err(returned(run, plan, &failed)),
         None => Ok(()),
     }
@@ -179,6 +193,10 @@ pub(crate) async fn confirm_trial(run: &Run<'_>, member: &Member, plan: &HostPla
 
 async fn confirm(member: &Member, trial: Trial) -> Result<Option<FailedTrial>> {
     member.ask("keep the new release and settings", Confirm(trial)).await
+}
+
+async fn undo(member: &Member, trial: Trial) -> Result<Option<FailedTrial>> {
+    member.ask("return to the former release and settings", Undo(trial)).await
 }
 
 fn returned(run: &Run<'_>, plan: &HostPlan, failed: &FailedTrial) -> Error {

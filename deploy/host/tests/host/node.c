@@ -1,6 +1,7 @@
 // A simulated paxos-node. It is no script, because paxos-host compares /proc/PID/exe with the release.
 //
-// - A running node appends its pid to the file `starts` in its data folder.
+// - A running node appends its pid to the file `starts` in its data folder. If the folder `journal`
+//   exists, the node keeps `journal/lock` open, with its pid in it.
 // - It ends with exit code 0 after SIGTERM, 74 after SIGUSR1, and 4 after SIGUSR2.
 // - The words `crashes` and `hangs` in its settings break it.
 // - It refuses access settings with the word `invalid`, and a backup with the word `damaged`.
@@ -39,6 +40,8 @@ static int run(const char *settings) {
     signal(SIGUSR2, end);
     char pid[16];
     snprintf(pid, sizeof pid, "%d", getpid());
+    FILE *lock = fopen("journal/lock", "w");
+    if (lock && (fputs(pid, lock) < 0 || fflush(lock))) return 1;
     append("starts", pid);
     for (;;) pause();
 }

@@ -3,10 +3,12 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
-use paxos_host::protocol::{Boot, Confirm, Format, KeepStopped, Select, SetUp, Stop, Wipe};
+use paxos_host::protocol::{
+    Boot, Confirm, Format, KeepStopped, Page, ReadStatus, Select, SetUp, Stop, Wipe,
+};
 use rustix::process::Signal;
 
-use crate::host::{Host, START, SURVEY, await_end, kill, name, program, signal, wait_for};
+use crate::host::{Host, RESTART, START, SURVEY, await_end, kill, name, program, signal, wait_for};
 
 #[test]
 fn crashed_node_is_started_again_and_a_running_one_is_left_alone() {
@@ -151,4 +153,29 @@ fn two_clusters_of_one_account_change_the_crontab_at_once() {
     let kept = format!("@daily tidy\n@reboot {deploy}/paxos-host watch {deploy} >/dev/null 2>&1\n");
     assert_eq!(host.read("crontab"), kept);
     cron.wait().unwrap();
+}
+
+#[test]
+fn node_of_another_deploy_folder_does_not_count_as_stopped() {
+    let mut host = Host::plain();
+    let (mut serve, first) = host.up();
+    host.sh("mkdir -m 777 disk/data/journal");
+    serve.ask(RESTART);
+    let words = format!("process {} uses the data", host.await_node(&mut serve, &first).pid);
+    host.deploy = host.path("disk/deploy-2");
+    let mut moved = host.locked();
+    moved.refuses(SURVEY, &words);
+    moved.refuses(Stop, &words);
+    moved.refuses(Wipe { incarnation: Some("1f".to_owned()) }, &words);
+    assert!(host.data.join("identity").exists());
+    serve.ask(Stop);
+    assert!(moved.ask(SURVEY).process.is_none());
+}
+
+#[test]
+fn node_is_still_asked_after_its_release_is_lost() {
+    let host = Host::plain();
+    let (mut serve, _) = host.up();
+    host.sh("rm -r disk/deploy/releases && printf serves > disk/data/status");
+    assert_eq!(serve.ask(ReadStatus), Page::Text("serves\n".to_owned()));
 }
