@@ -123,7 +123,10 @@ pub fn run_for_operator(arguments: &[&str]) -> std::result::Result<u8, Failure> 
     let installation = State::read(&Dir::at(deploy_dir))?.installation;
     let data_dir = installation.map(|it| it.setup.data_dir).unwrap_or_default();
     let mut site = Site::enter(Rights::Owner, deploy_dir.to_owned(), data_dir.into())?;
-    site.pin()?;
+    // The account of the node may use the folder of root. It runs a program from there already.
+    if site.is_root() {
+        site.pin()?;
+    }
     let output = ask(&site, arguments, Duration::from_secs(3600))?;
     // The account of the node chooses this text, so it must not control the terminal.
     let shown = |text: &str| text.replace(|c: char| c.is_control() && !c.is_whitespace(), "?");
