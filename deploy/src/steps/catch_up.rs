@@ -14,10 +14,13 @@ use crate::steps::wait_healthy;
 const SAY_EVERY: Duration = Duration::from_secs(5);
 /// A node that is found down again after this time has failed.
 const DOWN_MAX: Duration = Duration::from_millis(250);
+/// A lost ssh connection does not come back. So the step ends if no reading has worked for this time.
+const UNREAD_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     let (began, mut said_at) = (Instant::now(), Instant::now());
     let (mut goal, mut stopped_at) = (None, None);
+    let mut unread_since = None;
     loop {
         run.pause(Step::CatchUp.words().title)?;
         let now = cluster_state::read(run.fleet).await;
@@ -52,12 +55,15 @@ pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
             }
         };
         goal = Some(chosen);
-        if began.elapsed() > run.catch_up_within {
-            if let Some(error) =
-                now.unasked.iter().find(|it| it.host.as_deref() == Some(&plan.name))
-            {
+        let is_late = began.elapsed() > run.catch_up_within;
+        if let Some(error) = now.unasked.iter().find(|it| it.host.as_deref() == Some(&plan.name)) {
+            if is_late || unread_since.get_or_insert_with(Instant::now).elapsed() > UNREAD_MAX {
                 return Err(error.clone());
             }
+        } else {
+            unread_since = None;
+        }
+        if is_late {
             let within = run.catch_up_within;
             return Err(Error::new(Kind::Unavailable, "the new node has not caught up")
                 .on(&*plan.name)
