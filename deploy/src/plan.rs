@@ -13,6 +13,7 @@ mod drift;
 mod installed;
 pub mod member;
 mod membership;
+mod new_settings;
 mod operators;
 mod preconditions;
 mod restore;

@@ -1,54 +1,17 @@
 //! Plans changes of the cluster settings: the lease length, the assumed clock drift and the store
 //! version (how commands are executed). The leader decides whether a change is allowed.
 
-use std::fmt;
-
 use monitoring::status::{Configuration, NodeStatus};
-use serde::Serialize;
 
 use super::{DesiredState, Goal, HostPlan, Plan, Quorum, Step};
 use crate::error::{Error, Kind, Result};
 use crate::facts::{self, AllFacts};
 
-/// The settings to change. `None` means that a setting stays as it is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct ClusterSettings {
-    pub lease_ms: Option<u64>,
-    pub drift_percent: Option<u32>,
-    pub store_version: Option<u32>,
-}
+pub use super::new_settings::ClusterSettings;
 
 /// The smallest `drift_percent` with safe leases if NTP adjusts the speed of the clocks (PITFALLS
 /// 117).
 const DRIFT_PERCENT_OF_NTP: u32 = 20;
-
-impl ClusterSettings {
-    pub fn flags(&self) -> Vec<String> {
-        let named = [
-            ("--lease-ms", self.lease_ms),
-            ("--drift-percent", self.drift_percent.map(u64::from)),
-            ("--store-version", self.store_version.map(u64::from)),
-        ];
-        let given = named.into_iter().filter_map(|(name, number)| Some((name, number?)));
-        given.flat_map(|(name, number)| [name.to_owned(), number.to_string()]).collect()
-    }
-
-    pub fn are_in_effect(&self, configuration: &Configuration) -> bool {
-        self.lease_ms.is_none_or(|lease_ms| configuration.lease_ms == Some(lease_ms))
-            && self.drift_percent.is_none_or(|drift| configuration.drift_percent == Some(drift))
-            && self.store_version.is_none_or(|version| configuration.store_version == version)
-    }
-}
-
-impl fmt::Display for ClusterSettings {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let lease = self.lease_ms.map(|lease_ms| format!("leases of {lease_ms} ms"));
-        let drift = self.drift_percent.map(|percent| format!("clock drift of {percent} %"));
-        let version = self.store_version.map(|version| format!("store version {version}"));
-        let said: Vec<String> = [lease, drift, version].into_iter().flatten().collect();
-        f.write_str(&said.join(", "))
-    }
-}
 
 /// Returns the plan that changes these settings. It has no steps if they are already in effect.
 pub fn change(

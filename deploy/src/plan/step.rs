@@ -5,7 +5,7 @@ use paxos_host::protocol::Boot;
 use serde::Serialize;
 
 use super::addresses::{self, Addresses};
-use super::cluster_settings::ClusterSettings;
+use super::new_settings::ClusterSettings;
 use crate::backup::BackupFile;
 
 /// New nodes are prepared completely before any of them starts. Running nodes restart one at a time,
