@@ -92,7 +92,7 @@ fn one_small_memory_limit_refuses_all_writes(cluster: &Cluster) {
     said.says("no memory for more data").says("the new limit is 2.0 MiB");
     cluster.is_healthy_again();
 
-    cluster.ctl(&["stop", "-n", "n2"]).expect(0);
+    cluster.ctl(&["stop", "-n", "n2", "--yes"]).expect(0);
     cluster.ctl(&["up", "-n", "n2"]).expect(4).says("the new limit is 2.0 MiB");
     cluster.is_healthy_again();
 
