@@ -93,7 +93,7 @@ fn one_small_memory_limit_refuses_all_writes(cluster: &Cluster) {
     cluster.is_healthy_again();
 
     cluster.ctl(&["stop", "-n", "n2", "--yes"]).expect(0);
-    cluster.ctl(&["up", "-n", "n2"]).expect(4).says("the new limit is 2.0 MiB");
+    cluster.ctl(&["up", "-n", "n2"]).expect(9).says("the new limit is 2.0 MiB");
     cluster.is_healthy_again();
 
     // Without data, the trial passes. The limit is reached later.
