@@ -1,6 +1,7 @@
 //! The steps of all plans. The order of the variants is the order of their execution, for every
 //! command. Each step can be repeated, so the operator can run an interrupted command again.
 
+use monitoring::format::mebibytes;
 use paxos_host::protocol::Boot;
 use serde::Serialize;
 
@@ -100,12 +101,11 @@ pub struct Words {
 impl Step {
     pub fn words(&self) -> Words {
         let words = |sign, title, text: &str| Words { sign, text: text.to_owned(), title };
-        let mib = |bytes: u64| bytes as f64 / 1048576.0;
         match self {
             Step::Upload { release, bytes } => words(
                 '+',
                 "copy releases",
-                &format!("copy release {release} ({:.1} MiB)", mib(*bytes)),
+                &format!("copy release {release} ({})", mebibytes(*bytes)),
             ),
             Step::SetAside => words(
                 '-',
@@ -150,7 +150,7 @@ impl Step {
             Step::CopyBackup(file) => words(
                 '+',
                 "copy the backup to the hosts",
-                &format!("copy the backup ({:.1} MiB)", mib(file.bytes)),
+                &format!("copy the backup ({})", mebibytes(file.bytes)),
             ),
             Step::Format => words(
                 '+',
