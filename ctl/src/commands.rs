@@ -4,6 +4,7 @@
 //! `Verb::job`.
 
 pub mod backup;
+pub mod bench;
 pub mod bootstrap;
 pub mod call;
 pub mod chaos;
@@ -77,6 +78,7 @@ pub enum Watch {
     Status(status::Args),
     Logs(logs::Args),
     Call(call::Args),
+    Bench(bench::Args),
     Monitor(monitor::Args),
 }
 
@@ -127,7 +129,7 @@ impl Verb {
     pub fn works_with_run(&self) -> bool {
         matches!(
             self,
-            Verb::Watch(Watch::Status(_) | Watch::Logs(_) | Watch::Call(_))
+            Verb::Watch(Watch::Status(_) | Watch::Logs(_) | Watch::Call(_) | Watch::Bench(_))
                 | Verb::Run(Run::Start(_))
         )
     }
@@ -148,6 +150,7 @@ impl Verb {
                 Watch::Status(args) =>    Job::new(Accepted, ByItself, status::run(args, context)),
                 Watch::Logs(args) =>      Job::new(Accepted, ByItself, logs::run(args, context)),
                 Watch::Call(args) =>      Job::new(Refused, AtOnce, call::run(args, context)),
+                Watch::Bench(args) =>     Job::new(Refused, AfterStep, bench::run(args, context)),
                 Watch::Monitor(args) =>   Job::new(Refused, AtOnce, monitor::run(args, context)),
             },
             Verb::Run(verb) => match verb {

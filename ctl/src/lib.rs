@@ -11,4 +11,5 @@ pub mod load;
 pub mod local;
 pub mod local_setup;
 pub mod login;
+pub mod page;
 pub mod ui;

@@ -18,7 +18,7 @@ use clap::parser::ValueSource;
 
 use cli::Source;
 use commands::Cli;
-use ctl::{cli, common, error, job, load, local, local_setup, login, ui};
+use ctl::{cli, common, error, job, load, local, local_setup, login, page, ui};
 
 fn main() -> ExitCode {
     let thread = std::thread::Builder::new().stack_size(job::STACK_BYTES).spawn(parse_and_run);

@@ -36,7 +36,7 @@ pub struct Ui {
     pub stdout_is_terminal: bool,
     /// Whether the stream is a terminal on which text can change in place.
     pub stdout_is_live: bool,
-    stderr_is_live: bool,
+    pub stderr_is_live: bool,
     can_ask: bool,
     yes: bool,
     /// The beginning of a command line for hints (see [`Global::paxosctl`]).

@@ -15,6 +15,7 @@
 //! * [`check`], [`verify`]: the linearizability check, and the final check of all acknowledged
 //!   writes. The verdict is *unknown*, never *holds*, if too few operations succeeded or if the
 //!   search reached its limit.
+//! * [`speed`]: clients that measure throughput and latency, and check nothing.
 
 pub mod check;
 pub mod client;
@@ -29,6 +30,7 @@ pub mod load;
 pub mod mixed_load;
 pub mod once;
 pub mod resp;
+pub mod speed;
 pub mod stats;
 pub mod stream;
 pub mod transactions;

@@ -41,69 +41,89 @@ pub(super) const TLS_HINT: &str =
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     refuse_password(&args.command)?;
-    let (inventory, local) = run_cluster::load(context, common::load_inventory_quietly)?;
-    let hosts = common::select(context, &inventory)?;
-    let login = args.login.credentials()?;
-    let tls = login::tls(&inventory)?;
-    if login.is_some() && local.is_some() {
-        // Every account can take the port of a node that is down, and would get the password.
-        return Err(Error::usage("cannot log in to a cluster of `paxosctl run`")
-            .because("it has no users, so the password must belong to another cluster")
-            .hint("name the inventory with -i, or leave out --user and PAXOS_USER"));
+    let reply = Cluster::load(&args.login, context)?.execute(&args.command, context).await?;
+    if !context.print_json(serde_json::json!({ "reply": json(&reply) })) {
+        context.ui.value(&text(&reply));
     }
-    // The addresses that were not tried yet, in reverse order.
-    let mut addresses: Vec<String> =
-        hosts.iter().rev().map(|host| host.client_endpoint()).collect();
-    let mut error = Error::new(Kind::Unavailable, "no node can execute the command");
-    let known: Vec<String> = inventory.hosts.iter().map(|host| host.client_endpoint()).collect();
-    let mut redirects = 0;
-    let mut has_connected = false;
-    let mut has_tls_failed = false;
-    while let Some(address) = addresses.pop() {
-        let connection = match connect(&address, tls.as_ref()).await {
-            Ok(connection) => connection,
-            Err(cause) => {
-                has_tls_failed |= matches!(cause, Lost::Handshake(_));
-                error = error.because(format!("{address}: {}", harmless_text(&cause.to_string())));
-                continue;
-            }
-        };
-        has_connected = true;
-        let reply = match ask(connection, &address, &args.command, login.as_ref()).await {
-            Ok(reply) => reply,
-            Err(cause) if cause.kind == Kind::Unavailable => {
-                error = error.because(cause);
-                continue;
-            }
-            Err(cause) => return Err(cause),
-        };
-        match (&reply, reply.moved_to()) {
-            (_, Some(leader)) if redirects < REDIRECTS_MAX => {
-                redirects += 1;
-                match find_redirect(&known, leader) {
-                    Some(leader) => addresses.push(leader.clone()),
-                    None => {
-                        error = error.because(format!(
-                            "{address} redirects to {leader}, which is not in the inventory"
-                        ));
+    Ok(())
+}
+
+/// What a Redis client needs to know about the cluster.
+pub(super) struct Cluster {
+    pub(super) inventory: hosts::Inventory,
+    pub(super) login: Option<(String, String)>,
+    pub(super) tls: Option<Tls>,
+}
+
+impl Cluster {
+    pub(super) fn load(login: &Login, context: &Context) -> Result<Cluster> {
+        let (inventory, local) = run_cluster::load(context, common::load_inventory_quietly)?;
+        let login = login.credentials()?;
+        let tls = login::tls(&inventory)?;
+        if login.is_some() && local.is_some() {
+            // Every account can take the port of a node that is down, and would get the password.
+            return Err(Error::usage("cannot log in to a cluster of `paxosctl run`")
+                .because("it has no users, so the password must belong to another cluster")
+                .hint("name the inventory with -i, or leave out --user and PAXOS_USER"));
+        }
+        Ok(Cluster { inventory, login, tls })
+    }
+
+    /// Sends a command to the first selected node that can execute it. An error reply is an error.
+    pub(super) async fn execute(&self, command: &[String], context: &Context) -> Result<Reply> {
+        let Cluster { inventory, login, tls } = self;
+        let hosts = common::select(context, inventory)?;
+        // The addresses that were not tried yet, in reverse order.
+        let mut addresses: Vec<String> =
+            hosts.iter().rev().map(|host| host.client_endpoint()).collect();
+        let mut error = Error::new(Kind::Unavailable, "no node can execute the command");
+        let known: Vec<String> =
+            inventory.hosts.iter().map(|host| host.client_endpoint()).collect();
+        let mut redirects = 0;
+        let mut has_connected = false;
+        let mut has_tls_failed = false;
+        while let Some(address) = addresses.pop() {
+            let connection = match connect(&address, tls.as_ref()).await {
+                Ok(connection) => connection,
+                Err(cause) => {
+                    has_tls_failed |= matches!(cause, Lost::Handshake(_));
+                    error =
+                        error.because(format!("{address}: {}", harmless_text(&cause.to_string())));
+                    continue;
+                }
+            };
+            has_connected = true;
+            let reply = match ask(connection, &address, command, login.as_ref()).await {
+                Ok(reply) => reply,
+                Err(cause) if cause.kind == Kind::Unavailable => {
+                    error = error.because(cause);
+                    continue;
+                }
+                Err(cause) => return Err(cause),
+            };
+            match (&reply, reply.moved_to()) {
+                (_, Some(leader)) if redirects < REDIRECTS_MAX => {
+                    redirects += 1;
+                    match find_redirect(&known, leader) {
+                        Some(leader) => addresses.push(leader.clone()),
+                        None => {
+                            error = error.because(format!(
+                                "{address} redirects to {leader}, which is not in the inventory"
+                            ));
+                        }
                     }
                 }
-            }
-            (Reply::Error(said), _) => return Err(refused(&args.command[0], said)),
-            _ => {
-                if !context.print_json(serde_json::json!({ "reply": json(&reply) })) {
-                    context.ui.value(&text(&reply));
-                }
-                return Ok(());
+                (Reply::Error(said), _) => return Err(refused(&command[0], said)),
+                _ => return Ok(reply),
             }
         }
+        error = error
+            .hint("the command was not executed; `paxosctl status` shows the state of each node");
+        if has_tls_failed {
+            return Err(error.and_hint(TLS_HINT));
+        }
+        Err(if has_connected { error } else { unless_blocked(error, &hosts).await })
     }
-    error =
-        error.hint("the command was not executed; `paxosctl status` shows the state of each node");
-    if has_tls_failed {
-        return Err(error.and_hint(TLS_HINT));
-    }
-    Err(if has_connected { error } else { unless_blocked(error, &hosts).await })
 }
 
 /// Corrects the error "unavailable" after failed connections. If this machine does not reach the client

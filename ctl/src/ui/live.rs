@@ -32,6 +32,7 @@ struct Live {
 pub enum Unit {
     Bytes,
     Keys,
+    Steps,
 }
 
 fn live() -> MutexGuard<'static, Option<Live>> {
@@ -74,6 +75,7 @@ pub(super) fn bar(name: &str, label: &str, done: u64, total: u64, unit: Unit) {
     let template = match unit {
         Unit::Bytes => "{msg} [{wide_bar}] {percent:>3}% of {total_bytes} {speed:>12}",
         Unit::Keys => "{msg} [{wide_bar}] {percent:>3}% of {len} keys",
+        Unit::Steps => "{msg} [{wide_bar}] {pos} of {len}, {elapsed}",
     };
     let speed = |state: &ProgressState, out: &mut dyn Write| {
         if state.fraction() < 1.0 {

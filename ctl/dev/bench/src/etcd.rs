@@ -3,37 +3,41 @@
 //! Each unanswered request is one HTTP/2 stream. Several clients share one connection, because etcd
 //! would be slower with one connection for each client. etcd's own benchmark tool can do the same.
 
-use std::ops::Range;
-use std::time::{Duration, Instant};
+use std::rc::Rc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
-use rand::SeedableRng;
+use proof::speed::{Length, Measured, Result, Stopwatch, Workload, block_on};
 use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::task::JoinSet;
-
-use crate::{Measured, Result, Stopwatch, Workload, is_read, random_key, run_all};
 
 const STREAMS_PER_CONNECTION: usize = 16;
 
-pub fn measure(address: &str, workload: Workload, lasts: Duration) -> Result<Measured> {
-    let streams = workload.clients * workload.pipeline;
-    let connections = (0..streams).step_by(STREAMS_PER_CONNECTION).map(|first| {
-        let seeds = first as u64..streams.min(first + STREAMS_PER_CONNECTION) as u64;
-        clients(address.to_owned(), seeds, workload, lasts)
-    });
-    run_all(connections, lasts)
+/// A pipeline becomes as many single clients. Blocks this thread, which must not belong to a runtime.
+pub fn measure(address: &str, workload: Workload, length: Length) -> Result<Measured> {
+    let workload =
+        Workload { clients: workload.clients * workload.pipeline, pipeline: 1, ..workload };
+    block_on(async {
+        let mut senders = Vec::new();
+        while senders.len() < workload.clients {
+            let count = STREAMS_PER_CONNECTION.min(workload.clients - senders.len());
+            senders.extend(std::iter::repeat_n(connect(address).await?, count));
+        }
+        let client =
+            |sender, seed, watch| client(sender, address.to_owned(), seed, workload, watch);
+        Stopwatch::run(workload, length, senders, client).await
+    })
 }
 
-/// Asks one member after the other whether it is the leader, and returns the address of the leader.
+/// Asks one member after the other whether it is the leader, and returns the index of the leader.
 /// Fails if one of the members that it asks does not answer.
-pub async fn leader(members: &[String]) -> Result<String> {
-    for member in members {
+pub async fn leader(members: &[String]) -> Result<usize> {
+    for (index, member) in members.iter().enumerate() {
         let page = metrics_page(member).await.map_err(|error| format!("{member}: {error}"))?;
         if page.contains("\netcd_server_is_leader 1\n") {
-            return Ok(member.clone());
+            return Ok(index);
         }
     }
     Err("the etcd cluster has no leader".into())
@@ -48,23 +52,13 @@ async fn metrics_page(member: &str) -> std::io::Result<String> {
     Ok(page)
 }
 
-/// Runs clients that share a connection, one for each seed.
-async fn clients(
-    address: String,
-    seeds: Range<u64>,
-    workload: Workload,
-    lasts: Duration,
-) -> Result<Stopwatch> {
-    let stream = TcpStream::connect(&address).await?;
+async fn connect(address: &str) -> Result<SendRequest<Bytes>> {
+    let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     let (sender, connection) = h2::client::handshake(stream).await?;
     // An error of the connection also ends the requests, so the clients report it.
     tokio::spawn(connection);
-    let mut running = JoinSet::new();
-    for seed in seeds {
-        running.spawn(client(sender.clone(), address.clone(), seed, workload, lasts));
-    }
-    Stopwatch::sum(running).await
+    Ok(sender)
 }
 
 async fn client(
@@ -72,31 +66,29 @@ async fn client(
     address: String,
     seed: u64,
     workload: Workload,
-    lasts: Duration,
-) -> Result<Stopwatch> {
+    stopwatch: Rc<Stopwatch>,
+) -> Result<()> {
     let range: http::Uri = format!("http://{address}/etcdserverpb.KV/Range").parse()?;
     let put: http::Uri = format!("http://{address}/etcdserverpb.KV/Put").parse()?;
     let mut rng = SmallRng::seed_from_u64(seed);
     let value = vec![b'v'; workload.value_bytes];
-    let mut stopwatch = Stopwatch::start(lasts);
-    loop {
+    while let Some(due) = stopwatch.next_due().await {
         // A PutRequest has the fields 1 (key) and 2 (value), a RangeRequest has the field 1 (key).
         // A RangeRequest is linearizable by default.
         let mut message = BytesMut::new();
-        put_bytes(&mut message, 1, &random_key(&mut rng));
-        let method = if is_read(&mut rng, workload) {
+        let key = format!("key:{:012}", rng.random_range(0..workload.keys));
+        put_bytes(&mut message, 1, key.as_bytes());
+        let method = if rng.random_range(0..100) < workload.reads_percent {
             &range
         } else {
             put_bytes(&mut message, 2, &value);
             &put
         };
-        let sent = Instant::now();
         sender = sender.ready().await?;
         call(&mut sender, method, &message).await?;
-        if !stopwatch.answered(sent, 1) {
-            return Ok(stopwatch);
-        }
+        stopwatch.answered(due, 1);
     }
+    Ok(())
 }
 
 /// Calls a gRPC method, and drops its answer. Fails if etcd reports an error.

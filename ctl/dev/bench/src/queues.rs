@@ -6,13 +6,12 @@ use bytes::BytesMut;
 use proof::connection::Connection;
 use proof::latencies::Latencies;
 use proof::resp::{self, Reply};
+use proof::speed::{Result, block_on, succeeded};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::resp::{PATIENCE, succeeded};
-use crate::{Result, runtime};
-
+const PATIENCE: Duration = Duration::from_secs(10);
 /// The number of idle workers, and of subscribers.
 const CROWD: usize = 1_000;
 const WORKERS_PER_NODE: usize = 4;
@@ -72,7 +71,7 @@ struct Receipt {
 pub fn measure(nodes: &Nodes, scenario: Scenario, lasts: Duration) -> Result<Measured> {
     // With a new key, the workers and jobs of earlier measurements have no effect.
     let key = &format!("queue:{}", SystemTime::UNIX_EPOCH.elapsed()?.as_nanos());
-    runtime().block_on(async {
+    block_on(async {
         match scenario {
             Scenario::WakeUp { has_rivals } => wake_up(nodes, key, has_rivals, lasts).await,
             Scenario::Shares { open_jobs } => shares(nodes, key, open_jobs, lasts).await,

@@ -1,5 +1,6 @@
 //! The servers that `bench` measures: how to find, start and stop them.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
@@ -8,211 +9,317 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use bench::relay::Relay;
+use config::{Members, PeerSecurity};
 use monitoring::metrics::JOURNAL_SYNC_DURATION;
+use proof::client::Target;
+use proof::resp::Reply;
+use proof::speed::{self, succeeded};
 use tokio::time::Instant;
 
 use super::Args;
-use ctl::common::{file_error, internal};
+use ctl::common::{self, Context, file_error, internal};
 use ctl::error::{Error, Kind, Result};
-use ctl::local::{self, ChildProcess, LocalCluster, LocalNode, Spec, last_lines, spawn_child};
+use ctl::local::{self, ChildProcess, LocalCluster, Spec, last_lines, spawn_child};
 use ctl::local_setup::{self, check_ports};
 
-const MEMBERS: u16 = 3;
 /// The only user of Redis that may load scripts.
 const OWNER: &str = "owner";
 const START_WITHIN: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(30);
+/// The round trips from the leader of a distant cluster to its nearest and to its farthest followers.
+pub(super) const NEAR: Duration = Duration::from_millis(20);
+pub(super) const FAR: Duration = Duration::from_millis(150);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Server {
     pub(super) name: &'static str,
     pub(super) product: Product,
-    /// The text before the version in the output of `--version`.
-    version_after: &'static str,
-    pub(super) how_to_get: &'static str,
+    pub(super) processes: u16,
 }
 
-/// A Redis with replicas syncs every write, and the client waits until the replicas have received
-/// the write. A Redis without replicas writes no data to disk, so its speed is an upper limit for
-/// the other servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Product {
-    Paxos,
-    Redis { replicas: u16 },
+    Paxos(Layout),
+    /// The program of the option `--baseline`.
+    Baseline(Layout),
+    /// Syncs every write. A client also waits until all replicas have received its write.
+    RedisWithDisk,
+    /// Writes nothing to disk, so its speed is an upper limit for the other servers.
+    Redis,
     Etcd,
 }
 
-pub(super) const SERVERS: [Server; 4] = [
-    Server {
-        name: "paxos",
-        product: Product::Paxos,
-        version_after: "paxos-node ",
-        how_to_get: "paxos-node was not found; build it with `make compile`",
-    },
-    Server { name: "redis-replicated", product: Product::Redis { replicas: 1 }, ..REDIS },
-    Server {
-        name: "etcd",
-        product: Product::Etcd,
-        version_after: "etcd Version: ",
-        how_to_get: "etcd is not installed (Debian: apt-get install etcd-server)",
-    },
-    REDIS,
-];
+/// Unless the variant says otherwise, the clients are at the leader, and the nodes use no TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Layout {
+    Plain,
+    /// The clients are spread over all nodes.
+    Spread,
+    Tls,
+    /// Five nodes with the preset `wan`: see [`Running::set_distance`].
+    Distant,
+}
 
-const REDIS: Server = Server {
-    name: "redis",
-    product: Product::Redis { replicas: 0 },
-    version_after: "v=",
-    how_to_get: "redis-server is not installed (Debian: apt-get install redis-server)",
-};
+pub(super) const PAXOS: Server = Server::new("paxos", Product::Paxos(Layout::Plain), 3);
+pub(super) const BASELINE: Server = Server::new("baseline", Product::Baseline(Layout::Plain), 3);
+pub(super) const REPLICATED: Server = Server::new("redis-replicated", Product::RedisWithDisk, 3);
+pub(super) const SYNCED: Server = Server::new("redis-synced", Product::RedisWithDisk, 1);
+pub(super) const REDIS: Server = Server::new("redis", Product::Redis, 1);
+pub(super) const ETCD: Server = Server::new("etcd", Product::Etcd, 3);
 
 /// A running server. Its processes are killed when this value is dropped.
+#[derive(Default)]
 pub(super) struct Running {
-    pub(super) address: String,
-    /// The Paxos cluster and the id of its leader. `None` if Redis or etcd is running.
+    /// The client addresses and the processes, each with the leader first.
+    pub(super) addresses: Vec<String>,
+    pub(super) pids: Vec<u32>,
+    /// The Paxos cluster, and the id of its leader.
     paxos: Option<(LocalCluster, u32)>,
-    processes: Vec<ChildProcess>,
+    /// The relays of a distant cluster, with that of the leader first.
+    relays: Vec<Relay>,
+    _processes: Vec<ChildProcess>,
     /// The password of [`OWNER`]. Only Redis has one.
     password: Option<String>,
 }
 
 impl Running {
     /// Removes all keys and loads the scripts. Not for etcd.
-    pub(super) async fn reset(&self) -> bench::Result<()> {
-        let login = self.password.as_deref().map(|password| (OWNER, password));
-        bench::resp::reset(&self.address, login).await
-    }
-
-    /// Returns the addresses of the leader and of two followers. Only the Paxos cluster has three.
-    pub(super) fn nodes(&self) -> bench::queues::Nodes {
-        let all = self.paxos.iter().flat_map(|(cluster, _)| cluster.client_addresses());
-        let mut followers = all.filter(|address| *address != self.address);
-        let mut follower = || followers.next().unwrap_or_else(|| self.address.clone());
-        [self.address.clone(), follower(), follower()]
-    }
-
-    pub(super) async fn usage(&mut self) -> Usage {
-        let mut pids: Vec<u32> = self.processes.iter().map(|process| process.0.id()).collect();
-        let mut syncs = 0.0;
-        if let Some((cluster, leader)) = &mut self.paxos {
-            pids.extend(cluster.nodes.iter().filter_map(LocalNode::pid));
-            let (http, name) = (cluster.node(*leader).listen.http, JOURNAL_SYNC_DURATION.name);
-            syncs = local::metric(http, &format!("{name}_count")).await.unwrap_or(0.0);
+    pub(super) async fn reset(&self) -> speed::Result<()> {
+        let mut owner = PAXOS.clients(self);
+        owner.target.credentials = self.password.clone().map(|password| (OWNER.into(), password));
+        let mut connection = owner.connect(0).await?;
+        succeeded(connection.call(&[b"FLUSHALL"]).await?)?;
+        for script in speed::SCRIPTS {
+            succeeded(connection.call(&[b"SCRIPT", b"LOAD", script.as_bytes()]).await?)?;
         }
-        Usage { switches: pids.into_iter().map(switches).sum(), syncs }
+        Ok(())
+    }
+
+    /// Gives the leader one follower at the distance [`NEAR`], one at `round_trip`, and two at [`FAR`]. So
+    /// its nearest majority answers after `round_trip`.
+    pub(super) fn set_distance(&self, round_trip: Duration) {
+        let of_leader = NEAR / 2;
+        for (relay, round_trip) in self.relays.iter().zip([NEAR, NEAR, round_trip, FAR, FAR]) {
+            relay.set_delay(round_trip - of_leader);
+        }
+    }
+
+    /// Returns the number of disk syncs of the leader. Only a Paxos cluster says it.
+    pub(super) async fn sync_count(&self) -> Option<f64> {
+        let (cluster, leader) = self.paxos.as_ref()?;
+        let name = format!("{}_count", JOURNAL_SYNC_DURATION.name);
+        local::metric(cluster.spec.listen(*leader).http, &name).await
     }
 }
 
-/// Counters of a server since its start.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Usage {
-    /// Number of times that a thread went to sleep and had to be woken (voluntary context switch).
-    pub(super) switches: u64,
-    /// Number of disk syncs of the Paxos leader. 0 for other servers.
-    pub(super) syncs: f64,
+/// Returns the version of each server that is installed, by its name. Says which ones are missing.
+pub(super) fn versions(
+    servers: impl Iterator<Item = Server>,
+    args: &Args,
+    context: &Context,
+) -> Result<BTreeMap<&'static str, String>> {
+    let mut versions = BTreeMap::new();
+    for server in BTreeMap::from_iter(servers.map(|it| (it.name, it))).into_values() {
+        let (text_before, package) = match server.product {
+            Product::Paxos(_) | Product::Baseline(_) => ("paxos-node ", None),
+            Product::RedisWithDisk | Product::Redis => ("v=", Some("redis-server")),
+            Product::Etcd => ("etcd Version: ", Some("etcd-server")),
+        };
+        let (name, program) = (server.name, server.program(args)?);
+        match (version_of(&program, text_before), package) {
+            (Some(version), _) => drop(versions.insert(name, version)),
+            (None, Some(package)) => context.ui.say(format!(
+                "skipped {name}: {} is not installed (Debian: apt-get install {package})",
+                program.display()
+            )),
+            (None, None) => {
+                return Err(Error::usage(format!("{} is no node program", program.display()))
+                    .hint("`make compile` builds one"));
+            }
+        }
+    }
+    Ok(versions)
 }
 
-/// Returns the voluntary context switches of a process, or 0 if it has ended.
-fn switches(pid: u32) -> u64 {
-    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    let of_thread = |thread: fs::DirEntry| {
-        let status = fs::read_to_string(thread.path().join("status")).ok()?;
-        let line = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
-        line.trim().parse::<u64>().ok()
-    };
-    threads.filter_map(of_thread).sum()
+fn version_of(program: &Path, text_before: &str) -> Option<String> {
+    let output = Command::new(program).arg("--version").stdin(Stdio::null()).output().ok()?;
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    let (_, version) = text.lines().next()?.split_once(text_before)?;
+    version.split_whitespace().next().map(str::to_owned)
 }
 
 impl Server {
-    pub(super) fn version(self, args: &Args) -> Option<String> {
-        let program = match self.product {
-            Product::Paxos => args.program.path().ok()?,
-            Product::Redis { .. } => PathBuf::from("redis-server"),
-            Product::Etcd => PathBuf::from("etcd"),
+    pub(super) const fn new(name: &'static str, product: Product, processes: u16) -> Server {
+        Server { name, product, processes }
+    }
+
+    pub(super) fn is_baseline(self) -> bool {
+        matches!(self.product, Product::Baseline(_))
+    }
+
+    /// Says how clients of the Redis protocol use this server.
+    pub(super) fn clients(self, running: &Running) -> speed::Server {
+        let nodes = match self.product {
+            Product::Paxos(Layout::Spread) | Product::Baseline(Layout::Spread) => {
+                &running.addresses
+            }
+            _ => &running.addresses[..1],
         };
-        let output = Command::new(program).arg("--version").stdin(Stdio::null()).output().ok()?;
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        let (_, version) = text.lines().next()?.split_once(self.version_after)?;
-        version.split_whitespace().next().map(str::to_owned)
+        speed::Server {
+            target: Target { patience: PATIENCE, ..Target::open(nodes.to_vec()) },
+            key_prefix: "key:",
+            replicas: if self.product == Product::RedisWithDisk { self.processes - 1 } else { 0 },
+        }
     }
 
-    pub(super) async fn start(self, args: &Args) -> Result<Running> {
-        let dir = local_setup::folder_of_this_account(&args.dir.join(self.name));
+    fn program(self, args: &Args) -> Result<PathBuf> {
         match self.product {
-            Product::Paxos => start_paxos(args, &dir).await,
-            Product::Redis { replicas } => start_redis(args, replicas, &dir).await,
-            Product::Etcd => start_etcd(args, &dir).await,
+            Product::Paxos(_) => args.program.path(),
+            Product::Baseline(_) => {
+                let path = args.baseline.as_ref().expect("only this option selects a baseline");
+                std::path::absolute(path).map_err(file_error("find", path))
+            }
+            Product::RedisWithDisk | Product::Redis => Ok("redis-server".into()),
+            Product::Etcd => Ok("etcd".into()),
         }
     }
-}
 
-async fn start_paxos(args: &Args, dir: &Path) -> Result<Running> {
-    let spec = Spec {
-        base_port: args.base_port,
-        behaviour: local_setup::behaviour(&args.config)?,
-        ..Spec::new(MEMBERS.into(), dir, args.program.path()?)
-    };
-    local_setup::prepare(&spec, false)?;
-    let mut cluster = LocalCluster::start(spec)?;
-    let leader = cluster.wait_until_caught_up(START_WITHIN).await?;
-    let address = cluster.node(leader).listen.client.to_string();
-    Ok(Running { address, paxos: Some((cluster, leader)), processes: Vec::new(), password: None })
-}
-
-/// Uses etcd's default settings, except for addresses and folders.
-async fn start_etcd(args: &Args, dir: &Path) -> Result<Running> {
-    let client = |i: u16| SocketAddr::from(([127, 0, 0, 1], args.base_port + 100 + 10 * i));
-    let peer = |i: u16| SocketAddr::from(([127, 0, 0, 1], args.base_port + 101 + 10 * i));
-    check_ports(&(0..MEMBERS).flat_map(|i| [client(i), peer(i)]).collect::<Vec<_>>())?;
-    local_setup::remove_old_data(dir, &["e0.log"])?;
-    let everybody: Vec<String> = (0..MEMBERS).map(|i| format!("e{i}=http://{}", peer(i))).collect();
-    let mut processes = Vec::new();
-    for i in 0..MEMBERS {
-        let (client, peer) = (format!("http://{}", client(i)), format!("http://{}", peer(i)));
-        let mut command = Command::new("etcd");
-        command.arg("--name").arg(format!("e{i}"));
-        command.arg("--data-dir").arg(dir.join(format!("e{i}")));
-        command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-        command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-        command.args(["--initial-cluster", &everybody.join(","), "--initial-cluster-state", "new"]);
-        command.args(["--logger", "zap", "--log-outputs", "stderr"]);
-        processes.push(start_process(command, &dir.join(format!("e{i}.log")))?);
-    }
-    let members: Vec<String> = (0..MEMBERS).map(|i| client(i).to_string()).collect();
-    let leader = async || bench::etcd::leader(&members).await;
-    let address = until_ready("etcd", &dir.join("e0.log"), leader).await?;
-    Ok(Running { address, paxos: None, processes, password: None })
-}
-
-async fn start_redis(args: &Args, replicas: u16, dir: &Path) -> Result<Running> {
-    let first_port = args.base_port + 200 + 10 * replicas;
-    let settings: &[&str] = match replicas {
-        0 => &["--appendonly", "no"],
-        _ => &["--appendonly", "yes", "--appendfsync", "always"],
-    };
-    let address = |number| SocketAddr::from(([127, 0, 0, 1], first_port + number));
-    check_ports(&(0..=replicas).map(address).collect::<Vec<_>>())?;
-    local_setup::remove_old_data(dir, &["0/redis.log"])?;
-    let mut processes = Vec::new();
-    let password = new_password().map_err(internal("create a password for Redis"))?;
-    for number in 0..=replicas {
-        let (port, dir) = (first_port + number, dir.join(number.to_string()));
-        fs::create_dir_all(&dir).map_err(file_error("create the folder", &dir))?;
-        let users = dir.join("users.conf");
-        write_users(&users, &password).map_err(file_error("write", &users))?;
-        let mut command = Command::new("redis-server");
-        command.arg(&users);
-        command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
-        command.args(["--repl-diskless-sync-delay", "0", "--dir"]).arg(&dir).args(settings);
-        if number > 0 {
-            command.args(["--replicaof", "127.0.0.1", &first_port.to_string()]);
+    /// Starts the server without data, in the folder `dir`.
+    pub(super) async fn start(self, args: &Args, dir: &Path) -> Result<Running> {
+        match self.product {
+            Product::Paxos(layout) | Product::Baseline(layout) => {
+                self.start_paxos(layout, args, dir).await
+            }
+            Product::RedisWithDisk | Product::Redis => self.start_redis(args, dir).await,
+            Product::Etcd => self.start_etcd(args, dir).await,
         }
-        processes.push(start_process(command, &dir.join("redis.log"))?);
     }
-    let address = format!("127.0.0.1:{first_port}");
-    let log = dir.join(format!("{replicas}/redis.log"));
-    let is_ready = async || bench::resp::has_replicas(&address, replicas).await;
-    until_ready("redis", &log, is_ready).await?;
-    Ok(Running { address, paxos: None, processes, password: Some(password) })
+
+    async fn start_paxos(self, layout: Layout, args: &Args, dir: &Path) -> Result<Running> {
+        let preset = if layout == Layout::Distant { "wan" } else { &args.config };
+        let spec = Spec {
+            base_port: args.base_port,
+            behaviour: local_setup::behaviour(preset)?,
+            peers: if layout == Layout::Tls { PeerSecurity::Tls } else { PeerSecurity::Plain },
+            ..Spec::new(self.processes.into(), dir, self.program(args)?)
+        };
+        local_setup::prepare(&spec, false)?;
+        let mut cluster = LocalCluster::prepare(spec)?;
+        let mut relays = match layout {
+            Layout::Distant => insert_relays(&cluster).await?,
+            _ => Vec::new(),
+        };
+        for node in &mut cluster.nodes {
+            node.start()?;
+        }
+        let leader = cluster.wait_until_caught_up(START_WITHIN).await?;
+        let mut addresses = cluster.client_addresses();
+        let mut pids: Vec<u32> = cluster.nodes.iter().filter_map(|node| node.pid()).collect();
+        let index = leader as usize - 1;
+        addresses.swap(0, index);
+        pids.swap(0, index);
+        if !relays.is_empty() {
+            relays.swap(0, index);
+        }
+        Ok(Running {
+            addresses,
+            pids,
+            relays,
+            paxos: Some((cluster, leader)),
+            ..Running::default()
+        })
+    }
+
+    /// Uses etcd's default settings, except for addresses and folders.
+    async fn start_etcd(self, args: &Args, dir: &Path) -> Result<Running> {
+        let client = |i: u16| SocketAddr::from(([127, 0, 0, 1], args.base_port + 10 * i));
+        let peer = |i: u16| SocketAddr::from(([127, 0, 0, 1], args.base_port + 1 + 10 * i));
+        let all = || 0..self.processes;
+        check_ports(&all().flat_map(|i| [client(i), peer(i)]).collect::<Vec<_>>())?;
+        local_setup::remove_old_data(dir, &["e0.log"])?;
+        let everybody: Vec<String> = all().map(|i| format!("e{i}=http://{}", peer(i))).collect();
+        let mut processes = Vec::new();
+        for i in all() {
+            let (client, peer) = (format!("http://{}", client(i)), format!("http://{}", peer(i)));
+            let mut command = Command::new("etcd");
+            command.arg("--name").arg(format!("e{i}"));
+            command.arg("--data-dir").arg(dir.join(format!("e{i}")));
+            command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
+            command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+            command.args(["--initial-cluster", &everybody.join(",")]);
+            command.args(["--initial-cluster-state", "new"]);
+            command.args(["--logger", "zap", "--log-outputs", "stderr"]);
+            processes.push(start_process(command, &dir.join(format!("e{i}.log")))?);
+        }
+        let mut addresses: Vec<String> = all().map(|i| client(i).to_string()).collect();
+        let leader = async || bench::etcd::leader(&addresses).await;
+        let leader = until_ready("etcd", &dir.join("e0.log"), leader).await?;
+        addresses.swap(0, leader);
+        processes.swap(0, leader);
+        Ok(running(addresses, processes))
+    }
+
+    async fn start_redis(self, args: &Args, dir: &Path) -> Result<Running> {
+        let settings: &[&str] = match self.product {
+            Product::RedisWithDisk => &["--appendonly", "yes", "--appendfsync", "always"],
+            _ => &["--appendonly", "no"],
+        };
+        let address = |number| SocketAddr::from(([127, 0, 0, 1], args.base_port + number));
+        check_ports(&(0..self.processes).map(address).collect::<Vec<_>>())?;
+        local_setup::remove_old_data(dir, &["0/redis.log"])?;
+        let mut processes = Vec::new();
+        let password = new_password().map_err(internal("create a password for Redis"))?;
+        for number in 0..self.processes {
+            let (port, dir) = (args.base_port + number, dir.join(number.to_string()));
+            fs::create_dir_all(&dir).map_err(file_error("create the folder", &dir))?;
+            let users = dir.join("users.conf");
+            write_users(&users, &password).map_err(file_error("write", &users))?;
+            let mut command = Command::new("redis-server");
+            command.arg(&users).args(["--maxclients", "11000"]);
+            command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
+            command.args(["--repl-diskless-sync-delay", "0", "--dir"]).arg(&dir).args(settings);
+            if number > 0 {
+                command.args(["--replicaof", "127.0.0.1", &args.base_port.to_string()]);
+            }
+            processes.push(start_process(command, &dir.join("redis.log"))?);
+        }
+        let running = running(vec![address(0).to_string()], processes);
+        let log = dir.join(format!("{}/redis.log", self.processes - 1));
+        until_ready("redis", &log, async || has_replicas(&self.clients(&running)).await).await?;
+        Ok(Running { password: Some(password), ..running })
+    }
+}
+
+fn running(addresses: Vec<String>, processes: Vec<ChildProcess>) -> Running {
+    let pids = processes.iter().map(|process| process.0.id()).collect();
+    Running { addresses, pids, _processes: processes, ..Running::default() }
+}
+
+/// Lets the nodes of a cluster that has never run reach each other through relays.
+async fn insert_relays(cluster: &LocalCluster) -> Result<Vec<Relay>> {
+    let path = cluster.spec.dir.join("members.toml");
+    let mut members = Members::load(&path).map_err(file_error("read", &path))?;
+    let mut relays = Vec::new();
+    for (member, node) in members.members.iter_mut().zip(&cluster.nodes) {
+        let relay = Relay::start(node.listen.peer).await.map_err(internal("start a relay"))?;
+        member.peer = relay.address.to_string();
+        relays.push(relay);
+    }
+    for node in &cluster.nodes {
+        common::write_atomically(&node.dir.join("members.toml"), members.to_toml())?;
+    }
+    Ok(relays)
+}
+
+/// Writes a key, and checks that all replicas of Redis receive it within one second.
+async fn has_replicas(redis: &speed::Server) -> speed::Result<()> {
+    let (mut connection, replicas) = (redis.connect(0).await?, redis.replicas);
+    succeeded(connection.call(&[b"SET", b"bench:probe", b"1"]).await?)?;
+    match connection.call(&[b"WAIT", replicas.to_string().as_bytes(), b"1000"]).await? {
+        Reply::Integer(count) if count == i64::from(replicas) => Ok(()),
+        other => Err(format!("a write did not reach {replicas} replicas: {other:?}").into()),
+    }
 }
 
 fn new_password() -> io::Result<String> {
@@ -242,7 +349,7 @@ fn start_process(mut command: Command, log: &Path) -> Result<ChildProcess> {
 async fn until_ready<T>(
     name: &str,
     log: &Path,
-    ask: impl AsyncFn() -> bench::Result<T>,
+    ask: impl AsyncFn() -> speed::Result<T>,
 ) -> Result<T> {
     let deadline = Instant::now() + START_WITHIN;
     loop {

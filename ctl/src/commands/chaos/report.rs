@@ -3,7 +3,7 @@
 
 mod picture;
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{Markup, html};
 use monitoring::format::grouped;
 
 /// What was done to nodes.
@@ -119,29 +119,16 @@ impl Report {
             Outcome::Failed => "failed",
             Outcome::Undecided => "undecided",
         };
-        let page = html! {
-            (DOCTYPE)
-            html lang="en" {
-                head {
-                    meta charset="utf-8";
-                    meta name="viewport" content="width=device-width, initial-scale=1";
-                    meta name="color-scheme" content="light dark";
-                    title { "Chaos run " (word) ": " (self.verdict) }
-                    style { (PreEscaped(include_str!("report.css"))) }
-                }
-                body class=(word) {
-                    main {
-                        (self.head(word))
-                        (self.what_went_wrong())
-                        h2 { "What happened" }
-                        (self.picture())
-                        (self.faults())
-                        (self.how_to_repeat())
-                    }
-                }
-            }
+        let content = html! {
+            (self.head(word))
+            (self.what_went_wrong())
+            h2 { "What happened" }
+            (self.picture())
+            (self.faults())
+            (self.how_to_repeat())
         };
-        page.into_string()
+        let title = format!("Chaos run {word}: {}", self.verdict);
+        crate::page::page(&title, word, include_str!("report.css"), content)
     }
 
     fn head(&self, word: &str) -> Markup {

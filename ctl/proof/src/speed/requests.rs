@@ -3,25 +3,28 @@
 use std::ops::Range;
 
 use bytes::BytesMut;
-use proof::resp;
-use rand::Rng;
 use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
 
-use crate::{KEYS, Workload, Write};
+use super::{Workload, Write};
+use crate::resp;
 
 const ELEMENTS: u32 = 100;
 
-pub(crate) struct Script {
-    pub(crate) sha: &'static str,
-    pub(crate) text: &'static str,
+/// The server must have loaded these scripts before a measurement of [`Write::Lock`].
+pub const SCRIPTS: [&str; 2] = [TAKE.text, RELEASE.text];
+
+struct Script {
+    sha: &'static str,
+    text: &'static str,
 }
 
 /// Both scripts answer with an error if they fail, so that the measurement fails too.
-pub(crate) const TAKE: Script = Script {
+const TAKE: Script = Script {
     sha: "5292f2ec5ce2f4a989f3d06608eb19ba82fc5fe4",
     text: "return redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) or {err = 'ERR taken'}",
 };
-pub(crate) const RELEASE: Script = Script {
+const RELEASE: Script = Script {
     sha: "4810b38ab5df1c5cc3daa3c0e74ca80b0f780f3d",
     text: "if redis.call('GET', KEYS[1]) ~= ARGV[1] then return {err = 'ERR not held'} end \
            return redis.call('DEL', KEYS[1])",
@@ -60,9 +63,9 @@ impl Template {
     }
 }
 
-/// All keys are sixteen bytes long.
-pub(crate) struct Requests {
-    kind: Write,
+pub(super) struct Requests {
+    workload: Workload,
+    random: SmallRng,
     get: Template,
     write: Template,
     /// `LTRIM` or the release of a lock. The other kinds have no second request.
@@ -72,14 +75,15 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    pub(crate) fn new(workload: Workload, client: u64) -> Requests {
+    pub(super) fn new(workload: Workload, key_prefix: &str, client: u64) -> Requests {
+        let key = &format!("{key_prefix}############");
         let value = &"v".repeat(workload.value_bytes);
         let member = &format!("###{}", "v".repeat(workload.value_bytes.saturating_sub(3)));
         // Clients share no locks, so that each call writes.
         let lock = &format!("lock:{client:04}:######");
         let elements = &ELEMENTS.to_string();
         let (write, second): (&[&str], &[&str]) = match workload.write {
-            Write::Set => (&["SET", "key:############", value], &[]),
+            Write::Set => (&["SET", key, value], &[]),
             Write::Hset => (&["HSET", "hash:###########", "field:###", value], &[]),
             Write::Lpush => (
                 &["LPUSH", "list:###########", value],
@@ -95,27 +99,41 @@ impl Requests {
             ),
         };
         Requests {
-            kind: workload.write,
-            get: Template::new(&["GET", "key:############"]),
+            workload,
+            random: SmallRng::seed_from_u64(client),
+            get: Template::new(&["GET", key]),
             write: Template::new(write),
             second: Template::new(second),
             held: None,
         }
     }
 
-    pub(crate) fn append_read(&self, out: &mut BytesMut, rng: &mut SmallRng) {
-        self.get.append(out, &[rng.random_range(0..KEYS)]);
+    /// Only for a workload of [`Write::Set`].
+    pub(super) fn append_set(&self, out: &mut BytesMut, number: u32) {
+        self.write.append(out, &[number]);
     }
 
-    pub(crate) fn append_write(&mut self, out: &mut BytesMut, rng: &mut SmallRng) {
-        let number = rng.random_range(0..KEYS);
+    /// Appends a random request. Returns true if it is a write.
+    pub(super) fn append_next(&mut self, out: &mut BytesMut) -> bool {
+        let number = self.random.random_range(0..self.workload.keys);
+        let is_write = self.random.random_range(0..100) >= self.workload.reads_percent;
+        match is_write {
+            true => self.append_write(out, number),
+            false => self.get.append(out, &[number]),
+        }
+        is_write
+    }
+
+    fn append_write(&mut self, out: &mut BytesMut, number: u32) {
         let (key, element) = (number / ELEMENTS, number % ELEMENTS);
-        match self.kind {
+        match self.workload.write {
             Write::Set => self.write.append(out, &[number]),
             Write::Hset => self.write.append(out, &[key, element]),
             Write::Lpush if element == 0 => self.second.append(out, &[key]),
             Write::Lpush | Write::Xadd => self.write.append(out, &[key]),
-            Write::Zadd => self.write.append(out, &[key, rng.random_range(0..KEYS), element]),
+            Write::Zadd => {
+                self.write.append(out, &[key, self.random.random_range(0..100_000), element])
+            }
             Write::Lock => match self.held.take() {
                 Some(held) => self.second.append(out, &[held]),
                 None => {

@@ -1,0 +1,223 @@
+//! Runs sessions. A *session* starts one server without data, makes some measurements, and removes the server.
+//! So no server runs beside another one, and no server leaves work for the disk to the next one.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use ::bench::etcd;
+use ::bench::queues::{self, Scenario};
+use proof::speed::{self, Workload};
+use serde::Serialize;
+
+use super::Args;
+use super::servers::{Product, Running, Server};
+use super::usage::{self, Usage};
+use ctl::common::{Context, file_error};
+use ctl::error::Result;
+use ctl::local_setup;
+use ctl::ui::Unit;
+
+/// A fill is left out unless each process has this much free memory for each key.
+const FREE_BYTES_PER_KEY: u64 = 400;
+
+pub(super) struct Session {
+    pub(super) server: Server,
+    pub(super) steps: Vec<Step>,
+}
+
+#[derive(Clone)]
+pub(super) struct Step {
+    /// The name of the measurement, for `--only`.
+    pub(super) name: &'static str,
+    pub(super) work: Work,
+}
+
+#[derive(Clone)]
+pub(super) enum Work {
+    /// Removes all keys, and loads the scripts.
+    Reset,
+    /// Writes the keys with these numbers.
+    Fill(Range<u32>),
+    /// See [`Running::set_distance`].
+    Distance(Duration),
+    Pause(Duration),
+    /// `label` tells apart the loads of one measurement. `x` is the place in a curve.
+    Load {
+        label: &'static str,
+        x: f64,
+        workload: Workload,
+        lasts: Duration,
+    },
+    Queue(Scenario, Duration),
+    /// Measures the processor time of a process without clients, in percent of a core.
+    Idle(Duration),
+    /// Measures the memory of the leader, in MB.
+    Memory,
+}
+
+/// The result of one [`Work::Load`].
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct Load {
+    pub(super) name: &'static str,
+    pub(super) server: &'static str,
+    pub(super) label: &'static str,
+    pub(super) x: f64,
+    pub(super) per_second: f64,
+    pub(super) each_second: Vec<u64>,
+    pub(super) p50_ms: f64,
+    pub(super) p99_ms: f64,
+    pub(super) p999_ms: f64,
+    /// Whether the server has answered clearly fewer requests than an open loop has offered.
+    pub(super) is_overloaded: bool,
+    /// Processor time for each request: of all processes of the server, and of its leader.
+    pub(super) processor_us: f64,
+    pub(super) leader_us: f64,
+    pub(super) wakes_per_command: f64,
+    pub(super) commands_per_sync: Option<f64>,
+}
+
+/// The results in the order of the steps. Each tuple begins with the names of a measurement and a server.
+#[derive(Default)]
+pub(super) struct Results {
+    pub(super) loads: Vec<Load>,
+    pub(super) queues: Vec<(&'static str, Server, queues::Measured)>,
+    pub(super) costs: Vec<(&'static str, &'static str, f64)>,
+    pub(super) failures: Vec<String>,
+}
+
+/// Returns each name once, in the order of first occurrence.
+pub(super) fn distinct(names: impl Iterator<Item = &'static str>) -> Vec<&'static str> {
+    let mut distinct = Vec::new();
+    for name in names {
+        if !distinct.contains(&name) {
+            distinct.push(name);
+        }
+    }
+    distinct
+}
+
+pub(super) async fn run_all(
+    sessions: Vec<Session>,
+    args: &Args,
+    context: &Context,
+) -> Result<Results> {
+    let total: usize = sessions.iter().map(|session| session.steps.len()).sum();
+    let (mut results, mut done) = (Results::default(), 0);
+    for Session { server, steps } in sessions {
+        let first = done;
+        done += steps.len();
+        let dir = local_setup::folder_of_this_account(&args.dir.join(server.name));
+        let running = match server.start(args, &dir).await {
+            Ok(running) => running,
+            Err(error) if matches!(server.product, Product::Paxos(_)) => return Err(error),
+            // If Redis or etcd does not start, measure the other servers anyway.
+            Err(error) => {
+                context.ui.warn(format!("skipped {}: {error}", server.name));
+                continue;
+            }
+        };
+        let failures_before = results.failures.len();
+        for (number, step) in (first..).zip(steps) {
+            let doing = format!("{}: {}", server.name, step.name);
+            if let Work::Fill(keys) = &step.work
+                && usage::available_bytes()
+                    < keys.len() as u64 * u64::from(server.processes) * FREE_BYTES_PER_KEY
+            {
+                context
+                    .ui
+                    .warn(format!("skipped {doing} from {} keys on: too little memory", keys.end));
+                break;
+            }
+            show_progress(&doing, number, total, context);
+            if let Err(error) = run(step, server, &running, &mut results).await {
+                results.failures.push(format!("{doing}: {error}"));
+                break;
+            }
+        }
+        drop(running);
+        // After a failure, the folder stays for its traces, until this server starts again.
+        if results.failures.len() == failures_before {
+            std::fs::remove_dir_all(&dir).map_err(file_error("remove", &dir))?;
+        }
+    }
+    Ok(results)
+}
+
+fn show_progress(doing: &str, done: usize, total: usize, context: &Context) {
+    match context.ui.stderr_is_live {
+        true => {
+            context.ui.bar("bench", &format!("{doing:48}"), done as u64, total as u64, Unit::Steps)
+        }
+        false => context.ui.step(&format!("{}/{total}", done + 1), doing),
+    }
+}
+
+async fn run(
+    step: Step,
+    server: Server,
+    running: &Running,
+    results: &mut Results,
+) -> speed::Result<()> {
+    let (name, clients) = (step.name, server.clients(running));
+    match step.work {
+        Work::Reset if server.product == Product::Etcd => {}
+        Work::Reset => running.reset().await?,
+        Work::Fill(keys) => on_own_thread(move || clients.fill(Workload::PIPELINED, keys)).await?,
+        Work::Distance(round_trip) => running.set_distance(round_trip),
+        Work::Pause(time) => tokio::time::sleep(time).await,
+        Work::Load { label, x, workload, lasts } => {
+            let (before, syncs_before) = (Usage::of(&running.pids), running.sync_count().await);
+            let measured = on_own_thread(move || match server.product {
+                Product::Etcd => etcd::measure(&clients.target.nodes[0], workload, lasts.into()),
+                _ => clients.measure(workload, lasts.into()),
+            });
+            let measured = measured.await?;
+            let used = Usage::of(&running.pids).since(before);
+            let syncs = running.sync_count().await.zip(syncs_before).map(|(now, then)| now - then);
+            let commands = measured.answered.max(1) as f64;
+            let percentile_ms =
+                |percent| measured.latencies.percentile(percent).as_secs_f64() * 1e3;
+            results.loads.push(Load {
+                name,
+                server: server.name,
+                label,
+                x,
+                per_second: measured.per_second,
+                p50_ms: percentile_ms(50.0),
+                p99_ms: percentile_ms(99.0),
+                p999_ms: percentile_ms(99.9),
+                is_overloaded: workload.rate.is_some_and(|rate| measured.per_second < 0.9 * rate),
+                processor_us: used.processor_ns as f64 / 1e3 / commands,
+                leader_us: used.leader_ns as f64 / 1e3 / commands,
+                wakes_per_command: used.switches as f64 / commands,
+                commands_per_sync: syncs.filter(|syncs| *syncs > 0.0).map(|syncs| commands / syncs),
+                each_second: measured.each_second,
+            });
+        }
+        Work::Queue(scenario, lasts) => {
+            let address = |index: usize| running.addresses[index % running.addresses.len()].clone();
+            let nodes = std::array::from_fn(address);
+            let measured = on_own_thread(move || queues::measure(&nodes, scenario, lasts)).await?;
+            results.queues.push((name, server, measured));
+        }
+        Work::Idle(time) => {
+            let before = Usage::of(&running.pids);
+            tokio::time::sleep(time).await;
+            let used = Duration::from_nanos(Usage::of(&running.pids).since(before).processor_ns);
+            let percent = 100.0 * used.div_duration_f64(time) / f64::from(server.processes);
+            results.costs.push((name, server.name, percent));
+        }
+        Work::Memory => {
+            results.costs.push((
+                name,
+                server.name,
+                usage::resident_bytes(running.pids[0]) as f64 / 1e6,
+            ));
+        }
+    }
+    Ok(())
+}
+
+async fn on_own_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    tokio::task::spawn_blocking(work).await.expect("no measurement panics")
+}

@@ -1,0 +1,269 @@
+//! The tables of `bench`: what is measured for them, and their rows.
+
+use std::time::Duration;
+
+use monitoring::format::grouped;
+use proof::speed::{Workload, Write};
+use serde_json::{Value, json};
+
+use super::queues;
+use super::servers::Layout::{Plain, Spread, Tls};
+use super::servers::Product::{Baseline, Paxos};
+use super::servers::{BASELINE, ETCD, PAXOS, REDIS, REPLICATED, SYNCED, Server};
+use super::session::{Load, Results, Session, Step, Work, distinct};
+
+pub(super) struct Table {
+    /// The name of the table in JSON.
+    pub(super) key: &'static str,
+    pub(super) title: &'static str,
+    pub(super) head: &'static [&'static str],
+    pub(super) legend: &'static [&'static str],
+    pub(super) rows: Vec<Row>,
+}
+
+pub(super) struct Row {
+    pub(super) json: Value,
+    pub(super) cells: Vec<String>,
+}
+
+const ALL: &[Workload] = &{
+    let [(_, a), (_, b), (_, c), (_, d), (_, e)] = Workload::STANDARD;
+    [a, b, c, d, e]
+};
+const BUSY: &[Workload] = &[Workload::MANY_CLIENTS, Workload::PIPELINED];
+
+/// The servers of the first table, each with its workloads.
+const COMPARED: [(Server, &[Workload]); 11] = [
+    (BASELINE, ALL),
+    (PAXOS, ALL),
+    (REPLICATED, ALL),
+    (Server::new("paxos-spread", Paxos(Spread), 3), ALL),
+    (Server::new("paxos-tls", Paxos(Tls), 3), &[Workload::PIPELINED]),
+    (Server::new("baseline-tls", Baseline(Tls), 3), &[Workload::PIPELINED]),
+    (ETCD, ALL),
+    (Server::new("baseline-single", Baseline(Plain), 1), BUSY),
+    (Server::new("paxos-single", Paxos(Plain), 1), BUSY),
+    (SYNCED, BUSY),
+    (REDIS, ALL),
+];
+
+const COMMANDS: [(&str, Write); 5] = [
+    ("HSET", Write::Hset),
+    ("LPUSH", Write::Lpush),
+    ("ZADD", Write::Zadd),
+    ("XADD", Write::Xadd),
+    ("lock script", Write::Lock),
+];
+const SET: &str = "SET";
+const OTHER: &str = "other";
+
+const IDLE: &str = "cost: idle process, % of a core";
+const MEMORY: &str = "cost: memory for a million keys, MB";
+
+pub(super) fn sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
+    let load =
+        |name, label, x, workload| Step { name, work: Work::Load { label, x, workload, lasts } };
+    let mut sessions = Vec::new();
+    for round in 0..rounds {
+        let mut compared = COMPARED;
+        // If the machine gets slower during a round, no server profits in all rounds.
+        if round % 2 == 1 {
+            compared.reverse();
+        }
+        for (server, workloads) in compared {
+            let chosen = Workload::STANDARD.into_iter().filter(|(_, it)| workloads.contains(it));
+            let steps = chosen.map(|(name, it)| load(name, "", round.into(), it)).collect();
+            sessions.push(Session { server, steps });
+        }
+    }
+    for server in [PAXOS, REPLICATED, REDIS] {
+        let mut steps = Vec::new();
+        for (name, write) in COMMANDS {
+            for (label, write) in [(SET, Write::Set), (OTHER, write)] {
+                // The data of earlier measurements would make the snapshots larger.
+                steps.push(Step { name, work: Work::Reset });
+                steps.push(load(name, label, 0.0, Workload { write, ..Workload::PIPELINED }));
+            }
+        }
+        sessions.push(Session { server, steps });
+    }
+    sessions.extend(queues::sessions(lasts));
+    for server in [PAXOS, BASELINE, REDIS] {
+        // A new node first creates its journal files, and slows down its heartbeats after five seconds.
+        let idle =
+            [Work::Pause(4 * lasts), Work::Idle(3 * lasts)].map(|work| Step { name: IDLE, work });
+        let memory = [Work::Fill(0..1_000_000), Work::Pause(2 * lasts), Work::Memory];
+        let memory = memory.map(|work| Step { name: MEMORY, work });
+        sessions.push(Session { server, steps: idle.into_iter().chain(memory).collect() });
+    }
+    sessions
+}
+
+/// Returns the tables that have rows.
+pub(super) fn of(results: &Results) -> Vec<Table> {
+    let tables = [comparison(results), commands(results), queues::table(results), costs(results)];
+    tables.into_iter().filter(|table| !table.rows.is_empty()).collect()
+}
+
+/// The median, the lowest and the highest of some numbers.
+#[derive(Clone, Copy, Debug, PartialEq, serde::Serialize)]
+pub(super) struct Summary {
+    pub(super) median: f64,
+    pub(super) min: f64,
+    pub(super) max: f64,
+}
+
+impl Summary {
+    fn of(numbers: impl Iterator<Item = f64>) -> Option<Summary> {
+        let mut sorted: Vec<f64> = numbers.filter(|number| number.is_finite()).collect();
+        sorted.sort_by(f64::total_cmp);
+        let (min, max) = (*sorted.first()?, *sorted.last()?);
+        let median = f64::midpoint(sorted[(sorted.len() - 1) / 2], sorted[sorted.len() / 2]);
+        Some(Summary { median, min, max })
+    }
+}
+
+/// Compares the throughput of two servers, within each round.
+pub(super) fn ratio(loads: &[Load], name: &str, server: &str, rival: &str) -> Option<Summary> {
+    let of = |server| loads.iter().filter(move |it| it.name == name && it.server == server);
+    let in_round =
+        |own: &Load| Some(own.per_second / of(rival).find(|it| it.x == own.x)?.per_second);
+    Summary::of(of(server).filter_map(in_round))
+}
+
+fn comparison(results: &Results) -> Table {
+    let mut rows = Vec::new();
+    for (name, _) in Workload::STANDARD {
+        let mut title = name;
+        for (server, _) in COMPARED {
+            let loads =
+                || results.loads.iter().filter(|it| it.name == name && it.server == server.name);
+            let Some(speed) = Summary::of(loads().map(|it| it.per_second)) else { continue };
+            let median = |of: fn(&Load) -> Option<f64>| {
+                Summary::of(loads().filter_map(of)).map(|it| it.median)
+            };
+            let rival = if server.processes == 1 && server.name != REDIS.name {
+                SYNCED
+            } else {
+                REPLICATED
+            };
+            let ratio = ratio(&results.loads, name, server.name, rival.name);
+            let ratio = ratio.filter(|_| server.name != rival.name);
+            let figures = [
+                ("p50_ms", 2, median(|it| Some(it.p50_ms))),
+                ("p99_ms", 2, median(|it| Some(it.p99_ms))),
+                ("processor_us", 1, median(|it| Some(it.processor_us))),
+                ("leader_us", 2, median(|it| Some(it.leader_us))),
+                ("wakes_per_command", 2, median(|it| Some(it.wakes_per_command))),
+                ("commands_per_sync", 1, median(|it| it.commands_per_sync)),
+            ];
+            let mut json = json!({ "name": name, "server": server.name, "per_second": speed, "of_redis": ratio });
+            let mut cells = vec![
+                std::mem::take(&mut title).to_owned(),
+                server.name.to_owned(),
+                grouped(speed.median as u64),
+                or_dash(ratio.map(|it| format!("{:.2} ({:.2}-{:.2})", it.median, it.min, it.max))),
+            ];
+            for (key, decimals, number) in figures {
+                json[key] = json!(number);
+                cells.push(or_dash(number.map(|number| format!("{number:.decimals$}"))));
+            }
+            rows.push(Row { json, cells });
+        }
+    }
+    Table {
+        key: "comparison",
+        title: "Side by side",
+        head: &[
+            "100 B, closed loop",
+            "server",
+            "operations/s",
+            "of durable Redis",
+            "p50 ms",
+            "p99 ms",
+            "CPU µs",
+            "leader µs",
+            "wake-ups",
+            "per sync",
+        ],
+        legend: &[
+            "Each figure is the median of the rounds. A ratio compares the servers within a round, and has its range.",
+            "paxos: three nodes, clients at the leader. -spread: clients at all nodes. -tls: TLS between the nodes.",
+            "redis-replicated: three processes that sync every write, and clients wait for both replicas (WAIT 2).",
+            "redis-synced: one process that syncs every write. It is the durable Redis for a single node.",
+            "redis: one process with nothing on disk.",
+            "CPU µs and wake-ups: of all processes of the server, for one command. per sync: commands in one sync.",
+        ],
+        rows,
+    }
+}
+
+fn commands(results: &Results) -> Table {
+    let mut rows = Vec::new();
+    for (name, _) in COMMANDS {
+        let (mut title, loads) = (name, || results.loads.iter().filter(|it| it.name == name));
+        for own in loads().filter(|it| it.label == OTHER) {
+            let set = loads().find(|it| it.label == SET && it.server == own.server);
+            let of_set = set.map(|set| own.per_second / set.per_second).filter(|it| it.is_finite());
+            let json = json!({ "name": name, "server": own.server, "per_second": own.per_second, "of_set": of_set });
+            let cells = vec![
+                std::mem::take(&mut title).to_owned(),
+                own.server.to_owned(),
+                grouped(own.per_second as u64),
+                or_dash(of_set.map(|share| format!("{:.0} %", share * 100.0))),
+            ];
+            rows.push(Row { json, cells });
+        }
+    }
+    Table {
+        key: "commands",
+        title: "Other commands",
+        head: &["64 x pipeline 16", "server", "operations/s", "of SET"],
+        legend: &["of SET: compared with SET on the same server, just before."],
+        rows,
+    }
+}
+
+fn costs(results: &Results) -> Table {
+    let mut rows = Vec::new();
+    for name in distinct(results.costs.iter().map(|(name, ..)| *name)) {
+        let (mut title, costs) =
+            (name, || results.costs.iter().filter(|(other, ..)| *other == name));
+        let redis = costs().find(|(_, server, _)| *server == REDIS.name);
+        for (_, server, value) in costs() {
+            let of_redis = redis.map(|(.., of_redis)| value / of_redis).filter(|it| it.is_finite());
+            let json =
+                json!({ "name": name, "server": server, "value": value, "of_redis": of_redis });
+            let cells = vec![
+                std::mem::take(&mut title).to_owned(),
+                (*server).to_owned(),
+                format!("{value:.2}"),
+                or_dash(of_redis.map(|ratio| format!("{ratio:.2}"))),
+            ];
+            rows.push(Row { json, cells });
+        }
+    }
+    Table {
+        key: "costs",
+        title: "Without load",
+        head: &["100 B", "server", "value", "of Redis"],
+        legend: &["memory: resident in the leader, some seconds after each key was written once."],
+        rows,
+    }
+}
+
+pub(super) fn or_dash(text: Option<String>) -> String {
+    text.unwrap_or_else(|| "-".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn summary_ignores_a_division_by_zero() {
+        let summary = Summary::of([4.0, f64::INFINITY, 1.0, 9.0, f64::NAN, 2.0].into_iter());
+        assert_eq!(summary, Some(Summary { median: 3.0, min: 1.0, max: 9.0 }));
+        assert_eq!(Summary::of(std::iter::empty()), None);
+    }
+}

@@ -1,0 +1,54 @@
+//! Reads from `/proc` what the processes of a server have used. A process that has ended counts as 0.
+
+use std::fs;
+
+/// Counters since the start of the processes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Usage {
+    /// Processor time of all processes.
+    pub(super) processor_ns: u64,
+    /// Processor time of the leader.
+    pub(super) leader_ns: u64,
+    /// Number of times that a thread went to sleep and had to be woken (voluntary context switch).
+    pub(super) switches: u64,
+}
+
+impl Usage {
+    /// The first process is the leader.
+    pub(super) fn of(pids: &[u32]) -> Usage {
+        let processor_ns = |pid| sum_over_threads(pid, "schedstat", "");
+        let switches = |pid| sum_over_threads(pid, "status", "voluntary_ctxt_switches:");
+        Usage {
+            processor_ns: pids.iter().copied().map(processor_ns).sum(),
+            leader_ns: processor_ns(pids[0]),
+            switches: pids.iter().copied().map(switches).sum(),
+        }
+    }
+
+    pub(super) fn since(self, before: Usage) -> Usage {
+        Usage {
+            processor_ns: self.processor_ns.saturating_sub(before.processor_ns),
+            leader_ns: self.leader_ns.saturating_sub(before.leader_ns),
+            switches: self.switches.saturating_sub(before.switches),
+        }
+    }
+}
+
+pub(super) fn resident_bytes(pid: u32) -> u64 {
+    number_after(&format!("/proc/{pid}/status"), "VmRSS:").unwrap_or(0) << 10
+}
+
+pub(super) fn available_bytes() -> u64 {
+    number_after("/proc/meminfo", "MemAvailable:").unwrap_or(0) << 10
+}
+
+fn sum_over_threads(pid: u32, file: &str, name: &str) -> u64 {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    threads.filter_map(|it| number_after(&format!("{}/{file}", it.path().display()), name)).sum()
+}
+
+/// Returns the first number in the first line that begins with `name`.
+fn number_after(path: &str, name: &str) -> Option<u64> {
+    let text = fs::read_to_string(path).ok()?;
+    text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
+}

@@ -1,0 +1,205 @@
+//! Tells the clients of a measurement when to send, and counts their answers.
+//!
+//! In an open loop, the latency of a request begins when it is due, and not when a client is free to send
+//! it. Otherwise a stalled server would be measured by a few requests only (*coordinated omission*).
+
+use std::cell::RefCell;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+use rustix::time::{
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
+    timerfd_settime,
+};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+
+use super::{Length, Measured, Result, Workload};
+
+/// The warm-up takes a quarter of the measured phase, but at most this long.
+const WARM_UP_MAX: Duration = Duration::from_secs(1);
+
+pub struct Stopwatch {
+    count_from: Instant,
+    stop_at: Instant,
+    ends_early: Arc<AtomicBool>,
+    /// `None` in a closed loop. The free clients wait in the queue of this lock.
+    arrivals: Option<Mutex<Arrivals>>,
+    measured: RefCell<Measured>,
+}
+
+/// The times of a Poisson process.
+struct Arrivals {
+    next: Instant,
+    mean_gap: Duration,
+    random: SmallRng,
+    /// A timer of the kernel. A timer of Tokio would add up to a millisecond to each latency.
+    timer: AsyncFd<OwnedFd>,
+}
+
+impl Stopwatch {
+    /// Runs one `client` for each of the `connections`, inside [`block_on`](super::block_on).
+    pub async fn run<C, F>(
+        workload: Workload,
+        length: Length,
+        connections: Vec<C>,
+        client: impl Fn(C, u64, Rc<Stopwatch>) -> F,
+    ) -> Result<Measured>
+    where
+        F: Future<Output = Result<()>> + 'static,
+    {
+        let began = Instant::now();
+        let count_from = began + WARM_UP_MAX.min(length.lasts / 4);
+        let mean_gap = |rate: f64| Duration::from_secs_f64(workload.pipeline as f64 / rate);
+        let arrivals =
+            workload.rate.map(|rate| Arrivals::new(began, mean_gap(rate))).transpose()?;
+        let stopwatch = Rc::new(Stopwatch {
+            count_from,
+            stop_at: count_from + length.lasts,
+            ends_early: length.ends_early,
+            arrivals: arrivals.map(Mutex::new),
+            measured: RefCell::default(),
+        });
+        let mut clients = JoinSet::new();
+        for (number, connection) in (0..).zip(connections) {
+            clients.spawn_local(client(connection, number, Rc::clone(&stopwatch)));
+        }
+        // After an error, wait for the answers of the other clients. The caller may remove their keys next.
+        let mut outcome = Ok(());
+        while let Some(ended) = clients.join_next().await {
+            outcome = outcome.and(ended.expect("no client panics"));
+            stopwatch.ends_early.fetch_or(outcome.is_err(), Relaxed);
+        }
+        outcome?;
+        Ok(stopwatch.finish(workload.pipeline).await)
+    }
+
+    /// Waits until the next requests of a client are due, and returns this time. Returns `None` at the end.
+    pub async fn next_due(&self) -> Option<Instant> {
+        let Some(arrivals) = &self.arrivals else { return self.now_unless_ended() };
+        let mut arrivals = arrivals.lock().await;
+        loop {
+            let now = self.now_unless_ended()?;
+            if arrivals.next <= now {
+                return Some(arrivals.take());
+            }
+            arrivals.sleep(arrivals.next.min(self.stop_at) - now).await;
+        }
+    }
+
+    /// Records that `count` requests, which were due at the time `due`, have just been answered.
+    pub fn answered(&self, due: Instant, count: usize) {
+        let (now, count, mut measured) = (Instant::now(), count as u64, self.measured.borrow_mut());
+        measured.answered += count;
+        if due >= self.count_from {
+            measured.latencies.record(now - due, count);
+        }
+        if (self.count_from..self.stop_at).contains(&now) {
+            let second = (now - self.count_from).as_secs() as usize;
+            if measured.each_second.len() <= second {
+                measured.each_second.resize(second + 1, 0);
+            }
+            measured.each_second[second] += count;
+        }
+    }
+
+    fn now_unless_ended(&self) -> Option<Instant> {
+        let now = Instant::now();
+        (now < self.stop_at && !self.ends_early.load(Relaxed)).then_some(now)
+    }
+
+    async fn finish(&self, pipeline: usize) -> Measured {
+        let (now, mut measured) = (Instant::now(), self.measured.take());
+        let end = now.min(self.stop_at);
+        // An overloaded server has not even got the last requests. They have waited at least until now.
+        if let Some(arrivals) = &self.arrivals {
+            let mut arrivals = arrivals.lock().await;
+            while arrivals.next < end {
+                let due = arrivals.take();
+                if due >= self.count_from {
+                    measured.latencies.record(now - due, pipeline as u64);
+                }
+            }
+        }
+        let took = end.saturating_duration_since(self.count_from);
+        let count: u64 = measured.each_second.iter().sum();
+        measured.per_second = if count == 0 { 0.0 } else { count as f64 / took.as_secs_f64() };
+        measured.each_second.resize(took.as_secs() as usize, 0);
+        measured
+    }
+}
+
+impl Arrivals {
+    fn new(next: Instant, mean_gap: Duration) -> io::Result<Arrivals> {
+        let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
+        let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
+        // SAFETY: the `AsyncFd` owns the file descriptor, and nothing else closes or replaces it.
+        let timer = unsafe { AsyncFd::register_with_interest(timer, Interest::READABLE) }?;
+        Ok(Arrivals { next, mean_gap, random: SmallRng::seed_from_u64(1), timer })
+    }
+
+    /// Returns the next time, and chooses the one after it.
+    fn take(&mut self) -> Instant {
+        let due = self.next;
+        self.next += self.mean_gap.mul_f64(-(1.0 - self.random.random::<f64>()).ln());
+        due
+    }
+
+    /// `time` must not be zero.
+    async fn sleep(&self, time: Duration) {
+        let it_value = time.try_into().expect("the time is valid");
+        let spec = Itimerspec { it_interval: Timespec::default(), it_value };
+        let set = timerfd_settime(self.timer.get_ref(), TimerfdTimerFlags::empty(), &spec);
+        set.expect("the timer and the time are valid");
+        if let Ok(mut ready) = self.timer.readable().await {
+            ready.clear_ready();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::speed::block_on;
+
+    /// Measures a server that answers at once, except that its first request takes `stall`.
+    fn measure(rate: Option<f64>, lasts: Duration, stall: Duration) -> Measured {
+        let workload = Workload { rate, ..Workload::ONE_CLIENT };
+        let client = move |(), _, stopwatch: Rc<Stopwatch>| async move {
+            let mut stall = Some(stall);
+            while let Some(due) = stopwatch.next_due().await {
+                if let Some(stall) = stall.take() {
+                    tokio::time::sleep(stall).await;
+                }
+                stopwatch.answered(due, 1);
+            }
+            Ok(())
+        };
+        block_on(Stopwatch::run(workload, lasts.into(), vec![()], client)).expect("no error")
+    }
+
+    /// The times of the arrivals do not depend on the speed of this machine.
+    #[test]
+    fn open_loop_counts_each_request_that_was_due_although_the_server_stalls() {
+        let (lasts, stall) = (Duration::from_millis(400), Duration::from_millis(700));
+        let prompt = measure(Some(5_000.0), lasts, Duration::ZERO).latencies;
+        let stalled = measure(Some(5_000.0), lasts, stall);
+        assert!((1_800..2_200).contains(&prompt.count()), "{} requests", prompt.count());
+        assert_eq!((stalled.latencies.count(), stalled.per_second), (prompt.count(), 0.0));
+        assert!(stalled.latencies.percentile(1.0) >= Duration::from_millis(190));
+    }
+
+    #[test]
+    fn closed_loop_leaves_out_the_warm_up() {
+        let measured = measure(None, Duration::from_millis(400), Duration::from_millis(110));
+        assert_eq!(measured.latencies.count(), measured.answered - 1);
+    }
+}

@@ -1,0 +1,237 @@
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use monitoring::format::{grouped, harmless_text, mebibytes};
+use proof::client::{Client, CommandResult, Target, find_redirect};
+use proof::connection::Command;
+use proof::resp::Reply;
+use proof::speed::{self, Length, Measured, Server, Workload};
+use serde_json::{Value, json};
+
+use super::call::Cluster;
+use crate::cli::duration;
+use crate::common::{self, Context};
+use crate::error::{Error, Kind, Result};
+use crate::login::Login;
+use crate::ui::Cell;
+
+/// Measure the speed of the cluster; remove the keys afterwards.
+///
+/// The command runs the five loads of `make bench`, or one load that the options describe. It slows down
+/// other clients meanwhile, so it asks first; scripts need --yes. It writes only keys that begin with
+/// `paxosctl-bench:`, and removes them, also after Ctrl-C.
+///
+/// The clients run on this machine, so the results contain its distance from the cluster. They connect to
+/// the leader. With --node or --label, they are spread over the selected nodes.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    login: Login,
+    /// Duration of each load.
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "5s")]
+    duration: Duration,
+    /// Run only one load, with this many connections [default for one load: 64].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=10_000))]
+    clients: Option<u16>,
+    /// Run only one load, in which each client sends this many requests at once.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1_000))]
+    pipeline: Option<u16>,
+    /// Run only one load, with this share of reads.
+    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(0..=100))]
+    reads: Option<u32>,
+    /// Run only one load, in which this many requests per second arrive at random times. Their latency
+    /// includes the wait for a free connection.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    rate: Option<u32>,
+    /// Length of each value.
+    #[arg(long, value_name = "N", default_value_t = 100)]
+    #[arg(value_parser = clap::value_parser!(u32).range(0..=1 << 20))]
+    value_bytes: u32,
+    /// Number of different keys [default: 100000, or as many as fit into 16 MiB].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000_000))]
+    keys: Option<u32>,
+}
+
+const KEY_PREFIX: &str = "paxosctl-bench:";
+/// Approximate memory of a key without its value.
+const KEY_BYTES: u64 = 64;
+const DEFAULT_DATA_BYTES: u64 = 16 << 20;
+/// One `DEL` removes this many keys.
+const KEYS_PER_REMOVAL: usize = 1_000;
+/// How often a `DEL` is tried for each node, because the next attempt goes to the next node.
+const REMOVAL_ATTEMPTS: usize = 2;
+const PATIENCE: Duration = Duration::from_secs(15);
+
+impl Args {
+    fn key_bytes(&self) -> u64 {
+        KEY_BYTES + u64::from(self.value_bytes)
+    }
+
+    fn key_count(&self) -> u32 {
+        let fitting = (DEFAULT_DATA_BYTES / self.key_bytes()) as u32;
+        self.keys.unwrap_or(Workload::ONE_CLIENT.keys.min(fitting))
+    }
+
+    fn workloads(&self) -> Vec<(String, Workload)> {
+        let Args { clients, pipeline, reads, rate, .. } = *self;
+        let (keys, value_bytes) = (self.key_count(), self.value_bytes as usize);
+        if (clients, pipeline, reads, rate) == (None, None, None, None) {
+            let sized = |(name, it): (&str, _)| (name.into(), Workload { keys, value_bytes, ..it });
+            return Workload::STANDARD.map(sized).into();
+        }
+        let workload = Workload {
+            clients: clients.map_or(Workload::MANY_CLIENTS.clients, usize::from),
+            pipeline: pipeline.map_or(1, usize::from),
+            reads_percent: reads.unwrap_or(0),
+            rate: rate.map(f64::from),
+            keys,
+            value_bytes,
+            ..Workload::MANY_CLIENTS
+        };
+        let Workload { clients, pipeline, reads_percent, .. } = workload;
+        let offered = rate.map_or_else(String::new, |rate| format!(", {}/s", grouped(rate.into())));
+        vec![(
+            format!("{clients} x pipeline {pipeline}, {reads_percent} % reads{offered}"),
+            workload,
+        )]
+    }
+}
+
+pub async fn run(args: Args, context: &Context) -> Result<()> {
+    let cluster = Cluster::load(&args.login, context)?;
+    let all: Vec<String> = cluster.inventory.hosts.iter().map(|it| it.client_endpoint()).collect();
+    // This also shows that the login works, and that the user may remove keys.
+    cluster.execute(&["DEL".to_owned(), KEY_PREFIX.to_owned()], context).await?;
+    let nodes = if context.selection_flags().is_empty() {
+        vec![leader(&cluster, &all, context).await?]
+    } else {
+        let hosts = common::select(context, &cluster.inventory)?;
+        hosts.iter().map(|host| host.client_endpoint()).collect()
+    };
+    let (workloads, keys) = (args.workloads(), args.key_count());
+    context.ui.confirm(&format!(
+        "Put load on {} for {:?}, with up to {} of data? Other clients get slower meanwhile.",
+        nodes.join(", "),
+        args.duration.saturating_mul(workloads.len() as u32),
+        mebibytes(u64::from(keys) * args.key_bytes()),
+    ))?;
+    speed::allow_many_connections();
+    let Cluster { login: credentials, tls, .. } = cluster;
+    let target =
+        Target { nodes, redirects: Some(all.clone()), credentials, tls, patience: PATIENCE };
+    let server = Server { target, key_prefix: KEY_PREFIX, replicas: 0 };
+
+    let (mut rows, mut outcome) = (Vec::new(), Ok(()));
+    for (name, workload) in workloads {
+        context.ui.step("bench", &name);
+        match measure(&server, workload, args.duration, context).await {
+            Ok(measured) => rows.push(row(&name, &measured)),
+            Err(error) => {
+                outcome = Err(error);
+                break;
+            }
+        }
+    }
+    context.ui.step("bench", "removing the keys");
+    let removed = remove_keys(&server, all, keys).await;
+    if let Ok(count) = removed {
+        context.ui.step("bench", &format!("removed {} keys", grouped(count)));
+    }
+    context.ui.finish_progress();
+    if !rows.is_empty() {
+        let head = ["LOAD", "OPERATIONS/S", "P50 MS", "P99 MS", "P99.9 MS"];
+        context.print_list("loads", &head, rows);
+    }
+    match (removed, outcome) {
+        (Err(left), Err(error)) => Err(left.because(error)),
+        (removed, outcome) => removed.and(outcome),
+    }
+}
+
+/// Returns the client address of the leader. It is one of `known`, because it gets the password.
+async fn leader(cluster: &Cluster, known: &[String], context: &Context) -> Result<String> {
+    let reply = cluster.execute(&["CLUSTER".to_owned(), "SLOTS".to_owned()], context).await?;
+    let leader = first_node(&reply).and_then(|address| find_redirect(known, &address));
+    leader.cloned().ok_or_else(|| {
+        Error::new(Kind::Unavailable, "the cluster names no leader that is in the inventory")
+            .hint("choose the nodes for the clients with --node")
+    })
+}
+
+/// Returns the first address in a reply to `CLUSTER SLOTS`.
+fn first_node(reply: &Reply) -> Option<String> {
+    let Reply::Array(ranges) = reply else { return None };
+    let Reply::Array(range) = ranges.first()? else { return None };
+    let Reply::Array(node) = range.get(2)? else { return None };
+    let [Reply::Bulk(host), Reply::Integer(port), ..] = &node[..] else { return None };
+    Some(format!("{}:{port}", String::from_utf8_lossy(host)))
+}
+
+async fn measure(
+    server: &Server,
+    workload: Workload,
+    lasts: Duration,
+    context: &Context,
+) -> Result<Measured> {
+    let (server, length) = (server.clone(), Length::from(lasts));
+    let ends_early = length.ends_early.clone();
+    let mut clients = tokio::task::spawn_blocking(move || server.measure(workload, length));
+    tokio::select! {
+        measured = &mut clients => measured.expect("no measurement panics").map_err(|cause| {
+            Error::new(Kind::Unavailable, "the load has ended with an error")
+                .because(harmless_text(&cause.to_string()))
+                .hint("`paxosctl status` shows the state of the cluster")
+        }),
+        () = context.interrupt.requested() => {
+            // A write that is still on its way would bring its key back after the removal.
+            ends_early.store(true, Relaxed);
+            let _ = clients.await;
+            Err(Error::new(Kind::Interrupted, "the measurement was stopped"))
+        }
+    }
+}
+
+/// Removes the keys with the numbers below `count` through any of the `nodes`. Returns how many existed.
+async fn remove_keys(server: &Server, nodes: Vec<String>, count: u32) -> Result<u64> {
+    let attempts = REMOVAL_ATTEMPTS * nodes.len();
+    let mut client = Client::new(Target { nodes, ..server.target.clone() }, 0);
+    let mut removed = 0_u64;
+    for first in (0..count).step_by(KEYS_PER_REMOVAL) {
+        let keys = (first..count).take(KEYS_PER_REMOVAL).map(|number| server.key(number).into());
+        let removal: [Command; 1] = [std::iter::once("DEL".into()).chain(keys).collect()];
+        for attempt in 1..=attempts {
+            match client.run(&removal).await.remove(0) {
+                CommandResult::Done(Reply::Integer(more)) => {
+                    removed = removed.saturating_add(more.unsigned_abs());
+                    break;
+                }
+                _ if attempt < attempts => {}
+                _ => return Err(keys_are_left(count)),
+            }
+        }
+    }
+    Ok(removed)
+}
+
+fn keys_are_left(count: u32) -> Error {
+    Error::new(Kind::Unavailable, format!("cannot remove the keys that begin with `{KEY_PREFIX}`"))
+        .hint(format!(
+            "when `paxosctl status` shows a healthy cluster, remove them with \
+             `paxosctl bench --keys {count} --reads 100 --duration 1s`"
+        ))
+}
+
+fn row(name: &str, measured: &Measured) -> (Value, Vec<Cell>) {
+    let percentiles = [50.0, 99.0, 99.9].map(|percent| measured.latencies.percentile(percent));
+    let [p50_us, p99_us, p999_us] = percentiles.map(|time| time.as_micros() as u64);
+    let json = json!({
+        "name": name,
+        "per_second": measured.per_second,
+        "p50_us": p50_us,
+        "p99_us": p99_us,
+        "p999_us": p999_us,
+    });
+    let mut cells = vec![name.into(), grouped(measured.per_second as u64).into()];
+    cells.extend(percentiles.map(|time| Cell::from(format!("{:.2}", time.as_secs_f64() * 1e3))));
+    (json, cells)
+}
