@@ -41,8 +41,13 @@ help: ## list all targets
 
 # Each program is one static file, because it is copied to hosts and into an empty container image.
 # `--target` keeps the flag away from procedural macros, which cannot be static.
-# Cargo chooses the features of the dependencies for all named packages. So all builds name the same ones.
-BUILD = RUSTFLAGS='$(STATIC)' cargo build --locked --target $(TARGET) -p node -p ctl -p paxos-host -p paxos-dev
+CARGO_BUILD = RUSTFLAGS='$(STATIC)' cargo build --locked --target $(TARGET)
+# Cargo chooses the features of the dependencies for all named packages. So all builds of a profile name the same ones.
+BUILD = $(CARGO_BUILD) -p node -p ctl -p paxos-host -p paxos-dev
+# The node that is shipped and measured. It is optimised as a whole, which takes too long for `make run`.
+FASTEST := target/$(TARGET)/fastest/paxos-node
+NODE    := $(FASTEST)
+.PHONY: $(FASTEST)
 
 # Copies the programs $(1) of the quick build to $(BIN). It also replaces a program that runs.
 define publish
@@ -60,10 +65,13 @@ compile-dev: compile ## also build paxos-dev: test hosts, benchmarks and contain
 	$(BUILD) --profile quick --bin paxos-dev
 	$(call publish,paxos-dev)
 
-dist: ## build optimised programs, and pack them for machines without Rust: one program, a tarball, a Debian package and a wheel
+$(FASTEST):
 	@.ci/setup build
-	$(BUILD) --release --bin paxos-node --bin paxos-host --bin paxosctl
-	@$(SCRIPTS)/dist 'target/$(TARGET)/release' '$(ARCH)' '$(DIST)'
+	$(CARGO_BUILD) -p node --profile fastest --bin paxos-node
+
+dist: $(FASTEST) ## build optimised programs, and pack them for machines without Rust: one program, a tarball, a Debian package and a wheel
+	$(BUILD) --release --bin paxos-host --bin paxosctl
+	@$(SCRIPTS)/dist 'target/$(TARGET)/release' '$(FASTEST)' '$(ARCH)' '$(DIST)'
 
 clean: ## remove all builds, and the data of local runs and of monitoring
 	cargo clean
@@ -124,8 +132,10 @@ monitor_up: compile ## start Prometheus for HOSTS on this machine, and Grafana i
 monitor_down: compile ## stop Prometheus and Grafana
 	@$(CTL) -i '$(HOSTS)' monitor down $(MONITOR)
 
-bench: compile-dev ## measure writes and reads per second, compared with etcd and Redis in the same run
-	@$(DEV) bench $(if $(DURATION),--duration '$(DURATION)') $(if $(ONLY),--only '$(ONLY)') \
+# NODE=target/release/paxos-node measures the node of `make run` instead, and saves a long build.
+bench: compile-dev $(NODE) ## compare the speed with Redis and etcd, and write a report with curves; ONLY='clients|curve: latency' selects, BASELINE=another paxos-node
+	@$(DEV) bench --binary '$(NODE)' $(if $(DURATION),--duration '$(DURATION)') $(if $(ONLY),--only '$(ONLY)') \
+	  $(if $(ROUNDS),--rounds '$(ROUNDS)') $(if $(BASELINE),--baseline '$(BASELINE)') \
 	  $(if $(BASE_PORT),--base-port '$(BASE_PORT)' --dir '.run/bench-$(BASE_PORT)')
 
 greedy: compile-dev ## measure how each kind of greedy client affects a normal client

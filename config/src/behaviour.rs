@@ -26,6 +26,8 @@ settings!(Behaviour {
     lease_ms: u64 = 100, integer(LEASE_MS);
     drift_percent: u32 = 20, integer(DRIFT_PERCENT);
     window_slots: u64 = 256, integer(1..=65_536);
+    /// Maximum number of batches that one node has in flight.
+    window_batches: u64 = 4, integer(1..=4_096);
     window_bytes: u64 = 16 << 20, integer(64 << 10..=1 << 30);
     /// How long a command waits for a leader before the node answers `-CLUSTERDOWN`.
     hold_ms: u64 = 5_000, integer(0..=MINUTE_MS);

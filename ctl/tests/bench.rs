@@ -1,7 +1,6 @@
-//! Tests `paxos-dev bench`, which compares the cluster with other servers such as Redis. The
-//! benchmark runs only for a moment, so the test does not check the measured values. It checks that
-//! the command measures every installed server, names the servers that are not installed, and
-//! leaves no process running.
+//! Tests `paxos-dev bench`, which compares the cluster with other servers such as Redis, and `paxosctl bench`.
+//! They run only for a moment, so the tests check no speeds. They check that every installed server is
+//! measured, that the report shows it, and that no process and no key is left.
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -11,14 +10,15 @@ use crate::node_program::{dev_binary, node_binary};
 use serde_json::Value;
 
 /// Runs the benchmark with the current `paxos-node`, and with the other servers found in `path`.
-fn bench(path: &str, dir: &Path, only: &str) -> Output {
+fn bench(path: &str, dir: &Path, only: &str, more: &[&str]) -> Output {
     // On a busy machine, a leader may get no CPU time for a while. Use long timeouts, so that it is
     // not replaced, and no request is refused.
     let patient = dir.join("patient.toml");
     std::fs::write(&patient, "silence_ms = 3000\nstalled_ms = 3000\nhold_ms = 10000\n").unwrap();
     let output = Command::new(dev_binary())
-        .args(["-o", "json", "bench", "--duration", "1s", "--only", only, "--binary"])
+        .args(["-o", "json", "bench", "--only", only, "--binary"])
         .arg(node_binary())
+        .args(more)
         .arg("--config")
         .arg(patient)
         .args(["--base-port", &free_base_port().to_string(), "--dir"])
@@ -47,14 +47,24 @@ fn left_behind(dir: &Path) -> Vec<String> {
     lines.filter(|line| line.contains(mark)).collect()
 }
 
+/// Returns the row of a table for this measurement and server.
+fn row<'a>(table: &'a Value, name: &str, server: &str) -> Option<&'a Value> {
+    table.as_array().unwrap().iter().find(|row| row["name"] == name && row["server"] == server)
+}
+
+fn number(value: &Value) -> f64 {
+    value.as_f64().unwrap_or_else(|| panic!("{value} is no number"))
+}
+
+fn path() -> String {
+    std::env::var("PATH").unwrap()
+}
+
 #[test]
-fn all_installed_servers_are_measured() {
-    let path = std::env::var("PATH").unwrap();
+fn all_installed_servers_are_measured_in_turns() {
     let dir = tempfile::tempdir().unwrap();
-    let output = bench(&path, dir.path(), "1 client");
-    let report = json(&output);
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    let servers = report["workloads"][0]["servers"].as_object().unwrap();
+    let output = bench(&path(), dir.path(), "1 client", &["--duration=700ms", "--rounds=2"]);
+    let (report, said) = (json(&output), String::from_utf8_lossy(&output.stderr).into_owned());
     let redis = Some("redis-server");
     for (server, program) in
         [("paxos", None), ("redis-replicated", redis), ("etcd", Some("etcd")), ("redis", redis)]
@@ -62,70 +72,64 @@ fn all_installed_servers_are_measured() {
         let installed = program.is_none_or(|program| {
             Command::new(program).arg("--version").output().is_ok_and(|o| o.status.success())
         });
-        assert_eq!(servers.contains_key(server), installed, "{server}: {said}");
-        if !installed {
-            assert!(said.contains(&format!("skipped {server}: ")), "{said}");
+        let Some(figures) = row(&report["comparison"], "1 client", server) else {
+            assert!(!installed && said.contains(&format!("skipped {server}: ")), "{said}");
             continue;
-        }
-        let figures = &servers[server];
-        assert!(figures["per_second"].as_f64().unwrap() > 0.0, "{server}: {figures}");
-        let percentile = |name: &str| figures[name].as_u64().unwrap();
-        assert!(percentile("p50_us") <= percentile("p99_us"), "{server}: {figures}");
-        assert!(figures["wakes_per_command"].as_f64().unwrap() > 0.0, "{server}: {figures}");
+        };
+        assert!(number(&figures["per_second"]["max"]) > 0.0, "{figures}");
+        assert!(number(&figures["p50_ms"]) <= number(&figures["p99_ms"]), "{figures}");
+        assert!(number(&figures["wakes_per_command"]) > 0.0, "{figures}");
+        assert!(number(&figures["leader_us"]) > 0.0, "{figures}");
         assert!(report["versions"][server].as_str().unwrap().contains('.'), "{report}");
     }
-    let per_sync = servers["paxos"]["commands_per_sync"].as_f64().unwrap();
+    let ours = row(&report["comparison"], "1 client", "paxos").unwrap();
+    let per_sync = number(&ours["commands_per_sync"]);
     assert!(per_sync > 0.5 && per_sync < 3.0, "one client waits for each command: {per_sync}");
+    let order = Vec::from_iter(report["loads"].as_array().unwrap().iter().map(|it| &it["server"]));
+    assert!(order.iter().eq(order.iter().rev()), "the second round goes backwards: {order:?}");
+    assert!(said.contains(&format!("{0}/{0} ", order.len())), "no progress: {said}");
     assert!(report["floor"]["round_trip_us"].as_u64().unwrap() > 0, "{report}");
-    assert!(report["floor"]["sync_us"].is_u64(), "{report}");
     assert_eq!(left_behind(dir.path()), Vec::<String>::new());
+    assert!(!dir.path().join("paxos").exists(), "the data of the nodes is left");
 }
 
 #[test]
-fn paxos_is_measured_without_other_servers() {
-    let empty = tempfile::tempdir().unwrap();
-    let dir = tempfile::tempdir().unwrap();
-    let output = bench(empty.path().to_str().unwrap(), dir.path(), "64 clients");
+fn paxos_is_compared_with_a_baseline_without_other_servers() {
+    let (empty, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let baseline = format!("--baseline={}", node_binary().display());
+    let more = ["--duration=500ms", "--rounds=1", &baseline];
+    let output = bench(empty.path().to_str().unwrap(), dir.path(), "256 clients", &more);
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(said.contains("skipped etcd: etcd is not installed (Debian: apt-get"), "{said}");
     assert!(said.contains("skipped redis: redis-server is not installed (Debian"), "{said}");
     let report = json(&output);
-    assert_eq!(report["workloads"].as_array().unwrap().len(), 1, "{report}");
-    let servers = report["workloads"][0]["servers"].as_object().unwrap();
-    assert_eq!(servers.keys().collect::<Vec<_>>(), ["paxos"]);
-    assert!(servers["paxos"]["per_second"].as_f64().unwrap() > 0.0, "{report}");
+    let servers = report["comparison"].as_array().unwrap().iter().map(|row| &row["server"]);
+    assert_eq!(Vec::from_iter(servers), ["baseline", "paxos", "paxos-spread"]);
 }
 
 /// An error reply fails a measurement, so this also shows that the servers execute the commands.
 #[test]
 fn other_commands_are_compared_with_set() {
     let dir = tempfile::tempdir().unwrap();
-    let only = "HSET|LPUSH|ZADD|XADD|lock";
-    let report = json(&bench(&std::env::var("PATH").unwrap(), dir.path(), only));
-    let (set, others) = report["workloads"].as_array().unwrap().split_first().unwrap();
-    assert_eq!((set["name"].as_str(), others.len()), (Some("64 x pipeline 16"), 5), "{report}");
-    for other in others {
-        let servers = other["servers"].as_object().unwrap();
-        assert!(servers.contains_key("paxos") && !servers.contains_key("etcd"), "{other}");
-        for (server, figures) in servers {
-            let speed = |figures: &Value| figures["per_second"].as_f64().unwrap();
-            let Some(of_set) = figures["of_set"].as_f64() else {
-                assert_eq!(speed(&set["servers"][server]), 0.0, "{other}");
-                continue;
-            };
-            let expected = speed(figures) / speed(&set["servers"][server]);
-            assert!((of_set - expected).abs() < 1e-9, "{other}");
-        }
+    let report =
+        json(&bench(&path(), dir.path(), "HSET|LPUSH|ZADD|XADD|lock", &["--duration=300ms"]));
+    for name in ["HSET", "LPUSH", "ZADD", "XADD", "lock script"] {
+        let loads = report["loads"].as_array().unwrap().iter();
+        let ours = loads.filter(|it| it["name"] == name && it["server"] == "paxos");
+        let [set, other] = Vec::from_iter(ours.map(|it| number(&it["per_second"])))[..] else {
+            panic!("{report}")
+        };
+        let of_set = row(&report["commands"], name, "paxos").unwrap()["of_set"].as_f64();
+        assert!(set == 0.0 || (of_set.unwrap() - other / set).abs() < 1e-9, "{report}");
     }
 }
 
 #[test]
 fn queues_and_messages_are_measured() {
     let dir = tempfile::tempdir().unwrap();
-    let report = json(&bench(&std::env::var("PATH").unwrap(), dir.path(), "queue|message"));
-    assert_eq!(report["workloads"], Value::Array(Vec::new()));
+    let report = json(&bench(&path(), dir.path(), "queue|message", &["--duration=1s"]));
     let rows = report["queues"].as_array().unwrap().iter();
-    let ours: Vec<&Value> = rows.map(|row| &row["servers"]["paxos"]).collect();
+    let ours: Vec<&Value> = rows.filter(|row| row["server"] == "paxos").collect();
     let [alone, rivals, single, steady, backlog, idle, message] = ours[..] else {
         panic!("{report}")
     };
@@ -144,10 +148,29 @@ fn queues_and_messages_are_measured() {
 }
 
 #[test]
+fn curves_become_plots_and_a_distant_write_takes_at_least_one_round_trip() {
+    let dir = tempfile::tempdir().unwrap();
+    let (only, more) =
+        ("curve: latency|curve: keys|curve: distance", ["--duration=200ms", "--servers=paxos"]);
+    let report = json(&bench(&path(), dir.path(), only, &more));
+    let loads = report["loads"].as_array().unwrap();
+    let distant =
+        loads.iter().filter(|it| it["name"] == "curve: distance" && it["label"] == "1 client");
+    let distant = Vec::from_iter(distant.map(|it| (number(&it["x"]), number(&it["p50_ms"]))));
+    // A busy machine may finish no write in time.
+    assert!(distant.iter().all(|(x, p50_ms)| p50_ms >= x || *p50_ms == 0.0), "{distant:?}");
+    assert!(distant.len() == 4 && distant.iter().any(|(_, p50_ms)| *p50_ms > 0.0), "{distant:?}");
+    let page = std::fs::read_to_string(report["report"].as_str().unwrap()).unwrap();
+    assert_eq!(page.matches("<svg").count(), 4 + 2 + 3);
+    assert!(!page.contains("NaN") && !page.contains("inf,"), "{page}");
+    assert!(dir.path().join("curve-latency-2.svg").exists());
+}
+
+#[test]
 fn unknown_measurement_is_refused_with_a_list_of_all() {
     let mut command = Command::new(dev_binary());
     let output = command.args(["bench", "--only", "65 clients"]).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(said.contains("`64 clients`") && said.contains("`queue: backlog`"), "{said}");
+    assert!(said.contains("`64 clients`") && said.contains("`curve: keys`"), "{said}");
 }

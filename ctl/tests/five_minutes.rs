@@ -3,13 +3,38 @@
 //! and removes everything again.
 
 use std::fs;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use crate::clients::{has_redis_cli, python};
 use crate::dev_tools::paxos_dev;
 use crate::lab_site::{Said, Site, eventually};
 use crate::make_target::checkout;
 use lab::Lab;
+use rustix::process::{Pid, Signal, kill_process};
+
+/// `paxosctl bench` removes its keys and no others, also after Ctrl-C.
+fn bench_leaves_no_key(site: &Site, password: &str) {
+    let as_app = |verb: &str, args: &[&str]| {
+        let mut command =
+            site.command(&site.path("mine.toml"), &[&[verb, "--user", "app"], args].concat());
+        command.env("PAXOS_PASSWORD", password);
+        command
+    };
+    let run = |verb, args| Said::of(as_app(verb, args).output().unwrap());
+    let key_count = || run("call", &["DBSIZE"]).expect(0).stdout;
+    let before = key_count();
+    run("bench", &[]).expect(2).says("--yes");
+    let said = run("bench", &["--yes", "--duration=300ms", "--keys=2500"]).expect(0);
+    said.says("64 x pipeline 16").says("OPERATIONS/S");
+    assert_eq!(key_count(), before);
+
+    let mut endless = as_app("bench", &["--yes", "--duration=10m", "--rate=500", "-n", "n1,n2"]);
+    let endless = endless.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    eventually("keys of the load", || (key_count() != before).then_some(()));
+    kill_process(Pid::from_child(&endless), Signal::INT).unwrap();
+    Said::of(endless.wait_with_output().unwrap()).expect(130).says("removed ");
+    assert_eq!(key_count(), before);
+}
 
 #[test]
 fn new_operator_has_a_cluster_within_five_minutes() {
@@ -78,6 +103,8 @@ fn new_operator_has_a_cluster_within_five_minutes() {
     let said = Said::of(call.env("PAXOS_PASSWORD", &password).output().unwrap()).expect(0);
     assert_eq!(said.stdout, "hello\n");
     site.ctl(inventory, &["call", "GET", "greeting-1"]).expect(4).says("NOAUTH");
+
+    bench_leaves_no_key(&site, &password);
 
     // Kill the leader with `kill -9`. Another node must be elected.
     let (before, leader) = eventually("a leader", || {

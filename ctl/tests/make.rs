@@ -106,7 +106,9 @@ fn simulations_and_measurements() {
     let (port, _leftovers) = own_port();
     // A benchmark fails if the leader changes. This can happen on a busy machine, so the test
     // repeats a failed benchmark.
-    let bench = || documented("make bench", &["DURATION=500ms", "ONLY=1 client", &port]);
+    let node = "NODE=target/release/paxos-node";
+    let bench =
+        || documented("make bench", &["DURATION=300ms", "ROUNDS=1", "ONLY=1 client", node, &port]);
     let made = (0..5).map(|_| bench()).find(|made| made.code == 0);
     made.unwrap_or_else(bench).expect(0).says("1 client").says("operations/s");
     let made =

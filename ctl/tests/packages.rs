@@ -38,7 +38,7 @@ fn each_package_works_in_an_empty_environment() {
 
     // `--version` also shows the digest of the `paxos-node` in the package.
     let version = sh(&format!("{at}/dist/paxosctl --version"));
-    let node = sh(&format!("sha256sum ../target/{ARCH}-unknown-linux-gnu/release/paxos-node"));
+    let node = sh(&format!("sha256sum ../target/{ARCH}-unknown-linux-gnu/fastest/paxos-node"));
     let expected = concat!("paxosctl ", env!("CARGO_PKG_VERSION"), " (commit ");
     assert!(version.starts_with(expected), "{version}");
     assert!(version.ends_with(&format!(", node {})\n", &node[..12])), "{version}");

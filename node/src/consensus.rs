@@ -16,6 +16,7 @@ mod read_rounds;
 mod service;
 mod snapshots;
 
+use bytes::Bytes;
 use config::Behaviour;
 use paxos::{
     Ballot, BatchId, Change, ChangeRefusal, Configuration, Envelope, HandoverRefusal, NodeId, Note,
@@ -36,6 +37,7 @@ use self::service::Lag;
 pub use self::snapshots::RestoredState;
 use crate::exchange::{Event, Report, Standing, ToConsensus, ToData};
 use crate::log::order::{BatchName, ProcessId};
+use crate::wire;
 
 /// The work with files, sockets and threads that has to be done after one iteration.
 #[derive(Default)]
@@ -45,8 +47,8 @@ pub struct Effects {
     pub records: Vec<Record>,
     pub position: Position,
     /// The replica's state before the first of these `records`, stored as records (a checkpoint).
-    /// If the journal begins a new segment for `records`, it writes this checkpoint first.
-    pub checkpoint: Vec<Record>,
+    /// If the journal begins a new segment for `records`, it writes this checkpoint first. It is encoded.
+    pub checkpoint: Bytes,
     /// Messages to the peers, which can be sent before `records` are synced.
     pub sends: Vec<Envelope>,
     pub snapshot_for: Vec<NodeId>,
@@ -56,6 +58,19 @@ pub struct Effects {
     pub wakes_data: bool,
     /// Whether the next iteration has work to do already, so that it need not wait for an event.
     pub more: bool,
+}
+
+/// A result of [`Replica::checkpoint`]. Each group of records needs it, but it rarely changes.
+pub struct Checkpoint {
+    records: Vec<Record>,
+    pub encoded: Bytes,
+}
+
+impl Checkpoint {
+    fn of(replica: &Replica) -> Checkpoint {
+        let records = replica.checkpoint();
+        Checkpoint { encoded: wire::encode_records(&records, &[]), records }
+    }
 }
 
 /// Counters for the metrics.
@@ -78,7 +93,7 @@ pub struct Consensus {
     /// The replica's checkpoint after the record at `position`. The consensus thread also writes
     /// records of its own, about the disks of peers. If such a record begins a new journal segment,
     /// this checkpoint is written first.
-    pub checkpoint: Vec<Record>,
+    pub checkpoint: Checkpoint,
     pub to_data: ToData,
     /// See [`Effects::wakes_data`].
     wakes_data: bool,
@@ -120,7 +135,7 @@ impl Consensus {
         let mut random = SmallRng::seed_from_u64(process.nonce);
         let mut consensus = Consensus {
             position: Position(0),
-            checkpoint: replica.checkpoint(),
+            checkpoint: Checkpoint::of(&replica),
             own: OwnBatches::new(BatchName { node: replica.id(), process, number: 0 }),
             replica,
             output,
@@ -347,9 +362,11 @@ impl Consensus {
             return;
         }
         self.position.0 += records.len() as u64;
-        let before = std::mem::replace(&mut self.checkpoint, self.replica.checkpoint());
         if effects.records.is_empty() {
-            effects.checkpoint = before;
+            effects.checkpoint = self.checkpoint.encoded.clone();
+        }
+        if !self.replica.has_checkpoint(&self.checkpoint.records) {
+            self.checkpoint = Checkpoint::of(&self.replica);
         }
         effects.records.extend(records);
     }

@@ -10,7 +10,6 @@ mod leadership_transfer;
 mod loop_load;
 pub mod membership;
 mod metrics;
-mod polling;
 pub mod shutdown;
 mod status;
 mod status_tracker;
@@ -21,7 +20,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use anyhow::{Context, Result};
 use config::NodeConfig;
-use paxos::{Envelope, Message, NodeId, Note, Now};
+use paxos::{Envelope, NodeId, Note, Now};
 use tokio::sync::mpsc;
 
 use self::admin::AdminRequest;
@@ -80,7 +79,6 @@ pub struct ConsensusThread {
     pub memory_guard: MemoryGuard,
     pub restarts: Restarts,
     faults: Faults,
-    polling: polling::Polling,
 }
 
 const PUBLISH_US: u64 = 100_000;
@@ -115,7 +113,6 @@ impl ConsensusThread {
             memory_guard: MemoryGuard::default(),
             restarts: Restarts::default(),
             faults: Faults::new(),
-            polling: Default::default(),
             consensus,
             log_writer,
         };
@@ -149,10 +146,6 @@ impl ConsensusThread {
         let now = clock::now();
         match frame {
             Frame::Paxos(message) => {
-                if let Message::Forward { batch, .. } = &message {
-                    let is_alone = self.consensus.replica.pending_count() == 0;
-                    self.polling.note_request(now.mono_us, is_alone, batch.len());
-                }
                 if self.log_writer.state.takes_in(&message, &self.consensus.replica)
                     && self.snapshots.takes_in(&message, &self.consensus.replica)
                 {
@@ -238,10 +231,6 @@ impl ConsensusThread {
         }
         self.setup.mailboxes.to_consensus().move_to(&mut self.from_data);
         let now = clock::now();
-        if self.from_data.is_urgent() {
-            let bytes = self.from_data.batches.first().map_or(0, |(_, batch)| batch.len_bytes());
-            self.polling.note_request(now.mono_us, self.from_data.report.pending_count == 1, bytes);
-        }
         self.consensus.take_from_data(now, &mut self.from_data);
         // The tick may run earlier than necessary: it costs little, and the event loop can then
         // sleep longer.
@@ -272,14 +261,15 @@ impl ConsensusThread {
         self.consensus.turn(now, effects);
         // Leased reads rely on this order: first the data thread, then the peers (`exchange.rs`).
         self.consensus.to_data.move_to(&mut self.setup.mailboxes.to_data());
-        if std::mem::take(&mut effects.wakes_data) {
-            self.setup.mailboxes.wake_data.notify_one();
-        }
         for envelope in effects.sends.drain(..) {
             self.links.send(envelope.to, &envelope.message);
         }
         self.links.flush();
         self.append(now, effects);
+        // The data thread comes last, because it could take the core that the sync thread needs.
+        if std::mem::take(&mut effects.wakes_data) {
+            self.setup.mailboxes.wake_data.notify_one();
+        }
         self.report_when_synced(effects.position);
         for peer in effects.snapshot_for.drain(..) {
             self.snapshots.wanted(now, peer, &self.consensus.replica, &self.links);
@@ -327,7 +317,7 @@ pub async fn run(
     let mut tick_timer = TickTimer::new().context("cannot create the timer of the event loop")?;
     let (mut effects, mut more) = (Effects::default(), false);
     let wake = Arc::clone(&thread.setup.mailboxes.wake_consensus);
-    thread.tracker.iteration_ended_us = (clock::mono_us(), clock::processor_us());
+    thread.tracker.iteration_ended_us = clock::mono_us();
     let watchdog = Watchdog::start("consensus").context("cannot start the watchdog")?;
     let ended = loop {
         watchdog.note_iteration();
@@ -338,10 +328,8 @@ pub async fn run(
             () = wake.notified() => {}
             () = tick_timer.expired() => {}
             Some(request) = admin.recv() => thread.administer(request),
-            // These must stay the last branches of `select!`, so that new events and due ticks come
-            // first.
+            // This must stay the last branch of `select!`, so that new events and due ticks come first.
             () = std::future::ready(()), if more => {}
-            never = thread.polling.run() => match never {},
         }
         thread.note_wake_up(tick_due_us);
         match thread.iterate(&mut link_events, &mut tick_timer, &mut effects) {

@@ -245,7 +245,6 @@ impl Data {
             store: self.store.figures(),
             next_deadline_ms: self.store.next_deadline_ms(),
             last_closed_round: self.reads.last_closed_round(),
-            pending_count: self.pending_count(),
             client_bytes: self.clients.bytes() as u64,
             has_listeners: now.mono_us < self.listens_until_us,
         };

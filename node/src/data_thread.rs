@@ -103,6 +103,7 @@ impl Handle {
     pub fn new(setup: Setup) -> Rc<Handle> {
         let Setup { mut data, behaviour, users, tls, latest_status, mailboxes } = setup;
         data.clients.metrics = Some(Arc::clone(&latest_status.metrics));
+        data.clients.request_counts = Some(latest_status.metrics.request_counts());
         data.clients.activity = Activity::new(clock::mono_us);
         let thread = DataThread {
             data,
@@ -188,6 +189,10 @@ impl DataThread {
         self.data.to_consensus.move_to(&mut mailboxes.to_consensus());
         if is_urgent {
             mailboxes.wake_consensus.notify_one();
+        }
+        // A client that has its reply also finds its request in the metrics.
+        if let Some(counts) = &self.data.clients.request_counts {
+            counts.flush();
         }
         self.announce_new_leader();
         self.close_sent_away();

@@ -146,8 +146,6 @@ pub struct Report {
     pub next_deadline_ms: Option<u64>,
     /// No read waits for this round or an earlier one.
     pub last_closed_round: u64,
-    /// Number of batches and read rounds that are in progress.
-    pub pending_count: usize,
     /// Memory of all client connections.
     pub client_bytes: u64,
     /// Whether blocked clients or subscribers have recently waited for the writes of other nodes.

@@ -420,9 +420,8 @@ impl Snapshots {
     /// Begins a snapshot if one is due. A full disk is a reason too: the journal then hardly grows,
     /// but only a new snapshot allows the node to trim it.
     fn begin_if_due(&mut self, now: Now, consensus: &mut Consensus) {
-        let log_bytes = consensus.replica.log_bytes(consensus.replica.first_kept());
         let is_full = consensus.is_full()
-            && log_bytes >= FREED_BYTES_MIN
+            && consensus.replica.log_bytes(consensus.replica.first_kept()) >= FREED_BYTES_MIN
             && now.mono_us >= self.schedule.full_again_us;
         let due = match self.schedule.retry_us {
             Some(retry_us) => now.mono_us >= retry_us,

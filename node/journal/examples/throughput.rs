@@ -61,7 +61,7 @@ fn bare(directory: &Path, records: usize) -> Result<Vec<Duration>, Box<dyn std::
     const FILE_BYTES: u64 = 64 << 20;
     let disk = RealDisk::create(directory)?;
     let file = disk.create("bare")?;
-    file.preallocate(0, FILE_BYTES)?;
+    file.write_zeroes(0, FILE_BYTES)?;
     file.sync_data()?;
     let group = vec![7; records * RECORD_BYTES];
     let mut offset = 0;

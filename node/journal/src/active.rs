@@ -43,12 +43,12 @@ impl Active {
         room: u64,
     ) -> Result<Active> {
         let end = SEGMENT_HEADER_BYTES + group_bytes(checkpoint.len() as u64);
-        let (id, file_bytes) = pool.take(end + room + TAIL_ROOM_BYTES, purpose)?;
+        let taken = pool.take(end + room + TAIL_ROOM_BYTES, purpose)?;
         let disk = pool.disk.clone();
         let header = SegmentHeader {
             number: previous.map_or(1, |previous| previous.header.number + 1),
             salt: disk.random_u64(),
-            file_bytes,
+            file_bytes: taken.file_bytes,
             previous_end: previous.map_or(0, |previous| previous.end),
             first,
         };
@@ -59,11 +59,11 @@ impl Active {
         });
         assert_eq!(bytes.len() as u64, end, "the checkpoint group does not have the expected size");
 
-        let (spare, name) = (file_name(SPARE, id), file_name(SEGMENT, header.number));
+        let (spare, name) = (file_name(SPARE, taken.number), file_name(SEGMENT, header.number));
         let file = disk.open(&spare).map_err(disk.error("open", &spare))?;
         if let Err(error) = disk.write((&spare, &*file), 0, &bytes) {
             if error.is_full() {
-                pool.give_back(id, file_bytes)?;
+                pool.give_back(taken)?;
             }
             return Err(error);
         }

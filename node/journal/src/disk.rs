@@ -17,7 +17,8 @@ use std::num::NonZeroU64;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Advice, FlockOperation, fadvise, flock, statvfs};
+use rustix::fs::{Advice, FallocateFlags, FlockOperation, fadvise, fallocate, flock, statvfs};
+use rustix::io::Errno;
 
 use crate::error::{Error, Result};
 
@@ -61,9 +62,13 @@ pub trait DiskFile: Send {
         Ok(false)
     }
 
-    /// Writes zeroes to the bytes `from..to`. `fallocate` would only allocate the blocks, so the
-    /// first sync after it would have to write metadata too.
-    fn preallocate(&self, from: u64, to: u64) -> io::Result<()> {
+    /// Gives an empty file this length and the disk space for it. Its bytes read as zeroes.
+    fn allocate(&self, bytes: u64) -> io::Result<()> {
+        self.write_zeroes(0, bytes)
+    }
+
+    /// Writes zeroes to the bytes `from..to`.
+    fn write_zeroes(&self, from: u64, to: u64) -> io::Result<()> {
         const ZEROES: &[u8] = &[0; 64 * 1024];
         let mut offset = from;
         while offset < to {
@@ -179,7 +184,7 @@ fn lock(path: &Path) -> Result<Lock> {
     let own = std::process::id();
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => {}
-        Err(rustix::io::Errno::WOULDBLOCK) => {
+        Err(Errno::WOULDBLOCK) => {
             let owner = io::read_to_string(&file).ok().filter(|owner| !owner.is_empty());
             let owner = owner.unwrap_or_else(|| "(unknown)".to_owned());
             return Err(Error::Locked { file: path.to_owned(), owner, own });
@@ -266,6 +271,16 @@ impl DiskFile for RealFile {
         self.0.set_len(bytes)
     }
 
+    fn allocate(&self, bytes: u64) -> io::Result<()> {
+        loop {
+            match fallocate(&self.0, FallocateFlags::empty(), 0, bytes) {
+                Err(Errno::INTR) => {}
+                Err(Errno::OPNOTSUPP) => return self.write_zeroes(0, bytes),
+                result => return Ok(result?),
+            }
+        }
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.0.sync_data()
     }
@@ -273,7 +288,7 @@ impl DiskFile for RealFile {
     fn is_read_elsewhere(&self) -> io::Result<bool> {
         match flock(&self.0, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => flock(&self.0, FlockOperation::Unlock).map(|()| false).map_err(Into::into),
-            Err(rustix::io::Errno::WOULDBLOCK) => Ok(true),
+            Err(Errno::WOULDBLOCK) => Ok(true),
             Err(errno) => Err(errno.into()),
         }
     }
@@ -302,7 +317,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let disk = RealDisk::create(directory.path().join("a/b")).unwrap();
         let file = disk.create("x").unwrap();
-        file.preallocate(0, 100_000).unwrap();
+        file.allocate(100_000).unwrap();
         file.write_at(70_000, b"hello").unwrap();
         file.sync_data().unwrap();
         disk.rename("x", "y").unwrap();

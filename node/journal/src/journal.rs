@@ -57,18 +57,11 @@ pub struct Journal {
     is_in_reserve: bool,
     /// The first error after which the content of the disk is unknown.
     poison: Option<String>,
-    /// Number of zeroes that the next call of `Pool::step` must write into a new spare file. It
-    /// grows with each appended record.
-    owed_bytes: u64,
     written_bytes: u64,
 }
 
 /// When the buffer has this size, it is written to the file without waiting for the next sync.
 const FLUSH_BYTES: u64 = 1 << 20;
-/// The journal writes this many zeroes into new spare files for each byte of records. So the next
-/// spare file is ready before the active segment is full.
-const FILL_PER_APPENDED: u64 = 2;
-const FILL_STEP_BYTES_MAX: u64 = 1 << 20;
 
 impl Journal {
     /// Creates a journal whose first segment starts with `checkpoint`. Fails if a journal with
@@ -87,6 +80,8 @@ impl Journal {
             }
         }
         let mut pool = Pool::open(Arc::clone(&disk), options)?;
+        pool.add_missing()?;
+        pool.fill(options.segment_bytes)?;
         Active::begin(&mut pool, Purpose::Ordinary, None, 1, checkpoint, 0)?;
         Ok(Journal::open(disk, options, &mut |_| Ok(()))?.0)
     }
@@ -115,7 +110,6 @@ impl Journal {
             active: Active::resume(newest, file, needs_seal),
             is_in_reserve: false,
             poison: None,
-            owed_bytes: 0,
             written_bytes: 0,
         };
         journal.seal()?;
@@ -164,10 +158,12 @@ impl Journal {
         self.guarded(|journal| journal.trim_below(below_label))
     }
 
-    /// Fills new spare files with up to `budget_bytes` of zeroes. Call this function when the node
-    /// is idle. Returns whether there is more to write.
+    /// Creates a missing spare file, or writes up to `budget_bytes` of zeroes into a new one. Call this
+    /// function when the node is idle. Returns false if there was nothing to do.
     pub fn prepare(&mut self, budget_bytes: u64) -> Result<bool> {
-        self.guarded(|journal| unless_full(journal.pool.step(budget_bytes)))
+        self.guarded(|Journal { pool, .. }| {
+            Ok(unless_full(pool.add_missing())? || pool.fill(budget_bytes)?)
+        })
     }
 
     /// Returns whether there is space for the records of new requests. When the result becomes
@@ -249,11 +245,9 @@ impl Journal {
         if self.active.buffered_bytes() >= FLUSH_BYTES {
             unless_full(self.flush())?;
         }
-        self.owed_bytes += bytes * FILL_PER_APPENDED;
-        let step_bytes = (self.pool.options.segment_bytes / 16).min(FILL_STEP_BYTES_MAX);
-        if self.owed_bytes >= step_bytes {
-            unless_full(self.pool.step(self.owed_bytes.min(FILL_STEP_BYTES_MAX)))?;
-            self.owed_bytes = 0;
+        // A node that is never idle needs its reserve too.
+        if self.active.free_bytes() < self.pool.options.segment_bytes / 2 {
+            unless_full(self.pool.add_missing())?;
         }
         Ok(())
     }

@@ -6,13 +6,15 @@
 //! (`keep_free_bytes`). If the snapshot needs more space, clients can first delete keys: the
 //! reserve has room for the records of `DEL` commands.
 //!
-//! A new file is filled in small steps, so that no caller waits for 64 MiB of zeroes.
+//! A new file first only gets its disk space. The first write to each of its blocks then changes metadata,
+//! which makes that sync slower. So an idle journal fills the file with zeroes. A busy one does not, because
+//! it would write everything twice.
 
 use std::sync::Arc;
 
-use crate::disk::{Disk, DiskFile, is_full};
+use crate::disk::{Disk, is_full};
 use crate::error::{Error, Result};
-use crate::segment::{FILLING, SEGMENT_HEADER_BYTES, SPARE, file_name, file_number};
+use crate::segment::{NEW, SEGMENT_HEADER_BYTES, SPARE, file_name, file_number};
 
 /// The file format stores the size of a group (records that are written together) in 32 bits.
 const GROUP_BYTES_MAX: u64 = u32::MAX as u64 - 4096;
@@ -21,8 +23,6 @@ const READY_BEYOND_RESERVE: usize = 1;
 /// Maximum number of recycled files to keep in addition to the reserve. Each snapshot makes about
 /// this number of segments unnecessary. A recycled file need not be filled with zeroes.
 const KEPT_BEYOND_RESERVE: usize = 4;
-/// If a whole file is filled in one call, it is synced after each slice of this number of bytes.
-const FILL_SLICE_BYTES: u64 = 8 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
@@ -69,16 +69,15 @@ pub(crate) struct Pool {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) options: Options,
     reserve: usize,
-    /// The numbers of the spare files, oldest first.
-    pub(crate) ready: Vec<u64>,
-    filling: Option<Filling>,
+    /// The spare files, oldest first.
+    pub(crate) ready: Vec<Spare>,
     next_number: u64,
 }
 
-/// A new spare file that is filled with zeroes up to the offset `filled`.
-struct Filling {
-    number: u64,
-    file: Box<dyn DiskFile>,
+pub(crate) struct Spare {
+    pub(crate) number: u64,
+    pub(crate) file_bytes: u64,
+    /// The blocks below this offset have been written. A restart forgets it, and assumes that all were.
     filled: u64,
 }
 
@@ -94,31 +93,26 @@ impl Pool {
     pub(crate) fn open(disk: Arc<dyn Disk>, options: Options) -> Result<Pool> {
         options.check();
         let reserve = options.reserve_bytes.div_ceil(options.segment_bytes) as usize;
-        let (ready, filling, next_number) = (Vec::new(), None, 1);
-        let mut pool = Pool { disk, options, reserve, ready, filling, next_number };
+        let mut pool = Pool { disk, options, reserve, ready: Vec::new(), next_number: 1 };
         for name in pool.disk.list().map_err(pool.disk.error("list", ""))? {
             let spare = file_number(SPARE, &name);
-            let Some(number) = spare.or(file_number(FILLING, &name)) else { continue };
+            let Some(number) = spare.or(file_number(NEW, &name)) else { continue };
             pool.next_number = pool.next_number.max(number + 1);
             if spare.is_some()
                 && pool.file_bytes(&name)? == options.segment_bytes
                 && pool.ready.len() < pool.kept_max()
             {
-                pool.ready.push(number);
+                pool.add_filled(number);
             } else {
                 pool.remove(&name)?;
             }
         }
-        pool.ready.sort_unstable();
+        pool.ready.sort_unstable_by_key(|spare| spare.number);
         Ok(pool)
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        self.ready.len() as u64 * self.options.segment_bytes + self.filled_bytes()
-    }
-
-    fn filled_bytes(&self) -> u64 {
-        self.filling.as_ref().map_or(0, |filling| filling.filled)
+        self.ready.len() as u64 * self.options.segment_bytes
     }
 
     /// Returns the total size of the spare files that do not belong to the reserve. Negative if the
@@ -132,8 +126,7 @@ impl Pool {
     /// at once.
     pub(crate) fn disk_has_room(&self) -> Result<bool> {
         let missing = (self.reserve + 1).saturating_sub(self.ready.len()).max(1) as u64;
-        // The next spare file may be partly filled already, and then needs less free space.
-        self.has_free(missing * self.options.segment_bytes - self.filled_bytes())
+        self.has_free(missing * self.options.segment_bytes)
     }
 
     fn has_free(&self, bytes: u64) -> Result<bool> {
@@ -145,86 +138,82 @@ impl Pool {
         self.reserve + KEPT_BEYOND_RESERVE
     }
 
-    /// Writes up to `budget_bytes` into the next spare file, if more spare files are needed.
-    /// Returns whether there is more to write.
-    pub(crate) fn step(&mut self, budget_bytes: u64) -> Result<bool> {
-        let wanted = self.reserve + READY_BEYOND_RESERVE;
-        if self.ready.len() >= wanted {
-            return Ok(false);
+    /// Creates one spare file if more are needed. Returns false if there are enough.
+    pub(crate) fn add_missing(&mut self) -> Result<bool> {
+        let is_missing = self.ready.len() < self.reserve + READY_BEYOND_RESERVE;
+        if is_missing {
+            let spare = self.create(self.options.segment_bytes)?;
+            self.ready.push(spare);
         }
-        let file_bytes = self.options.segment_bytes;
-        let filling = self.filling.take().map_or_else(|| self.create(file_bytes), Ok)?;
-        let end = file_bytes.min(filling.filled + budget_bytes.max(1));
-        let filling = self.fill(filling, end)?;
-        if end < file_bytes {
-            self.filling = Some(filling);
-            return Ok(true);
-        }
-        let number = self.finish(&filling)?;
-        self.ready.push(number);
-        Ok(self.ready.len() < wanted)
+        Ok(is_missing)
     }
 
-    /// Creates an empty file that will be filled up to `file_bytes`.
-    fn create(&mut self, file_bytes: u64) -> Result<Filling> {
+    /// Writes up to `budget_bytes` of zeroes into a new spare file. Returns false if all are filled.
+    pub(crate) fn fill(&mut self, budget_bytes: u64) -> Result<bool> {
+        let Some(spare) = self.ready.iter_mut().find(|spare| spare.filled < spare.file_bytes)
+        else {
+            return Ok(false);
+        };
+        let (disk, name) = (&self.disk, file_name(SPARE, spare.number));
+        let end = spare.file_bytes.min(spare.filled.saturating_add(budget_bytes.max(1)));
+        let file = disk.open(&name).map_err(disk.error("open", &name))?;
+        match file.write_zeroes(spare.filled, end) {
+            Ok(()) => spare.filled = end,
+            // A copy-on-write file system needs new space for each write. So zeroes do not help there.
+            Err(error) if is_full(&error) => spare.filled = spare.file_bytes,
+            Err(error) => return Err(disk.error("write zeroes into", &name)(error)),
+        }
+        file.sync_data().map_err(disk.error("sync", &name))?;
+        Ok(true)
+    }
+
+    /// Creates a spare file of this size. If the disk is full, no file is left.
+    fn create(&mut self, file_bytes: u64) -> Result<Spare> {
         if !self.has_free(file_bytes)? {
             return Err(self.full(file_bytes));
         }
         let number = self.new_number();
-        let name = file_name(FILLING, number);
-        match self.disk.create(&name) {
-            Ok(file) => Ok(Filling { number, file, filled: 0 }),
-            Err(error) if is_full(&error) => Err(self.full(file_bytes)),
-            Err(error) => Err(self.disk.error("create", &name)(error)),
-        }
-    }
-
-    /// Fills the file up to `end`, and syncs it. If the disk is full, removes the file.
-    fn fill(&self, filling: Filling, end: u64) -> Result<Filling> {
-        let name = file_name(FILLING, filling.number);
-        match filling.file.preallocate(filling.filled, end) {
+        let name = file_name(NEW, number);
+        let file = match self.disk.create(&name) {
+            Ok(file) => file,
+            Err(error) if is_full(&error) => return Err(self.full(file_bytes)),
+            Err(error) => return Err(self.disk.error("create", &name)(error)),
+        };
+        match file.allocate(file_bytes) {
             Ok(()) => {}
             Err(error) if is_full(&error) => {
                 self.remove(&name)?;
-                return Err(self.full(end));
+                return Err(self.full(file_bytes));
             }
             Err(error) => return Err(self.disk.error("reserve disk space for", &name)(error)),
         }
-        filling.file.sync_data().map_err(self.disk.error("sync", &name))?;
-        Ok(Filling { filled: end, ..filling })
-    }
-
-    /// Turns a completely filled file into a spare file, and returns its number.
-    fn finish(&self, filling: &Filling) -> Result<u64> {
-        self.make_spare(&file_name(FILLING, filling.number), filling.number)?;
+        file.sync_data().map_err(self.disk.error("sync", &name))?;
+        self.make_spare(&name, number)?;
         self.disk.sync_dir().map_err(self.disk.error("sync the directory", ""))?;
-        Ok(filling.number)
+        Ok(Spare { number, file_bytes, filled: 0 })
     }
 
-    /// Takes a file of at least `needed_bytes` that will become a segment. Returns the number and
-    /// the size of the spare file. After `Error::Full` nothing has changed.
-    pub(crate) fn take(&mut self, needed_bytes: u64, purpose: Purpose) -> Result<(u64, u64)> {
+    /// Takes a file of at least `needed_bytes` that will become a segment. After `Error::Full` nothing
+    /// has changed.
+    pub(crate) fn take(&mut self, needed_bytes: u64, purpose: Purpose) -> Result<Spare> {
         if needed_bytes > self.options.segment_bytes {
             // The content is larger than a normal spare file. So create a larger file for it now.
-            let file_bytes = needed_bytes.next_multiple_of(4096);
-            let filling = self.create(file_bytes)?;
-            let filling = self.fill(filling, file_bytes)?;
-            return Ok((self.finish(&filling)?, file_bytes));
+            return self.create(needed_bytes.next_multiple_of(4096));
         }
         let held_back = if purpose == Purpose::Ordinary { self.reserve } else { 0 };
         while self.ready.len() <= held_back && (self.ready.is_empty() || !self.disk_has_room()?) {
-            self.step(FILL_SLICE_BYTES)?;
+            self.add_missing()?;
         }
-        Ok((self.ready.remove(0), self.options.segment_bytes))
+        Ok(self.ready.remove(0))
     }
 
     /// Puts a file from `take` back into the pool, because the caller could not use it.
-    pub(crate) fn give_back(&mut self, number: u64, file_bytes: u64) -> Result<()> {
-        if file_bytes == self.options.segment_bytes {
-            self.ready.insert(0, number);
+    pub(crate) fn give_back(&mut self, spare: Spare) -> Result<()> {
+        if spare.file_bytes == self.options.segment_bytes {
+            self.ready.insert(0, spare);
             return Ok(());
         }
-        self.remove(&file_name(SPARE, number))
+        self.remove(&file_name(SPARE, spare.number))
     }
 
     /// Turns the file of an old segment into a spare file, or removes it.
@@ -234,8 +223,13 @@ impl Pool {
         }
         let number = self.new_number();
         self.make_spare(name, number)?;
-        self.ready.push(number);
+        self.add_filled(number);
         Ok(())
+    }
+
+    fn add_filled(&mut self, number: u64) {
+        let file_bytes = self.options.segment_bytes;
+        self.ready.push(Spare { number, file_bytes, filled: file_bytes });
     }
 
     fn full(&self, needed_bytes: u64) -> Error {

@@ -400,4 +400,15 @@ impl Replica {
             Record::Configuration(self.configuration.clone()),
         ]
     }
+
+    /// Whether [`Replica::checkpoint`] would return these records. This is much faster.
+    pub fn has_checkpoint(&self, records: &[Record]) -> bool {
+        matches!(
+            records,
+            [Record::Promised(promised), Record::TrimmedBelow(below), Record::Configuration(known)]
+                if *promised == self.acceptor.promised
+                    && *below == self.journal.trimmed_below
+                    && *known == self.configuration
+        )
+    }
 }

@@ -13,8 +13,6 @@ use crate::log::entry::{Entry, HEAD_LEN, Head};
 use crate::log::order::Order;
 use crate::wire::VALUE_BYTES_MAX;
 
-/// With this many slots in flight, a small entry waits for more batches, for a higher throughput.
-const SLOTS_BEFORE_WAITING: u64 = 4;
 /// An entry of this size does not wait for more batches.
 const LARGE_ENTRY_BYTES: usize = 64 << 10;
 /// Approximate size of a journal record without its payload.
@@ -144,7 +142,8 @@ impl Consensus {
             }
             (count, bytes) = (count + 1, bytes + batch.bytes.len());
         }
-        let waits_for_more = self.replica.pending_count() >= SLOTS_BEFORE_WAITING
+        // Fewer and larger entries need less work for each command.
+        let waits_for_more = self.replica.pending_count() >= self.behaviour.window_batches
             && bytes < LARGE_ENTRY_BYTES
             && (count == 0 || count == waiting.len());
         let is_due = (count > 0 || *mark_wanted) && !waits_for_more;

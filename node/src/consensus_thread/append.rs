@@ -27,7 +27,7 @@ impl ConsensusThread {
         }
         let disks = self.links.disks_for_journal(now.mono_us, with_records);
         if !with_records && !disks.news.is_empty() {
-            effects.checkpoint = self.consensus.checkpoint.clone();
+            effects.checkpoint = self.consensus.checkpoint.encoded.clone();
         }
         if let Some(append) = Append::of(effects, &disks) {
             self.log_writer.append(append);

@@ -10,6 +10,28 @@ const SAMPLE_US: u64 = 1_000_000;
 /// The load is the average of about this many seconds. It is unknown during the first half of them.
 const SAMPLES_MAX: usize = 10;
 
+/// Finds the processor time of each iteration. The clock for it needs a system call, so it is read only after
+/// a millisecond of iterations. Until then, an iteration is too short to contain a wait that counts.
+#[derive(Default)]
+pub(super) struct WorkClock {
+    /// The last reading of the clock, and the length of all iterations since then.
+    read_us: u64,
+    since_us: u64,
+}
+
+impl WorkClock {
+    /// Returns the processor time of an iteration that has just taken `took_us`.
+    pub(super) fn worked_us(&mut self, took_us: u64, processor_us: impl FnOnce() -> u64) -> u64 {
+        if self.since_us + took_us < WAIT_US_MIN {
+            self.since_us += took_us;
+            return took_us;
+        }
+        let before_us = self.read_us + std::mem::take(&mut self.since_us);
+        self.read_us = processor_us();
+        self.read_us.saturating_sub(before_us).min(took_us)
+    }
+}
+
 #[derive(Clone, Copy, Default)]
 struct Totals {
     at_us: u64,
@@ -53,6 +75,16 @@ impl LoadMeter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn processor_clock_is_read_only_after_a_millisecond_of_iterations() {
+        let mut clock = WorkClock::default();
+        for _ in 0..9 {
+            assert_eq!(clock.worked_us(100, || panic!("a system call")), 100);
+        }
+        assert_eq!(clock.worked_us(80_000, || 900 + 300), 300, "the thread had no processor");
+        assert_eq!(clock.worked_us(5_000, || 1_200 + 5_000), 5_000);
+    }
 
     #[test]
     fn load_covers_the_last_seconds_and_ignores_short_waits() {

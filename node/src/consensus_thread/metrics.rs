@@ -35,13 +35,13 @@ impl ConsensusThread {
     /// peer may have to wait this long, because the tasks of the links also work between two
     /// iterations. `tick_due_us` is the time at which the timer was set to wake the event loop.
     pub(super) fn note_iteration(&mut self, tick_due_us: u64) {
-        let ends_us = (clock::mono_us(), clock::processor_us());
+        let ends_us = clock::mono_us();
         let ended_us = std::mem::replace(&mut self.tracker.iteration_ended_us, ends_us);
-        let took_us = ends_us.0.saturating_sub(ended_us.0.max(WOKE_US.get()));
-        let worked_us = ends_us.1.saturating_sub(ended_us.1).min(took_us);
+        let took_us = ends_us.saturating_sub(ended_us.max(WOKE_US.get()));
+        let worked_us = self.tracker.work_clock.worked_us(took_us, clock::processor_us);
         // A thread that gets no processor also wakes up late.
-        let due_us = ended_us.0.max(WOKE_US.get().min(tick_due_us));
-        self.tracker.load_meter.note(ends_us.0, ends_us.0.saturating_sub(due_us), worked_us);
+        let due_us = ended_us.max(WOKE_US.get().min(tick_due_us));
+        self.tracker.load_meter.note(ends_us, ends_us.saturating_sub(due_us), worked_us);
         self.metrics.loop_seconds.observe(seconds(took_us));
         let most_work = &self.metrics.loop_most_work;
         most_work.set(most_work.get().max(seconds(worked_us)));

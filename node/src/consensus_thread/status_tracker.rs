@@ -6,14 +6,14 @@ use monitoring::exposition::Exposition;
 use monitoring::metrics as table;
 use paxos::{Deposed, Now};
 
-use super::loop_load::LoadMeter;
+use super::loop_load::{LoadMeter, WorkClock};
 use crate::status::metrics::seconds;
 
 #[derive(Default)]
 pub(super) struct StatusTracker {
-    /// When the last iteration of the event loop ended: the time, and the processor time that the
-    /// event loop's thread had used until then. Both in microseconds.
-    pub(super) iteration_ended_us: (u64, u64),
+    /// When the last iteration of the event loop ended.
+    pub(super) iteration_ended_us: u64,
+    pub(super) work_clock: WorkClock,
     pub(super) load_meter: LoadMeter,
     pub(super) next_publish_us: u64,
     leader: Option<u32>,

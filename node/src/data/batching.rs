@@ -10,12 +10,17 @@ use super::clients::{ClientId, Exec, OwnedCommand, RequestId};
 use crate::log::batch::BatchBuilder;
 use store::resp::Reply;
 
-/// Maximum number of sent batches that are not executed yet. While a node has this many, its open
-/// batch grows, which raises the throughput. The number also limits the memory of the leader.
-const SENT_MAX: usize = 4;
 /// A batch takes no more requests when applying it needs this many [steps](store::STEPS_MAX), which
 /// is about one millisecond. So the pipeline of one client does not delay the others for long.
 const STEPS_MAX: usize = 2 * 1024;
+/// A batch with this many requests waits for no more. With larger batches, the nodes would work in turns
+/// instead of at the same time.
+const GATHERED_MAX: usize = 64;
+/// A batch waits for more requests only if the last one was executed within this time. So writes between
+/// distant nodes do not wait for a second round trip.
+const GATHER_US_MAX: u64 = 10_000;
+/// A new batch reserves at most this much memory for its commands.
+const RESERVED_BYTES_MAX: usize = 128 << 10;
 /// A write with more bytes than this is *large*.
 pub(super) const LARGE_BYTES: usize = 64 << 10;
 /// The lowest value of [`Batches::large_bytes_max`].
@@ -117,6 +122,14 @@ impl Batches {
                 >= self.large_bytes_max.max(LARGE_BYTES_MIN)
     }
 
+    /// Whether the open batch waits for more requests, because each batch costs messages and syncs on all
+    /// nodes. It waits until it has as many requests as the sent batches, at the latest until these are
+    /// executed. So a lone request never waits, and no timer is needed.
+    fn gathers(&self) -> bool {
+        let in_flight = self.sent.iter().map(|batch| batch.requests.len()).sum::<usize>();
+        self.last_took_us < GATHER_US_MAX && self.open.requests.len() < GATHERED_MAX.min(in_flight)
+    }
+
     pub(super) fn sent_count(&self) -> usize {
         self.sent.len()
     }
@@ -134,11 +147,14 @@ impl Data {
             && (commands.len_bytes() >= self.standing.batch_bytes_max || open.steps >= STEPS_MAX)
     }
 
-    /// Gives the open batch to the consensus half, unless too many batches are not executed yet.
-    /// Returns true if it has done so, so that there is room for more requests.
+    /// Gives the open batch to the consensus half, unless it waits for more requests, or too many batches
+    /// are not executed yet. Returns true if it has done so, so that there is room for more requests.
     pub(super) fn send_batch(&mut self, now: Now) -> bool {
+        if self.batches.gathers() && !self.batch_is_full() {
+            return false;
+        }
         let Batches { commands, open, sent, give_ups, .. } = &mut self.batches;
-        if open.requests.is_empty() || sent.len() >= SENT_MAX {
+        if open.requests.is_empty() || sent.len() as u64 >= self.behaviour.window_batches {
             return false;
         }
         let bytes = sent.iter().map(|sent| sent.sent_bytes).sum::<usize>() + commands.len_bytes();
@@ -146,8 +162,11 @@ impl Data {
             return false;
         }
         (open.sent_bytes, open.sent_us) = (commands.len_bytes(), now.mono_us);
-        sent.push_back(std::mem::take(open));
-        self.to_consensus.batches.push((*give_ups, std::mem::take(commands)));
+        // The next batch probably has the same size. A growing buffer would be copied many times.
+        let requests = Vec::with_capacity(open.requests.len());
+        let next_commands = BatchBuilder::with_capacity(open.sent_bytes.min(RESERVED_BYTES_MAX));
+        sent.push_back(std::mem::replace(open, Contents { requests, ..Contents::default() }));
+        self.to_consensus.batches.push((*give_ups, std::mem::replace(commands, next_commands)));
         true
     }
 

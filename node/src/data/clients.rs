@@ -19,7 +19,7 @@ use std::sync::Arc;
 use paxos::Now;
 use rustc_hash::FxHashMap;
 
-use crate::status::metrics::{Code, Metrics, Op};
+use crate::status::metrics::{Code, Metrics, Op, RequestCounts};
 use store::activity::{Activity, CallLog};
 use store::commands::{AuthenticatedUser, ConnectionState};
 use store::resp::{Command, Reply, ReplyWriter};
@@ -177,6 +177,7 @@ pub struct Clients {
     answered_alone: Vec<ClientId>,
     /// `None` while the node loads its data, and in simulations.
     pub metrics: Option<Arc<Metrics>>,
+    pub request_counts: Option<RequestCounts>,
     /// What this node has executed, for `INFO`, `SLOWLOG` and `MONITOR`.
     pub activity: Activity,
     pub(super) budget: MemoryLimit,
@@ -275,9 +276,9 @@ impl Clients {
 
     fn finish(&mut self, id: RequestId, code: Code, complete: impl FnOnce(&mut Client)) {
         let (now_us, client) = (self.now_us, self.by_id.get(&id.client_id));
-        if let (Some(metrics), Some(client)) = (&self.metrics, client) {
+        if let (Some(counts), Some(client)) = (&self.request_counts, client) {
             let &Pending { op, arrived_us, .. } = client.unanswered(id.sequence);
-            metrics.observe_request(op, code, now_us.saturating_sub(arrived_us));
+            counts.observe(op, code, now_us.saturating_sub(arrived_us));
         }
         if client.is_some_and(|client| !client.is_modest()) {
             self.budget.since_us = self.budget.since_us.map(|_| now_us);

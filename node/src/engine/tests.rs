@@ -2,6 +2,7 @@
 //! a client that reads slowly.
 
 mod alone;
+mod batches;
 mod commands;
 mod expired;
 mod following;
@@ -59,7 +60,10 @@ impl TestNode {
     }
 
     fn seeded(voters: u32, seed: u64) -> TestNode {
-        let behaviour = config::Behaviour { hold_ms: 1_000, ..Default::default() };
+        TestNode::with(voters, seed, config::Behaviour { hold_ms: 1_000, ..Default::default() })
+    }
+
+    fn with(voters: u32, seed: u64, behaviour: config::Behaviour) -> TestNode {
         let members = (1..=voters).map(|id| {
             let client_address = format!("10.0.0.{id}:7379");
             (NodeId(id), Member { client_address, ..Member::default() })

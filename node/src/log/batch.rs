@@ -53,13 +53,17 @@ pub struct BatchBuilder {
 
 impl Default for BatchBuilder {
     fn default() -> Self {
-        let mut bytes = Vec::with_capacity(1024);
-        bytes.resize(HEADER_LEN, 0);
-        BatchBuilder { bytes }
+        BatchBuilder::with_capacity(1024)
     }
 }
 
 impl BatchBuilder {
+    pub fn with_capacity(capacity_bytes: usize) -> BatchBuilder {
+        let mut bytes = Vec::with_capacity(capacity_bytes);
+        bytes.resize(HEADER_LEN, 0);
+        BatchBuilder { bytes }
+    }
+
     /// For tests and tools: adds a command for database 0.
     pub fn push(&mut self, words: &[impl AsRef<[u8]>], may_grow: bool) {
         let command = CommandBuf::of(words);

@@ -8,6 +8,7 @@ use monitoring::exposition::Exposition;
 use monitoring::metrics as table;
 use monitoring::status::NodeStatus;
 use paxos::{Deposed, Note};
+use prometheus::local::{LocalHistogram, LocalIntCounter};
 use prometheus::{Gauge, Histogram, IntCounter};
 
 use self::recent_latency::RecentLatency;
@@ -33,6 +34,26 @@ pub struct Metrics {
     pub loop_most_work: Gauge,
     pub loading_records: IntCounter,
     pub loading_bytes: IntCounter,
+}
+
+/// Collects the metrics of requests on one thread, because shared counters would slow down each request.
+pub struct RequestCounts {
+    requests: Vec<LocalIntCounter>,
+    seconds: Vec<LocalHistogram>,
+}
+
+impl RequestCounts {
+    /// `took_us` is the time from reading a command until its reply is ready.
+    pub fn observe(&self, op: Op, code: Code, took_us: u64) {
+        self.requests[op as usize * table::CODES.len() + code as usize].inc();
+        self.seconds[op as usize].observe(seconds(took_us));
+    }
+
+    /// Adds the observed requests to the metrics.
+    pub fn flush(&self) {
+        self.requests.iter().for_each(LocalIntCounter::flush);
+        self.seconds.iter().for_each(LocalHistogram::flush);
+    }
 }
 
 /// The label `op` of the request metrics.
@@ -114,10 +135,11 @@ impl Metrics {
         }
     }
 
-    /// `took_us` is the time from reading a command until its reply is ready.
-    pub fn observe_request(&self, op: Op, code: Code, took_us: u64) {
-        self.requests[op as usize * table::CODES.len() + code as usize].inc();
-        self.request_seconds[op as usize].observe(seconds(took_us));
+    pub fn request_counts(&self) -> RequestCounts {
+        RequestCounts {
+            requests: self.requests.iter().map(IntCounter::local).collect(),
+            seconds: self.request_seconds.iter().map(Histogram::local).collect(),
+        }
     }
 
     /// Counts a batch of this node, which the store executes `took_us` after it was sent.
@@ -227,7 +249,9 @@ mod tests {
         for (op, code) in
             [(Op::Read, Code::Moved), (Op::Invalid, Code::Unknown), (Op::Write, Code::WrongType)]
         {
-            metrics.observe_request(op, code, 1);
+            let counts = metrics.request_counts();
+            counts.observe(op, code, 1);
+            counts.flush();
         }
         metrics.observe_snapshot(SnapshotKind::Install, Duration::from_secs(1), false);
         metrics.observe_snapshot(SnapshotKind::Write, Duration::from_secs(1), true);

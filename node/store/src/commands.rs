@@ -117,23 +117,29 @@ const KEY_BYTES_MAX: usize = 64 << 10;
 const ANSWERED_ARGUMENTS_MAX: usize = 1_024;
 /// Maximum number of comparisons for the patterns of such a command. They take about a millisecond.
 const PATTERN_STEPS: usize = 1 << 19;
+const LOOKUP_PLACES: usize = 2_048;
 
 pub fn lookup(name: &[u8]) -> Option<&'static Spec> {
-    static PREFIXES: LazyLock<Vec<u64>> =
-        LazyLock::new(|| COMMANDS.iter().map(|spec| prefix(spec.name.as_bytes())).collect());
-    let wanted = prefix(name);
-    let start = PREFIXES.partition_point(|prefix| *prefix < wanted);
-    let count = PREFIXES[start..].iter().take_while(|prefix| **prefix == wanted).count();
-    COMMANDS[start..start + count].iter().find(|it| name.eq_ignore_ascii_case(it.name.as_bytes()))
+    /// A hash table with open addressing. Most of its places are empty, so a search ends soon.
+    static TABLE: LazyLock<Vec<Option<&Spec>>> = LazyLock::new(|| {
+        let mut table = vec![None; LOOKUP_PLACES + COMMANDS.len()];
+        for spec in &*COMMANDS {
+            let free =
+                table[first_place(spec.name.as_bytes())..].iter_mut().find(|it| it.is_none());
+            *free.expect("the end of the table has room for all commands") = Some(spec);
+        }
+        table
+    });
+    let mut candidates = TABLE[first_place(name)..].iter().map_while(|spec| *spec);
+    candidates.find(|spec| name.eq_ignore_ascii_case(spec.name.as_bytes()))
 }
 
-/// Returns the first bytes of a name in lower case, as a number that sorts like the name.
-fn prefix(name: &[u8]) -> u64 {
-    let mut bytes = [0; 8];
-    for (lower, byte) in bytes.iter_mut().zip(name) {
-        *lower = byte.to_ascii_lowercase();
-    }
-    u64::from_be_bytes(bytes)
+/// Returns the place at which [`lookup`] begins to search. It is the same for upper and lower case.
+fn first_place(name: &[u8]) -> usize {
+    let add = |hash: usize, byte: &u8| {
+        (31 * hash + usize::from(byte.to_ascii_lowercase())) % LOOKUP_PLACES
+    };
+    name.iter().take(16).fold(0, add)
 }
 
 /// Finds the table entry of a command, and checks the number of arguments.

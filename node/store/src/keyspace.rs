@@ -55,6 +55,9 @@ pub(crate) const SESSIONS: u8 = DATABASES + 4;
 pub(crate) struct Keyspace {
     pub(crate) secret: Secret,
     databases: Box<[Database; SESSIONS as usize + 1]>,
+    /// Has a bit for each database that was ever changed. Each command looks at all of these, and most
+    /// clusters use only one.
+    used: u32,
     pub(crate) key_versions: KeyVersions,
     undo: Undo,
     pub(crate) effects: Effects,
@@ -70,7 +73,18 @@ impl Keyspace {
     }
 
     fn database_mut(&mut self, db: u8) -> &mut Database {
+        self.used |= 1 << db;
         &mut self.databases[usize::from(db)]
+    }
+
+    /// Returns the numbers of the databases below `end` that may have records, in ascending order.
+    pub(crate) fn used_below(&self, end: u8) -> impl Iterator<Item = u8> + use<> {
+        let mut bits = self.used & ((1 << end) - 1);
+        std::iter::from_fn(move || {
+            let lowest = (bits != 0).then(|| bits.trailing_zeros() as u8)?;
+            bits &= bits - 1;
+            Some(lowest)
+        })
     }
 
     /// Returns the databases that clients can select.
@@ -83,8 +97,8 @@ impl Keyspace {
     pub(crate) fn memory_bytes(&self) -> usize {
         /// The table for `WATCH`, and its copy for a snapshot.
         const KEY_VERSIONS: usize = 1 << 20;
-        let data = &self.databases[..SESSIONS.into()];
-        data.iter().map(Database::memory_bytes).sum::<usize>() + KEY_VERSIONS
+        let data = self.used_below(SESSIONS).map(|db| self.database(db).memory_bytes());
+        data.sum::<usize>() + KEY_VERSIONS
     }
 
     /// The key may have expired.
@@ -239,6 +253,7 @@ impl Keyspace {
     }
 
     pub(crate) fn swap(&mut self, db: u8, other: u8) {
+        self.used |= 1 << db | 1 << other;
         self.databases.swap(db.into(), other.into());
         self.changed(db, Place(0), Change::Swapped { other });
     }

@@ -163,7 +163,7 @@ impl Spec {
 
     /// Returns a cursor behind the name of the command, and behind that of a subcommand.
     pub fn arguments<'a>(&self, command: Command<'a>) -> Args<'a> {
-        command.words_after(1 + usize::from(self.name.contains('|')))
+        command.words_after(1 + usize::from(self.name.bytes().any(|byte| byte == b'|')))
     }
 
     pub fn keys<'a>(

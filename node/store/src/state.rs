@@ -161,7 +161,8 @@ impl Store {
     pub fn figures(&self) -> StoreFigures {
         let Keyspace { change_count, left_to_copies_bytes, .. } = self.keyspace;
         let (mut keys, mut expiring, mut entry_count) = (0, 0, 0);
-        for database in self.keyspace.visible() {
+        for db in self.keyspace.used_below(DATABASES) {
+            let database = self.keyspace.database(db);
             keys += database.table.len();
             expiring += database.deadlines.len();
             entry_count += database.table.totals().entry_count;
@@ -253,8 +254,8 @@ impl Store {
     /// Returns the earliest deadline of a key. At this time, the leader should propose a time mark
     /// (a log entry without commands), and repeat this until all expired keys are removed.
     pub fn next_deadline_ms(&self) -> Option<u64> {
-        let firsts =
-            self.keyspace.visible().iter().filter_map(|it| it.deadlines.first(self.behind_ms));
+        let first = |db| self.keyspace.database(db).deadlines.first(self.behind_ms);
+        let firsts = self.keyspace.used_below(DATABASES).filter_map(first);
         firsts.map(|(first, _)| first.log_ms(self.behind_ms)).min()
     }
 
@@ -340,9 +341,8 @@ impl Store {
         }
         self.events.command_bytes = 0;
         self.remove_expired_sessions();
-        for db in 0..DATABASES {
+        for db in self.keyspace.used_below(DATABASES) {
             while due_max > 0
-                && self.keyspace.database(db).deadlines.len() > 0
                 && let Some(key) = self.keyspace.remove_due(db, self.time_ms, self.behind_ms)
             {
                 due_max -= 1;

@@ -326,6 +326,7 @@ fn draw_behaviour(chance: &mut Chance, segment_bytes: u64) -> Behaviour {
         election: if chance.one_in(5) { Election::HighestId } else { Election::Ballot },
         reads: if chance.one_in(3) { Reads::Quorum } else { Reads::Lease },
         window_slots: *chance.pick(&[1, 4, 256]),
+        window_batches: *chance.pick(&[1, 4, 4, 256]),
         snapshot_every_bytes: *chance.pick(&[4 << 10, 4 << 10, 20 << 10, 100 << 10, 1 << 30]),
         segment_bytes,
         priority: chance.below(2) as u32,

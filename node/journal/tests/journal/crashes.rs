@@ -288,3 +288,24 @@ fn one_sync_covers_all_waiting_groups() {
     assert_eq!(after.data_syncs - before.data_syncs, 1);
     assert_eq!(after.changes - before.changes, 2, "one write and one sync");
 }
+
+#[test]
+fn busy_journal_writes_no_zeroes_and_idle_one_fills_its_spare_files() {
+    let disk = FaultyDisk::new(1);
+    let mut journal = create(&disk);
+    let (before, mut id) = (disk.counts().written_bytes, 1);
+    while journal.stats().segments < 5 {
+        append(&mut journal, id, 1, 500).unwrap();
+        journal.sync().unwrap();
+        id += 1;
+    }
+    let busy = disk.counts().written_bytes;
+    assert!(busy - before < journal.stats().written_bytes + 1_000, "{:?}", journal.stats());
+    assert!(journal.stats().spares >= 1, "a busy journal has its reserve too");
+    while journal.prepare(1_000).unwrap() {}
+    let spare_bytes = journal.stats().spares * SMALL.segment_bytes;
+    assert_eq!(disk.counts().written_bytes - busy, spare_bytes);
+    drop(journal);
+    disk.crash_keeping_nothing();
+    assert_eq!(open(&disk).unwrap().1.next_id(), id);
+}

@@ -66,7 +66,8 @@ impl Append {
         let trim_below = effects.records.iter().filter_map(trimmed_below).max();
         let promises = |record: &Record| matches!(record, Record::Promised(_));
         let must_write = trim_below.is_some() || effects.records.iter().any(promises);
-        let checkpoint = wire::encode_records(&effects.checkpoint, &disks.all);
+        let checkpoint =
+            [&effects.checkpoint[..], &wire::encode_records(&[], &disks.all)].concat().into();
         let records = effects.records.drain(..).map(JournalRecord::Log);
         let records =
             records.chain(disks.news.iter().copied().map(JournalRecord::PeerDisk)).collect();

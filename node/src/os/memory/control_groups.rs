@@ -31,7 +31,8 @@ pub(super) fn find(mounted: &Path, memberships: &str) -> Vec<PathBuf> {
 /// group's processes down almost to a stop. Above the other limits, it kills a process.
 pub(super) fn limit_bytes(group: &Path) -> Option<u64> {
     let limits = ["memory.max", "memory.high", "memory.limit_in_bytes"];
-    limits.iter().filter_map(|name| number(group, name)).min()
+    // Version 1 shows a number near 2^63 if there is no limit.
+    limits.iter().filter_map(|name| number(group, name)).filter(|bytes| *bytes < 1 << 62).min()
 }
 
 /// Returns how much more memory this group may use. Cached pages of files count as free.

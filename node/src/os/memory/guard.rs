@@ -20,8 +20,10 @@ struct Stopped {
 }
 
 const LOOK_EVERY_US: u64 = 100_000;
-/// Interval between two checks while more than half of the memory, or more than 6 GiB, is free.
+/// Interval between two checks while more than half of the memory is free.
 const RELAXED_LOOK_EVERY_US: u64 = 500_000;
+/// Interval between two checks while more than 6 GiB is free. A check reads about ten files.
+const RARE_LOOK_EVERY_US: u64 = 2_000_000;
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 
 impl MemoryGuard {
@@ -51,9 +53,12 @@ impl MemoryGuard {
     pub fn look(&mut self, now_us: u64, data_bytes: u64, log_is_large: bool) -> Option<u64> {
         if now_us >= self.next_look_us && self.reserve_bytes > 0 {
             let left_bytes = super::left_bytes();
-            let is_relaxed = left_bytes.is_none_or(|bytes| bytes > 6 * self.reserve_bytes);
-            self.next_look_us =
-                now_us + if is_relaxed { RELAXED_LOOK_EVERY_US } else { LOOK_EVERY_US };
+            let every_us = match left_bytes.unwrap_or(u64::MAX) {
+                bytes if bytes > 6 * RESERVE_BYTES_MAX => RARE_LOOK_EVERY_US,
+                bytes if bytes > 6 * self.reserve_bytes => RELAXED_LOOK_EVERY_US,
+                _ => LOOK_EVERY_US,
+            };
+            self.next_look_us = now_us + every_us;
             if let Some(left_bytes) = left_bytes {
                 if left_bytes < 2 * self.reserve_bytes {
                     // The next check will count the memory that this call returns to the kernel.

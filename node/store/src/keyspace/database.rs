@@ -31,6 +31,9 @@ impl Database {
 
     /// Returns the key that has expired first, if any key has expired at the log time `time_ms`.
     pub(super) fn first_due(&self, time_ms: u64, behind_ms: i64) -> Option<&[u8]> {
+        if self.deadlines.len() == 0 {
+            return None;
+        }
         let (expires, place) = self.deadlines.first(behind_ms)?;
         if !expires.has_passed(time_ms, behind_ms) {
             return None;

@@ -410,6 +410,18 @@ impl DiskFile for FaultyFile {
         Ok(())
     }
 
+    /// Changes only the length. If the disk is full, the file keeps the space that was left, as on ext4.
+    fn allocate(&self, bytes: u64) -> io::Result<()> {
+        let mut state = self.state()?;
+        state.change()?;
+        let room = state.capacity.map_or(u64::MAX, |all| all.saturating_sub(state.used_bytes()));
+        state.inodes[self.inode].allocate(bytes.min(room) as usize);
+        if room < bytes {
+            return Err(io::Error::new(io::ErrorKind::StorageFull, "no space left"));
+        }
+        Ok(())
+    }
+
     fn truncate(&self, bytes: u64) -> io::Result<()> {
         let mut state = self.state()?;
         state.change()?;

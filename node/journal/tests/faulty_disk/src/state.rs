@@ -106,6 +106,12 @@ impl Inode {
         }
     }
 
+    pub(super) fn allocate(&mut self, len: usize) {
+        assert!(self.cached.is_empty(), "only an empty file can be allocated");
+        self.cached.resize(len, 0);
+        self.lengths.push(len);
+    }
+
     /// Shortens the file. If the file grows again later, the new part contains zeroes.
     pub(super) fn truncate(&mut self, len: usize) {
         let block_bytes = self.block_bytes;
