@@ -19,7 +19,8 @@ pub(crate) fn writes_stay_in_order_if_only_the_second_batch_is_chosen() {
         let lost = cluster.nodes[old].first_unapplied();
         cluster
             .lose(move |sent| matches!(sent.message, Message::Accept { slot, .. } if slot == lost));
-        for lines in ["APPEND k a", "GET k; APPEND k b", "GET k"] {
+        // A batch leaves when it has as many requests as those before it.
+        for lines in ["APPEND k a", "GET k; APPEND k b", "GET k; GET k; GET k"] {
             cluster.send(place, client, lines);
             cluster.step();
         }
@@ -30,7 +31,7 @@ pub(crate) fn writes_stay_in_order_if_only_the_second_batch_is_chosen() {
         cluster.wait(100);
         cluster.heal();
         cluster.wait(500);
-        assert_eq!(cluster.replies(place, client), ":1 $a :2 $ab :3 $abc", "node {place}");
+        assert_eq!(cluster.replies(place, client), ":1 $a :2 $ab $ab $ab :3 $abc", "node {place}");
         assert_eq!(cluster.nodes[new].counts.batches_void, 2, "the first copies are in the log");
         cluster.assert_equal();
     }
