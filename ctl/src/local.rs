@@ -275,7 +275,13 @@ fn write_node_toml(spec: &Spec, node: &LocalNode, uuid: &str) -> Result<()> {
         trace: Trace { filter: spec.trace.clone(), stderr: true, ..Trace::default() },
         ..NodeConfig::new(uuid, node.id, node.data_dir(), node.listen.clone())
     };
-    write(&node.config_path(), &config.to_toml())
+    // An older program, such as the baseline of a benchmark, would refuse the settings that it does not know.
+    let mut file: toml::Table = config.to_toml().parse().expect("this is TOML");
+    let defaults = toml::Table::try_from(Behaviour::default()).expect("the settings are a table");
+    if let Some(toml::Value::Table(behaviour)) = file.get_mut("behaviour") {
+        behaviour.retain(|key, value| defaults.get(key) != Some(value));
+    }
+    write(&node.config_path(), &file.to_string())
 }
 
 pub fn identity(program: &Path, config: &Path) -> Result<Identity> {

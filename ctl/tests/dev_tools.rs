@@ -14,7 +14,7 @@ pub(crate) fn paxos_dev(args: &[&str]) -> Said {
 
 #[test]
 fn tools_for_developers_are_not_shipped() {
-    for tool in ["lab", "load", "bench", "greedy", "compose"] {
+    for tool in ["lab", "load", "greedy", "compose"] {
         paxos_dev(&[tool, "--help"]).expect(0).never_says("--inventory");
         paxosctl(&[tool, "--help"]).expect(2);
         paxosctl(&["dev", tool, "--help"]).expect(2);

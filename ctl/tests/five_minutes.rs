@@ -34,6 +34,10 @@ fn bench_leaves_no_key(site: &Site, password: &str) {
     kill_process(Pid::from_child(&endless), Signal::INT).unwrap();
     Said::of(endless.wait_with_output().unwrap()).expect(130).says("removed ");
     assert_eq!(key_count(), before);
+
+    run("call", &["SET", "paxosctl-bench:000000099999", "of a killed run"]).expect(0);
+    run("bench", &["--clean"]).expect(0).says("removed 1 keys");
+    run("bench", &["--pipeline=200", "--value-bytes=1000000"]).expect(2).says("too large");
 }
 
 #[test]

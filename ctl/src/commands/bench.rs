@@ -15,7 +15,7 @@ use crate::error::{Error, Kind, Result};
 use crate::login::Login;
 use crate::ui::Cell;
 
-/// Measure the speed of the cluster; remove the keys afterwards.
+/// Measure the speed of the cluster with test clients.
 ///
 /// The command runs the five loads of `make bench`, or one load that the options describe. It slows down
 /// other clients meanwhile, so it asks first; scripts need --yes. It writes only keys that begin with
@@ -50,6 +50,9 @@ pub struct Args {
     /// Number of different keys [default: 100000, or as many as fit into 16 MiB].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000_000))]
     keys: Option<u32>,
+    /// Only remove the keys of an earlier run that was killed. Give --keys too if that run had it.
+    #[arg(long, conflicts_with_all = ["clients", "pipeline", "reads", "rate"])]
+    clean: bool,
 }
 
 const KEY_PREFIX: &str = "paxosctl-bench:";
@@ -60,6 +63,10 @@ const DEFAULT_DATA_BYTES: u64 = 16 << 20;
 const KEYS_PER_REMOVAL: usize = 1_000;
 /// How often a `DEL` is tried for each node, because the next attempt goes to the next node.
 const REMOVAL_ATTEMPTS: usize = 2;
+/// A client sends its whole pipeline before it reads. With more bytes, the node would wait for it to read.
+const PIPELINE_BYTES_MAX: usize = 4 << 20;
+/// The limit for the pipelines of all clients, which are in the memory of this machine.
+const ALL_PIPELINES_BYTES_MAX: usize = 1 << 30;
 const PATIENCE: Duration = Duration::from_secs(15);
 
 impl Args {
@@ -77,7 +84,8 @@ impl Args {
         let (keys, value_bytes) = (self.key_count(), self.value_bytes as usize);
         if (clients, pipeline, reads, rate) == (None, None, None, None) {
             let sized = |(name, it): (&str, _)| (name.into(), Workload { keys, value_bytes, ..it });
-            return Workload::STANDARD.map(sized).into();
+            let standard = Workload::STANDARD.map(sized).into_iter();
+            return standard.filter(|(_, workload)| fits(workload)).collect();
         }
         let workload = Workload {
             clients: clients.map_or(Workload::MANY_CLIENTS.clients, usize::from),
@@ -97,7 +105,18 @@ impl Args {
     }
 }
 
+fn fits(workload: &Workload) -> bool {
+    let bytes = workload.pipeline * (KEY_BYTES as usize + workload.value_bytes);
+    bytes <= PIPELINE_BYTES_MAX && workload.clients * bytes <= ALL_PIPELINES_BYTES_MAX
+}
+
 pub async fn run(args: Args, context: &Context) -> Result<()> {
+    let (workloads, keys) = (args.workloads(), args.key_count());
+    if !workloads.iter().all(|(_, workload)| fits(workload)) {
+        return Err(Error::usage("the pipelines of this load are too large")
+            .because("one client may send 4 MiB at once, and all clients together 1 GiB")
+            .hint("lower --pipeline, --value-bytes or --clients"));
+    }
     let cluster = Cluster::load(&args.login, context)?;
     let all: Vec<String> = cluster.inventory.hosts.iter().map(|it| it.client_endpoint()).collect();
     // This also shows that the login works, and that the user may remove keys.
@@ -108,18 +127,22 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         let hosts = common::select(context, &cluster.inventory)?;
         hosts.iter().map(|host| host.client_endpoint()).collect()
     };
-    let (workloads, keys) = (args.workloads(), args.key_count());
-    context.ui.confirm(&format!(
-        "Put load on {} for {:?}, with up to {} of data? Other clients get slower meanwhile.",
-        nodes.join(", "),
-        args.duration.saturating_mul(workloads.len() as u32),
-        mebibytes(u64::from(keys) * args.key_bytes()),
-    ))?;
-    speed::allow_many_connections();
     let Cluster { login: credentials, tls, .. } = cluster;
     let target =
         Target { nodes, redirects: Some(all.clone()), credentials, tls, patience: PATIENCE };
     let server = Server { target, key_prefix: KEY_PREFIX, replicas: 0 };
+    if args.clean {
+        let count = remove_keys(&server, all, keys).await?;
+        context.print(json!({ "removed": count }), format!("removed {} keys", grouped(count)));
+        return Ok(());
+    }
+    context.ui.confirm(&format!(
+        "Put load on {} for {:?}, with up to {} of data? Other clients get slower meanwhile.",
+        server.target.nodes.join(", "),
+        args.duration.saturating_mul(workloads.len() as u32),
+        mebibytes(u64::from(keys) * args.key_bytes()),
+    ))?;
+    speed::allow_many_connections();
 
     let (mut rows, mut outcome) = (Vec::new(), Ok(()));
     for (name, workload) in workloads {
@@ -175,12 +198,21 @@ async fn measure(
 ) -> Result<Measured> {
     let (server, length) = (server.clone(), Length::from(lasts));
     let ends_early = length.ends_early.clone();
-    let mut clients = tokio::task::spawn_blocking(move || server.measure(workload, length));
+    let mut clients = tokio::task::spawn_blocking(move || {
+        // A read of a missing key would be too cheap.
+        if workload.reads_percent > 0 {
+            server.fill(workload, 0..workload.keys, &length.ends_early)?;
+        }
+        server.measure(workload, length)
+    });
     tokio::select! {
         measured = &mut clients => measured.expect("no measurement panics").map_err(|cause| {
-            Error::new(Kind::Unavailable, "the load has ended with an error")
-                .because(harmless_text(&cause.to_string()))
-                .hint("`paxosctl status` shows the state of the cluster")
+            let cause = harmless_text(&cause.to_string());
+            let hint = match cause.starts_with("MOVED") {
+                true => "with the setting `redirect`, only the leader serves clients: leave out --node and --label",
+                false => "`paxosctl status` shows the state of the cluster",
+            };
+            Error::new(Kind::Unavailable, "the load has ended with an error").because(cause).hint(hint)
         }),
         () = context.interrupt.requested() => {
             // A write that is still on its way would bring its key back after the removal.
@@ -217,13 +249,14 @@ fn keys_are_left(count: u32) -> Error {
     Error::new(Kind::Unavailable, format!("cannot remove the keys that begin with `{KEY_PREFIX}`"))
         .hint(format!(
             "when `paxosctl status` shows a healthy cluster, remove them with \
-             `paxosctl bench --keys {count} --reads 100 --duration 1s`"
+             `paxosctl bench --clean --keys {count}`"
         ))
 }
 
 fn row(name: &str, measured: &Measured) -> (Value, Vec<Cell>) {
-    let percentiles = [50.0, 99.0, 99.9].map(|percent| measured.latencies.percentile(percent));
-    let [p50_us, p99_us, p999_us] = percentiles.map(|time| time.as_micros() as u64);
+    let latencies = Some(&measured.latencies).filter(|latencies| latencies.count() > 0);
+    let percentiles = [50.0, 99.0, 99.9].map(|percent| Some(latencies?.percentile(percent)));
+    let [p50_us, p99_us, p999_us] = percentiles.map(|time| Some(time?.as_micros() as u64));
     let json = json!({
         "name": name,
         "per_second": measured.per_second,
@@ -232,6 +265,10 @@ fn row(name: &str, measured: &Measured) -> (Value, Vec<Cell>) {
         "p999_us": p999_us,
     });
     let mut cells = vec![name.into(), grouped(measured.per_second as u64).into()];
-    cells.extend(percentiles.map(|time| Cell::from(format!("{:.2}", time.as_secs_f64() * 1e3))));
+    for time in percentiles {
+        cells.push(
+            time.map_or("-".to_owned(), |time| format!("{:.2}", time.as_secs_f64() * 1e3)).into(),
+        );
+    }
     (json, cells)
 }

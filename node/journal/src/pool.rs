@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use crate::disk::{Disk, is_full};
 use crate::error::{Error, Result};
-use crate::segment::{NEW, SEGMENT_HEADER_BYTES, SPARE, file_name, file_number};
+use crate::segment::{FILLING, SEGMENT_HEADER_BYTES, SPARE, file_name, file_number};
 
 /// The file format stores the size of a group (records that are written together) in 32 bits.
 const GROUP_BYTES_MAX: u64 = u32::MAX as u64 - 4096;
@@ -96,7 +96,7 @@ impl Pool {
         let mut pool = Pool { disk, options, reserve, ready: Vec::new(), next_number: 1 };
         for name in pool.disk.list().map_err(pool.disk.error("list", ""))? {
             let spare = file_number(SPARE, &name);
-            let Some(number) = spare.or(file_number(NEW, &name)) else { continue };
+            let Some(number) = spare.or(file_number(FILLING, &name)) else { continue };
             pool.next_number = pool.next_number.max(number + 1);
             if spare.is_some()
                 && pool.file_bytes(&name)? == options.segment_bytes
@@ -173,7 +173,7 @@ impl Pool {
             return Err(self.full(file_bytes));
         }
         let number = self.new_number();
-        let name = file_name(NEW, number);
+        let name = file_name(FILLING, number);
         let file = match self.disk.create(&name) {
             Ok(file) => file,
             Err(error) if is_full(&error) => return Err(self.full(file_bytes)),

@@ -84,7 +84,7 @@ pub(crate) const SEGMENT: &str = "segment";
 /// A synced file of full size that can become a segment. The content of the file has no meaning.
 pub(crate) const SPARE: &str = "spare";
 /// A file that becomes a spare file when it has its full size.
-pub(crate) const NEW: &str = "new";
+pub(crate) const FILLING: &str = "filling";
 
 pub(crate) fn file_name(kind: &str, number: u64) -> String {
     format!("{kind}-{number:012}")
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn names_are_read_as_they_are_written() {
-        for (kind, number) in [(SEGMENT, 1), (SPARE, 42), (NEW, u64::MAX)] {
+        for (kind, number) in [(SEGMENT, 1), (SPARE, 42), (FILLING, u64::MAX)] {
             assert_eq!(file_number(kind, &file_name(kind, number)), Some(number));
         }
         for name in ["lock", "segment-7", "segment-", "segment-00000000000x", "spare-000000000001"]

@@ -34,9 +34,9 @@ pub(super) struct Step {
 
 #[derive(Clone)]
 pub(super) enum Work {
-    /// Removes all keys, and loads the scripts.
+    /// Removes all keys, and loads the scripts. etcd ignores this.
     Reset,
-    /// Writes the keys with these numbers.
+    /// Writes the keys with these numbers. etcd ignores this, because it would take too long.
     Fill(Range<u32>),
     /// See [`Running::set_distance`].
     Distance(Duration),
@@ -160,9 +160,11 @@ async fn run(
 ) -> speed::Result<()> {
     let (name, clients) = (step.name, server.clients(running));
     match step.work {
-        Work::Reset if server.product == Product::Etcd => {}
+        Work::Reset | Work::Fill(_) if server.product == Product::Etcd => {}
         Work::Reset => running.reset().await?,
-        Work::Fill(keys) => on_own_thread(move || clients.fill(Workload::PIPELINED, keys)).await?,
+        Work::Fill(keys) => {
+            on_own_thread(move || clients.fill(Workload::PIPELINED, keys, &false.into())).await?
+        }
         Work::Distance(round_trip) => running.set_distance(round_trip),
         Work::Pause(time) => tokio::time::sleep(time).await,
         Work::Load { label, x, workload, lasts } => {

@@ -72,7 +72,14 @@ pub(super) fn sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
         }
         for (server, workloads) in compared {
             let chosen = Workload::STANDARD.into_iter().filter(|(_, it)| workloads.contains(it));
-            let steps = chosen.map(|(name, it)| load(name, "", round.into(), it)).collect();
+            let mut steps = Vec::new();
+            for (name, workload) in chosen {
+                // A read of a missing key would be too cheap.
+                if workload.reads_percent > 0 {
+                    steps.push(Step { name, work: Work::Fill(0..workload.keys) });
+                }
+                steps.push(load(name, "", round.into(), workload));
+            }
             sessions.push(Session { server, steps });
         }
     }

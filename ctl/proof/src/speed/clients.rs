@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::BytesMut;
 
@@ -11,8 +12,8 @@ use crate::client::Target;
 use crate::connection::Connection;
 use crate::resp::{self, Reply};
 
-/// [`Server::fill`] sends pipelines of this many requests.
-const FILL_PIPELINE: usize = 2_000;
+/// [`Server::fill`] sends pipelines of about this many bytes.
+const FILL_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Debug)]
 pub struct Server {
@@ -40,13 +41,20 @@ impl Server {
         })
     }
 
-    /// Writes the keys with these numbers. Blocks like [`Server::measure`].
-    pub fn fill(&self, workload: Workload, numbers: Range<u32>) -> Result<()> {
+    /// Writes the keys with these numbers, until `ends_early` is set. Blocks like [`Server::measure`].
+    pub fn fill(
+        &self,
+        workload: Workload,
+        numbers: Range<u32>,
+        ends_early: &AtomicBool,
+    ) -> Result<()> {
         block_on(async {
             let mut connection = self.connect(0).await?;
             let requests = Requests::new(workload, self.key_prefix, 0);
-            for first in numbers.clone().step_by(FILL_PIPELINE) {
-                let (mut out, part) = (BytesMut::new(), (first..numbers.end).take(FILL_PIPELINE));
+            let pipeline = FILL_BYTES.div_ceil(self.key(0).len() + workload.value_bytes);
+            for first in numbers.clone().step_by(pipeline).take_while(|_| !ends_early.load(Relaxed))
+            {
+                let (mut out, part) = (BytesMut::new(), (first..numbers.end).take(pipeline));
                 part.clone().for_each(|number| requests.append_set(&mut out, number));
                 exchange(&mut connection, &mut out, part.count(), self.replicas).await?;
             }
