@@ -146,6 +146,8 @@ pub(super) const CURVES: [Curve; 7] = [
                 let keys = Workload::MANY_CLIENTS.keys.min((64 << 20) / bytes);
                 let workload =
                     Workload { value_bytes: bytes as usize, keys, ..Workload::MANY_CLIENTS };
+                // Each of these writes can take a second.
+                let lasts = if bytes == 1 << 20 { 2 * lasts } else { lasts };
                 work.extend([Work::Reset, load(MANY, bytes, workload, lasts)]);
             }
             SERVERS.map(|server| (server, work.clone())).into()

@@ -108,7 +108,12 @@ pub(super) fn short(number: f64) -> String {
 impl Plot {
     pub(super) fn svg(&self) -> Markup {
         let points = || self.lines.iter().flat_map(|line| &line.points);
-        let x_axis = Axis::new(self.x.1, points().map(|point| point.x));
+        let mut x_axis = Axis::new(self.x.1, points().map(|point| point.x));
+        // A few places, such as the numbers of nodes, are better ticks than round numbers.
+        let longest = self.lines.iter().map(|line| &line.points).max_by_key(|points| points.len());
+        if let Some(points) = longest.filter(|it| self.x.1 == Scale::Linear && it.len() <= 6) {
+            x_axis.ticks = points.iter().map(|point| point.x).collect();
+        }
         let y_axis = Axis::new(self.y, points().map(|point| point.y));
         let x = |value| x_axis.place(value, LEFT, RIGHT);
         let y = |value| y_axis.place(value, BOTTOM, TOP);

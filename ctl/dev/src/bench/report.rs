@@ -12,7 +12,7 @@ use proof::speed::Workload;
 
 use super::Args;
 use super::curves::{CURVES, Curve};
-use super::plot::{Line, Plot, Point, short};
+use super::plot::{Line, Plot, Point, Scale, short};
 use super::servers::{PAXOS, REPLICATED};
 use super::session::{Load, Results, distinct};
 use super::tables::{self, Table};
@@ -110,6 +110,8 @@ impl Report<'_> {
                         break;
                     }
                 }
+                // A measurement that was too short for any answer has no place on such a scale.
+                points.retain(|point| point.y > 0.0 || panel.scale == Scale::Linear);
                 lines.push(Line { name, points });
             }
             plots.push(Plot { title: panel.title, x: curve.x, y: panel.scale, lines });

@@ -29,15 +29,15 @@ impl Server {
     /// Blocks this thread, which must not belong to a runtime.
     pub fn measure(&self, workload: Workload, length: Length) -> Result<Measured> {
         block_on(async {
-            let mut connections = Vec::new();
+            let mut clients = Vec::new();
             for number in 0..workload.clients {
-                connections.push(self.connect(number).await?);
+                let requests = Requests::new(workload, self.key_prefix, number as u64);
+                clients.push((self.connect(number).await?, requests));
             }
-            let client = |connection, number, stopwatch| {
-                let requests = Requests::new(workload, self.key_prefix, number);
+            let client = |(connection, requests), _, stopwatch| {
                 run(connection, requests, workload.pipeline, self.replicas, stopwatch)
             };
-            Stopwatch::run(workload, length, connections, client).await
+            Stopwatch::run(workload, length, clients, client).await
         })
     }
 
