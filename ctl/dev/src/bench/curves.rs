@@ -164,12 +164,17 @@ pub(super) const CURVES: [Curve; 7] = [
     Curve {
         name: "curve: connections",
         title: "More connections",
-        text: "Each client sends one write after the other. For etcd, 16 clients share a connection.",
+        text: "Each client sends one write after the other. For etcd, 16 clients share a connection. \
+            etcd refuses the requests of 10 000 clients, so it gets at most 1 000.",
         x: ("connections", Scale::Log),
         work: |lasts| {
             let with = |count: u16| Workload { clients: count.into(), ..Workload::ONE_CLIENT };
-            let work = [1, 4, 16, 64, 256, 1_000, 10_000].map(|it| load(MANY, it, with(it), lasts));
-            SERVERS.map(|server| (server, work.to_vec())).into()
+            let work = |server: Server| {
+                let counts = [1, 4, 16, 64, 256, 1_000, 10_000].into_iter();
+                let counts = counts.filter(|count| *count <= 1_000 || server.name != ETCD.name);
+                counts.map(|count| load(MANY, count, with(count), lasts)).collect()
+            };
+            SERVERS.map(|server| (server, work(server))).into()
         },
         panels: &[
             panel("Writes per second", MANY, Scale::Log, throughput),
@@ -203,7 +208,7 @@ pub(super) const CURVES: [Curve; 7] = [
     Curve {
         name: "curve: distance",
         title: "Distant nodes",
-        text: "Five nodes with the preset wan. Relays delay their messages, and add up to 2 ms of their own. \
+        text: "Five nodes with the preset wan. Relays delay their messages, and add a few ms of their own. \
             The leader has one follower at 20 ms and two at 150 ms. The fourth follower completes the \
             nearest majority, and its distance changes. Throughput needs enough writes in flight: here \
             128 clients with pipelines of 500.",
