@@ -243,7 +243,10 @@ impl Fleet {
             true => "a SET is answered by -OOM".to_owned(),
             false => format!("{nodes:?} say that they are full"),
         };
-        evidence.push(Evidence::of(noticed.is_some(), what));
+        evidence.push(match noticed {
+            Some(()) => Evidence::of(true, what),
+            None => Evidence::of(false, format!("{what}:\n{}\n", self.describe())),
+        });
         if !all {
             evidence.extend(nodes.iter().map(|node| self.lead_leaves(*node)));
         }
