@@ -19,6 +19,7 @@ mod curves;
 mod plot;
 mod queues;
 mod report;
+mod rows;
 mod servers;
 mod session;
 mod tables;

@@ -6,9 +6,9 @@ use ::bench::queues::{Measured, Scenario};
 use monitoring::format::grouped;
 use serde_json::json;
 
+use super::rows::{Row, Table, or_dash};
 use super::servers::{PAXOS, REDIS, Server};
 use super::session::{Results, Session, Step, Work};
-use super::tables::{Row, Table, or_dash};
 
 const SCENARIOS: [(&str, Scenario); 7] = [
     ("queue: push to worker", Scenario::WakeUp { has_rivals: false }),

@@ -13,9 +13,10 @@ use proof::speed::Workload;
 use super::Args;
 use super::curves::{CURVES, Curve};
 use super::plot::{Line, Plot, Point, Scale, short};
+use super::rows::Table;
 use super::servers::{PAXOS, REPLICATED};
 use super::session::{Load, Results, distinct};
-use super::tables::{self, Table};
+use super::tables;
 use ctl::common::write_atomically;
 use ctl::error::Result;
 

@@ -4,27 +4,14 @@ use std::time::Duration;
 
 use monitoring::format::grouped;
 use proof::speed::{Workload, Write};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::queues;
+use super::rows::{Row, Table, or_dash};
 use super::servers::Layout::{Plain, Spread, Tls};
 use super::servers::Product::{Baseline, Paxos};
 use super::servers::{BASELINE, ETCD, PAXOS, REDIS, REPLICATED, SYNCED, Server};
 use super::session::{Load, Results, Session, Step, Work, distinct};
-
-pub(super) struct Table {
-    /// The name of the table in JSON.
-    pub(super) key: &'static str,
-    pub(super) title: &'static str,
-    pub(super) head: &'static [&'static str],
-    pub(super) legend: &'static [&'static str],
-    pub(super) rows: Vec<Row>,
-}
-
-pub(super) struct Row {
-    pub(super) json: Value,
-    pub(super) cells: Vec<String>,
-}
 
 const ALL: &[Workload] = &{
     let [(_, a), (_, b), (_, c), (_, d), (_, e)] = Workload::STANDARD;
@@ -257,10 +244,6 @@ fn costs(results: &Results) -> Table {
         legend: &["memory: resident in the leader, some seconds after each key was written once."],
         rows,
     }
-}
-
-pub(super) fn or_dash(text: Option<String>) -> String {
-    text.unwrap_or_else(|| "-".to_owned())
 }
 
 #[cfg(test)]
