@@ -1,12 +1,15 @@
 //! Measures how much greedy clients slow down a normal client. A greedy client requests as much as
 //! the protocol allows, or does not read its replies.
 
-use std::io::{ErrorKind, Read, Result, Write};
-use std::net::{Shutdown, TcpStream};
+use std::io::{ErrorKind, Result};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::runtime::Builder;
 
 use proof::latencies::Latencies;
 use proof::resp;
@@ -142,22 +145,33 @@ pub fn measure(
     lasts: Duration,
 ) -> Result<Measurement> {
     let address = if greedy.at_follower { follower } else { leader };
-    prepare(&connect(leader)?)?;
-    let (request, requests) = (&complete((greedy.request)()), &AtomicU64::new(0));
-    let streams = (0..greedy.connections).map(|_| connect(address)).collect::<Result<Vec<_>>>()?;
-    std::thread::scope(|scope| {
-        for stream in &streams {
-            // A node may close the connection of a greedy client. The measurement then continues.
-            scope.spawn(move || be_greedy(stream, request, greedy.reads, requests));
-        }
-        let latencies = connect(leader).and_then(|stream| be_innocent(&stream, lasts));
-        // Close the connections. This ends the threads of the greedy clients.
-        streams.iter().for_each(|stream| drop(stream.shutdown(Shutdown::Both)));
-        Ok(Measurement { latencies: latencies?, requests: requests.load(Relaxed) })
-    })
+    // All greedy clients share one other thread. With a thread each, the normal client would measure how
+    // long it waits for a processor.
+    let greedy_thread = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let this_thread = Builder::new_current_thread().enable_all().build()?;
+    let mut normal = this_thread.block_on(Client::connect(leader))?;
+    this_thread.block_on(normal.ask(&preparation()))?;
+    let request = Bytes::from(complete((greedy.request)()));
+    let requests = Arc::new(AtomicU64::new(0));
+    let connect = |_| greedy_thread.block_on(Client::connect(address));
+    for client in (0..greedy.connections).map(connect).collect::<Result<Vec<_>>>()? {
+        // A node may close the connection of a greedy client. The measurement then continues.
+        greedy_thread.spawn(client.be_greedy(request.clone(), greedy.reads, Arc::clone(&requests)));
+    }
+    let mut latencies = Latencies::default();
+    let get = complete(command(&["GET", "innocent"]));
+    let began = Instant::now();
+    while began.elapsed() < lasts {
+        let asked = Instant::now();
+        this_thread.block_on(normal.ask(&get))?;
+        latencies.record(asked.elapsed(), 1);
+        std::thread::sleep(PAUSE);
+    }
+    Ok(Measurement { latencies, requests: requests.load(Relaxed) })
 }
 
-fn prepare(stream: &TcpStream) -> Result<()> {
+/// Returns the request that writes the keys that the clients read.
+fn preparation() -> Vec<u8> {
     let text = |step: usize| -> String {
         (0..4_000).map(|n| char::from(b'a' + (n * step % 7) as u8)).collect()
     };
@@ -167,42 +181,7 @@ fn prepare(stream: &TcpStream) -> Result<()> {
         command(&["SET", "other", &text(5)]),
         command(&["SET", "innocent", "v"]),
     ];
-    ask(stream, &complete(requests.concat()))
-}
-
-fn be_greedy(
-    mut stream: &TcpStream,
-    request: &[u8],
-    reads: bool,
-    requests: &AtomicU64,
-) -> Result<()> {
-    if !reads {
-        return stream.write_all(request);
-    }
-    loop {
-        ask(stream, request)?;
-        requests.fetch_add(1, Relaxed);
-    }
-}
-
-fn be_innocent(stream: &TcpStream, lasts: Duration) -> Result<Latencies> {
-    let mut latencies = Latencies::default();
-    let request = complete(command(&["GET", "innocent"]));
-    let began = Instant::now();
-    while began.elapsed() < lasts {
-        let asked = Instant::now();
-        ask(stream, &request)?;
-        latencies.record(asked.elapsed(), 1);
-        std::thread::sleep(PAUSE);
-    }
-    Ok(latencies)
-}
-
-fn connect(address: &str) -> Result<TcpStream> {
-    let stream = TcpStream::connect(address)?;
-    stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(REPLY_WITHIN))?;
-    Ok(stream)
+    complete(requests.concat())
 }
 
 /// Appends an `ECHO` to a request. When the reply to the `ECHO` arrives, all earlier replies have
@@ -211,30 +190,55 @@ fn complete(request: Vec<u8>) -> Vec<u8> {
     [request, command(&["ECHO", END.trim_end()])].concat()
 }
 
-/// Sends a request, and reads until all its replies have arrived.
-fn ask(mut stream: &TcpStream, request: &[u8]) -> Result<()> {
-    std::thread::scope(|scope| {
-        // The server may stop reading a long request until this client reads replies. So send it on
-        // another thread. If sending fails, reading fails too.
-        if request.len() > 8192 {
-            scope.spawn(move || stream.write_all(request));
-        } else {
-            stream.write_all(request)?;
+struct Client {
+    stream: TcpStream,
+    input: Vec<u8>,
+}
+
+impl Client {
+    async fn connect(address: &str) -> Result<Client> {
+        let stream = TcpStream::connect(address).await?;
+        stream.set_nodelay(true)?;
+        Ok(Client { stream, input: vec![0; 64 << 10] })
+    }
+
+    /// Counts the answered requests in `answered`. Ends only if the connection fails.
+    async fn be_greedy(
+        mut self,
+        request: Bytes,
+        reads: bool,
+        answered: Arc<AtomicU64>,
+    ) -> Result<()> {
+        if !reads {
+            self.stream.write_all(&request).await?;
+            return std::future::pending().await;
         }
-        let (mut input, mut tail) = ([0; 64 << 10], Vec::new());
-        while tail != END.as_bytes() {
-            let count = match stream.read(&mut input) {
-                Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    return Err(ErrorKind::TimedOut.into());
+        loop {
+            self.ask(&request).await?;
+            answered.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Sends a request, and reads until all its replies have arrived.
+    async fn ask(&mut self, request: &[u8]) -> Result<()> {
+        let (mut reader, mut writer) = self.stream.split();
+        let read_replies = async {
+            let mut tail = Vec::new();
+            while tail != END.as_bytes() {
+                let count =
+                    tokio::time::timeout(REPLY_WITHIN, reader.read(&mut self.input)).await??;
+                if count == 0 {
+                    return Err(ErrorKind::UnexpectedEof.into());
                 }
-                count => count?,
-            };
-            tail.extend_from_slice(&input[count.saturating_sub(END.len())..count]);
-            tail.drain(..tail.len().saturating_sub(END.len()));
-        }
+                tail.extend_from_slice(&self.input[count.saturating_sub(END.len())..count]);
+                tail.drain(..tail.len().saturating_sub(END.len()));
+            }
+            Ok(())
+        };
+        // The server may stop reading a long request until this client reads replies.
+        tokio::try_join!(writer.write_all(request), read_replies)?;
         Ok(())
-    })
+    }
 }
 
 #[cfg(test)]

@@ -13,7 +13,8 @@ use super::servers::Product::{Baseline, Paxos};
 use super::servers::{BASELINE, ETCD, PAXOS, REDIS, REPLICATED, SYNCED, Server};
 use super::session::{Load, Results, Session, Step, Work, distinct};
 
-const ALL: &[Workload] = &{
+/// The standard workloads, without their names.
+const STANDARD: &[Workload] = &{
     let [(_, a), (_, b), (_, c), (_, d), (_, e)] = Workload::STANDARD;
     [a, b, c, d, e]
 };
@@ -21,17 +22,17 @@ const BUSY: &[Workload] = &[Workload::MANY_CLIENTS, Workload::PIPELINED];
 
 /// The servers of the first table, each with its workloads.
 const COMPARED: [(Server, &[Workload]); 11] = [
-    (BASELINE, ALL),
-    (PAXOS, ALL),
-    (REPLICATED, ALL),
-    (Server::new("paxos-spread", Paxos(Spread), 3), ALL),
+    (BASELINE, STANDARD),
+    (PAXOS, STANDARD),
+    (REPLICATED, STANDARD),
+    (Server::new("paxos-spread", Paxos(Spread), 3), STANDARD),
     (Server::new("paxos-tls", Paxos(Tls), 3), &[Workload::PIPELINED]),
     (Server::new("baseline-tls", Baseline(Tls), 3), &[Workload::PIPELINED]),
-    (ETCD, ALL),
+    (ETCD, STANDARD),
     (Server::new("baseline-single", Baseline(Plain), 1), BUSY),
     (Server::new("paxos-single", Paxos(Plain), 1), BUSY),
     (SYNCED, BUSY),
-    (REDIS, ALL),
+    (REDIS, STANDARD),
 ];
 
 const COMMANDS: [(&str, Write); 5] = [
