@@ -124,7 +124,7 @@ impl Batches {
 
     /// Whether the open batch waits for more requests, because each batch costs messages and syncs on all
     /// nodes. It waits until it has as many requests as the sent batches, at the latest until these are
-    /// executed. So a lone request never waits, and no timer is needed.
+    /// executed. So no timer is needed, and no request waits while no batch is in flight.
     fn gathers(&self) -> bool {
         let in_flight = self.sent.iter().map(|batch| batch.requests.len()).sum::<usize>();
         self.last_took_us < GATHER_US_MAX && self.open.requests.len() < GATHERED_MAX.min(in_flight)

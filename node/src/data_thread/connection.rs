@@ -181,7 +181,7 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
         let take_turn = async move || match is_stranger {
             true if is_early => handle.scheduler.enter_as_stranger(&Default::default()).await,
             true => handle.scheduler.enter_as_stranger(&connection.turns).await,
-            false => handle.scheduler.enter().await,
+            false => handle.scheduler.enter_as_user(connection.last_requests.get()).await,
         };
         let is_at_limit = is_blocked && handle.thread.borrow().data.clients.is_at_limit();
         let blocked_bytes_max = if is_at_limit { SHORT_READ_BYTES } else { BLOCKED_BYTES_MAX };
@@ -353,7 +353,9 @@ pub(super) fn parse_requests(
     }
     // The memory limit counts only received bytes. So `rest` must not reserve space for missing ones.
     thread.data.clients.received(id, rest.len() + parser.memory_bytes());
-    if thread.connections.commands > commands_before {
+    let requests = thread.connections.commands - commands_before;
+    if requests > 0 {
+        connection.last_requests.set(requests as u32);
         connection.last_request_at.set(Instant::now());
         if thread.stopping_since_us.is_some() {
             close_if_all_is_read(&mut thread.data.clients, id, connection);

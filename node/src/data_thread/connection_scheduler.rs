@@ -5,6 +5,9 @@
 //! All clients that have not logged in share one place in the queue. So a user waits for at most
 //! one of them, even if thousands of them are busy. Together they get at most a quarter of the
 //! time.
+//!
+//! Clients with pipelines share the places for [`PIPELINED_MAX`] requests. So a client with single
+//! requests waits for a few pipelines, even if thousands of them have arrived.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -24,11 +27,19 @@ const STRANGER_SHARE: u64 = 4;
 /// key. A longer time means that the process was paused, which is not the stranger's fault.
 const TURN_US_MAX: u64 = 2 * INTERVAL_US;
 const HANDSHAKE_TURN_US_MAX: u64 = 20 * INTERVAL_US;
+/// A connection has a *pipeline* if it had more requests than this in its last turn. A short
+/// transaction is no pipeline.
+const FEW_REQUESTS: u32 = 8;
+/// The pipelines in the queue have at most this many requests together. Reading them takes about one
+/// interval.
+const PIPELINED_MAX: u32 = 512;
 
 pub(super) struct ConnectionScheduler {
     /// Holds a single permit, which a task must have while it works. After each [`INTERVAL_US`] of
     /// work, no task gets the permit until the event loop has run.
     permits: Semaphore,
+    /// A connection with a pipeline must hold one of these for each request, while it waits for `permits`.
+    pipelined: Semaphore,
     /// A stranger must hold this before it may wait for `permits`.
     strangers: Mutex<()>,
     /// The time at which strangers have used no more than their share again.
@@ -52,6 +63,7 @@ impl Default for ConnectionScheduler {
     fn default() -> ConnectionScheduler {
         ConnectionScheduler {
             permits: Semaphore::new(1),
+            pipelined: Semaphore::new(PIPELINED_MAX as usize),
             strangers: Mutex::new(()),
             strangers_due_us: Cell::new(0),
             is_closed: Cell::new(false),
@@ -67,6 +79,17 @@ impl ConnectionScheduler {
         self.permits.acquire().await.expect("the semaphore is never closed").forget();
         self.began_us.set(self.began_us.get().or_else(|| Some(clock::mono_us())));
         WorkPermit { scheduler: self, stranger: None, worked_us_max: TURN_US_MAX }
+    }
+
+    /// Like `enter`, for a client that has logged in, and had `last_requests` in its last turn. The node
+    /// has not read the new requests yet, so it expects the same number again.
+    pub(super) async fn enter_as_user(&self, last_requests: u32) -> WorkPermit<'_> {
+        if last_requests <= FEW_REQUESTS {
+            return self.enter().await;
+        }
+        let places = self.pipelined.acquire_many(last_requests.min(PIPELINED_MAX)).await;
+        let _places = places.expect("the semaphore is never closed");
+        self.enter().await
     }
 
     /// Like `enter`, for a client that has not logged in. It first waits for other strangers from its
@@ -158,6 +181,39 @@ mod tests {
             scheduler.reopen();
             assert_eq!(user.await.expect("it does not panic"), 1);
         });
+    }
+
+    /// A thousand pipelines wait. A client with one request passes most of them, and all get their turn.
+    #[tokio::test]
+    async fn single_request_waits_for_only_a_few_pipelines() {
+        const REQUESTS: u32 = 100;
+        let test = async {
+            let shared = Rc::new((ConnectionScheduler::default(), Cell::new(0), Cell::new(0)));
+            let (scheduler, waiting, done) = &*shared;
+            let pass = scheduler.enter().await;
+            let start = |shared: Rc<(ConnectionScheduler, Cell<u32>, Cell<u32>)>| async move {
+                let (scheduler, waiting, done) = &*shared;
+                waiting.set(waiting.get() + 1);
+                let pass = scheduler.enter_as_user(REQUESTS).await;
+                done.set(done.get() + 1);
+                drop(pass);
+                scheduler.reopen();
+            };
+            let tasks = [(); 1_000].map(|()| tokio::task::spawn_local(start(Rc::clone(&shared))));
+            while waiting.get() < 1_000 {
+                tokio::task::yield_now().await;
+            }
+            drop(pass);
+            scheduler.reopen();
+            let pass = scheduler.enter_as_user(1).await;
+            assert_eq!(done.get(), PIPELINED_MAX / REQUESTS);
+            drop(pass);
+            scheduler.reopen();
+            for task in tasks {
+                task.await.expect("it does not panic");
+            }
+        };
+        tokio::task::LocalSet::new().run_until(test).await;
     }
 
     /// Strangers from many addresses of one network wait. A login from another network passes them.

@@ -47,6 +47,8 @@ pub(super) struct ClientSocket {
     pub(super) paused: Cell<bool>,
     /// When the last complete request arrived. Before the first one, when the client connected.
     pub(super) last_request_at: Cell<Instant>,
+    /// The number of requests in the last turn that had any.
+    pub(super) last_requests: Cell<u32>,
     /// Ends the task of the connection at once, because it has lost its place or its user.
     pub(super) ends_now: Notify,
 }
@@ -123,6 +125,7 @@ impl Connections {
             backlog: Cell::new(false),
             paused: Cell::new(false),
             last_request_at: Cell::new(Instant::now()),
+            last_requests: Cell::new(0),
             ends_now: Notify::new(),
         });
         self.sockets.insert(id, Rc::clone(&socket));
