@@ -94,6 +94,8 @@ pub struct NodeStatus {
     pub can_accept_reason: Option<String>,
     /// True if the journal has no space for writes that add data.
     pub disk_is_full: bool,
+    /// True if the journal has no space for any write, not even for a deletion.
+    pub journal_is_blocked: bool,
     /// True if this node, as leader, refuses writes that add data because disks are full.
     pub is_read_only: bool,
     /// True if the identity or the journal is no longer in the data folder.

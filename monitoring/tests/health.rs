@@ -326,6 +326,13 @@ golden! {
         (1..=3).for_each(|id| fill_disk(status(s, id)));
         status(s, LEADER).is_read_only = true;
     };
+    blocked_journals_explain_the_missing_leader: 3, |s| {
+        for id in 1..=3 {
+            let status = status(s, id);
+            fill_disk(status);
+            (status.journal_is_blocked, status.leader, status.role) = (true, None, Role::Follower);
+        }
+    };
     disks_with_few_and_without_inodes: 3, |s| {
         for (id, free) in [(1, 50), (3, 0)] {
             (status(s, id).disk_free_inodes, status(s, id).disk_total_inodes) = (free, 1_000);

@@ -106,6 +106,42 @@ async fn full_disks_on_all_nodes_refuse_new_data_and_accept_deletions() {
     cluster.wait_until_caught_up(SOON).await.unwrap();
 }
 
+/// Other files fill the disks, so no snapshot fits, and the nodes cannot trim their logs. Deletions then use
+/// up the rest of the journals. The nodes must say so, and must continue when there is space again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_without_space_even_for_deletions_say_so_and_recover() {
+    let small_files = |spec: &mut Spec| spec.behaviour.segment_bytes = 1 << 20;
+    let Some((disks, mut cluster)) = start_on_small_disks(48, small_files).await else { return };
+    let mut client = Client::new(cluster.target(), 0);
+    call(&mut client, &[b"SET", b"kept", b"1"]).await;
+    disks.iter().for_each(|disk| fill(&disk.path.join("filler")));
+
+    let deleting = tokio::spawn(async move {
+        loop {
+            client.call(&[b"DEL", &[b'k'; 30 << 10]]).await;
+        }
+    });
+    let mut blocked = None;
+    until("a node with a blocked journal", async || {
+        blocked = cluster.statuses().await.into_iter().flatten().find(|it| it.journal_is_blocked);
+        blocked.is_some()
+    })
+    .await;
+    deleting.abort();
+    let log = cluster.node(blocked.expect("it was found").id).log_path();
+    until("a trace that says why", async || {
+        last_lines(&log, 100).contains("not even for a deletion")
+    })
+    .await;
+
+    disks.iter().for_each(|disk| fs::remove_file(disk.path.join("filler")).unwrap());
+    let mut client = Client::new(cluster.target(), 0);
+    call(&mut client, &[b"SET", b"again", b"1"]).await;
+    assert_eq!(call(&mut client, &[b"GET", b"kept"]).await, Reply::Bulk(b"1".as_slice().into()));
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.nobody_died().unwrap();
+}
+
 /// The log itself has filled the disks. Deleting keys must be enough to free space, without help
 /// from an operator.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

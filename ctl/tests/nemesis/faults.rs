@@ -223,29 +223,32 @@ impl Fleet {
     /// the nodes accept writes again.
     fn make_room(&mut self, nodes: &[u32], all: bool) -> Vec<Evidence> {
         let mut evidence = Vec::new();
-        let full = |status: &monitoring::status::NodeStatus| {
-            status.can_accept_reason.as_deref() == Some("the disk is full")
-        };
         let mut client = Client::new(self.target(), 0);
         let noticed = within(SOON, || {
             nodes.iter().for_each(|node| drop(self.pour(*node)));
-            if all {
-                // If this write is refused, the disks of all nodes are full. As long as one node
-                // has space, it becomes the leader and accepts the write.
-                let set = client.call(&[b"SET", b"grows", b"x"]);
-                return (self.runtime.block_on(set) == CommandResult::Refused("OOM".into()))
-                    .then_some(());
-            }
             let statuses = self.statuses();
-            nodes.iter().all(|node| statuses.get(node).is_some_and(full)).then_some(())
+            let is_full = |node| statuses.get(node).is_some_and(|status| status.disk_is_full);
+            if !all {
+                return nodes.iter().all(is_full).then_some("they say that they are full");
+            }
+            // The clients go on with writes that add no data. These can use up the rest of the small
+            // journals within seconds, and then no node can lead.
+            let is_stopped = statuses.values().all(|status| status.leader.is_none())
+                && statuses.values().any(|status| status.journal_is_blocked);
+            if is_stopped && nodes.iter().all(is_full) {
+                return Some("the journals have no space even for deletions");
+            }
+            // If this write is refused, the disks of all nodes are full. As long as one node
+            // has space, it becomes the leader and accepts the write.
+            let set = self.runtime.block_on(client.call(&[b"SET", b"grows", b"x"]));
+            (set == CommandResult::Refused("OOM".into())).then_some("a SET is answered by -OOM")
         });
-        let what = match all {
-            true => "a SET is answered by -OOM".to_owned(),
-            false => format!("{nodes:?} say that they are full"),
-        };
         evidence.push(match noticed {
-            Some(()) => Evidence::of(true, what),
-            None => Evidence::of(false, format!("{what}:\n{}\n", self.describe())),
+            Some(what) => Evidence::of(true, what.to_owned()),
+            None => Evidence::of(
+                false,
+                format!("the full disks have an effect:\n{}\n", self.describe()),
+            ),
         });
         if !all {
             evidence.extend(nodes.iter().map(|node| self.lead_leaves(*node)));

@@ -154,6 +154,9 @@ fn disk(status: &NodeStatus) -> Option<Finding> {
     };
     // The journal has files in reserve. So a node still writes for a while after its disk is full.
     let (severity, effect) = match percent {
+        _ if status.journal_is_blocked => {
+            (Severity::Unreliable, format!("so {name} cannot write at all, not even deletions"))
+        }
         _ if status.disk_is_full => (Severity::Unreliable, format!("so {name} takes no new data")),
         100 => (Severity::Degrades, format!("so {name} will soon take no new data")),
         USED_PERCENT_MAX.. => (Severity::Advice, "and a full disk takes no new data".to_owned()),

@@ -81,6 +81,7 @@ impl ConsensusThread {
             can_accept: can_accept_reason.is_none(),
             can_accept_reason,
             disk_is_full: self.log_writer.state.is_full(),
+            journal_is_blocked: self.log_writer.state.is_blocked(),
             is_read_only: replica.leading().is_some() && replica.lacks_space(now),
             has_lost_data: disk::is_lost(&config.data_dir),
             alone,

@@ -76,18 +76,23 @@ impl SyncState {
         self.full.load(Relaxed)
     }
 
+    /// Whether records wait because the disk has no space for them.
+    pub fn is_blocked(&self) -> bool {
+        self.blocked.load(Relaxed)
+    }
+
     /// Returns false if the disk had no space for records, or if records have waited too long.
     pub fn can_write(&self, now_us: u64) -> bool {
         let write_us = self.measured_bytes.load(Relaxed) / DISK_BYTES_PER_US_MIN;
-        !self.blocked.load(Relaxed) && self.unsynced_us(now_us) < UNSYNCED_US_MAX + write_us
+        !self.is_blocked() && self.unsynced_us(now_us) < UNSYNCED_US_MAX + write_us
     }
 
     /// Returns false if the node must ignore this message because its disk is full or hangs, so
     /// that records do not fill the memory (PITFALLS 44, 45, 59). The sender repeats the message.
     pub fn takes_in(&self, message: &Message, replica: &Replica) -> bool {
         match message {
-            Message::Accept { .. } | Message::Chosen { .. } if self.blocked.load(Relaxed) => false,
-            Message::AcceptHeld { .. } => !self.blocked.load(Relaxed) && !self.is_behind(),
+            Message::Accept { .. } | Message::Chosen { .. } if self.is_blocked() => false,
+            Message::AcceptHeld { .. } => !self.is_blocked() && !self.is_behind(),
             // A `Prepare` needs memory too: the answer contains log entries, and waits until the
             // promise is synced. A `Promise` brings log entries that this node must write.
             Message::Accept { .. }
@@ -372,7 +377,14 @@ fn write_received(writer: &mut Writer, appends: &Receiver<Append>) -> Result<(),
         }
         // Measure how long these records wait. An earlier sync may have stopped the measurement.
         writer.state.begin(clock::mono_us());
+        let was_blocked = writer.state.is_blocked();
         writer.write()?;
+        if writer.state.is_blocked() && !was_blocked {
+            tracing::error!(
+                "the disk has no space for any write, not even for a deletion; this node neither \
+                 votes nor leads until you free some space"
+            );
+        }
         writer.wake.notify_one();
         pause = if writer.is_idle() { IDLE } else { FULL_PAUSE };
     }
