@@ -227,15 +227,15 @@ impl Fleet {
         let noticed = within(SOON, || {
             nodes.iter().for_each(|node| drop(self.pour(*node)));
             let statuses = self.statuses();
-            let is_full = |node| statuses.get(node).is_some_and(|status| status.disk_is_full);
             if !all {
+                let is_full = |node| statuses.get(node).is_some_and(|status| status.disk_is_full);
                 return nodes.iter().all(is_full).then_some("they say that they are full");
             }
             // The clients go on with writes that add no data. These can use up the rest of the small
             // journals within seconds, and then no node can lead.
             let is_stopped = statuses.values().all(|status| status.leader.is_none())
                 && statuses.values().any(|status| status.journal_is_blocked);
-            if is_stopped && nodes.iter().all(is_full) {
+            if is_stopped {
                 return Some("the journals have no space even for deletions");
             }
             // If this write is refused, the disks of all nodes are full. As long as one node
