@@ -16,8 +16,8 @@ const SEEDS_OF_FULL_COVERAGE: u64 = 2_000;
 /// Seeds that once failed because of a bug. Every run tests them again, so that the bugs do not
 /// come back. One bug: a leader stepped down without a reason, because it missed the lease grants
 /// of a dead or restarted node. Another bug: a leader trimmed a chosen slot before it had counted
-/// its own vote for this slot.
-const SEEDS_KEPT: [u64; 6] = [16_927, 19_654, 23_469, 31_021, 37_079, 39_003];
+/// its own vote for this slot. In the first two, a removed node waits for voters that were removed too.
+const SEEDS_KEPT: [u64; 8] = [617, 1_610, 16_927, 19_654, 23_469, 31_021, 37_079, 39_003];
 /// Number of trace lines that a replay shows, counted from the end.
 const TRACE_LINES: usize = 200;
 

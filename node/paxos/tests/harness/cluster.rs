@@ -463,14 +463,22 @@ impl Cluster {
         self.nodes[&id].has_tombstone
     }
 
-    /// Returns all members, and the removed nodes that do not know yet that they were removed.
+    /// Returns all members, and the removed nodes that still have to stop by themselves.
     pub fn members(&self) -> Vec<NodeId> {
         let configuration = self.checker.configuration();
         let concerns = |id: &NodeId| {
-            configuration.contains(*id)
-                || (configuration.removed.contains(id) && !self.has_tombstone(*id))
+            let has_to_stop = !self.has_tombstone(*id) && !self.waits_for_removed_voters(*id);
+            configuration.contains(*id) || (configuration.removed.contains(id) && has_to_stop)
         };
         self.nodes.keys().copied().filter(concerns).collect()
+    }
+
+    /// Whether this node knows of its removal, but the voters that must confirm it were removed too. A
+    /// removed node learns of no later configuration, so only an operator can stop it then.
+    fn waits_for_removed_voters(&self, id: NodeId) -> bool {
+        let Some(replica) = self.replica(id).filter(|it| it.is_removed()) else { return false };
+        let (known, newest) = (replica.configuration(), self.checker.configuration());
+        known.voters().filter(|voter| newest.contains(*voter)).count() < known.quorum_size()
     }
 
     // ---- disks ------------------------------------------------------------------------------
