@@ -10,7 +10,7 @@ use clap::{Args, ColorChoice, ValueEnum};
 pub use config::validate::duration;
 use deploy::ssh::quote_path;
 
-use crate::error::{self, Error, Kind};
+use crate::error::{self, Kind};
 
 const DEFAULT_INVENTORY: &str = "hosts/inventories/default.toml";
 
@@ -111,19 +111,14 @@ pub fn version() -> &'static str {
     &VERSION
 }
 
-/// Prints help and version to stdout, and errors of the command line to stderr. `better` replaces
-/// the message of clap.
+/// Prints help and version to stdout, and errors of the command line to stderr.
 #[expect(clippy::print_stderr, reason = "`Ui` needs the parsed options")]
-pub fn show_parse_error(problem: &clap::Error, better: Option<Error>) -> ExitCode {
+pub fn show_parse_error(problem: &clap::Error) -> ExitCode {
     if !problem.use_stderr() {
         return match problem.print() {
             Ok(()) => ExitCode::SUCCESS,
             Err(_) => error::exit_code(Kind::Internal),
         };
-    }
-    if let Some(better) = better {
-        eprintln!("{}", error::describe(&better, str::to_owned));
-        return error::exit_code(better.kind);
     }
     // If the user gave no arguments, `text` is the help and does not begin with `error: `.
     let text = problem.to_string();

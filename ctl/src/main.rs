@@ -6,15 +6,14 @@
 mod apply;
 mod backup_file;
 mod commands;
-mod former_names;
 mod help;
 mod marks;
 mod run_cluster;
 
 use std::process::ExitCode;
 
-use clap::FromArgMatches;
 use clap::parser::ValueSource;
+use clap::{ArgMatches, FromArgMatches};
 
 use cli::Source;
 use commands::Cli;
@@ -32,11 +31,9 @@ fn parse_and_run() -> ExitCode {
         .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
     let (mut cli, matches) = match parsed {
         Ok(parsed) => parsed,
-        Err(error) => {
-            return cli::show_parse_error(&error, former_names::explain(std::env::args_os()));
-        }
+        Err(error) => return cli::show_parse_error(&error),
     };
-    let name = former_names::words(&matches).join(" ");
+    let name = words(&matches).join(" ");
     cli.global.source = match matches.value_source("inventory") {
         Some(ValueSource::DefaultValue) => Source::Default,
         Some(ValueSource::EnvVariable) => Source::Variable,
@@ -50,4 +47,14 @@ fn parse_and_run() -> ExitCode {
         return error::exit_code(error.kind);
     }
     job::execute(&name, cli.global, |context| cli.verb.job(context))
+}
+
+/// Returns the names of the command and its subcommands.
+fn words(mut matches: &ArgMatches) -> Vec<&str> {
+    let mut words = Vec::new();
+    while let Some((name, inner)) = matches.subcommand() {
+        words.push(name);
+        matches = inner;
+    }
+    words
 }

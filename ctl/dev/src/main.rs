@@ -60,6 +60,6 @@ fn main() -> ExitCode {
     }
     match command.try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => job::execute("paxos-dev", cli.global, |context| cli.tool.job(context)),
-        Err(error) => cli::show_parse_error(&error, None),
+        Err(error) => cli::show_parse_error(&error),
     }
 }
