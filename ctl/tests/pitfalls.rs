@@ -25,7 +25,7 @@ fn no_pitfall_is_without_its_test() {
 
 #[test]
 fn no_promise_is_without_its_test() {
-    let count = each_row("promises.md", "| promise", |_| ());
+    let count = each_row("promises.md", "| promise");
     assert!(count > 60, "{count} promises");
 }
 
@@ -41,17 +41,17 @@ fn no_promise_about_security_is_without_its_test() {
 }
 
 /// Every protocol rule must have a mutant, which is code that breaks the rule on purpose, or a
-/// reason why there is none.
+/// reason why there is none. For a rule of leases, a test is enough.
 #[test]
 fn no_rule_of_the_protocol_is_without_its_mutant() {
-    let count = each_row("rules.md", "| rule", |row| assert!(can_be_broken(row), "{row}"));
-    assert!(count > 60, "{count} rules");
-}
-
-#[test]
-fn no_rule_of_leases_is_without_its_test() {
-    let count = each_row("leases.md", "| rule", |_| ());
-    assert!(count > 30, "{count} rules");
+    let count = each_row("rules.md", "| rule");
+    assert!(count > 90, "{count} rules");
+    let text = Repository::new().read("ctl/tests/rules.md");
+    for section in text.split("\n## ").filter(|section| !section.starts_with("Leases and reads")) {
+        for row in rows(section, "| rule") {
+            assert!(can_be_broken(row), "{row}");
+        }
+    }
 }
 
 /// Returns true if the row of a protocol rule names the mutant that breaks this rule on purpose, or
@@ -61,7 +61,7 @@ fn can_be_broken(row: &str) -> bool {
 }
 
 /// Checks that every test, script, rule and mutant in a table exists. Returns the number of rows.
-fn each_row(table: &str, head: &str, look: fn(&str)) -> usize {
+fn each_row(table: &str, head: &str) -> usize {
     let repository = Repository::new();
     let text = repository.read(&format!("ctl/tests/{table}"));
     for section in text.split("\n## ").skip(1) {
@@ -72,7 +72,6 @@ fn each_row(table: &str, head: &str, look: fn(&str)) -> usize {
         let [what, held] = cells(row)[..] else { panic!("two cells: {row}") };
         assert!(!what.is_empty(), "{row}");
         repository.holds(held, row);
-        look(row);
     }
     rows.len()
 }
