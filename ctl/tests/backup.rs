@@ -8,9 +8,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::lab_site::{Said, Site, eventually};
+use crate::lab_site::{Said, Site};
 use crate::node_program::node_that_can_break_rules;
 use serde_json::Value;
+use wait::blocking::eventually;
 
 /// Sends one Redis command to the leader and returns the reply.
 #[track_caller]

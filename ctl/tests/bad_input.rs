@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::local_cluster::{
-    SOON, TestCluster, call, copy_dir, current_leader, resident_bytes, start, status_of, until,
+    SOON, TestCluster, call, copy_dir, current_leader, resident_bytes, start, status_of,
 };
 use crate::node_program::node_binary;
 use crate::{show, skipped};
@@ -22,6 +22,7 @@ use rand::{RngCore, SeedableRng};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use wait::until;
 
 /// Sends `bytes` and returns the answer, and whether the node closed the connection. Reads until
 /// the node closes the connection or sends nothing for a few seconds.

@@ -11,8 +11,9 @@ use proof::resp::Reply;
 
 use crate::clients::{Program, python, script};
 use crate::local_cluster::{
-    SOON, TestCluster, admin, as_by_default, call, counter, start, start_patient, status_of, until,
+    SOON, TestCluster, admin, as_by_default, call, counter, start, start_patient, status_of,
 };
+use wait::until;
 
 const ASK_MASTER: &str = "SENTINEL get-master-addr-by-name mymaster";
 

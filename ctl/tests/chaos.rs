@@ -5,12 +5,13 @@
 use std::time::{Duration, Instant};
 
 use crate::local_cluster::{
-    SOON, TestCluster, admin, assert_no_lost_writes, call, start, status_of, until, wait_for_writes,
+    SOON, TestCluster, admin, assert_no_lost_writes, call, start, status_of, wait_for_writes,
 };
 use crate::show;
 use proof::client::{Client, CommandResult};
 use proof::load::{Load, Spec as LoadSpec};
 use proof::resp::Reply;
+use wait::until;
 
 const SLOWER_MS: u64 = 1_000;
 /// The test observes the cluster for as long as this number of slow syncs takes.

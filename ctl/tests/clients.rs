@@ -13,10 +13,11 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::local_cluster::{SOON, TestCluster, counter, start, until};
+use crate::local_cluster::{SOON, TestCluster, counter, start};
 use crate::skipped;
 use proof::client::Client;
 use redis::cluster::ClusterClientBuilder;
+use wait::until;
 
 /// Number of acknowledged increments that each client makes, with a pause of a few milliseconds
 /// after each. So the clients are still busy when the leader changes.

@@ -6,13 +6,14 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::lab_site::Said;
 use crate::make_target::{documented, free_base_port, make};
+use wait::PATIENCE;
+use wait::blocking::{until, within};
 
 const SERVERS: u32 = 5;
-const WITHIN: Duration = Duration::from_secs(300);
 
 /// A Compose project that is removed at the end of the test, even if the test fails.
 struct Project {
@@ -68,19 +69,12 @@ impl Project {
 
     /// Waits until `count` nodes report the same leader, and this leader is not `former`.
     fn wait_for_leader(&self, count: usize, former: Option<u64>) -> u64 {
-        let deadline = Instant::now() + WITHIN;
-        loop {
-            let leaders = self.leaders();
-            let mut votes: BTreeMap<u64, usize> = BTreeMap::new();
-            for leader in leaders.values().flatten().filter(|leader| Some(**leader) != former) {
-                *votes.entry(*leader).or_default() += 1;
-            }
-            if let Some((leader, _)) = votes.iter().find(|(_, votes)| **votes >= count) {
-                return *leader;
-            }
-            assert!(Instant::now() < deadline, "no leader: {leaders:?}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        let agreed = within(PATIENCE, || {
+            let leaders = Vec::from_iter(self.leaders().into_values().flatten());
+            let votes = |id: u64| leaders.iter().filter(|leader| **leader == id).count();
+            leaders.iter().copied().find(|id| Some(*id) != former && votes(*id) >= count)
+        });
+        agreed.unwrap_or_else(|| panic!("no leader: {:?}", self.leaders()))
     }
 
     /// Returns the number of writes that a client container has reported so far.
@@ -90,16 +84,8 @@ impl Project {
         words.nth(1).and_then(|word| word.parse().ok()).unwrap_or(0)
     }
 
-    fn wait_for_writes(&self, client: &str, above: u64) -> u64 {
-        let deadline = Instant::now() + WITHIN;
-        loop {
-            let writes = self.writes(client);
-            if writes > above {
-                return writes;
-            }
-            assert!(Instant::now() < deadline, "{client} makes no progress after {writes} writes");
-            std::thread::sleep(Duration::from_millis(200));
-        }
+    fn wait_for_writes(&self, client: &str, above: u64) {
+        until(&format!("more than {above} writes of {client}"), || self.writes(client) > above);
     }
 }
 

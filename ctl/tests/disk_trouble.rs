@@ -9,12 +9,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use crate::local_cluster::{
-    SOON, TestCluster, assert_no_lost_writes, call, start, status_of, until, wait_for_writes,
+    SOON, TestCluster, assert_no_lost_writes, call, start, status_of, wait_for_writes,
 };
 use crate::skipped;
 use ctl::local::last_lines;
 use proof::client::Client;
 use proof::load::{Load, Spec as LoadSpec};
+use wait::until;
 
 /// The exit code of `paxos-node` if its data is damaged. A supervisor such as systemd must not
 /// restart a node that exits with this code.

@@ -11,7 +11,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::lab_site::{Site, eventually};
+use crate::lab_site::Site;
 use crate::local_cluster::{
     SOON, assert_no_lost_writes, is_strict, number_from_env, show_times, wait_for_writes, within,
 };
@@ -19,6 +19,7 @@ use crate::show;
 use proof::client::Target;
 use proof::load::{Load, Spec as LoadSpec};
 use serde_json::Value;
+use wait::blocking::eventually;
 
 /// Timeout of the clients. It is short, because otherwise the test would measure how long the
 /// clients wait for the silent node. Commands that time out have an unknown outcome, and the check

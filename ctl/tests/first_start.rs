@@ -2,9 +2,10 @@
 
 use std::fs;
 
-use crate::local_cluster::{SOON, TestCluster, call, spec, until};
+use crate::local_cluster::{SOON, TestCluster, call, spec};
 use ctl::local::{LocalCluster, last_lines};
 use tempfile::TempDir;
+use wait::until;
 
 /// `format` was interrupted after it had created the identity of the node, but not its journal. A
 /// node with this data has never promised anything, so the first start may create the journal. This

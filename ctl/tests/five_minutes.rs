@@ -7,10 +7,11 @@ use std::process::{Command, Stdio};
 
 use crate::clients::{has_redis_cli, python};
 use crate::dev_tools::paxos_dev;
-use crate::lab_site::{Said, Site, eventually};
+use crate::lab_site::{Said, Site};
 use crate::make_target::checkout;
 use lab::Lab;
 use rustix::process::{Pid, Signal, kill_process};
+use wait::blocking::eventually;
 
 /// `paxosctl bench` removes its keys and no others, also after Ctrl-C.
 fn bench_leaves_no_key(site: &Site, password: &str) {

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-const CRATES: [(&str, &str, &[&str]); 18] = [
+const CRATES: [(&str, &str, &[&str]); 19] = [
     ("ctl", "ctl", &["deploy", "monitoring", "hosts", "config", "proof"]),
     ("ctl/proof", "proof", &[]),
     (
@@ -15,6 +15,7 @@ const CRATES: [(&str, &str, &[&str]); 18] = [
     ),
     ("ctl/dev/bench", "bench", &["proof"]),
     ("ctl/dev/lab", "lab", &["hosts", "config"]),
+    ("ctl/dev/wait", "wait", &[]),
     ("deploy", "deploy", &["hosts", "config", "certificate", "monitoring", "paxos-host"]),
     ("deploy/host", "paxos-host", &["config"]),
     (

@@ -6,12 +6,13 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::clients::{has_ruby_redis, node_js, path_of, python, redis_rs_builder, script};
-use crate::local_cluster::{SOON, TestCluster, ask_node, counter, start, until};
+use crate::local_cluster::{SOON, TestCluster, ask_node, counter, start};
 use crate::show;
 use ctl::local::LocalNode;
 use monitoring::exposition::metric_value;
 use proof::client::Client;
 use redis::cluster_read_routing::RandomReplicaStrategy;
+use wait::until;
 
 /// Number of rounds in each test. A round is one write and one read. After a third of the rounds,
 /// the test pauses the leader once.

@@ -11,13 +11,14 @@ use std::time::{Duration, Instant};
 
 use crate::local_cluster::{
     SOON, TestCluster, admin, assert_no_lost_writes, number_from_env, show_times, start,
-    start_patient, until, wait_for_writes, within,
+    start_patient, wait_for_writes, within,
 };
 use crate::node_program::node_binary;
 use crate::show;
 use monitoring::metrics::FAILOVERS;
 use proof::client::Target;
 use proof::load::{Load, Spec as LoadSpec};
+use wait::until;
 
 const CLOSE_SLOTS: u64 = 200;
 

@@ -7,8 +7,9 @@ use std::net::TcpListener;
 use std::process::Command;
 
 use crate::inventory::paxosctl;
-use crate::lab_site::{HEALTHY, Said, Site, eventually};
+use crate::lab_site::{HEALTHY, Said, Site};
 use crate::node_program::{host_binary, paxosctl_binary};
+use wait::blocking::eventually;
 
 /// A shell script that appends a byte to the program of the only release on a host.
 const CHANGE_PROGRAM: &str =

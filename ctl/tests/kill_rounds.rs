@@ -2,7 +2,7 @@
 //! never lost, even if nodes are killed. PITFALLS 1, 34, 53, 82, 102.
 
 use crate::local_cluster::{
-    SOON, TestCluster, as_by_default, ask_node, assert_no_lost_writes, start, status_of, until,
+    SOON, TestCluster, as_by_default, ask_node, assert_no_lost_writes, start, status_of,
     wait_for_writes,
 };
 use crate::show;
@@ -13,6 +13,7 @@ use proof::load::{Load, Mix, Spec as LoadSpec};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Map, Value};
+use wait::until;
 
 const ROUNDS: u64 = 20;
 const CLIENTS: usize = 8;

@@ -7,13 +7,13 @@ use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
 
 use crate::node_program::paxosctl_binary;
 use crate::skipped;
 
 use lab::{Lab, LabSettings};
 use rustix::process::{Pid, Signal, kill_process};
+use wait::blocking::eventually;
 
 /// Name of the nftables table with the rules that drop packets on a host.
 pub(crate) const TABLE: &str = "inet cut";
@@ -405,22 +405,6 @@ impl Said {
         let line = self.stdout.lines().last().unwrap_or_default();
         serde_json::from_str(line)
             .unwrap_or_else(|error| panic!("{error}: {}\n{}", self.stdout, self.stderr))
-    }
-}
-
-/// The timeout for conditions that a test waits for. It is long, because the machine may be busy.
-const PATIENCE: Duration = Duration::from_secs(300);
-
-/// Calls `ask` repeatedly until it returns a value. Panics after [`PATIENCE`].
-#[track_caller]
-pub(crate) fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        if let Some(answer) = ask() {
-            return answer;
-        }
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
-        std::thread::sleep(Duration::from_millis(100));
     }
 }
 

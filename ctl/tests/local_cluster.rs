@@ -19,6 +19,7 @@ use proof::load::{Finished, Load};
 use proof::resp::Reply;
 use serde_json::Value;
 use tempfile::TempDir;
+use wait::until;
 
 /// The timeout for conditions that a test waits for. It is long, because the tests share two cores
 /// with other programs.
@@ -318,14 +319,5 @@ pub(crate) fn copy_dir(from: &Path, to: &Path) {
         } else if kind.is_file() {
             fs::copy(entry.path(), target).unwrap();
         }
-    }
-}
-
-/// Waits until `done` returns true. Panics with `what` after [`SOON`].
-pub(crate) async fn until(what: &str, mut done: impl AsyncFnMut() -> bool) {
-    let deadline = tokio::time::Instant::now() + SOON;
-    while !done().await {
-        assert!(tokio::time::Instant::now() < deadline, "{what} did not happen within {SOON:?}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

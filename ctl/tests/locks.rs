@@ -5,10 +5,11 @@
 
 use std::time::{Duration, Instant};
 
-use crate::local_cluster::{SOON, TestCluster, call, start, until, within};
+use crate::local_cluster::{SOON, TestCluster, call, start, within};
 use crate::show;
 use proof::client::{Client, Command, CommandResult};
 use proof::resp::Reply;
+use wait::until;
 
 /// Time to live of the lock: ten minutes, so that it does not expire during the test.
 const TTL_MS: &str = "600000";

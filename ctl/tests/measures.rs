@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use crate::local_cluster::{
     SOON, TestCluster, as_by_default, bytes_below, call, description, held_by, member,
-    number_from_env, start, status_of, until, wait_for_writes, within, writes_per_second,
+    number_from_env, start, status_of, wait_for_writes, within, writes_per_second,
 };
 use crate::show;
 use bytes::BytesMut;
@@ -23,6 +23,7 @@ use proof::connection::Connection;
 use proof::load::{Load, Mix, Spec as LoadSpec};
 use proof::resp::{self, Reply};
 use proof::stats::Stats;
+use wait::until;
 
 const VALUE_BYTES: usize = 100;
 /// Approximate size of one write in the journal.

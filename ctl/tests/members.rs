@@ -11,12 +11,14 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::lab_site::{HEALTHY, Said, Site, eventually};
-use crate::local_cluster::{SOON, until};
+use crate::lab_site::{HEALTHY, Said, Site};
+use crate::local_cluster::SOON;
 use crate::show;
 use proof::check::{Limits, Verdict};
 use proof::client::Target;
 use proof::load::{Finished, Load, Spec as LoadSpec};
+use wait::blocking::eventually;
+use wait::until;
 
 /// A cluster on lab hosts. The tests edit its inventory as an operator would.
 struct Cluster {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::local_cluster::{
     SOON, TestCluster, admin, ask_node, assert_no_lost_writes, call, description, member, start,
-    status_of, until, wait_for_writes,
+    status_of, wait_for_writes,
 };
 use crate::show;
 use config::{MemberConfig, Members, PeerSecurity};
@@ -20,6 +20,7 @@ use monitoring::status::{MemberRole, Role};
 use proof::client::{Client, Target};
 use proof::load::{Load, Spec as LoadSpec};
 use serde_json::Value;
+use wait::until;
 
 const CLIENTS: usize = 8;
 const CLOSE_SLOTS: u64 = 500;

@@ -9,7 +9,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use crate::local_cluster::{
-    SOON, TestCluster, admin, call, number_from_env, resident_bytes, start, until, wait_for_writes,
+    SOON, TestCluster, admin, call, number_from_env, resident_bytes, start, wait_for_writes,
 };
 use crate::show;
 use arrivals::Arrivals;
@@ -17,6 +17,7 @@ use ctl::local::{last_lines, metric};
 use proof::client::{Client, CommandResult};
 use proof::load::{Load, Mix, Spec as LoadSpec};
 use proof::resp::Reply;
+use wait::until;
 
 const MIB: usize = 1 << 20;
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::hostile_hosts::node_that_answers;
 use crate::inventory::paxosctl;
-use crate::lab_site::{HEALTHY, Said, Site, eventually};
+use crate::lab_site::{HEALTHY, Said, Site};
 use crate::make_target::free_base_port;
 use crate::node_program::paxosctl_binary;
 use crate::skipped;
@@ -19,6 +19,7 @@ use monitoring::monitor::OVERVIEW;
 use proof::client::Target;
 use proof::load::{Load, Spec};
 use serde_json::Value;
+use wait::blocking::eventually;
 
 #[path = "../../monitoring/tests/rules/panels.rs"]
 mod panels;

@@ -36,7 +36,7 @@ use crate::local_cluster::number_from_env;
 use crate::{show, skipped};
 use ctl::agreement::{ballots_led, compare_states};
 use ctl::faults::{Deck, Fault};
-use fleet::{Fleet, within};
+use fleet::Fleet;
 use guardian::Guardian;
 use judge::LIES;
 use proof::check::{Limits, Verdict, linearizable};
@@ -48,6 +48,7 @@ use proof::stats::Stats;
 use proof::verify;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+use wait::blocking::within;
 
 const VOTERS: u32 = 5;
 const HOSTS: usize = 7;

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use crate::local_cluster::{
-    SOON, TestCluster, admin, as_by_default, counter, number_from_env, start, until,
+    SOON, TestCluster, admin, as_by_default, counter, number_from_env, start,
 };
 use crate::show;
 use ctl::faults::{Fault, topology};
@@ -22,6 +22,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
+use wait::until;
 
 const NODES: usize = 3;
 /// Client number n stays at node `n % NODES + 1`.

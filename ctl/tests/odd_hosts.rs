@@ -7,8 +7,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::lab_site::{HEALTHY, Said, Site, eventually};
+use crate::lab_site::{HEALTHY, Said, Site};
 use crate::skipped;
+use wait::blocking::eventually;
 
 /// A login profile that disturbs commands in every way that we know. Its last command continues in
 /// the background and keeps the output open.

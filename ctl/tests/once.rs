@@ -7,11 +7,12 @@ mod client;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::local_cluster::{SOON, TestCluster, counter, start, until};
+use crate::local_cluster::{SOON, TestCluster, counter, start};
 use crate::skipped;
 use proof::client::{Client, Target};
 use proof::once::{OnceClient, OnceError};
 use proof::resp::Reply;
+use wait::until;
 
 const WRITES: i64 = 400;
 

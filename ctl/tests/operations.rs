@@ -13,8 +13,9 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::interrupted::read_until;
-use crate::lab_site::{HEALTHY, Releases, Said, Site, eventually};
+use crate::lab_site::{HEALTHY, Releases, Said, Site};
 use crate::node_program::paxosctl_binary;
+use wait::blocking::eventually;
 
 /// A command must not report success after a failed step, and its error must name the host.
 #[test]

@@ -7,7 +7,8 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::lab_site::{Said, Site, eventually};
+use crate::lab_site::{Said, Site};
+use wait::blocking::eventually;
 
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 

@@ -3,10 +3,11 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
-use crate::local_cluster::{SOON, start, until};
+use crate::local_cluster::{SOON, start};
 use crate::skipped;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use wait::until;
 
 /// A page in headless Chromium. The browser reads commands from its file descriptor 3, and writes
 /// answers to 4. Each is a JSON text that ends with a zero byte (Chrome DevTools Protocol).

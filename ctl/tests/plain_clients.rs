@@ -8,9 +8,10 @@ use std::time::Duration;
 use crate::clients::{
     Program, has_redis_cli, has_ruby_redis, node_js, path_of, python, run_redis_cli, script,
 };
-use crate::local_cluster::{SOON, TestCluster, admin, call, counter, start, start_patient, until};
+use crate::local_cluster::{SOON, TestCluster, admin, call, counter, start, start_patient};
 use config::{User, UserRole};
 use proof::client::Client;
+use wait::until;
 
 async fn transfer(cluster: &mut TestCluster) {
     let leader = cluster.wait_until_close(SOON, 200).await.unwrap();

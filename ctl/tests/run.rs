@@ -10,10 +10,11 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use crate::clients::python;
-use crate::lab_site::{Said, eventually};
+use crate::lab_site::Said;
 use crate::make_target::{checkout, free_base_port};
 use crate::node_program::{node_binary, paxosctl_binary};
 use rustix::process::{Pid, Signal, kill_process};
+use wait::blocking::eventually;
 
 /// Runs `paxosctl` until it ends. It must end within ten minutes, with this exit code.
 fn paxosctl(args: &[impl AsRef<OsStr>], code: i32) -> Said {

@@ -12,9 +12,10 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fs;
 
-use crate::lab_site::{Break, Said, eventually};
+use crate::lab_site::{Break, Said};
 use crate::show;
 use mixed_hosts::{HostKind, MIXES, MixedHosts};
+use wait::blocking::eventually;
 
 const FIRST_HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 /// The verbs of `paxosctl` that change hosts.

@@ -6,7 +6,8 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::lab_site::{HEALTHY, Site, eventually};
+use crate::lab_site::{HEALTHY, Site};
+use wait::blocking::eventually;
 
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 

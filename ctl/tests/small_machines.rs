@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::local_cluster::{SOON, TestCluster, memory_bytes, spec, until};
+use crate::local_cluster::{SOON, TestCluster, memory_bytes, spec};
 use crate::node_program::node_binary;
 use crate::{show, skipped};
 use bytes::Bytes;
@@ -23,6 +23,7 @@ use proof::client::{Client, Command, CommandResult, Target};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
+use wait::until;
 
 const MIB: u64 = 1 << 20;
 const LARGE_BYTES: usize = 2_000_000;

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use crate::local_cluster::{
     SOON, TestCluster, bytes_below, call, current_leader, held_by, memory_bytes, resident_bytes,
-    start, status_of, until,
+    start, status_of,
 };
 use crate::show;
 use ctl::local::{Spec, last_lines};
 use proof::client::{Client, CommandResult};
 use proof::resp::Reply;
+use wait::until;
 
 const MIB: usize = 1 << 20;
 const VALUE_BYTES: usize = 8 << 10;

@@ -9,8 +9,9 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use crate::interrupted::read_until;
-use crate::lab_site::{HEALTHY, Said, Site, eventually};
+use crate::lab_site::{HEALTHY, Said, Site};
 use crate::node_program::paxosctl_binary;
+use wait::blocking::eventually;
 
 /// Returns a command that runs its arguments with `config` in the place of the system's configuration
 /// of ssh.

@@ -13,9 +13,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::lab_site::{HEALTHY, START_WATCHER, Said, Site, eventually};
+use crate::lab_site::{HEALTHY, START_WATCHER, Said, Site};
 use crate::local_cluster::within;
 use serde_json::Value;
+use wait::blocking::eventually;
 
 struct Cluster {
     site: Site,

@@ -4,10 +4,11 @@ pub(crate) mod tmux;
 
 use std::path::Path;
 
-use crate::lab_site::{Site, TABLE, eventually};
+use crate::lab_site::{Site, TABLE};
 use crate::make_target::free_base_port;
 use crate::node_program::{host_binary, node_binary, paxosctl_binary};
 use tmux::Tmux;
+use wait::blocking::eventually;
 
 /// The widths that each test goes through. They get narrower and wider.
 const WIDTHS: [usize; 5] = [80, 200, 60, 200, 80];

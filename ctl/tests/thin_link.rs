@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::lab_site::{Site, eventually};
+use crate::lab_site::Site;
 use crate::local_cluster::{assert_no_lost_writes, writes_per_second};
 use crate::{show, skipped};
 use proof::client::{Client, CommandResult, Target};
@@ -17,6 +17,8 @@ use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
 use serde_json::Value;
 use tokio::task::JoinHandle;
+use wait::blocking::eventually;
+use wait::{PATIENCE, until};
 
 const LINE_BYTES_PER_S: u64 = 2_000_000;
 const VALUE_BYTES: usize = 8 << 10;
@@ -26,8 +28,6 @@ const SNAPSHOT_BYTES_MIN: u64 = 30 << 20;
 const PIPELINE: usize = 32;
 const CLIENTS: usize = 4;
 const CUT: Duration = Duration::from_secs(2);
-/// Timeout for each step of the test. The transfer alone takes half a minute.
-const PATIENCE: Duration = Duration::from_secs(300);
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 const SMALL_SNAPSHOTS: &str =
     "snapshot_every_bytes = 4194304\nsegment_bytes = 1048576\ncommand_bytes_max = 262144\n";
@@ -58,12 +58,13 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
     site.start_node(far);
     let (began, writes) = (Instant::now(), load.stats().total().writes_ok);
     let incoming = || incoming_bytes(&site, far);
-    wait_for("a third of the snapshot", || incoming() > SNAPSHOT_BYTES_MIN / 3).await;
+    until("a third of the snapshot", async || incoming() > SNAPSHOT_BYTES_MIN / 3).await;
     let before_cut = incoming();
 
     let (cut_at, cut_writes) = (Instant::now(), load.stats().total().writes_ok);
     site.cut(far);
-    wait_for("writes of the others in a cut", || load.stats().total().writes_ok > cut_writes).await;
+    until("writes of the others in a cut", async || load.stats().total().writes_ok > cut_writes)
+        .await;
     // Wait until the snapshot file on the follower's host no longer grows. The host may still write
     // data that has arrived before the interruption.
     let mut in_cut = before_cut;
@@ -78,7 +79,7 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
     let is_brief = cut_at.elapsed() < STREAM_LASTS;
     // The follower keeps the part of the snapshot that it has received before the interruption. So
     // the file must continue to grow from its present size, until the snapshot is complete.
-    wait_for("the stream going on", || {
+    until("the stream going on", async || {
         let (now, is_there) = (incoming(), installed_bytes(&site, far) > 0);
         assert!(now >= in_cut || is_there || !is_brief, "{now} bytes are left of {in_cut}");
         now > in_cut + (2 << 20) || is_there
@@ -91,9 +92,9 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
     let heavy = overwrite(&target);
     let (told, status) = slowed(&site, &inventory, far).await;
     heavy.abort();
-    wait_for("the snapshot", || installed_bytes(&site, far) >= SNAPSHOT_BYTES_MIN).await;
+    until("the snapshot", async || installed_bytes(&site, far) >= SNAPSHOT_BYTES_MIN).await;
     let took = began.elapsed();
-    wait_for("the end of the throttling", || told_of(&site.status(&inventory)).is_none()).await;
+    until("the end of the throttling", async || told_of(&site.status(&inventory)).is_none()).await;
     show(&format!(
         "a snapshot of {} MiB over {} MB/s with a cut of {CUT:?}: there after {:.0} s; {meanwhile:.0} \
          writes/s meanwhile, {without:.0} without ({:.2}); then: {told}; the leader: {status}",
@@ -106,7 +107,7 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
     assert!(took.as_secs() >= SNAPSHOT_BYTES_MIN / LINE_BYTES_PER_S, "the link was not throttled");
 
     assert!(change_queues(&site, far, "delete", ""));
-    wait_for("a healthy cluster", || site.ctl(&inventory, &["status"]).code == 0).await;
+    until("a healthy cluster", async || site.ctl(&inventory, &["status"]).code == 0).await;
     assert_no_lost_writes(load.stop().await, &target).await;
 }
 
@@ -178,7 +179,7 @@ fn overwrite(target: &Target) -> JoinHandle<()> {
 /// `paxosctl status` and from the leader's page.
 async fn slowed(site: &Site, inventory: &Path, host: &str) -> (String, String) {
     let mut seen = None;
-    wait_for("a message about throttled writers", || {
+    until("a message about throttled writers", async || {
         let status = site.status(inventory);
         let Some(told) = told_of(&status) else { return false };
         let Some(leader) = leader(&status) else { return false };
@@ -221,12 +222,4 @@ fn longest(site: &Site, host: &str, wanted: impl Fn(&str) -> bool) -> u64 {
     let files = fs::read_dir(folder).into_iter().flatten().flatten();
     let files = files.filter(|file| file.file_name().to_str().is_some_and(&wanted));
     files.filter_map(|file| file.metadata().ok()).map(|data| data.len()).max().unwrap_or(0)
-}
-
-async fn wait_for(what: &str, mut done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !done() {
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
 }

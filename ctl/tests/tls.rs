@@ -16,7 +16,8 @@ use proof::stream::Tls;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::local_cluster::{SOON, TestCluster, start, until};
+use crate::local_cluster::{SOON, TestCluster, start};
+use wait::until;
 
 const PASSWORD: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 

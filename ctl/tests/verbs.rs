@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::lab_site::{HEALTHY, Releases, Said, eventually};
+use crate::lab_site::{HEALTHY, Releases, Said};
 use crate::node_program::paxosctl_binary;
+use wait::blocking::eventually;
 
 /// A cluster whose clients need a password.
 struct Cluster {

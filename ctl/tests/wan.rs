@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::local_cluster::{
-    SOON, TestCluster, assert_no_lost_writes, is_strict, number_from_env, spec, status_of, until,
+    SOON, TestCluster, assert_no_lost_writes, is_strict, number_from_env, spec, status_of,
     wait_for_writes,
 };
 use crate::show;
@@ -27,6 +27,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
+use wait::until;
 
 const ONE_WAY: Duration = Duration::from_millis(100);
 /// Maximum number of delayed pieces of data in one direction of a connection. A piece has up to 64

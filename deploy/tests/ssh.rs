@@ -11,7 +11,7 @@ use std::io::Write;
 use std::net::{Shutdown, TcpListener};
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use deploy::Kind;
 use deploy::execute::under_lock;
@@ -20,7 +20,7 @@ use deploy::progress::Progress;
 use deploy::protocol::{Exec, Output, Place, ReadClock, ReadLogs, TakeLock, TextFile, WriteFile};
 use deploy::ssh::known_hosts::{State, examine};
 use deploy::ssh::{Destination, HostKeys, Session};
-use sshd::{PATIENCE, Sshd, await_file, free_port, keygen};
+use sshd::{Sshd, await_file, free_port, keygen};
 
 async fn exec(session: &Session, line: &str, seconds: u64) -> deploy::Result<Output> {
     session.ask("run a command", Exec { line: line.to_owned(), as_node: false, seconds }).await
@@ -178,11 +178,8 @@ async fn pitfall_95_remote_command_ends_at_its_timeout() {
     let error = exec(&session, &script, 2).await.unwrap_err();
     assert_eq!(error.kind, Kind::Remote);
     let pid = fs::read_to_string(&pid_file).unwrap();
-    let (program, deadline) = (format!("/proc/{}/exe", pid.trim()), Instant::now() + PATIENCE);
-    while Path::new(&program).exists() {
-        assert!(Instant::now() < deadline, "the remote command still runs");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let program = format!("/proc/{}/exe", pid.trim());
+    wait::until("the end of the remote command", async || !Path::new(&program).exists()).await;
 }
 
 /// A command is killed, but its request still changes the host. The next command must wait until
@@ -207,9 +204,7 @@ async fn pitfall_95_requests_of_a_killed_command_do_not_disturb_the_next_one() {
         _ = first => panic!("the request ended too early"),
         () = await_file(&said) => {}
     }
-    while deploy::lock::live(&next).await.is_some() {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    wait::until("a free lock", async || deploy::lock::live(&next).await.is_none()).await;
     let progress = Progress::new(move |_| fs::write(&waits, "").unwrap());
     deploy::lock::await_last_requests(&next, &progress).await;
     let second = async |fleet: &Fleet| {

@@ -11,10 +11,11 @@ use proof::resp::Reply;
 use tempfile::TempDir;
 
 use crate::local_cluster::{
-    SOON, TestCluster, assert_no_lost_writes, call, current_leader, spec, status_of, until,
+    SOON, TestCluster, assert_no_lost_writes, call, current_leader, spec, status_of,
     wait_for_writes,
 };
 use crate::{show, skipped};
+use wait::until;
 
 /// PITFALLS 11, 59 and 103: the disk of a follower is full. The other nodes continue, and the
 /// follower recovers when there is space again. While its disk is full, it must not count towards a

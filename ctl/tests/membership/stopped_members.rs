@@ -13,9 +13,10 @@ use super::{
     CLOSE_SLOTS, TURN, add, change, fill, start_another, start_load, stops_for_good, verify,
 };
 use crate::local_cluster::{
-    SOON, TestCluster, copy_dir, current_leader, description, member, start, status_of, until,
+    SOON, TestCluster, copy_dir, current_leader, description, member, start, status_of,
     wait_for_writes,
 };
+use wait::until;
 
 /// Starts three nodes, stops a follower, and removes it while clients write. Returns the cluster,
 /// the clients, and the id of the removed node.

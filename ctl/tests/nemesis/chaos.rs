@@ -7,7 +7,8 @@ use monitoring::status::NodeStatus;
 use rand::Rng;
 
 use super::faults::Evidence;
-use super::fleet::{Fleet, SOON, within};
+use super::fleet::{Fleet, SOON};
+use wait::blocking::within;
 
 const SLOWER_MS: u32 = 1_000;
 const YEAR_MS: i64 = 365 * 24 * 3_600_000;

@@ -11,7 +11,8 @@ use proof::client::{Client, CommandResult};
 use rand::Rng;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::fleet::{DISK, Fleet, SOON, within};
+use super::fleet::{DISK, Fleet, SOON};
+use wait::blocking::within;
 
 /// Returns the faults that may be injected while `fault` is active.
 fn companions(fault: Fault) -> &'static [Fault] {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use config::{
     Behaviour, ClientSecurity, Listen, MemberConfig, Members, NodeConfig, PeerSecurity, Role,
@@ -18,6 +18,7 @@ use rand::rngs::SmallRng;
 use tokio::runtime::Runtime;
 
 use crate::lab_site::Site;
+use wait::blocking::within;
 
 /// A generous timeout, because other programs use this machine too.
 pub(crate) const SOON: Duration = Duration::from_secs(180);
@@ -285,19 +286,5 @@ impl Fleet {
         let bytes =
             std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         String::from_utf8_lossy(&bytes).into_owned()
-    }
-}
-
-/// Calls `ask` repeatedly until it returns a value, or until the timeout.
-pub(crate) fn within<T>(patience: Duration, mut ask: impl FnMut() -> Option<T>) -> Option<T> {
-    let deadline = Instant::now() + patience;
-    loop {
-        if let Some(answer) = ask() {
-            return Some(answer);
-        }
-        if Instant::now() >= deadline {
-            return None;
-        }
-        std::thread::sleep(Duration::from_millis(50));
     }
 }

@@ -8,7 +8,8 @@ use monitoring::status::{Configuration, MemberRole};
 use rand::Rng;
 
 use super::faults::Evidence;
-use super::fleet::{Fleet, SOON, within};
+use super::fleet::{Fleet, SOON};
+use wait::blocking::within;
 
 /// The allowed number of voters.
 const VOTERS: std::ops::RangeInclusive<usize> = 4..=6;

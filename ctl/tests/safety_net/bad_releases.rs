@@ -6,8 +6,9 @@ use std::process::Command;
 
 use super::mixed_hosts::{HostKind, MIXES, MixedHosts};
 use super::{FIRST_HOSTS, Net};
-use crate::lab_site::{Break, Said, eventually};
+use crate::lab_site::{Break, Said};
 use crate::node_program::node_binary;
+use wait::blocking::eventually;
 
 /// The real node program on each host, for `bad_node.c`.
 const GOOD: &str = "/var/lib/good/paxos-node";

@@ -4,8 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::lab_site::{HEALTHY, Releases, Said, Site, eventually};
+use crate::lab_site::{HEALTHY, Releases, Said, Site};
 use crate::skipped;
+use wait::blocking::eventually;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Login {

@@ -12,7 +12,8 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::Cluster;
-use crate::lab_site::{HEALTHY, Said, Site, eventually};
+use crate::lab_site::{HEALTHY, Said, Site};
+use wait::blocking::eventually;
 
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 /// With small files, a few writes use up the space that the journal has reserved.

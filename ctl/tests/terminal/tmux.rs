@@ -2,12 +2,11 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use crate::skipped;
+use wait::PATIENCE;
+use wait::blocking::within;
 
-/// The timeout for a screen that a test waits for. It is long, because the machine may be busy.
-const PATIENCE: Duration = Duration::from_secs(120);
 pub(crate) const ROWS: usize = 24;
 
 /// Dropping this value closes the terminal, which ends its programs.
@@ -85,14 +84,9 @@ impl Tmux {
     /// Waits for a screen for which `is_wanted` returns true, and returns it.
     #[track_caller]
     pub(crate) fn until(&self, what: &str, is_wanted: impl Fn(&str) -> bool) -> String {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let screen = self.screen();
-            if is_wanted(&screen) {
-                return screen;
-            }
-            assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}\n{screen}");
-            std::thread::sleep(Duration::from_millis(50));
+        match within(PATIENCE, || Some(self.screen()).filter(|screen| is_wanted(screen))) {
+            Some(screen) => screen,
+            None => panic!("not within {PATIENCE:?}: {what}\n{}", self.screen()),
         }
     }
 

@@ -6,8 +6,9 @@ use std::process::Command;
 
 use super::{Encrypted, PASSWORD, issue};
 use crate::clients::{Program, has_redis_cli, has_ruby_redis, node_js, path_of, python, script};
-use crate::lab_site::{Said, eventually};
+use crate::lab_site::Said;
 use crate::node_program::paxosctl_binary;
+use wait::blocking::eventually;
 
 #[tokio::test]
 async fn client_libraries_work_with_rediss() {

@@ -5,13 +5,11 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use deploy::fleet::Fleet;
 use deploy::ssh::{Destination, HostKeys, Rights, Ssh};
-
-/// Time limit for events that must happen.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+use wait::{blocking, until};
 
 /// A private sshd with its own host key and one authorized key.
 pub(crate) struct Sshd {
@@ -54,11 +52,9 @@ impl Sshd {
             .spawn()
             .unwrap();
         let sshd = Sshd { folder, port, process };
-        let deadline = Instant::now() + Duration::from_secs(120);
-        while std::net::TcpStream::connect(("127.0.0.1", port)).is_err() {
-            assert!(Instant::now() < deadline, "sshd did not listen on {port}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        blocking::until("sshd listens", || {
+            std::net::TcpStream::connect(("127.0.0.1", port)).is_ok()
+        });
         Some(sshd)
     }
 
@@ -70,11 +66,7 @@ impl Sshd {
     }
 
     pub(crate) async fn await_no_clients(&self) {
-        let deadline = Instant::now() + PATIENCE;
-        while self.clients() > 0 {
-            assert!(Instant::now() < deadline, "ssh is still connected");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        until("the end of all connections", async || self.clients() == 0).await;
     }
 
     pub(crate) fn destination(&self) -> Destination {
@@ -155,9 +147,7 @@ pub(crate) fn host_program() -> PathBuf {
 }
 
 pub(crate) async fn await_file(path: &Path) {
-    while !path.exists() {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until(&format!("the file {}", path.display()), async || path.exists()).await;
 }
 
 pub(crate) fn keygen(path: &Path) {

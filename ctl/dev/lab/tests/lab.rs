@@ -5,9 +5,10 @@
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use lab::{Lab, LabSettings, Removed, requirements};
+use wait::blocking::until;
 
 /// A lab with a unique name. It is removed at the end, also after a failed test.
 struct Throwaway {
@@ -84,15 +85,6 @@ fn reaches(lab: &Lab, from: &str, to: &str) -> bool {
 /// Waits until `reaches` succeeds, because a busy machine may need more than one second.
 fn comes_through(lab: &Lab, from: &str, to: &str) {
     until("an answer between two hosts", || reaches(lab, from, to));
-}
-
-#[track_caller]
-fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    while !done() {
-        assert!(Instant::now() < deadline, "it never came: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// Returns everything that a lab creates on this machine: namespaces, devices and routes with the

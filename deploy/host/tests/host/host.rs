@@ -6,7 +6,6 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
-use std::time::{Duration, Instant};
 
 use paxos_host::digest;
 use paxos_host::protocol::{
@@ -16,6 +15,7 @@ use paxos_host::protocol::{
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
 use crate::serve::Serve;
+use wait::blocking::eventually;
 
 /// The accounts of a host with a root login. They exist only in its mount namespace.
 pub(crate) const PAXOS: u32 = 61_001;
@@ -188,7 +188,7 @@ impl Host {
     /// Waits until a node runs this deployment, and has set up its signals.
     #[track_caller]
     pub(crate) fn await_node(&self, serve: &mut Serve, deployment: &Deployment) -> Process {
-        wait_for("the node", || {
+        eventually("the node", || {
             let process = serve.ask(SURVEY).process?;
             let starts = fs::read_to_string(self.data.join("starts")).ok()?;
             let is_ready = starts.lines().any(|pid| pid == process.pid.to_string());
@@ -264,20 +264,8 @@ pub(crate) fn kill(pid: u32) {
 
 /// Waits until the process is gone, or is a zombie.
 pub(crate) fn await_end(pid: u32) {
-    wait_for("the end of a process", || {
+    eventually("the end of a process", || {
         let state = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         (state.is_empty() || state.contains(") Z ")).then_some(())
     });
-}
-
-#[track_caller]
-pub(crate) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(90);
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "waited in vain for {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
 }

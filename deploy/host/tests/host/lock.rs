@@ -5,7 +5,8 @@ use paxos_host::protocol::{
     TextFile, Wipe, WriteFile,
 };
 
-use crate::host::{Host, START, SURVEY, program, wait_for};
+use crate::host::{Host, START, SURVEY, program};
+use wait::blocking::eventually;
 
 fn mark() -> WriteFile {
     WriteFile { file: TextFile::Wiping, text: Some(String::new()) }
@@ -41,10 +42,10 @@ fn request_is_finished_under_the_lock_after_the_end_of_the_connection() {
     let line = "until [ -e go ]; do sleep 0.05; done; touch finished".to_owned();
     ann.send(Exec { line, as_node: true, seconds: 120 }, &[]);
     ann.hang_up();
-    wait_for("the end of the connection", || bob.ask(ShowLock).unwrap().is_ending.then_some(()));
+    eventually("the end of the connection", || bob.ask(ShowLock).unwrap().is_ending.then_some(()));
     assert!(matches!(bob.lock("bob"), Err(Failure::Locked(held)) if held.is_ending));
     bob.as_node("touch go");
-    wait_for("the lock", || bob.lock("bob").ok());
+    eventually("the lock", || bob.lock("bob").ok());
     assert!(host.deploy.join("finished").exists());
 }
 
@@ -52,7 +53,7 @@ fn request_is_finished_under_the_lock_after_the_end_of_the_connection() {
 fn silent_holder_loses_the_lock() {
     let host = Host::plain();
     let (_silent, mut bob) = (host.locked(), host.connect());
-    wait_for("the lock", || bob.lock("bob").ok());
+    eventually("the lock", || bob.lock("bob").ok());
 }
 
 #[test]

@@ -17,8 +17,9 @@ use paxos_host::protocol::{
 use rustix::process::Uid;
 use serde_json::{Value, json};
 
-use crate::host::{Host, OPS, PAXOS, START, STRANGER, SURVEY, program, wait_for};
+use crate::host::{Host, OPS, PAXOS, START, STRANGER, SURVEY, program};
 use crate::serve::Serve;
+use wait::blocking::eventually;
 
 /// Returns the names, owners, modes and contents of all files in `folders`.
 fn snapshot(host: &Host, folders: &str) -> String {
@@ -216,7 +217,7 @@ fn another_account_can_neither_give_orders_nor_pose_as_the_watcher() {
     };
     assert_eq!(as_account(STRANGER, order).join().unwrap(), "");
     assert!(serve.ask(Stop).was_running);
-    wait_for("the end of the watcher", || host.watchers().is_empty().then_some(()));
+    eventually("the end of the watcher", || host.watchers().is_empty().then_some(()));
     pose_as_watcher(&host, STRANGER, json!({}));
     serve.refuses(SURVEY, "under another account");
     serve.refuses(START, "under another account");

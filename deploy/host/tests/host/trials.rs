@@ -3,9 +3,8 @@
 use paxos_host::protocol::{Confirm, Failure, Stop, Trial, Undo, WriteAccess};
 use rustix::process::Signal;
 
-use crate::host::{
-    Host, RESTART, START, SURVEY, await_end, former, kill, on_trial, signal, wait_for,
-};
+use crate::host::{Host, RESTART, START, SURVEY, await_end, former, kill, on_trial, signal};
+use wait::blocking::eventually;
 
 #[test]
 fn confirmed_trial_survives_a_crash_and_a_reboot() {
@@ -213,7 +212,7 @@ fn trial_is_undone_and_the_node_is_stopped_on_a_full_disk() {
     assert!(matches!(serve.try_ask(Confirm(trial.clone())), Err(Failure::Disk(_))));
     assert_eq!(serve.ask(SURVEY).service.trial, Some(trial));
     kill(node.pid);
-    wait_for("the former node", || serve.ask(SURVEY).process.filter(|it| it.deployment == first));
+    eventually("the former node", || serve.ask(SURVEY).process.filter(|it| it.deployment == first));
     host.sh("cat /dev/zero >> disk/filler || true");
     serve.await_end();
     let stopped = host.locked().ask(Stop);

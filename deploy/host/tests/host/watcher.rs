@@ -8,7 +8,8 @@ use paxos_host::protocol::{
 };
 use rustix::process::Signal;
 
-use crate::host::{Host, RESTART, START, SURVEY, await_end, kill, name, program, signal, wait_for};
+use crate::host::{Host, RESTART, START, SURVEY, await_end, kill, name, program, signal};
+use wait::blocking::eventually;
 
 #[test]
 fn crashed_node_is_started_again_and_a_running_one_is_left_alone() {
@@ -140,7 +141,7 @@ fn two_clusters_of_one_account_change_the_crontab_at_once() {
     let mut one = host.locked();
     host.deploy = host.path("disk/deploy-2");
     let mut two = host.locked();
-    wait_for("cron", || (one.ask(SURVEY).service.offered == Boot::Cron).then_some(()));
+    eventually("cron", || (one.ask(SURVEY).service.offered == Boot::Cron).then_some(()));
     for _ in 0..2 {
         one.send(SetUp(host.setup()), &[]);
         two.send(SetUp(host.setup()), &[]);
