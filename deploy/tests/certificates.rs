@@ -1,11 +1,10 @@
 //! Tests of the plans that install and renew the certificates of the client ports.
 
-mod world;
-
 use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+use crate::world::{UUID, World, configure, refused, text};
 use certificate::Chain;
 use deploy::backup::BackupFile;
 use deploy::certificate_findings::{findings, needs_first_authority};
@@ -16,7 +15,6 @@ use deploy::preflight::Outcome;
 use deploy::render;
 use hosts::{Certificates, Tls};
 use tempfile::TempDir;
-use world::{UUID, World, configure, refused, text};
 
 /// A running cluster, and the folder with the operator's files.
 struct Site {

@@ -1,15 +1,13 @@
 //! Tests plans of `start`, `restart` and `rollback`, and plans of `up` for a part of the cluster.
 //! No real host is used.
 
-mod world;
-
-use deploy::facts::{Data, Facts, Former};
-use deploy::plan::{self, Plan, Step};
-use deploy::protocol::{Boot, Cause};
-use world::{
+use crate::world::{
     World, configure, data_trouble, deployment, leave_on_trial, refused, select_release, steps_of,
     text,
 };
+use deploy::facts::{Data, Facts, Former};
+use deploy::plan::{self, Plan, Step};
+use deploy::protocol::{Boot, Cause};
 
 const SETTINGS: &str = "data_dir = \"/var/lib/paxos\"\n[listen]\nclient = \"0.0.0.0:6379\"\n\
                         [behaviour]\nlease_ms = 100\n";

@@ -1,17 +1,15 @@
 //! Tests plans that change the membership. Each test simulates hosts and the membership in the log,
 //! and checks the planned steps.
 
-mod world;
-
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::world::{UUID, World, configure, identity, leave_on_trial, text};
 use deploy::facts::{Data, Facts};
 use deploy::guard;
 use deploy::plan::cluster_settings::{self, ClusterSettings};
 use deploy::plan::{DesiredState, Plan, member};
 use deploy::{Kind, Result};
 use monitoring::status::{Ballot, Configuration, Member, MemberRole, NodeStatus, Role};
-use world::{UUID, World, configure, identity, leave_on_trial, text};
 
 const LEADER: u32 = 2;
 

@@ -1,16 +1,14 @@
 //! Tests plans of several operators whose inventories differ. No real host is used.
 
-mod world;
-
 use std::path::Path;
 
+use crate::world::{UUID, World, configure, select_release, steps_of, text};
 use deploy::facts::{Facts, Former};
 use deploy::history::{Author, History, REVOKED_MAX};
 use deploy::plan::{self, DesiredState, Plan, Step, member};
 use deploy::{Kind, Result, digest};
 use hosts::{Inventory, User, UserRole};
 use monitoring::status::{Configuration, Member, MemberRole, NodeStatus, Role};
-use world::{UUID, World, configure, select_release, steps_of, text};
 
 fn add_user(world: &mut World, name: &str) {
     let password_sha256 = vec![digest::of_bytes(name.as_bytes())];

@@ -1,15 +1,15 @@
 //! Tests plans for hosts in many states. No real host is used.
 
-mod world;
-
 use std::collections::BTreeMap;
 
+use crate::world::{
+    UUID, World, data_trouble, identity, leave_on_trial, refused, select_release, text,
+};
 use deploy::digest;
 use deploy::facts::{Data, Facts, Identity};
 use deploy::plan::{self, Activation, Quorum, Step};
 use deploy::protocol::{Boot, Cause, Service};
 use monitoring::status::NodeStatus;
-use world::{UUID, World, data_trouble, identity, leave_on_trial, refused, select_release, text};
 
 #[test]
 fn a_first_up_formats_each_node_once() {

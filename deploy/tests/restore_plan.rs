@@ -1,7 +1,6 @@
 //! Tests the plans of `restore` and `recover`. No real host is used.
 
-mod world;
-
+use crate::world::{UUID, World, identity, process, refused, text};
 use deploy::backup::BackupFile;
 use deploy::digest;
 use deploy::facts::{Data, Facts, Identity, SETTINGS};
@@ -9,7 +8,6 @@ use deploy::lost_members;
 use deploy::plan::{self, DesiredState, HostPlan, Plan, Step};
 use deploy::protocol::Service;
 use deploy::render;
-use world::{UUID, World, identity, process, refused, text};
 
 fn backup_file() -> BackupFile {
     BackupFile { path: "demo.paxos".into(), bytes: 1 << 20, digest: "b".repeat(64) }
@@ -255,7 +253,7 @@ fn recover_installs_the_program_that_reads_a_disk() {
 #[test]
 fn recover_does_not_read_a_disk_with_a_changed_program() {
     let mut world = majority_lost();
-    world::select_release(world.of(3), "b");
+    crate::world::select_release(world.of(3), "b");
     world.of(3).releases.clear();
     let plan = read_disks(&world).unwrap().lines().join("\n");
     assert!(plan.contains("copy release aaaaaaaaaaaa"), "{plan}");

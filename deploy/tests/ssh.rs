@@ -1,9 +1,7 @@
 //! Tests with a real sshd on this machine: successful commands, refused connections, error
 //! messages, and steps of `deploy` that need a host.
 
-#[path = "ssh/sshd.rs"]
 mod sshd;
-#[path = "ssh/trials.rs"]
 mod trials;
 
 use std::fs;

@@ -14,7 +14,7 @@ use deploy::run::Run;
 use deploy::{digest, layout, render};
 use serde_json::json;
 
-use crate::sshd::{Sshd, host_program};
+use super::sshd::{Sshd, host_program};
 
 const HEALTHY: &str = r#"{"id":1,"leader":1,"can_accept":true}"#;
 

@@ -1,8 +1,6 @@
 //! Simulated hosts for tests of plans: an inventory with three hosts, a binary, and the facts of
 //! each host. No real host is used.
 
-#![allow(dead_code, reason = "each test binary uses its part of it")]
-
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 

@@ -1,0 +1,11 @@
+//! The tests of `deploy`. They are one program, because each program takes time to build.
+
+mod certificates;
+mod installed_plan;
+mod member_plan;
+mod operators;
+mod plan;
+mod render;
+mod restore_plan;
+mod ssh;
+mod world;
