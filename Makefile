@@ -134,7 +134,7 @@ monitor_down: compile ## stop Prometheus and Grafana
 
 # NODE=target/release/paxos-node measures the node of `make run` instead, and saves a long build.
 bench: compile-dev $(NODE) ## compare the speed with Redis and etcd, and write a report with curves; ONLY='clients|curve: latency' selects, BASELINE=another paxos-node
-	@$(DEV) bench --binary '$(NODE)' $(if $(DURATION),--duration '$(DURATION)') $(if $(ONLY),--only '$(ONLY)') \
+	@$(DEV) bench --binary '$(NODE)' --config '$(CONFIG)' $(if $(DURATION),--duration '$(DURATION)') $(if $(ONLY),--only '$(ONLY)') \
 	  $(if $(ROUNDS),--rounds '$(ROUNDS)') $(if $(BASELINE),--baseline '$(BASELINE)') \
 	  $(if $(BASE_PORT),--base-port '$(BASE_PORT)' --dir '.run/bench-$(BASE_PORT)')
 

@@ -5,22 +5,18 @@
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
+use crate::local_cluster::PATIENT;
 use crate::make_target::free_base_port;
 use crate::node_program::{dev_binary, node_binary};
 use serde_json::Value;
 
 /// Runs the benchmark with the current `paxos-node`, and with the other servers found in `path`.
 fn bench(path: &str, dir: &Path, only: &str, more: &[&str]) -> Output {
-    // On a busy machine, a leader may get no CPU time for a while. Use long timeouts, so that it is
-    // not replaced, and no request is refused.
-    let patient = dir.join("patient.toml");
-    std::fs::write(&patient, "silence_ms = 3000\nstalled_ms = 3000\nhold_ms = 10000\n").unwrap();
     let output = Command::new(dev_binary())
         .args(["-o", "json", "bench", "--only", only, "--binary"])
         .arg(node_binary())
         .args(more)
-        .arg("--config")
-        .arg(patient)
+        .args(["--config", PATIENT])
         .args(["--base-port", &free_base_port().to_string(), "--dir"])
         .arg(dir)
         .env("PATH", path)

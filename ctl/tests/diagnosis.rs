@@ -248,7 +248,7 @@ fn commands_name_the_same_fix_for_a_shared_folder() {
     assert_ne!(names_the_fix(ctl("check")).code, 0);
     names_the_fix(ctl("up")).says("No changes");
     let settings = fs::read_to_string(site.path("patient.toml")).unwrap();
-    fs::write(site.path("patient.toml"), "hold_ms = 4000\n").unwrap();
+    fs::write(site.path("patient.toml"), format!("{settings}hold_ms = 4000\n")).unwrap();
     names_the_fix(ctl("up")).expect(4);
     fs::write(site.path("patient.toml"), settings).unwrap();
     names_the_fix(ctl("status")).says("3/3 up");

@@ -3,8 +3,7 @@
 //! the total time and its parts, which depend on the machine. It checks that the packets were
 //! really dropped, that writes succeed again every time, and that no acknowledged write is lost.
 //!
-//! `FAILOVER_DROPS=20 cargo test --release -p ctl --test all -- --nocapture failover_dropped::`
-//! measures the figures for a report.
+//! `make measures` measures the figures for a report, with the default timeouts.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream};
@@ -45,16 +44,16 @@ struct Round {
 async fn writes_come_back_after_the_leaders_packets_are_dropped() {
     let rounds = number_from_env("FAILOVER_DROPS").unwrap_or(3) as usize;
     let Some(site) = Site::new("drop", 3) else { return };
-    let inventory = site.lab.inventory();
+    // With the default timeouts, a busy machine can replace the leader before the test does.
+    let inventory = if is_strict() { site.lab.inventory() } else { site.open_inventory() };
     site.ctl(&inventory, &["up", "--yes"]).expect(0);
     let hosts = ["n1", "n2", "n3"];
     let nodes = hosts.iter().map(|host| format!("{}:6379", site.address(host))).collect();
     let mut target = Target::open(nodes);
     target.patience = CLIENT_PATIENCE;
     let load = Load::start(LoadSpec::new(target.clone(), CLIENTS));
-    let (mut seen, mut missed) = (Vec::new(), 0);
-    while seen.len() < rounds {
-        let round = seen.len() + missed;
+    let mut seen = Vec::new();
+    for round in 0..rounds {
         // After three elections within a minute, the nodes wait twice as long before the next one.
         // Restart all nodes after every two rounds, because a restart resets the count of
         // elections.
@@ -62,16 +61,11 @@ async fn writes_come_back_after_the_leaders_packets_are_dropped() {
             site.ctl(&inventory, &["stop", "--all", "--yes"]).expect(0);
             site.ctl(&inventory, &["up", "--yes"]).expect(0);
         }
-        match drop_the_leader(&site, &inventory, &load).await {
-            Some(round) => seen.push(round),
-            None => missed += 1,
-        }
-        assert!(missed < 10, "the leader changes again and again without a fault");
+        seen.push(drop_the_leader(&site, &inventory, &load).await);
     }
     let figures =
         |what: &str, of: fn(&Round) -> Duration| show_times(what, seen.iter().map(of).collect());
-    show(&format!("packets of the leader dropped; the lead moved by itself {missed} times:"));
-    assert!(!is_strict() || missed == 0, "the leader changed without a fault");
+    show("packets of the leader dropped:");
     figures("  until phase 1 of the next leader began", |round| round.phase1_began);
     figures("  until it led", |round| round.led);
     let (median, worst) = figures("  time without a write", |round| round.gap);
@@ -82,9 +76,8 @@ async fn writes_come_back_after_the_leaders_packets_are_dropped() {
     assert_no_lost_writes(load.stop().await, &target).await;
 }
 
-/// Drops the leader's packets until another node leads and writes succeed again. Returns `None` if
-/// the leader had already changed for another reason.
-async fn drop_the_leader(site: &Site, inventory: &Path, load: &Load) -> Option<Round> {
+/// Drops the leader's packets until another node leads and writes succeed again.
+async fn drop_the_leader(site: &Site, inventory: &Path, load: &Load) -> Round {
     let leader = eventually("a cluster without lag", || settled(site, inventory));
     wait_for_writes(load, 20).await;
     for host in ["n1", "n2", "n3"] {
@@ -111,10 +104,11 @@ async fn drop_the_leader(site: &Site, inventory: &Path, load: &Load) -> Option<R
 
     let new = trace(site, &elected).split_off(lines[elected.as_str()]);
     let at = |words: &str| {
-        let line = new.iter().rfind(|line| line.contains(words))?;
-        time_of(line).checked_sub(cut_at)
+        let line = new.iter().rfind(|line| line.contains(words));
+        let after_cut = line.and_then(|line| time_of(line).checked_sub(cut_at));
+        after_cut.unwrap_or_else(|| panic!("no `{words}` after the cut: {new:#?}"))
     };
-    Some(Round { phase1_began: at("phase 1 begins")?, led: at("this node leads")?, gap })
+    Round { phase1_began: at("phase 1 begins"), led: at("this node leads"), gap }
 }
 
 /// Returns the leader's name if all three nodes run and have little lag.

@@ -2,8 +2,7 @@
 //! stop. The tests print how long no write succeeded. They check that clients get no errors, that
 //! no write is lost or has an unknown outcome, and that the requested node leads.
 //!
-//! `HANDOVERS=50 cargo test --release -p ctl --test all -- --nocapture handover::` measures the
-//! figures for a report.
+//! `make measures` measures the figures for a report.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -109,8 +108,13 @@ async fn stopping_leader_transfers_its_leadership_first() {
 
 /// Returns the metric `paxos_failovers_total` of a node. The alert `PaxosFrequentLeaderChanges` uses it.
 async fn failovers(cluster: &mut TestCluster, id: u32) -> f64 {
-    let count = ctl::local::metric(cluster.node(id).listen.http, FAILOVERS.name).await;
-    count.expect("the node reports its failovers")
+    let mut count = None;
+    until("the metrics of the node", async || {
+        count = ctl::local::metric(cluster.node(id).listen.http, FAILOVERS.name).await;
+        count.is_some()
+    })
+    .await;
+    count.expect("just seen")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

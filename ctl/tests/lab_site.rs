@@ -8,6 +8,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
+use crate::local_cluster::PATIENT;
 use crate::node_program::paxosctl_binary;
 use crate::skipped;
 
@@ -47,9 +48,6 @@ impl Site {
             skipped(&reason.to_string());
             return None;
         }
-        // Build `paxos-node` and `paxos-host` if necessary, because `paxosctl` needs them in its own folder.
-        crate::node_program::node_binary();
-        crate::node_program::host_binary();
         let folder = tempfile::tempdir().unwrap();
         let name = format!("{purpose}-{}", std::process::id());
         let dir = folder.path().join("labs");
@@ -303,7 +301,7 @@ impl Site {
         let inventory = self.lab.dir().join("open.toml");
         if !inventory.exists() {
             let patient = self.path("patient.toml");
-            fs::write(&patient, format!("{PATIENT}{behaviour}")).unwrap();
+            fs::write(&patient, fs::read_to_string(PATIENT).unwrap() + behaviour).unwrap();
             let text = fs::read_to_string(self.lab.inventory()).unwrap();
             let default = "config = \"default\"";
             assert!(text.contains(default), "{text}");
@@ -329,9 +327,6 @@ fn kill(pid: i32) {
     let pid = Pid::from_raw(pid).unwrap();
     let _ = kill_process(pid, Signal::KILL);
 }
-
-/// Long timeouts, because a busy machine may stop a node for longer than the default timeouts.
-const PATIENT: &str = "silence_ms = 3000\nstalled_ms = 3000\nphase1_ms = 1000\nhold_ms = 5000\n";
 
 /// A shell command that starts the watcher of a host in the background.
 pub(crate) const START_WATCHER: &str = "setsid setpriv --reuid paxos --regid paxos --clear-groups \

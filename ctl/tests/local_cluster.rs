@@ -1,5 +1,4 @@
-//! Helpers for tests with real node processes. They build the node's current program, and start a
-//! cluster at its own address.
+//! Helpers for tests with real node processes. They start each cluster at its own address.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
@@ -24,10 +23,8 @@ use wait::until;
 /// The timeout for conditions that a test waits for. It is long, because the tests share two cores
 /// with other programs.
 pub(crate) const SOON: Duration = Duration::from_secs(120);
-/// Followers start an election if the leader is silent for this time, in ms. It is longer than the
-/// default, because a busy machine may stop a node for a while. If the leader's process ends, its
-/// connections close, and the followers notice this immediately.
-const SILENCE_MS: u64 = 3_000;
+/// The path of the settings with long timeouts.
+pub(crate) const PATIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/patient.toml");
 
 /// A cluster on this machine. Its processes end and its folder is removed when this value is
 /// dropped.
@@ -80,11 +77,11 @@ impl Drop for TestCluster {
 pub(crate) fn spec(servers: u32, dir: &TempDir) -> Spec {
     let mut spec = Spec::new(servers, dir.path(), node_binary().to_owned());
     spec.address = own_address();
+    spec.behaviour = config::preset(PATIENT).unwrap();
     // A node fills each new segment of its journal with zeros. Small segments make the start of a
     // node fast.
     spec.behaviour.command_bytes_max = 1 << 20;
     spec.behaviour.segment_bytes = 4 << 20;
-    (spec.behaviour.silence_ms, spec.behaviour.stalled_ms) = (SILENCE_MS, SILENCE_MS);
     spec
 }
 
@@ -105,8 +102,9 @@ pub(crate) fn within(what: &str, figure: Duration, promised: Duration) {
 /// Restores the default timeouts of the nodes, for tests that measure how fast another node becomes
 /// the leader.
 pub(crate) fn as_by_default(spec: &mut Spec) {
-    let Behaviour { silence_ms, stalled_ms, .. } = Behaviour::default();
-    (spec.behaviour.silence_ms, spec.behaviour.stalled_ms) = (silence_ms, stalled_ms);
+    let Behaviour { silence_ms, stalled_ms, lease_ms, phase1_ms, .. } = Behaviour::default();
+    spec.behaviour =
+        Behaviour { silence_ms, stalled_ms, lease_ms, phase1_ms, ..spec.behaviour.clone() };
 }
 
 /// Starts `servers` nodes and waits until all of them follow a leader. `change` can modify the

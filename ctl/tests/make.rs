@@ -4,9 +4,11 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::Command;
 
+use crate::local_cluster::PATIENT;
 use crate::make_target::{checkout, documented, free_base_port, make};
 use crate::skipped;
 use lab::{Lab, LabSettings};
+use wait::blocking::eventually;
 
 /// Folders that a run creates in the checkout. They are removed at the end of the test.
 struct Leftovers(Vec<PathBuf>);
@@ -89,7 +91,7 @@ fn bad_servers_and_taken_ports_get_one_clear_line() {
             format!("error[USAGE]: SERVERS is `{servers}`, but must be a number from 1 to 9");
         assert_eq!(made.complaints(), [expected]);
     }
-    let made = make(&["run", "SERVERS=2", "DURATION=3s", &port]).expect(0);
+    let made = make(&["run", "SERVERS=2", "CLIENTS=16", "DURATION=3s", &port]).expect(0);
     made.says("warning: a cluster of 2 servers survives no more failures than a cluster of 1");
 
     let base: u16 = port.trim_start_matches("BASE_PORT=").parse().unwrap();
@@ -101,16 +103,13 @@ fn bad_servers_and_taken_ports_get_one_clear_line() {
 }
 
 #[test]
-fn simulations_and_measurements() {
-    documented("make sim SEEDS=100000", &["SEEDS=20"]).expect(0).says("20 ");
+fn bench_and_greedy_show_their_figures() {
     let (port, _leftovers) = own_port();
-    // A benchmark fails if the leader changes. This can happen on a busy machine, so the test
-    // repeats a failed benchmark.
+    // A benchmark fails if the leader changes, so the cluster gets long timeouts.
+    let config = format!("CONFIG={PATIENT}");
     let node = "NODE=target/release/paxos-node";
-    let bench =
-        || documented("make bench", &["DURATION=300ms", "ROUNDS=1", "ONLY=1 client", node, &port]);
-    let made = (0..5).map(|_| bench()).find(|made| made.code == 0);
-    made.unwrap_or_else(bench).expect(0).says("1 client").says("operations/s");
+    let more = ["DURATION=300ms", "ROUNDS=1", "ONLY=1 client", node, &config, &port];
+    documented("make bench", &more).expect(0).says("1 client").says("operations/s");
     let made =
         documented("make greedy", &["DURATION=500ms", "ONLY=no greedy clients", &port]).expect(0);
     made.says("no greedy clients").says("heartbeat late ms");
@@ -135,8 +134,10 @@ fn lab_commands_create_and_remove_a_cluster() {
     documented(up, &[&inventory]).expect(0).says("audit ");
     documented(up, &[&inventory]).expect(0).says("No changes");
     let show = "make ssh_show HOSTS=.lab/lab/inventory.toml";
-    let shown = (0..60).map(|_| documented(show, &[&inventory])).find(|shown| shown.code == 0);
-    let shown = shown.expect("it becomes healthy").says("healthy").says("can lose 1 more");
+    let shown = eventually("a healthy cluster", || {
+        Some(documented(show, &[&inventory])).filter(|shown| shown.code == 0)
+    });
+    let shown = shown.says("healthy").says("can lose 1 more");
     for host in ["n1", "n2", "n3"] {
         assert!(shown.stdout.contains(host), "{}", shown.stdout);
     }

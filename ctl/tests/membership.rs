@@ -25,10 +25,6 @@ use wait::until;
 const CLIENTS: usize = 8;
 const CLOSE_SLOTS: u64 = 500;
 
-/// The tests of this file run one after another, because each starts up to nine processes and
-/// measures how long no write succeeds.
-static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_come_and_go_over_plain_links() {
     come_and_go(PeerSecurity::Plain).await;
@@ -43,7 +39,6 @@ async fn members_come_and_go_over_tls() {
 /// removes the leader. PITFALLS 24: a removed member must stop, stay stopped, and disturb no other
 /// node.
 async fn come_and_go(peers: PeerSecurity) {
-    let _turn = TURN.lock().await;
     let mut cluster = start(3, |spec| spec.peers = peers).await;
     let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
     let follower = |nth: u32| (leader - 1 + nth) % 3 + 1;
@@ -84,7 +79,6 @@ async fn come_and_go(peers: PeerSecurity) {
 /// removes the leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_grows_from_one_to_nine_and_shrinks_back() {
-    let _turn = TURN.lock().await;
     let mut cluster = start(1, |spec| spec.peers = PeerSecurity::Tls).await;
     let load = start_load(&cluster);
     let (mut added, mut promoted) = (Vec::new(), Vec::new());
@@ -127,7 +121,6 @@ async fn a_cluster_grows_from_one_to_nine_and_shrinks_back() {
 /// A single change replaces all three voters, including the leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_change_replaces_all_three_voters() {
-    let _turn = TURN.lock().await;
     let mut cluster = start(3, |spec| spec.peers = PeerSecurity::Tls).await;
     let load = start_load(&cluster);
     for _ in 0..3 {
@@ -145,7 +138,6 @@ async fn one_change_replaces_all_three_voters() {
 /// PITFALLS 25, 27, 77: a harmful change must be refused with the reason, and must have no effect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn harmful_change_is_refused_with_its_reason() {
-    let _turn = TURN.lock().await;
     let mut cluster = start(3, |spec| {
         spec.peers = PeerSecurity::Tls;
         spec.behaviour.window_slots = 16;
@@ -227,7 +219,6 @@ async fn harmful_change_is_refused_with_its_reason() {
 /// `member export` must write the same members to a file.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_nodes_report_the_same_members_after_changes_and_restarts() {
-    let _turn = TURN.lock().await;
     // Take snapshots often, so that restarted nodes read the members from a snapshot.
     let mut cluster = start(3, |spec| {
         spec.peers = PeerSecurity::Tls;
@@ -277,8 +268,11 @@ async fn all_nodes_report_the_same_members_after_changes_and_restarts() {
 /// must refuse inconsistent values, and a store version that a member does not support.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_settings_change_under_load() {
-    let _turn = TURN.lock().await;
-    let mut cluster = start(3, |spec| spec.peers = PeerSecurity::Plain).await;
+    let mut cluster = start(3, |spec| {
+        spec.peers = PeerSecurity::Plain;
+        (spec.behaviour.lease_ms, spec.behaviour.phase1_ms) = (100, 200);
+    })
+    .await;
     let load = start_load(&cluster);
     let founded = status_of(&cluster, 1).await;
     assert_eq!(founded.configuration.lease_ms, Some(100));
@@ -336,7 +330,6 @@ fn start_another(cluster: &mut TestCluster) -> MemberConfig {
 /// The new node must stop trusting this key without a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_member_forgets_a_key_that_was_planted_in_its_members_file() {
-    let _turn = TURN.lock().await;
     let mut cluster = start(3, |spec| spec.peers = PeerSecurity::Tls).await;
     let load = start_load(&cluster);
     let [new, planted] = [(); 2].map(|()| cluster.prepare_another().unwrap());

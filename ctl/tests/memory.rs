@@ -21,15 +21,11 @@ use wait::until;
 
 const MIB: usize = 1 << 20;
 
-/// The tests of this file run one after another, because one of them overloads the machine.
-static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-
 /// PITFALLS 45: many short `COPY` commands would create a lot of data. The leader must refuse them
 /// at the limit, and no node may exceed it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_data_stays_within_its_limit_on_all_nodes() {
     const LIMIT: usize = 64 * MIB;
-    let _turn = TURN.lock().await;
     let mut cluster = start(3, |spec| spec.behaviour.store_bytes_max = LIMIT as u64).await;
     let mut client = Client::new(cluster.target(), 0);
     let shown = call(&mut client, &[b"CONFIG", b"GET", b"maxmemory"]).await;
@@ -86,7 +82,6 @@ async fn idle_connections_keep_no_buffer_of_their_last_request() {
 async fn many_unfinished_commands_stay_within_the_memory_limit() {
     const LIMIT: usize = 8 * MIB;
     const FRAME: usize = 900_000;
-    let _turn = TURN.lock().await;
     let mut cluster = start(1, |spec| spec.behaviour.clients_bytes_max = LIMIT as u64).await;
     let (address, http) = (cluster.node(1).listen.client, cluster.node(1).listen.http);
     let flood: Vec<_> =
@@ -120,7 +115,6 @@ async fn overload_stays_within_the_memory_limits() {
     /// Maximum growth of the leader's memory. It allows for batches in flight, the log, snapshots
     /// and connections to peers, and for freed memory that the allocator still keeps.
     const GROWTH_MAX: u64 = 64 * MIB as u64;
-    let _turn = TURN.lock().await;
     let lasts = Duration::from_secs(number_from_env("OVERLOAD_SECONDS").unwrap_or(5));
     let mut cluster = start(3, |spec| {
         spec.behaviour.chaos = true;

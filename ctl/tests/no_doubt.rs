@@ -2,7 +2,7 @@
 //! killed, frozen and cut off. A client whose own node was not killed must get the exact reply to
 //! every command: no error, and no closed connection.
 //!
-//! `ROUNDS=100 cargo test --release -p ctl --test all -- --nocapture no_doubt::` injects 100 faults.
+//! `ROUNDS=100 make test TESTS=no_doubt::` injects 100 faults.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

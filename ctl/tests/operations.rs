@@ -14,6 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::interrupted::read_until;
 use crate::lab_site::{HEALTHY, Releases, Said, Site};
+use crate::local_cluster::PATIENT;
 use crate::node_program::paxosctl_binary;
 use wait::blocking::eventually;
 
@@ -228,7 +229,8 @@ fn pitfall_97_command_that_costs_quorum_or_data_is_refused() {
     site.ctl(inventory, &["stop", "-n", "n2", "--dry-run"]).expect(7);
     // A setting has changed, so `up` has to restart n2. This is refused, because n1 is down. If all
     // nodes crash again and again, only `stop --all` helps, so the hint must name it.
-    fs::write(site.path("patient.toml"), "hold_ms = 4000\n").unwrap();
+    fs::write(site.path("patient.toml"), fs::read_to_string(PATIENT).unwrap() + "hold_ms = 4000\n")
+        .unwrap();
     site.ctl(inventory, &["up", "-n", "n2"]).expect(7).says(" stop --all` first");
 
     // n1 has lost its data, and with it its promises. `up` must refuse to format the disk again.

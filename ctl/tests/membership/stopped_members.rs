@@ -9,9 +9,7 @@ use ctl::local::last_lines;
 use monitoring::status::Role;
 use proof::load::Load;
 
-use super::{
-    CLOSE_SLOTS, TURN, add, change, fill, start_another, start_load, stops_for_good, verify,
-};
+use super::{CLOSE_SLOTS, add, change, fill, start_another, start_load, stops_for_good, verify};
 use crate::local_cluster::{
     SOON, TestCluster, copy_dir, current_leader, description, member, start, status_of,
     wait_for_writes,
@@ -34,7 +32,6 @@ async fn with_removed_member(peers: PeerSecurity) -> (TestCluster, Load, u32) {
 /// nodes. It must learn that it was removed, stop, and stay stopped.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_removed_while_down_disturbs_no_other_node() {
-    let _turn = TURN.lock().await;
     for peers in [PeerSecurity::Plain, PeerSecurity::Tls] {
         let (mut cluster, load, sleeper) = with_removed_member(peers).await;
         cluster.node(sleeper).start().unwrap();
@@ -50,7 +47,6 @@ async fn node_removed_while_down_disturbs_no_other_node() {
 /// gives it the current list of members, it must stop.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refused_removed_node_stops_when_an_operator_tells_it() {
-    let _turn = TURN.lock().await;
     for peers in [PeerSecurity::Plain, PeerSecurity::Tls] {
         let (mut cluster, load, sleeper) = with_removed_member(peers).await;
         verify(&mut cluster, load).await;
@@ -97,7 +93,6 @@ async fn refused_removed_node_stops_when_an_operator_tells_it() {
 /// again, it knows none of the new members. An operator must be able to give it the address of one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_that_knows_only_removed_peers_can_be_introduced() {
-    let _turn = TURN.lock().await;
     for (peers, by_export) in [(PeerSecurity::Plain, true), (PeerSecurity::Tls, false)] {
         let mut cluster = start(3, |spec| spec.peers = peers).await;
         let load = start_load(&cluster);
@@ -154,7 +149,6 @@ async fn member_that_knows_only_removed_peers_can_be_introduced() {
 /// promises. Its peers must refuse it until it has its own data back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_with_an_older_copy_of_its_data_is_refused() {
-    let _turn = TURN.lock().await;
     let mut cluster = start(3, |spec| spec.peers = PeerSecurity::Tls).await;
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let victim = leader % 3 + 1;

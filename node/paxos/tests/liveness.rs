@@ -179,6 +179,14 @@ const TROUBLES: &[Trouble] = &[
         not: &["n2", "n3"],
     },
     Trouble {
+        name: "200 ms there and back, and a follower restarts",
+        cluster: "nodes=3 timing=wan delay=100",
+        begins: "crash 2\nrestart 2",
+        settles_ms: 4_000,
+        ballots_max: 0,
+        not: &["n2", "n3"],
+    },
+    Trouble {
         name: "200 ms there and back, and the leader is gone",
         cluster: "nodes=5 timing=wan delay=100",
         begins: "crash 1",
