@@ -30,9 +30,9 @@ endif
 # No incremental builds: saving the data for them would take half of the build time.
 export CARGO_INCREMENTAL := 0
 
-.PHONY: help compile compile-dev dist clean run soak up gen down kill show ssh_up ssh_down ssh_show test bench greedy sim \
+.PHONY: help compile compile-dev compile-dist dist clean run soak up gen down kill show ssh_up ssh_down ssh_show test bench greedy sim \
         lab_up lab_down monitor_up monitor_down check style docs test-setup mutants model measures fuzz nemesis \
-        compat failover test-hosts test-long
+        compat failover test-hosts test-dist test-long
 
 help: ## list all targets
 	@sed -n 's/^\([a-z_-]*\):.*## \(.*\)/  \1|\2/p' $(MAKEFILE_LIST) | column -t -s '|' 2>/dev/null \
@@ -48,6 +48,8 @@ BUILD = $(CARGO_BUILD) -p node -p ctl -p paxos-host -p paxos-dev
 FASTEST := target/$(TARGET)/fastest/paxos-node
 NODE    := $(FASTEST)
 .PHONY: $(FASTEST)
+# The folder with the programs that `make dist` packs.
+DIST_BIN := target/$(TARGET)/release
 
 # Copies the programs $(1) of the quick build to $(BIN). It also replaces a program that runs.
 define publish
@@ -69,9 +71,12 @@ $(FASTEST):
 	@.ci/setup build
 	$(CARGO_BUILD) -p node --profile fastest --bin paxos-node
 
-dist: $(FASTEST) ## build optimised programs, and pack them for machines without Rust: one program, a tarball, a Debian package and a wheel
+compile-dist: $(FASTEST)
 	$(BUILD) --release --bin paxos-host --bin paxosctl
-	@$(SCRIPTS)/dist 'target/$(TARGET)/release' '$(FASTEST)' '$(ARCH)' '$(DIST)'
+	@cp -f '$(FASTEST)' '$(DIST_BIN)'
+
+dist: compile-dist ## build optimised programs, and pack them for machines without Rust: one program, a tarball, a Debian package and a wheel
+	@$(SCRIPTS)/dist '$(DIST_BIN)' '$(ARCH)' '$(DIST)'
 
 clean: ## remove all builds, and the data of local runs and of monitoring
 	cargo clean
@@ -142,17 +147,17 @@ greedy: compile-dev ## measure how each kind of greedy client affects a normal c
 	@$(DEV) greedy $(if $(DURATION),--duration '$(DURATION)') $(if $(ONLY),--only '$(ONLY)') \
 	  $(if $(BASE_PORT),--base-port '$(BASE_PORT)' --dir '.run/greedy-$(BASE_PORT)')
 
-# Lets the tests run the programs that `make compile-dev` has built.
-PROGRAMS = PAXOS_NODE='$(CURDIR)/$(BIN)/paxos-node' PAXOS_NODE_IS_BUILT=1
+# The tests run the programs that `make compile-dev` has built.
+export PAXOS_PROGRAMS := $(CURDIR)/$(BIN)
 
 # The measurements run one after the other, because each needs the whole machine. They need root, to drop
 # packets. With STRICT they fail if a result is worse than promised. `make test` does not check this,
 # because it runs several tests at the same time.
 measures: compile ## measure snapshots, join and restart with KEYS keys, and ROUNDS fail-overs, leadership transfers and faults (needs root)
-	STRICT=1 $(PROGRAMS) KEYS=$(or $(KEYS),1000000) cargo test --locked --profile quick -p ctl --test all -- --include-ignored --nocapture --test-threads=1 measures::
-	STRICT=1 $(PROGRAMS) FAILOVER_KILLS=$(or $(ROUNDS),50) FAILOVER_DROPS=$(or $(ROUNDS),50) HANDOVERS=$(or $(ROUNDS),50) cargo test --locked --profile quick -p ctl \
+	STRICT=1 KEYS=$(or $(KEYS),1000000) cargo test --locked --profile quick -p ctl --test all -- --include-ignored --nocapture --test-threads=1 measures::
+	STRICT=1 FAILOVER_KILLS=$(or $(ROUNDS),50) FAILOVER_DROPS=$(or $(ROUNDS),50) HANDOVERS=$(or $(ROUNDS),50) cargo test --locked --profile quick -p ctl \
 	  --test all -- --nocapture --test-threads=1 failover:: failover_dropped:: handover::
-	$(PROGRAMS) ROUNDS=$(or $(ROUNDS),100) cargo test --locked --profile quick -p ctl --test all -- --nocapture no_doubt::
+	ROUNDS=$(or $(ROUNDS),100) cargo test --locked --profile quick -p ctl --test all -- --nocapture no_doubt::
 
 # Uses the same build as `make test`: clippy-driver compiles like rustc, and also reports lints. PROFILE=sim
 # takes longer to build but runs faster. Use it for tens of thousands of seeds. Without `--bins`, cargo would
@@ -169,8 +174,8 @@ model: ## check the states of each protocol model; STATES=n sets the maximum num
 mutants: ## break each rule of the protocol, journal, node, disks and clients, and list the tests that detect it
 	@$(SCRIPTS)/mutants
 
-nemesis: ## inject all faults into real nodes for SECONDS (needs root); BROKEN=ReportedValuesAreAdopted tests nodes that break this rule
-	@$(SCRIPTS)/nemesis '$(or $(SECONDS),75)' '$(BROKEN)'
+nemesis: compile-dev ## inject all faults into real nodes for SECONDS (needs root); SEED=n repeats a schedule, BROKEN=ReportedValuesAreAdopted tests nodes that break this rule
+	@$(if $(SEED),NEMESIS_SEED='$(SEED)') $(SCRIPTS)/nemesis '$(or $(SECONDS),75)' '$(BROKEN)'
 
 fuzz: ## fuzz TARGET=resp, wire, journal, restore, inventory, … for SECONDS (needs cargo-fuzz)
 	@$(SCRIPTS)/fuzz '$(if $(filter command line,$(origin TARGET)),$(TARGET))' '$(or $(SECONDS),60)'
@@ -178,8 +183,8 @@ fuzz: ## fuzz TARGET=resp, wire, journal, restore, inventory, … for SECONDS (n
 compat: compile ## run the tests of Redis 7.0, redis-py and Python libraries against a follower; ONLY='geo libraries' selects groups, SERVER=redis compares
 	@$(SCRIPTS)/compat '$(or $(SERVER),$(BIN))' '$(or $(BASE_PORT),23379)' $(ONLY)
 
-failover: compile ## run job queues through faults, here and at Redis with Sentinel (needs root); ONLY='redis kill celery' selects, CHECK=1 tests our promises
-	@$(SCRIPTS)/failover '$(BIN)' $(if $(CHECK),--check) $(ONLY)
+failover: compile ## run job queues through faults, here and at Redis with Sentinel (needs root); ONLY='redis kill celery' selects, CHECK=1 tests our promises with FAULTS=20 faults
+	@$(SCRIPTS)/failover '$(BIN)' $(if $(CHECK),--check) $(if $(FAULTS),--faults '$(FAULTS)') $(ONLY)
 
 style: ## check the format of the code
 	cargo fmt --all --check
@@ -191,23 +196,28 @@ check: style docs ## check format, docs and lints, without running tests
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 
 # Skipped tests are listed at the end, with the reasons. With PAXOS_REQUIRE=all, a skipped test is a failure.
-test: test-setup compile-dev style ## check format, lints and documentation, and run the tests; TESTS=text selects by name, also long tests
-	@$(if $(TESTS),,$(MAKE) --no-print-directory docs)
-	@$(PROGRAMS) .ci/skips .ci/tests $(TESTS)
+test: test-setup compile-dev style ## check format and lints, and run the tests; SUITE=ci adds the scenarios, TESTS=text selects by name
+	@.ci/skips .ci/tests $(if $(SUITE),--suite '$(SUITE)') $(TESTS)
 
-test-hosts: test-setup compile-dev ## run the long scenarios on ssh hosts, which `make test` leaves out (needs root)
-	@$(PROGRAMS) .ci/skips .ci/tests --list .ci/hosts
+test-hosts: test-setup compile-dev ## run the scenarios with ssh hosts and make targets, which `make test` leaves out (needs root)
+	@.ci/skips .ci/tests --suite ci scenarios::
+
+test-dist: test-setup compile-dev compile-dist ## test the optimised programs of `make dist`: their packages, and the node under all faults (needs root)
+	@PAXOS_PROGRAMS='$(abspath $(DIST_BIN))' .ci/skips .ci/tests scenarios::packages::
+	@NEMESIS_NODE='$(abspath $(DIST_BIN))/paxos-node' $(SCRIPTS)/nemesis
 
 test-setup:
 	@.ci/setup test
 
-# Takes hours. Each command can also run alone.
-test-long: test test-hosts ## run all tests, also those that take hours: .ci/long, 100 000 seeds, all models, all mutants, 10 minutes of faults, soak, all measurements
-	@$(PROGRAMS) .ci/skips .ci/tests --list .ci/long
-	$(MAKE) sim SEEDS=100000 PROFILE=sim
+# Takes hours. Each part can also run alone. .github/workflows/long.yml runs them every night.
+test-long: ## run all tests, also those that take hours: the optimised build, 100 000 new seeds, all models and mutants, 10 minutes of faults, soak, all measurements
+	$(MAKE) test SUITE=all
+	$(MAKE) test-dist
+	$(MAKE) sim SEEDS=100000 PROFILE=sim FROM=$$(date +%s)00000
 	$(MAKE) model
 	$(MAKE) mutants
 	$(MAKE) nemesis SECONDS=600
+	$(MAKE) compat
 	$(MAKE) failover CHECK=1
 	$(MAKE) soak
 	$(MAKE) measures

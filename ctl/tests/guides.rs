@@ -11,9 +11,12 @@ use crate::node_program::paxosctl_binary;
 /// The folders whose Markdown files are guides.
 const FOLDERS: [&str; 5] = ["", "deploy", "monitoring", "node", "node/paxos"];
 
-/// Targets of `make` that no test runs, because they take long or would run this test. The tests
+/// Targets of `make` that no test runs, because they compile or take long. The tests
 /// only check that `make` knows them.
-const NOT_RUN: [&str; 10] = [
+const NOT_RUN: [&str; 13] = [
+    "compile",
+    "sim",
+    "test-dist",
     "test",
     "test-hosts",
     "test-long",
@@ -117,10 +120,7 @@ fn texts(place: &Path) -> Vec<String> {
 
 /// Returns the source of all tests that run commands.
 fn tests() -> String {
-    let is_source = |path: &PathBuf| path.extension() == Some("rs".as_ref());
-    let entries = std::fs::read_dir(checkout().join("ctl/tests")).expect("read the tests");
-    let files = entries.map(|entry| entry.expect("read the tests").path()).filter(is_source);
-    files.map(|file| std::fs::read_to_string(file).expect("read a test")).collect()
+    texts(&checkout().join("ctl/tests")).concat()
 }
 
 /// Returns the message of `paxosctl` if it does not accept these arguments. `--help` stops it after

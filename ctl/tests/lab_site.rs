@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
@@ -401,6 +401,19 @@ impl Said {
         serde_json::from_str(line)
             .unwrap_or_else(|error| panic!("{error}: {}\n{}", self.stdout, self.stderr))
     }
+}
+
+/// Reads until `mark` has appeared. Reads single bytes, so that the output after `mark` stays in
+/// the pipe.
+pub(crate) fn read_until(voice: &mut impl Read, mark: &str) -> String {
+    let mut said = Vec::new();
+    let mut byte = [0];
+    while !said.ends_with(mark.as_bytes()) {
+        let count = voice.read(&mut byte).unwrap();
+        assert!(count > 0, "ended without `{mark}`: {}", String::from_utf8_lossy(&said));
+        said.push(byte[0]);
+    }
+    String::from_utf8_lossy(&said).into_owned()
 }
 
 /// A lab whose nodes run a copy of `paxos-node` that belongs to the test. The test changes this

@@ -1,5 +1,5 @@
 //! Runs `make` commands from the guides in this checkout, as a person would. The commands use the
-//! release programs. `make compile` builds these programs if they are missing or outdated.
+//! programs that `make test` has built, and never compile.
 
 use std::net::{TcpListener, UdpSocket};
 use std::os::unix::fs::MetadataExt;
@@ -37,6 +37,7 @@ pub(crate) fn make(words: &[&str]) -> Said {
     let umask = !checkout().metadata().expect("the checkout exists").mode() & 0o777;
     let mut command = Command::new("sh");
     command.args(["-c", &format!("umask {umask:03o}; exec make \"$@\""), "sh"]);
+    command.args(["--assume-old=compile", "--assume-old=compile-dev", "--assume-old=compile-dist"]);
     command.current_dir(checkout()).args(words).stdin(Stdio::null()).env_clear();
     let kept = ["PATH", "HOME", "USER", "CARGO_HOME", "RUSTUP_HOME", "RUSTUP_TOOLCHAIN", "TMPDIR"];
     command.envs(kept.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));

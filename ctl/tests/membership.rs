@@ -75,49 +75,6 @@ async fn come_and_go(peers: PeerSecurity) {
     verify(&mut cluster, load).await;
 }
 
-/// The cluster grows from 1 node to 9 and shrinks back, one node at a time. Every second removal
-/// removes the leader.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_grows_from_one_to_nine_and_shrinks_back() {
-    let mut cluster = start(1, |spec| spec.peers = PeerSecurity::Tls).await;
-    let load = start_load(&cluster);
-    let (mut added, mut promoted) = (Vec::new(), Vec::new());
-    for size in 2..=9 {
-        let id = start_another(&mut cluster);
-        added.push(add(&mut cluster, &load, &id).await);
-        promoted.push(change(&mut cluster, &load, &["promote", &id.name]).await);
-        assert_eq!(voters(&mut cluster).await.len(), size);
-    }
-    cluster.wait_until_close(SOON, CLOSE_SLOTS).await.unwrap();
-    let (mut removed, mut removed_leader) = (Vec::new(), Vec::new());
-    for size in (1..9).rev() {
-        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
-        let of_leader = size % 2 == 0;
-        let voters_now = voters(&mut cluster).await;
-        let goes = voters_now.iter().find(|id| (**id == leader) == of_leader).expect("a voter");
-        let pause = change(&mut cluster, &load, &["remove", &goes.to_string()]).await;
-        if of_leader {
-            removed_leader.push(pause)
-        } else {
-            removed.push(pause)
-        }
-        stops_for_good(&mut cluster, *goes).await;
-        assert_eq!(voters(&mut cluster).await.len(), size);
-    }
-    show("1 to 9 and back to 1, no write for (median, worst of each kind):");
-    for (kind, mut pauses) in [
-        ("add", added),
-        ("promote", promoted),
-        ("remove a follower", removed),
-        ("remove the leader", removed_leader),
-    ] {
-        pauses.sort_unstable();
-        let (median, worst) = (pauses[pauses.len() / 2], pauses[pauses.len() - 1]);
-        show(&format!("  {kind}, {} times: {median:?}, {worst:?}", pauses.len()));
-    }
-    verify(&mut cluster, load).await;
-}
-
 /// A single change replaces all three voters, including the leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_change_replaces_all_three_voters() {
@@ -470,4 +427,51 @@ async fn verify(cluster: &mut TestCluster, load: Load) {
     ));
     cluster.wait_until_caught_up(SOON).await.unwrap();
     assert_no_lost_writes(finished, &target).await;
+}
+
+mod long_runs {
+    use super::*;
+
+    /// The cluster grows from 1 node to 9 and shrinks back, one node at a time. Every second removal
+    /// removes the leader.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_cluster_grows_from_one_to_nine_and_shrinks_back() {
+        let mut cluster = start(1, |spec| spec.peers = PeerSecurity::Tls).await;
+        let load = start_load(&cluster);
+        let (mut added, mut promoted) = (Vec::new(), Vec::new());
+        for size in 2..=9 {
+            let id = start_another(&mut cluster);
+            added.push(add(&mut cluster, &load, &id).await);
+            promoted.push(change(&mut cluster, &load, &["promote", &id.name]).await);
+            assert_eq!(voters(&mut cluster).await.len(), size);
+        }
+        cluster.wait_until_close(SOON, CLOSE_SLOTS).await.unwrap();
+        let (mut removed, mut removed_leader) = (Vec::new(), Vec::new());
+        for size in (1..9).rev() {
+            let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+            let of_leader = size % 2 == 0;
+            let voters_now = voters(&mut cluster).await;
+            let goes = voters_now.iter().find(|id| (**id == leader) == of_leader).expect("a voter");
+            let pause = change(&mut cluster, &load, &["remove", &goes.to_string()]).await;
+            if of_leader {
+                removed_leader.push(pause)
+            } else {
+                removed.push(pause)
+            }
+            stops_for_good(&mut cluster, *goes).await;
+            assert_eq!(voters(&mut cluster).await.len(), size);
+        }
+        show("1 to 9 and back to 1, no write for (median, worst of each kind):");
+        for (kind, mut pauses) in [
+            ("add", added),
+            ("promote", promoted),
+            ("remove a follower", removed),
+            ("remove the leader", removed_leader),
+        ] {
+            pauses.sort_unstable();
+            let (median, worst) = (pauses[pauses.len() / 2], pauses[pauses.len() - 1]);
+            show(&format!("  {kind}, {} times: {median:?}, {worst:?}", pauses.len()));
+        }
+        verify(&mut cluster, load).await;
+    }
 }

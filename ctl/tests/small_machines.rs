@@ -229,14 +229,6 @@ async fn holds(mib: u64) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn small_machines_refuse_data_before_the_kernel_kills_them() {
-    let sizes = std::env::var("SMALL_MACHINES").unwrap_or_else(|_| "256".to_owned());
-    for size in sizes.split(',') {
-        holds(size.parse().expect("SMALL_MACHINES is a list of MiB, such as 512,1024")).await;
-    }
-}
-
 /// Until `end`, connects again and again, sends `request`, and holds the connection for a while
 /// without reading.
 fn be_greedy(node: SocketAddr, request: &[u8], end: Instant) {
@@ -249,55 +241,67 @@ fn be_greedy(node: SocketAddr, request: &[u8], end: Instant) {
     }
 }
 
-/// The memory for data is full. Then 70 clients take as much memory as they can, each kind in its own
-/// way. At last, the followers get 15 000 idle clients. `GREEDY_SECONDS` makes the test longer.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn greedy_and_idle_clients_get_no_node_killed() {
-    let Some(mut machines) = SmallMachines::start(256).await else { return };
-    let target = machines.cluster.target();
-    overwrite(&target, 40 * MIB).await;
-    let count = fill(&target, 1_000).await;
-    delete_and_go_on(&target, count / 4, 1_000).await;
-    let leader = machines.leader().await;
-    let nodes =
-        [0, 1, 2].map(|nth| machines.cluster.node((leader + nth - 1) % 3 + 1).listen.client);
+mod long_runs {
+    use super::*;
 
-    let set =
-        |bytes| format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${bytes}\r\n{}\r\n", "v".repeat(bytes));
-    let requests = [
-        "GET large1\r\n".repeat(200),
-        set(8_000_000)[..8_000_000].to_owned(),
-        format!("MULTI\r\n{}", set(900_000).repeat(8)),
-        set(900_000).repeat(8),
-        // The longest replies that this machine allows, and the longest that a large one allows.
-        format!("MGET{}\r\n", " large1".repeat(8)),
-        format!("MGET{}\r\n", " large1".repeat(33)),
-        format!("MULTI\r\n{}EXEC\r\n", "GET large1\r\n".repeat(33)),
-    ];
-    let seconds =
-        std::env::var("GREEDY_SECONDS").map_or(15, |text| text.parse().expect("a number"));
-    for (nodes, place) in [(&nodes[..1], "the leader"), (&nodes[..], "all nodes")] {
-        let end = Instant::now() + Duration::from_secs(seconds);
-        std::thread::scope(|scope| {
-            for (node, request) in nodes.iter().cycle().zip(requests.iter().cycle()).take(70) {
-                scope.spawn(move || be_greedy(*node, request.as_bytes(), end));
-            }
-        });
-        machines.check(&format!("70 greedy clients of {place}"));
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn small_machines_refuse_data_before_the_kernel_kills_them() {
+        let sizes = std::env::var("SMALL_MACHINES").unwrap_or_else(|_| "256".to_owned());
+        for size in sizes.split(',') {
+            holds(size.parse().expect("SMALL_MACHINES is a list of MiB, such as 512,1024")).await;
+        }
     }
 
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    setrlimit(Resource::Nofile, limit).unwrap();
-    let count = limit.current.map_or(15_000, |files| files.saturating_sub(1_000).min(15_000));
-    let connect = |node| {
-        let mut stream = TcpStream::connect(node).expect("the node accepts connections");
-        stream.write_all(b"DEL idle\r\n").unwrap();
-        stream
-    };
-    let mut idle = Vec::from_iter(nodes[1..].iter().cycle().take(count as usize).map(connect));
-    for stream in &mut idle {
-        stream.read_exact(&mut [0; 4]).expect("each client gets a reply");
+    /// The memory for data is full. Then 70 clients take as much memory as they can, each kind in its own
+    /// way. At last, the followers get 15 000 idle clients. `GREEDY_SECONDS` makes the test longer.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn greedy_and_idle_clients_get_no_node_killed() {
+        let Some(mut machines) = SmallMachines::start(256).await else { return };
+        let target = machines.cluster.target();
+        overwrite(&target, 40 * MIB).await;
+        let count = fill(&target, 1_000).await;
+        delete_and_go_on(&target, count / 4, 1_000).await;
+        let leader = machines.leader().await;
+        let nodes =
+            [0, 1, 2].map(|nth| machines.cluster.node((leader + nth - 1) % 3 + 1).listen.client);
+
+        let set =
+            |bytes| format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${bytes}\r\n{}\r\n", "v".repeat(bytes));
+        let requests = [
+            "GET large1\r\n".repeat(200),
+            set(8_000_000)[..8_000_000].to_owned(),
+            format!("MULTI\r\n{}", set(900_000).repeat(8)),
+            set(900_000).repeat(8),
+            // The longest replies that this machine allows, and the longest that a large one allows.
+            format!("MGET{}\r\n", " large1".repeat(8)),
+            format!("MGET{}\r\n", " large1".repeat(33)),
+            format!("MULTI\r\n{}EXEC\r\n", "GET large1\r\n".repeat(33)),
+        ];
+        let seconds =
+            std::env::var("GREEDY_SECONDS").map_or(15, |text| text.parse().expect("a number"));
+        for (nodes, place) in [(&nodes[..1], "the leader"), (&nodes[..], "all nodes")] {
+            let end = Instant::now() + Duration::from_secs(seconds);
+            std::thread::scope(|scope| {
+                for (node, request) in nodes.iter().cycle().zip(requests.iter().cycle()).take(70) {
+                    scope.spawn(move || be_greedy(*node, request.as_bytes(), end));
+                }
+            });
+            machines.check(&format!("70 greedy clients of {place}"));
+        }
+
+        let mut limit = getrlimit(Resource::Nofile);
+        limit.current = limit.maximum;
+        setrlimit(Resource::Nofile, limit).unwrap();
+        let count = limit.current.map_or(15_000, |files| files.saturating_sub(1_000).min(15_000));
+        let connect = |node| {
+            let mut stream = TcpStream::connect(node).expect("the node accepts connections");
+            stream.write_all(b"DEL idle\r\n").unwrap();
+            stream
+        };
+        let mut idle = Vec::from_iter(nodes[1..].iter().cycle().take(count as usize).map(connect));
+        for stream in &mut idle {
+            stream.read_exact(&mut [0; 4]).expect("each client gets a reply");
+        }
+        machines.check(&format!("{count} idle clients of the followers"));
     }
-    machines.check(&format!("{count} idle clients of the followers"));
 }

@@ -8,8 +8,7 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use crate::interrupted::read_until;
-use crate::lab_site::{HEALTHY, Said, Site};
+use crate::lab_site::{HEALTHY, Said, Site, read_until};
 use crate::node_program::paxosctl_binary;
 use wait::blocking::eventually;
 

@@ -1,7 +1,7 @@
 //! Tests of TLS on the client port, with nodes on this machine.
 
-mod lab_hosts;
 mod programs;
+mod scenarios;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
 //! `paxosctl run --chaos`: injects faults into a local cluster while clients write and read, checks
-//! all results, and writes a report. The test `ctl/tests/nemesis.rs` injects more kinds of faults,
+//! all results, and writes a report. The test `ctl/tests/scenarios/nemesis.rs` injects more kinds of faults,
 //! on separate hosts.
 
 mod hit;

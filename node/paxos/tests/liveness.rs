@@ -181,7 +181,7 @@ const TROUBLES: &[Trouble] = &[
     Trouble {
         name: "200 ms there and back, and a follower restarts",
         cluster: "nodes=3 timing=wan delay=100",
-        begins: "crash 2\nrestart 2",
+        begins: "crash 2\nstart 2",
         settles_ms: 4_000,
         ballots_max: 0,
         not: &["n2", "n3"],

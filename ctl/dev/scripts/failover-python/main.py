@@ -6,6 +6,7 @@ and the same holds for faults and libraries.
 """
 
 import argparse
+import math
 import os
 import shutil
 import signal
@@ -88,19 +89,19 @@ class Run:
             rows += [(fault, STORES[name], [rounds[number]]) for name, rounds in results.items()]
         report.print_table(rows)
 
-    def check(self):
+    def check(self, count):
         if any(name in [*FAULTS, "redis", "valkey"] for name in self.names):
             raise Failure("the check has its own faults and stores; select libraries, follower, learner or sentinel")
         rows = []
         broken = []
         for name in self.selected(["follower", "learner", "sentinel"]):
             if name == "sentinel":
-                rounds = self.trial(name, [FAULTS["kill"]] * 5)
-                rows.append(("5 leaders killed", STORES[name], rounds))
+                rounds = self.trial(name, [FAULTS["kill"]] * math.ceil(count / 4))
+                rows.append((f"leaders killed: {len(rounds)}", STORES[name], rounds))
                 texts = promises.with_sentinel(rounds)
             else:
-                rounds = self.trial(name, faults.of_other_nodes(20))
-                rows.append(("20 other nodes failed", STORES[name], rounds))
+                rounds = self.trial(name, faults.of_other_nodes(count))
+                rows.append((f"other nodes failed: {count}", STORES[name], rounds))
                 texts = promises.at_fixed_address(rounds)
             broken += [f"{STORES[name]}: {text}" for text in texts]
         report.print_table(rows)
@@ -115,8 +116,11 @@ def main():
     parser.add_argument("folder", type=Path, help="for data and logs; its former content is removed")
     parser.add_argument("programs", type=Path, help="the folder with paxos-node")
     parser.add_argument("--check", action="store_true")
+    parser.add_argument("--faults", type=int, default=20, help="for each store of the check; Sentinel gets a quarter")
     parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(known))
     arguments = parser.parse_intermixed_args()
+    if arguments.faults < 1:
+        sys.exit(f"error: FAULTS is {arguments.faults}, but must be at least 1")
     for name in arguments.names:
         if name not in known:
             sys.exit(f"error: {name} is not one of: {' '.join(known)}")
@@ -132,7 +136,7 @@ def main():
         run = Run(arguments)
         network.create()
         if arguments.check:
-            run.check()
+            run.check(arguments.faults)
         else:
             run.compare()
     except Failure as failure:

@@ -2,7 +2,7 @@
 //! connections are cut. After each break, no node may stay down, `status` must name the right next
 //! step, and acknowledged writes must be there. The same command must then finish the work.
 //!
-//! The two kinds of breaks alternate. The tests in [`more_hosts`] begin with the other kind, and use
+//! The two kinds of breaks alternate. The tests in [`long_runs`] begin with the other kind, and use
 //! other kinds of hosts.
 
 mod bad_releases;
@@ -37,7 +37,7 @@ fn interrupted_restore_and_recover_are_finished_by_the_same_command() {
     restore_and_recover(&MIXES[0], Break::Kill);
 }
 
-mod more_hosts {
+mod long_runs {
     use super::*;
 
     #[test]

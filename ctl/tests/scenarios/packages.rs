@@ -1,10 +1,10 @@
-//! Builds the packages of `make dist`, installs each of them in an empty environment, and runs it
-//! there.
+//! Packs the programs under test with `make dist`, installs each package in an empty environment,
+//! and runs it there. `make test-dist` runs this test with the optimised programs.
 
-use std::env::consts::ARCH;
 use std::process::{Command, Stdio};
 
 use crate::make_target::{documented, free_base_port, shown};
+use crate::node_program::{node_binary, programs};
 use crate::skipped;
 
 /// Runs a shell command, which must succeed. Returns its output.
@@ -22,7 +22,7 @@ fn sh(command: &str) -> String {
 #[track_caller]
 fn check(run: &str) {
     let port = free_base_port();
-    let ran = sh(&format!("{run} --duration 1s --base-port {port} || test $? = 11"));
+    let ran = sh(&format!("{run} --duration 3s --base-port {port} || test $? = 11"));
     let writes = ran.split_once("writes  ").expect("a summary").1;
     assert!(writes.starts_with(|first| ('1'..='9').contains(&first)), "{ran}");
 }
@@ -31,14 +31,15 @@ fn check(run: &str) {
 fn each_package_works_in_an_empty_environment() {
     let folder = tempfile::tempdir().unwrap();
     let at = folder.path().display();
-    documented("make dist", &[&format!("DIST={at}/dist")]).expect(0);
+    let packed = format!("DIST_BIN={}", programs().display());
+    documented("make dist", &[&format!("DIST={at}/dist"), &packed]).expect(0);
     sh(&format!("cd {at}/dist && sha256sum --check --strict SHA256SUMS"));
     let alone = format!("cd {at} && env -i HOME={at}");
     check(&format!("{alone} {}", shown("dist/paxosctl run")));
 
     // `--version` also shows the digest of the `paxos-node` in the package.
     let version = sh(&format!("{at}/dist/paxosctl --version"));
-    let node = sh(&format!("sha256sum ../target/{ARCH}-unknown-linux-gnu/fastest/paxos-node"));
+    let node = sh(&format!("sha256sum {}", node_binary().display()));
     let expected = concat!("paxosctl ", env!("CARGO_PKG_VERSION"), " (commit ");
     assert!(version.starts_with(expected), "{version}");
     assert!(version.ends_with(&format!(", node {})\n", &node[..12])), "{version}");

@@ -33,23 +33,6 @@ fn no_bad_release_stays() {
     }
 }
 
-/// Each trouble hits each host.
-#[test]
-fn no_bad_release_stays_on_more_hosts() {
-    std::thread::scope(|scope| {
-        for (number, kinds) in MIXES.iter().enumerate() {
-            scope.spawn(move || {
-                let Some(trials) = Trials::named(&format!("trial{number}"), kinds) else { return };
-                for trouble in TROUBLES {
-                    for host in FIRST_HOSTS {
-                        trials.survive(trouble, host);
-                    }
-                }
-            });
-        }
-    });
-}
-
 struct Trials {
     net: Net,
     /// The name of the release that works.
@@ -101,7 +84,7 @@ impl Trials {
 
     /// Compiles `bad_node.c` as the release of the inventory. `fault` is one of its macros.
     fn build(&self, fault: &str) {
-        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/safety_net/bad_node.c");
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scenarios/safety_net/bad_node.c");
         let mut compiler = Command::new("cc");
         compiler.args([&format!("-D{fault}"), &format!("-DGOOD=\"{GOOD}\""), source, "-o"]);
         Said::of(compiler.arg(&self.hosts().releases.binary).output().unwrap()).expect(0);
@@ -193,5 +176,28 @@ impl Trials {
         self.begin_trial(host, "10m");
         self.hosts().on(host, "cp -a /opt/. /mnt/disk/opt");
         self.hosts().cut_power(host);
+    }
+}
+
+mod long_runs {
+    use super::*;
+
+    /// Each trouble hits each host.
+    #[test]
+    fn no_bad_release_stays_on_more_hosts() {
+        std::thread::scope(|scope| {
+            for (number, kinds) in MIXES.iter().enumerate() {
+                scope.spawn(move || {
+                    let Some(trials) = Trials::named(&format!("trial{number}"), kinds) else {
+                        return;
+                    };
+                    for trouble in TROUBLES {
+                        for host in FIRST_HOSTS {
+                            trials.survive(trouble, host);
+                        }
+                    }
+                });
+            }
+        });
     }
 }

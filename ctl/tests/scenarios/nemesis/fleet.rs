@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use config::{
@@ -18,6 +18,7 @@ use rand::rngs::SmallRng;
 use tokio::runtime::Runtime;
 
 use crate::lab_site::Site;
+use crate::node_program::node_that_can_break_rules;
 use wait::blocking::within;
 
 /// A generous timeout, because other programs use this machine too.
@@ -87,8 +88,8 @@ impl Fleet {
         let all = BTreeMap::new();
         let (placed, running, paused) = Default::default();
         let mut fleet = Fleet { site, runtime, rng, uuid, all, placed, running, paused };
-        let own = || Path::new(env!("CARGO_BIN_EXE_paxosctl")).with_file_name("paxos-node");
-        let program = std::env::var_os("NEMESIS_NODE").map_or_else(own, PathBuf::from);
+        let program =
+            std::env::var_os("NEMESIS_NODE").map_or_else(node_that_can_break_rules, PathBuf::from);
         for host in fleet.site.lab.host_names() {
             let place = fleet.opt(&host).join("paxos-node");
             if std::fs::hard_link(&program, &place).is_err() {

@@ -12,8 +12,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::interrupted::read_until;
-use crate::lab_site::{HEALTHY, Releases, Said, Site};
+use crate::lab_site::{HEALTHY, Releases, Said, Site, read_until};
 use crate::local_cluster::PATIENT;
 use crate::node_program::paxosctl_binary;
 use wait::blocking::eventually;

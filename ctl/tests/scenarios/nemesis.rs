@@ -4,14 +4,14 @@
 //! subscribers must pass the check of `proof::delivery`. Every fault and every command must prove
 //! that it had an effect. Otherwise the result is *unknown*, and the test fails (PITFALLS 53).
 //!
-//! `NEMESIS_SEED=7 NEMESIS_SECONDS=600 cargo test -p ctl --test all -- --nocapture nemesis::`
-//! repeats a schedule, or runs for longer. The seed decides which fault hits which node, and when.
+//! `make nemesis SEED=7 SECONDS=600` repeats a schedule, or runs for longer.
+//! The seed decides which fault hits which node, and when.
 //! The reaction of the nodes also depends on the machine. If a run fails, its history is saved in
 //! the folder `NEMESIS_DIR`.
 //!
 //! `make nemesis BROKEN=ReportedValuesAreAdopted` runs nodes that break one rule of the protocol,
 //! here `ReportedValuesAreAdopted`. It succeeds if the test detects the broken rule.
-//! (`NEMESIS_NODE` names the program of these nodes.)
+//! `NEMESIS_NODE` names another program for the nodes.
 //!
 //! Some faults are tested only in the simulators, because this test cannot cause them: power loss,
 //! damaged disks, and clocks that run at different rates. If this test kills all nodes, the kernel
@@ -81,7 +81,8 @@ fn history_is_linearizable_under_all_faults() {
         u64::from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().subsec_micros())
     });
     let seconds = number_from_env("NEMESIS_SECONDS").unwrap_or(SECONDS);
-    show(&format!("NEMESIS_SEED={seed} NEMESIS_SECONDS={seconds}"));
+    let repeat = format!("to repeat this schedule: make nemesis SEED={seed} SECONDS={seconds}");
+    show(&repeat);
     let mut fleet = Fleet::new(site, VOTERS, SmallRng::seed_from_u64(seed));
     fleet.wait_for_leader();
     let target = fleet.target();
@@ -128,8 +129,8 @@ fn history_is_linearizable_under_all_faults() {
     if verdict != Verdict::Holds {
         keep(&history, seed);
     }
-    assert_eq!(verdict, Verdict::Holds, "NEMESIS_SEED={seed}");
-    assert_eq!(delivery, Verdict::Holds, "NEMESIS_SEED={seed}");
+    assert_eq!(verdict, Verdict::Holds, "{repeat}");
+    assert_eq!(delivery, Verdict::Holds, "{repeat}");
     actors_had_an_effect(&record, &leader_changes_ns);
     for kind in KINDS {
         let count = succeeded.get(kind).copied().unwrap_or(0);

@@ -31,8 +31,7 @@ fn own_port() -> (String, Leftovers) {
 }
 
 #[test]
-fn compile_and_help() {
-    documented("make compile", &[]).expect(0);
+fn programs_are_static_and_help_lists_the_targets() {
     for program in ["paxos-node", "paxosctl"] {
         let path = checkout().join("target/release").join(program);
         let output = Command::new(&path).arg("--version").output().unwrap();

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::lab_site::{HEALTHY, Releases, Said, Site};
+use crate::lab_site::{HEALTHY, Releases, Said, Site, read_until};
 use crate::node_program::paxosctl_binary;
 
 /// Two operators each try to stop one of three nodes. The cluster needs two running nodes, so only
@@ -194,17 +194,4 @@ fn on_terminal(inventory: &Path, arguments: &str) -> Command {
     command.args(["-qec", &typed, "/dev/null"]).env_remove("PAXOS_INVENTORY");
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit());
     command
-}
-
-/// Reads until `mark` has appeared. Reads single bytes, so that the output after `mark` stays in
-/// the pipe.
-pub(crate) fn read_until(voice: &mut impl Read, mark: &str) -> String {
-    let mut said = Vec::new();
-    let mut byte = [0];
-    while !said.ends_with(mark.as_bytes()) {
-        let count = voice.read(&mut byte).unwrap();
-        assert!(count > 0, "ended without `{mark}`: {}", String::from_utf8_lossy(&said));
-        said.push(byte[0]);
-    }
-    String::from_utf8_lossy(&said).into_owned()
 }
