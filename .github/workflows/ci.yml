@@ -18,16 +18,9 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
-      - name: Install Rust
-        run: rustup toolchain install stable --profile minimal --component clippy,rustfmt
-      - uses: taiki-e/install-action@v2
+      - uses: ./.github/actions/as-root
         with:
-          tool: cargo-nextest
-      # The test hosts are network namespaces, so the tests need root.
-      - name: Run the tests
-        run: |
-          sudo git config --system --add safe.directory "$PWD"
-          sudo env PATH="$PATH" CARGO_HOME="$HOME/.cargo" RUSTUP_HOME="$HOME/.rustup" CI=true .ci/run
+          command: .ci/run
 
   dependencies:
     runs-on: ubuntu-24.04

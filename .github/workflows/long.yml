@@ -1,0 +1,36 @@
+# The parts of `make test-long`, each on a machine of its own. The simulators, the nemesis and the property
+# tests take their seeds from the clock, so each night tests new cases. A failure prints the command that
+# repeats it.
+name: Long tests
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  long:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        target:
+          - test SUITE=all
+          - test-dist
+          - sim SEEDS=100000 PROFILE=sim FROM=$(date +%s)00000
+          - model
+          - mutants
+          - nemesis SECONDS=600
+          - compat
+          - failover CHECK=1
+          - soak
+          - measures
+    steps:
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/as-root
+        with:
+          command: .ci/setup ci; PAXOS_REQUIRE=all make ${{ matrix.target }}
