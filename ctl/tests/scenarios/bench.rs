@@ -116,7 +116,7 @@ fn other_commands_are_compared_with_set() {
             panic!("{report}")
         };
         let of_set = row(&report["commands"], name, "paxos").unwrap()["of_set"].as_f64();
-        assert!(set == 0.0 || (of_set.unwrap() - other / set).abs() < 1e-9, "{report}");
+        assert!((of_set.unwrap() - other / set).abs() < 1e-9, "{report}");
     }
 }
 
@@ -153,9 +153,7 @@ fn curves_become_plots_and_a_distant_write_takes_at_least_one_round_trip() {
     let distant =
         loads.iter().filter(|it| it["name"] == "curve: distance" && it["label"] == "1 client");
     let distant = Vec::from_iter(distant.map(|it| (number(&it["x"]), number(&it["p50_ms"]))));
-    // A busy machine may finish no write in time.
-    assert!(distant.iter().all(|(x, p50_ms)| p50_ms >= x || *p50_ms == 0.0), "{distant:?}");
-    assert!(distant.len() == 4 && distant.iter().any(|(_, p50_ms)| *p50_ms > 0.0), "{distant:?}");
+    assert!(distant.len() == 4 && distant.iter().all(|(x, p50_ms)| p50_ms >= x), "{distant:?}");
     let page = std::fs::read_to_string(report["report"].as_str().unwrap()).unwrap();
     assert_eq!(page.matches("<svg").count(), 4 + 2 + 3);
     assert!(!page.contains("NaN") && !page.contains("inf,"), "{page}");

@@ -3,7 +3,7 @@
 //! In an open loop, the latency of a request begins when it is due, and not when a client is free to send
 //! it. Otherwise a stalled server would be measured by a few requests only (*coordinated omission*).
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
@@ -29,7 +29,8 @@ const WARM_UP_MAX: Duration = Duration::from_secs(1);
 
 pub struct Stopwatch {
     count_from: Instant,
-    stop_at: Instant,
+    /// The end of the measured phase. See [`Stopwatch::lacks_an_answer`].
+    stop_at: Cell<Instant>,
     ends_early: Arc<AtomicBool>,
     /// `None` in a closed loop. The free clients wait in the queue of this lock.
     arrivals: Option<Mutex<Arrivals>>,
@@ -63,7 +64,7 @@ impl Stopwatch {
             workload.rate.map(|rate| Arrivals::new(began, mean_gap(rate))).transpose()?;
         let stopwatch = Rc::new(Stopwatch {
             count_from,
-            stop_at: count_from + length.lasts,
+            stop_at: Cell::new(count_from + length.lasts),
             ends_early: length.ends_early,
             arrivals: arrivals.map(Mutex::new),
             measured: RefCell::default(),
@@ -91,18 +92,22 @@ impl Stopwatch {
             if arrivals.next <= now {
                 return Some(arrivals.take());
             }
-            arrivals.sleep(arrivals.next.min(self.stop_at) - now).await;
+            arrivals.sleep(arrivals.next.min(self.stop_at.get()) - now).await;
         }
     }
 
     /// Records that `count` requests, which were due at the time `due`, have just been answered.
     pub fn answered(&self, due: Instant, count: usize) {
-        let (now, count, mut measured) = (Instant::now(), count as u64, self.measured.borrow_mut());
+        let now = Instant::now();
+        if self.lacks_an_answer() {
+            self.stop_at.set(self.stop_at.get().max(now));
+        }
+        let (count, mut measured) = (count as u64, self.measured.borrow_mut());
         measured.answered += count;
         if due >= self.count_from {
             measured.latencies.record(now - due, count);
         }
-        if (self.count_from..self.stop_at).contains(&now) {
+        if (self.count_from..=self.stop_at.get()).contains(&now) {
             let second = (now - self.count_from).as_secs() as usize;
             if measured.each_second.len() <= second {
                 measured.each_second.resize(second + 1, 0);
@@ -111,14 +116,21 @@ impl Stopwatch {
         }
     }
 
+    /// A closed loop continues until it has measured one request. Otherwise, a server that stalls
+    /// during a short measurement would have no throughput and a latency of 0.
+    fn lacks_an_answer(&self) -> bool {
+        self.arrivals.is_none() && self.measured.borrow().latencies.count() == 0
+    }
+
     fn now_unless_ended(&self) -> Option<Instant> {
         let now = Instant::now();
-        (now < self.stop_at && !self.ends_early.load(Relaxed)).then_some(now)
+        let continues = now < self.stop_at.get() || self.lacks_an_answer();
+        (continues && !self.ends_early.load(Relaxed)).then_some(now)
     }
 
     async fn finish(&self, pipeline: usize) -> Measured {
         let (now, mut measured) = (Instant::now(), self.measured.take());
-        let end = now.min(self.stop_at);
+        let end = now.min(self.stop_at.get());
         // An overloaded server has not even got the last requests. They have waited at least until now.
         if let Some(arrivals) = &self.arrivals {
             let mut arrivals = arrivals.lock().await;
@@ -195,6 +207,13 @@ mod tests {
         assert!((1_800..2_200).contains(&prompt.count()), "{} requests", prompt.count());
         assert_eq!((stalled.latencies.count(), stalled.per_second), (prompt.count(), 0.0));
         assert!(stalled.latencies.percentile(1.0) >= Duration::from_millis(190));
+    }
+
+    #[test]
+    fn closed_loop_measures_a_server_that_stalls_beyond_the_end() {
+        let measured = measure(None, Duration::from_millis(40), Duration::from_millis(100));
+        assert_eq!(measured.latencies.count(), 1);
+        assert!(measured.per_second > 0.0 && measured.per_second < 25.0, "{measured:?}");
     }
 
     #[test]
