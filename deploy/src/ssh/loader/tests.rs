@@ -171,18 +171,17 @@ async fn program_starts_with_the_tools_of_busybox() {
     for tool in ["cat", "chmod", "dirname", "head", "mktemp", "rm", "sha256sum", "uname"] {
         symlink(busybox, host.path("bin").join(tool)).unwrap();
     }
-    for place in ["(deleted)", "$HOME/paxos-host"] {
+    let runs_from = async |place: &str| {
         assert!(host.log_in(&["sh"]).await.unwrap().program().await.contains(place));
         if let Some(login) = log_in_after(&host, &format!("mount --bind {busybox} /bin/sh")).await {
             assert!(login.unwrap().program().await.contains(place));
         }
-        fs::create_dir_all(&host.destination.deploy_dir).unwrap();
-        assert!(works(&[
-            "cp",
-            program().to_str().unwrap(),
-            host.path("it's $HOME").to_str().unwrap()
-        ]));
-    }
+    };
+    runs_from("(deleted)").await;
+    let folder = &host.destination.deploy_dir;
+    fs::create_dir_all(folder).unwrap();
+    assert!(works(&["cp", program().to_str().unwrap(), folder.to_str().unwrap()]));
+    runs_from("$HOME/paxos-host").await;
 }
 
 #[tokio::test]
