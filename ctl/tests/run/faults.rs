@@ -2,14 +2,13 @@
 
 use std::io::{BufReader, Read};
 use std::path::Path;
-use std::process::Command;
 
 use super::{args, lines_until, nodes_of, paxosctl, start};
+use crate::local_cluster::call;
 use crate::make_target::free_base_port;
-use crate::node_program::{node_that_can_break_rules, paxosctl_binary};
+use crate::node_program::node_that_can_break_rules;
+use proof::client::{Client, Target};
 use rustix::process::{Pid, Signal, kill_process};
-
-const RUNS_MAX: usize = 10;
 
 /// Returns the report that the last line of the output names. Checks that it needs no other file.
 fn report(out: &str) -> String {
@@ -38,26 +37,37 @@ fn chaos_run_passes_and_its_report_lists_the_faults() {
     assert_eq!(nodes_of(dir.path()), Vec::<u32>::new(), "no process is left");
 }
 
-/// New leaders ignore the writes that other nodes report to them. So a change of the leader loses
-/// confirmed writes, but only those of the last milliseconds. On a busy machine there may be none, so
-/// the test runs the command again.
+/// A blocked client gets its timeout when another client has taken the element. This happens all the
+/// time. Most other broken rules do harm only if a fault hits the right millisecond.
 #[test]
 fn chaos_run_explains_the_harm_of_a_broken_rule() {
     let dir = tempfile::tempdir().unwrap();
-    let mut args = args(dir.path(), free_base_port(), &["--chaos"]);
+    let mut args =
+        args(dir.path(), free_base_port(), &["--chaos", "--seed", "7", "--duration", "8s"]);
     let binary = args.iter().position(|arg| arg == "--binary").unwrap() + 1;
     args[binary] = node_that_can_break_rules().to_str().unwrap().to_owned();
-    // The first faults of this seed hit the leader.
-    args.extend(["--seed", "1172", "--duration", "8s"].map(Into::into));
-    args.extend(["--broken-rule", "ReportedValuesAreAdopted"].map(Into::into));
-    let is_explained = |_| {
-        let output = Command::new(paxosctl_binary()).args(&args).output().unwrap();
-        let html = report(&String::from_utf8_lossy(&output.stdout));
-        let is_violated = html.contains("The database has broken its promises.");
-        assert_eq!(output.status.code(), Some(if is_violated { 6 } else { 0 }), "{html}");
-        html.contains("Contradictory answers about the key") && html.contains("<p>Client ")
-    };
-    assert!((0..RUNS_MAX).any(is_explained), "{RUNS_MAX} runs have shown no lost write");
+    args.extend(["--broken-rule", "PopWithoutElementSleepsAgain"].map(Into::into));
+    let html = report(&paxosctl(&args, 6).stdout);
+    assert!(html.contains("The database has broken its promises."), "{html}");
+    assert!(html.contains("A waiting client or a subscriber was served wrongly"), "{html}");
+}
+
+/// The clients of the run know nothing of the `FLUSHALL`. For them, the cluster loses confirmed writes.
+#[tokio::test]
+async fn chaos_run_explains_a_lost_write() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_base_port());
+    let mut child = start(&args(dir.path(), port, &["--chaos", "--seed", "7"]));
+    let mut stdout = BufReader::new(child.stdout.take().unwrap());
+    let mut out = lines_until(&mut stdout, "freezing ");
+    let mut client = Client::new(Target::open(vec![format!("127.0.0.1:{port}")]), 0);
+    call(&mut client, &[b"FLUSHALL"]).await;
+    kill_process(Pid::from_child(&child), Signal::INT).unwrap();
+    stdout.read_to_string(&mut out).unwrap();
+    assert_eq!(child.wait().unwrap().code(), Some(6), "{out}");
+    let html = report(&out);
+    assert!(html.contains("The database has broken its promises."), "{html}");
+    assert!(html.contains("Contradictory answers about the key"), "{html}");
+    assert!(html.contains("<p>Client "), "{html}");
 }
 
 #[test]
