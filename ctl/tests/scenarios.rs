@@ -3,19 +3,25 @@
 
 mod backup;
 mod bench;
+mod cloud_hosts;
 mod compose;
+mod copies;
 mod diagnosis;
 mod failover_dropped;
+mod hostile_hosts;
 mod interrupted;
 mod make;
 mod members;
 mod nemesis;
 mod odd_hosts;
 mod operations;
+mod operators;
 mod packages;
+mod root_logins;
 mod safety_net;
 mod service;
 mod short_outages;
+mod ssh_logins;
 mod status;
 mod thin_link;
 mod verbs;

@@ -54,7 +54,8 @@ fn forged_removal_page(site: &Site, host: &str, removed_id: u32) -> serde_json::
 /// Lets the stopped host run `posing_node.c` as its release, with `page` as its status.
 fn pose_as_node(site: &Site, host: &str, page: &serde_json::Value) {
     let (disk, program) = (site.disk(host), site.path("posing_node"));
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/hostile_hosts/posing_node.c");
+    let source =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scenarios/hostile_hosts/posing_node.c");
     let mut compiler = Command::new("cc");
     compiler.args([&format!("-DFOLDER=\"{POSE}\""), source, "-o"]).arg(&program);
     Said::of(compiler.output().unwrap()).expect(0);
