@@ -26,7 +26,6 @@ mod measures;
 mod membership;
 mod memory;
 mod mixed_presets;
-mod monitor;
 mod no_doubt;
 mod node_program;
 mod once;

@@ -12,6 +12,7 @@ mod hostile_hosts;
 mod interrupted;
 mod make;
 mod members;
+mod monitor;
 mod nemesis;
 mod odd_hosts;
 mod operations;

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use super::ssh_logins::with_home;
 use crate::lab_site::{HEALTHY, Site};
-use crate::ssh_logins::with_home;
 
 #[test]
 fn lost_inventory_comes_back_and_one_host_cannot_forge_it() {

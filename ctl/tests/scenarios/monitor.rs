@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::hostile_hosts::node_that_answers;
+use super::hostile_hosts::node_that_answers;
 use crate::inventory::paxosctl;
 use crate::lab_site::{HEALTHY, Said, Site};
 use crate::make_target::free_base_port;
@@ -21,7 +21,7 @@ use proof::load::{Load, Spec};
 use serde_json::Value;
 use wait::blocking::eventually;
 
-#[path = "../../monitoring/tests/rules/panels.rs"]
+#[path = "../../../monitoring/tests/rules/panels.rs"]
 mod panels;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
