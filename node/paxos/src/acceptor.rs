@@ -19,6 +19,8 @@ use crate::settings::Limits;
 
 /// Maximum number of entries that `hole_count` reads, because the log may hold a million entries.
 const HOLES_SOUGHT_AMONG: usize = 1 << 16;
+/// Number of entries that `check_invariants` reads at each end of the entries that are not delivered.
+const ENTRIES_CHECKED: usize = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Entry {
@@ -89,17 +91,38 @@ impl Acceptor {
         let chosen_below = (Ballot::ZERO, Slot::ZERO);
         let acceptor = Acceptor { promised, entries, size, first_kept, chosen_below };
         for (slot, entry) in &acceptor.entries {
-            let Accepted::Under(ballot) = entry.accepted else { continue };
-            assert!(
-                *slot >= first_kept,
-                "slot {slot} is still in the log, although the log is trimmed below {first_kept}"
-            );
-            assert!(
-                ballot <= promised,
-                "slot {slot} was accepted under {ballot}, above the promise {promised}"
-            );
+            acceptor.check_entry(*slot, entry);
         }
         acceptor
+    }
+
+    /// Reads only the parts of the log that change most often, because the log may be long.
+    pub(crate) fn check_invariants(&self, first_unchosen: Slot) {
+        let delivered = first_unchosen.previous();
+        assert!(
+            delivered < self.first_kept || self.is_chosen(delivered),
+            "slot {delivered} was passed to the store, but the log has no chosen entry there"
+        );
+        let mut entries = self.entries.range(first_unchosen..);
+        for (slot, entry) in entries.by_ref().take(ENTRIES_CHECKED) {
+            self.check_entry(*slot, entry);
+        }
+        for (slot, entry) in entries.rev().take(ENTRIES_CHECKED) {
+            self.check_entry(*slot, entry);
+        }
+    }
+
+    fn check_entry(&self, slot: Slot, entry: &Entry) {
+        let Acceptor { promised, first_kept, .. } = *self;
+        let Accepted::Under(ballot) = entry.accepted else { return };
+        assert!(
+            slot >= first_kept,
+            "slot {slot} is still in the log, although the log is trimmed below {first_kept}"
+        );
+        assert!(
+            ballot <= promised,
+            "slot {slot} was accepted under {ballot}, above the promise {promised}"
+        );
     }
 
     pub(crate) fn entry(&self, slot: Slot) -> Option<&Entry> {

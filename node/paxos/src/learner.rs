@@ -27,6 +27,15 @@ impl Learner {
         Learner { first_unchosen, own_batches: BTreeMap::new(), has_store: true }
     }
 
+    pub(crate) fn check_invariants(&self) {
+        if let Some((slot, id)) = self.own_batches.first_key_value() {
+            assert!(
+                *slot >= self.first_unchosen,
+                "batch {id:?} has no outcome, although its slot {slot} is chosen"
+            );
+        }
+    }
+
     /// Stores that this process has proposed batch `id` in `slot`. A batch is proposed in only one
     /// slot.
     pub(crate) fn propose(&mut self, slot: Slot, id: BatchId) {

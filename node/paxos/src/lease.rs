@@ -63,6 +63,14 @@ impl Granter {
         Granter { granted, ..Granter::default() }
     }
 
+    pub(crate) fn check_invariants(&self, promised: Ballot) {
+        if let Some(Granted { ballot, .. }) = self.granted {
+            assert!(ballot <= promised, "{ballot} has a lease grant, above the promise {promised}");
+        }
+        let bytes: usize = self.queue.iter().map(|(_, _, message)| value_bytes(message)).sum();
+        assert_eq!(bytes, self.queued_bytes, "the count of the queued bytes is wrong");
+    }
+
     /// True if messages of `ballot` have to wait until the lease grant ends. A new ballot of the
     /// same leader does not wait, because this leader has ended its old lease.
     pub(crate) fn binds(&self, ballot: Ballot, now_us: u64) -> bool {
@@ -173,6 +181,17 @@ impl Holder {
 
     pub(crate) fn end(&mut self) {
         rule!(LeaseBelongsToOneBallot, *self = Holder::default());
+    }
+
+    /// `leading` is the ballot under which this node leads.
+    pub(crate) fn check_invariants(&self, leading: Option<Ballot>) {
+        match leading {
+            Some(ballot) => assert_eq!(self.ballot, ballot, "the lease belongs to another ballot"),
+            None => assert!(
+                self.grants.is_empty() && self.expires_us == 0,
+                "this node keeps a lease or its grants, but does not lead"
+            ),
+        }
     }
 
     /// True if this leader collects grants for `ballot`. It ignores grants for other ballots.

@@ -49,6 +49,15 @@ struct Read {
 }
 
 impl ReadIndex {
+    pub(crate) fn check_invariants(&self, leads: bool) {
+        let has_reads = !self.waiting.is_empty();
+        assert!(leads || !has_reads, "reads wait for a quorum round, but this node does not lead");
+        match self.under_way {
+            Some(_) => assert!(has_reads, "a quorum round is under way, but no read waits for it"),
+            None => assert!(!has_reads, "reads wait, but no quorum round is under way"),
+        }
+    }
+
     pub(crate) fn add(&mut self, requester: Requester, slot: Slot) {
         self.waiting.push(Read { requester, slot, first_round: self.round + 1 });
     }

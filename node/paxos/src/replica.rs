@@ -10,6 +10,7 @@ mod catch_up;
 mod dispatch;
 mod failovers;
 mod follower_reads;
+mod invariants;
 mod journal_state;
 mod leadership_transfer;
 mod learning;

@@ -14,6 +14,8 @@
 //! so harm occurs only if both are broken. `EITHER_IS_ENOUGH` lists these pairs, and the tests must
 //! catch each pair.
 //!
+//! Mutants run without `Replica::check_invariants`, because a wrong inner state is no harm yet.
+//!
 //! A `Rule` is a line of the replica's code that can be broken (feature `mutants`). `Foul` is a
 //! mistake in the code around the replica. `cargo test -p paxos --features mutants --test simulator
 //! every_mutant -- --nocapture` prints the table.
@@ -22,6 +24,7 @@ use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, Once};
 
+use crate::harness::cluster::Cluster;
 use crate::harness::foul::Foul;
 use crate::harness::schedules::SCHEDULES;
 use crate::harness::script;
@@ -29,7 +32,7 @@ use crate::harness::simulation::{Run, run};
 use crate::model::bounds::Bounds;
 use crate::model::broken::{STATES_MAX, STOP_SIGN, model_for, models};
 use crate::model::search::search;
-use paxos::{Rule, break_rules};
+use paxos::{NodeId, Rule, break_rules};
 
 /// For each mutant, the first test that detected it in an earlier search. Each line has the name of
 /// the mutant and the test: `script NAME`, `seed NUMBER` or `model`.
@@ -244,6 +247,17 @@ fn runs_and_scripts_report_no_harm_without_a_mutant() {
     }
     let scripts = play_scripts(None, true, |_| true);
     assert!(scripts.harmed.is_empty() && scripts.changed.is_empty(), "{scripts:?}");
+}
+
+#[test]
+#[should_panic(expected = "this node keeps a lease or its grants, but does not lead")]
+fn invariants_detect_a_lease_that_outlives_its_ballot() {
+    let mut cluster = Cluster::three_nodes(100);
+    cluster.take_over(NodeId(1));
+    cluster.run(100, 5, &[]);
+    with_broken_rules(&[Rule::LeaseEndsWithBallot], || cluster.give_up_store(NodeId(1)));
+    // The harness checks the invariants again, because no rule is broken now.
+    cluster.tick(NodeId(1));
 }
 
 /// The models in `model/broken.rs` show the harm of broken rules. If no rule is broken, they must

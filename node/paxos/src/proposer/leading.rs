@@ -74,6 +74,39 @@ impl Leading {
         self.next_slot.0 - self.chosen_below.0
     }
 
+    pub(crate) fn check_invariants(&self, first_unchosen: Slot) {
+        let Leading { chosen_below, next_slot, .. } = *self;
+        assert!(
+            chosen_below <= first_unchosen,
+            "the leader reports slot {first_unchosen} as chosen, but has not delivered it"
+        );
+        assert!(first_unchosen <= next_slot, "the leader's next free slot {next_slot} is chosen");
+        let mut expected = chosen_below;
+        let mut bytes = 0;
+        for (slot, proposal) in &self.in_flight {
+            assert_eq!(*slot, expected, "the slots in flight have a gap");
+            assert!(
+                *slot > chosen_below || !proposal.has_quorum,
+                "the lowest slot in flight, {slot}, has a quorum but is not chosen"
+            );
+            assert!(
+                slot.next() == next_slot || !matches!(proposal.value, Value::Configuration { .. }),
+                "the leader has proposed a slot above the configuration in slot {slot}"
+            );
+            expected = slot.next();
+            bytes += proposal.value.len_bytes();
+        }
+        assert_eq!(expected, next_slot, "the slots in flight do not end at the next free slot");
+        assert_eq!(bytes, self.in_flight_bytes, "the count of the bytes in flight is wrong");
+        if let Some((slot, _)) = self.chosen.last_key_value() {
+            assert!(*slot < chosen_below, "slot {slot} is listed as chosen too early");
+        }
+        assert!(
+            self.transfer.is_none() || !self.change_is_under_way(),
+            "a leadership transfer and a configuration change are under way at the same time"
+        );
+    }
+
     // ---- proposals ----------------------------------------------------------------------------
 
     /// True if the leader may propose a value of `bytes` bytes now. If no slot is in flight, any

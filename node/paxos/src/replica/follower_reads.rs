@@ -27,6 +27,14 @@ struct Request {
     sent_us: u64,
 }
 
+impl FollowerReads {
+    pub(super) fn check_invariants(&self, first_unchosen: Slot) {
+        for (id, slot) in &self.indexed {
+            assert!(*slot >= first_unchosen, "{id:?} still waits for the chosen slot {slot}");
+        }
+    }
+}
+
 impl Replica {
     /// Asks the leader which slot this follower must apply before it serves the read (the read
     /// index). Later, the read appears in `Output::reads` or `Output::reads_refused`. `id` must be

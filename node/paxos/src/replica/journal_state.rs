@@ -36,6 +36,30 @@ pub(super) struct JournalState {
 }
 
 impl JournalState {
+    pub(super) fn check_invariants(&self, own: NodeId, first_kept: Slot, first_unchosen: Slot) {
+        assert!(
+            self.chosen_below <= first_unchosen,
+            "the journal marks slot {first_unchosen} as chosen, but it is not delivered"
+        );
+        assert!(
+            self.trimmed_below <= first_kept,
+            "the journal may delete slot {first_kept}, but the acceptor still answers for it"
+        );
+        let mut previous = Position(0);
+        for Withheld { after, to, message } in &self.withheld {
+            assert!(previous <= *after, "the messages that wait for a sync are out of order");
+            assert!(
+                *to == own || !self.is_synced(*after),
+                "{} to {to} still waits, although its records are synced",
+                message.kind()
+            );
+            previous = *after;
+        }
+        for position in [self.synced, self.promised_at, self.configured_at, previous] {
+            assert!(position <= self.written, "{position:?} is in use, but was never written");
+        }
+    }
+
     pub(super) fn is_synced(&self, position: Position) -> bool {
         position <= self.synced
     }

@@ -56,6 +56,21 @@ impl Cluster {
         }
         self.remember_lease(id);
         self.check_leases();
+        if !self.has_mutant()
+            && let Some(replica) = self.replica(id)
+        {
+            replica.check_invariants();
+        }
+    }
+
+    /// True if a test makes a mistake on purpose. This test must see the harm of the mistake, so a
+    /// broken invariant must not end the run earlier.
+    fn has_mutant(&self) -> bool {
+        #[cfg(feature = "mutants")]
+        if !paxos::broken_rules().is_empty() {
+            return true;
+        }
+        self.foul.is_some()
     }
 
     /// Stores the longest lease length that this node has used. A real node writes the length to
