@@ -89,4 +89,5 @@ rules::names! {
     LeaderGrantsItself,
     LaggingMembersGetEntries,
     OldSnapshotIsIgnored,
+    LaterSlotConfirmsRemoval,
 }

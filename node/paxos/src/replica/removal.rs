@@ -1,6 +1,6 @@
 //! Handles the removal of a node by a configuration change.
 
-use rules::required;
+use rules::{required, rule};
 
 use super::Replica;
 use crate::ballot::{NodeId, Slot};
@@ -12,10 +12,12 @@ use crate::quorum::Tally;
 /// configuration change on disk.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Removal {
-    /// When this node last asked the voters about the change.
+    /// When this node last asked the members about the change.
     pub(super) announced_us: u64,
     /// The voters that have the change on disk.
     pub(super) known_to: Tally,
+    /// All slots below this one are chosen, according to the answers of the members.
+    pub(super) chosen_below: Slot,
     /// True if the event loop knows that this node may stop.
     pub(super) is_reported: bool,
 }
@@ -26,7 +28,8 @@ impl Replica {
         self.configuration.removed.contains(&self.settings.id)
     }
 
-    /// Asks the new voters of a removed node whether they have the new configuration on disk.
+    /// If this node is removed, asks all members how much of the log they have on disk. Learners,
+    /// and voters that have answered before, may know of a chosen slot above the change by now.
     pub(super) fn announce_removal(&mut self) {
         let since_us = self.since_us(self.membership.removal.announced_us);
         if !self.waits_for_removal() || since_us < self.settings.timing.resend_us {
@@ -36,12 +39,10 @@ impl Replica {
         if self.report_removal() {
             return;
         }
-        let mut voters: Vec<NodeId> = self.configuration.voters().collect();
-        voters.retain(|voter| !self.membership.removal.known_to.contains(*voter));
-        for voter in voters {
-            // Without values, this message only asks how much of the log the voter has on disk.
+        for member in self.others() {
+            // Without values, this message only asks for the answer `Learned`.
             let first = self.configuration.slot.next();
-            self.send(voter, Message::Chosen { first, values: Vec::new() });
+            self.send(member, Message::Chosen { first, values: Vec::new() });
         }
     }
 
@@ -53,7 +54,9 @@ impl Replica {
         if first_unchosen <= self.configuration.slot {
             return self.send_missing(from);
         }
-        self.membership.removal.known_to.add(from);
+        let removal = &mut self.membership.removal;
+        removal.known_to.add(from);
+        removal.chosen_below = removal.chosen_below.max(first_unchosen);
         self.announce_new_leader(from);
         self.report_removal();
     }
@@ -67,7 +70,11 @@ impl Replica {
     fn report_removal(&mut self) -> bool {
         let number = self.configuration.number;
         let removal = &mut self.membership.removal;
-        let is_known = removal.known_to.reached(&self.configuration);
+        // A quorum of the new voters has accepted a chosen slot above the change. Each of them had
+        // synced the change before. They may never answer, because they may be removed by now.
+        let is_later_slot_chosen = removal.chosen_below > self.configuration.slot.next();
+        let is_known = removal.known_to.reached(&self.configuration)
+            || rule!(LaterSlotConfirmsRemoval, is_later_slot_chosen);
         if !required!(RemovalWaitsForQuorum, is_known) || self.released.is_some() {
             return false;
         }

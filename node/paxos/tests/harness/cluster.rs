@@ -463,22 +463,22 @@ impl Cluster {
         self.nodes[&id].has_tombstone
     }
 
-    /// Returns all members, and the removed nodes that still have to stop by themselves.
+    /// Stops a node for ever, because the configuration `number` has removed it.
+    pub fn write_tombstone(&mut self, id: NodeId, number: u32) {
+        self.checker.removed(id, number);
+        let node = self.node(id);
+        node.has_tombstone = true;
+        node.process = None;
+    }
+
+    /// Returns all members, and the removed nodes that have not stopped yet.
     pub fn members(&self) -> Vec<NodeId> {
         let configuration = self.checker.configuration();
         let concerns = |id: &NodeId| {
-            let has_to_stop = !self.has_tombstone(*id) && !self.waits_for_removed_voters(*id);
-            configuration.contains(*id) || (configuration.removed.contains(id) && has_to_stop)
+            configuration.contains(*id)
+                || (configuration.removed.contains(id) && !self.has_tombstone(*id))
         };
         self.nodes.keys().copied().filter(concerns).collect()
-    }
-
-    /// Whether this node knows of its removal, but the voters that must confirm it were removed too. A
-    /// removed node learns of no later configuration, so only an operator can stop it then.
-    fn waits_for_removed_voters(&self, id: NodeId) -> bool {
-        let Some(replica) = self.replica(id).filter(|it| it.is_removed()) else { return false };
-        let (known, newest) = (replica.configuration(), self.checker.configuration());
-        known.voters().filter(|voter| newest.contains(*voter)).count() < known.quorum_size()
     }
 
     // ---- disks ------------------------------------------------------------------------------

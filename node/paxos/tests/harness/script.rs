@@ -50,6 +50,7 @@
 //! expect ballots 2         ... unless at most 2 ballots were begun so far
 //! expect done 4            ... unless 4 batches are acknowledged and none is lost
 //! expect runs 1            ... unless n1 is running, because it is still needed
+//! expect removed 1         ... unless n1 has stopped, because it was removed
 //! expect waiting 1 2       ... unless at most 2 batches of n1 wait for a reply
 //! expect failovers 2 1     ... unless n2 has counted 1 unplanned election since its start
 //! expect level             ... unless all members have applied all chosen entries

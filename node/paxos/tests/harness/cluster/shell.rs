@@ -49,10 +49,7 @@ impl Cluster {
         self.serve_reads(id, reads, &reads_refused);
         self.snapshots_wanted.extend(snapshot_for.into_iter().map(|to| (id, to)));
         if let Some(number) = tombstone {
-            self.checker.removed(id, number);
-            let node = self.node(id);
-            node.has_tombstone = true;
-            node.process = None;
+            self.write_tombstone(id, number);
         }
         self.remember_lease(id);
         self.check_leases();

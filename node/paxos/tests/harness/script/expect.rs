@@ -47,6 +47,10 @@ impl Stage {
                 true => Ok(()),
                 false => Err(format!("n{node} has stopped, although it is still needed")),
             },
+            ["removed", node] => match cluster.has_tombstone(NodeId(number(node, "") as u32)) {
+                true => Ok(()),
+                false => Err(format!("n{node} has not stopped after its removal")),
+            },
             ["waiting", node, most] => {
                 let process = cluster.process(NodeId(number(node, "") as u32));
                 let waiting = process.map_or(0, |process| process.pending.len() as u64);

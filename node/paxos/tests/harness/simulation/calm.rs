@@ -38,13 +38,19 @@ impl Simulation {
     }
 
     /// Makes each node with an old configuration ask a voter of the newest configuration for newer
-    /// entries.
+    /// entries. Stops a removed node that knows no current member, as `member import` does. The
+    /// current members would refuse the connections of this node.
     pub(super) fn introduce(&mut self) {
         let newest = self.cluster.checker.configuration().clone();
         let voters: Vec<NodeId> = newest.voters().collect();
         for id in self.cluster.members() {
-            let known = self.cluster.replica(id).map(|replica| replica.configuration().number);
-            if known.is_some_and(|known| known < newest.number) {
+            let Some(replica) = self.cluster.replica(id) else { continue };
+            let known = replica.configuration();
+            let number = known.number;
+            if replica.is_removed() && !known.members.keys().any(|node| newest.contains(*node)) {
+                self.cluster.trace.line(|| format!("{id} is stopped by an operator"));
+                self.cluster.write_tombstone(id, number);
+            } else if number < newest.number {
                 let voter = *self.chance.pick(&voters);
                 self.cluster.ask(id, voter);
             }
