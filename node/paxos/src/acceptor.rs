@@ -295,7 +295,7 @@ impl Acceptor {
     /// the slot is already trimmed: a peer may have sent the chosen value earlier, and a snapshot
     /// then covered the slot.
     pub(crate) fn mark_chosen(&mut self, slot: Slot, ballot: Ballot) {
-        if slot < self.first_kept {
+        if rule!(LateQuorumSkipsTrimmedSlot, slot < self.first_kept) {
             return;
         }
         let entry = self

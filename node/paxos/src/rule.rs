@@ -90,4 +90,7 @@ rules::names! {
     LaggingMembersGetEntries,
     OldSnapshotIsIgnored,
     LaterSlotConfirmsRemoval,
+    SilentNodesCannotGrant,
+    LeaderWaitsTwoLeases,
+    LateQuorumSkipsTrimmedSlot,
 }

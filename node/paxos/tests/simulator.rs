@@ -13,12 +13,6 @@ use crate::harness::simulation::{Run, TRAITS, run};
 const SEEDS_QUICK: u64 = 300;
 /// With this number of seeds or more, every kind of event must happen at least once.
 const SEEDS_OF_FULL_COVERAGE: u64 = 2_000;
-/// Seeds that once failed because of a bug. Every run tests them again, so that the bugs do not
-/// come back. One bug: a leader stepped down without a reason, because it missed the lease grants
-/// of a dead or restarted node. Another bug: a leader trimmed a chosen slot before it had counted
-/// its own vote for this slot. Seeds 617 and 1 610 show a known limit instead: a removed node never stops,
-/// because the voters that must confirm its removal were removed too.
-const SEEDS_KEPT: [u64; 8] = [617, 1_610, 16_927, 19_654, 23_469, 31_021, 37_079, 39_003];
 /// Number of trace lines that a replay shows, counted from the end.
 const TRACE_LINES: usize = 200;
 
@@ -35,11 +29,6 @@ const SIMULATOR: Simulator<Rare> = Simulator {
 #[test]
 fn seeds() {
     SIMULATOR.check_seeds(SEEDS_QUICK, SEEDS_OF_FULL_COVERAGE);
-}
-
-#[test]
-fn runs_that_once_failed_pass() {
-    SIMULATOR.check_kept_seeds(&SEEDS_KEPT);
 }
 
 #[test]

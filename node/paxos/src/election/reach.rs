@@ -120,7 +120,7 @@ impl Election {
             match peer.received_us {
                 Some(at) => {
                     let heard = now_us.saturating_sub(at) < self.settings.timing.silence_us;
-                    heard && peer.heartbeat.lease_us > 0
+                    required!(SilentNodesCannotGrant, heard) && peer.heartbeat.lease_us > 0
                 }
                 None => peer.heartbeat.sequence == 0 && self.is_fresh(now_us),
             }

@@ -166,7 +166,8 @@ impl Replica {
         if !self.asks_grants() {
             self.leases.holder.extend_deadlines(u64::MAX, self.now.mono_us);
         }
-        self.leases.holder.without_us(self.now.mono_us) >= 2 * self.grant_us().max(1)
+        let lengths = rule!(LeaderWaitsTwoLeases, 2, instead_of = 1);
+        self.leases.holder.without_us(self.now.mono_us) >= lengths * self.grant_us().max(1)
             && rule!(OutbidLeaderEndsBallot, self.leading().is_some())
     }
 

@@ -172,13 +172,6 @@ impl<R: Event + Sync> Simulator<R> {
         assert!(count < full || missing.is_empty(), "never happened in {count} seeds: {missing:?}");
     }
 
-    pub fn check_kept_seeds(&self, seeds: &[u64]) {
-        for seed in seeds {
-            let violation = (self.run)(*seed, &Less::default(), None).violation;
-            assert!(violation.is_none(), "seed {seed}: {}", violation.unwrap_or_default());
-        }
-    }
-
     /// Runs one seed twice, and checks that both traces are equal. The environment variable `SEED`
     /// selects the seed (default: 1). If `SEED` is set, also prints the last `LINES` lines of the
     /// trace.
