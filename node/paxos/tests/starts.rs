@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::harness::cluster::Cluster;
-use crate::harness::seeds::number;
+use crate::harness::seeds::{number, panic_of};
 use paxos::{Ballot, BatchId, Configuration, NodeId, Record, Settings, Slot, Value};
 
 const MS: u64 = 1_000;
@@ -238,32 +238,34 @@ const SEEDS_MAX: u64 = 1_000;
 
 #[test]
 fn pitfall_21_nodes_that_act_at_the_same_moments_elect_a_leader() {
-    let mut most = (0, 0);
     let seeds = number("SEEDS").map_or(SEEDS_QUICK, |seeds| seeds.min(SEEDS_MAX));
-    for seed in 0..seeds {
-        for nodes in [3, 5] {
-            let mut cluster = Cluster::new((nodes, 0, 0), |id| {
-                Settings::new(id, 0, seed ^ u64::from(id.0) << 32)
-            });
-            for id in cluster.ids() {
-                cluster.start(id);
-            }
-            let begun = elect(&mut cluster, seed);
-            most = most.max((begun, seed));
-            // Stop the leader. All other nodes received its last message at the same moment, so
-            // their election timeouts begin together.
-            let (leader, _) = cluster.leaders()[0];
-            cluster.crash(leader, 0);
-            let begun = elect(&mut cluster, seed);
-            most = most.max((begun, seed));
-        }
+    let from = number("FROM").unwrap_or(0);
+    for seed in from..from + seeds {
+        assert!(
+            panic_of(|| elect_twice(seed)).is_none(),
+            "seed {seed} failed:\n  FROM={seed} SEEDS=1 cargo test -p paxos pitfall_21"
+        );
     }
-    println!("at most {} ballots, seed {}", most.0, most.1);
 }
 
-/// Lets one second pass. After that there must be exactly one leader. Returns the number of ballots
-/// begun.
-fn elect(cluster: &mut Cluster, seed: u64) -> usize {
+fn elect_twice(seed: u64) {
+    for nodes in [3, 5] {
+        let mut cluster =
+            Cluster::new((nodes, 0, 0), |id| Settings::new(id, 0, seed ^ u64::from(id.0) << 32));
+        for id in cluster.ids() {
+            cluster.start(id);
+        }
+        elect(&mut cluster, seed);
+        // Stop the leader. All other nodes received its last message at the same moment, so their
+        // election timeouts begin together.
+        let (leader, _) = cluster.leaders()[0];
+        cluster.crash(leader, 0);
+        elect(&mut cluster, seed);
+    }
+}
+
+/// Lets one second pass. After that there must be exactly one leader.
+fn elect(cluster: &mut Cluster, seed: u64) {
     let before = cluster.checker.begun_count();
     let until_us = cluster.time_us + 1_000 * MS;
     while cluster.time_us < until_us {
@@ -275,7 +277,6 @@ fn elect(cluster: &mut Cluster, seed: u64) -> usize {
     // Each node may begin one ballot, because all of them may start an election at the same moment.
     // No node may need a second ballot.
     assert!(begun <= cluster.ids().len(), "seed {seed}: {begun} ballots");
-    begun
 }
 
 /// Simulates one millisecond in which all nodes act at the same time: all messages arrive, then all

@@ -24,9 +24,11 @@ const SHRINK_RUNS_MAX: u32 = 500;
 const LINE_EVERY: Duration = Duration::from_secs(10);
 const REDRAW_EVERY: Duration = Duration::from_millis(200);
 
-/// Returns the number in this environment variable, if there is one.
+/// Returns the number in this environment variable, if there is one. Panics on other text, because
+/// the test would otherwise pass with the wrong seeds.
 pub fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().and_then(|text| text.parse().ok())
+    let text = std::env::var(name).ok().filter(|text| !text.is_empty())?;
+    Some(text.parse().unwrap_or_else(|_| panic!("the variable {name} is not a number: {text}")))
 }
 
 /// The parts of a seed's run that are left out to make it shorter.
@@ -169,7 +171,12 @@ impl<R: Event + Sync> Simulator<R> {
         let is_missing = |event: &&R| total.coverage.of(**event) == 0;
         let missing = R::ALL.iter().filter(|event| !self.too_rare.contains(event));
         let missing: Vec<&R> = missing.filter(is_missing).collect();
-        assert!(count < full || missing.is_empty(), "never happened in {count} seeds: {missing:?}");
+        assert!(
+            count < full || missing.is_empty(),
+            "never happened in {count} seeds: {missing:?}\n  \
+             FROM={from} SEEDS={count} cargo test -p {} --test simulator -- seeds --nocapture",
+            self.package
+        );
     }
 
     /// Runs one seed twice, and checks that both traces are equal. The environment variable `SEED`
