@@ -8,5 +8,6 @@ mod model;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod real_disk;
+mod seeds;
 mod support;
 mod unsynced;

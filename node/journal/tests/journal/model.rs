@@ -8,6 +8,7 @@ use journal::{Error, Journal, Options};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
+use crate::seeds;
 use crate::support::{self, SMALL, append_by, open_with, shared};
 
 /// Number of random runs. Set the environment variable `SEEDS=20000` to try more.
@@ -238,11 +239,11 @@ fn live(seed: u64) -> Coverage {
 // Covers PITFALLS 1, 2, 3, 4, 5, 7, 11, 56, 59.
 #[test]
 fn synced_groups_survive_random_faults() {
-    let seeds = number_from("SEEDS").unwrap_or(SEEDS);
+    let selected = seeds::selected(SEEDS);
+    let runs = selected.end - selected.start;
     let mut all = Coverage::default();
-    for seed in 0..seeds {
-        let seen = std::panic::catch_unwind(|| live(seed));
-        let seen = seen.unwrap_or_else(|_| panic!("seed {seed}: run one_seed with it"));
+    for seed in selected {
+        let seen = seeds::run("synced_groups_survive_random_faults", seed, live);
         all.openings += seen.openings;
         all.cuts += seen.cuts;
         all.lost_groups += seen.lost_groups;
@@ -257,18 +258,7 @@ fn synced_groups_survive_random_faults() {
     let rare = [all.trimmed, all.full, all.failed, all.large_groups];
     let seen = [openings, cuts, lost_groups, survived_unsynced, rolls];
     assert!(
-        seen.iter().chain(&rare).all(|count| *count > seeds / 20),
+        seen.iter().chain(&rare).all(|count| *count >= runs / 20),
         "some kinds of events happened too rarely: {all:?}"
     );
-}
-
-/// Runs one seed, to repeat a failure: `SEED=7 cargo test -p journal one_seed`.
-#[test]
-fn one_seed() {
-    live(number_from("SEED").unwrap_or(0));
-}
-
-fn number_from(variable: &str) -> Option<u64> {
-    let text = std::env::var(variable).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{variable} is {text}: not a number")))
 }

@@ -3,8 +3,10 @@
 
 use faulty_disk::{FaultyDisk, Kept, Unsynced};
 use journal::{Error, Journal};
-use proptest::prelude::*;
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
 
+use crate::seeds;
 use crate::support::{append, create, open};
 
 /// Creates a journal with three synced groups, and groups of the given sizes that are written but
@@ -88,28 +90,31 @@ fn every_subset(sizes: &[usize], sealed: bool) {
     assert!(survivors.iter().all(|count| *count > 0), "{survivors:?}");
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
-
-    #[test]
-    fn journal_opens_after_a_crash_with_random_unsynced_writes(
-        sizes in proptest::collection::vec(0_usize..2_000, 1..6),
-        large_blocks: bool,
-        sealed: bool,
-        fates in proptest::collection::vec((0_u8..4, 0_usize..4_097), 40),
-    ) {
-        let block_bytes = if large_blocks { 4096 } else { 512 };
-        let (disk, appended) = journal_with_a_tail(block_bytes, sealed, &sizes);
-        let mut fates = fates.into_iter().cycle();
-        disk.crash_with(&mut |unsynced| match (fates.next().unwrap(), unsynced) {
-            ((0, _), _) => Kept::Version(0),
-            ((1, _), _) => Kept::Version(unsynced.versions()),
-            ((2, at), Unsynced::Block { versions, .. }) => Kept::Torn { head: *versions, at, tail: 0 },
-            ((_, at), Unsynced::Block { versions, .. }) => Kept::Torn { head: 0, at, tail: *versions },
-            _ => Kept::Version(1),
-        });
-        check_afterwards(&disk, &sizes, appended);
+#[test]
+fn journal_opens_after_a_crash_with_random_unsynced_writes() {
+    for seed in seeds::selected(300) {
+        seeds::run("random_unsynced_writes", seed, crash_with_random_writes);
     }
+}
+
+fn crash_with_random_writes(seed: u64) {
+    let mut random = SmallRng::seed_from_u64(seed);
+    let groups: usize = random.random_range(1..6);
+    let sizes: Vec<usize> = (0..groups).map(|_| random.random_range(0..2_000)).collect();
+    let block_bytes = if random.random_bool(0.5) { 4096 } else { 512 };
+    let (disk, appended) = journal_with_a_tail(block_bytes, random.random_bool(0.5), &sizes);
+    disk.crash_with(&mut |unsynced| {
+        let kind: u8 = random.random_range(0..4);
+        let at: usize = random.random_range(0..=4_096);
+        match (kind, unsynced) {
+            (0, _) => Kept::Version(0),
+            (1, _) => Kept::Version(unsynced.versions()),
+            (2, Unsynced::Block { versions, .. }) => Kept::Torn { head: *versions, at, tail: 0 },
+            (_, Unsynced::Block { versions, .. }) => Kept::Torn { head: 0, at, tail: *versions },
+            _ => Kept::Version(1),
+        }
+    });
+    check_afterwards(&disk, &sizes, appended);
 }
 
 /// Fills segments with groups of equal size. So in a recycled file, each new group ends exactly
