@@ -43,10 +43,10 @@ pub struct Less {
 }
 
 impl Less {
-    /// Reads the environment variable `LESS`, which is part of a printed replay command.
+    /// Reads the environment variable `SHRUNK`, which is part of a printed replay command.
     pub fn from_environment() -> Less {
-        let text = std::env::var("LESS").unwrap_or_default();
-        Less::parse(&text).unwrap_or_else(|| panic!("the variable LESS is invalid: {text}"))
+        let text = std::env::var("SHRUNK").unwrap_or_default();
+        Less::parse(&text).unwrap_or_else(|| panic!("the variable SHRUNK is invalid: {text}"))
     }
 
     pub fn parse(text: &str) -> Option<Less> {
@@ -404,7 +404,7 @@ pub fn describe<C>(package: &str, seed: u64, less: &Less, life: &Life<C>) -> Str
     }
     let less = match less.to_string() {
         nothing if nothing.is_empty() => String::new(),
-        less => format!("LESS='{less}' "),
+        less => format!("SHRUNK='{less}' "),
     };
     text.push_str(&format!(
         "  SEED={seed} {less}cargo test -p {package} --test simulator -- replay --nocapture"
