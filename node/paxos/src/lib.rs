@@ -103,5 +103,5 @@ pub use message::{Accepted, BatchId, Envelope, Heartbeat, Message, PromisedEntry
 pub use output::{Deposed, Note, Output, Position, ReadId, Record};
 pub use replica::{HandoverRefusal, OnDisk, PeerView, Refusal, Replica};
 #[cfg(feature = "mutants")]
-pub use rule::{Rule, break_rules, broken_rules};
+pub use rule::{Rule, break_rules, broken_rules, has_broken_rules};
 pub use settings::{ElectionStrategy, Limits, Now, Settings, Timing};

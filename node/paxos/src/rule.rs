@@ -94,3 +94,8 @@ rules::names! {
     LeaderWaitsTwoLeases,
     LateQuorumSkipsTrimmedSlot,
 }
+
+/// True if a rule is broken on this thread. This is much faster than [`broken_rules`].
+pub fn has_broken_rules() -> bool {
+    BROKEN.get() != 0
+}

@@ -64,7 +64,7 @@ impl Cluster {
     /// broken invariant must not end the run earlier.
     fn has_mutant(&self) -> bool {
         #[cfg(feature = "mutants")]
-        if !paxos::broken_rules().is_empty() {
+        if paxos::has_broken_rules() {
             return true;
         }
         self.foul.is_some()
