@@ -250,6 +250,23 @@ impl Data {
         };
     }
 
+    /// Panics if the parts of the data half contradict each other. Tests call this between two steps. A
+    /// real node does not, because the check visits every request.
+    pub fn check_invariants(&self) {
+        self.clients.check_invariants();
+        self.batches.check_invariants(self.behaviour.window_batches);
+        self.reads.check_invariants();
+        self.waiters.check_invariants(&self.clients);
+        self.messages.check_invariants(self.batches.update_count());
+        self.trackers.check_invariants(&self.clients);
+
+        // Each unanswered request is in exactly one place, which its stage names.
+        let waiting = self.clients.held_ids().chain(self.waiters.sleeping_ids());
+        self.clients.check_stages(&[Stage::Waiting], waiting);
+        self.clients.check_stages(&[Stage::InBatch, Stage::ValueInBatch], self.batches.ids());
+        self.clients.check_stages(&[Stage::Read], self.reads.ids());
+    }
+
     fn handle(&mut self, now: Now, event: Event, effects: &mut Effects) {
         match event {
             Event::Chosen { slot, entry } => self.apply(now, slot, entry),

@@ -63,6 +63,16 @@ impl Engine {
         self.turn_data(now, &mut data::Effects::default());
         self.take_snapshot().expect("the data half has answered")
     }
+
+    /// Panics if the state of this node contradicts itself. Checks nothing while a rule is broken,
+    /// because a test must detect a mutant by its harm.
+    pub fn check_invariants(&self) {
+        #[cfg(feature = "mutants")]
+        if !crate::broken_rules().is_empty() {
+            return;
+        }
+        self.data.check_invariants();
+    }
 }
 
 impl Deref for Engine {

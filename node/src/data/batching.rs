@@ -111,8 +111,20 @@ impl Batches {
     }
 
     pub(super) fn has_update_of(&self, id: ClientId) -> bool {
-        let mut requests = self.all().flat_map(|batch| &batch.requests);
-        requests.any(|it| it.id.client_id == id && matches!(it.kind, RequestKind::Update(_)))
+        self.updates().any(|update| update.id.client_id == id)
+    }
+
+    pub(super) fn update_count(&self) -> usize {
+        self.updates().count()
+    }
+
+    fn updates(&self) -> impl Iterator<Item = &BatchedRequest> {
+        let requests = self.all().flat_map(|batch| &batch.requests);
+        requests.filter(|request| matches!(request.kind, RequestKind::Update(_)))
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = RequestId> {
+        self.all().flat_map(|batch| &batch.requests).map(|request| request.id)
     }
 
     /// Whether a write of this size has to wait until earlier large writes are executed.
@@ -136,6 +148,11 @@ impl Batches {
 
     pub(super) fn last_took_us(&self) -> u64 {
         self.last_took_us
+    }
+
+    pub(super) fn check_invariants(&self, window_batches: u64) {
+        assert!(self.sent.len() as u64 <= window_batches, "the sent batches exceed the window");
+        assert!(self.sent.iter().all(|batch| !batch.requests.is_empty()), "a sent batch is empty");
     }
 }
 

@@ -39,7 +39,7 @@ pub struct ClientId(pub u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Sequence(pub u64);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestId {
     pub client_id: ClientId,
     pub sequence: Sequence,
@@ -171,7 +171,8 @@ pub struct Clients {
     next_id: u64,
     /// Connections with new bytes to send.
     dirty: Vec<ClientId>,
-    /// Connections with waiting requests, each once, in the order in which they are retried.
+    /// Connections with waiting requests, in the order in which they are retried. A connection stays
+    /// here until its next retry, even if its requests were refused.
     holding: VecDeque<ClientId>,
     /// See [`Clients::take_answered_alone`].
     answered_alone: Vec<ClientId>,
@@ -432,6 +433,40 @@ impl Clients {
 
     pub fn holding_count(&self) -> usize {
         self.holding.len()
+    }
+
+    pub(super) fn held_ids(&self) -> impl Iterator<Item = RequestId> {
+        self.by_id.values().flat_map(|client| &client.held).map(|held| held.id)
+    }
+
+    pub(super) fn check_invariants(&self) {
+        self.budget.check_invariants(self.by_id.values());
+        for (id, client) in &self.by_id {
+            client.replies.check_invariants();
+            let is_in_order = client.held.iter().is_sorted_by_key(|held| held.id.sequence);
+            assert!(is_in_order, "the held requests of {id:?} are out of order");
+            assert!(
+                !client.has_held() || self.holding.contains(id),
+                "the held requests of {id:?} are never retried"
+            );
+            assert_eq!(client.dirty, self.dirty.contains(id), "{id:?} has a wrong flag `dirty`");
+        }
+    }
+
+    /// Checks that `stored` has exactly the unanswered requests in these stages. Ignores closing
+    /// connections, because a request with an unknown outcome is dropped without a reply.
+    pub(super) fn check_stages(&self, stages: &[Stage], stored: impl Iterator<Item = RequestId>) {
+        let is_open = |id: &RequestId| self.get(id.client_id).is_some_and(|client| !client.closing);
+        let mut stored = Vec::from_iter(stored.filter(is_open));
+        let mut unanswered = Vec::new();
+        for (client_id, client) in self.iter().filter(|(_, client)| !client.closing) {
+            for sequence in client.replies.unanswered_in(stages) {
+                unanswered.push(RequestId { client_id, sequence });
+            }
+        }
+        stored.sort_unstable();
+        unanswered.sort_unstable();
+        assert_eq!(stored, unanswered, "the stored requests differ from those in {stages:?}");
     }
 }
 

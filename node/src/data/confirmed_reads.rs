@@ -127,6 +127,24 @@ impl ConfirmedReads {
         }
         reads.into_values().flatten()
     }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &WaitingRead> {
+        self.reads.values().flatten()
+    }
+
+    pub(super) fn check_invariants(&self) {
+        let queues = [&self.ready, &self.set_aside, &self.past_deadline, &self.long];
+        let mut queued = Vec::from_iter(queues.into_iter().flatten().chain(&self.serving));
+        let mut reading = Vec::from_iter(self.reads.keys());
+        queued.sort_unstable();
+        reading.sort_unstable();
+        assert_eq!(queued, reading, "each connection with confirmed reads must be in one queue");
+        for (id, reads) in &self.reads {
+            assert!(!reads.is_empty(), "{id:?} is in a queue without a confirmed read");
+            let is_in_order = reads.iter().is_sorted_by_key(|read| read.id.sequence);
+            assert!(is_in_order, "the confirmed reads of {id:?} are out of order");
+        }
+    }
 }
 
 impl Data {

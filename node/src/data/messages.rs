@@ -60,6 +60,16 @@ impl Messages {
     pub(super) fn has_strangers(&self) -> bool {
         !self.strangers.is_empty()
     }
+
+    /// `update_count` is the number of updates in the batches of this node.
+    pub(super) fn check_invariants(&self, update_count: usize) {
+        assert_eq!(self.in_flight_count, update_count, "the updates in flight are miscounted");
+        assert!(self.has_numbers || !self.has_subscribers(), "the log does not count a subscriber");
+        for topic in Topic::ALL {
+            self.subscribers.of(topic).check_invariants();
+            self.strangers.of(topic).check_invariants();
+        }
+    }
 }
 
 pub(super) fn change_of(spec: &Spec) -> Option<SubscriptionChange> {

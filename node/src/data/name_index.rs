@@ -130,6 +130,20 @@ impl NameIndex {
             self.by_name.remove(name);
         }
     }
+
+    pub(super) fn check_invariants(&self) {
+        let (mut count, mut bytes) = (0, 0);
+        for (name, clients) in &self.by_name {
+            assert!(!clients.is_empty(), "the index keeps a name without clients");
+            for id in clients {
+                assert!(self.has(*id, name), "{id:?} is listed for a name that it does not have");
+                count += 1;
+                bytes += entry_bytes(name);
+            }
+        }
+        assert_eq!(self.entry_count(), count, "a client is not listed for one of its names");
+        assert_eq!(self.bytes, bytes, "the memory of all names is miscounted");
+    }
 }
 
 #[cfg(test)]

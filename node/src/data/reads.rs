@@ -82,6 +82,18 @@ impl PendingReads {
     fn take_unconfirmed(&mut self) -> impl Iterator<Item = WaitingRead> + use<> {
         self.take_rounds(self.last_round).chain(std::mem::take(&mut self.waiting))
     }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = RequestId> {
+        let unconfirmed = self.in_rounds.values().flatten().chain(&self.waiting);
+        unconfirmed.chain(self.confirmed.iter()).map(|read| read.id)
+    }
+
+    pub(super) fn check_invariants(&self) {
+        for round in self.in_rounds.keys() {
+            assert!(*round <= self.last_round, "reads wait for round {round}, which has not begun");
+        }
+        self.confirmed.check_invariants();
+    }
 }
 
 impl Data {

@@ -21,7 +21,7 @@ use store::commands::{Tracking, TrackingFigures, TrackingMode};
 use store::resp::{Protocol, ReplyWriter};
 
 use super::Data;
-use super::clients::{Client, ClientId, RequestId};
+use super::clients::{Client, ClientId, Clients, RequestId};
 use super::name_index::{Name, NameIndex};
 
 /// The tracked keys take at most a quarter of the memory for clients, and at most this much. Other
@@ -50,6 +50,19 @@ enum Invalidation<'a> {
 impl Trackers {
     pub(super) fn is_empty(&self) -> bool {
         self.clients.is_empty()
+    }
+
+    pub(super) fn check_invariants(&self, clients: &Clients) {
+        self.keys.check_invariants();
+        self.prefixes.check_invariants();
+        for id in self.keys.clients().chain(self.prefixes.clients()) {
+            assert!(self.clients.contains(&id), "{id:?} tracks keys, but is no tracker");
+        }
+        for &id in &self.clients {
+            let client = clients.get(id).expect("a tracker ends with its connection");
+            let bytes = self.keys.bytes_of(id) + self.prefixes.bytes_of(id);
+            assert_eq!(client.tracked_bytes, bytes, "the tracked keys of {id:?} are miscounted");
+        }
     }
 }
 

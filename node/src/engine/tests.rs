@@ -87,6 +87,7 @@ impl TestNode {
             self.effects.records.clear();
             self.engine.turn(self.now, &mut self.effects);
             if self.effects.records.is_empty() && !self.effects.more {
+                self.engine.check_invariants();
                 return;
             }
             self.engine.synced(self.now, self.effects.position);

@@ -338,6 +338,7 @@ impl Cluster {
         let written = effects.records.len();
         turn(&mut self.nodes[place], &mut effects);
         self.write(place, &effects.records[written..]);
+        self.nodes[place].check_invariants();
         self.is_busy |= effects.more || !effects.records.is_empty();
         self.records[place].extend(effects.records);
         effects.sends

@@ -408,7 +408,14 @@ impl Simulation {
             let Some(((at_us, _), event)) = self.queue.pop_first() else { return };
             self.time_us = self.time_us.max(at_us);
             self.steps += 1;
+            let node = event.needs_awake();
             self.handle(event);
+            // A defect that is built in on purpose must be detected by its harm.
+            if self.broken.is_none()
+                && let Some(process) = node.and_then(|node| self.process(node))
+            {
+                process.node.check_invariants();
+            }
             if let Some(text) = self.clients.violation.take() {
                 self.checker.fail(text);
             }

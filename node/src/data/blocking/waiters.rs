@@ -7,7 +7,7 @@ use store::commands::{Awaited, BlockingCall, Readiness};
 use store::resp::Reply;
 use store::{KeyId, Store};
 
-use crate::data::clients::{ClientId, OwnedCommand, RequestId};
+use crate::data::clients::{ClientId, Clients, OwnedCommand, RequestId};
 
 /// A blocking command, from its arrival to its reply. A connection has at most one.
 #[derive(Debug)]
@@ -184,5 +184,37 @@ impl Waiters {
             woken.extend(asleep.map(|id| (id, error.clone())));
         }
         woken
+    }
+
+    pub(in crate::data) fn sleeping_ids(&self) -> impl Iterator<Item = RequestId> {
+        self.deadlines.iter().map(|(_, id)| self.by_client[id].id)
+    }
+
+    pub(in crate::data) fn check_invariants(&self, clients: &Clients) {
+        let mut caused_counts = FxHashMap::default();
+        let mut sleeping_count = 0;
+        for (&id, waiter) in &self.by_client {
+            let client = clients.get(id).expect("a waiter ends with its connection");
+            let is_asleep = self.is_asleep(id);
+            assert_eq!(
+                client.connection.is_blocked, is_asleep,
+                "{id:?} has a wrong flag `is_blocked`"
+            );
+            assert!(!is_asleep || waiter.is_in_queues(), "no key can wake {id:?}");
+            sleeping_count += usize::from(is_asleep);
+            for awaited in &waiter.awaited {
+                let has_place = self.queues.contains_key(&(*awaited, waiter.ticket));
+                assert!(has_place, "{id:?} is missing in the queue of its key");
+            }
+            if let Some(cause) = waiter.cause {
+                *caused_counts.entry(cause).or_default() += 1;
+            }
+        }
+        assert_eq!(self.deadlines.len(), sleeping_count, "a deadline belongs to no waiter");
+        assert_eq!(self.caused_counts, caused_counts, "the woken waiters are miscounted");
+        for ((_, ticket), (id, _)) in &self.queues {
+            let is_current = self.of_client(*id).is_some_and(|waiter| waiter.ticket == *ticket);
+            assert!(is_current, "a finished command of {id:?} is still in a queue");
+        }
     }
 }

@@ -349,4 +349,11 @@ impl MemoryLimit {
             self.relieved = true;
         }
     }
+
+    pub(super) fn check_invariants<'a>(&self, clients: impl Iterator<Item = &'a Client>) {
+        let own_bytes: usize = clients.map(|client| client.memory.counted_bytes).sum();
+        let bytes = own_bytes + self.counted_shared_bytes;
+        assert_eq!(self.bytes, bytes, "the memory of all clients is miscounted");
+        assert!(self.is_reached || bytes < self.bytes_max, "the memory limit is not enforced");
+    }
 }

@@ -67,6 +67,37 @@ pub(super) struct ReplyQueue {
     pub(super) ready: ReplyBuffer,
 }
 
+impl ReplyQueue {
+    pub(super) fn unanswered_in(&self, stages: &[Stage]) -> impl Iterator<Item = Sequence> {
+        let numbered = self.pending.iter().zip(self.front.0..);
+        numbered
+            .filter(|(request, _)| request.reply.is_none() && stages.contains(&request.stage))
+            .map(|(_, number)| Sequence(number))
+    }
+
+    pub(super) fn check_invariants(&self) {
+        let mut stages = [0; 4];
+        let (mut request_bytes, mut expected_bytes, mut parked_bytes) = (0, 0, 0);
+        for request in &self.pending {
+            if let Some(reply) = &request.reply {
+                parked_bytes += reply.len();
+            } else {
+                stages[request.stage as usize] += 1;
+                request_bytes += request.request_bytes as usize;
+                expected_bytes += request.expected_bytes;
+            }
+        }
+        assert_eq!(self.stages, stages, "the requests in each stage are miscounted");
+        assert_eq!(self.request_bytes, request_bytes, "the bytes of requests are miscounted");
+        assert_eq!(self.expected_bytes, expected_bytes, "the expected replies are miscounted");
+        assert_eq!(self.parked_bytes, parked_bytes, "the waiting replies are miscounted");
+        assert!(
+            self.pending.front().is_none_or(|first| first.reply.is_none()),
+            "a reply waits although all earlier requests are answered"
+        );
+    }
+}
+
 impl Client {
     pub fn mode(&self, sequence: Sequence) -> Mode {
         self.unanswered(sequence).mode
