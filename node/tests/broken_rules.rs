@@ -29,6 +29,8 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     LogTimeNeverCatchesUp: time::key_set_after_a_time_without_a_leader_lives_as_long_as_asked,
     LongPauseStopsLogTime: time::lock_survives_a_pause_of_all_nodes,
     NewsBeforePauseIsIgnored: time::lock_survives_a_pause_of_all_nodes,
+    NewsBeforePauseIsIgnored:
+        time::lock_keeps_its_time_if_a_paused_leader_is_deposed_and_elected_again,
     PausedLeaderReportsNoClock: time::leader_does_not_report_the_time_of_its_pause,
     HeardLogTimeOutranksWallClocks: time::lock_survives_a_jump_of_the_clocks_during_an_election,
     ApplyUsesLogTime: time::keys_and_sessions_expire_only_by_log_time,

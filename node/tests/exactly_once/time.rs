@@ -1,10 +1,10 @@
 //! Tests of the log time (the time in the log entries), key expiry, sessions and leases. The clocks
 //! of the nodes are wrong, change, or differ a lot.
 
-use paxos::Now;
+use paxos::{Message, Now};
 
 use super::HOUR_MS;
-use super::cluster::Cluster;
+use super::cluster::{Cluster, id_of};
 
 const YEAR_MS: i64 = 365 * 24 * HOUR_MS;
 
@@ -266,6 +266,26 @@ pub(crate) fn lock_survives_a_pause_of_all_nodes() {
     }
 }
 
+/// After a pause, a leader still believes that it leads, but no node hears it. It loses the leadership,
+/// and is elected again. The time without a working leader must not count for a lock.
+#[test]
+pub(crate) fn lock_keeps_its_time_if_a_paused_leader_is_deposed_and_elected_again() {
+    let (mut cluster, old, client) = Cluster::with_client(3);
+    cluster.ask(old, client, "SET lock me PX 10000");
+    cluster.lose(|_| true);
+    cluster.stand_still(850);
+    cluster.wait(3_000);
+    assert_eq!(cluster.who_leads(), None);
+    // Only the old leader can win the election.
+    cluster.lose(move |sent| {
+        sent.from != id_of(old) && matches!(sent.message, Message::Prepare { .. })
+    });
+    assert_eq!(cluster.leader(), old);
+    let left = cluster.ask(old, client, "PTTL lock");
+    let left_ms: u64 = left.trim_start_matches(':').parse().expect("a TTL");
+    assert!(left_ms > 9_800, "the lock has only {left_ms} ms left");
+}
+
 /// A key has expired by the leader's clock, but the newest log entry has an older timestamp. A read
 /// of the key waits until the leader has written an entry with the current time.
 #[test]
@@ -332,7 +352,7 @@ fn expireat_follows_the_clocks_of_a_quorum() {
 fn expireat_is_exact_after_an_election_with_slow_promises() {
     let mut cluster = Cluster::new(3);
     let old = cluster.leader();
-    cluster.lose(|envelope| matches!(envelope.message, paxos::Message::Promise { .. }));
+    cluster.lose(|envelope| matches!(envelope.message, Message::Promise { .. }));
     cluster.cut_off(old);
     while cluster.lost.is_empty() {
         cluster.step();

@@ -58,12 +58,6 @@ const SEEDS_QUICK: u64 = 100;
 /// With this number of seeds or more, every kind of event must happen at least once. The rarest ones
 /// happen in about one of 500 runs, but then often several times.
 const SEEDS_OF_FULL_COVERAGE: u64 = 20_000;
-/// Seeds that once failed. In the first run, a leader was paused, deposed and elected again. Then
-/// the log time jumped over the time without a leader, and a lock expired too early. In the second
-/// run, a removed node was still needed by its replacement. In the third run, a node without a link
-/// to the leader closed a connection too early. In the fourth run, a node took the log time from a
-/// paused leader.
-const SEEDS_KEPT: [u64; 4] = [77_334, 45_669, 32_890, 49_948];
 /// With this seed, `log_time_mutant_is_detected` finds the broken rule immediately. Without it, the
 /// test would have to try many seeds.
 #[cfg(feature = "mutants")]
@@ -114,11 +108,6 @@ fn waiters_and_subscribers_have_an_effect() {
         assert_eq!(life.violation, None, "seed {seed}");
         missing.retain(|rare| life.coverage.of(**rare) == 0);
     }
-}
-
-#[test]
-fn runs_that_once_failed_pass() {
-    SIMULATOR.check_kept_seeds(&SEEDS_KEPT);
 }
 
 #[test]
