@@ -7,7 +7,7 @@ mod commands;
 mod expired;
 mod following;
 mod holding;
-mod long;
+mod long_requests;
 mod memory;
 mod threads;
 

@@ -115,42 +115,6 @@ fn replay() {
     SIMULATOR.replay(TRACE_LINES);
 }
 
-/// A failing run is shortened. The shorter run must fail the same check, even if it is started from
-/// the printed command. Each of its faults must be necessary: without this fault, the run no longer
-/// fails.
-#[test]
-fn failing_run_is_shortened_and_still_fails() {
-    // A run with the last of these defects has many faults, so it takes minutes to shorten it. Only
-    // `make mutants` does this.
-    let defects = [Broken::ForgetsLastSync, Broken::WatchesNothing, Broken::ResendsBlindly];
-    let count = if std::env::var_os("ALL_PROOFS").is_some() { 3 } else { 2 };
-    for broken in defects.into_iter().take(count) {
-        let life = |seed, less: &Less| {
-            run(Run { seed, broken: Some(broken), less: less.clone(), ..Run::default() })
-        };
-        let failing = broken.seeds().find_map(|seed| {
-            let life = life(seed, &Less::default());
-            Some((seed, life.strikes.len(), check(life.violation.as_ref()?)))
-        });
-        let (seed, strikes, wanted) = failing.expect("it is found within so many seeds");
-        let (less, short) = shrink(&TRAITS, |less| life(seed, less)).expect("it fails");
-        eprintln!("{broken:?}, from {strikes} faults: {}", describe("node", seed, &less, &short));
-        let read_back = Less::parse(&less.to_string()).expect("its own text");
-        assert_eq!(read_back, less);
-        let again = life(seed, &read_back);
-        assert_eq!(again.violation, short.violation);
-        assert_eq!(check(&short.violation.unwrap_or_default()), wanted);
-        assert!(short.strikes.len() <= strikes);
-        for strike in &short.strikes {
-            let others = short.strikes.iter().map(|other| other.number);
-            let faults = others.filter(|other| *other != strike.number).collect();
-            let fewer = Less { faults: Some(faults), ..less.clone() };
-            let fails = life(seed, &fewer).violation.is_some_and(|text| check(&text) == wanted);
-            assert!(!fails, "{broken:?}, seed {seed}: the run also fails without {strike:?}");
-        }
-    }
-}
-
 /// Breaks the rule `LogTimeNeverCatchesUp`: the log time runs faster after a time without a leader,
 /// so new keys expire too early. The simulator must detect this.
 #[cfg(feature = "mutants")]
@@ -242,4 +206,48 @@ fn every_mutant_of_nodes_disks_and_clients_is_detected() {
     });
     let missed = missed.into_inner().expect("no panics inside");
     assert!(missed.is_empty(), "not found within {SEEDS_MAX} seeds: {missed:?}");
+}
+
+/// Only `make test-long` runs these tests.
+mod long {
+    use super::*;
+
+    /// A failing run is shortened. The shorter run must fail the same check, even if it is started from
+    /// the printed command. Each of its faults must be necessary: without this fault, the run no longer
+    /// fails.
+    #[test]
+    fn failing_run_is_shortened_and_still_fails() {
+        // A run with the last of these defects has many faults, so it takes minutes to shorten it. Only
+        // `make mutants` does this.
+        let defects = [Broken::ForgetsLastSync, Broken::WatchesNothing, Broken::ResendsBlindly];
+        let count = if std::env::var_os("ALL_PROOFS").is_some() { 3 } else { 2 };
+        for broken in defects.into_iter().take(count) {
+            let life = |seed, less: &Less| {
+                run(Run { seed, broken: Some(broken), less: less.clone(), ..Run::default() })
+            };
+            let failing = broken.seeds().find_map(|seed| {
+                let life = life(seed, &Less::default());
+                Some((seed, life.strikes.len(), check(life.violation.as_ref()?)))
+            });
+            let (seed, strikes, wanted) = failing.expect("it is found within so many seeds");
+            let (less, short) = shrink(&TRAITS, |less| life(seed, less)).expect("it fails");
+            eprintln!(
+                "{broken:?}, from {strikes} faults: {}",
+                describe("node", seed, &less, &short)
+            );
+            let read_back = Less::parse(&less.to_string()).expect("its own text");
+            assert_eq!(read_back, less);
+            let again = life(seed, &read_back);
+            assert_eq!(again.violation, short.violation);
+            assert_eq!(check(&short.violation.unwrap_or_default()), wanted);
+            assert!(short.strikes.len() <= strikes);
+            for strike in &short.strikes {
+                let others = short.strikes.iter().map(|other| other.number);
+                let faults = others.filter(|other| *other != strike.number).collect();
+                let fewer = Less { faults: Some(faults), ..less.clone() };
+                let fails = life(seed, &fewer).violation.is_some_and(|text| check(&text) == wanted);
+                assert!(!fails, "{broken:?}, seed {seed}: the run also fails without {strike:?}");
+            }
+        }
+    }
 }
