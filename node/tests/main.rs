@@ -2,6 +2,7 @@
 //! one program for each file would take longer than many of the tests. `cargo test -p node --test
 //! all pages` runs the tests of `pages.rs`.
 
+mod addresses;
 mod broken_rules;
 mod copies;
 mod exactly_once;

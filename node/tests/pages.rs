@@ -7,7 +7,8 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::processes::{self, Process, SOON, format, open_node, own_address, until};
+use crate::addresses::own_address;
+use crate::processes::{self, Process, SOON, format, open_node, until};
 use bytes::Bytes;
 use config::{Listen, NodeConfig};
 use journal::{Group, Journal, Options, RealDisk};

@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::processes::own_address;
+use crate::addresses::own_address;
 use bytes::{Bytes, BytesMut};
 use config::{Listen, NodeConfig, PeerSecurity};
 use node::disk::identity::{self, Identity, Process};

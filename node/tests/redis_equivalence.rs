@@ -2,7 +2,7 @@
 //! with the same bytes.
 //!
 //! Our side is the parser and a single node, without a socket. The other side is the installed
-//! `redis-server`, on a free loopback port, in its own folder.
+//! `redis-server`, on its own loopback address, in its own folder.
 //!
 //! A random generator creates the commands from a seed. They use few keys, so that most commands
 //! find data of earlier ones. Many commands are invalid on purpose. Some replies depend on the

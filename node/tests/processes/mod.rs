@@ -1,29 +1,19 @@
 //! Three real nodes on loopback, with their files and processes.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use config::{
     ClientSecurity, Listen, MemberConfig, Members, NodeConfig, PeerSecurity, Role, Security,
 };
 
+use crate::addresses::own_address;
+
 /// Time limit for one step of a test. Successful tests need much less.
 pub(crate) const SOON: Duration = Duration::from_secs(120);
-
-/// Returns an address that no other test uses. With a shared address, another process could take
-/// the port of a node before the node starts.
-pub(crate) fn own_address() -> Ipv4Addr {
-    static COUNT: AtomicU32 = AtomicU32::new(0);
-    let count = COUNT.fetch_add(1, Ordering::Relaxed);
-    // An address consists of 127.128.0.0 and a number of 23 bits. The upper 13 bits come from the
-    // process id, and the lower 10 bits from a counter in this process.
-    let process = std::process::id() % (1 << 13);
-    Ipv4Addr::from(0x7f80_0000 + (process << 10) + count % (1 << 10))
-}
 
 /// Returns the settings of a node without TLS, passwords and users.
 pub(crate) fn open_node(id: u32, data_dir: PathBuf, listen: Listen) -> NodeConfig {

@@ -1,15 +1,19 @@
 //! A `redis-server` that runs for the duration of a test.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use super::frames;
+use crate::addresses::own_address;
+
+/// Time limit for the start and for one reply. Successful tests need much less.
+const PATIENCE: Duration = Duration::from_secs(120);
 
 pub(crate) struct Real {
     child: Child,
-    port: u16,
+    address: SocketAddr,
     _dir: tempfile::TempDir,
 }
 
@@ -18,59 +22,47 @@ impl Real {
     /// returns `None`.
     #[expect(clippy::print_stderr, reason = "the developer must see which tests were skipped")]
     pub(crate) fn start() -> Option<Real> {
-        for _ in 0..5 {
-            let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-            let dir = tempfile::tempdir().unwrap();
-            let child = Command::new("redis-server")
-                .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
-                .args(["--save", "", "--appendonly", "no", "--databases", "16", "--dir"])
-                .arg(dir.path())
-                .stdin(Stdio::null())
-                .stdout(Stdio::null())
-                .stderr(Stdio::null())
-                .spawn();
-            let child = match child {
-                Ok(child) => child,
-                Err(error) => {
-                    eprintln!("skipped: redis-server cannot be started: {error}");
-                    return None;
-                }
-            };
-            let mut real = Real { child, port, _dir: dir };
-            if real.answers() {
-                return Some(real);
+        let address = SocketAddr::from((own_address(), 7378));
+        let dir = tempfile::tempdir().unwrap();
+        let child = Command::new("redis-server")
+            .args(["--bind", &address.ip().to_string(), "--port", &address.port().to_string()])
+            .args(["--save", "", "--appendonly", "no", "--databases", "16"])
+            .args(["--enable-debug-command", "yes", "--dir"])
+            .arg(dir.path())
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .spawn();
+        let mut real = match child {
+            Ok(child) => Real { child, address, _dir: dir },
+            Err(error) => {
+                eprintln!("skipped: redis-server cannot be started: {error}");
+                return None;
             }
-        }
-        panic!("redis-server is installed but did not come up on five ports");
+        };
+        real.wait_until_it_listens();
+        // Otherwise a timer of Redis would remove expired keys, between other commands in each run.
+        let mut connection = real.connect();
+        connection.send(&[["DEBUG", "SET-ACTIVE-EXPIRE", "0"].map(Vec::from).to_vec()]);
+        assert_eq!(connection.receive(), b"+OK\r\n");
+        Some(real)
     }
 
-    /// Waits until the server replies. Returns false if it has ended, most likely because another
-    /// process took the port.
-    fn answers(&mut self) -> bool {
-        let deadline = Instant::now() + Duration::from_secs(30);
-        while Instant::now() < deadline {
-            if self.child.try_wait().unwrap().is_some() {
-                return false;
-            }
-            if let Ok(stream) = TcpStream::connect(self.address()) {
-                let mut connection = Connection { stream, buffer: Vec::new() };
-                connection.send(&[vec![b"INFO".to_vec(), b"server".to_vec()]]);
-                let info = String::from_utf8_lossy(&connection.receive()).into_owned();
-                // The port may belong to another process by now, so check that this is our server.
-                return info.contains(&format!("process_id:{}\r\n", self.child.id()));
-            }
+    fn wait_until_it_listens(&mut self) {
+        let (address, deadline) = (self.address, Instant::now() + PATIENCE);
+        while TcpStream::connect(address).is_err() {
+            assert_eq!(self.child.try_wait().unwrap(), None, "redis-server on {address} has ended");
+            assert!(Instant::now() < deadline, "redis-server does not listen on {address}");
             std::thread::sleep(Duration::from_millis(20));
         }
-        false
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
-        ([127, 0, 0, 1], self.port).into()
+        self.address
     }
 
     pub(crate) fn connect(&self) -> Connection {
         let stream = TcpStream::connect(self.address()).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
         Connection { stream, buffer: Vec::new() }
     }
 }

@@ -2,6 +2,8 @@
 //! Each type has a file with a [`compare::Grammar`]. `node/tests/redis_equivalence` does the same for a
 //! whole node: connections, transactions, strings and deadlines.
 
+#[path = "../../../tests/addresses.rs"]
+mod addresses;
 mod compare;
 #[expect(dead_code, reason = "the tests of the node use the rest")]
 #[path = "../../../tests/redis_equivalence/frames.rs"]
