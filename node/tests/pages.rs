@@ -1,14 +1,15 @@
 //! Tests of the read-only pages over real sockets. They check the pages that Prometheus and curl
 //! request, and how the server treats careless or hostile clients.
 
-use std::io::{Read, Write};
+use std::fs::File;
+use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::addresses::own_address;
-use crate::processes::{self, Process, SOON, format, open_node, until};
+use crate::processes::{self, SOON, format, hold_loading, open_node, until};
 use bytes::Bytes;
 use config::{Listen, NodeConfig};
 use journal::{Group, Journal, Options, RealDisk};
@@ -56,11 +57,21 @@ fn connect(address: SocketAddr) -> TcpStream {
 
 /// Sends bytes unchanged, and reads until the server closes the connection.
 fn raw(address: SocketAddr, request: &[u8]) -> String {
+    read_answer(send(address, request))
+}
+
+fn send(address: SocketAddr, request: &[u8]) -> TcpStream {
     let mut stream = connect(address);
     // Ignore errors, because the server may close the connection before everything is written.
     let _ = stream.write_all(request);
+    stream
+}
+
+fn read_answer(mut stream: TcpStream) -> String {
     let mut answer = Vec::new();
-    let _ = stream.read_to_end(&mut answer);
+    if let Err(error) = stream.read_to_end(&mut answer) {
+        assert_ne!(error.kind(), ErrorKind::WouldBlock, "the server keeps the connection open");
+    }
     String::from_utf8_lossy(&answer).into_owned()
 }
 
@@ -186,24 +197,23 @@ fn pages_report_an_error_when_the_event_loop_stops() {
 
 #[test]
 fn malformed_requests_are_closed_and_valid_ones_are_served() {
-    let (address, latest_status) = start(Duration::from_millis(300));
+    let (address, latest_status) = start(HEADER_TIMEOUT);
     latest_status.store(status());
     let huge = format!("GET /healthz HTTP/1.1\r\nX: {}\r\n\r\n", "a".repeat(64 << 10));
-    for request in [
+    let requests = [
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03".as_slice(), // TLS
         b"*1\r\n$4\r\nPING\r\n",                                    // a Redis client, lost
         b"GET /healthz HTTP/1.1\r\nHost",                           // half a head, then silence
         huge.as_bytes(),
-    ] {
-        let answer = raw(address, request);
+    ];
+    // All requests wait for the timeout together.
+    for stream in requests.map(|request| send(address, request)) {
+        let answer = read_answer(stream);
         assert!(!answer.starts_with("HTTP/1.1 200"), "{answer}");
     }
-    // Repeat the request until it succeeds, because on a busy machine even a correct request may
-    // exceed the timeout.
-    until("the others are served", || {
-        latest_status.store(status());
-        raw(address, b"GET /healthz HTTP/1.0\r\n\r\n").ends_with("\r\n\r\nok\n")
-    });
+    latest_status.store(status());
+    let answer = raw(address, b"GET /healthz HTTP/1.0\r\n\r\n");
+    assert!(answer.ends_with("\r\n\r\nok\n"), "{answer}");
 }
 
 /// An attacker opens more idle connections than the node keeps open. A load balancer must still get
@@ -239,59 +249,55 @@ fn port_in_use_is_an_error() {
     let (address, latest_status) = start(HEADER_TIMEOUT);
     let again =
         http::start(address, Vec::new(), ScrapeFrom::default(), HEADER_TIMEOUT, latest_status);
-    assert_eq!(again.err().unwrap().kind(), std::io::ErrorKind::AddrInUse);
+    assert_eq!(again.err().unwrap().kind(), ErrorKind::AddrInUse);
 }
 
 /// A node with a long journal shows the progress of loading from the moment that it starts.
 #[test]
 fn pages_show_the_progress_of_a_long_start() {
+    const RECORDS: u64 = 20_000;
+    const LEASE: &[u8] = b"100000\nversion 2\n";
     let folder = tempfile::tempdir().unwrap();
     let config = formatted(folder.path());
-    fill_journal(&config, 200_000);
-    // On a busy machine, the test may miss the loading. Then it starts the node again, up to ten
-    // times.
-    let watched = (0..10).map(|_| watch_loading(&config)).find(|(_, records)| records.len() > 1);
-    let (_node, records) = watched.expect("loading was seen more than once");
+    let http = config.listen.http;
+    fill_journal(&config, RECORDS);
+    let pipe = hold_loading(&config);
+    let at = |name| folder.path().join(name);
+    let _node = processes::start(processes::program(&at("node.toml")), at("said"));
+    until("the pages", || TcpStream::connect(http).is_ok());
+    let mut records = vec![loaded_records(&config)];
+    assert_eq!(records, [0]);
+
+    // The node reads its journal, and then waits for the pipe again.
+    std::fs::write(&pipe, LEASE).unwrap();
+    until("the end of the journal", || {
+        let count = loaded_records(&config);
+        records.push(count);
+        count >= RECORDS
+    });
     assert!(records.is_sorted(), "{records:?}");
-    let page = get(config.listen.http, "/metrics").1;
+
+    // Remove the pipe before the node continues, so that the node never waits for it again.
+    let mut writer = File::create(&pipe).unwrap();
+    std::fs::remove_file(&pipe).unwrap();
+    writer.write_all(LEASE).unwrap();
+    drop(writer);
+    until("the end of the loading", || !get(http, "/readyz").1.contains("loading for "));
+    let page = get(http, "/metrics").1;
     assert!(page.contains("\npaxos_loading 0\n"), "{page}");
     let total = page.lines().find_map(|line| line.strip_prefix("paxos_loading_records_total "));
-    assert!(total.unwrap().parse::<u64>().unwrap() >= 200_000, "{page}");
+    assert!(total.unwrap().parse::<u64>().unwrap() >= RECORDS, "{page}");
 }
 
-/// Starts the node, and asks for its progress until it is ready. Returns the process, and how many
-/// records the node had read at each request.
-fn watch_loading(config: &NodeConfig) -> (Process, Vec<u64>) {
-    let at = |name| config.data_dir.with_file_name(name);
-    let node = processes::start(processes::program(&at("node.toml")), at("said"));
-    let http = config.listen.http;
-    let ask = |path: &str| TcpStream::connect(http).is_ok().then(|| get(http, path));
-    let mut records = Vec::new();
-    until("loading ends", || {
-        // Send the `PING` before reading the page. If it gets a reply, loading is
-        // over, and the page must show that all records were read.
-        let answer = ping(config.listen.client);
-        let Some((head, text)) = ask("/readyz") else { return false };
-        let Some(progress) = text.strip_prefix("not ready: loading for ") else { return true };
-        assert!(head.starts_with("HTTP/1.1 503 "), "{head}");
-        let read = progress.split(' ').nth(2).unwrap().parse::<u64>().unwrap();
-        records.push(read);
-        let (head, text) = get(http, "/healthz");
-        assert!(head.starts_with("HTTP/1.1 200 ") && text.starts_with("ok"), "{head} {text}");
-        assert!(answer.is_none() || read >= 200_000, "a client was served after {read}");
-        false
-    });
-    (node, records)
-}
-
-/// Returns the reply to a client's `PING`, or `None` if there is none.
-fn ping(client: SocketAddr) -> Option<String> {
-    let mut stream = TcpStream::connect(client).ok()?;
-    stream.set_read_timeout(Some(Duration::from_secs(10))).ok()?;
-    stream.write_all(b"PING\r\n").ok()?;
-    let mut answer = [0; 64];
-    let count = stream.read(&mut answer).ok()?;
-    Some(String::from_utf8_lossy(&answer[..count]).into_owned())
+/// Returns how many records a loading node has read. The node must be healthy, and refuse clients.
+fn loaded_records(config: &NodeConfig) -> u64 {
+    assert!(TcpStream::connect(config.listen.client).is_err(), "a client is accepted too early");
+    let (head, text) = get(config.listen.http, "/healthz");
+    assert!(head.starts_with("HTTP/1.1 200 ") && text.starts_with("ok"), "{head} {text}");
+    let (head, text) = get(config.listen.http, "/readyz");
+    assert!(head.starts_with("HTTP/1.1 503 "), "{head}");
+    let progress = text.strip_prefix("not ready: loading for ").expect(&text);
+    progress.split(' ').nth(2).unwrap().parse().unwrap()
 }
 
 /// Formats a node that is alone in its cluster. Returns its settings.

@@ -102,7 +102,7 @@ impl Growing {
         let bytes = (self.length - self.synced) as usize;
         self.synced = self.length;
         if let (Some(pace), Some(started)) = (&mut self.pace, started) {
-            thread::sleep(pace.pause_after(bytes, started.elapsed()));
+            thread::sleep(pace.pause_after(bytes, (pace.elapsed)(&started)));
         }
         Ok(())
     }
@@ -127,12 +127,20 @@ impl Growing {
 /// the log stays in memory until the file is complete, so writing must not take too long. If every
 /// sync is slow, the pieces between two syncs become larger. If even the largest pieces are written
 /// slowly, there are no pauses between them.
+#[derive(Clone)]
 pub(super) struct DiskPacing {
     piece_bytes: usize,
+    /// Returns the duration of a sync that began at this time.
+    elapsed: fn(&Instant) -> Duration,
 }
 
 impl DiskPacing {
-    pub(super) const START: DiskPacing = DiskPacing { piece_bytes: PIECE_BYTES_MIN };
+    pub(super) const START: DiskPacing =
+        DiskPacing { piece_bytes: PIECE_BYTES_MIN, elapsed: Instant::elapsed };
+    /// Treats each sync as fast, even on a busy machine.
+    #[cfg(test)]
+    pub(super) const OF_FAST_DISK: DiskPacing =
+        DiskPacing { elapsed: |_| Duration::from_micros(100), ..DiskPacing::START };
 
     /// Returns how long to pause after a piece that took the time `took` to write and sync.
     fn pause_after(&mut self, bytes: usize, took: Duration) -> Duration {

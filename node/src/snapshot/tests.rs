@@ -11,6 +11,7 @@ use paxos::{
     Settings, Slot,
 };
 
+use super::durable::DiskPacing;
 use super::{Done, FileId, Files, Job, Jobs, PartSender, Snapshots, load_newest};
 use crate::consensus::Effects;
 use crate::consensus::RestoredState;
@@ -261,19 +262,15 @@ fn snapshot_with_the_name_of_another_is_not_loaded() {
 }
 
 /// PITFALLS 46: the journal and the snapshots are on one disk. A large snapshot must be synced in
-/// small pieces, so that a sync of the journal waits for at most one piece. The pieces become
-/// larger while the machine is busy, so the test makes several attempts.
+/// small pieces, so that a sync of the journal waits for at most one piece.
 #[test]
 fn a_large_snapshot_is_synced_piece_by_piece() {
-    let syncs = || {
-        let disk = FaultyDisk::new(1);
-        let mut files = Files::new(Arc::new(disk.clone()));
-        files.is_paced = true;
-        assert!(matches!(written(&mut files, jobs(Slot(10), 4 << 20)), Done::Written { .. }));
-        disk.counts().data_syncs
-    };
-    let most = (0..10).map(|_| syncs()).find(|count| *count >= 16);
-    assert!(most.is_some(), "never 16 syncs");
+    let disk = FaultyDisk::new(1);
+    let mut files = Files::new(Arc::new(disk.clone()));
+    files.pace = Some(DiskPacing::OF_FAST_DISK);
+    assert!(matches!(written(&mut files, jobs(Slot(10), 4 << 20)), Done::Written { .. }));
+    let syncs = disk.counts().data_syncs;
+    assert!(syncs >= 16, "only {syncs} syncs");
 }
 
 /// If a snapshot file is damaged anywhere, reading it must return an error that names the file. It

@@ -90,7 +90,7 @@ pub struct Jobs {
 impl Jobs {
     /// Starts the snapshot thread. It notifies `wake` after every result.
     pub fn start_thread(self, disk: Arc<dyn Disk>, wake: Arc<Notify>) -> io::Result<()> {
-        let mut files = Files { is_paced: true, ..Files::new(disk) };
+        let mut files = Files { pace: Some(DiskPacing::START), ..Files::new(disk) };
         threads::start_behind("snapshot", move || {
             let mut report = |done| {
                 let _ = self.results.send(done);
@@ -107,13 +107,13 @@ impl Jobs {
 pub struct Files {
     disk: Arc<dyn Disk>,
     incoming: Option<PartialFile>,
-    /// Whether snapshots are written slowly, so that they do not delay the journal.
-    pub(super) is_paced: bool,
+    /// If set, snapshots are written slowly, so that they do not delay the journal.
+    pub(super) pace: Option<DiskPacing>,
 }
 
 impl Files {
     pub fn new(disk: Arc<dyn Disk>) -> Files {
-        Files { disk, incoming: None, is_paced: false }
+        Files { disk, incoming: None, pace: None }
     }
 
     /// Does one job. While it writes a snapshot, it also does the jobs that arrive in `later`.
@@ -150,7 +150,7 @@ impl Files {
         continues: &mut dyn FnMut(&mut Files) -> bool,
     ) -> Option<Done> {
         let NewSnapshot { state, started_us, written_bytes } = snapshot;
-        let (head, pace) = (state.head(), self.is_paced.then_some(DiskPacing::START));
+        let (head, pace) = (state.head(), self.pace.clone());
         let RestoredState { below, configuration, store, .. } = state;
         let mut is_wanted = true;
         let writer = Writer::create(&self.disk, below, &head, &configuration, pace);

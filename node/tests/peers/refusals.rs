@@ -1,6 +1,7 @@
 //! Tests of connections that must be refused. Both nodes must report a reason that names the
 //! mistake.
 
+use super::strangers::is_closed;
 use super::*;
 
 /// Starts n1, n2 and n3. The configuration or the disk of n2 does not match the configuration of
@@ -296,17 +297,12 @@ fn leader_that_forgot_what_it_reported_is_refused() {
             last_slot: Slot(last_slot),
             ..hello_of(&two, NodeId(1), 2)
         };
-        drop(first);
+        // Wait until the node has closed its side too. Before that, it would see two processes.
+        first.shutdown().await.expect("it is open");
+        is_closed(&mut first).await;
         for hello in [next(Ballot::ZERO, 40), next(promised, 39)] {
-            // Until the node notices that the earlier connection was closed, it refuses the new one
-            // as a second process. Try again in this case.
-            let refusal = loop {
-                match dial(&one, hello.clone()).await {
-                    (_, Frame::Refused(Refusal { code: RefusalCode::SecondProcess, .. })) => {}
-                    (_, Frame::Refused(refusal)) => break refusal,
-                    (_, frame) => panic!("{frame:?} instead of a refusal"),
-                }
-            };
+            let (_, answer) = dial(&one, hello).await;
+            let Frame::Refused(refusal) = answer else { panic!("{answer:?} instead of a refusal") };
             assert_eq!(refusal.code, RefusalCode::OlderCopy, "{refusal}");
         }
         welcomed(&one, next(promised, 40)).await;

@@ -154,7 +154,7 @@ fn hello_on(disk: &Disk, lane: Lane) -> Hello {
     Hello { lane, ..hello_of(disk, NodeId(1), 1) }
 }
 
-async fn is_closed(stream: &mut TcpStream) {
+pub(super) async fn is_closed(stream: &mut TcpStream) {
     let mut rest = Vec::new();
     let closed = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut rest));
     let _ = closed.await.expect("the connection was not closed");

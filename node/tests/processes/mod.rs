@@ -187,6 +187,14 @@ pub(crate) fn start(mut command: Command, said: PathBuf) -> Process {
     Process { child: command.spawn().unwrap(), said }
 }
 
+/// Puts a named pipe in place of a file that a starting node reads before and after its journal. So the
+/// start waits until the test writes to the pipe.
+pub(crate) fn hold_loading(config: &NodeConfig) -> PathBuf {
+    let pipe = config.data_dir.join("longest_lease_us");
+    assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    pipe
+}
+
 /// Changes one peer address in a `members.toml`.
 pub(crate) fn redirect(members: &Path, from: SocketAddr, to: SocketAddr) {
     let (from, to) = (format!("\"{from}\""), format!("\"{to}\""));

@@ -3,24 +3,14 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::net::{TcpListener, TcpStream};
-use std::path::PathBuf;
-use std::process::Command;
 
 use super::ask;
-use crate::processes::{Site, until};
-
-/// Puts a named pipe in place of a file that a starting node must read. So the start
-/// waits until the test writes to the pipe.
-fn hold_loading(site: &Site, id: u32) -> PathBuf {
-    let pipe = site.configs[id as usize - 1].data_dir.join("longest_lease_us");
-    assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
-    pipe
-}
+use crate::processes::{Site, hold_loading, until};
 
 #[test]
 fn port_in_use_stops_the_start_before_the_disk_is_read() {
     let site = Site::format();
-    hold_loading(&site, 1);
+    hold_loading(&site.configs[0]);
     let listen = site.configs[0].listen.clone();
     for (address, setting) in
         [(listen.client, "client"), (listen.peer, "peer"), (listen.http, "http")]
@@ -37,7 +27,7 @@ fn port_in_use_stops_the_start_before_the_disk_is_read() {
 #[test]
 fn node_that_reads_its_disk_refuses_clients_and_says_why_on_its_pages() {
     let site = Site::format();
-    let pipe = hold_loading(&site, 1);
+    let pipe = hold_loading(&site.configs[0]);
     let address = site.configs[0].listen.client;
     let nodes = [1, 2, 3].map(|id| site.start(id, &[]));
     let admin = || String::from_utf8(site.ask(1, &["admin", "status"]).stderr).unwrap();
