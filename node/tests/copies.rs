@@ -3,12 +3,35 @@
 
 use std::net::SocketAddr;
 
+use monitoring::exposition::metric_value;
+
 use crate::processes::{Process, Site, redirect, until};
 
 /// Writes `count` keys.
 fn write(site: &Site, name: &str, count: usize) {
     for number in 0..count {
         until("a write", || site.set(&format!("{name}{number}")));
+    }
+}
+
+/// Waits until each of these nodes has executed a write. Other writes need only a quorum.
+fn write_at(site: &Site, ids: &[u32]) {
+    for id in ids {
+        until(&format!("a write at n{id}"), || site.answers(*id, "SET k v\r\n", "+OK"));
+    }
+}
+
+/// Waits until node `to` gets new heartbeats of node `from`.
+fn wait_for_heartbeats(site: &Site, from: u32, to: u32) {
+    let labels = format!(r#"direction="in",peer="n{from}",type="heartbeat""#);
+    let count = || {
+        let page = String::from_utf8(site.ask(to, &["get", "/metrics"]).stdout).unwrap();
+        metric_value(&page, &format!("paxos_peer_messages_total{{{labels}}}"))
+    };
+    // The page is updated only from time to time, so its first change may count older heartbeats.
+    for _ in 0..2 {
+        let before = count();
+        until(&format!("a heartbeat of n{from} at n{to}"), || count() > before);
     }
 }
 
@@ -25,8 +48,14 @@ fn older_copy_is_refused_after_all_nodes_were_killed() {
     let site = Site::format();
     let running = [1, 2, 3].map(|id| site.start(id, &[]));
     write(&site, "before", 20);
+    write_at(&site, &[1, 2, 3]);
     let copy = site.copy_of(&running[0], 1);
     write(&site, "after", 100);
+    // The heartbeats of n1 report its disk. The peers store this report with their next records.
+    write_at(&site, &[1]);
+    wait_for_heartbeats(&site, 1, 2);
+    wait_for_heartbeats(&site, 1, 3);
+    write_at(&site, &[2, 3]);
     kill_all(running);
 
     site.put_back(&copy, 1);
@@ -48,6 +77,7 @@ fn a_node_with_another_history_stops() {
     let site = Site::format();
     let [one, two, three] = [1, 2, 3].map(|id| site.start(id, &[]));
     write(&site, "before", 20);
+    write_at(&site, &[1, 2, 3]);
     drop(three);
     let copy = site.copy_of(&one, 1);
     write(&site, "lost", 40);
@@ -68,28 +98,37 @@ fn a_node_with_another_history_stops() {
     assert!(others.iter_mut().all(Process::is_running) && !site.has("lost39"));
 }
 
-/// A machine was cloned with its address. n2 reaches the original, n3 reaches the copy, and n2 and
-/// n3 reach each other. The copy must be refused, because it could become a second leader with its
-/// own vote and the vote of n3.
-#[test]
-fn copy_of_a_running_node_is_refused() {
-    let site = Site::format();
-    let [one, two, three] = [0, 1, 2].map(|place| site.configs[place].listen.peer);
-    let nowhere = SocketAddr::new(one.ip(), 1);
-    site.redirect(1, three, nowhere);
-    site.redirect(3, one, site.copy_listens(1).peer);
-    let running = [1, 2, 3].map(|id| site.start(id, &[]));
-    write(&site, "before", 20);
+/// If the original sends no heartbeat for 300 ms, the copy is rightly accepted.
+mod alone_on_machine {
+    use super::*;
 
-    let copy = site.copy_of(&running[0], 1);
-    let members = copy.path().join("data/members.toml");
-    redirect(&members, nowhere, three);
-    redirect(&members, two, nowhere);
-    let copied = site.start_copy(&copy, 1);
-    until("a refusal of the copy", || {
-        let said = copied.said();
-        said.contains("two processes claim to be") && said.contains("connected to n2")
-    });
-    write(&site, "after", 20);
-    assert!(!copied.said().contains("this node leads"), "{}", copied.said());
+    /// A machine was cloned with its address. n2 reaches the original, n3 reaches the copy, and n2 and
+    /// n3 reach each other. The copy must be refused, because it could become a second leader with its
+    /// own vote and the vote of n3.
+    #[test]
+    fn copy_of_a_running_node_is_refused() {
+        let site = Site::format();
+        let [one, two, three] = [0, 1, 2].map(|place| site.configs[place].listen.peer);
+        let nowhere = SocketAddr::new(one.ip(), 1);
+        site.redirect(1, three, nowhere);
+        site.redirect(3, one, site.copy_listens(1).peer);
+        let running = [1, 2, 3].map(|id| site.start(id, &[]));
+        write(&site, "before", 20);
+        wait_for_heartbeats(&site, 1, 2);
+
+        let copy = site.copy_of(&running[0], 1);
+        let members = copy.path().join("data/members.toml");
+        redirect(&members, nowhere, three);
+        redirect(&members, two, nowhere);
+        // n3 must have learned from n2 that the original runs again after its pause.
+        wait_for_heartbeats(&site, 1, 2);
+        wait_for_heartbeats(&site, 2, 3);
+        let copied = site.start_copy(&copy, 1);
+        until("a refusal of the copy", || {
+            let said = copied.said();
+            said.contains("two processes claim to be") && said.contains("connected to n2")
+        });
+        write(&site, "after", 20);
+        assert!(!copied.said().contains("this node leads"), "{}", copied.said());
+    }
 }

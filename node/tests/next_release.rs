@@ -39,7 +39,7 @@ fn store_version_is_raised_when_all_members_support_it() {
     let _upgraded = [site.start(1, NEXT), site.start(2, NEXT)];
     let old: Process = site.start(3, &[]);
     raise(&site, "n3 supports store versions up to 2, not 3");
-    assert!((1..=3).all(|id| in_effect(&site, id) == Some(2)));
+    until("version 2 on all nodes", || (1..=3).all(|id| in_effect(&site, id) == Some(2)));
     let refusal = "-ERR 'setnext' needs store version 3, but the cluster has version 2: upgrade \
                    all nodes, then run `paxosctl member settings --store-version 3`";
     assert!(site.ask_all("SETNEXT k\r\n", refusal));

@@ -319,13 +319,20 @@ mod tests {
         };
         // No other test uses this address, so the raw socket gets only the packets of this test.
         raw.bind(&SocketAddr::from(([127, 33, 0, 1], 0)).into()).unwrap();
+        // Before `bind`, the socket got all TCP packets of the machine. They may fill its buffer.
+        let mut packet = [0; 128];
+        raw.set_nonblocking(true).unwrap();
+        while (&raw).read(&mut packet).is_ok() {}
+        raw.set_nonblocking(false).unwrap();
         let listener = tokio::net::TcpListener::bind("127.33.0.1:0").await.unwrap();
         let (address, stranger) = (listener.local_addr().unwrap(), TcpSocket::new_v4().unwrap());
         stranger.bind((address.ip(), 0).into()).unwrap();
         let _stranger = stranger.connect(address).await.unwrap();
-        // The third packet ends the handshake. Reuse its TCP header, without options.
-        let mut packet = [0; 128];
-        (0..3).for_each(|_| assert!((&raw).read(&mut packet).unwrap() >= 40));
+        // The handshake ends with a packet to the listener that has only the flag ACK. Reuse its TCP
+        // header, without options.
+        while packet[22..24] != address.port().to_be_bytes() || packet[33] != 0x10 {
+            assert!((&raw).read(&mut packet).unwrap() >= 40);
+        }
         let mut segment = [&packet[20..40], &b"x\0"[..]].concat();
         let first = u32::from_be_bytes(segment[4..8].try_into().unwrap());
         for gap in 1..4_000 {
@@ -338,9 +345,14 @@ mod tests {
             raw.send_to(&segment[..21], &SocketAddr::from((address.ip(), 0)).into()).unwrap();
         }
         let (stream, _) = listener.accept().await.unwrap();
+        // A busy kernel delivers the packets later.
+        let deadline = Instant::now() + Duration::from_secs(120);
+        while received_memory_bytes(&stream) <= STRANGER_SENT_BYTES_MAX {
+            assert!(Instant::now() < deadline, "the packets were lost");
+            sleep(Duration::from_millis(1)).await;
+        }
         // An older kernel drops most of these packets itself.
-        assert!(is_bloated(&stream) || received_memory_bytes(&stream) <= 1 << 20);
-        assert!(received_memory_bytes(&stream) > STRANGER_SENT_BYTES_MAX, "the packets were lost");
+        assert!(received_memory_bytes(&stream) <= 1 << 20 || is_bloated(&stream));
     }
 
     /// The kernel enlarges the buffer of a fast connection. A stranger could then fill it with replies
@@ -367,7 +379,9 @@ mod tests {
         use std::net::{TcpListener, TcpStream};
 
         for (own, twin) in [("127.0.0.1", "::1"), ("127.0.0.2", "::1"), ("::1", "127.0.0.1")] {
-            let Ok(node) = TcpListener::bind((own, 0)) else {
+            // For the address `::`, the kernel chooses a port that is free in both versions of IP.
+            let free = TcpListener::bind("[::]:0").and_then(|both| both.local_addr());
+            let Ok(node) = free.and_then(|free| TcpListener::bind((own, free.port()))) else {
                 return eprintln!("skipped: this machine has no IPv6");
             };
             let address = node.local_addr().unwrap();

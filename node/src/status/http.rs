@@ -508,7 +508,10 @@ mod tests {
         pages.latest_status.metrics.loading_records.inc_by(7);
         let (code, text) = ask(&pages, STRANGER, "GET", "/readyz");
         assert_eq!(code, 503);
-        assert_eq!(text, "not ready: loading for 0 s, 7 records (0 MiB) read\n");
+        let after =
+            |seconds| format!("not ready: loading for {seconds} s, 7 records (0 MiB) read\n");
+        let seconds_max = pages.latest_status.started.elapsed().as_secs();
+        assert!((0..=seconds_max).any(|seconds| text == after(seconds)), "{text}");
         assert_eq!(ask(&pages, "127.0.0.1", "GET", "/status").0, 503);
         let (code, page) = ask(&pages, "127.0.0.1", "GET", "/metrics");
         assert_eq!(code, 200);

@@ -77,6 +77,7 @@ fn class(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::stopwatch::thread_time;
 
     #[test]
     fn patterns() {
@@ -120,9 +121,9 @@ mod tests {
     #[test]
     fn long_row_of_stars_is_fast() {
         let pattern = [&b"*".repeat(500_000)[..], b"b"].concat();
-        let began = std::time::Instant::now();
+        let began = thread_time();
         assert_eq!(matches(&pattern, b"a", &mut 1_000_000), Ok(false));
-        assert!(began.elapsed().as_secs() < 5);
+        assert!((thread_time() - began).as_secs() < 5);
     }
 
     /// The number of comparisons is at most the product of the two lengths. If the caller allows

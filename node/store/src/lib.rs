@@ -17,6 +17,8 @@ pub mod resp;
 mod rule;
 mod spec;
 mod state;
+#[cfg(test)]
+mod stopwatch;
 
 pub use keyspace::{
     DATABASES, HASH_SLOTS, KeyId, KeyList, Publication, Recording, Topic, hash_slot,

@@ -142,9 +142,9 @@ fn restarted_node_learns_the_log_time_from_its_peer() {
         let mut two = disks[1].start(&configuration, PeerSecurity::Tls);
         two.until(LinkEvent::Connected(NodeId(1))).await;
         let told = two.links.introduction(NodeId(1)).log_time.expect("it has measured").ms(mono_us);
-        // The received time may be slightly too early, because the message took some time to
-        // arrive.
-        assert!((hour_ms + 1_900..hour_ms + 120_000).contains(&told), "{told}");
+        // The received time is too early by the travel time of the message, and it is rounded twice.
+        let error_ms_max = (node::os::clock::now().mono_us - mono_us).div_ceil(1_000) + 2;
+        assert!(told.abs_diff(hour_ms + 2_000) <= error_ms_max, "{told}, ±{error_ms_max} ms");
     });
 }
 

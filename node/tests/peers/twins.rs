@@ -79,43 +79,48 @@ fn both_copies_of_a_machine_that_was_cloned_while_it_ran_are_refused() {
     });
 }
 
-/// A copy of n1 connects to n3, which was never connected to the original n1. n3 must refuse the
-/// copy, because it hears from n2 that the original still runs.
-#[test]
-fn a_copy_is_refused_while_another_peer_hears_the_original() {
-    run(async {
-        let [one, two, three] = format_all::<3>();
-        let [at, nowhere] = addresses::<2>();
-        let all = [&one, &two, &three];
-        let end_one = one.start(&view(all, 3, nowhere), PeerSecurity::Plain);
-        // Write to the disk now. Later, a slow sync would interrupt the heartbeats of the original.
-        let double = copy_of(&one, at);
-        let process = double.begin_process();
-        let mut end_two = two.start(&configuration(all), PeerSecurity::Plain);
-        let mut end_three = three.start(&view(all, 1, at), PeerSecurity::Plain);
-        // n1 and n3 may connect in any order.
-        while ![1, 3].iter().all(|id| end_two.links.is_connected(NodeId(*id))) {
-            end_two.next().await;
-        }
-        let links = [(&end_one, 2), (&end_two, 3)];
-        // n3 learns from n2 that the original runs.
-        while_beating(&links, async {
-            end_three.until_message(NodeId(2)).await;
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        })
-        .await;
+/// If the original sends no heartbeat for 300 ms, the copy is rightly accepted.
+mod alone_on_machine {
+    use super::*;
 
-        let settings = double.settings(PeerSecurity::Plain);
-        let end_double = double.start_as(process, &view(all, 2, nowhere), settings);
-        while_beating(&links, async {
-            let reason = ["refuses this node", "two processes claim to be", "connected to n2"];
-            end_double.until_trouble(NodeId(3), &reason).await;
-            assert!(end_two.links.is_connected(NodeId(1)), "the original lost its link");
-        })
-        .await;
+    /// A copy of n1 connects to n3, which was never connected to the original n1. n3 must refuse the
+    /// copy, because it hears from n2 that the original still runs.
+    #[test]
+    fn a_copy_is_refused_while_another_peer_hears_the_original() {
+        run(async {
+            let [one, two, three] = format_all::<3>();
+            let [at, nowhere] = addresses::<2>();
+            let all = [&one, &two, &three];
+            let end_one = one.start(&view(all, 3, nowhere), PeerSecurity::Plain);
+            // Write to the disk now. Later, a slow sync would interrupt the heartbeats of the original.
+            let double = copy_of(&one, at);
+            let process = double.begin_process();
+            let mut end_two = two.start(&configuration(all), PeerSecurity::Plain);
+            let mut end_three = three.start(&view(all, 1, at), PeerSecurity::Plain);
+            // n1 and n3 may connect in any order.
+            while ![1, 3].iter().all(|id| end_two.links.is_connected(NodeId(*id))) {
+                end_two.next().await;
+            }
+            let links = [(&end_one, 2), (&end_two, 3)];
+            // n3 learns from n2 that the original runs.
+            while_beating(&links, async {
+                end_three.until_message(NodeId(2)).await;
+                tokio::time::sleep(Duration::from_millis(200)).await;
+            })
+            .await;
 
-        // When the original has ended, the copy is accepted.
-        end_one.end().await;
-        end_three.until(LinkEvent::Connected(NodeId(1))).await;
-    });
+            let settings = double.settings(PeerSecurity::Plain);
+            let end_double = double.start_as(process, &view(all, 2, nowhere), settings);
+            while_beating(&links, async {
+                let reason = ["refuses this node", "two processes claim to be", "connected to n2"];
+                end_double.until_trouble(NodeId(3), &reason).await;
+                assert!(end_two.links.is_connected(NodeId(1)), "the original lost its link");
+            })
+            .await;
+
+            // When the original has ended, the copy is accepted.
+            end_one.end().await;
+            end_three.until(LinkEvent::Connected(NodeId(1))).await;
+        });
+    }
 }

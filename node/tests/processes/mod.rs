@@ -92,17 +92,20 @@ impl Site {
 
     /// Returns true if some node gives this reply to the request.
     pub(crate) fn ask_all(&self, request: &str, answer: &str) -> bool {
-        self.configs.iter().any(|config| {
-            let asked = || -> std::io::Result<String> {
-                let mut stream = TcpStream::connect(config.listen.client)?;
-                stream.set_read_timeout(Some(Duration::from_secs(2)))?;
-                stream.write_all(request.as_bytes())?;
-                let mut line = String::new();
-                BufReader::new(stream).read_line(&mut line)?;
-                Ok(line)
-            };
-            asked().is_ok_and(|line| line.trim_end() == answer)
-        })
+        (1..=3).any(|id| self.answers(id, request, answer))
+    }
+
+    /// Returns true if node `id` gives this reply to the request.
+    pub(crate) fn answers(&self, id: u32, request: &str, answer: &str) -> bool {
+        let asked = || -> std::io::Result<String> {
+            let mut stream = TcpStream::connect(self.configs[id as usize - 1].listen.client)?;
+            stream.set_read_timeout(Some(Duration::from_secs(2)))?;
+            stream.write_all(request.as_bytes())?;
+            let mut line = String::new();
+            BufReader::new(stream).read_line(&mut line)?;
+            Ok(line)
+        };
+        asked().is_ok_and(|line| line.trim_end() == answer)
     }
 
     /// Copies the data directory of a running node. The node is paused during the copy, so that no
@@ -110,6 +113,7 @@ impl Site {
     pub(crate) fn copy_of(&self, process: &Process, id: u32) -> tempfile::TempDir {
         let copy = tempfile::tempdir().unwrap();
         process.signal("STOP");
+        until("the pause of all threads", || process.is_paused());
         copy_folder(&self.configs[id as usize - 1].data_dir, &copy.path().join("data"));
         process.signal("CONT");
         copy
@@ -217,6 +221,15 @@ impl Process {
 
     pub(crate) fn is_running(&mut self) -> bool {
         self.child.try_wait().unwrap().is_none()
+    }
+
+    fn is_paused(&self) -> bool {
+        let mut threads = std::fs::read_dir(format!("/proc/{}/task", self.child.id())).unwrap();
+        threads.all(|thread| {
+            let status =
+                thread.and_then(|thread| std::fs::read_to_string(thread.path().join("status")));
+            status.is_ok_and(|status| status.contains("State:\tT"))
+        })
     }
 
     pub(crate) fn signal(&self, name: &str) {

@@ -72,10 +72,10 @@ fn half_closed_connection_does_not_stay_open() {
         let line = info.lines().find_map(|line| line.strip_prefix("connected_clients:"));
         line.unwrap_or_else(|| panic!("{info}")).parse::<usize>().unwrap()
     };
+    let began = Instant::now();
     let mut silent = connect(address);
     silent.write_all(&b"GET big\r\n".repeat(40)).unwrap();
     silent.shutdown(Shutdown::Write).unwrap();
-    let began = Instant::now();
     until("the end of a client that does not read", || clients(address) == 1);
     assert!(began.elapsed() > Duration::from_secs(5), "a slow client needs time to read");
 

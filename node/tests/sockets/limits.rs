@@ -3,46 +3,51 @@
 use super::Cluster;
 use crate::processes::Site;
 
-#[test]
-fn error_names_the_exceeded_limit_and_its_setting() {
-    let cluster = Cluster::start(Site::format());
-    let most = cluster.site.configs[0].behaviour.command_bytes_max as usize;
-    let setting = format!("longer than {most} bytes (command_bytes_max in node.toml)");
-    let long = |bytes: usize| vec![b'v'; bytes];
-    let command = |words: &[&[u8]]| {
-        let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
-        for word in words {
-            bytes.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-            bytes.extend_from_slice(word);
-            bytes.extend_from_slice(b"\r\n");
+/// After a protocol error, the node resets the connection if the client pauses for 200 ms.
+mod alone_on_machine {
+    use super::*;
+
+    #[test]
+    fn error_names_the_exceeded_limit_and_its_setting() {
+        let cluster = Cluster::start(Site::format());
+        let most = cluster.site.configs[0].behaviour.command_bytes_max as usize;
+        let setting = format!("longer than {most} bytes (command_bytes_max in node.toml)");
+        let long = |bytes: usize| vec![b'v'; bytes];
+        let command = |words: &[&[u8]]| {
+            let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
+            for word in words {
+                bytes.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
+                bytes.extend_from_slice(word);
+                bytes.extend_from_slice(b"\r\n");
+            }
+            bytes
+        };
+        let (half, whole) = (long(most / 2 + 100), long(most + 1));
+        assert_eq!(cluster.half_closed(&command(&[b"SET", b"k", &half])), b"+OK\r\n");
+        let beyond = most.to_string();
+        let transaction = [
+            command(&[b"MULTI"]),
+            command(&[b"SET", b"a", &half]),
+            command(&[b"SET", b"b", &half]),
+            command(&[b"EXEC"]),
+        ];
+        let cases = [
+            ("SET", command(&[b"SET", b"k", &whole])),
+            ("three times the limit", command(&[b"SET", b"k", &long(3 * most)])),
+            ("ONCE", command(&[b"ONCE", b"1", b"1", b"SET", b"k", &whole])),
+            ("MSET", command(&[b"MSET", b"a", &half, b"b", &half])),
+            ("APPEND", command(&[b"APPEND", b"k", &half])),
+            ("SETRANGE", command(&[b"SETRANGE", b"k", beyond.as_bytes(), b"v"])),
+            ("MULTI", transaction.concat()),
+        ];
+        for (what, bytes) in cases {
+            // The client sends everything before it reads, like most client libraries.
+            let answer = String::from_utf8(cluster.half_closed(&bytes)).unwrap();
+            assert!(answer.contains(&setting), "{what}: {answer}");
         }
-        bytes
-    };
-    let (half, whole) = (long(most / 2 + 100), long(most + 1));
-    assert_eq!(cluster.half_closed(&command(&[b"SET", b"k", &half])), b"+OK\r\n");
-    let beyond = most.to_string();
-    let transaction = [
-        command(&[b"MULTI"]),
-        command(&[b"SET", b"a", &half]),
-        command(&[b"SET", b"b", &half]),
-        command(&[b"EXEC"]),
-    ];
-    let cases = [
-        ("SET", command(&[b"SET", b"k", &whole])),
-        ("three times the limit", command(&[b"SET", b"k", &long(3 * most)])),
-        ("ONCE", command(&[b"ONCE", b"1", b"1", b"SET", b"k", &whole])),
-        ("MSET", command(&[b"MSET", b"a", &half, b"b", &half])),
-        ("APPEND", command(&[b"APPEND", b"k", &half])),
-        ("SETRANGE", command(&[b"SETRANGE", b"k", beyond.as_bytes(), b"v"])),
-        ("MULTI", transaction.concat()),
-    ];
-    for (what, bytes) in cases {
-        // The client sends everything before it reads, like most client libraries.
-        let answer = String::from_utf8(cluster.half_closed(&bytes)).unwrap();
-        assert!(answer.contains(&setting), "{what}: {answer}");
+        let answer = cluster.half_closed(b"*1048577\r\n");
+        let expect = "-ERR Protocol error: invalid multibulk length: more than 1048576 arguments; send \
+                      several commands\r\n";
+        assert_eq!(String::from_utf8(answer).unwrap(), expect);
     }
-    let answer = cluster.half_closed(b"*1048577\r\n");
-    let expect = "-ERR Protocol error: invalid multibulk length: more than 1048576 arguments; send \
-                  several commands\r\n";
-    assert_eq!(String::from_utf8(answer).unwrap(), expect);
 }

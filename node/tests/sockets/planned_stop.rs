@@ -1,7 +1,7 @@
 //! Nodes that are told to stop while their clients write.
 
 use std::io::Write;
-use std::net::SocketAddr;
+use std::net::TcpStream;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::{Cluster, connect, read_line, text};
@@ -11,8 +11,8 @@ const CLIENTS: u64 = 8;
 
 /// Increments a key until the node closes the connection. Counts the replies in `replies`, and
 /// returns the last value.
-fn increment(address: SocketAddr, key: u64, replies: &AtomicU64) -> u64 {
-    let (mut stream, mut value) = (connect(address), 0);
+fn increment(mut stream: TcpStream, key: u64, replies: &AtomicU64) -> u64 {
+    let mut value = 0;
     loop {
         // Ignore an error, because the read below finds the end of the connection too.
         let _ = stream.write_all(format!("INCR {key}\r\n").as_bytes());
@@ -32,8 +32,11 @@ fn stop_under_load(mut cluster: Cluster, id: u32) {
     let replies = &AtomicU64::new(0);
     let values: Vec<u64> = std::thread::scope(|scope| {
         let node = cluster.nodes[id as usize - 1].take().unwrap();
-        let clients: Vec<_> =
-            (0..CLIENTS).map(|key| scope.spawn(move || increment(address, key, replies))).collect();
+        let mut clients = Vec::new();
+        for key in 0..CLIENTS {
+            let stream = connect(address);
+            clients.push(scope.spawn(move || increment(stream, key, replies)));
+        }
         until("busy clients", || replies.load(Relaxed) > 20 * CLIENTS);
         node.signal("TERM");
         let (code, said) = node.ended();
@@ -45,16 +48,21 @@ fn stop_under_load(mut cluster: Cluster, id: u32) {
     }
 }
 
-#[test]
-fn stopping_leader_leaves_no_write_in_doubt() {
-    let cluster = Cluster::start(Site::format());
-    let leader = cluster.leader;
-    stop_under_load(cluster, leader);
-}
+/// A stopping node waits only one second for the writes in flight.
+mod alone_on_machine {
+    use super::*;
 
-#[test]
-fn stopping_follower_leaves_no_write_in_doubt() {
-    let cluster = Cluster::start(Site::format());
-    let follower = cluster.follower();
-    stop_under_load(cluster, follower);
+    #[test]
+    fn stopping_leader_leaves_no_write_in_doubt() {
+        let cluster = Cluster::start(Site::format());
+        let leader = cluster.leader;
+        stop_under_load(cluster, leader);
+    }
+
+    #[test]
+    fn stopping_follower_leaves_no_write_in_doubt() {
+        let cluster = Cluster::start(Site::format());
+        let follower = cluster.follower();
+        stop_under_load(cluster, follower);
+    }
 }

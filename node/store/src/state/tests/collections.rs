@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
+use crate::stopwatch::thread_time;
 
 fn run(store: &mut Store, line: &str) -> Reply {
     apply(store, 1, &line.split(' ').collect::<Vec<_>>())
@@ -105,7 +106,7 @@ fn replies_are_limited() {
 #[test]
 fn writes_to_a_large_hash_are_fast() {
     let mut store = with_fields(200_000);
-    let began = std::time::Instant::now();
+    let began = thread_time();
     for _ in 0..2_000 {
         let _copy = store.clone();
         for line in
@@ -113,7 +114,7 @@ fn writes_to_a_large_hash_are_fast() {
         {
             assert!(!run(&mut store, line).is_error(), "{line}");
         }
-        assert!(began.elapsed().as_secs() < 20);
+        assert!((thread_time() - began).as_secs() < 20);
     }
 }
 

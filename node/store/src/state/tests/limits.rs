@@ -5,6 +5,7 @@ use rand::{Rng, SeedableRng};
 
 use super::*;
 use crate::commands::Transaction;
+use crate::stopwatch::thread_time;
 
 fn words(line: &str) -> Vec<Vec<u8>> {
     line.split(' ').map(|word| word.as_bytes().to_vec()).collect()
@@ -76,12 +77,12 @@ fn append_after_a_deletion_in_a_transaction_starts_with_an_empty_value() {
 fn small_changes_of_a_long_string_are_fast() {
     let mut store = Store::new();
     run(&mut store, "SETRANGE k 100000000 x");
-    let began = std::time::Instant::now();
+    let began = thread_time();
     for _ in 0..300 {
         for line in ["APPEND k more", "SETRANGE k 7 x", "EXPIRE k 99", "RENAME k j", "RENAME j k"] {
             assert!(!run(&mut store, line).is_error(), "{line}");
         }
-        assert!(began.elapsed().as_secs() < 5);
+        assert!((thread_time() - began).as_secs() < 5);
     }
 }
 
