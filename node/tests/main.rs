@@ -18,6 +18,7 @@ mod pages;
 mod peers;
 mod processes;
 mod redis_equivalence;
+mod repeat;
 mod rules;
 mod snapshot_driver;
 mod sockets;

@@ -15,6 +15,7 @@ mod mutation;
 mod parsers;
 mod seeds;
 
+use crate::repeat::RepeatHint;
 use mutation::{Dice, mutated};
 use parsers::{PARSERS, Parser};
 
@@ -41,6 +42,7 @@ fn enter_with_nonsense(name: &str) {
         let (good, _) = parser.enter(seed);
         assert!(good, "a sample is refused: {}", seed.escape_ascii());
     }
+    let _hint = RepeatHint { variables: format!("FROM={}", from()) };
     let (mut good, mut peak) = (0, 0);
     for round in (0..rounds(parser)).map(|round| from() + round) {
         let mut dice = Dice(round);

@@ -13,6 +13,7 @@ mod generate;
 mod ours;
 pub(crate) mod real;
 
+use crate::repeat::RepeatHint;
 use generate::Generator;
 use ours::Ours;
 use real::{Connection, Real};
@@ -123,6 +124,7 @@ fn random_rounds(
     mut next: impl FnMut(&mut Generator) -> Vec<Vec<u8>>,
 ) {
     let Some(real) = Real::start() else { return };
+    let _hint = RepeatHint::default();
     for seed in 0..rounds {
         for protocol in [Protocol::Resp2, Protocol::Resp3] {
             let mut generator = Generator::new(seed);
@@ -151,6 +153,7 @@ fn malformed_commands_get_the_replies_of_redis() {
 fn transactions_get_the_replies_of_redis() {
     let Some(real) = Real::start() else { return };
     let mut executed = [0; 2];
+    let _hint = RepeatHint::default();
     for seed in 0..12 {
         for protocol in [Protocol::Resp2, Protocol::Resp3] {
             let mut generator = Generator::new(seed);

@@ -2,4 +2,6 @@
 
 mod hostile;
 mod random;
+#[path = "../../../tests/repeat.rs"]
+mod repeat;
 mod support;

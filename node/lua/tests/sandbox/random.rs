@@ -6,6 +6,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
+use crate::repeat::RepeatHint;
 use crate::support::run_in_two_processes;
 
 /// Collects all functions in `F`, so that new functions are tested too.
@@ -181,8 +182,10 @@ fn setting(name: &str, default: u64) -> u64 {
 
 #[test]
 fn random_scripts_give_equal_results_in_two_processes() {
-    let mut random = SmallRng::seed_from_u64(setting("LUA_SEED", 1));
-    let scripts: Vec<_> = (0..setting("LUA_SCRIPTS", 1000)).map(|_| script(&mut random)).collect();
+    let (seed, count) = (setting("LUA_SEED", 1), setting("LUA_SCRIPTS", 1000));
+    let _hint = RepeatHint { variables: format!("LUA_SEED={seed} LUA_SCRIPTS={count}") };
+    let mut random = SmallRng::seed_from_u64(seed);
+    let scripts: Vec<_> = (0..count).map(|_| script(&mut random)).collect();
     let test = "random::random_scripts_give_equal_results_in_two_processes";
     let results = run_in_two_processes(test, &scripts, 300_000);
     let finished = results.iter().filter(|result| result.contains(" *30\\r")).count();

@@ -11,6 +11,7 @@ use store::resp::{CommandBuf, Protocol, Reply, ReplyWriter};
 use store::{Applying, Reading, STEPS_MAX, Store, Topic};
 
 use crate::real::{Connection, Real};
+use crate::repeat::RepeatHint;
 
 /// Describes random commands. In a line, `$name` stands for one of its choices, which may have any
 /// number of words, `#50` for a number below 50, and `''` for an empty word. `$key` is always defined.
@@ -42,6 +43,7 @@ const ROUNDS: [&str; 8] = ["KEAn", "KAn", "Eg$ls", "Ehztn", "Kg$hz", "Klstn", "E
 /// `COMMAND INFO` of each command.
 pub(crate) fn compare(grammar: &Grammar) {
     let Some(real) = Real::start() else { return };
+    let _hint = RepeatHint::default();
     for (seed, flags) in ROUNDS.into_iter().enumerate() {
         let mut pair =
             Pair::with_events(&real, [Protocol::Resp2, Protocol::Resp3][seed % 2], flags);

@@ -11,6 +11,8 @@ mod frames;
 #[expect(dead_code, reason = "the tests of the node use the rest")]
 #[path = "../../../tests/redis_equivalence/real.rs"]
 mod real;
+#[path = "../../../tests/repeat.rs"]
+mod repeat;
 
 mod bitmap;
 mod differences;

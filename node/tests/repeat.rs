@@ -1,0 +1,24 @@
+//! Tells how to repeat a random test that has failed. The tests of the node, of the store and of the
+//! sandbox share this file.
+
+/// Prints the command that repeats the current test, if the test panics while this value lives.
+#[derive(Default)]
+pub(crate) struct RepeatHint {
+    /// The environment variables that select the seed, such as `FROM=7`. Empty if the seeds are fixed.
+    pub(crate) variables: String,
+}
+
+impl Drop for RepeatHint {
+    #[expect(clippy::print_stderr, reason = "the developer needs this command")]
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            return;
+        }
+        let (package, program) = (env!("CARGO_PKG_NAME"), env!("CARGO_CRATE_NAME"));
+        // The thread of a test has the name of this test, unless all tests run on the main thread.
+        let thread = std::thread::current();
+        let test = thread.name().filter(|name| *name != "main").unwrap_or_default();
+        let command = format!("{} cargo test -p {package} --test {program} {test}", self.variables);
+        eprintln!("to repeat this run: {}", command.trim());
+    }
+}
