@@ -31,6 +31,8 @@ fn outvoted_node_stops_and_does_not_start_again() {
         write_log(config, FORMER_MEMBER, if config.id == 3 { b"wrong" } else { b"right" });
     }
     let _others = [site.start(1, &[]), site.start(2, &[])];
+    // Both nodes must run, because n3 waits only one second for a majority with the same state.
+    until("a write without n3", || site.set("before"));
     // Start the node twice, because an operator, or a supervisor that ignores the exit code, may
     // start it again.
     for starts in 1..=2 {
