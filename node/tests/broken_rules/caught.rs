@@ -2,6 +2,7 @@
 //! this rule then fails. The tests of the journal and of the node share this file.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::panic::catch_unwind;
 
@@ -47,6 +48,7 @@ where
         failed.then(|| SAID.take().split_whitespace().collect::<Vec<_>>().join(" "))
     };
     let (mut alive, mut blamed) = (Vec::new(), Vec::new());
+    let mut checked = BTreeSet::new();
     for (rule, name, test) in cases {
         match fails(&[*rule], *test) {
             Some(said) => {
@@ -56,7 +58,9 @@ where
             }
             None => alive.push(rule),
         }
-        blamed.extend(fails(&[], *test).map(|said| (name, said)));
+        if checked.insert(name) {
+            blamed.extend(fails(&[], *test).map(|said| (name, said)));
+        }
     }
     drop(std::panic::take_hook());
     assert!(alive.is_empty(), "no test notices that these rules are broken: {alive:?}");
