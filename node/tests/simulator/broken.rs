@@ -57,23 +57,23 @@ impl Broken {
     /// All defects, each with a seed whose run shows the defect. The seeds only save time: if one
     /// of them no longer shows its defect, the test searches for another seed.
     pub const ALL: [(Broken, u64); 17] = [
-        (Broken::JournalNotSynced, 0),
-        (Broken::SnapshotsNotSynced, 0),
-        (Broken::SpeaksBeforeSync, 3),
+        (Broken::JournalNotSynced, 2),
+        (Broken::SnapshotsNotSynced, 2),
+        (Broken::SpeaksBeforeSync, 1),
         (Broken::ForgetsLastSync, 5),
-        (Broken::RepliesBeforeApply, 1),
-        (Broken::ReadsWithoutRound, 3),
-        (Broken::LostDiskStarts, 13),
-        (Broken::ForeignDiskStarts, 0),
+        (Broken::RepliesBeforeApply, 2),
+        (Broken::ReadsWithoutRound, 4),
+        (Broken::LostDiskStarts, 7),
+        (Broken::ForeignDiskStarts, 5),
         (Broken::CopiesAdmitted, 17),
-        (Broken::StaleTakenForNew, 0),
+        (Broken::StaleTakenForNew, 2),
         (Broken::SlowDiskTakesPart, 9),
-        (Broken::FullDiskTakesPart, 7),
+        (Broken::FullDiskTakesPart, 10),
         (Broken::StopsWithoutHandover, 22),
-        (Broken::ContentForEver, 2),
-        (Broken::ResendsBlindly, 0),
-        (Broken::OnceNumbersAnew, 0),
-        (Broken::WatchesNothing, 1),
+        (Broken::ContentForEver, 3),
+        (Broken::ResendsBlindly, 2),
+        (Broken::OnceNumbersAnew, 1),
+        (Broken::WatchesNothing, 0),
     ];
 
     /// Returns the seeds with which a test searches for this defect. The known seed comes first.

@@ -61,7 +61,7 @@ const SEEDS_OF_FULL_COVERAGE: u64 = 20_000;
 /// With this seed, `log_time_mutant_is_detected` finds the broken rule immediately. Without it, the
 /// test would have to try many seeds.
 #[cfg(feature = "mutants")]
-const SEED_OF_LOG_TIME: u64 = 3;
+const SEED_OF_LOG_TIME: u64 = 21;
 /// Number of trace lines that a replay shows.
 const TRACE_LINES: usize = 300;
 
@@ -139,8 +139,8 @@ fn every_mutant_of_forwarding_is_detected() {
     use node::Rule::*;
     for (rule, known) in [
         (BatchIsExecutedOnce, 9),
-        (NoBatchIsSkipped, 3),
-        (ProcessBeginsWithFirstBatch, 66),
+        (NoBatchIsSkipped, 7),
+        (ProcessBeginsWithFirstBatch, 78),
         (SnapshotContainsOrder, 0),
         (BatchesAreSentAgain, 0),
     ] {
