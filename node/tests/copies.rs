@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 
 use monitoring::exposition::metric_value;
 
-use crate::processes::{Process, Site, redirect, until};
+use crate::processes::{Process, Site, redirect};
+use wait::blocking::until;
 
 /// Writes `count` keys.
 fn write(site: &Site, name: &str, count: usize) {

@@ -7,7 +7,8 @@
 //!
 //! Run these tests with `cargo test -p node --features mutants --test all next_release`.
 
-use crate::processes::{Process, Site, until};
+use crate::processes::{Process, Site};
+use wait::blocking::until;
 
 const NEXT: &[(&str, &str)] = &[("PAXOS_STORE_VERSION", "3")];
 

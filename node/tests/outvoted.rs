@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use crate::processes::{Process, Site, until};
+use crate::processes::{Process, Site};
 use config::NodeConfig;
 use journal::{Group, Journal, Options, RealDisk};
 use node::log::batch::BatchBuilder;
@@ -12,6 +12,7 @@ use node::log::entry::{Entry, Head};
 use node::log::order::{BatchName, ProcessId};
 use node::wire;
 use paxos::{Ballot, BatchId, NodeId, Record, Slot, Value};
+use wait::blocking::until;
 
 /// Exit code for damaged data. The supervisor does not start the node again after this code.
 const EXIT_DATA: i32 = 74;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::addresses::own_address;
-use crate::processes::{self, SOON, format, hold_loading, open_node, until};
+use crate::processes::{self, SOON, format, hold_loading, open_node};
 use bytes::Bytes;
 use config::{Listen, NodeConfig};
 use journal::{Group, Journal, Options, RealDisk};
@@ -20,6 +20,7 @@ use node::status::metrics::Metrics;
 use node::wire;
 use paxos::{Ballot, NodeId, Record, Slot};
 use serde_json::Value;
+use wait::blocking::until;
 
 fn start(header_timeout: Duration) -> (SocketAddr, Arc<LatestStatus>) {
     let metrics = Arc::new(Metrics::new("1.2.3", "abc"));

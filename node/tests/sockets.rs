@@ -13,7 +13,8 @@ mod waiting;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 
-use crate::processes::{Process, SOON, Site, until};
+use crate::processes::{Process, SOON, Site};
+use wait::blocking::until;
 
 const WRITE: &[u8] = b"SET leader found\r\n";
 

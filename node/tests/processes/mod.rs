@@ -4,13 +4,14 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use config::{
     ClientSecurity, Listen, MemberConfig, Members, NodeConfig, PeerSecurity, Role, Security,
 };
 
 use crate::addresses::own_address;
+use wait::blocking::until;
 
 /// Time limit for one step of a test. Successful tests need much less.
 pub(crate) const SOON: Duration = Duration::from_secs(120);
@@ -273,13 +274,4 @@ fn copy_folder(from: &Path, to: &Path) {
 
 fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap()
-}
-
-#[track_caller]
-pub(crate) fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + SOON;
-    while !done() {
-        assert!(Instant::now() < deadline, "{what} did not come within {SOON:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }

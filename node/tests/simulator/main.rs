@@ -209,7 +209,7 @@ fn every_mutant_of_nodes_disks_and_clients_is_detected() {
 }
 
 /// Only `make test-long` runs these tests.
-mod long {
+mod long_runs {
     use super::*;
 
     /// A failing run is shortened. The shorter run must fail the same check, even if it is started from

@@ -5,7 +5,8 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::{Cluster, connect, read_line, text};
-use crate::processes::{Site, until};
+use crate::processes::Site;
+use wait::blocking::until;
 
 const CLIENTS: u64 = 8;
 

@@ -4,7 +4,8 @@ use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 use std::process::Command;
 
 use super::{Cluster, ask, text, wait_for_leader};
-use crate::processes::{Site, until};
+use crate::processes::Site;
+use wait::blocking::until;
 
 /// Returns nine free addresses on `::1`, or `None` if the machine has no IPv6.
 fn free_addresses() -> Option<Vec<SocketAddr>> {

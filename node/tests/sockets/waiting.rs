@@ -6,7 +6,8 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use monitoring::exposition::metric_value;
 
 use super::{Cluster, connect, read_line, text};
-use crate::processes::{Site, until};
+use crate::processes::Site;
+use wait::blocking::until;
 
 fn until_info(address: SocketAddr, line: &str) {
     until(line, || text(address, "INFO").contains(&format!("{line}\r\n")));
