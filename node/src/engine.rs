@@ -71,6 +71,7 @@ impl Engine {
         if !crate::broken_rules().is_empty() {
             return;
         }
+        self.consensus.replica.check_invariants();
         self.data.check_invariants();
     }
 }
