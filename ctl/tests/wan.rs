@@ -60,7 +60,7 @@ async fn start() -> (TestCluster, Vec<Relay>) {
     spec.behaviour = Behaviour { command_bytes_max, segment_bytes, ..preset("wan").unwrap() };
     let cluster = LocalCluster::prepare(spec).unwrap_or_else(|error| panic!("{error}"));
     let mut cluster = TestCluster { cluster, dir };
-    let mut members = Members::load(&cluster.dir.path().join("members.toml")).unwrap();
+    let mut members = Members::load(cluster.dir.path().join("members.toml")).unwrap();
     let mut relays = Vec::new();
     for (member, node) in members.members.iter_mut().zip(&cluster.nodes) {
         let relay = Relay::start(node.listen.peer).await.unwrap();

@@ -3,13 +3,13 @@
 use std::ops::Range;
 
 /// The environment variable `FROM` sets the first seed, and `SEEDS` the number of seeds.
-pub fn selected(count_default: u64) -> Range<u64> {
+pub(crate) fn selected(count_default: u64) -> Range<u64> {
     let from = number_from("FROM").unwrap_or(0);
     from..from + number_from("SEEDS").unwrap_or(count_default)
 }
 
 /// Runs one seed of the test with the name `test`.
-pub fn run<T>(test: &str, seed: u64, body: fn(u64) -> T) -> T {
+pub(crate) fn run<T>(test: &str, seed: u64, body: fn(u64) -> T) -> T {
     std::panic::catch_unwind(move || body(seed)).unwrap_or_else(|_| {
         panic!("seed {seed} failed:\n  FROM={seed} SEEDS=1 cargo test -p journal {test}")
     })
