@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use crate::local_cluster::{
-    SOON, TestCluster, as_by_default, assert_no_lost_writes, number_from_env, show_times, start,
-    status_of, wait_for_writes, within,
+    SOON, TestCluster, as_by_default, assert_no_lost_writes, is_strict, number_from_env,
+    show_times, start, status_of, wait_for_writes, within,
 };
 use proof::load::{Load, Spec as LoadSpec};
 
@@ -47,19 +47,21 @@ async fn writes_come_back_after_the_leader_is_killed_or_falls_silent() {
     }
 }
 
-/// PITFALLS 104: a follower is paused for longer than it would wait for a silent leader. It must not
-/// start an election afterwards.
+/// PITFALLS 104: a follower that was paused for a second must not start an election afterwards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn paused_follower_does_not_depose_the_leader() {
-    let mut cluster = start(3, |_| ()).await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
-    let before = status_of(&cluster, leader).await.ballot;
-    let follower = leader % 3 + 1;
-    cluster.node(follower).pause();
-    tokio::time::sleep(Duration::from_millis(2 * cluster.spec.behaviour.silence_ms)).await;
-    cluster.node(follower).resume();
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
-    assert_eq!(status_of(&cluster, leader).await.ballot, before, "there was an election");
+    let mut cluster = start(3, as_by_default).await;
+    let pauses = if is_strict() { 10 } else { 1 };
+    for _ in 0..pauses {
+        let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+        let before = status_of(&cluster, leader).await.ballot;
+        let follower = leader % 3 + 1;
+        cluster.node(follower).pause();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        cluster.node(follower).resume();
+        let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+        assert_eq!(status_of(&cluster, leader).await.ballot, before, "there was an election");
+    }
 }
 
 /// Kills or pauses the leader. Returns how long no write was acknowledged.

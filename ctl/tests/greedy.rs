@@ -3,24 +3,28 @@
 
 use std::time::Duration;
 
-use crate::local_cluster::{SOON, admin, start, status_of};
+use crate::local_cluster::{SOON, admin, as_by_default, start, status_of};
 use bench::greedy::{self, KINDS};
 use config::Behaviour;
 use proof::connection::Connection;
 use proof::resp::Reply;
 
-/// PITFALLS 46: the data threads of all nodes stand still for seven seconds, as behind a long write.
-/// That is more than twice the silence after which followers replace their leader.
+/// PITFALLS 46: the data threads of all nodes stand still for two seconds, as behind a long write.
+/// That is more than ten times the silence after which followers replace their leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn held_data_threads_cause_no_election() {
-    let mut cluster = start(3, |spec| spec.behaviour.chaos = true).await;
+    let mut cluster = start(3, |spec| {
+        as_by_default(spec);
+        spec.behaviour.chaos = true;
+    })
+    .await;
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let ballot = status_of(&cluster, leader).await.ballot;
     let mut connections = Vec::new();
     for address in cluster.client_addresses() {
         connections.push(Connection::open(&address, SOON).await.unwrap());
     }
-    (1..=3).for_each(|id| drop(admin(&cluster, id, "chaos data 7").unwrap()));
+    (1..=3).for_each(|id| drop(admin(&cluster, id, "chaos data 2").unwrap()));
     for (connection, count) in connections.iter_mut().zip(1..) {
         assert_eq!(connection.call(&[b"INCR", b"n"]).await.unwrap(), Reply::Integer(count));
     }

@@ -172,7 +172,7 @@ async fn pitfall_95_remote_command_ends_at_its_timeout() {
     let Some(sshd) = Sshd::start() else { return };
     let session = Session::connect(&sshd.trusted()).await.unwrap();
     let pid_file = sshd.folder.path().join("sleeper");
-    let script = format!("echo $$ > {}; exec sleep 300", pid_file.display());
+    let script = format!("echo $$ > {}; exec sleep 900", pid_file.display());
     let error = exec(&session, &script, 2).await.unwrap_err();
     assert_eq!(error.kind, Kind::Remote);
     let pid = fs::read_to_string(&pid_file).unwrap();

@@ -24,6 +24,7 @@ use wait::blocking::eventually;
 /// clients wait for the silent node. Commands that time out have an unknown outcome, and the check
 /// of the results allows for that.
 const CLIENT_PATIENCE: Duration = Duration::from_millis(100);
+const DAY: Duration = Duration::from_secs(86_400);
 const CLIENTS: usize = 8;
 /// Number of rounds between two restarts of the cluster. After three elections within a minute, the
 /// nodes wait twice as long before the next one, which would distort the times. The start of the
@@ -105,8 +106,8 @@ async fn drop_the_leader(site: &Site, inventory: &Path, load: &Load) -> Round {
     let new = trace(site, &elected).split_off(lines[elected.as_str()]);
     let at = |words: &str| {
         let line = new.iter().rfind(|line| line.contains(words));
-        let after_cut = line.and_then(|line| time_of(line).checked_sub(cut_at));
-        after_cut.unwrap_or_else(|| panic!("no `{words}` after the cut: {new:#?}"))
+        let time = time_of(line.unwrap_or_else(|| panic!("no `{words}` after the cut: {new:#?}")));
+        if time < cut_at { time + DAY - cut_at } else { time - cut_at }
     };
     Round { phase1_began: at("phase 1 begins"), led: at("this node leads"), gap }
 }

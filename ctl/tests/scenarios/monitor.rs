@@ -158,7 +158,7 @@ fn without_a_quorum_a_node_is_not_ready_and_stays_healthy() {
         (code == 503).then_some(reason)
     });
     assert!(reason.starts_with("not ready: "), "{reason}");
-    // Repeat the check. On a busy machine, a process may have no CPU time for two seconds, and is
+    // On a busy machine, a process may have no CPU time for two seconds, and is
     // then reported as stalled until it runs again.
     let is_healthy = || page("n3", "/healthz").eq(&(200, "ok\n".to_owned())).then_some(());
     eventually("it is healthy all the same", is_healthy);

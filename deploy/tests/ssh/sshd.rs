@@ -66,7 +66,9 @@ impl Sshd {
     }
 
     pub(crate) async fn await_no_clients(&self) {
-        until("the end of all connections", async || self.clients() == 0).await;
+        let ended = until("the end of all connections", async || self.clients() == 0);
+        // A longer wait would prove nothing: sshd itself ends an unfinished login after two minutes.
+        tokio::time::timeout(Duration::from_secs(60), ended).await.expect("ssh is still connected");
     }
 
     pub(crate) fn destination(&self) -> Destination {
