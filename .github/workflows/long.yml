@@ -19,12 +19,13 @@ jobs:
       fail-fast: false
       matrix:
         target:
-          - test SUITE=all
+          - test SUITE=all FROM=$(date +%s)00000
           - test-dist
           - sim SEEDS=100000 PROFILE=sim FROM=$(date +%s)00000
           - model
           - mutants
           - nemesis SECONDS=600
+          - nemesis SECONDS=600 BROKEN=ReportedValuesAreAdopted
           - compat
           - failover CHECK=1
           - soak

@@ -1,4 +1,4 @@
-//! Finds the programs for the tests. No test builds a program, because a compiler would take the
+//! Finds the programs for the tests. No test builds them, because a compiler would take the
 //! processor time that other tests need for their deadlines.
 
 use std::path::{Path, PathBuf};
