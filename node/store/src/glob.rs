@@ -77,7 +77,7 @@ fn class(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stopwatch::thread_time;
+    use crate::tests::thread_time;
 
     #[test]
     fn patterns() {

@@ -18,7 +18,7 @@ mod rule;
 mod spec;
 mod state;
 #[cfg(test)]
-mod stopwatch;
+mod tests;
 
 pub use keyspace::{
     DATABASES, HASH_SLOTS, KeyId, KeyList, Publication, Recording, Topic, hash_slot,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use crate::stopwatch::thread_time;
+use crate::tests::thread_time;
 
 fn run(store: &mut Store, line: &str) -> Reply {
     apply(store, 1, &line.split(' ').collect::<Vec<_>>())
