@@ -128,8 +128,8 @@ fn bootstrap_needs_an_account_and_a_public_key() {
 }
 
 #[test]
-fn former_name_prints_the_new_one_and_no_arguments_print_the_groups() {
-    paxosctl(&["-i", "mine.toml", "down", "--wipe"]).expect(2).says("use `paxosctl destroy`");
+fn misspelt_command_gets_a_suggestion_and_no_arguments_print_the_groups() {
+    paxosctl(&["-i", "mine.toml", "destory"]).expect(2).says("'destroy'");
     let help = paxosctl(&["--help"]).expect(0).says("\nSet up  init ").stdout;
     assert_eq!(paxosctl(&[]).expect(2).stderr, help);
 }
