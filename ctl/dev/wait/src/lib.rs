@@ -7,24 +7,20 @@ use std::time::{Duration, Instant};
 
 /// The time limit of a wait. Only a failing test waits this long.
 pub const PATIENCE: Duration = Duration::from_secs(300);
+const PAUSE: Duration = Duration::from_millis(10);
 
 /// Waits until `is_done` returns true. Panics with `what` after [`PATIENCE`].
 pub async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
     let began = Instant::now();
     while !is_done().await {
         assert!(began.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
-        tokio::time::sleep(pause_after(began.elapsed())).await;
+        tokio::time::sleep(PAUSE).await;
     }
-}
-
-/// The pauses grow with the wait, because many conditions start a process or send a request.
-fn pause_after(waited: Duration) -> Duration {
-    (waited / 10).clamp(Duration::from_millis(10), Duration::from_millis(200))
 }
 
 /// Waits that block their thread.
 pub mod blocking {
-    use super::{Duration, Instant, PATIENCE, pause_after};
+    use super::{Duration, Instant, PATIENCE, PAUSE};
 
     /// Calls `ask` until it returns a value. Returns `None` after `patience`.
     pub fn within<T>(patience: Duration, mut ask: impl FnMut() -> Option<T>) -> Option<T> {
@@ -34,7 +30,8 @@ pub mod blocking {
             if answer.is_some() || began.elapsed() >= patience {
                 return answer;
             }
-            std::thread::sleep(pause_after(began.elapsed()));
+            // The pauses grow with the wait, because many of these conditions start a process.
+            std::thread::sleep((began.elapsed() / 10).clamp(PAUSE, 10 * PAUSE));
         }
     }
 
