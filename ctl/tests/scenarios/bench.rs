@@ -144,27 +144,31 @@ fn queues_and_messages_are_measured() {
 }
 
 #[test]
-fn curves_become_plots_and_a_distant_write_takes_at_least_one_round_trip() {
-    let dir = tempfile::tempdir().unwrap();
-    let (only, more) =
-        ("curve: latency|curve: keys|curve: distance", ["--duration=200ms", "--servers=paxos"]);
-    let report = json(&bench(&path(), dir.path(), only, &more));
-    let loads = report["loads"].as_array().unwrap();
-    let distant =
-        loads.iter().filter(|it| it["name"] == "curve: distance" && it["label"] == "1 client");
-    let distant = Vec::from_iter(distant.map(|it| (number(&it["x"]), number(&it["p50_ms"]))));
-    assert!(distant.len() == 4 && distant.iter().all(|(x, p50_ms)| p50_ms >= x), "{distant:?}");
-    let page = std::fs::read_to_string(report["report"].as_str().unwrap()).unwrap();
-    assert_eq!(page.matches("<svg").count(), 4 + 2 + 3);
-    assert!(!page.contains("NaN") && !page.contains("inf,"), "{page}");
-    assert!(dir.path().join("curve-latency-2.svg").exists());
-}
-
-#[test]
 fn unknown_measurement_is_refused_with_a_list_of_all() {
     let mut command = Command::new(dev_binary());
     let output = command.args(["bench", "--only", "65 clients"]).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(said.contains("`64 clients`") && said.contains("`curve: keys`"), "{said}");
+}
+
+mod long_runs {
+    use super::*;
+
+    #[test]
+    fn curves_become_plots_and_a_distant_write_takes_at_least_one_round_trip() {
+        let dir = tempfile::tempdir().unwrap();
+        let (only, more) =
+            ("curve: latency|curve: keys|curve: distance", ["--duration=200ms", "--servers=paxos"]);
+        let report = json(&bench(&path(), dir.path(), only, &more));
+        let loads = report["loads"].as_array().unwrap();
+        let distant =
+            loads.iter().filter(|it| it["name"] == "curve: distance" && it["label"] == "1 client");
+        let distant = Vec::from_iter(distant.map(|it| (number(&it["x"]), number(&it["p50_ms"]))));
+        assert!(distant.len() == 4 && distant.iter().all(|(x, p50_ms)| p50_ms >= x), "{distant:?}");
+        let page = std::fs::read_to_string(report["report"].as_str().unwrap()).unwrap();
+        assert_eq!(page.matches("<svg").count(), 4 + 2 + 3);
+        assert!(!page.contains("NaN") && !page.contains("inf,"), "{page}");
+        assert!(dir.path().join("curve-latency-2.svg").exists());
+    }
 }
