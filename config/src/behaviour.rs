@@ -10,6 +10,7 @@ use crate::words;
 const MINUTE_MS: i128 = 60_000;
 pub(crate) const LEASE_MS: RangeInclusive<i128> = 10..=10_000;
 pub(crate) const DRIFT_PERCENT: RangeInclusive<i128> = 1..=50;
+pub const STEPS_MAX_DEFAULT: u64 = 400_000_000;
 
 settings!(Behaviour {
     election: Election = Election::Ballot, word();
@@ -42,6 +43,8 @@ settings!(Behaviour {
     /// Memory limit for the data. Above it, the leader refuses writes that add data. If it is 0,
     /// the node computes the limit from the memory of its machine.
     store_bytes_max: u64 = 0, integer(0..=1 << 50);
+    /// The most work for one command, transaction or script.
+    steps_max: u64 = STEPS_MAX_DEFAULT, integer(1_000..=1 << 40);
     /// A node takes a snapshot when its journal has grown by this much since the last snapshot.
     snapshot_every_bytes: u64 = 256 << 20, integer(1 << 20..=1 << 40);
     segment_bytes: u64 = 64 << 20, integer(64 << 10..=1 << 30);

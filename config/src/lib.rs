@@ -24,7 +24,7 @@ pub mod spanned;
 mod tls;
 pub mod validate;
 
-pub use behaviour::{Behaviour, Election, Reads};
+pub use behaviour::{Behaviour, Election, Reads, STEPS_MAX_DEFAULT};
 pub use check::VOTERS_MAX;
 pub use node::*;
 pub use presets::{PRESETS, is_path, preset, preset_names, unknown_preset};

@@ -50,6 +50,9 @@ pub const BATCH_BUCKETS: &[f64] =
 /// series.
 pub const OPS: &[&str] = &["read", "write", "local", "invalid"];
 
+/// The label `limit` of `paxos_limit_refusals_total`.
+pub const LIMITS: &[&str] = &["data", "disk", "working_memory", "steps", "size", "reply"];
+
 /// The result of a command (label `code` of `paxos_client_requests_total`).
 pub const CODES: &[&str] = &[
     "ok",
@@ -233,6 +236,9 @@ table! {
     CLIENT_REQUESTS = counter("paxos_client_requests_total",
         "Answered client commands, by kind of command (`op`) and by result (`code`).")
         .by(&["op", "code"]);
+    LIMIT_REFUSALS = counter("paxos_limit_refusals_total",
+        "Requests of this node's clients that a limit has refused. The client guide has a table of \
+         the limits.").by(&["limit"]);
     CLIENT_REQUEST_DURATION = histogram("paxos_client_request_duration_seconds", COMMIT_BUCKETS,
         "Time from reading a command until its reply is passed to the socket.").by(&["op"]);
     CLIENT_CONNECTIONS = gauge("paxos_client_connections", "Client connections that are open.");

@@ -14,6 +14,7 @@
 //!   the messages of each log entry (`messages.rs`).
 //! - Clients that cache replies are told when their keys change (`tracking.rs`).
 
+mod admission;
 mod apply;
 mod batching;
 mod blocking;

@@ -104,7 +104,8 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
     StateHashIsVerified: rules::snapshot_with_a_wrong_state_hash_gets_no_name,
     ExpiredKeyNeverReturns: time::expired_keys_do_not_return_if_the_clocks_are_set_back,
     ReadWaitsForTimeMark: time::read_of_an_expired_key_waits_for_the_time_mark,
-    WritesOfAnEntryShareSteps: exactly_once::long_write_behind_endless_scripts_is_stopped,
+    EndlessRequestsShareSteps: exactly_once::long_write_behind_endless_scripts_is_stopped,
+    LimitStopsWholeRequest: exactly_once::read_beyond_a_limit_stops_its_transaction_at_all_nodes,
 });
 
 #[cfg(feature = "mutants")]

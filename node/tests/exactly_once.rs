@@ -57,13 +57,23 @@ pub(crate) fn request_behind_a_queued_select_uses_the_new_database() {
 #[test]
 pub(crate) fn long_write_behind_endless_scripts_is_stopped() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
-    let endless = "EVAL repeat(redis.call)('flushall')until(false) 0";
-    let long = "EVAL return(redis.call('flushall')) 0";
+    let endless = "EVAL redis.call('sadd','s',1)redis.call('srandmember','s',-1e12) 0";
+    let long = "EVAL for\ti=1,1e7\tdo\tend\treturn{ok='OK'} 0";
     let pipeline = format!("{endless}; {endless}; {endless}; {long}; INCR n");
     let replies = cluster.ask(leader, client, &pipeline);
-    assert_eq!(replies.matches("-ERR").count(), 4, "{replies}");
+    assert_eq!(replies.matches("-BUSY").count(), 3, "{replies}");
     assert!(replies.ends_with(":1"), "a short write still has enough steps: {replies}");
     assert_eq!(cluster.ask(leader, client, long), "+OK", "the next entry has new steps");
+    cluster.assert_equal();
+}
+
+#[test]
+pub(crate) fn read_beyond_a_limit_stops_its_transaction_at_all_nodes() {
+    let (mut cluster, leader, client) = Cluster::with_client(3);
+    cluster.ask(leader, client, "SADD s 1");
+    let replies =
+        cluster.ask(leader, client, "MULTI; SRANDMEMBER s -999999999999; DEL s; EXEC; EXISTS s");
+    assert!(replies.contains("-EXECABORT") && replies.ends_with(":1"), "{replies}");
     cluster.assert_equal();
 }
 

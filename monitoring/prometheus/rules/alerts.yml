@@ -248,6 +248,15 @@ groups:
           description: "Clients get errors because there is no leader, the cluster is overloaded, or a disk or the memory is nearly full. Invalid commands are not counted. The dashboard shows the error codes, and the runbook explains them."
           runbook_url: "monitoring/RUNBOOK.md#paxosclienterrors"
 
+      - alert: PaxosRequestsRefused
+        # One refusal is enough: libraries hide errors, and a script that always fails stops its queue.
+        expr: sum by (cluster, limit) (increase(paxos_limit_refusals_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: requests exceed the limit `{{ $labels.limit }}`"
+          description: "These requests have changed nothing. Their programs may hide the error, and repeat them for ever. The runbook names the setting for each limit."
+          runbook_url: "monitoring/RUNBOOK.md#paxosrequestsrefused"
+
   - name: paxos-host
     rules:
       - alert: PaxosDiskFullSoon

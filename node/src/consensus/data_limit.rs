@@ -7,6 +7,10 @@ use paxos::Now;
 use super::Consensus;
 use store::Limits;
 
+/// The working memory of a request is a quarter of the limit for data, within these bounds.
+const WORKING_BYTES_MIN: u64 = 16 << 20;
+const WORKING_BYTES_MAX: u64 = 1 << 30;
+
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct DataLimit {
     /// Maximum size of the data, which `memory::MemoryGuard` computes from the free memory of this
@@ -71,6 +75,11 @@ impl Consensus {
     /// Returns the limits for the next entry.
     pub(super) fn limits(&self) -> Limits {
         let data_bytes_max = self.lowest_bytes_max().unwrap_or(0);
-        Limits { data_bytes_max, value_bytes_max: self.behaviour.command_bytes_max }
+        Limits {
+            data_bytes_max,
+            value_bytes_max: self.behaviour.command_bytes_max,
+            steps_max: self.behaviour.steps_max,
+            working_bytes: (data_bytes_max / 4).clamp(WORKING_BYTES_MIN, WORKING_BYTES_MAX),
+        }
     }
 }

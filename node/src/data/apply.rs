@@ -7,14 +7,13 @@ use rules::rule;
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind};
 use super::clients::{ClientId, OUT_BYTES_REFUSE, OwnedCommand, RequestId};
-use super::requests::DISK_IS_FULL;
 use crate::exchange::ValidEntry;
 use crate::log::batch::{Batch, LoggedCommand};
 use crate::os::crash;
 use store::activity::Caller;
 use store::commands::{SubscriberUpdate, Transaction};
 use store::resp::Reply;
-use store::{Applying, Reading, Recording, STEPS_MAX};
+use store::{Applying, Limit, Reading, Recording};
 
 /// The reply to a read that is not executed, because there are too many unread replies.
 const TOO_LONG: &str =
@@ -136,13 +135,16 @@ impl Data {
         let reply = &mut self.reply;
         reply.restart(mode.protocol, room_bytes);
         // The leader has refused a command without arguments.
-        match (command.is_empty(), exec) {
-            (true, Some(_)) => Transaction::discarded(DISK_IS_FULL).write(reply),
-            (true, None) => reply.error(DISK_IS_FULL),
-            (false, _) => {
-                let answered = exec.map_or(&[][..], |queue| &queue.answered);
-                self.store.apply_command(applying, (mode.db, command), answered, &log, reply);
+        if command.is_empty() {
+            log.note_refusal(Limit::Disk);
+            let text = self.store.refusal(Limit::Disk);
+            match exec {
+                Some(_) => Transaction::discarded(&text).write(reply),
+                None => reply.error(&text),
             }
+        } else {
+            let answered = exec.map_or(&[][..], |queue| &queue.answered);
+            self.store.apply_command(applying, (mode.db, command), answered, &log, reply);
         }
         let other_node = request.is_none().then_some(from);
         self.note_turn(other_node, (mode.db, command), self.reply.len_bytes());
@@ -181,7 +183,13 @@ impl Data {
         self.reply.restart(mode.protocol, self.store.reply_bytes_max());
         let mut log = self.call_log_for(id);
         self.store
-            .read_command(reading, (mode.db, read.call().command), STEPS_MAX, &log, &mut self.reply)
+            .read_command(
+                reading,
+                (mode.db, read.call().command),
+                usize::MAX,
+                &log,
+                &mut self.reply,
+            )
             .expect("no key is past its deadline by log time");
         let read_keys = log.take_read_keys();
         self.clients.executed(id.client_id, log);

@@ -10,7 +10,7 @@ use super::clients::{ClientId, Exec, OwnedCommand, RequestId};
 use crate::log::batch::BatchBuilder;
 use store::resp::Reply;
 
-/// A batch takes no more requests when applying it needs this many [steps](store::STEPS_MAX), which
+/// A batch takes no more requests when applying it needs this many [steps](store::STEP_BYTES), which
 /// is about one millisecond. So the pipeline of one client does not delay the others for long.
 const STEPS_MAX: usize = 2 * 1024;
 /// A batch with this many requests waits for no more. With larger batches, the nodes would work in turns

@@ -24,7 +24,7 @@ use store::activity::{Activity, CallLog};
 use store::commands::{AuthenticatedUser, ConnectionState};
 use store::resp::{Command, Reply, ReplyWriter};
 
-pub use call::{Call, OwnedCommand};
+pub use call::{Call, Growth, OwnedCommand};
 pub(super) use memory_limit::SHORT_REPLY_BYTES;
 use memory_limit::{ClientMemory, MemoryLimit};
 pub use queue::{Exec, Queue, Watches};
@@ -194,8 +194,17 @@ impl Clients {
 
     /// Counts the commands of a client's request, after their last execution.
     pub(super) fn executed(&mut self, id: ClientId, log: CallLog) {
+        if let Some(limit) = log.refusal() {
+            self.count_refusal(limit);
+        }
         if let Some(client) = self.by_id.get(&id) {
             self.activity.add(log, client.connection.caller());
+        }
+    }
+
+    pub fn count_refusal(&self, limit: store::Limit) {
+        if let Some(metrics) = &self.metrics {
+            metrics.count_refusal(limit);
         }
     }
 

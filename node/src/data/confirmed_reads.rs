@@ -16,7 +16,7 @@ use crate::log::batch::Mode;
 use store::activity::CallLog;
 use store::commands::reply_is_too_long;
 use store::resp::ReplyWriter;
-use store::{Reading, STEPS_MAX, Store, Unfinished};
+use store::{Limit, Reading, Store, Unfinished};
 
 /// One iteration makes about this many bytes of replies to reads. The rest waits for the next
 /// iteration, so that new requests of other clients are not delayed.
@@ -63,8 +63,9 @@ impl LongRead {
     pub fn run(self) -> ServedRead {
         let mut reply = ReplyWriter::new(self.mode.protocol, self.bytes_max);
         let read = (self.mode.db, self.command.call().command);
-        let steps = self.store.read_command(self.reading, read, STEPS_MAX, &self.log, &mut reply);
+        let steps = self.store.read_command(self.reading, read, usize::MAX, &self.log, &mut reply);
         if !reply.is_complete() {
+            self.log.note_refusal(Limit::Reply);
             reply.truncate(0);
             reply_is_too_long(self.bytes_max).write(&mut reply);
         }

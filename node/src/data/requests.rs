@@ -7,22 +7,19 @@ use super::Data;
 use super::batching::{BatchedRequest, LARGE_BYTES, RequestKind, own_steps};
 use super::blocking::Attempt;
 use super::clients::{
-    Call, ClientId, ClientRequest, HeldRequest, LONG_REPLY_BYTES, RequestId, Stage, request_bytes,
+    Call, ClientId, ClientRequest, Growth, HeldRequest, LONG_REPLY_BYTES, RequestId, Stage,
+    request_bytes,
 };
 use super::messages::change_of;
 use super::transactions::is_watch;
 use crate::exchange::Service;
 use crate::log::batch::Mode;
 use crate::status::metrics::Op;
+use store::Reading;
 use store::activity::CallLog;
 use store::commands::{self, BlockingCall, ConnectionEffect, Handler, Spec};
 use store::resp::{Command, Reply};
-use store::{MemoryIsFull, Reading};
 
-pub(super) const DISK_IS_FULL: &str = "OOM the disks of the leader or of too many followers are full: the \
-     command was not executed. Delete keys, or free disk space on these nodes";
-const ANOTHER_MEMORY_IS_FULL: &str = "OOM another node has no memory for more data: the command was not \
-     executed. Delete keys, or give that node more memory";
 /// A read with more steps than this waits until the earlier writes of its connection are applied.
 const BATCHED_READ_STEPS_MAX: usize = 1_024;
 
@@ -138,18 +135,22 @@ impl Data {
 
     /// Adds a write to the open batch, or refuses it. Returns false if the write has to wait.
     fn take_write(&mut self, id: RequestId, mode: Mode, call: Call<'_>) -> bool {
-        let (once, may_grow) = (commands::once_number(call.spec, call.command), call.may_grow());
-        if let Some(why) = self.why_full().filter(|_| may_grow) {
-            // The retry of a `ONCE` command gets the first reply, because `why` says "not
-            // executed". So the retry waits if the first attempt is in flight.
-            if once.is_some_and(|once| self.batches.has_once(once)) {
-                return false;
-            }
-            let settled = once
-                .and_then(|once| self.store.settled_once(once, (mode.db, call.carried().command)));
-            self.clients.complete(id, &settled.unwrap_or(Reply::error(why)));
-            return true;
-        }
+        let once = commands::once_number(call.spec, call.command);
+        let carried = call.carried();
+        let may_grow =
+            match self.admit(Growth::of(carried.spec), mode.db, &[carried.command.encoded()]) {
+                Ok(may_grow) => may_grow,
+                // The retry of a `ONCE` command gets the first reply, because a refusal says "not
+                // executed". So the retry waits if the first attempt is in flight.
+                Err(_) if once.is_some_and(|once| self.batches.has_once(once)) => return false,
+                Err(limit) => {
+                    let settled = once
+                        .and_then(|once| self.store.settled_once(once, (mode.db, carried.command)));
+                    let reply = settled.unwrap_or_else(|| Reply::error(self.refusal(limit)));
+                    self.clients.complete(id, &reply);
+                    return true;
+                }
+            };
         // A woken pop does not wait until its client reads, because other clients wait behind it.
         let client = self.clients.get(id.client_id).filter(|it| !it.awaits_alone(id.sequence));
         if client.is_some_and(|it| !it.takes_reply_to(id.sequence)) {
@@ -157,9 +158,7 @@ impl Data {
         }
         self.clients.set_stage(id, Stage::InBatch, 0);
         let encoded = [call.command.encoded()];
-        self.batches.add_command(once, |batch| {
-            batch.push_encoded(mode, &encoded, call.carried().spec.may_add_data())
-        });
+        self.batches.add_command(once, |batch| batch.push_encoded(mode, &encoded, may_grow));
         let steps = own_steps(call.command.len(), call.len_bytes());
         self.batches.add_request(BatchedRequest { id, kind: RequestKind::Write }, steps);
         true
@@ -186,19 +185,6 @@ impl Data {
         self.batches
             .add_request(request, steps.max(own_steps(call.command.len(), call.len_bytes())));
         true
-    }
-
-    /// Returns the error text for writes that could add data, if a disk or the memory is full. The
-    /// store would refuse them at apply, but they would fill the log.
-    pub(super) fn why_full(&self) -> Option<&'static str> {
-        let is_reached = |max: u64| self.store.memory_bytes() as u64 >= max;
-        if self.standing.disks_are_full {
-            Some(DISK_IS_FULL)
-        } else if self.standing.own_bytes_max.is_some_and(is_reached) {
-            Some(MemoryIsFull::TEXT)
-        } else {
-            self.standing.others_bytes_max.is_some_and(is_reached).then_some(ANOTHER_MEMORY_IS_FULL)
-        }
     }
 
     /// Whether a request of this size must wait before it can join a batch: for space, or for earlier

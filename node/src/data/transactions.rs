@@ -303,12 +303,6 @@ impl Data {
         if self.waits_for_batch(id, exec.queue.bytes) || !self.clients.takes_value_in_batch(id) {
             return false;
         }
-        // Refuse the transaction even if the command that could add data is invalid and would
-        // change nothing. Followers with a full disk would not accept the log entry.
-        if let Some(because) = self.why_full().filter(|_| exec.queue.may_grow) {
-            self.clients.complete(id, &Transaction::discarded(because));
-            return true;
-        }
         let head = exec.log_command_head();
         let parts = [head.as_command().encoded(), &exec.queue.data];
         // The queued commands and the watched keys each have a size limit, but together they form
@@ -321,9 +315,15 @@ impl Data {
             self.clients.complete(id, &Transaction::discarded(&because));
             return true;
         }
+        let may_grow = match self.admit(exec.queue.growth, mode.db, &parts) {
+            Ok(may_grow) => may_grow,
+            Err(limit) => {
+                self.clients.complete(id, &Transaction::discarded(&self.refusal(limit)));
+                return true;
+            }
+        };
         self.clients.set_stage(id, Stage::ValueInBatch, 0);
-        self.batches
-            .add_command(None, |batch| batch.push_encoded(mode, &parts, exec.queue.may_grow));
+        self.batches.add_command(None, |batch| batch.push_encoded(mode, &parts, may_grow));
         // `bytes` includes the replies to queued commands such as `ECHO`, which the batch keeps.
         let steps = own_steps(exec.queue.word_count, exec.queue.bytes);
         exec.queue.data = Vec::new();

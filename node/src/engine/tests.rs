@@ -34,7 +34,11 @@ pub(crate) fn entry<A: AsRef<[u8]>>(
     let mut batch = BatchBuilder::default();
     for argv in commands {
         let argv: Vec<&[u8]> = argv.as_ref().iter().map(AsRef::as_ref).collect();
-        batch.push(&argv, Call::of(CommandBuf::of(&argv).as_command()).is_ok_and(Call::may_grow));
+        batch.push(
+            &argv,
+            Call::of(CommandBuf::of(&argv).as_command())
+                .is_ok_and(|it| it.carried().spec.produces()),
+        );
     }
     let name = BatchName { node: NodeId(9), process: ProcessId { start, nonce: 0 }, number };
     let id = BatchId { incarnation: start, counter: number };

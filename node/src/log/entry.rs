@@ -12,8 +12,8 @@ use crate::log::batch::Batch;
 use crate::wire::{Versions, WireError};
 use store::Limits;
 
-const VERSION: u8 = 5;
-pub const HEAD_LEN: usize = 1 + 16 + 5 * 8;
+const VERSION: u8 = 6;
+pub const HEAD_LEN: usize = 1 + 16 + 7 * 8;
 
 /// Everything that must be equal on all nodes when they apply the commands of an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -81,12 +81,12 @@ mod tests {
         #[test]
         fn entry_reads_back_as_it_was_written(
             batches in vec(vec(vec(vec(any::<u8>(), 0..20), 1..5), 0..8), 0..4),
-            numbers: [u64; 8], configuration: u32, node: u32,
+            numbers: [u64; 8], configuration: u32, node: u32, steps_max: u64, working_bytes: u64,
         ) {
             let [round, stamp_ms, behind_ms, seed, data_bytes_max, value_bytes_max, start, nonce] =
                 numbers;
             let (node, process) = (NodeId(node), ProcessId { start, nonce });
-            let limits = Limits { data_bytes_max, value_bytes_max };
+            let limits = Limits { data_bytes_max, value_bytes_max, steps_max, working_bytes };
             let ballot = Ballot { configuration, round, node };
             let head = Head { ballot, stamp_ms, behind_ms: behind_ms as i64, seed, limits };
             let built = batches.iter().zip(0..).map(|(commands, number)| {

@@ -10,6 +10,7 @@ use monitoring::status::NodeStatus;
 use paxos::{Deposed, Note};
 use prometheus::local::{LocalHistogram, LocalIntCounter};
 use prometheus::{Gauge, Histogram, IntCounter};
+use store::Limit;
 
 use self::recent_latency::RecentLatency;
 
@@ -100,6 +101,7 @@ impl Metrics {
         for (metric, values) in [
             (&table::ELECTIONS, table::ELECTION_RESULTS),
             (&table::PROPOSALS, &["chosen", "resent", "unknown", "refused"]),
+            (&table::LIMIT_REFUSALS, table::LIMITS),
             (&table::READS, &["lease", "quorum", "follower"]),
             (&table::SUBSCRIBERS_CLOSED, &["gap", "memory"]),
         ] {
@@ -147,6 +149,18 @@ impl Metrics {
         self.proposals_chosen.inc();
         self.commit_seconds.observe(seconds(took_us));
         self.batch_commands.observe(request_count as f64);
+    }
+
+    pub fn count_refusal(&self, limit: Limit) {
+        let label = match limit {
+            Limit::Data => "data",
+            Limit::Disk => "disk",
+            Limit::Memory => "working_memory",
+            Limit::Steps | Limit::Busy => "steps",
+            Limit::Size | Limit::Key | Limit::Script => "size",
+            Limit::Reply => "reply",
+        };
+        self.exposition.counter_with(&table::LIMIT_REFUSALS, &[label]).inc();
     }
 
     pub fn observe_sync(&self, took: Duration) {

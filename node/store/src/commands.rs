@@ -55,6 +55,7 @@ use std::sync::LazyLock;
 pub use access::{authenticate, authorize};
 pub use blocking::{Awaited, BlockingCall, Readiness};
 pub use cluster::{moved, split_address};
+pub use entry_points::Cost;
 pub use execute::reply_is_too_long;
 pub use once::once_number;
 pub use pubsub::SubscriberUpdate;
@@ -68,7 +69,7 @@ pub use crate::spec::{
     MemberView, ServerFigures, ServerView, Spec, SubscriptionChange, Tracking, TrackingFigures,
     TrackingMode, TransactionStep, User, database,
 };
-use crate::state::Stop;
+use crate::state::{KEY_BYTES_MAX, Stop};
 
 /// All commands with the properties that they have in Redis 7.0, sorted by name.
 pub static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
@@ -110,9 +111,6 @@ pub static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
     all
 });
 
-/// Maximum length of a key. Each command computes the hash slots of its keys, which takes long for
-/// a key of several MB.
-const KEY_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of arguments of a command that needs no store.
 const ANSWERED_ARGUMENTS_MAX: usize = 1_024;
 /// Maximum number of comparisons for the patterns of such a command. They take about a millisecond.

@@ -37,7 +37,9 @@ pub(crate) use self::loader::IncompleteRecord;
 use self::record::SHORT_BYTES_MAX;
 pub(crate) use self::record::{Form, Parts, Record, Value, WrongType, natural};
 pub(crate) use self::table::{ENTRY_BYTES, Place, Secret};
-use self::undo::{Change, Undo};
+pub(crate) use self::undo::{CHANGE_BYTES, Compaction};
+use self::undo::{Change, KeyName, Undo};
+use crate::budget::Budget;
 
 /// The number of databases that clients can select.
 pub const DATABASES: u8 = 16;
@@ -148,6 +150,24 @@ impl Keyspace {
         true
     }
 
+    /// Moves an existing record to another key. A long value is neither copied nor kept for the undo.
+    pub(crate) fn rename(&mut self, from: (u8, &[u8]), (db, key): (u8, &[u8])) {
+        self.remove(db, key);
+        self.move_record(from, (db, key));
+        let from = Box::new(KeyName { db: from.0, key: from.1.into() });
+        self.changed(db, self.secret.place_of_key(key), Change::Renamed { key: key.into(), from });
+    }
+
+    fn move_record(&mut self, (from_db, from): (u8, &[u8]), (to_db, to): (u8, &[u8])) {
+        let [from_place, to_place] = [from, to].map(|key| self.secret.place_of_key(key));
+        let old = self.database_mut(from_db).remove(from_place, from).expect("the key exists");
+        self.database_mut(to_db).put(to_place, old.with(to, old.expires()));
+        if old.may_be_shared() {
+            self.left_to_copies_bytes +=
+                old.memory_bytes().min(from.len() + SHORT_BYTES_MAX) as u64;
+        }
+    }
+
     /// Changes the deadline of an existing key. Returns the old deadline.
     pub(crate) fn set_expires(&mut self, db: u8, key: &[u8], expires: ExpiresAt) -> ExpiresAt {
         let place = self.secret.place_of_key(key);
@@ -190,6 +210,7 @@ impl Keyspace {
         &mut self,
         (db, key): (u8, &[u8]),
         kind: Kind,
+        budget: &Budget,
         change: impl FnOnce(&mut Editor<'_>) -> T,
     ) -> Result<T, WrongType> {
         let place = self.secret.place_of_key(key);
@@ -199,14 +220,14 @@ impl Keyspace {
         };
         let (result, is_empty) = match collection {
             Collection::Packed(_, bytes) => {
-                let mut editor = Editor::of_packed(kind, self.secret, bytes);
+                let mut editor = Editor::of_packed(kind, self.secret, bytes, budget);
                 let (result, is_empty) = (change(&mut editor), editor.view().is_empty());
-                if !is_empty && let Some(record) = editor.into_record(key, expires) {
+                if let Some(record) = editor.into_record(key, expires) {
                     self.put(db, key, record);
                 }
                 (result, is_empty)
             }
-            Collection::Trees(_) => self.edit_trees((db, key), place, change),
+            Collection::Trees(_) => self.edit_trees((db, key), place, budget, change),
         };
         if is_empty {
             self.remove(db, key);
@@ -219,12 +240,13 @@ impl Keyspace {
         &mut self,
         (db, key): (u8, &[u8]),
         place: Place,
+        budget: &Budget,
         change: impl FnOnce(&mut Editor<'_>) -> T,
     ) -> (T, bool) {
         let mut formers = Vec::new();
         let outcome = self.database_mut(db).table.edit(place, key, |record| {
             let trees = record.trees_mut().expect("the caller has seen the trees");
-            let mut editor = Editor::in_place(trees, &mut formers);
+            let mut editor = Editor::in_place(trees, &mut formers, budget);
             (change(&mut editor), editor.view().is_empty())
         });
         if !formers.is_empty() {

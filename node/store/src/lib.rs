@@ -2,6 +2,7 @@
 //! clock, and knows nothing about Paxos. So all nodes compute the same state from the same log.
 //!
 //! - [`resp`]: requests, the cursor over their arguments, and the writer for replies.
+//! - `budget`: the work and the memory of one request.
 //! - `keyspace`: how keys and collections lie in memory, and how a change is undone.
 //! - `state`: the [`Store`] with its time, limits and snapshots, and its two faces for commands.
 //! - `spec`: what an entry of the command table holds.
@@ -9,6 +10,7 @@
 //! - [`commands`]: one file for each group of Redis commands. `commands/hash.rs` shows a whole type.
 
 pub mod activity;
+mod budget;
 pub mod commands;
 mod glob;
 mod keyspace;
@@ -20,13 +22,14 @@ mod state;
 #[cfg(test)]
 mod tests;
 
+pub use budget::{Limit, STEP_BYTES};
 pub use keyspace::{
     DATABASES, HASH_SLOTS, KeyId, KeyList, Publication, Recording, Topic, hash_slot,
 };
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules};
 pub use state::{
-    Applying, DatabaseFigures, EventFlags, Limits, LoadError, Loader, MemoryIsFull, PastDeadline,
-    Reading, STEP_BYTES, STEPS_MAX, STORE_VERSION_FIRST, STORE_VERSION_NEWEST, ScriptCounts,
-    SnapshotHead, Store, StoreFigures, Unfinished,
+    Applying, DatabaseFigures, EventFlags, Limits, LoadError, Loader, PastDeadline, Reading,
+    STORE_VERSION_FIRST, STORE_VERSION_NEWEST, ScriptCounts, SnapshotHead, Store, StoreFigures,
+    Unfinished,
 };

@@ -13,5 +13,6 @@ rules::names! {
     StateHashIsVerified,
     ExpiredKeyNeverReturns,
     ReadWaitsForTimeMark,
-    WritesOfAnEntryShareSteps,
+    EndlessRequestsShareSteps,
+    LimitStopsWholeRequest,
 }

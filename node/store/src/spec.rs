@@ -120,9 +120,11 @@ pub struct Spec {
     /// Whether the arguments can hold a password, so that no log may show them.
     pub has_secrets: bool,
     pub connection_effect: ConnectionEffect,
-    /// Whether the command can add data (flag `denyoom`). It is refused if memory or disks are
-    /// full.
+    /// Whether the command can add data without bounds, like all with the flag `denyoom`.
     pub may_grow: bool,
+    /// Whether the command takes or deletes something, like all with the key flag `delete`. A request with
+    /// such a command is a *consumer*: it works if memory or disks are full, even if it also adds data.
+    pub consumes: bool,
     /// Whether the command is `ONCE`, whose last arguments are another command.
     pub carries_command: bool,
     /// Whether the command belongs to scripts (category `@scripting`).
@@ -142,10 +144,9 @@ impl Spec {
         self.is_read() || self.is_write()
     }
 
-    /// Like `may_grow`, but also true for messages and scripts. They run when memory is full, because
-    /// they may only release a lock.
-    pub fn may_add_data(&self) -> bool {
-        self.may_grow || self.publishes || (self.is_write() && self.runs_script)
+    /// Whether the command alone is refused if memory or disks are full.
+    pub fn produces(&self) -> bool {
+        self.may_grow && !self.consumes
     }
 
     pub fn label(&self) -> Label {
@@ -205,13 +206,13 @@ impl Spec {
 
 type Text = &'static str;
 
-const fn has_noscript(flags: Text) -> bool {
-    let mut rest = flags.as_bytes();
-    while let [_, tail @ ..] = rest {
-        if matches!(rest.first_chunk(), Some(b"noscript")) {
+const fn contains(text: Text, word: Text) -> bool {
+    let mut rest = text.as_bytes();
+    while let Some((start, _)) = rest.split_at_checked(word.len()) {
+        if start.eq_ignore_ascii_case(word.as_bytes()) {
             return true;
         }
-        rest = tail;
+        rest = rest.split_at(1).1;
     }
     false
 }
@@ -248,22 +249,28 @@ impl Spec {
             handler,
             subcommands: &[],
             serves_strangers: false,
-            serves_scripts: !has_noscript(flags),
+            serves_scripts: !contains(flags, "noscript"),
             needs_writer: false,
             has_secrets: false,
             connection_effect: ConnectionEffect::None,
-            may_grow: matches!(flags.as_bytes().first_chunk(), Some(b"write denyoom")),
+            may_grow: contains(flags, "denyoom"),
+            consumes: false,
             carries_command: false,
             publishes: false,
             serves_subscribers: false,
             blocks: None,
             variant: None,
-            runs_script: matches!(flags.as_bytes().last_chunk(), Some(b"@scripting")),
+            runs_script: contains(flags, "@scripting"),
         }
     }
 
     pub(crate) const fn keys_at(self, keys: &'static [Keys]) -> Spec {
-        Spec { keys, ..self }
+        Spec { keys, consumes: contains(keys[0].access, "delete"), ..self }
+    }
+
+    /// For the commands of consumer groups. They take entries, but need memory to keep them pending.
+    pub(crate) const fn for_consumers(self) -> Spec {
+        Spec { may_grow: true, consumes: true, ..self }
     }
 
     pub(crate) const fn tips(self, tips: Text) -> Spec {

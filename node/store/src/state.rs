@@ -29,9 +29,9 @@ mod write;
 
 pub(crate) use events::Class;
 pub use events::EventFlags;
-pub(crate) use execution::{Execution, Outcome, Stop, error};
-pub use execution::{STEP_BYTES, STEPS_MAX};
-pub use limits::{Limits, MemoryIsFull};
+pub(crate) use execution::{Execution, Outcome, Request, Stop, error};
+pub(crate) use limits::KEY_BYTES_MAX;
+pub use limits::Limits;
 pub(crate) use read::View;
 pub use snapshot::{LoadError, Loader, SnapshotHead};
 pub(crate) use write::Db;
@@ -40,7 +40,6 @@ use rules::rule;
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
 use self::events::Events;
-use crate::activity::CallLog;
 use crate::keyspace::{
     DATABASES, Database, ENTRY_BYTES, ExpiresAt, KeyId, KeyList, Keyspace, Publication, Recording,
     SESSIONS, Secret,
@@ -146,8 +145,8 @@ pub struct Store {
     limits: Limits,
     /// The number of commands of this entry so far. It gives each command its own random numbers.
     command_count: u64,
-    /// The steps that the writes of this entry have needed so far.
-    pub(crate) entry_steps: usize,
+    /// The number of requests of this entry that have used up their steps.
+    pub(crate) exhausted_count: u32,
     /// See [`Store::take_expired_count`]. It is not a part of the state.
     expired_count: u64,
     events: Events,
@@ -296,35 +295,11 @@ impl Store {
         self.advance(applying, DUE_PER_TIME_MARK);
     }
 
-    /// Prepares the store for the next command of a log entry.
-    pub(crate) fn begin_command<'a>(
-        &mut self,
-        applying: Applying,
-        db: u8,
-        log: &'a CallLog,
-    ) -> Execution<'a> {
+    /// Prepares the store for the next command of a log entry. Returns the seed for its random numbers.
+    pub(crate) fn begin_command(&mut self, applying: Applying) -> u64 {
         self.advance(applying, DUE_PER_COMMAND);
         self.command_count += 1;
-        let seed = xxh3_64_with_seed(&self.command_count.to_le_bytes(), applying.seed);
-        Execution::new(db, self.time_ms, seed, self.steps_for_write(), log)
-    }
-
-    /// Call this after a write that began with `steps_max` steps.
-    pub(crate) fn end_write(&mut self, execution: &Execution<'_>, steps_max: usize) {
-        self.entry_steps += steps_max - execution.steps_left();
-    }
-
-    /// Returns the steps that the next write may take. If earlier writes of the entry were very long, it
-    /// gets only enough for ordinary work. So no entry stops the nodes for long.
-    pub(crate) fn steps_for_write(&self) -> usize {
-        const ORDINARY_STEPS: usize = 2_048;
-        let used = rule!(WritesOfAnEntryShareSteps, self.entry_steps);
-        (2 * STEPS_MAX).saturating_sub(used).clamp(ORDINARY_STEPS, STEPS_MAX)
-    }
-
-    /// For fuzzers: leaves only `steps` for the remaining writes of this entry.
-    pub fn leave_steps(&mut self, steps: usize) {
-        self.entry_steps = (2 * STEPS_MAX).saturating_sub(steps);
+        xxh3_64_with_seed(&self.command_count.to_le_bytes(), applying.seed)
     }
 
     /// Sets log time to the time of a new entry, and removes some expired keys.
@@ -336,7 +311,7 @@ impl Store {
         self.time_ms = applying.time_ms.max(self.time_ms);
         if self.keyspace.key_versions.slot != applying.slot {
             self.keyspace.key_versions.slot = applying.slot;
-            (self.command_count, self.entry_steps) = (0, 0);
+            (self.command_count, self.exhausted_count) = (0, 0);
             self.events.entry_steps = 0;
         }
         self.events.command_bytes = 0;

@@ -79,6 +79,37 @@ fn leader_with_space_refuses_growth_while_most_disks_are_full() {
     assert_eq!(able, [one]);
 }
 
+#[test]
+fn consumers_continue_and_producers_are_refused_while_all_disks_are_full() {
+    let (mut cluster, leader, client) = Cluster::with_client(3);
+    cluster.ask(leader, client, "RPUSH jobs a b c d e f g h i; MSET lock0 me lock1 me lock2 me");
+    (0..3).for_each(|place| cluster.set_full(place, true));
+    cluster.wait(5_000);
+    for place in 0..3 {
+        let client = cluster.client(place);
+        for consumer in [
+            "LMOVE jobs active LEFT LEFT",
+            &format!("EVAL return(redis.call('del','lock{place}')) 0"),
+            "EVAL redis.call('set','job',redis.call('lpop','jobs')) 0",
+            "MULTI; LPOP jobs; INCR done; EXEC",
+        ] {
+            let reply = cluster.ask(place, client, consumer);
+            assert!(!reply.contains("OOM"), "{consumer}: {reply}");
+        }
+        for producer in [
+            "RPUSH jobs x",
+            "EVAL redis.call('rpush','jobs','x') 0",
+            "MULTI; DEL missing; RPUSH jobs x; EXEC",
+        ] {
+            let reply = cluster.ask(place, client, producer);
+            assert!(reply.contains("OOM the disks"), "{producer}: {reply}");
+        }
+    }
+    let (leader, client) = cluster.client_of_leader();
+    assert_eq!(cluster.ask(leader, client, "EXISTS jobs lock0 lock1 lock2; LLEN active"), ":0 :3");
+    cluster.assert_equal();
+}
+
 /// PITFALLS 59: a single node still leads when its disk is full, because no other node can replace
 /// it.
 #[test]

@@ -118,7 +118,12 @@ fn only_consecutive_releases_agree_on_a_version() {
 
 #[test]
 fn log_entries_keep_their_format() {
-    let limits = Limits { data_bytes_max: 1 << 30, value_bytes_max: 8 << 20 };
+    let limits = Limits {
+        data_bytes_max: 1 << 30,
+        value_bytes_max: 8 << 20,
+        steps_max: 400_000_000,
+        working_bytes: 256 << 20,
+    };
     let head =
         Head { ballot: ballot(7), stamp_ms: 0x0102_0304_0506, behind_ms: 9, seed: 0x1122, limits };
     let batch = |node, commands: &[[&str; 3]]| {

@@ -130,3 +130,21 @@ tests:
       - alertname: PaxosStoreNearlyFull
         eval_time: 7m
         exp_alerts: []
+
+  - name: 'one refusal by a limit fires PaxosRequestsRefused for ten minutes'
+    interval: 30s
+    input_series:
+      - {series: 'paxos_limit_refusals_total{cluster="demo",node="n2",limit="steps"}', values: '0x3 1x30'}
+      - {series: 'paxos_limit_refusals_total{cluster="demo",node="n2",limit="size"}', values: '7x34'}
+    alert_rule_test:
+      - alertname: PaxosRequestsRefused
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: demo, limit: steps}
+            exp_annotations:
+              summary: 'demo: requests exceed the limit `steps`'
+              description: 'These requests have changed nothing. Their programs may hide the error, and repeat them for ever. The runbook names the setting for each limit.'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosrequestsrefused'
+      - alertname: PaxosRequestsRefused
+        eval_time: 15m
+        exp_alerts: []

@@ -22,11 +22,6 @@ impl<'a> Call<'a> {
         Call { spec, command }
     }
 
-    /// Whether the command could add data, even if its arguments are invalid.
-    pub fn may_grow(self) -> bool {
-        self.carried().spec.may_grow
-    }
-
     /// Hash slot of the first key, if there is one.
     pub fn hash_slot(self) -> Option<u16> {
         let Call { spec, command } = self.carried();
@@ -39,6 +34,30 @@ impl<'a> Call<'a> {
 
     pub fn into_owned(self) -> OwnedCommand {
         OwnedCommand { spec: self.spec, words: self.command.to_buf() }
+    }
+}
+
+/// What the commands of a request may do to the size of the data. Each field is true if any command does it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Growth {
+    pub produces: bool,
+    pub consumes: bool,
+    pub publishes: bool,
+    pub runs_script: bool,
+}
+
+impl Growth {
+    pub fn of(spec: &Spec) -> Growth {
+        Growth::default().and(spec)
+    }
+
+    pub fn and(self, spec: &Spec) -> Growth {
+        Growth {
+            produces: self.produces || spec.produces(),
+            consumes: self.consumes || spec.consumes,
+            publishes: self.publishes || spec.publishes,
+            runs_script: self.runs_script || (spec.runs_script && spec.is_write()),
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use store::commands::{Answered, Transaction, Watch};
 use store::resp::number::parse_u64;
 use store::resp::{Args, Command, CommandBuf, Protocol, Reply, put_word};
 
-use super::{Call, REQUEST_BYTES, request_bytes};
+use super::{Call, Growth, REQUEST_BYTES, request_bytes};
 
 #[derive(Clone, Debug, Default)]
 pub struct Queue {
@@ -21,8 +21,7 @@ pub struct Queue {
     /// The database of the last `SELECT`. The connection uses it if the transaction is executed.
     pub selected_db: Option<u8>,
     pub bytes: usize,
-    /// Whether one of the commands could add data.
-    pub may_grow: bool,
+    pub growth: Growth,
     pub refused: bool,
 }
 
@@ -36,7 +35,7 @@ impl Queue {
         self.word_count += 1 + call.command.len();
         put_word(&mut self.data, call.command.len().to_string().as_bytes());
         self.data.extend_from_slice(call.command.encoded());
-        self.may_grow |= call.carried().spec.may_add_data();
+        self.growth = self.growth.and(call.carried().spec);
         true
     }
 

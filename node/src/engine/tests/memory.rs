@@ -40,7 +40,7 @@ impl TestNode {
         assert_eq!(answers.len(), commands.len());
         let refused = answers.iter().filter(|answer| answer.starts_with('-'));
         for answer in refused.clone() {
-            assert_eq!(answer, "-OOM command not allowed when used memory > 'maxmemory'.");
+            assert!(answer.starts_with("-OOM command not allowed when used memory > 'maxmemory'."));
         }
         let limit = self.engine.own_bytes_max().unwrap_or(u64::MAX);
         assert!(self.engine.data.store.memory_bytes() as u64 <= limit, "{limit}");
@@ -184,12 +184,12 @@ fn leader_refuses_data_that_a_follower_has_no_memory_for() {
     hear(&mut node, 1);
     node.ask(client, &[b"SET", b"k", b"v"]);
     let answers = node.answers(client);
-    assert!(answers[0].starts_with("-OOM another node has no memory"), "{answers:?}");
+    assert!(answers[0].starts_with("-OOM command not allowed"), "{answers:?}");
     for command in [&[&b"MULTI"[..]][..], &[b"SET", b"in", b"v"], &[b"EXEC"]] {
         node.ask(client, command);
     }
     let answers = node.answers(client);
-    assert!(answers[2].contains("OOM another node has no memory"), "{answers:?}");
+    assert!(answers[2].contains("OOM command not allowed"), "{answers:?}");
     node.ask(client, &[b"DEL", b"k"]);
     assert!(node.answers(client).is_empty(), "a deletion waits for its quorum");
     assert_eq!(node.engine.data.pending_count(), 1);

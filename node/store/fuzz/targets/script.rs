@@ -10,9 +10,9 @@ use store::resp::{CommandBuf, Protocol, ReplyWriter};
 use store::{Applying, Limits, Store};
 
 const APPLYING: Applying = Applying { slot: 1, time_ms: 1_700_000_000_000, seed: 1 };
-const LIMITS: Limits = Limits { data_bytes_max: 8 << 20, value_bytes_max: 64 << 10 };
-/// The budget of each command. It is enough for the deepest recursion in C, and for one `FLUSHALL`.
-const STEPS: usize = 50_000;
+/// The steps are enough for the deepest recursion in C, and for a `FLUSHALL`.
+const LIMITS: Limits =
+    Limits { data_bytes_max: 2 << 20, value_bytes_max: 64 << 10, steps_max: 50_000, working_bytes: 1 << 20 };
 
 static PREPARED: LazyLock<Store> = LazyLock::new(|| {
     let mut store = Store::new();
@@ -47,7 +47,6 @@ fn run(text: &[u8]) -> Vec<(String, u128)> {
     for words in commands {
         let protocol = if text.len().is_multiple_of(2) { Protocol::Resp2 } else { Protocol::Resp3 };
         let mut reply = ReplyWriter::new(protocol, usize::MAX);
-        store.leave_steps(STEPS);
         store.apply_command(APPLYING, (0, CommandBuf::of(words).as_command()), &[], &Default::default(), &mut reply);
         results.push((reply.into_bytes().escape_ascii().to_string(), store.state_hash()));
     }

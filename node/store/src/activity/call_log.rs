@@ -1,9 +1,10 @@
 //! The commands that one request has executed. A transaction or a script executes several.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use smallvec::SmallVec;
 
+use crate::budget::Limit;
 use crate::keyspace::KeyList;
 use crate::resp::{Command, CommandBuf};
 
@@ -38,6 +39,7 @@ pub struct CallLog {
     calls: RefCell<Calls>,
     /// The keys that reads have looked at. `None` unless the client tracks them.
     read_keys: Option<Box<RefCell<KeyList>>>,
+    refusal: Cell<Option<Limit>>,
 }
 
 #[derive(Default)]
@@ -90,7 +92,22 @@ impl Default for CallLog {
 
 impl CallLog {
     pub(super) fn new(clock_us: fn() -> u64, keeps_from_us: u64) -> CallLog {
-        CallLog { clock_us, keeps_from_us, calls: RefCell::default(), read_keys: None }
+        CallLog {
+            clock_us,
+            keeps_from_us,
+            calls: RefCell::default(),
+            read_keys: None,
+            refusal: None.into(),
+        }
+    }
+
+    pub fn note_refusal(&self, limit: Limit) {
+        self.refusal.set(Some(limit));
+    }
+
+    /// The limit that has stopped the request.
+    pub fn refusal(&self) -> Option<Limit> {
+        self.refusal.get()
     }
 
     /// Begins the list for [`CallLog::take_read_keys`].

@@ -27,9 +27,6 @@ pub(super) const COMMANDS: &[Spec] = &[
     write("setbit", 4, GROWS, setbit).keys_at(&[key(1, "RW access update")]),
 ];
 
-/// The cost of one write into a string, which renews a part of the state hash.
-const WRITE_STEPS: usize = 32;
-
 // ---- single bits ------------------------------------------------------------------------------
 
 /// `GETBIT key offset`
@@ -70,11 +67,10 @@ fn extend(db: &mut Db<'_>, key: &[u8], length: usize) -> Outcome<bool> {
         return Ok(false);
     }
     db.store.check_length(length)?;
-    db.view().spend((length - old_length) / STEP_BYTES)?;
     if !db.exists(key) {
-        db.put(Parts { form: Form::Raw, ..natural(key, b"", ExpiresAt::NEVER) });
+        db.put(Parts { form: Form::Raw, ..natural(key, b"", ExpiresAt::NEVER) })?;
     }
-    db.write_at(key, length - 1, &[0]);
+    db.write_at(key, length - 1, &[0])?;
     Ok(true)
 }
 
@@ -83,9 +79,7 @@ fn set_field(db: &mut Db<'_>, key: &[u8], field: Field, number: i64) -> Outcome 
     let old = bitmap(db, key)?;
     if field.get(old) != number {
         let bytes = field.bytes_with(old, number);
-        // Each write keeps a copy of the key for an undo. The steps limit this memory too.
-        db.view().spend(WRITE_STEPS + key.len())?;
-        db.write_at(key, field.bytes().start, &bytes);
+        db.write_at(key, field.bytes().start, &bytes)?;
     }
     Ok(())
 }
@@ -231,15 +225,26 @@ fn bitop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
         _ => return Err(syntax_error()),
     };
     let mut db = db.open()?;
-    let mut result = paid_bitmap(&mut db, first)?.to_vec();
+    let mut length = 0;
+    for key in args.clone().chain([first]) {
+        length = length.max(bitmap(&mut db, key)?.len());
+    }
+    let mut result = Vec::new();
+    db.view().budget().reserve(&mut result, length)?;
+    result.extend_from_slice(paid_bitmap(&mut db, first)?);
     match combine {
-        Some(combine) => combine_all(&mut db, &mut result, args, combine)?,
+        Some(combine) => {
+            for key in args {
+                combine(&mut result, paid_bitmap(&mut db, key)?);
+            }
+        }
         None => invert(&mut result),
     }
+    result.resize(length, 0);
     if result.is_empty() {
-        db.delete(destination);
+        db.delete(destination)?;
     } else {
-        db.put(Parts { form: Form::Raw, ..natural(destination, &result, ExpiresAt::NEVER) });
+        db.put(Parts { form: Form::Raw, ..natural(destination, &result, ExpiresAt::NEVER) })?;
         db.notify(Class::String, "set", destination);
     }
     reply.count(result.len());
@@ -251,18 +256,6 @@ fn paid_bitmap<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Outcome<&'a [u8]> {
     let length = bitmap(db, key)?.len();
     db.view().spend(length / STEP_BYTES)?;
     bitmap(db, key)
-}
-
-/// In the end, `result` is as long as the longest source.
-fn combine_all(db: &mut Db<'_>, result: &mut Vec<u8>, keys: Args<'_>, combine: Combine) -> Outcome {
-    let mut length = result.len();
-    for key in keys {
-        let source = paid_bitmap(db, key)?;
-        length = length.max(source.len());
-        combine(result, source);
-    }
-    result.resize(length, 0);
-    Ok(())
 }
 
 /// Cuts off the zeros behind the shorter string, so that a short source causes little work.

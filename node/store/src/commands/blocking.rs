@@ -116,7 +116,8 @@ impl Store {
     /// Calls `look` with the store at the time of the last log entry.
     fn look<T>(&self, db: u8, look: impl FnOnce(View<'_>) -> T) -> T {
         let log = CallLog::default();
-        let execution = Execution::new(db, self.time_ms(), 0, usize::MAX, &log);
+        let request = crate::state::Request::new(Budget::unlimited(), &log);
+        let execution = Execution::new(db, self.time_ms(), 0, &request);
         look(View { store: self, execution: &execution })
     }
 }

@@ -44,7 +44,7 @@ fn counter<'a>(db: &'a mut Db<'_>, key: &'a [u8]) -> Outcome<Parts<'a>> {
 fn add(key: &[u8], by: i64, mut db: Db<'_>, reply: &mut ReplyWriter) -> Outcome {
     let Parts { value, expires, .. } = counter(&mut db, key)?;
     let sum = integer_sum(integer(value)?, by)?;
-    db.put(natural(key, sum.to_string().as_bytes(), expires));
+    db.put(natural(key, sum.to_string().as_bytes(), expires))?;
     db.notify(Class::String, "incrby", key);
     reply.integer(sum);
     Ok(())
@@ -60,7 +60,7 @@ fn incrbyfloat(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) 
     db.view().spend(FLOAT_STEPS)?;
     let Parts { value, expires, .. } = counter(&mut db, key)?;
     let text = float_sum(float(value)?, float(by)?)?;
-    db.put(Parts { form: Form::Text, ..natural(key, text.as_bytes(), expires) });
+    db.put(Parts { form: Form::Text, ..natural(key, text.as_bytes(), expires) })?;
     db.notify(Class::String, "incrbyfloat", key);
     reply.bulk(text);
     Ok(())

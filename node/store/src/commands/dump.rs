@@ -109,12 +109,12 @@ fn restore(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> O
     };
     let mut input = Reader::open(payload, db.execution)?;
     let existed = db.silently(|db| -> Outcome<bool> {
-        let existed = db.delete(key);
+        let existed = db.delete(key)?;
         read_value(db, key, &mut input)?;
         // A collection without elements has created no key.
         require(db.exists(key))?;
         if let Some(expires) = expires {
-            db.set_expires(key, expires);
+            db.set_expires(key, expires)?;
         }
         Ok(existed)
     })?;
@@ -156,7 +156,7 @@ fn read_value(db: &mut Db<'_>, key: &[u8], input: &mut Reader<'_>) -> Outcome {
         STRING => {
             let value = input.string()?;
             db.store.check_length(value.len())?;
-            db.put(natural(key, &value, ExpiresAt::NEVER));
+            db.put(natural(key, &value, ExpiresAt::NEVER))?;
             return Ok(());
         }
         STREAM_OF_REDIS_5 => return stream::restore(db, key, Release::Redis5, input),
@@ -189,8 +189,7 @@ fn read_value(db: &mut Db<'_>, key: &[u8], input: &mut Reader<'_>) -> Outcome {
     builder.flush()
 }
 
-/// Creates a collection in batches, and checks the memory after each of them. A short compressed
-/// payload can hold very many elements.
+/// Creates a collection in batches, because a short compressed payload can hold very many elements.
 struct Builder<'a, 'b> {
     db: &'a mut Db<'b>,
     key: &'a [u8],
@@ -278,7 +277,7 @@ impl Builder<'_, '_> {
     }
 
     fn add(&mut self, name: Cow<'_, [u8]>, value: Vec<u8>) -> Outcome {
-        const BATCH_STEPS: usize = 1 << 14;
+        const BATCH_STEPS: usize = 1 << 10;
         self.db.store.check_length(name.len().max(value.len()))?;
         let element_steps = if self.kind == Kind::List { 2 } else { 8 };
         let steps = element_steps + (name.len() + value.len()) / STEP_BYTES;
@@ -294,12 +293,10 @@ impl Builder<'_, '_> {
         self.db.view().spend(self.key.len() / BYTES_PER_STEP)?;
         self.db.edit_silently(self.key, kind, |editor| {
             if kind == Kind::List {
-                chunks::push(editor, End::Right, batch.iter().map(|[item, _]| item));
-                return Ok(());
+                return chunks::push(editor, End::Right, batch.iter().map(|[item, _]| item));
             }
             // `set` returns false for a name that occurs twice.
-            require(batch.iter().all(|[name, value]| editor.set(name, value)))
-        })?;
-        self.db.store.check_memory()
+            batch.iter().try_for_each(|[name, value]| require(editor.set(name, value)?))
+        })
     }
 }

@@ -1,16 +1,23 @@
 //! How the node executes commands on its store: writes from the log, and reads.
 
-use super::execute::{self, write_error};
+use super::execute::{self, check_reply, write_error};
 use super::transaction::{self, Answered, Transaction};
 use crate::activity::CallLog;
+use crate::budget::{Budget, Limit};
 use crate::resp::{Args, Command, CommandBuf, Protocol, Reply, ReplyWriter};
 use crate::state::{
-    Applying, Execution, MemoryIsFull, PastDeadline, Reading, STEPS_MAX, Stop, Store, Unfinished,
-    View,
+    Applying, Execution, Outcome, PastDeadline, Reading, Request, Stop, Store, Unfinished, View,
 };
 
+/// What the budget of a request has counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Cost {
+    pub steps: usize,
+    pub peak_bytes: usize,
+}
+
 impl Store {
-    /// Applies one command of a log entry to the database `db`. The effect does not depend on the limit
+    /// Applies one request of a log entry to the database `db`. The effect does not depend on the limit
     /// of `reply`, so a node without the client sets it to 0. `answered` is for transactions.
     pub fn apply_command(
         &mut self,
@@ -19,25 +26,76 @@ impl Store {
         answered: &[Answered],
         log: &CallLog,
         reply: &mut ReplyWriter,
-    ) {
-        let execution = self.begin_command(applying, db, log);
-        if command.name() == Transaction::NAME {
-            Transaction::note_multi(log, db);
-            transaction::execute(self, &execution, command, answered, reply);
-            return Transaction::note_exec(log, execution.db.get());
-        }
-        let steps_max = execution.steps_left();
-        let outcome = execute::run(self, &execution, command, reply);
-        self.end_write(&execution, steps_max);
-        match write_error(outcome, reply) {
+    ) -> Cost {
+        let seed = self.begin_command(applying);
+        let request = Request::new(self.budget_for_write(), log);
+        let execution = Execution::new(db, self.time_ms(), seed, &request);
+        let (steps_max, bytes_before) = (request.budget.steps_left(), self.bytes_without_scripts());
+        let start = reply.len_bytes();
+        let outcome = self.atomically(|store| {
+            store.execute(&execution, command, answered, reply)?;
+            store.check_growth(&request, bytes_before)
+        });
+        match outcome {
             Ok(()) => {}
-            Err(Stop::MemoryIsFull) => reply.error(MemoryIsFull::TEXT),
+            Err(Stop::Limit(limit)) => {
+                self.exhausted_count += u32::from(limit == Limit::Steps);
+                let is_busy = limit == Limit::Steps && steps_max < self.steps_max();
+                reply.truncate(start);
+                self.refuse(command, if is_busy { Limit::Busy } else { limit }, log, reply);
+            }
             Err(stop) => unreachable!("a write has ended with {stop:?}"),
+        }
+        let steps = steps_max - request.budget.steps_left();
+        Cost { steps, peak_bytes: request.budget.peak_bytes() }
+    }
+
+    /// Executes a command or a transaction. Returns an error only if a limit has stopped it.
+    fn execute(
+        &mut self,
+        execution: &Execution,
+        command: Command<'_>,
+        answered: &[Answered],
+        reply: &mut ReplyWriter,
+    ) -> Outcome {
+        if command.name() == Transaction::NAME {
+            Transaction::note_multi(execution.log(), execution.db.get());
+            let outcome = transaction::execute(self, execution, command, answered, reply);
+            Transaction::note_exec(execution.log(), execution.db.get());
+            return outcome;
+        }
+        let start = reply.len_bytes();
+        reply.with_room(self.reply_bytes_max(), |reply| {
+            write_error(execute::run(self, execution, command, reply), reply)
+        })?;
+        check_reply(self, reply.len_bytes() - start)
+    }
+
+    fn refuse(&self, command: Command<'_>, limit: Limit, log: &CallLog, reply: &mut ReplyWriter) {
+        log.note_refusal(limit);
+        // Libraries recognise `BUSY` by the first word.
+        if command.name() == Transaction::NAME && limit != Limit::Busy {
+            Transaction::discarded(&self.refusal(limit)).write(reply);
+        } else {
+            reply.error(&self.refusal(limit));
         }
     }
 
+    /// Tries a script or a transaction on a copy of the store. Returns true if it would add data without
+    /// consuming any, or if it would take long. A node asks this while disks are full, because even a
+    /// request that apply refuses takes space in the journal.
+    pub fn is_producer(&self, (db, command): (u8, Command<'_>)) -> bool {
+        const TRIAL_STEPS: usize = 1 << 22;
+        let log = CallLog::default();
+        let request = Request::new(self.budget_for_read(TRIAL_STEPS), &log);
+        let execution = Execution::new(db, self.time_ms(), 0, &request);
+        let reply = &mut ReplyWriter::default();
+        let outcome = self.clone().atomically(|copy| copy.execute(&execution, command, &[], reply));
+        !request.has_consumed.get() && (request.has_added.get() || outcome.is_err())
+    }
+
     /// Executes a read with at most `steps_max` steps, and returns how many it has needed. With
-    /// [`STEPS_MAX`], a read that needs more gets an error as its reply.
+    /// `usize::MAX`, it has all steps that the settings allow, and gets an error as its reply beyond them.
     pub fn read_command(
         &self,
         reading: Reading,
@@ -46,15 +104,26 @@ impl Store {
         log: &CallLog,
         reply: &mut ReplyWriter,
     ) -> Result<usize, Unfinished> {
-        let execution = self.begin_read(reading, db, steps_max, log);
-        let view = View { store: self, execution: &execution };
+        let request = Request::new(self.budget_for_read(steps_max), log);
+        let (steps_max, start) = (request.budget.steps_left(), reply.len_bytes());
+        let view = View { store: self, execution: &self.begin_read(reading, db, &request) };
         let spec = execute::find(self, command).map_err(Stop::from);
-        match spec.and_then(|spec| execute::read(view, spec, command, reply)) {
-            Err(Stop::OutOfSteps) if steps_max < STEPS_MAX => return Err(Unfinished::OutOfSteps),
+        let outcome = spec.and_then(|spec| execute::read(view, spec, command, reply));
+        match write_error(outcome, reply)
+            .and_then(|()| check_reply(self, reply.len_bytes() - start))
+        {
+            Ok(()) => {}
+            Err(Stop::Limit(Limit::Steps)) if steps_max < self.steps_max() => {
+                return Err(Unfinished::OutOfSteps);
+            }
+            Err(Stop::Limit(limit)) => {
+                reply.truncate(start);
+                self.refuse(command, limit, log, reply);
+            }
             Err(Stop::PastDeadline) => return Err(Unfinished::PastDeadline),
-            outcome => write_error(outcome, reply).expect("a read needs no memory of the store"),
+            Err(stop) => unreachable!("a read has ended with {stop:?}"),
         }
-        Ok(steps_max - execution.steps_left())
+        Ok(steps_max - request.budget.steps_left())
     }
 
     /// Returns an error if one of `keys` has expired by the leader's clock, but not by log time.
@@ -65,19 +134,14 @@ impl Store {
         mut keys: Args<'_>,
     ) -> Result<(), PastDeadline> {
         let log = CallLog::default();
-        let execution = self.begin_read(reading, db, usize::MAX, &log);
+        let request = Request::new(Budget::unlimited(), &log);
+        let execution = self.begin_read(reading, db, &request);
         let view = View { store: self, execution: &execution };
         if keys.all(|key| view.find(key).is_ok()) { Ok(()) } else { Err(PastDeadline) }
     }
 
-    fn begin_read<'a>(
-        &self,
-        reading: Reading,
-        db: u8,
-        steps_max: usize,
-        log: &'a CallLog,
-    ) -> Execution<'a> {
-        Execution::new(db, reading.clock_ms.max(self.time_ms()), reading.seed, steps_max, log)
+    fn begin_read<'a>(&self, reading: Reading, db: u8, request: &'a Request<'a>) -> Execution<'a> {
+        Execution::new(db, reading.clock_ms.max(self.time_ms()), reading.seed, request)
     }
 
     /// For tests and tools: applies a command to database 0, and returns its reply in RESP2.
@@ -100,7 +164,7 @@ impl Store {
         let read = self.read_command(
             reading,
             (0, command.as_command()),
-            STEPS_MAX,
+            usize::MAX,
             &CallLog::default(),
             &mut reply,
         );

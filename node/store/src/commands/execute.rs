@@ -1,9 +1,10 @@
 //! Executes one command on data: finds its table entry, and calls its function.
 
 use super::{check, check_version};
+use crate::budget::Limit;
 use crate::resp::{Command, Reply, ReplyWriter};
 use crate::spec::{Access, Handler, Spec};
-use crate::state::{Db, Execution, Outcome, STEPS_MAX, Stop, Store, View, error};
+use crate::state::{Db, Execution, Outcome, Stop, Store, View, error};
 
 /// Finds a command that the version of this store has. Apply must use no other table entry, so that
 /// it treats a newer command as a program does that lacks it.
@@ -24,12 +25,18 @@ pub(super) fn run(
         return read(View { store, execution }, spec, command, reply);
     };
     let start = reply.len_bytes();
-    let outcome = execution.log.observe(spec.label(), (execution.db.get(), command), || {
+    let (budget, count_before) = (execution.budget(), store.keyspace.recorded_count());
+    let outcome = execution.log().observe(spec.label(), (execution.db.get(), command), || {
         store.atomically(|store| {
-            write(spec.arguments(command), Access::to(Db { store, execution }), reply)?;
-            if spec.may_grow { store.check_memory() } else { Ok(()) }
+            let db = Access::to(Db { store, execution });
+            budget.for_command(|| write(spec.arguments(command), db, reply))
         })
     });
+    if store.keyspace.recorded_count() > count_before {
+        execution.request.has_added.update(|has| has || spec.may_grow);
+        execution.request.has_consumed.update(|has| has || spec.consumes);
+    }
+    budget.settle(store.keyspace.changed_bytes())?;
     outcome.inspect_err(|_| discard(View { store, execution }, start, reply))
 }
 
@@ -43,14 +50,10 @@ pub(super) fn read(
     let Handler::Read(read) = spec.handler else {
         return Err(error(format!("ERR '{}' cannot be executed here", spec.name)));
     };
-    let (start, bytes_max) = (reply.len_bytes(), view.store.reply_bytes_max());
-    let Execution { log, db, .. } = view.execution;
-    let mut outcome = log.observe(spec.label(), (db.get(), command), || {
-        read(spec.arguments(command), Access::to(view), reply)
+    let (start, execution) = (reply.len_bytes(), view.execution);
+    let outcome = execution.log().observe(spec.label(), (execution.db.get(), command), || {
+        view.budget().for_command(|| read(spec.arguments(command), Access::to(view), reply))
     });
-    if outcome.is_ok() && reply.len_bytes() - start > bytes_max {
-        outcome = Err(reply_is_too_long(bytes_max).into());
-    }
     outcome.inspect_err(|_| discard(view, start, reply))
 }
 
@@ -58,24 +61,24 @@ pub(super) fn read(
 /// see these bytes. So a script or a transaction could otherwise copy them again and again.
 fn discard(view: View<'_>, start: usize, reply: &mut ReplyWriter) {
     const BYTES_PER_STEP: usize = 32;
-    let bytes = (reply.len_bytes() - start).min(view.store.reply_bytes_max());
+    let bytes = reply.len_bytes() - start;
     reply.truncate(start);
     // The command keeps its own error, even if no steps are left.
     let _ = view.spend(bytes / BYTES_PER_STEP);
 }
 
-/// Writes the error of a command as its reply. Returns only the reasons that concern the caller: full
-/// memory, and a deadline that a read has passed.
+/// Writes the error of a command as its reply. Returns only the reasons that end the whole request: a
+/// limit, and a deadline that a read has passed.
 pub(super) fn write_error(outcome: Outcome, reply: &mut ReplyWriter) -> Outcome {
     match outcome {
         Err(Stop::Error(error)) => error.write(reply),
-        Err(Stop::OutOfSteps) => reply.error(&format!(
-            "ERR the command was not executed, because it would visit more than {STEPS_MAX} \
-             elements, or follows very long commands: ask for less at once, for example with a scan"
-        )),
         other => return other,
     }
     Ok(())
+}
+
+pub(super) fn check_reply(store: &Store, reply_bytes: usize) -> Outcome {
+    if reply_bytes > store.reply_bytes_max() { Err(Limit::Reply.into()) } else { Ok(()) }
 }
 
 pub fn reply_is_too_long(bytes_max: usize) -> Reply {

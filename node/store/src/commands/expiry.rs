@@ -84,7 +84,7 @@ fn expire(
         && (!if_later || old_ms.is_some_and(|old_ms| new_ms > old_ms))
         && (!if_sooner || old_ms.is_none_or(|old_ms| new_ms < old_ms));
     if holds {
-        db.set_expires(key, expires);
+        db.set_expires(key, expires)?;
     }
     reply.integer(holds.into());
     Ok(())
@@ -112,7 +112,7 @@ fn persist(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> O
     let (key, mut db) = (args.word()?, db.open()?);
     let has_deadline = db.find(key).is_some_and(|old| !old.expires().is_never());
     if has_deadline {
-        db.set_expires(key, ExpiresAt::NEVER);
+        db.set_expires(key, ExpiresAt::NEVER)?;
     }
     reply.integer(has_deadline.into());
     Ok(())

@@ -151,7 +151,7 @@ fn hrandfield(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWrite
 fn set_fields(mut args: Args<'_>, db: Access<Db<'_>>) -> Outcome<usize> {
     let (key, fields) = (args.word()?, pairs(args)?);
     db.open()?.edit(key, Kind::Hash, "hset", |hash| {
-        Ok(fields.filter(|[name, value]| hash.set(name, value)).count())
+        Ok(count_changes(fields, |[name, value]| hash.set(name, value))?)
     })
 }
 
@@ -171,7 +171,7 @@ fn hmset(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome
 /// `HDEL key field [field …]`
 fn hdel(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     db.open()?.edit(args.word()?, Kind::Hash, "hdel", |hash| {
-        reply.count(args.filter(|name| hash.remove(name)).count());
+        reply.count(count_changes(args, |name| hash.remove(name))?);
         Ok(())
     })
 }
@@ -180,7 +180,7 @@ fn hdel(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outc
 fn hsetnx(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let [key, name, value] = args.words()?;
     db.open()?.edit(key, Kind::Hash, "hset", |hash| {
-        let is_set = hash.view().get(name).is_none() && hash.set(name, value);
+        let is_set = hash.view().get(name).is_none() && hash.set(name, value)?;
         reply.integer(is_set.into());
         Ok(())
     })
@@ -192,7 +192,7 @@ fn hincrby(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> O
     db.open()?.edit(key, Kind::Hash, "hincrby", |hash| {
         let old = parse_i64(hash.view().get(name).unwrap_or(b"0"));
         let sum = integer_sum(old.ok_or(error("ERR hash value is not an integer"))?, by)?;
-        hash.set(name, sum.to_string().as_bytes());
+        hash.set(name, sum.to_string().as_bytes())?;
         reply.integer(sum);
         Ok(())
     })
@@ -210,7 +210,7 @@ fn hincrbyfloat(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter)
     db.edit(key, Kind::Hash, "hincrbyfloat", |hash| {
         let old = float(hash.view().get(name).unwrap_or(b"0"));
         let sum = float_sum(old.map_err(|_| error("ERR hash value is not a float"))?, by)?;
-        hash.set(name, sum.as_bytes());
+        hash.set(name, sum.as_bytes())?;
         reply.bulk(sum);
         Ok(())
     })

@@ -43,7 +43,7 @@ impl Union {
         let value = sparse.unwrap_or_else(|| format::dense(&self.registers));
         db.store.check_length(value.len())?;
         let expires = db.find(key).map_or(ExpiresAt::NEVER, Record::expires);
-        db.put(Parts { form: Form::Raw, ..natural(key, &value, expires) });
+        db.put(Parts { form: Form::Raw, ..natural(key, &value, expires) })?;
         db.notify(Class::String, "pfadd", key);
         Ok(())
     }

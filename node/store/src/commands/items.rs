@@ -24,14 +24,11 @@ pub(super) fn copies<'a>(
     view: View<'_>,
     items: impl IntoIterator<Item = &'a [u8]>,
 ) -> Outcome<Vec<Vec<u8>>> {
-    /// The steps for allocating a copy, and for writing it into the store later.
-    const STEPS_EACH: usize = 2;
-    /// A copy is allocated, written into the store, hashed, and kept for the undo.
-    const BYTES_PER_STEP: usize = 32;
     let mut copies = Vec::new();
     for item in items {
-        view.spend(STEPS_EACH + item.len() / BYTES_PER_STEP)?;
-        copies.push(item.to_vec());
+        pay(view, item)?;
+        view.budget().hold(item.len())?;
+        view.budget().push(&mut copies, item.to_vec())?;
     }
     Ok(copies)
 }

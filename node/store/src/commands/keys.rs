@@ -134,7 +134,7 @@ fn exists(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Ou
 /// `DEL key [key …]`, and `UNLINK`
 fn del(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let mut db = db.open()?;
-    reply.count(args.filter(|key| db.delete(key)).count());
+    reply.count(count_changes(args, |key| db.delete(key))?);
     Ok(())
 }
 
@@ -183,13 +183,12 @@ fn swapdb(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
 /// Renames a key. Returns false if `to` exists and must not be replaced.
 fn rename_key(mut args: Args<'_>, db: Access<Db<'_>>, replaces: bool) -> Outcome<bool> {
     let ([from, to], mut db) = (args.words()?, db.open()?);
-    let source = db.find(from).ok_or(error("ERR no such key"))?.clone();
+    db.find(from).ok_or(error("ERR no such key"))?;
     if !replaces && db.exists(to) {
         return Ok(false);
     }
     if from != to {
-        db.put_copy(to, &source);
-        db.silently(|db| db.delete(from));
+        db.rename(from, (db.number(), to))?;
         db.notify(Class::Generic, "rename_from", from);
         db.notify(Class::Generic, "rename_to", to);
     }
@@ -225,7 +224,7 @@ fn copy_key(
     db.select(target);
     let copies = replaces || !db.exists(to);
     if copies {
-        db.put_copy(to, &source);
+        db.put_copy(to, &source)?;
     }
     db.select(selected);
     Ok(copies)
@@ -258,9 +257,16 @@ fn copy(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outc
 /// `MOVE key index`
 fn move_key(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let (key, target, mut db) = (args.word()?, database(args.word()?)?, db.open()?);
-    let is_moved = copy_key(&mut db, key, (target, key), false)?;
+    let selected = db.number();
+    if selected == target {
+        return Err(error(SAME_OBJECTS));
+    }
+    let exists = db.exists(key);
+    db.select(target);
+    let is_moved = exists && !db.exists(key);
+    db.select(selected);
     if is_moved {
-        db.silently(|db| db.delete(key));
+        db.rename(key, (target, key))?;
         db.notify(Class::Generic, "move_from", key);
         db.store.notify(target, Class::Generic, "move_to", key);
     }
@@ -291,7 +297,7 @@ fn scan(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> 
     for record in records {
         let has_type = |name: &[u8]| name.eq_ignore_ascii_case(record.type_name().as_bytes());
         if matches(view, scan.pattern, record.key())? && scan.type_name.is_none_or(has_type) {
-            wanted.push(record.key());
+            view.budget().push(&mut wanted, record.key())?;
         }
     }
     begin_scan_reply(reply, cursor, wanted.len());

@@ -6,10 +6,9 @@ use super::prelude::*;
 pub(super) const COMMANDS: &[Spec] =
     &[read("lcs", -3, "readonly @string", lcs).keys_at(&[keys(1, 1, 1, "RO access")])];
 
-const CELLS_PER_STEP: usize = 32;
-/// Maximum number of cells in the table of lengths. Redis allows 128 Mi, but this would block other
-/// clients for a second.
-const CELLS_MAX: usize = 16 << 20;
+const CELLS_PER_STEP: usize = 8;
+/// Maximum number of cells in the table of lengths, as in Redis.
+const CELLS_MAX: usize = 128 << 20;
 const _: () = assert!(CELLS_MAX.isqrt() <= u16::MAX as usize, "each length must fit into 16 bits");
 
 /// Without `with_length` and `with_ranges`, the reply is the subsequence itself.
@@ -46,19 +45,17 @@ fn lcs(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> O
     }
     let cells = (one.len() + 1).saturating_mul(other.len() + 1);
     if cells > CELLS_MAX {
-        return Err(error(format!(
-            "ERR values of {} and {} bytes are too long for LCS: the product of their lengths may \
-             be at most {CELLS_MAX}",
-            one.len(),
-            other.len()
-        )));
+        return Err(error(
+            "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
+        ));
     }
     view.spend(cells / CELLS_PER_STEP)?;
+    view.budget().hold(cells / 8 + other.len() * size_of::<u16>())?;
     answer(one, other, &query).write(reply);
     Ok(())
 }
 
-/// The reply is short, because the shorter value has at most 4 096 bytes.
+/// The reply is short, because the shorter value has fewer than 12 000 bytes.
 fn answer(one: &[u8], other: &[u8], query: &Query) -> Reply {
     let steps = steps(one, other);
     let integer = |value: usize| Reply::Integer(value as i64);

@@ -198,7 +198,7 @@ fn lpos(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> 
 /// Reads `key element [element …]`, and pushes the elements. Returns the new length.
 fn push(mut args: Args<'_>, db: &mut Db<'_>, end: End) -> Outcome<usize> {
     db.edit(args.word()?, Kind::List, push_event(end), |editor| {
-        chunks::push(editor, end, args);
+        chunks::push(editor, end, args)?;
         Ok(List::of(editor.view()).len())
     })
 }
@@ -253,7 +253,7 @@ fn pop_items(
         for item in list.walk(end, popped) {
             reply.bulk(item);
         }
-        chunks::trim(editor, end, popped);
+        chunks::trim(editor, end, popped)?;
         Ok(())
     })
 }
@@ -337,11 +337,11 @@ fn move_item(
     reply.bulk(&item);
     // The push comes first, so that a list with one item keeps its deadline when it is rotated.
     db.edit(destination, Kind::List, push_event(to), |editor| {
-        chunks::push(editor, to, [item]);
+        chunks::push(editor, to, [item])?;
         Ok(())
     })?;
     db.edit(source, Kind::List, pop_event(from), |editor| {
-        chunks::trim(editor, from, 1);
+        chunks::trim(editor, from, 1)?;
         Ok(())
     })
 }
@@ -368,7 +368,7 @@ fn lset(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outc
             return Err(error("ERR no such key"));
         }
         let index = index_in(list, args.integer()?).ok_or(error("ERR index out of range"))?;
-        chunks::replace(editor, index, args.word()?);
+        chunks::replace(editor, index, args.word()?)?;
         reply.ok();
         Ok(())
     })
@@ -385,8 +385,8 @@ fn ltrim(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
         db.notify(Class::List, "ltrim", key);
     }
     db.edit(key, Kind::List, "ltrim", |editor| {
-        chunks::trim(editor, End::Left, kept.start);
-        chunks::trim(editor, End::Right, len - kept.end);
+        chunks::trim(editor, End::Left, kept.start)?;
+        chunks::trim(editor, End::Right, len - kept.end)?;
         reply.ok();
         Ok(())
     })
@@ -415,8 +415,8 @@ fn rewrite(
         items.extend(copies(view, list.range(outer))?);
     }
     db.edit(key, Kind::List, event, |editor| {
-        chunks::trim(editor, end, removed);
-        chunks::push(editor, end, items);
+        chunks::trim(editor, end, removed)?;
+        chunks::push(editor, end, items)?;
         Ok(())
     })
 }

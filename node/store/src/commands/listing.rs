@@ -7,18 +7,13 @@ use crate::glob;
 
 /// Maximum number of keys or elements that one call of a scan looks at.
 const SCAN_COUNT_MAX: usize = 10_000;
-/// Maximum number of elements in a random choice with repetitions, because a short command could
-/// otherwise fill the memory.
-const REPEATED_MAX: u64 = 1_000_000;
 
 /// Whether `pattern` matches `text`. The comparisons count as steps of the command.
 pub(super) fn matches(view: View<'_>, pattern: &[u8], text: &[u8]) -> Outcome<bool> {
-    const COMPARISONS_PER_STEP: usize = 16;
-    const COMPARISONS_MAX: usize = 1 << 19;
-    // Only a harmful pattern needs more comparisons.
-    let allowed = COMPARISONS_MAX + 8 * text.len();
+    const COMPARISONS_PER_STEP: usize = 8;
+    let allowed = view.budget().steps_left().saturating_mul(COMPARISONS_PER_STEP);
     let mut left = allowed;
-    let is_match = glob::matches(pattern, text, &mut left)?;
+    let is_match = glob::matches(pattern, text, &mut left).map_err(|_| Limit::Steps)?;
     view.spend(1 + (allowed - left) / COMPARISONS_PER_STEP)?;
     Ok(is_match)
 }
@@ -81,7 +76,7 @@ pub(super) fn scan_elements<'a>(
     let mut wanted = Vec::new();
     for element in found {
         if matches(view, scan.pattern, element[0])? {
-            wanted.push(element);
+            view.budget().push(&mut wanted, element)?;
         }
     }
     Ok((cursor, wanted))
@@ -111,27 +106,26 @@ pub(super) fn choose<'a>(
     collection: Collection<'a>,
     count: i64,
 ) -> Outcome<Vec<Element<'a>>> {
-    /// Finding an element by its rank takes this many steps.
-    const STEPS_EACH: usize = 8;
-    let (all, wanted) = (collection.len(), count.unsigned_abs() as usize);
-    if all == 0 || (count >= 0 && wanted >= all) {
-        view.spend(all)?;
-        return Ok(collection.iter().collect());
-    }
-    if count < 0 && count.unsigned_abs() > REPEATED_MAX {
-        let text = format!("ERR the reply would have more than {REPEATED_MAX} elements");
-        return Err(error(text + ": ask for fewer"));
-    }
-    view.spend(wanted * STEPS_EACH)?;
-    if count < 0 {
-        return Ok((0..wanted).filter_map(|_| collection.at(view.random_below(all))).collect());
-    }
-    // Floyd's algorithm needs one random number for each chosen rank.
-    let mut ranks = BTreeSet::new();
-    for last in all - wanted..all {
-        if !ranks.insert(view.random_below(last + 1)) {
-            ranks.insert(last);
+    let all = collection.len();
+    let takes_all = all == 0 || count >= all as i64;
+    let wanted = if takes_all { all } else { count.unsigned_abs() as usize };
+    let mut chosen = Vec::new();
+    view.spend(if takes_all { all } else { wanted.saturating_mul(TREE_STEPS) })?;
+    view.budget().reserve(&mut chosen, wanted)?;
+    if takes_all {
+        chosen.extend(collection.iter());
+    } else if count < 0 {
+        chosen.extend((0..wanted).filter_map(|_| collection.at(view.random_below(all))));
+    } else {
+        // Floyd's algorithm needs one random number for each chosen rank.
+        let mut ranks = BTreeSet::new();
+        for last in all - wanted..all {
+            view.budget().hold_map_entry()?;
+            if !ranks.insert(view.random_below(last + 1)) {
+                ranks.insert(last);
+            }
         }
+        chosen.extend(ranks.into_iter().filter_map(|rank| collection.at(rank)));
     }
-    Ok(ranks.into_iter().filter_map(|rank| collection.at(rank)).collect())
+    Ok(chosen)
 }

@@ -1,10 +1,19 @@
 //! The names that every file with commands on data needs.
 
+pub(super) use crate::budget::{Budget, Limit, STEP_BYTES, TREE_STEPS};
 pub(super) use crate::keyspace::{Collection, Element, ExpiresAt, Kind, Parts, Record, natural};
 pub(super) use crate::resp::number::{integer, parse_i64};
 pub(super) use crate::resp::{Args, Reply, ReplyWriter};
 pub(super) use crate::spec::{Access, Keys, Spec, key, keys, read, shown, write};
-pub(super) use crate::state::{Class, Db, Outcome, STEP_BYTES, Stop, View, error};
+pub(super) use crate::state::{Class, Db, Outcome, Stop, View, error};
+
+/// Calls `change` for each item, and returns how often it has answered true.
+pub(super) fn count_changes<T, E>(
+    items: impl Iterator<Item = T>,
+    mut change: impl FnMut(T) -> Result<bool, E>,
+) -> Result<usize, E> {
+    items.map(|item| change(item).map(usize::from)).sum()
+}
 
 pub(super) fn syntax_error() -> Stop {
     Reply::SYNTAX_ERROR.into()

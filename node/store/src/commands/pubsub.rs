@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use super::prelude::*;
-use crate::activity::CallLog;
 use crate::keyspace::{Form, SUBSCRIBERS, Topic};
 use crate::resp::{Command, CommandBuf};
 use crate::spec::{ConnectionEffect, Handler, SubscriptionChange, container, help};
@@ -87,7 +86,7 @@ impl Store {
         node: u32,
         update: Command<'_>,
     ) -> bool {
-        self.begin_command(applying, 0, &CallLog::default());
+        self.begin_command(applying);
         let (mut words, node) = (update.words_after(1), node.to_be_bytes());
         let resets = words.next() == Some(SubscriberUpdate::RESETS);
         let is_over = |lease: &&Record| {
@@ -108,13 +107,18 @@ impl Store {
         while let Ok([&[topic, subscribes], name]) = words.words() {
             let Some(&topic) = Topic::ALL.get(usize::from(topic)) else { break };
             let key = numbers_key(&node, topic);
-            let edited = self.keyspace.edit((SUBSCRIBERS, &key), Kind::Hash, |numbers| {
-                let before = numbers.view().get(name).map_or(0, number);
-                match if subscribes == 1 { before + 1 } else { before.saturating_sub(1) } {
-                    0 => numbers.remove(name),
-                    after => numbers.set(name, &(after as u32).to_le_bytes()),
-                }
-            });
+            let edited = self.keyspace.edit(
+                (SUBSCRIBERS, &key),
+                Kind::Hash,
+                &Budget::unlimited(),
+                |numbers| {
+                    let before = numbers.view().get(name).map_or(0, number);
+                    match if subscribes == 1 { before + 1 } else { before.saturating_sub(1) } {
+                        0 => numbers.remove(name),
+                        after => numbers.set(name, &(after as u32).to_le_bytes()),
+                    }
+                },
+            );
             assert!(edited.is_ok(), "the numbers of subscribers are not in a hash");
         }
         true
@@ -145,8 +149,13 @@ fn send(topic: Topic, mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyW
 
 /// Returns the names that have a subscriber.
 fn names(view: View<'_>, topic: Topic) -> Outcome<BTreeSet<&[u8]>> {
-    view.spend(4 * numbers(view, topic).map(Collection::len).sum::<usize>())?;
-    Ok(numbers(view, topic).flat_map(Collection::iter).map(|[name, _]| name).collect())
+    let mut names = BTreeSet::new();
+    for [name, _] in numbers(view, topic).flat_map(Collection::iter) {
+        view.spend(TREE_STEPS)?;
+        view.budget().hold_map_entry()?;
+        names.insert(name);
+    }
+    Ok(names)
 }
 
 /// `PUBSUB CHANNELS [pattern]` and `PUBSUB SHARDCHANNELS [pattern]`

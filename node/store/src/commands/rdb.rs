@@ -22,8 +22,8 @@ const VERSION: u16 = 10;
 const VERSION_OF_REDIS_8: u16 = 14;
 const VERSION_OF_VALKEY_9: u16 = 80;
 static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
-/// The maximum length of one compressed string after decompression.
-const EXPANDED_BYTES_MAX: u64 = 64 << 20;
+/// In LZF, three bytes stand for at most 264.
+const EXPANSION_MAX: u64 = 88;
 /// One step pays for this many bytes, because a checksum or decompression is slower than a copy.
 pub(super) const BYTES_PER_STEP: usize = 16;
 
@@ -115,7 +115,8 @@ impl<'a> Reader<'a> {
     fn compressed_string(&mut self) -> Outcome<Vec<u8>> {
         let (compressed_length, length) = (self.number()?, self.number()?);
         let compressed = self.take(compressed_length)?;
-        require(length <= EXPANDED_BYTES_MAX)?;
+        require(length <= EXPANSION_MAX * compressed_length)?;
+        self.execution.budget().hold(length as usize)?;
         self.execution.spend(length as usize / BYTES_PER_STEP)?;
         lzf::expand(compressed, length as usize).ok_or_else(bad_format)
     }
@@ -135,8 +136,9 @@ impl<'a> Writer<'a> {
     pub(super) fn bytes(&mut self, bytes: &[u8]) -> Outcome {
         self.view.spend(1 + bytes.len() / BYTES_PER_STEP)?;
         if self.payload.len() + bytes.len() > self.view.store.reply_bytes_max() {
-            return Err(error("ERR the value is too large for DUMP: read it in parts"));
+            return Err(Limit::Reply.into());
         }
+        self.view.budget().hold(1 + bytes.len())?;
         self.payload.extend_from_slice(bytes);
         Ok(())
     }

@@ -6,8 +6,6 @@ use crate::keyspace::{Editor, score};
 
 /// The name and the score of a member of a sorted set. A score is never NaN.
 pub(super) type Member<'a> = (&'a [u8], f64);
-/// A member that does not borrow from the store, so that a command can write it to another key.
-pub(super) type OwnedMember = (Vec<u8>, f64);
 
 pub(super) const NOT_A_FLOAT: &str = "ERR value is not a valid float";
 
@@ -19,9 +17,9 @@ pub(super) fn score_of(set: Collection<'_>, name: &[u8]) -> Option<f64> {
     set.get(name).map(score)
 }
 
-/// Returns the steps to look up, copy or remove the member with this name.
+/// Returns the steps to look up the member with this name.
 pub(super) fn steps_for(name: &[u8]) -> usize {
-    4 + name.len() / STEP_BYTES
+    TREE_STEPS + name.len() / STEP_BYTES
 }
 
 /// Parses a float in decimal or hexadecimal notation. A number out of range becomes infinite or zero.
@@ -69,8 +67,9 @@ pub(super) fn double(text: &[u8], message: &'static str) -> Outcome<f64> {
 }
 
 /// Stores -0 as 0, as Redis does in small sets.
-fn set_score(set: &mut Editor<'_>, name: &[u8], score: f64) {
-    set.set(name, &(score + 0.0).to_le_bytes());
+fn set_score(set: &mut Editor<'_>, name: &[u8], score: f64) -> Outcome {
+    set.set(name, &(score + 0.0).to_le_bytes())?;
+    Ok(())
 }
 
 /// The options of `ZADD`.
@@ -133,7 +132,7 @@ pub(super) fn add_members<'a>(
             if let Some(score) = new
                 && new != old
             {
-                set_score(set, name, score);
+                set_score(set, name, score)?;
                 count += usize::from(old.is_none() || options.counts_changed);
             }
         }
@@ -146,33 +145,18 @@ pub(super) fn add_members<'a>(
     })
 }
 
-/// Copies members out of the store. It also pays the steps to write or remove them.
-pub(super) fn copy_members<'a>(
-    view: View<'_>,
-    members: impl IntoIterator<Item = Member<'a>>,
-) -> Outcome<Vec<OwnedMember>> {
-    let mut copies = Vec::new();
-    for (name, score) in members {
-        view.spend(steps_for(name))?;
-        copies.push((name.to_vec(), score));
-    }
-    Ok(copies)
-}
-
-/// Replaces a key of any type by a sorted set, and replies with the number of its members.
-pub(super) fn store_members(
-    mut db: Db<'_>,
-    key: &[u8],
-    event: &str,
-    members: Vec<OwnedMember>,
+/// Returns a new sorted set for [`Db::replace`], and replies with the number of its members.
+pub(super) fn new_set<'a, 'm>(
+    db: &Db<'a>,
+    members: impl IntoIterator<Item = Member<'m>>,
     reply: &mut ReplyWriter,
-) -> Outcome {
-    reply.count(members.len());
-    db.replace(key, Kind::SortedSet, event, |set| {
-        for (name, score) in members {
-            set_score(set, &name, score);
-        }
-    })
+) -> Outcome<Editor<'a>> {
+    let mut set = db.new_collection(Kind::SortedSet);
+    for (name, score) in members {
+        set_score(&mut set, name, score)?;
+    }
+    reply.count(set.view().len());
+    Ok(set)
 }
 
 pub(super) fn write_score(reply: &mut ReplyWriter, score: Option<f64>) {

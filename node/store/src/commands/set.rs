@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::items::{at_least, copies, pay, positive_count};
+use super::items::{at_least, copies, positive_count};
 use super::listing::{begin_scan_reply, choose, random_count, scan_elements};
 use super::prelude::*;
 use crate::spec::{Begin, Find};
@@ -39,9 +39,6 @@ pub(super) const COMMANDS: &[Spec] = &[
     write("sunionstore", -3, STORES, sunionstore).keys_at(&[key(1, "OW update"), SOURCES]),
 ];
 
-/// The steps for finding or adding one member.
-const LOOKUP_STEPS: usize = 4;
-
 type Members<'a> = Vec<&'a [u8]>;
 /// Computes a set from those with these keys.
 type Operation = for<'a> fn(View<'a>, Args<'_>) -> Outcome<Members<'a>>;
@@ -77,7 +74,7 @@ fn write_set(members: Members<'_>, reply: &mut ReplyWriter) {
 }
 
 fn pay_lookup(view: View<'_>, member: &[u8]) -> Outcome {
-    view.spend(LOOKUP_STEPS + member.len() / STEP_BYTES)
+    view.spend(TREE_STEPS + member.len() / STEP_BYTES)
 }
 
 fn contains(view: View<'_>, set: Collection<'_>, member: &[u8]) -> Outcome<bool> {
@@ -89,8 +86,11 @@ fn contains(view: View<'_>, set: Collection<'_>, member: &[u8]) -> Outcome<bool>
 fn sadd(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     db.open()?.edit(args.word()?, Kind::Set, "sadd", |set| {
         // `WATCH` must see no change if the member exists.
-        let added = args.filter(|member| set.view().get(member).is_none() && set.set(member, b""));
-        reply.count(added.count());
+        let add = |member| match set.view().get(member) {
+            Some(_) => Ok(false),
+            None => set.set(member, b""),
+        };
+        reply.count(count_changes(args, add)?);
         Ok(())
     })
 }
@@ -98,7 +98,7 @@ fn sadd(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outc
 /// `SREM key member [member …]`
 fn srem(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     db.open()?.edit(args.word()?, Kind::Set, "srem", |set| {
-        reply.count(args.filter(|member| set.remove(member)).count());
+        reply.count(count_changes(args, |member| set.remove(member))?);
         Ok(())
     })
 }
@@ -132,7 +132,14 @@ fn smembers(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter)
     let view = view.open()?;
     let set = view.collection(args.word()?, Kind::Set)?;
     view.spend(set.len())?;
-    write_set(members(set).collect(), reply);
+    if has_few_integers(set) {
+        write_set(members(set).collect(), reply);
+        return Ok(());
+    }
+    reply.set(set.len());
+    for member in members(set) {
+        reply.bulk(member);
+    }
     Ok(())
 }
 
@@ -179,7 +186,7 @@ fn spop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outc
     }
     db.edit(key, Kind::Set, "spop", |set| {
         for member in &chosen {
-            set.remove(member);
+            set.remove(member)?;
         }
         Ok(())
     })
@@ -198,9 +205,9 @@ fn smove(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
     let is_in_source = contains(view, set, member)?;
     let is_in_destination = contains(view, view.collection(destination, Kind::Set)?, member)?;
     if is_in_source && source != destination {
-        db.edit(source, Kind::Set, "srem", |set| Ok(set.remove(member)))?;
+        db.edit(source, Kind::Set, "srem", |set| Ok(set.remove(member)?))?;
         if !is_in_destination {
-            db.edit(destination, Kind::Set, "sadd", |set| Ok(set.set(member, b"")))?;
+            db.edit(destination, Kind::Set, "sadd", |set| Ok(set.set(member, b"")?))?;
         }
     }
     reply.integer(is_in_source.into());
@@ -208,6 +215,7 @@ fn smove(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
 }
 
 fn sets<'a>(view: View<'a>, keys: Args<'_>) -> Outcome<Vec<Collection<'a>>> {
+    view.budget().hold(keys.len() * size_of::<Collection<'_>>())?;
     keys.map(|key| view.collection(key, Kind::Set)).collect()
 }
 
@@ -223,7 +231,7 @@ fn common_members<'a>(view: View<'a>, keys: Args<'_>, count_max: usize) -> Outco
                 continue 'members;
             }
         }
-        common.push(member);
+        view.budget().push(&mut common, member)?;
         if common.len() == count_max {
             break;
         }
@@ -239,7 +247,9 @@ fn union<'a>(view: View<'a>, keys: Args<'_>) -> Outcome<Members<'a>> {
     let mut all = BTreeSet::new();
     for member in sets(view, keys)?.into_iter().flat_map(members) {
         pay_lookup(view, member)?;
-        all.insert(member);
+        if all.insert(member) {
+            view.budget().hold_map_entry()?;
+        }
     }
     Ok(all.into_iter().collect())
 }
@@ -250,6 +260,7 @@ fn difference<'a>(view: View<'a>, keys: Args<'_>) -> Outcome<Members<'a>> {
     let mut left = BTreeSet::new();
     for member in members(*first) {
         pay_lookup(view, member)?;
+        view.budget().hold_map_entry()?;
         left.insert(member);
     }
     for other in others {
@@ -261,7 +272,7 @@ fn difference<'a>(view: View<'a>, keys: Args<'_>) -> Outcome<Members<'a>> {
             }
         } else {
             for member in &left {
-                pay(view, member)?;
+                pay_lookup(view, member)?;
             }
             left.retain(|member| other.get(member).is_none());
         }
@@ -310,13 +321,13 @@ fn store(
     event: &str,
 ) -> Outcome<usize> {
     let (destination, mut db) = (args.word()?, db.open()?);
-    let members = copies(db.view(), operation(db.view(), args)?)?;
-    db.replace(destination, Kind::Set, event, |set| {
-        for member in &members {
-            set.set(member, b"");
-        }
-    })?;
-    Ok(members.len())
+    let mut set = db.new_collection(Kind::Set);
+    for member in operation(db.view(), args)? {
+        set.set(member, b"")?;
+    }
+    let count = set.view().len();
+    db.replace(destination, event, set)?;
+    Ok(count)
 }
 
 /// `SINTERSTORE destination key [key …]`

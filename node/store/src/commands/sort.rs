@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use super::items::{copies, pay};
+use super::items::pay;
 use super::list::chunks::{self, End, List};
 use super::prelude::*;
 use super::set::has_few_integers;
@@ -179,7 +179,9 @@ impl<'a> Sort<'a> {
             // A set has no order to keep. Redis sorts it like this for `STORE` and for scripts.
             items = self.sorted(view, items, Pattern::Item, true)?;
         }
-        Ok(items[window].to_vec())
+        items.truncate(window.end);
+        items.drain(..window.start);
+        Ok(items)
     }
 
     fn sorted<'v>(
@@ -189,14 +191,14 @@ impl<'a> Sort<'a> {
         by: Pattern<'_>,
         is_alpha: bool,
     ) -> Outcome<Vec<&'v [u8]>> {
-        /// One step pays for this many comparisons of short texts.
-        const COMPARISONS_PER_STEP: usize = 4;
         let comparisons_each = items.len().max(1).ilog2() as usize;
-        let mut all = Vec::new();
+        // The sort needs half as much again.
+        view.budget().hold(items.len() * size_of::<Weighted<'_>>() * 3 / 2)?;
+        let mut all = Vec::with_capacity(items.len());
         for item in items {
             let weight = by.find(view, item)?;
             let length_steps = (item.len() + weight.unwrap_or_default().len()) / STEP_BYTES;
-            view.spend((1 + length_steps) * (1 + comparisons_each / COMPARISONS_PER_STEP))?;
+            view.spend((1 + length_steps) * (1 + comparisons_each))?;
             all.push(if is_alpha {
                 Weighted { item, number: 0.0, text: weight }
             } else {
@@ -217,20 +219,12 @@ impl<'a> Sort<'a> {
         if self.gets.is_empty() {
             return Ok(items.into_iter().map(Some).collect());
         }
-        // Patterns can repeat a long value very often, so a short command could fill the memory.
-        let bytes_max = view.store.reply_bytes_max();
-        let (mut result, mut bytes) = (Vec::new(), 0);
+        let mut result = Vec::new();
         for item in items {
             for pattern in &self.gets {
                 let found = pattern.find(view, item)?;
                 pay(view, found.unwrap_or_default())?;
-                bytes += size_of_val(&found) + found.unwrap_or_default().len();
-                if bytes > bytes_max {
-                    return Err(error(format!(
-                        "ERR the result would have more than {bytes_max} bytes: use LIMIT"
-                    )));
-                }
-                result.push(found);
+                view.budget().push(&mut result, found)?;
             }
         }
         Ok(result)
@@ -251,11 +245,10 @@ fn items_at<'a>(
     source: Collection<'a>,
     indexes: Range<usize>,
 ) -> Outcome<Vec<&'a [u8]>> {
-    view.spend(indexes.len())?;
-    Ok(match source.kind() {
-        Kind::List => List::of(source).range(indexes).collect(),
-        _ => source.range(indexes).map(|[member, _]| member).collect(),
-    })
+    match source.kind() {
+        Kind::List => view.gather(List::of(source).range(indexes)),
+        _ => view.gather(source.range(indexes).map(|[member, _]| member)),
+    }
 }
 
 /// Parses a decimal weight. As in Redis, spaces may precede it, and an empty text is zero.
@@ -276,10 +269,10 @@ fn number(text: &[u8]) -> Outcome<f64> {
 fn sort(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let (sort, mut db) = (Sort::parse(args, true)?, db.open()?);
     let Some(destination) = sort.destination else { return sort.write_result(db.view(), reply) };
-    let items =
-        copies(db.view(), sort.result(db.view())?.into_iter().map(Option::unwrap_or_default))?;
+    let (items, mut list) = (sort.result(db.view())?, db.new_collection(Kind::List));
     reply.count(items.len());
-    db.replace(destination, Kind::List, "sortstore", |list| chunks::push(list, End::Right, items))
+    chunks::push(&mut list, End::Right, items.into_iter().map(Option::unwrap_or_default))?;
+    db.replace(destination, "sortstore", list)
 }
 
 /// `SORT_RO key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern …]] [ASC | DESC] [ALPHA]`

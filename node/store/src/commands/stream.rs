@@ -26,12 +26,16 @@ const ADD_KEY: Keys = Keys {
 };
 
 pub(super) const COMMANDS: &[Spec] = &[
-    write("xack", -4, FAST_WRITE, pending::xack).keys_at(&[key(1, "RW update")]),
+    write("xack", -4, FAST_WRITE, pending::xack).keys_at(&[key(1, "RW update")]).for_consumers(),
     write("xadd", -5, GROWS, entries::xadd).keys_at(&[ADD_KEY]).tips(VARIES),
     write("xautoclaim", -6, FAST_WRITE, claim::xautoclaim)
         .keys_at(&[key(1, "RW delete")])
+        .for_consumers()
         .tips(VARIES),
-    write("xclaim", -6, FAST_WRITE, claim::xclaim).keys_at(&[key(1, "RW update")]).tips(VARIES),
+    write("xclaim", -6, FAST_WRITE, claim::xclaim)
+        .keys_at(&[key(1, "RW update")])
+        .for_consumers()
+        .tips(VARIES),
     write("xdel", -3, FAST_WRITE, entries::xdel).keys_at(&[key(1, "RW delete")]),
     container("xgroup", XGROUP),
     container("xinfo", XINFO),
@@ -43,6 +47,7 @@ pub(super) const COMMANDS: &[Spec] = &[
         .blocking(Blocks::Streams),
     write("xreadgroup", -7, "write blocking movablekeys @stream", reading::xreadgroup)
         .keys_at(&[keys_after_streams(4)])
+        .for_consumers()
         .blocking(Blocks::Streams),
     read("xrevrange", -4, READ, entries::xrevrange).keys_at(&[key(1, "RO access")]),
     write("xsetid", -3, GROWS, entries::xsetid).keys_at(&[key(1, "RW update")]),

@@ -215,7 +215,6 @@ fn set_with(
     options.deadline(command, 0)?;
     let mut db = db.open()?;
     let deadline = options.deadline(command, db.view().now_ms())?;
-    let execution = db.execution;
     let needs_old = condition != Condition::Always || keep_ttl || get;
     let old = if needs_old { db.find(key) } else { None };
     let holds = condition.holds(old)?;
@@ -223,14 +222,13 @@ fn set_with(
     match get {
         true => {
             let old = old.map(Record::string).transpose()?.map(|old| old.value);
-            execution.spend(old.map_or(0, <[u8]>::len) / STEP_BYTES)?;
             reply.bulk_or_null(old);
         }
         false if holds => reply.ok(),
         false => reply.null(),
     }
     if holds {
-        db.put(natural(key, value, deadline.unwrap_or(kept)));
+        db.put(natural(key, value, deadline.unwrap_or(kept)))?;
         db.notify(Class::String, "set", key);
         if let Some(deadline) = deadline {
             db.notify(Class::Generic, "expire", key);
@@ -249,17 +247,15 @@ fn getex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
         return Err(syntax_error());
     }
     let mut db = db.open()?;
-    let execution = db.execution;
     let Some(old) = db.string(key)? else {
         reply.null();
         return Ok(());
     };
-    execution.spend(old.value.len() / STEP_BYTES)?;
     reply.bulk(old.value);
     // As in Redis, the client gets an error about the time only if the key exists.
     let deadline = options.deadline(command, db.view().now_ms())?;
     if let Some(expires) = deadline.or(options.persist.then_some(ExpiresAt::NEVER)) {
-        db.set_expires(key, expires);
+        db.set_expires(key, expires)?;
     }
     Ok(())
 }
@@ -284,9 +280,8 @@ fn msetnx(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcom
 
 fn set_all<'a>(pairs: impl Iterator<Item = Element<'a>>, db: &mut Db<'_>) -> Outcome {
     for [key, value] in pairs {
-        db.put(natural(key, value, ExpiresAt::NEVER));
+        db.put(natural(key, value, ExpiresAt::NEVER))?;
         db.notify(Class::String, "set", key);
-        db.store.check_memory()?;
     }
     Ok(())
 }
@@ -300,9 +295,9 @@ fn append(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
     match old_length {
         Some(length) => {
             db.store.check_length(length + value.len())?;
-            db.write_at(key, length, value);
+            db.write_at(key, length, value)?;
         }
-        None => db.put(natural(key, value, ExpiresAt::NEVER)),
+        None => db.put(natural(key, value, ExpiresAt::NEVER))?,
     }
     db.notify(Class::String, "append", key);
     reply.count(old_length.unwrap_or(0) + value.len());
@@ -321,11 +316,10 @@ fn setrange(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> 
         return Ok(());
     }
     db.store.check_length(offset.saturating_add(value.len()))?;
-    db.view().spend(offset.saturating_sub(length) / STEP_BYTES)?;
     if old_length.is_none() {
-        db.put(Parts { form: Form::Raw, ..natural(key, b"", ExpiresAt::NEVER) });
+        db.put(Parts { form: Form::Raw, ..natural(key, b"", ExpiresAt::NEVER) })?;
     }
-    db.write_at(key, offset, value);
+    db.write_at(key, offset, value)?;
     db.notify(Class::String, "setrange", key);
     reply.count(length.max(offset + value.len()));
     Ok(())
@@ -337,7 +331,7 @@ fn setrange(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> 
 fn getdel(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let (key, mut db) = (args.word()?, db.open()?);
     reply.bulk_or_null(db.string(key)?.map(|old| old.value));
-    db.delete(key);
+    db.delete(key)?;
     Ok(())
 }
 
@@ -367,6 +361,6 @@ fn delete_if(
     reply: &mut ReplyWriter,
 ) -> Outcome {
     let holds = condition.holds(db.find(key))?;
-    reply.integer((holds && db.delete(key)).into());
+    reply.integer((holds && db.delete(key)?).into());
     Ok(())
 }

@@ -10,13 +10,13 @@
 
 use rules::rule;
 
-use super::execute::{find, run, write_error};
-use super::{ConnectionEffect, Handler, Spec, TransactionStep as Step, carried};
+use super::execute::{check_reply, find, run, write_error};
+use super::{ConnectionEffect, Handler, Spec, TransactionStep as Step};
 use crate::activity::CallLog;
 use crate::resp::number::parse_u64;
 use crate::resp::{Command, CommandBuf, Reply, ReplyWriter};
 use crate::spec::{database, keys};
-use crate::state::{Execution, MemoryIsFull, Outcome, STEPS_MAX, Store};
+use crate::state::{Execution, Outcome, Stop, Store};
 
 const FLAGS: &str = "noscript loading stale fast allow_busy @transaction";
 const EXEC_FLAGS: &str = "noscript loading stale skip_slowlog @transaction";
@@ -100,55 +100,53 @@ impl<'a> Transaction<'a> {
     }
 }
 
-/// Executes all commands of a transaction in order. Executes none of them if a watched key was
-/// changed, or if they exceed the memory limit together.
+/// Executes all commands of a transaction in order, or none if a watched key was changed. Continues
+/// after the error of a command, as in Redis. After a limit, the caller undoes all commands.
+///
+/// All nodes execute the reads too, because a read can reach a limit. Otherwise `LRANGE` and `DEL` could
+/// delete a list that their client never gets.
 pub(super) fn execute(
     store: &mut Store,
     execution: &Execution,
     command: Command<'_>,
     answered: &[Answered],
     reply: &mut ReplyWriter,
-) {
+) -> Outcome {
     let Some(Transaction { watches, commands }) = Transaction::read(command) else {
-        return reply.error("ERR the log contains a transaction that cannot be read");
+        reply.error("ERR the log contains a transaction that cannot be read");
+        return Ok(());
     };
     for Watch { db, key, slot } in watches {
         let touched = store.was_changed_after(db, key, slot);
         if rule!(TouchedKeyAbortsTransaction, touched) {
-            return reply.null_array();
+            reply.null_array();
+            return Ok(());
         }
     }
-    let grows =
-        |it: &Command<'_>| find(store, *it).is_ok_and(|spec| carried(spec, *it).0.may_add_data());
-    let may_grow = commands.iter().any(grows);
-    let mut run = |store: &mut Store| execute_all(store, execution, &commands, answered, reply);
-    // Only full memory can undo a transaction. Without this risk, each command frees its old values.
-    let outcome = if may_grow { store.atomically(run) } else { run(store) };
-    if outcome.is_err() {
-        reply.truncate(0);
-        Transaction::discarded(MemoryIsFull::TEXT).write(reply);
-    }
-}
-
-/// Continues after the error of a command, as in Redis.
-fn execute_all(
-    store: &mut Store,
-    whole: &Execution,
-    commands: &[Command<'_>],
-    answered: &[Answered],
-    reply: &mut ReplyWriter,
-) -> Outcome {
+    execution.budget().hold(size_of_val(&commands[..]))?;
     reply.array(commands.len() + answered.len());
     let mut answered = answered.iter().peekable();
-    let mut reads = Reads { bytes_left: store.reply_bytes_max(), steps_left: STEPS_MAX };
+    let mut compaction = store.keyspace.begin_compaction();
+    // Only the client's node has `answered`, so these replies must not count.
+    let mut reply_bytes = 0;
     for (position, command) in commands.iter().enumerate() {
         while let Some(earlier) = answered.next_if(|it| it.position <= position) {
             earlier.reply.write(reply);
         }
-        let outcome = execute_one(store, whole, *command, &mut reads, reply);
+        let start = reply.len_bytes();
+        let room_bytes = store.reply_bytes_max() - reply_bytes;
+        let outcome =
+            reply.with_room(room_bytes, |reply| execute_one(store, execution, *command, reply));
         let continues = outcome.is_ok() || rule!(TransactionContinuesAfterError, true);
-        write_error(outcome, reply)?;
-        store.check_memory()?;
+        match write_error(outcome, reply) {
+            Err(Stop::Limit(limit)) if !rule!(LimitStopsWholeRequest, true) => {
+                reply.error(&store.refusal(limit))
+            }
+            outcome => outcome?,
+        }
+        reply_bytes += reply.len_bytes() - start;
+        check_reply(store, reply_bytes)?;
+        store.keyspace.compact(&mut compaction);
         if !continues {
             break;
         }
@@ -159,61 +157,25 @@ fn execute_all(
     Ok(())
 }
 
-/// What all replies and all reads of a transaction may still need. It never affects a write.
-struct Reads {
-    bytes_left: usize,
-    steps_left: usize,
-}
-
 fn execute_one(
     store: &mut Store,
-    whole: &Execution,
+    execution: &Execution,
     command: Command<'_>,
-    reads: &mut Reads,
     reply: &mut ReplyWriter,
 ) -> Outcome {
     let spec = find(store, command)?;
-    let steps_max = if spec.is_read() { reads.steps_left } else { store.steps_for_write() };
-    let execution = whole.inner(whole.db.get(), steps_max);
-    if spec.connection_effect == ConnectionEffect::Selects {
-        whole.log.note(spec.label(), (whole.db.get(), command));
-        whole.db.set(database(spec.arguments(command).word()?)?);
-        reply.ok();
-        return Ok(());
+    if spec.connection_effect != ConnectionEffect::Selects {
+        return run(store, execution, command, reply);
     }
-    let (start, is_read) = (reply.len_bytes(), spec.is_read());
-    /// Shorter replies, such as `OK`, are never left out.
-    const SHORT_BYTES: usize = 32;
-    let bytes_max = reads.bytes_left.max(SHORT_BYTES);
-    // A read changes nothing. Skip it if its reply is not needed or would be too long.
-    let is_skipped = is_read && (reply.room_bytes() == 0 || reads.bytes_left == 0);
-    if !is_skipped {
-        let outcome = reply.with_room(bytes_max, |reply| run(store, &execution, command, reply));
-        if is_read {
-            reads.steps_left = execution.steps_left();
-        } else {
-            store.end_write(&execution, steps_max);
-        }
-        outcome?;
-    }
-    let bytes = reply.len_bytes() - start;
-    if is_skipped || bytes > bytes_max {
-        let code = if is_read { "ERR" } else { "EXECDONE executed, but" };
-        reply.truncate(start);
-        reply.error(&format!(
-            "{code} this reply is left out, because the replies of this transaction are longer \
-             than {} bytes",
-            store.reply_bytes_max()
-        ));
-    }
-    reads.bytes_left = reads.bytes_left.saturating_sub(bytes);
+    execution.log().note(spec.label(), (execution.db.get(), command));
+    execution.db.set(database(spec.arguments(command).word()?)?);
+    reply.ok();
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resp::Protocol;
     use crate::state::Applying;
 
     impl Transaction<'_> {
@@ -281,41 +243,6 @@ mod tests {
         assert!(replies[4].is_error() && replies[5].is_error());
     }
 
-    /// PITFALLS 67: a short transaction asks for gigabytes of replies. The node that answers the
-    /// client builds only a limited part of them, and the other nodes build none. All nodes execute
-    /// the same writes.
-    #[test]
-    fn replies_are_limited_and_writes_are_not() {
-        let mut asked = Store::new();
-        let mut other = Store::new();
-        let value = vec![b'v'; 1 << 20];
-        for store in [&mut asked, &mut other] {
-            apply(store, 10, 1, &[b"SET".to_vec(), b"big".to_vec(), value.clone()]);
-        }
-        let mut commands = vec![words("GET big"); 100];
-        commands.extend([words("GETEX big PX 99"), words("INCR n")]);
-        let argv = Transaction::write(&[], &commands);
-        let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
-        let applying = Applying { slot: 11, time_ms: 1, seed: 0 };
-        let Reply::Array(replies) = asked.apply(applying, &argv) else { panic!() };
-        assert_eq!(replies.len(), commands.len(), "every command has its reply");
-        let whole = replies.iter().filter(|reply| matches!(reply, Reply::Bulk(_))).count();
-        assert_eq!(whole, 64);
-        assert!(matches!(&replies[99], Reply::Error(text) if text.starts_with("ERR ")));
-        assert!(matches!(&replies[100], Reply::Error(text) if text.starts_with("EXECDONE ")));
-        assert_eq!(replies[101], Reply::Integer(1));
-        let (command, mut unwanted) = (CommandBuf::of(argv), ReplyWriter::new(Protocol::Resp2, 0));
-        other.apply_command(
-            applying,
-            (0, command.as_command()),
-            &[],
-            &CallLog::default(),
-            &mut unwanted,
-        );
-        assert_eq!(unwanted.into_bytes(), b"");
-        assert_eq!(asked.state_hash(), other.state_hash());
-    }
-
     /// PITFALLS 37: a transaction aborts if a watched key was changed in any way: by a write of the
     /// same or another client, by expiry, or by `FLUSHALL`. Even a change by an earlier command in
     /// the transaction's own log entry counts.
@@ -344,18 +271,6 @@ mod tests {
         let script = "EVAL redis.call('set','b',1);redis.call('setrange','c',2000000,1) 0";
         assert_eq!(exec(&mut store, 11, 1, &["DEL a", script]).error_code(), Some("EXECABORT"));
         assert_eq!((store.peek(b"a"), store.len()), (&b"1"[..], 1));
-    }
-
-    /// Every node applies the entry, also after each restart. So its time must not grow with the number of
-    /// its endless scripts.
-    #[test]
-    fn endless_scripts_share_the_steps_of_their_entry() {
-        let mut store = Store::new();
-        let lines = [&["EVAL repeat--\nuntil(false) 0"; 200][..], &["INCR n"]].concat();
-        let Reply::Array(replies) = exec(&mut store, 11, 1, &lines) else { panic!() };
-        assert!(replies[..200].iter().all(Reply::is_error));
-        assert_eq!(replies[200], Reply::Integer(1));
-        assert!((STEPS_MAX..3 * STEPS_MAX).contains(&store.entry_steps), "{}", store.entry_steps);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Changes the elements of one collection.
+//! Changes the elements of one collection, and counts the work and the memory of each change.
 
 use super::collection::{Collection, Trees};
 use super::element::SharedElement;
@@ -7,12 +7,19 @@ use super::kind::Kind;
 use super::packed;
 use super::record::{Form, Parts, Record};
 use super::table::Secret;
+use crate::budget::{Budget, Limit, TREE_STEPS};
+
+/// About the memory of an element without its bytes: its header, and its entries in the trees and the undo.
+const ELEMENT_BYTES: usize = 64;
+/// One step pays for a search through this many bytes of a packed collection.
+const PACKED_BYTES_PER_STEP: usize = 64;
 
 pub(crate) struct Editor<'a> {
     kind: Kind,
     secret: Secret,
     target: Target<'a>,
     has_changed: bool,
+    budget: &'a Budget,
 }
 
 enum Target<'a> {
@@ -32,14 +39,32 @@ pub(super) enum Former {
     Present(SharedElement),
 }
 
+impl Former {
+    pub(super) fn name(&self) -> &[u8] {
+        match self {
+            Former::Missing(name) => name,
+            Former::Present(element) => element.get()[0],
+        }
+    }
+}
+
 impl<'a> Editor<'a> {
-    pub(super) fn of_packed(kind: Kind, secret: Secret, packed: &[u8]) -> Editor<'a> {
-        Editor { kind, secret, target: Target::Packed(packed.to_vec()), has_changed: false }
+    pub(crate) fn of_packed(
+        kind: Kind,
+        secret: Secret,
+        packed: &[u8],
+        budget: &'a Budget,
+    ) -> Editor<'a> {
+        Editor { kind, secret, target: Target::Packed(packed.to_vec()), has_changed: false, budget }
     }
 
-    pub(super) fn in_place(trees: &'a mut Trees, formers: &'a mut Vec<Former>) -> Editor<'a> {
+    pub(super) fn in_place(
+        trees: &'a mut Trees,
+        formers: &'a mut Vec<Former>,
+        budget: &'a Budget,
+    ) -> Editor<'a> {
         let (kind, secret) = (Collection::Trees(trees).kind(), Secret::default());
-        Editor { kind, secret, target: Target::InPlace(trees, formers), has_changed: false }
+        Editor { kind, secret, target: Target::InPlace(trees, formers), has_changed: false, budget }
     }
 
     /// Returns the elements with all changes so far.
@@ -52,7 +77,22 @@ impl<'a> Editor<'a> {
     }
 
     /// Adds or replaces an element. Returns true if it is new.
-    pub(crate) fn set(&mut self, name: &[u8], value: &[u8]) -> bool {
+    pub(crate) fn set(&mut self, name: &[u8], value: &[u8]) -> Result<bool, Limit> {
+        self.pay(ELEMENT_BYTES + name.len() + value.len())?;
+        Ok(self.put(name, value))
+    }
+
+    fn pay(&self, bytes: usize) -> Result<(), Limit> {
+        self.budget.change(bytes)?;
+        self.budget.spend(match &self.target {
+            Target::Packed(packed) => packed.len() / PACKED_BYTES_PER_STEP,
+            // A sorted set has a second tree.
+            _ if self.kind == Kind::SortedSet => TREE_STEPS,
+            _ => 0,
+        })
+    }
+
+    fn put(&mut self, name: &[u8], value: &[u8]) -> bool {
         self.has_changed = true;
         match &mut self.target {
             Target::Packed(bytes) => {
@@ -64,7 +104,7 @@ impl<'a> Editor<'a> {
                     trees.put(SharedElement::new(element));
                 }
                 self.target = Target::Unpacked(trees);
-                self.set(name, value)
+                self.put(name, value)
             }
             Target::Unpacked(trees) => trees.put(SharedElement::new([name, value])).is_none(),
             Target::InPlace(trees, formers) => {
@@ -77,7 +117,9 @@ impl<'a> Editor<'a> {
     }
 
     /// Returns false if there is no element with this name.
-    pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
+    pub(crate) fn remove(&mut self, name: &[u8]) -> Result<bool, Limit> {
+        // The undo needs less memory than the tree gives back. So a full store can be emptied at once.
+        self.pay(0)?;
         let existed = match &mut self.target {
             Target::Packed(bytes) => packed::remove(bytes, name),
             Target::Unpacked(trees) => trees.remove(name).is_some(),
@@ -88,12 +130,14 @@ impl<'a> Editor<'a> {
             }
         };
         self.has_changed |= existed;
-        existed
+        Ok(existed)
     }
 
-    /// Returns the record that replaces a packed collection. `None` if nothing has changed.
-    pub(super) fn into_record(self, key: &[u8], expires: ExpiresAt) -> Option<Record> {
+    /// Returns the record that replaces a packed collection. `None` if nothing has changed, or if no
+    /// element is left.
+    pub(crate) fn into_record(self, key: &[u8], expires: ExpiresAt) -> Option<Record> {
         match self.target {
+            _ if self.view().is_empty() => None,
             Target::Packed(value) if self.has_changed => Some(Record::new(Parts {
                 key,
                 value: &value,

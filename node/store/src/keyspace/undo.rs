@@ -4,6 +4,9 @@
 //! A copy of the whole store would be simpler. But each write would then copy its path in the tree,
 //! and `APPEND` would copy the whole string.
 
+mod compaction;
+
+pub(crate) use self::compaction::Compaction;
 use super::database::Database;
 use super::editor::Former;
 use super::effects::{KeyId, Publication};
@@ -14,6 +17,15 @@ use super::{DATABASES, Keyspace};
 
 /// The list of changes keeps memory for this many changes between two commands.
 const CAPACITY_KEPT: usize = 64;
+/// About the memory of one [`Change`] and of one [`Former`] in their lists.
+pub(crate) const CHANGE_BYTES: usize = 96;
+const FORMER_BYTES: usize = 16;
+
+#[derive(Clone)]
+pub(super) struct KeyName {
+    pub(super) db: u8,
+    pub(super) key: Box<[u8]>,
+}
 
 #[derive(Clone)]
 pub(super) enum Change {
@@ -39,6 +51,11 @@ pub(super) enum Change {
         key: Box<[u8]>,
         formers: Vec<Former>,
     },
+    /// A record has moved to this key, which did not exist.
+    Renamed {
+        key: Box<[u8]>,
+        from: Box<KeyName>,
+    },
     Cleared(Box<Database>),
     Swapped {
         other: u8,
@@ -56,6 +73,7 @@ impl Change {
             Change::Inserted(key)
             | Change::Expires { key, .. }
             | Change::Written { key, .. }
+            | Change::Renamed { key, .. }
             | Change::Elements { key, .. } => Some(key),
             Change::Replaced(old) => Some(old.key()),
             Change::Cleared(_)
@@ -66,22 +84,27 @@ impl Change {
         }
     }
 
-    /// The memory of the old values that this change keeps.
+    /// The memory of this change, with the old values that it keeps.
     fn memory_bytes(&self) -> usize {
         let of_element = |former: &Former| match former {
-            Former::Missing(_) => 0,
-            Former::Present(element) => element.memory_bytes(),
+            Former::Missing(name) => FORMER_BYTES + name.len(),
+            Former::Present(element) => FORMER_BYTES + element.memory_bytes(),
         };
-        match self {
-            Change::Inserted(_) | Change::Expires { .. } | Change::Swapped { .. } => 0,
+        let kept_bytes = match self {
+            Change::Inserted(key) | Change::Expires { key, .. } => key.len(),
             Change::Replaced(old) => old.memory_bytes(),
-            Change::Written { bytes, .. } => bytes.len(),
-            Change::Elements { formers, .. } => formers.iter().map(of_element).sum(),
-            Change::Cleared(old) => old.table.totals().memory_bytes,
+            Change::Written { key, bytes, .. } => key.len() + bytes.len(),
+            Change::Elements { key, formers } => {
+                key.len() + formers.iter().map(of_element).sum::<usize>()
+            }
+            Change::Renamed { key, from } => key.len() + from.key.len(),
+            Change::Cleared(old) => old.memory_bytes(),
+            Change::Swapped { .. } => 0,
             Change::Published(message) => message.memory_bytes(),
             // Events have their own limit, because they must not make a write fail.
-            Change::Event(_) | Change::LostEvent => 0,
-        }
+            Change::Event(_) | Change::LostEvent => return 0,
+        };
+        CHANGE_BYTES + kept_bytes
     }
 }
 
@@ -89,7 +112,7 @@ impl Change {
 pub(super) struct Undo {
     /// The memory of the data before the first change. `None` if changes are not recorded.
     bytes_before: Option<usize>,
-    /// The memory of the old values in `changes`.
+    /// The memory of `changes` and of their old values.
     old_bytes: usize,
     /// Each change with its database, and the place of its key.
     changes: Vec<(u8, Place, Change)>,
@@ -122,16 +145,10 @@ impl Keyspace {
         self.undo.changes.len()
     }
 
-    /// The memory of the data and of the old values that an undo would need.
-    pub(crate) fn bytes_with_old_values(&self) -> usize {
-        self.memory_bytes() + self.undo.old_bytes
-    }
-
-    /// Returns the memory of the data and of the old values together, if it is more than before the
-    /// changes.
-    pub(crate) fn grown_to_bytes(&self) -> Option<usize> {
-        let bytes = self.bytes_with_old_values();
-        (bytes > self.undo.bytes_before?).then_some(bytes)
+    /// How much more memory the data and the undo take than the data before the recorded changes.
+    pub(crate) fn changed_bytes(&self) -> usize {
+        let bytes = self.memory_bytes() + self.undo.old_bytes;
+        self.undo.bytes_before.map_or(0, |before| bytes.saturating_sub(before))
     }
 
     /// Makes the recorded changes final, and ends the recording.
@@ -146,7 +163,9 @@ impl Keyspace {
 
     /// Undoes all changes except the first `kept_count` ones.
     pub(crate) fn undo_changes(&mut self, kept_count: usize) {
-        for (db, place, change) in self.undo.changes.split_off(kept_count).into_iter().rev() {
+        while self.recorded_count() > kept_count
+            && let Some((db, place, change)) = self.undo.changes.pop()
+        {
             self.undo.old_bytes -= change.memory_bytes();
             self.undo_change(db, place, change);
         }
@@ -170,6 +189,7 @@ impl Keyspace {
                     };
                 }
             }),
+            Change::Renamed { key, from } => self.move_record((db, &key), (from.db, &from.key)),
             Change::Cleared(old) => *database = *old,
             Change::Swapped { other } => self.databases.swap(db.into(), other.into()),
             Change::Published(_) | Change::Event(_) | Change::LostEvent => {}
@@ -180,6 +200,12 @@ impl Keyspace {
     /// frees the old value.
     fn complete(&mut self, db: u8, place: Place, change: Change) {
         self.change_count += 1;
+        if let Change::Renamed { from, .. } = &change {
+            let id = self.key_id(from.db, &from.key);
+            self.change_count += 1;
+            self.key_versions.touch(id.db, id.place);
+            self.effects.touch(id, || Some(&from.key));
+        }
         match &change {
             _ if db >= DATABASES => {}
             Change::Cleared(old) => {

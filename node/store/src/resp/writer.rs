@@ -91,7 +91,11 @@ impl ReplyWriter {
     pub(crate) fn in_one_piece(&mut self) -> &[u8] {
         if !self.full.is_empty() {
             self.close_piece();
-            self.last = std::mem::take(&mut self.full).concat();
+            self.last.reserve_exact(self.full_bytes);
+            // Each piece is freed before the next one is copied.
+            for piece in std::mem::take(&mut self.full) {
+                self.last.extend_from_slice(&piece);
+            }
             self.full_bytes = 0;
         }
         &self.last

@@ -8,11 +8,15 @@
 use std::fmt;
 
 use super::Store;
-use super::execution::{Execution, STEPS_MAX};
+use super::execution::{Execution, Request};
 use super::read::View;
 use super::subscribers::publication;
 use crate::activity::CallLog;
+use crate::budget::Budget;
 use crate::keyspace::{ExpiresAt, Kind, Record, SUBSCRIBERS, Topic, natural};
+
+/// The most work for the events of one log entry.
+const STEPS_MAX: usize = 1 << 25;
 
 /// The key of the [`EventFlags`] in the hidden database of the subscribers.
 const FLAGS_KEY: &[u8] = b"notify-keyspace-events";
@@ -151,10 +155,11 @@ impl Store {
         }
         let log = CallLog::default();
         let steps_left = STEPS_MAX - self.events.entry_steps;
-        let execution = Execution::new(0, self.time_ms, 0, steps_left, &log);
+        let request = Request::new(Budget::new(steps_left, usize::MAX), &log);
+        let execution = Execution::new(0, self.time_ms, 0, &request);
         let view = View { store: self, execution: &execution };
         let outcome = publication(view, Topic::Channel, channel, payload);
-        self.events.entry_steps = STEPS_MAX - execution.steps_left();
+        self.events.entry_steps = STEPS_MAX - request.budget.steps_left();
         match outcome {
             Ok(None) => {}
             Ok(Some((message, _))) => {

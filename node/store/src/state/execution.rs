@@ -5,13 +5,19 @@ use std::cell::Cell;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::activity::CallLog;
+use crate::budget::{Budget, Limit};
 use crate::keyspace::WrongType;
 use crate::resp::Reply;
 
-/// The most work for one command. A *step* is about the work to visit one element, or to read
-/// [`STEP_BYTES`] bytes. The number of steps depends only on the state, so all nodes stop alike.
-pub const STEPS_MAX: usize = 1 << 25;
-pub const STEP_BYTES: usize = 256;
+/// What all commands of a transaction or a script share. A single command is a request too.
+pub(crate) struct Request<'a> {
+    pub(crate) budget: Budget,
+    log: &'a CallLog,
+    /// Whether a command that may add data has changed something.
+    pub(crate) has_added: Cell<bool>,
+    /// Whether a command of consumers has changed something.
+    pub(crate) has_consumed: Cell<bool>,
+}
 
 pub(crate) struct Execution<'a> {
     /// The selected database.
@@ -19,8 +25,7 @@ pub(crate) struct Execution<'a> {
     /// For a write, the log time. For a read, the time by the leader's clock.
     pub(crate) now_ms: u64,
     seed: Cell<u64>,
-    steps_left: Cell<usize>,
-    pub(crate) log: &'a CallLog,
+    pub(crate) request: &'a Request<'a>,
 }
 
 pub(crate) type Outcome<T = ()> = Result<T, Stop>;
@@ -33,29 +38,36 @@ pub enum Stop {
     /// The call only had to validate the arguments, and they are valid.
     Valid,
     PastDeadline,
-    MemoryIsFull,
-    OutOfSteps,
+    /// Only `entry_points.rs` turns this into a reply. So no transaction and no script can go on behind it.
+    Limit(Limit),
+}
+
+impl<'a> Request<'a> {
+    pub(crate) fn new(budget: Budget, log: &'a CallLog) -> Self {
+        Request { budget, log, has_added: false.into(), has_consumed: false.into() }
+    }
 }
 
 impl<'a> Execution<'a> {
-    pub(crate) fn new(db: u8, now_ms: u64, seed: u64, steps_max: usize, log: &'a CallLog) -> Self {
-        Execution { db: db.into(), now_ms, seed: seed.into(), steps_left: steps_max.into(), log }
+    pub(crate) fn new(db: u8, now_ms: u64, seed: u64, request: &'a Request<'a>) -> Self {
+        Execution { db: db.into(), now_ms, seed: seed.into(), request }
     }
 
-    /// Returns the execution of a command inside this transaction or script. It has its own random
-    /// numbers, so that a skipped read changes no later write.
-    pub(crate) fn inner(&self, db: u8, steps_max: usize) -> Execution<'a> {
-        Execution::new(db, self.now_ms, self.random(), steps_max, self.log)
+    /// Returns the execution of a command inside this script. It has its own selected database.
+    pub(crate) fn inner(&self, db: u8) -> Execution<'a> {
+        Execution::new(db, self.now_ms, self.random(), self.request)
     }
 
-    pub(crate) fn steps_left(&self) -> usize {
-        self.steps_left.get()
+    pub(crate) fn budget(&self) -> &'a Budget {
+        &self.request.budget
+    }
+
+    pub(crate) fn log(&self) -> &'a CallLog {
+        self.request.log
     }
 
     pub(crate) fn spend(&self, steps: usize) -> Outcome {
-        let left = self.steps_left.get().checked_sub(steps);
-        self.steps_left.set(left.unwrap_or(0));
-        left.map(drop).ok_or(Stop::OutOfSteps)
+        Ok(self.budget().spend(steps)?)
     }
 
     pub(crate) fn random(&self) -> u64 {
@@ -72,6 +84,12 @@ pub(crate) fn error(text: impl Into<std::borrow::Cow<'static, str>>) -> Stop {
 impl From<Reply> for Stop {
     fn from(error: Reply) -> Stop {
         Stop::Error(error)
+    }
+}
+
+impl From<Limit> for Stop {
+    fn from(limit: Limit) -> Stop {
+        Stop::Limit(limit)
     }
 }
 

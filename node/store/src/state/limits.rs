@@ -1,14 +1,17 @@
 //! The limits for the data. The leader writes them into each entry, and all nodes check them when
 //! they apply the entry. So all nodes refuse the same commands, even if their settings differ.
 //!
-//! A command does not compute in advance how much data it adds. It is executed, and its changes are
-//! undone if the data exceeds the limit.
+//! A request does not compute in advance what it needs. It runs with a [`Budget`], and it is undone
+//! if it exceeds a limit. `CLIENTS.md` has the table of all limits.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use rules::rule;
 
 use super::Store;
-use super::execution::{Outcome, Stop};
-use crate::resp::{Reply, longer_than};
+use super::execution::{Outcome, Request, error};
+use crate::budget::{Budget, Limit};
+use crate::keyspace::SCRIPTS;
+use crate::resp::longer_than;
 
 /// Maximum length of a value in bytes. It is the same as in Redis.
 const STRING_BYTES_MAX: usize = 512 << 20;
@@ -16,7 +19,11 @@ const STRING_BYTES_MAX: usize = 512 << 20;
 /// of a transaction count together: a short transaction can read a long value many times.
 const REPLY_BYTES_MAX: usize = 64 << 20;
 
-/// In both fields, 0 means no limit.
+/// Maximum length of a key. Each command computes the hash slots of its keys, which takes long for
+/// a key of several MB.
+pub(crate) const KEY_BYTES_MAX: usize = 64 << 10;
+
+/// In the first two fields, 0 means no limit. In the others, it stands for a default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct Limits {
@@ -25,15 +32,10 @@ pub struct Limits {
     /// Maximum length to which a command may extend a value. Otherwise a client could create a huge
     /// value with many short commands, and each later write to it would delay all clients.
     pub value_bytes_max: u64,
-}
-
-/// A command or transaction would exceed [`Limits::data_bytes_max`]. It has no effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MemoryIsFull;
-
-impl MemoryIsFull {
-    /// The error text of Redis.
-    pub const TEXT: &'static str = "OOM command not allowed when used memory > 'maxmemory'.";
+    /// The most work for one request.
+    pub steps_max: u64,
+    /// The memory that a request may use while it runs, even if the data has reached its limit.
+    pub working_bytes: u64,
 }
 
 impl Store {
@@ -44,15 +46,12 @@ impl Store {
     }
 
     /// Returns an error if a value must not be extended to this length.
-    pub(crate) fn check_length(&self, length: usize) -> Result<(), Reply> {
-        let text = "ERR string exceeds maximum allowed size";
+    pub(crate) fn check_length(&self, length: usize) -> Outcome {
         match self.limits.value_bytes_max as usize {
             _ if length > STRING_BYTES_MAX => {
-                Err(Reply::error(format!("{text} (proto-max-bulk-len)")))
+                Err(error("ERR string exceeds maximum allowed size (proto-max-bulk-len)"))
             }
-            max if max != 0 && length > max => {
-                Err(Reply::error(format!("{text}: it would be {}", longer_than(max))))
-            }
+            max if max != 0 && length > max => Err(Limit::Size.into()),
             _ => Ok(()),
         }
     }
@@ -67,12 +66,41 @@ impl Store {
         (share.max(value_bytes_max) as usize).clamp(16 << 20, REPLY_BYTES_MAX) + HEADER_BYTES
     }
 
-    /// The memory that a script may allocate. It follows the smallest member, because every node runs
-    /// the script. With its commands and replies, a script needs up to four times as much.
-    pub(crate) fn script_bytes_max(&self) -> usize {
-        /// Small changes of the limit for data do not change the result.
-        const UNIT_BYTES: usize = 1 << 20;
-        (self.reply_bytes_max() / UNIT_BYTES * UNIT_BYTES).min(lua::MEMORY_BYTES)
+    pub(crate) fn steps_max(&self) -> usize {
+        match self.limits.steps_max {
+            0 => config::STEPS_MAX_DEFAULT as usize,
+            steps => steps as usize,
+        }
+    }
+
+    pub(crate) fn working_bytes(&self) -> usize {
+        match self.limits.working_bytes {
+            0 => 64 << 20,
+            bytes => bytes as usize,
+        }
+    }
+
+    /// Returns how much the data may still grow.
+    pub(crate) fn free_bytes(&self) -> usize {
+        match self.limits.data_bytes_max as usize {
+            0 => usize::MAX,
+            data_bytes_max => data_bytes_max.saturating_sub(self.memory_bytes()),
+        }
+    }
+
+    /// A read cannot use the free memory of the data, because writes continue beside a long read.
+    pub(crate) fn budget_for_read(&self, steps_max: usize) -> Budget {
+        Budget::new(steps_max.min(self.steps_max()), self.working_bytes())
+    }
+
+    /// A request that uses up its steps leaves an eighth to each later request of its entry. So many
+    /// endless scripts take little longer than one, and a request that ends never harms another one.
+    pub(crate) fn budget_for_write(&self) -> Budget {
+        const ORDINARY_STEPS: usize = 1 << 16;
+        let exhausted_count = rule!(EndlessRequestsShareSteps, self.exhausted_count);
+        let share = self.steps_max() / 8_usize.saturating_pow(exhausted_count);
+        let steps_max = share.max(ORDINARY_STEPS).min(self.steps_max());
+        Budget::new(steps_max, self.free_bytes().saturating_add(self.working_bytes()))
     }
 
     /// Calls `change`, and undoes all its changes if it returns an error. Calls can be nested.
@@ -96,21 +124,62 @@ impl Store {
         outcome
     }
 
-    /// Whether the data exceeds its limit by more than a sixteenth. This *reserve* is for commands that
-    /// help to empty a full store, but first need some memory.
-    pub(crate) fn exceeds_reserve(&self) -> bool {
-        let bytes_max = self.limits.data_bytes_max;
-        bytes_max != 0 && (self.memory_bytes() as u64).saturating_sub(bytes_max) > bytes_max / 16
+    /// The memory of the data without the texts of scripts, which have their own reserve.
+    pub(crate) fn bytes_without_scripts(&self) -> usize {
+        self.memory_bytes() - self.keyspace.database(SCRIPTS).memory_bytes()
     }
 
-    /// Returns an error if the changes in the outermost [`Store::atomically`] need more memory, and
-    /// exceed the limit. Old values count too, because they stay in memory until its end. A command
-    /// that makes many changes can call this function to stop early.
-    pub(crate) fn check_memory(&self) -> Outcome {
-        let bytes_max = self.limits.data_bytes_max;
-        match self.keyspace.grown_to_bytes() {
-            Some(bytes) if bytes_max != 0 && bytes as u64 > bytes_max => Err(Stop::MemoryIsFull),
-            _ => Ok(()),
+    /// Refuses a request that has let the data grow beyond its limit. A consumer may exceed the limit by a
+    /// sixteenth. It needs this *reserve* to empty a full store, for example for the lock of a job.
+    pub(crate) fn check_growth(&self, request: &Request<'_>, bytes_before: usize) -> Outcome {
+        let data_bytes_max = self.limits.data_bytes_max as usize;
+        if data_bytes_max == 0 || !request.has_added.get() {
+            return Ok(());
+        }
+        let reserve_bytes = if request.has_consumed.get() { data_bytes_max / 16 } else { 0 };
+        let exceeds = self.memory_bytes().saturating_sub(reserve_bytes) > data_bytes_max;
+        if exceeds && self.bytes_without_scripts() > bytes_before {
+            return Err(Limit::Data.into());
+        }
+        Ok(())
+    }
+
+    /// Returns the error for a request that a limit has stopped.
+    pub fn refusal(&self, limit: Limit) -> String {
+        const BECAUSE: &str = "the request was not executed, because";
+        match limit {
+            // Libraries know the first sentence from Redis.
+            Limit::Data => {
+                "OOM command not allowed when used memory > 'maxmemory'. Delete keys, or \
+                 give all nodes more memory (setting store_bytes_max)"
+                    .to_owned()
+            }
+            Limit::Disk => "OOM the disks of the leader or of too many followers are full: the \
+                 command was not executed. Delete keys, or free disk space on these nodes"
+                .to_owned(),
+            Limit::Memory => format!(
+                "OOM {BECAUSE} it needs too much working memory: do less at once, or give all nodes \
+                 more memory (setting store_bytes_max)"
+            ),
+            Limit::Steps => format!(
+                "ERR {BECAUSE} it ran too long: do less at once, or allow more than {} steps \
+                 (setting steps_max)",
+                self.steps_max()
+            ),
+            Limit::Busy => format!(
+                "BUSY {BECAUSE} a request before it ran too long (setting steps_max): send it again"
+            ),
+            Limit::Size => format!(
+                "ERR string exceeds maximum allowed size: it would be {}",
+                longer_than(self.limits.value_bytes_max as usize)
+            ),
+            Limit::Reply => format!(
+                "ERR {BECAUSE} its reply would have more than {} bytes (setting command_bytes_max): \
+                 read less at once, for example with a scan",
+                self.reply_bytes_max()
+            ),
+            Limit::Key => format!("ERR a key can have at most {KEY_BYTES_MAX} bytes"),
+            Limit::Script => format!("ERR {BECAUSE} its script is too large to compile: split it"),
         }
     }
 }

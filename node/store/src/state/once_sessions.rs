@@ -75,7 +75,7 @@ impl Store {
 
     /// Calls `execute` for a command in a session if it has the next number. For a retry, returns
     /// the first reply again, or an error if this reply is no longer stored. A command that is
-    /// refused because the memory is full does not use its number.
+    /// stopped by a limit does not use its number.
     pub(crate) fn once(
         &mut self,
         (id, number): (u64, u64),

@@ -5,7 +5,8 @@ use std::ops::Range;
 use rules::rule;
 
 use super::Store;
-use super::execution::{Execution, Outcome, STEP_BYTES, Stop};
+use super::execution::{Execution, Outcome, Stop};
+use crate::budget::{Budget, STEP_BYTES};
 use crate::keyspace::{Collection, Database, Kind, Place, Record};
 
 /// The selected database during one command.
@@ -32,6 +33,21 @@ impl<'a> View<'a> {
         self.execution.spend(steps)
     }
 
+    /// For memory that grows with the data or with a number in the command.
+    pub(crate) fn budget(self) -> &'a Budget {
+        self.execution.budget()
+    }
+
+    /// Like `collect`, but counts the memory, and one step for each item.
+    pub(crate) fn gather<T>(self, items: impl IntoIterator<Item = T>) -> Outcome<Vec<T>> {
+        let mut list = Vec::new();
+        for item in items {
+            self.spend(1)?;
+            self.budget().push(&mut list, item)?;
+        }
+        Ok(list)
+    }
+
     /// Returns the next random number, which is lower than `limit`.
     pub(crate) fn random_below(self, limit: usize) -> usize {
         self.execution.random() as usize % limit.max(1)
@@ -52,7 +68,7 @@ impl<'a> View<'a> {
         if rule!(ReadWaitsForTimeMark, live.is_some_and(is_past)) {
             return Err(Stop::PastDeadline);
         }
-        if self.execution.log.looked_up(live.is_some()) {
+        if self.execution.log().looked_up(live.is_some()) {
             self.list_as_read([key]);
         }
         Ok(live)
@@ -60,7 +76,7 @@ impl<'a> View<'a> {
 
     /// Notes that the client may cache something about these keys.
     pub(crate) fn list_as_read<'k>(self, keys: impl IntoIterator<Item = &'k [u8]>) {
-        self.execution.log.with_read_keys(|list| {
+        self.execution.log().with_read_keys(|list| {
             for key in keys {
                 list.add(self.store.keyspace.key_id(self.execution.db.get(), key), Some(key));
             }

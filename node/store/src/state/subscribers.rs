@@ -12,8 +12,9 @@
 use std::collections::BTreeSet;
 
 use super::Store;
-use super::execution::{Outcome, STEP_BYTES};
+use super::execution::Outcome;
 use super::read::View;
+use crate::budget::STEP_BYTES;
 use crate::glob;
 use crate::keyspace::{Collection, Kind, Publication, Record, SUBSCRIBERS, Topic};
 

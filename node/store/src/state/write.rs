@@ -2,12 +2,14 @@
 //!
 //! They publish the keyspace events `new`, `del`, `expire`, `persist` and `expired`, and the event of
 //! a changed collection. After a write to a string, the command calls [`Db::notify`].
+//!
+//! Each change first pays for its work and its memory, so no command can exceed its budget with changes.
 
 use super::Store;
 use super::events::Class;
 use super::execution::{Execution, Outcome};
 use super::read::View;
-use crate::keyspace::{Editor, ExpiresAt, Kind, Parts, Record, WrongType};
+use crate::keyspace::{CHANGE_BYTES, Editor, ExpiresAt, Kind, Parts, Record, WrongType};
 
 /// The selected database during one write command.
 pub struct Db<'a> {
@@ -15,7 +17,7 @@ pub struct Db<'a> {
     pub(crate) execution: &'a Execution<'a>,
 }
 
-impl Db<'_> {
+impl<'a> Db<'a> {
     /// For reading, also for [`View::spend`] and random numbers.
     pub(crate) fn view(&self) -> View<'_> {
         View { store: self.store, execution: self.execution }
@@ -57,18 +59,24 @@ impl Db<'_> {
         result
     }
 
+    fn pay(&self, key: &[u8], value_bytes: usize) -> Outcome {
+        Ok(self.execution.budget().change(CHANGE_BYTES + key.len() + value_bytes)?)
+    }
+
     /// Returns false if the key did not exist.
-    pub(crate) fn delete(&mut self, key: &[u8]) -> bool {
+    pub(crate) fn delete(&mut self, key: &[u8]) -> Outcome<bool> {
         self.store.remove_if_expired(self.number(), key);
         let existed = self.store.keyspace.remove(self.number(), key);
         if existed {
+            self.pay(b"", 0)?;
             self.notify(Class::Generic, "del", key);
         }
-        existed
+        Ok(existed)
     }
 
     /// Creates or replaces a key with a string. Removes the key instead if its deadline has passed.
-    pub(crate) fn put(&mut self, parts: Parts<'_>) {
+    pub(crate) fn put(&mut self, parts: Parts<'_>) -> Outcome {
+        self.pay(parts.key, parts.value.len())?;
         if self.store.events.flags.are_on() && !self.exists(parts.key) {
             self.notify(Class::New, "new", parts.key);
         }
@@ -77,19 +85,38 @@ impl Db<'_> {
         } else {
             self.store.keyspace.put(self.number(), parts.key, Record::new(parts));
         }
+        Ok(())
     }
 
     /// Gives the value and the deadline of `source` to `key`. A long value is shared, and not copied.
     /// As in Redis, the key counts as new even if it has existed.
-    pub(crate) fn put_copy(&mut self, key: &[u8], source: &Record) {
+    pub(crate) fn put_copy(&mut self, key: &[u8], source: &Record) -> Outcome {
+        // The next change of either key copies the value.
+        self.pay(key, source.memory_bytes())?;
         self.store.remove_if_expired(self.number(), key);
         self.store.keyspace.put(self.number(), key, source.with(key, source.expires()));
         self.notify(Class::New, "new", key);
+        Ok(())
+    }
+
+    /// Moves an existing key to another name or database, and replaces the key there.
+    pub(crate) fn rename(&mut self, from: &[u8], (db, to): (u8, &[u8])) -> Outcome {
+        self.pay(to, from.len())?;
+        self.store.remove_if_expired(db, to);
+        self.store.keyspace.rename((self.number(), from), (db, to));
+        self.store.notify(db, Class::New, "new", to);
+        Ok(())
     }
 
     /// Writes into the string of an existing key. If `offset` is beyond its end, zeros fill the gap.
-    pub(crate) fn write_at(&mut self, key: &[u8], offset: usize, value: &[u8]) {
+    pub(crate) fn write_at(&mut self, key: &[u8], offset: usize, value: &[u8]) -> Outcome {
+        /// The price for renewing one block of the state hash.
+        const HASH_STEPS: usize = 32;
+        let old_length = self.string(key)?.map_or(0, |old| old.value.len());
+        self.execution.spend(HASH_STEPS)?;
+        self.pay(key, offset.saturating_sub(old_length) + value.len())?;
         self.store.keyspace.write_at(self.number(), key, offset, value);
+        Ok(())
     }
 
     /// Changes the elements of a collection. Creates the key with its first element, and removes it
@@ -126,24 +153,23 @@ impl Db<'_> {
         change: impl FnOnce(&mut Editor<'_>) -> Outcome<T>,
     ) -> Outcome<T> {
         self.store.remove_if_expired(self.number(), key);
-        self.store.keyspace.edit((self.number(), key), kind, change)?
+        let budget = self.execution.budget();
+        let result = self.store.keyspace.edit((self.number(), key), kind, budget, change)??;
+        budget.settle(self.store.keyspace.changed_bytes())?;
+        Ok(result)
     }
 
-    /// Replaces a key of any type by the collection that `fill` makes. Removes the key instead if the
-    /// collection stays empty.
-    pub(crate) fn replace(
-        &mut self,
-        key: &[u8],
-        kind: Kind,
-        event: &str,
-        fill: impl FnOnce(&mut Editor<'_>),
-    ) -> Outcome {
-        let existed = self.silently(|db| db.delete(key));
-        let is_filled = self.edit_silently(key, kind, |editor| {
-            fill(editor);
-            Ok(!editor.view().is_empty())
-        })?;
-        if is_filled {
+    /// Returns an empty collection for [`Db::replace`]. A command can fill it while it reads other keys.
+    pub(crate) fn new_collection(&self, kind: Kind) -> Editor<'a> {
+        Editor::of_packed(kind, self.store.keyspace.secret, &[], self.execution.budget())
+    }
+
+    /// Replaces a key of any type by a new collection. Removes the key instead if the collection is empty.
+    pub(crate) fn replace(&mut self, key: &[u8], event: &str, new: Editor<'_>) -> Outcome {
+        let existed = self.silently(|db| db.delete(key))?;
+        let kind = new.view().kind();
+        if let Some(record) = new.into_record(key, ExpiresAt::NEVER) {
+            self.store.keyspace.put(self.number(), key, record);
             if !existed {
                 self.notify(Class::New, "new", key);
             }
@@ -155,10 +181,10 @@ impl Db<'_> {
     }
 
     /// Changes the deadline of an existing key, or removes the key if the deadline has passed.
-    pub(crate) fn set_expires(&mut self, key: &[u8], expires: ExpiresAt) {
+    pub(crate) fn set_expires(&mut self, key: &[u8], expires: ExpiresAt) -> Outcome {
+        self.pay(key, 0)?;
         if self.store.has_expired(expires) {
-            self.delete(key);
-            return;
+            return self.delete(key).map(drop);
         }
         let old = self.store.keyspace.set_expires(self.number(), key, expires);
         if !expires.is_never() {
@@ -166,6 +192,7 @@ impl Db<'_> {
         } else if !old.is_never() {
             self.notify(Class::Generic, "persist", key);
         }
+        Ok(())
     }
 
     /// Removes all keys of the database `db`.

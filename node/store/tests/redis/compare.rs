@@ -8,7 +8,7 @@ use store::commands::{
     self, CommandContext, ConnectionState, Handler, SubscriberUpdate, SubscriptionChange,
 };
 use store::resp::{CommandBuf, Protocol, Reply, ReplyWriter};
-use store::{Applying, Reading, STEPS_MAX, Store, Topic};
+use store::{Applying, Reading, Store, Topic};
 
 use crate::real::{Connection, Real};
 use crate::repeat::RepeatHint;
@@ -222,7 +222,13 @@ impl Pair {
             (_, Handler::Read(_)) => {
                 let reading = Reading { clock_ms: NOW_MS, seed: slot };
                 self.store
-                    .read_command(reading, (0, command), STEPS_MAX, &CallLog::default(), &mut reply)
+                    .read_command(
+                        reading,
+                        (0, command),
+                        usize::MAX,
+                        &CallLog::default(),
+                        &mut reply,
+                    )
                     .unwrap();
             }
             _ => {

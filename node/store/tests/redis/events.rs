@@ -179,19 +179,17 @@ fn each_key_expires_once_whether_a_write_or_the_sweep_finds_it() {
 }
 
 #[test]
-fn large_writes_have_all_their_events_even_without_free_steps_and_memory() {
+fn large_writes_have_all_their_events_even_without_free_memory() {
     const COUNT: usize = 50_000;
     let mut store = subscribed("KEA", ["*"]);
     let for_each_key = |call: &str| format!("EVAL for\ti=1,{COUNT}\tdo\tredis.call({call})end 0");
     assert!(!apply(&mut store, 1_001, &for_each_key("'set',i,i")).is_error());
     assert_eq!(messages(&mut store).len(), 2 * COUNT);
 
-    store.set_limits(Limits { data_bytes_max: 1, value_bytes_max: 64 << 20 });
+    store.set_limits(Limits { data_bytes_max: 1, value_bytes_max: 64 << 20, ..Limits::default() });
     assert!(!apply(&mut store, 1_002, &for_each_key("'expire',i,i")).is_error());
     assert_eq!(messages(&mut store).len(), 2 * COUNT);
 
-    store.mark_time(at(1_003));
-    store.leave_steps(0);
     let keys = Vec::from_iter((1..=COUNT).map(|key| key.to_string())).join(" ");
     assert_eq!(apply(&mut store, 1_003, &format!("DEL {keys}")), Reply::Integer(COUNT as i64));
     assert_eq!(messages(&mut store).len(), 2 * COUNT);

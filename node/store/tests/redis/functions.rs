@@ -1,7 +1,7 @@
 //! Functions: their results against those of Redis, their payloads, and their place in the state.
 
 use store::resp::{Protocol, Reply};
-use store::{Limits, Loader, MemoryIsFull, ScriptCounts, Store};
+use store::{Limits, Loader, ScriptCounts, Store};
 
 use crate::compare::Pair;
 use crate::real::Real;
@@ -184,22 +184,24 @@ fn library_or_function_that_exceeds_a_limit_changes_nothing() {
     let mut store = Store::new();
     let endless = "function() redis.call('set', 'a', 1) while true do end end";
     load(&mut store, &format!("redis.register_function('f', {endless})"));
-    store.set_limits(Limits { data_bytes_max: 2 << 20, value_bytes_max: 0 });
+    store.set_limits(Limits {
+        data_bytes_max: 2 << 20,
+        steps_max: 20_000_000,
+        ..Limits::default()
+    });
     let before = store.state_hash();
     for (body, reason) in [
-        ("local s = 'x' while true do s = s .. s end", "allocated more"),
+        ("local s = 'x' while true do s = s .. s end", "working memory"),
         ("redis.register_function(('f'):rep(70000), function() end)", "at most 65536 bytes"),
         (
             "for i = 1, 20000 do redis.register_function('f' .. i, redis.log) end",
-            MemoryIsFull::TEXT,
+            "OOM command not allowed",
         ),
-        ("while true do end", "FUNCTION LOAD timeout"),
+        ("while true do end", "ran too long"),
     ] {
-        store.leave_steps(store::STEPS_MAX);
         assert_error(&load(&mut store, body), reason);
         assert_eq!(store.state_hash(), before, "{body}");
     }
-    store.leave_steps(store::STEPS_MAX);
     assert_error(&apply(&mut store, &["FCALL", "f", "0"]), "ran too long");
     assert_eq!(store.state_hash(), before);
 }

@@ -3,7 +3,7 @@
 use store::activity::CallLog;
 use store::commands::Transaction;
 use store::resp::{CommandBuf, Protocol, Reply, ReplyWriter};
-use store::{Applying, Limits, MemoryIsFull, PastDeadline, Reading, Store, Unfinished};
+use store::{Applying, Limits, PastDeadline, Reading, Store, Unfinished};
 
 use crate::compare::Pair;
 use crate::real::Real;
@@ -93,6 +93,7 @@ pub(crate) fn assert_error(reply: &Reply, part: &str) {
 #[test]
 fn script_that_exceeds_a_limit_changes_nothing() {
     let mut store = Store::new();
+    store.set_limits(Limits { steps_max: 5_000_000, working_bytes: 4 << 20, ..Limits::default() });
     apply(&mut store, &["SET", "a", "old"]);
     let before = store.state_hash();
     for (rest, reason) in [
@@ -103,7 +104,7 @@ fn script_that_exceeds_a_limit_changes_nothing() {
             "ran too long",
         ),
         ("while true do pcall(function() while true do end end) end", "ran too long"),
-        ("local s = 'x' while true do s = s .. s end", "allocated more"),
+        ("local s = 'x' while true do s = s .. s end", "working memory"),
     ] {
         let text = format!("redis.call('set', 'a', 'new') redis.call('hset', 'h', 1, 2) {rest}");
         // Each script gets a log entry of its own, with all its steps.
@@ -123,7 +124,7 @@ fn script_cannot_create_a_key_that_a_client_cannot() {
 fn lock_is_released_when_memory_is_full() {
     let mut store = Store::new();
     apply(&mut store, &["MSET", "first", "me", "second", "me", "third", "me"]);
-    store.set_limits(Limits { data_bytes_max: 1, value_bytes_max: 0 });
+    store.set_limits(Limits { data_bytes_max: 1, ..Limits::default() });
     assert_eq!(apply(&mut store, &["EVAL", RELEASE, "1", "first", "me"]), Reply::Integer(1));
     apply(&mut store, &["SCRIPT", "FLUSH"]);
     apply(&mut store, &["SCRIPT", "LOAD", RELEASE]);
@@ -133,12 +134,12 @@ fn lock_is_released_when_memory_is_full() {
     );
 
     let caught = "return redis.pcall('set', 'new', 1)";
-    assert_error(&apply(&mut store, &["EVAL", caught, "0"]), MemoryIsFull::TEXT);
+    assert_error(&apply(&mut store, &["EVAL", caught, "0"]), "OOM command not allowed");
     let moves = "redis.call('del', 'third') redis.pcall('set', 'new', ('x'):rep(1000))";
-    assert_error(&apply(&mut store, &["EVAL", moves, "0"]), MemoryIsFull::TEXT);
+    assert_error(&apply(&mut store, &["EVAL", moves, "0"]), "OOM command not allowed");
     assert_eq!(store.peek(b"third"), b"me");
     let large = format!("--{}", "x".repeat(3 << 20));
-    assert_error(&apply(&mut store, &["SCRIPT", "LOAD", &large]), MemoryIsFull::TEXT);
+    assert_error(&apply(&mut store, &["SCRIPT", "LOAD", &large]), "OOM command not allowed");
 }
 
 #[test]
@@ -162,9 +163,8 @@ fn scripts_run_in_transactions_and_once() {
     let greedy = "redis.call('incr', 'n') local s = 'x' while true do s = s .. s end";
     let name = str::from_utf8(Transaction::NAME).unwrap();
     let words = [name, "0", "3", "EVAL", count, "0", "3", "EVAL", greedy, "0", "2", "GET", "n"];
-    let Reply::Array(replies) = apply(&mut store, &words) else { panic!("no array") };
-    assert_error(&replies[1], "allocated more");
-    assert_eq!([&replies[0], &replies[2]], [&Reply::Integer(1), &Reply::bulk("1")]);
+    assert_error(&apply(&mut store, &words), "EXECABORT");
+    assert_eq!(apply(&mut store, &words[..6]), Reply::Array(vec![Reply::Integer(1)]));
 
     let Reply::Integer(session) = apply(&mut store, &["ONCE", "OPEN"]) else {
         panic!("no session")
@@ -205,43 +205,7 @@ fn read_only_script_asks_for_more_steps_or_a_time_mark() {
         store.read_command(reading, (0, command.as_command()), steps, &CallLog::default(), reply)
     };
     assert_eq!(read(1000), Err(Unfinished::OutOfSteps));
-    assert!(read(store::STEPS_MAX).unwrap() > 1000);
-}
-
-#[test]
-fn script_gets_less_memory_if_a_member_is_small() {
-    let mut store = Store::new();
-    let words = [
-        "EVAL",
-        "local s = string.rep(1, 1e5) for i = 1, 100 do local t = s .. i .. s end return 1",
-        "0",
-    ];
-    assert_eq!(apply(&mut store, &words), Reply::Integer(1));
-    store.set_limits(store::Limits { data_bytes_max: 64 << 20, value_bytes_max: 8 << 20 });
-    assert_error(&apply(&mut store, &words), "allocated more than 16777216 bytes");
-}
-
-/// Each `MGET` copies 16 MiB before it fails. Without a price for that, the loop would take minutes.
-#[test]
-fn script_pays_for_replies_that_are_too_long() {
-    let mut store = Store::new();
-    store.set_limits(store::Limits { data_bytes_max: 64 << 20, value_bytes_max: 8 << 20 });
-    apply(&mut store, &["SETRANGE", "b", "7000000", "x"]);
-    let script = "for i = 1, 100 do redis.pcall('mget', 'b', 'b', 'b') end";
-    assert_error(&apply(&mut store, &["EVAL", script, "0"]), "ran too long");
-}
-
-/// The first scripts use up the steps of the log entry. Without a limit for the replies of their
-/// commands, the others would copy 500 GB.
-#[test]
-fn scripts_in_a_long_transaction_copy_only_what_they_can_pay_for() {
-    let mut store = Store::new();
-    apply(&mut store, &["SETRANGE", "b", "7000000", "x"]);
-    let script =
-        ["3", "EVAL", "return #redis.call('mget', 'b', 'b', 'b', 'b', 'b', 'b', 'b')", "0"];
-    let words = [&["MULTI", "0"][..], &script.repeat(10_000)].concat();
-    let Reply::Array(replies) = apply(&mut store, &words) else { panic!("no array") };
-    assert_error(&replies[9_999], "follows very long commands");
+    assert!(read(usize::MAX).unwrap() > 1000);
 }
 
 #[test]

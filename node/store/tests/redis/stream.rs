@@ -275,7 +275,7 @@ fn full_store() -> Store {
     for _ in 0..20_000 {
         apply(&mut store, 1, "XADD s * field value");
     }
-    store.set_limits(Limits { data_bytes_max: store.memory_bytes() as u64, value_bytes_max: 0 });
+    store.set_limits(Limits { data_bytes_max: store.memory_bytes() as u64, ..Limits::default() });
     store
 }
 
@@ -308,17 +308,18 @@ fn consumers_that_never_acknowledge_stop_at_the_reserve() {
         }
         assert!(reply.starts_with("-OOM") && store.memory_bytes() <= bytes_max, "{line}: {reply}");
         // Commands that add nothing work even far beyond the limit.
-        store.set_limits(Limits { data_bytes_max: 1, value_bytes_max: 0 });
+        store.set_limits(Limits { data_bytes_max: 1, ..Limits::default() });
         assert_eq!(apply(store, 2, "XCLAIM s g c 0 1-0 JUSTID"), "*1 $3 1-0");
         assert!(apply(store, 2, "XREADGROUP GROUP g c NOACK COUNT 1 STREAMS s >").starts_with('*'));
     }
 }
 
 #[test]
-fn refused_read_of_a_group_changes_nothing_and_keeps_the_rest_of_its_transaction() {
+fn refused_read_of_a_group_stops_its_whole_transaction() {
     let store = &mut full_store();
     apply(store, 1, "XREADGROUP GROUP g c COUNT 1 STREAMS s >");
     let reply = apply(store, 1, "MULTI 0 4 XACK s g 1-0 7 XREADGROUP GROUP g c STREAMS s >");
-    assert!(reply.starts_with("*2 :1 -OOM"), "{reply}");
+    assert!(reply.starts_with("-EXECABORT"), "{reply}");
+    assert_eq!(apply(store, 1, "XACK s g 1-0"), ":1");
     assert!(apply(store, 1, "XREADGROUP GROUP g c COUNT 1 STREAMS s >").contains(" 1-1 "));
 }

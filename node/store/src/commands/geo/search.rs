@@ -5,10 +5,10 @@ use super::position::Position;
 use super::query::{Query, Sorting, Syntax};
 use super::text::{write_distance, write_position};
 use crate::commands::prelude::*;
-use crate::commands::scores::{copy_members, member, store_members};
+use crate::commands::scores::{member, new_set};
 
 /// The steps to compute the distance of one member, and to sort it.
-const STEPS_EACH: usize = 8;
+const STEPS_EACH: usize = 16;
 
 struct Found<'a> {
     name: &'a [u8],
@@ -33,7 +33,7 @@ fn members_inside<'a>(
             let position = Position::from_score(score);
             if shape.contains(center, position) {
                 let distance = center.meters_to(position) / query.unit_meters;
-                found.push(Found { name, score, distance });
+                view.budget().push(&mut found, Found { name, score, distance })?;
             }
             if query.takes_any && query.count == Some(found.len()) {
                 return Ok(found);
@@ -92,7 +92,7 @@ fn list_or_store(
     db: Access<Db<'_>>,
     reply: &mut ReplyWriter,
 ) -> Outcome {
-    let db = db.open()?;
+    let mut db = db.open()?;
     let (query, set) = Query::parse(args, syntax, true, db.view())?;
     let found = search(&query, set, db.view())?;
     let Some(destination) = query.destination else {
@@ -100,9 +100,9 @@ fn list_or_store(
         return Ok(());
     };
     let new_score = |it: &Found<'_>| if query.stores_distance { it.distance } else { it.score };
-    let members = copy_members(db.view(), found.iter().map(|it| (it.name, new_score(it))))?;
+    let set = new_set(&db, found.iter().map(|it| (it.name, new_score(it))), reply)?;
     let event = if syntax == Syntax::Search { "geosearchstore" } else { "georadiusstore" };
-    store_members(db, destination, event, members, reply)
+    db.replace(destination, event, set)
 }
 
 /// `GEORADIUS key longitude latitude radius unit [options] [STORE key | STOREDIST key]`

@@ -10,6 +10,7 @@ use std::ops::Range;
 use bytes::{Buf, BufMut};
 
 use crate::keyspace::{Collection, Editor, Element};
+use crate::state::Outcome;
 
 /// Only a chunk with a single item is longer. Each push copies and hashes one chunk.
 const CHUNK_BYTES_MAX: usize = 492;
@@ -142,11 +143,15 @@ struct Filler {
 }
 
 impl Filler {
-    fn fill(mut self, editor: &mut Editor<'_>, items: impl Iterator<Item = impl AsRef<[u8]>>) {
+    fn fill(
+        mut self,
+        editor: &mut Editor<'_>,
+        items: impl Iterator<Item = impl AsRef<[u8]>>,
+    ) -> Outcome {
         for item in items {
             let item = item.as_ref();
             if !fits(&self.bytes, item) {
-                self.flush(editor);
+                self.flush(editor)?;
             }
             put_item(&mut self.bytes, item);
             if self.end == End::Left {
@@ -154,18 +159,19 @@ impl Filler {
                 self.start -= 1;
             }
         }
-        self.flush(editor);
+        self.flush(editor)
     }
 
-    fn flush(&mut self, editor: &mut Editor<'_>) {
+    fn flush(&mut self, editor: &mut Editor<'_>) -> Outcome {
         if self.bytes.is_empty() {
-            return;
+            return Ok(());
         }
-        editor.set(&self.start.to_be_bytes(), &self.bytes);
+        editor.set(&self.start.to_be_bytes(), &self.bytes)?;
         if self.end == End::Right {
             self.start += Chunk { start: self.start, bytes: &self.bytes }.items().count() as u64;
         }
         self.bytes.clear();
+        Ok(())
     }
 }
 
@@ -174,9 +180,9 @@ pub(in crate::commands) fn push(
     editor: &mut Editor<'_>,
     end: End,
     items: impl IntoIterator<Item = impl AsRef<[u8]>>,
-) {
+) -> Outcome {
     let mut items = items.into_iter().peekable();
-    let Some(first) = items.peek() else { return };
+    let Some(first) = items.peek() else { return Ok(()) };
     let mut filler = Filler { end, start: FIRST_POSITION, bytes: Vec::new() };
     if let Some(chunk) = Chunk::at_end(editor.view(), end) {
         filler.start = chunk.start;
@@ -188,37 +194,38 @@ pub(in crate::commands) fn push(
     }
     // A chunk that grows to the left gets another name.
     if end == End::Left && !filler.bytes.is_empty() {
-        editor.remove(&filler.start.to_be_bytes());
+        editor.remove(&filler.start.to_be_bytes())?;
     }
-    filler.fill(editor, items);
+    filler.fill(editor, items)
 }
 
 /// Removes up to `count` items at one end.
-pub(super) fn trim(editor: &mut Editor<'_>, end: End, mut count: usize) {
+pub(super) fn trim(editor: &mut Editor<'_>, end: End, mut count: usize) -> Outcome {
     while count > 0
         && let Some(chunk) = Chunk::at_end(editor.view(), end)
     {
         let (start, len) = (chunk.start, chunk.items().count());
         if count >= len {
-            editor.remove(&start.to_be_bytes());
+            editor.remove(&start.to_be_bytes())?;
         } else if end == End::Left {
             let kept = chunk.split(count).1.to_vec();
-            editor.remove(&start.to_be_bytes());
-            editor.set(&(start + count as u64).to_be_bytes(), &kept);
+            editor.remove(&start.to_be_bytes())?;
+            editor.set(&(start + count as u64).to_be_bytes(), &kept)?;
         } else {
             let kept = chunk.split(len - count).0.to_vec();
-            editor.set(&start.to_be_bytes(), &kept);
+            editor.set(&start.to_be_bytes(), &kept)?;
         }
         count = count.saturating_sub(len);
     }
+    Ok(())
 }
 
 /// Replaces the item with this index, which must exist.
-pub(super) fn replace(editor: &mut Editor<'_>, index: usize, item: &[u8]) {
+pub(super) fn replace(editor: &mut Editor<'_>, index: usize, item: &[u8]) -> Outcome {
     let list = List::of(editor.view());
-    let Some(chunk) = list.chunks.at(list.rank_of(index)).map(Chunk::of) else { return };
+    let Some(chunk) = list.chunks.at(list.rank_of(index)).map(Chunk::of) else { return Ok(()) };
     let (start, offset) = (chunk.start, index - (chunk.start - list.start) as usize);
     let (before, after) = (chunk.split(offset).0.to_vec(), chunk.split(offset + 1).1.to_vec());
     let items = std::iter::once(item).chain(Chunk { start, bytes: &after }.items());
-    Filler { end: End::Right, start, bytes: before }.fill(editor, items);
+    Filler { end: End::Right, start, bytes: before }.fill(editor, items)
 }

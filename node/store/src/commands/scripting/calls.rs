@@ -1,25 +1,21 @@
-//! Executes the commands of `redis.call`, and computes their price in steps of Lua.
+//! Executes the commands of `redis.call` with the budget of the script's request.
 
+use crate::budget::Limit;
 use crate::commands::{self, execute};
+use crate::keyspace::Compaction;
 use crate::resp::{Command, CommandBuf, Protocol, Reply, ReplyWriter};
 use crate::spec::{Blocks, ConnectionEffect, Spec, database, wrong_number_of_arguments};
-use crate::state::{Execution, MemoryIsFull, Outcome, Stop, Store, View, error};
+use crate::state::{Execution, Outcome, Stop, Store, View, error};
 
-/// A script may use this many steps of Lua for each step of its command: 100 million in total.
-pub(super) const LUA_STEPS_PER_STEP: usize = 3;
-const CALL_STEPS: usize = 200;
+/// One step of a request takes about as long as this many steps of Lua.
+pub(super) const LUA_STEPS_PER_STEP: usize = 4;
+const CALL_STEPS: usize = 16;
 /// A word can cause a search through a packed collection.
-const WORD_STEPS: usize = 100;
-/// The price of a step that the command has counted itself.
-const COMMAND_STEPS: usize = 10;
+const WORD_STEPS: usize = 6;
 /// The price of a write without keys, such as `FLUSHALL`. It changes whole databases.
-const DATABASE_STEPS: usize = 100_000;
-/// One step pays for this many bytes of a reply, of new data, or of old values for the undo.
-const BYTES_PER_STEP: usize = 2;
-/// One call pays for no more data than this, because `RENAME` seems to copy a whole collection.
-const PAID_BYTES_MAX: usize = 16 << 20;
-/// If memory is full, a script may still need this much for the undo of commands such as `HDEL`.
-const UNDO_RESERVE_BYTES: usize = 8 << 20;
+const DATABASE_STEPS: usize = 10_000;
+/// One step pays for this many bytes of a command or its reply.
+const BYTES_PER_STEP: usize = 32;
 
 pub(super) enum Target<'a> {
     ReadOnly(&'a Store),
@@ -43,11 +39,7 @@ pub(super) struct Calls<'a> {
     /// The selected database. A `SELECT` in a script does not affect the client.
     db: u8,
     has_read: bool,
-    has_written: bool,
-    /// The memory of the new data and of the old values so far.
-    grown_bytes: usize,
-    /// The price of the current call so far.
-    steps: usize,
+    compaction: Compaction,
     command: CommandBuf,
     reply: ReplyWriter,
     /// Why the store has ended the script.
@@ -57,13 +49,11 @@ pub(super) struct Calls<'a> {
 impl<'a> Calls<'a> {
     pub(super) fn new(target: Target<'a>, outer: &'a Execution<'a>) -> Calls<'a> {
         Calls {
+            compaction: target.store().keyspace.begin_compaction(),
             target,
             outer,
             db: outer.db.get(),
             has_read: false,
-            has_written: false,
-            grown_bytes: 0,
-            steps: 0,
             command: CommandBuf::default(),
             reply: ReplyWriter::default(),
             failure: None,
@@ -94,7 +84,7 @@ impl<'a> Calls<'a> {
             return Err(error("ERR Wrong number of args calling Redis command from script"));
         }
         if !spec.is_data() || !spec.serves_scripts {
-            let log = self.outer.log;
+            let log = self.outer.log();
             return log
                 .observe(spec.label(), (self.db, command), || self.answer(spec, command, reply));
         }
@@ -106,52 +96,64 @@ impl<'a> Calls<'a> {
                 "ERR {name} command is not allowed with BLOCK option from scripts"
             )));
         }
-        commands::check_size(spec, command)?;
-        let steps_max = self.outer.steps_left();
-        let execution = self.outer.inner(self.db, steps_max);
-        let outcome = if spec.is_write() {
-            self.write(spec, command, &execution, reply)
-        } else {
+        commands::check_size(spec, command).map_err(|_| Limit::Key)?;
+        let execution = &self.outer.inner(self.db);
+        if spec.is_read() {
             self.has_read = true;
-            execute::read(
-                View { store: self.target.store(), execution: &execution },
+            return execute::read(
+                View { store: self.target.store(), execution },
                 spec,
                 command,
                 reply,
-            )
-        };
-        self.steps += COMMAND_STEPS * (steps_max - execution.steps_left());
-        outcome
-    }
-
-    fn write(
-        &mut self,
-        spec: &Spec,
-        command: Command<'_>,
-        execution: &Execution,
-        reply: &mut ReplyWriter,
-    ) -> Outcome {
+            );
+        }
         let Target::Writable(store) = &mut self.target else {
             return Err(error("ERR Write commands are not allowed from read-only scripts."));
         };
         if spec.keys.is_empty() && !spec.publishes {
-            self.steps += DATABASE_STEPS;
+            execution.spend(DATABASE_STEPS)?;
         }
-        let bytes_before = store.keyspace.bytes_with_old_values();
-        match execute::run(store, execution, command, reply) {
-            // Redis lets a script finish after its first write. We undo the script instead, so it
-            // does not stay half done here either.
-            Err(Stop::MemoryIsFull) if !self.has_written => {
-                self.steps += DATABASE_STEPS;
-                return Err(error(MemoryIsFull::TEXT));
-            }
-            outcome => outcome?,
+        execute::run(store, execution, command, reply)?;
+        store.keyspace.compact(&mut self.compaction);
+        Ok(())
+    }
+
+    /// Executes a command, and leaves its reply or its error in `self.reply`.
+    fn call_and_pay(&mut self, words: &[&[u8]], protocol: Protocol) -> Outcome {
+        let budget = self.outer.budget();
+        // Many words can refer to the same long string, so their sum can exceed the memory of Lua.
+        let bytes: usize = words.iter().map(|word| size_of::<u32>() + word.len()).sum();
+        if bytes > self.target.store().working_bytes() {
+            return Err(Limit::Memory.into());
         }
-        self.has_written = true;
-        let grown_bytes = store.keyspace.bytes_with_old_values().saturating_sub(bytes_before);
-        self.steps += grown_bytes.min(PAID_BYTES_MAX) / BYTES_PER_STEP;
-        self.grown_bytes += grown_bytes;
-        if self.grown_bytes > UNDO_RESERVE_BYTES { store.check_memory() } else { Ok(()) }
+        budget.hold(bytes)?;
+        budget.spend(CALL_STEPS + WORD_STEPS * words.len() + bytes / BYTES_PER_STEP)?;
+        for word in words {
+            self.target.store().check_length(word.len())?;
+        }
+        let mut reply = std::mem::take(&mut self.reply);
+        // The script pays for a reply afterwards. So do not even copy one that it could never pay for.
+        let paid_bytes_max = (budget.steps_left() + 1).saturating_mul(BYTES_PER_STEP);
+        reply.restart(protocol, budget.bytes_left().min(paid_bytes_max));
+        let mut command = std::mem::take(&mut self.command);
+        command.clear();
+        command.reserve(bytes);
+        for word in words {
+            command.push(word);
+        }
+        execute::write_error(self.execute(command.as_command(), &mut reply), &mut reply)?;
+        budget.spend(reply.len_bytes() / BYTES_PER_STEP)?;
+        budget.hold(reply.len_bytes())?;
+        if !reply.is_complete() {
+            return Err(Limit::Memory.into());
+        }
+        /// The buffer of a longer command is freed, because the budget no longer counts it.
+        const KEPT_BYTES_MAX: usize = 64 << 10;
+        if bytes <= KEPT_BYTES_MAX {
+            self.command = command;
+        }
+        self.reply = reply;
+        Ok(())
     }
 
     /// Executes the few commands without data whose replies are equal on all nodes.
@@ -182,49 +184,18 @@ impl lua::Host for Calls<'_> {
         words: &[&[u8]],
         protocol: lua::Protocol,
     ) -> Result<lua::Answer<'_>, lua::Stop> {
-        // Many words can refer to the same long string, so their sum can exceed the memory of Lua.
-        let bytes: usize = words.iter().map(|word| word.len()).sum();
-        if bytes > self.target.store().script_bytes_max() / 2 {
-            return Err(lua::Stop::OutOfMemory);
-        }
-        let mut command = std::mem::take(&mut self.command);
-        command.clear();
-        command.reserve(bytes + words.len() * size_of::<u32>());
-        for word in words {
-            command.push(word);
-        }
         let protocol = match protocol {
             lua::Protocol::Resp2 => Protocol::Resp2,
             lua::Protocol::Resp3 => Protocol::Resp3,
         };
-        let mut reply = std::mem::take(&mut self.reply);
-        // The script pays for a reply afterwards. So do not even copy one that it could never pay for.
-        let bytes_max = self.target.store().reply_bytes_max();
-        let paid_bytes_max = self.outer.steps_left() * LUA_STEPS_PER_STEP * BYTES_PER_STEP;
-        reply.restart(protocol, bytes_max.min(paid_bytes_max));
-        self.steps = CALL_STEPS + WORD_STEPS * words.len();
-        match self.execute(command.as_command(), &mut reply) {
-            Ok(()) => {}
-            Err(Stop::Error(error)) => error.write(&mut reply),
-            Err(Stop::OutOfSteps) => return Err(lua::Stop::OutOfSteps),
-            Err(other) => {
-                self.failure = Some(other);
-                return Err(lua::Stop::OutOfMemory);
-            }
+        let budget = self.outer.budget();
+        let steps_before = budget.steps_left();
+        if let Err(stop) = budget.for_command(|| self.call_and_pay(words, protocol)) {
+            self.failure = Some(stop);
+            return Err(lua::Stop::OutOfSteps);
         }
-        if !reply.is_complete() {
-            // The script ends now, so it pays here for the bytes that were copied.
-            let _ = self
-                .outer
-                .spend(bytes_max.min(paid_bytes_max) / BYTES_PER_STEP / LUA_STEPS_PER_STEP);
-            let is_unpaid = paid_bytes_max < bytes_max;
-            return Err(if is_unpaid { lua::Stop::OutOfSteps } else { lua::Stop::OutOfMemory });
-        }
-        self.command = command;
-        self.reply = reply;
-        let reply = self.reply.in_one_piece();
-        let steps = self.steps + reply.len() / BYTES_PER_STEP;
-        Ok(lua::Answer { reply, steps: steps as u64 })
+        let steps = (steps_before - budget.steps_left()) * LUA_STEPS_PER_STEP;
+        Ok(lua::Answer { reply: self.reply.in_one_piece(), steps: steps as u64 })
     }
 
     fn allows(&self, words: &[&[u8]]) -> Option<bool> {

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use lua::{CompileError, Flags, Kind, Script};
 
 use super::texts::Sha;
+use crate::budget::Limit;
 use crate::spec::shown;
 use crate::state::{Execution, Outcome, error};
 
@@ -77,7 +78,7 @@ fn compile(kind: Kind, sha: Sha, text: &[u8]) -> Outcome<Compiled> {
     let code = Script::compile(kind, source).map_err(|problem| {
         let reason = match problem {
             CompileError::Syntax(message) => shown(&message),
-            CompileError::TooLarge => "the script is too large: split it".to_owned(),
+            CompileError::TooLarge => return Limit::Script.into(),
         };
         error(match kind {
             Kind::Script => format!("ERR Error compiling script (new function): {reason}"),

@@ -8,9 +8,9 @@ use super::calls::Target;
 use super::compiled::{self, Compiled};
 use super::libraries::{self, Function, NewLibrary};
 use super::run::{Arguments, Callee, register, run};
+use crate::commands::listing::matches;
 use crate::commands::prelude::*;
 use crate::commands::rdb::{Reader, Writer};
-use crate::glob;
 use crate::keyspace::{FUNCTIONS, LIBRARIES};
 use crate::resp::inline;
 use crate::state::Execution;
@@ -179,11 +179,8 @@ pub(super) fn list(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut Reply
     let pattern = pattern.as_deref().unwrap_or(b"*");
     let mut listed = Vec::new();
     for library in libraries::all(view)? {
-        let mut steps = view.execution.steps_left();
-        let matches = glob::matches(pattern, &library.name.to_ascii_lowercase(), &mut steps);
-        view.spend(view.execution.steps_left() - steps)?;
-        if matches.map_err(|_| Stop::OutOfSteps)? {
-            listed.push(library);
+        if matches(view, pattern, &library.name.to_ascii_lowercase())? {
+            view.budget().push(&mut listed, library)?;
         }
     }
     reply.array(listed.len());

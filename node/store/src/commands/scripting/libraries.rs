@@ -75,6 +75,7 @@ pub(super) fn all(view: View<'_>) -> Outcome<Vec<Library<'_>>> {
     let mut libraries = Vec::new();
     for (_, record) in view.store.keyspace.database(LIBRARIES).table.iter_from(0) {
         view.spend(16 + record.key().len() / BYTES_PER_STEP)?;
+        view.budget().reserve(&mut libraries, 1)?;
         libraries.extend(Library::of(record));
     }
     libraries.sort_unstable_by_key(|library| library.name);
@@ -103,11 +104,12 @@ pub(super) fn insert(db: &mut Db<'_>, library: &NewLibrary<'_>) -> Outcome {
 
 fn put(db: &mut Db<'_>, database: u8, key: &[u8], words: &CommandBuf) -> Outcome {
     let value = words.as_command().encoded();
-    crate::commands::check_key(key)?;
+    crate::commands::check_key(key).map_err(|_| Limit::Key)?;
+    db.execution.budget().change(key.len() + value.len())?;
     db.execution.spend(RECORD_STEPS + (key.len() + value.len()) / BYTES_PER_STEP)?;
     let parts = Parts { key, value, form: Form::Raw, expires: ExpiresAt::NEVER };
     db.store.keyspace.put(database, key, Record::new(parts));
-    db.store.check_memory()
+    Ok(())
 }
 
 /// Removes a library with its functions. Returns false if it did not exist.

@@ -6,7 +6,7 @@ use super::calls::{Calls, LUA_STEPS_PER_STEP, Target};
 use super::compiled::Compiled;
 use crate::commands::prelude::*;
 use crate::resp::Protocol;
-use crate::state::{Execution, STEPS_MAX, Store};
+use crate::state::{Execution, Store};
 
 /// The script or the function that a command calls.
 pub(super) struct Callee<'a> {
@@ -54,10 +54,10 @@ pub(super) fn run(
         (target, _) => target,
     };
     execution.spend(arguments.words.len())?;
-    let steps_max = execution.steps_left();
+    execution.budget().hold(arguments.words.len() * size_of::<&[u8]>())?;
     let words = SmallVec::<[_; 8]>::from_iter(arguments.words);
     let (keys, arguments) = words.split_at(arguments.key_count);
-    let budget = budget(target.store(), execution);
+    let budget = budget(target.store(), execution)?;
     let input = lua::Input {
         name: str::from_utf8(callee.name).unwrap_or_default(),
         keys,
@@ -72,13 +72,14 @@ pub(super) fn run(
     let mut calls = Calls::new(target, execution);
     let outcome = callee.code.run(&input, &mut calls);
     calls.list_declared(keys);
-    let paid = pay(execution, outcome.steps);
-    match outcome.reply {
-        Ok(encoded) => paid.map(|()| reply.encoded(&encoded)),
-        Err(limit) => {
-            Err(calls.into_failure().unwrap_or_else(|| exceeded(limit, steps_max, budget)))
-        }
+    if let Some(stop) = calls.into_failure() {
+        return Err(stop);
     }
+    // The steps of Lua include those that its commands have paid already.
+    let paid_steps = budget.steps - lua_steps_left(execution);
+    pay(execution, outcome.steps.saturating_sub(paid_steps))?;
+    reply.encoded(&outcome.reply.map_err(exceeded)?);
+    Ok(())
 }
 
 /// Runs the body of a library, and returns the functions that it registers.
@@ -86,45 +87,42 @@ pub(super) fn register(library: &Compiled, view: View<'_>) -> Outcome<Vec<lua::F
     let View { store, execution } = view;
     // One `FUNCTION RESTORE` can compile many libraries from a short payload.
     pay(execution, library.code.compile_steps())?;
-    let budget = budget(store, execution);
-    let (functions, steps) = library.code.functions(budget);
+    let (functions, steps) = view
+        .budget()
+        .for_command(|| -> Outcome<_> { Ok(library.code.functions(budget(store, execution)?)) })?;
     pay(execution, steps)?;
     functions.map_err(|problem| {
         let reason = match problem {
             lua::LoadError::Failed(message) => shown(&message),
-            lua::LoadError::Stopped(lua::Stop::OutOfSteps) => "ERR FUNCTION LOAD timeout".into(),
-            lua::LoadError::Stopped(lua::Stop::OutOfMemory) => {
-                format!(
-                    "ERR the library allocated more than {} bytes in total",
-                    budget.memory_bytes
-                )
+            // Redis has a time limit for the body too.
+            lua::LoadError::Stopped(lua::Stop::OutOfSteps) if view.budget().steps_left() > 0 => {
+                "ERR FUNCTION LOAD timeout".into()
             }
+            lua::LoadError::Stopped(limit) => return exceeded(limit).into(),
         };
         error(format!("ERR Error registering functions: {reason}"))
     })
 }
 
-fn budget(store: &Store, execution: &Execution) -> lua::Budget {
-    let steps = execution.steps_left().saturating_mul(LUA_STEPS_PER_STEP) as u64;
-    lua::Budget { steps, memory_bytes: store.script_bytes_max() }
+/// Gives half of the request's memory to Lua. The other half is for its commands and their changes.
+fn budget(store: &Store, execution: &Execution) -> Outcome<lua::Budget> {
+    let bytes_max = (2 * store.working_bytes()).min(lua::MEMORY_BYTES);
+    let memory_bytes = (execution.budget().bytes_left() / 2).min(bytes_max);
+    execution.budget().hold(memory_bytes)?;
+    Ok(lua::Budget { steps: lua_steps_left(execution), memory_bytes })
+}
+
+fn lua_steps_left(execution: &Execution) -> u64 {
+    execution.budget().steps_left().saturating_mul(LUA_STEPS_PER_STEP) as u64
 }
 
 fn pay(execution: &Execution, lua_steps: u64) -> Outcome {
     execution.spend(lua_steps as usize / LUA_STEPS_PER_STEP)
 }
 
-fn exceeded(limit: lua::Stop, steps_max: usize, budget: lua::Budget) -> Stop {
+fn exceeded(limit: lua::Stop) -> Limit {
     match limit {
-        // A read first gets a small budget. The node then repeats it with the whole budget.
-        lua::Stop::OutOfSteps if steps_max < STEPS_MAX / 2 => Stop::OutOfSteps,
-        lua::Stop::OutOfSteps => error(
-            "ERR the script was stopped and has changed nothing, because it ran too long: do less \
-             work in one script",
-        ),
-        lua::Stop::OutOfMemory => error(format!(
-            "ERR the script was stopped and has changed nothing, because it allocated more than {} \
-             bytes in total: do less work in one script",
-            budget.memory_bytes
-        )),
+        lua::Stop::OutOfSteps => Limit::Steps,
+        lua::Stop::OutOfMemory => Limit::Memory,
     }
 }

@@ -6,6 +6,7 @@
 //! | a position in the ring, as two bytes | the SHA-1 of a text of `EVAL` |
 //! | [`NEXT_POSITION`] | the position that the next text of `EVAL` takes |
 
+use crate::budget::Limit;
 use crate::keyspace::{ExpiresAt, Form, Parts, Record, SCRIPTS};
 use crate::state::{Outcome, Store};
 
@@ -76,7 +77,7 @@ fn next_position(store: &Store) -> Option<[u8; 2]> {
 
 fn check_memory(store: &Store) -> Outcome {
     let is_in_reserve = store.keyspace.database(SCRIPTS).memory_bytes() <= RESERVE_BYTES;
-    if is_in_reserve { Ok(()) } else { store.check_memory() }
+    if is_in_reserve || store.free_bytes() > 0 { Ok(()) } else { Err(Limit::Data.into()) }
 }
 
 fn origin(store: &Store, sha: &[u8]) -> Option<u8> {

@@ -2,11 +2,10 @@
 //! the score 1.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use crate::commands::prelude::*;
-use crate::commands::scores::{
-    Member, copy_members, double, steps_for, store_members, write_members,
-};
+use crate::commands::scores::{Member, double, new_set, steps_for, write_members};
 use crate::keyspace::score;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -102,6 +101,7 @@ impl<'a> Combination<'a> {
         view: View<'a>,
     ) -> Outcome<Combination<'a>> {
         let keys = input_keys(&mut args)?;
+        view.budget().hold(keys.len() * size_of::<Input<'_>>())?;
         let mut combination = Combination {
             view,
             operation,
@@ -155,8 +155,15 @@ impl<'a> Combination<'a> {
         let mut totals = BTreeMap::new();
         for (name, score) in inputs.iter().flat_map(|input| input.members()) {
             self.view.spend(steps_for(name))?;
-            let add = |total: &mut f64| *total = self.aggregate.apply(*total, score);
-            totals.entry(name).and_modify(add).or_insert(score);
+            match totals.entry(name) {
+                Entry::Occupied(mut total) => {
+                    *total.get_mut() = self.aggregate.apply(*total.get(), score)
+                }
+                Entry::Vacant(total) => {
+                    self.view.budget().hold_map_entry()?;
+                    total.insert(score);
+                }
+            }
         }
         Ok(totals)
     }
@@ -170,7 +177,7 @@ impl<'a> Combination<'a> {
                 let Some(value) = input.set.get(name) else { continue 'members };
                 total = self.aggregate.apply(total, input.weighted(value));
             }
-            members.push((name, total));
+            self.view.budget().push(&mut members, (name, total))?;
             if members.len() == self.limit {
                 break;
             }
@@ -229,15 +236,15 @@ fn store(
     let destination = args.word()?;
     // A wrong number of keys must not get into the log.
     input_keys(&mut args.clone())?;
-    let db = db.open()?;
+    let mut db = db.open()?;
     let members = Combination::parse(args, operation, Output::Store, db.view())?.members()?;
-    let members = copy_members(db.view(), members)?;
+    let set = new_set(&db, members, reply)?;
     let event = match operation {
         Operation::Union => "zunionstore",
         Operation::Intersection => "zinterstore",
         Operation::Difference => "zdiffstore",
     };
-    store_members(db, destination, event, members, reply)
+    db.replace(destination, event, set)
 }
 
 /// `ZINTERCARD numkeys key [key …] [LIMIT limit]`

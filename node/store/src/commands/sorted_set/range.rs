@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::interval::{By, Interval};
 use crate::commands::prelude::*;
-use crate::commands::scores::{Member, copy_members, member, store_members, write_members};
+use crate::commands::scores::{Member, member, new_set, write_members};
 
 /// The forms of `ZRANGE`, which accept different options.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -118,9 +118,10 @@ pub(super) fn zrangestore(
     db: Access<Db<'_>>,
     reply: &mut ReplyWriter,
 ) -> Outcome {
-    let (destination, query, db) = (args.word()?, Query::parse(args, Syntax::Store)?, db.open()?);
-    let members = copy_members(db.view(), query.members(db.view())?)?;
-    store_members(db, destination, "zrangestore", members, reply)
+    let (destination, query, mut db) =
+        (args.word()?, Query::parse(args, Syntax::Store)?, db.open()?);
+    let set = new_set(&db, query.members(db.view())?, reply)?;
+    db.replace(destination, "zrangestore", set)
 }
 
 /// `ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`

@@ -1,49 +1,60 @@
 //! The commands that remove members.
 
+use std::ops::Range;
+
 use super::interval::{By, Interval};
 use crate::commands::prelude::*;
-use crate::commands::scores::{OwnedMember, copy_members, member};
+use crate::commands::scores::member;
 use crate::commands::timeout::{keys_before_timeout, timeout_ms};
 
 /// The end of a sorted set from which a command pops.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
     Min,
     Max,
 }
 
-/// Removes the members in an interval, and returns them in ascending order.
-fn take(
-    db: &mut Db<'_>,
-    key: &[u8],
-    event: &str,
-    interval: Interval<'_>,
-) -> Outcome<Vec<OwnedMember>> {
-    let set = db.view().collection(key, Kind::SortedSet)?;
-    let members = copy_members(db.view(), set.range(interval.ranks(set)).map(member))?;
+fn remove_ranks(db: &mut Db<'_>, key: &[u8], event: &str, ranks: Range<usize>) -> Outcome {
     db.edit(key, Kind::SortedSet, event, |set| {
-        for (name, _) in &members {
-            set.remove(name);
+        let mut name = Vec::new();
+        for rank in ranks.rev() {
+            set.view().at(rank).expect("the ranks are inside the set")[0].clone_into(&mut name);
+            set.remove(&name)?;
         }
-        Ok(members)
+        Ok(())
     })
 }
 
-/// Removes up to `count` members, and returns them from the outermost on. `count` is not negative.
-fn pop(db: &mut Db<'_>, key: &[u8], end: End, count: i64) -> Outcome<Vec<OwnedMember>> {
-    let event = match end {
-        End::Min => "zpopmin",
-        End::Max => "zpopmax",
+/// Returns how many members a pop of `count` gets. `count` is not negative.
+fn available(db: &Db<'_>, key: &[u8], count: i64) -> Outcome<usize> {
+    Ok(db.view().collection(key, Kind::SortedSet)?.len().min(count as usize))
+}
+
+/// Removes `count` members, which must exist, and writes them from the outermost on. With `nests`, each
+/// member and its score form an array.
+fn pop(
+    db: &mut Db<'_>,
+    key: &[u8],
+    (end, count): (End, usize),
+    nests: bool,
+    reply: &mut ReplyWriter,
+) -> Outcome {
+    let set = db.view().collection(key, Kind::SortedSet)?;
+    let (event, ranks) = match end {
+        End::Min => ("zpopmin", 0..count),
+        End::Max => ("zpopmax", set.len() - count..set.len()),
     };
-    match end {
-        _ if count == 0 => take(db, key, event, Interval::Ranks(1, 0)),
-        End::Min => take(db, key, event, Interval::Ranks(0, count - 1)),
-        End::Max => {
-            let mut members = take(db, key, event, Interval::Ranks(-count, -1))?;
-            members.reverse();
-            Ok(members)
+    db.view().spend(count)?;
+    let mut members = set.range(ranks.clone()).map(member);
+    let next = move || if end == End::Min { members.next() } else { members.next_back() };
+    for (name, score) in std::iter::from_fn(next) {
+        if nests {
+            reply.array(2);
         }
+        reply.bulk(name);
+        reply.double(score);
     }
+    remove_ranks(db, key, event, ranks)
 }
 
 fn at_least(min: i64, text: &[u8], message: &'static str) -> Outcome<i64> {
@@ -53,7 +64,7 @@ fn at_least(min: i64, text: &[u8], message: &'static str) -> Outcome<i64> {
 /// `ZREM key member [member …]`
 pub(super) fn zrem(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     db.open()?.edit(args.word()?, Kind::SortedSet, "zrem", |set| {
-        reply.count(args.filter(|name| set.remove(name)).count());
+        reply.count(count_changes(args, |name| set.remove(name))?);
         Ok(())
     })
 }
@@ -77,16 +88,11 @@ pub(super) fn zmpop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWri
         reply.null_array();
         return Ok(());
     };
-    let members = pop(&mut db, key, end, count)?;
+    let count = available(&db, key, count)?;
     reply.array(2);
     reply.bulk(key);
-    reply.array(members.len());
-    for (name, score) in members {
-        reply.array(2);
-        reply.bulk(name);
-        reply.double(score);
-    }
-    Ok(())
+    reply.array(count);
+    pop(&mut db, key, (end, count), true, reply)
 }
 
 /// `BZMPOP timeout numkeys key [key …] MIN | MAX [COUNT count]`
@@ -118,11 +124,7 @@ fn pop_from_first(
     };
     reply.array(3);
     reply.bulk(key);
-    for (name, score) in pop(&mut db, key, end, 1)? {
-        reply.bulk(name);
-        reply.double(score);
-    }
-    Ok(())
+    pop(&mut db, key, (end, 1), false, reply)
 }
 
 fn pop_from_key(
@@ -134,21 +136,12 @@ fn pop_from_key(
     let (key, count) = (args.word()?, args.next());
     args.end()?;
     let wanted = at_least(0, count.unwrap_or(b"1"), "ERR value is out of range, must be positive")?;
-    let members = pop(&mut db.open()?, key, end, wanted)?;
+    let mut db = db.open()?;
+    let popped = available(&db, key, wanted)?;
     // Without a count, the reply is flat also in RESP3.
-    if count.is_some() {
-        reply.pairs(members.len());
-    } else {
-        reply.array(2 * members.len());
-    }
-    for (name, score) in members {
-        if count.is_some() {
-            reply.pair();
-        }
-        reply.bulk(name);
-        reply.double(score);
-    }
-    Ok(())
+    let nests = count.is_some() && reply.is_resp3();
+    reply.array(if nests { popped } else { 2 * popped });
+    pop(&mut db, key, (end, popped), nests, reply)
 }
 
 fn remove_interval(
@@ -163,8 +156,10 @@ fn remove_interval(
         By::Score => "zremrangebyscore",
         By::Name => "zremrangebylex",
     };
-    reply.count(take(&mut db.open()?, key, event, interval)?.len());
-    Ok(())
+    let mut db = db.open()?;
+    let ranks = interval.ranks(db.view().collection(key, Kind::SortedSet)?);
+    reply.count(ranks.len());
+    remove_ranks(&mut db, key, event, ranks)
 }
 
 /// `ZPOPMIN key [count]`

@@ -114,6 +114,7 @@ pub(super) fn xclaim(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWr
         let group = key_and_group(editor.view(), key, name, "")?;
         let idle_ms_min = number(&mut args, "min-idle-time", "XCLAIM")?;
         let mut claim = Claim { consumer, idle_ms_min, ..Claim::default() };
+        editor.budget().hold(2 * args.len() * size_of::<Id>())?;
         let ids = Vec::from_iter(args.clone().map_while(|word| Id::parse(word).ok()));
         args.take_command(ids.len());
         claim.read_options(args, editor.clock)?;
@@ -166,14 +167,14 @@ fn claim_from(
     count: usize,
     reply: &mut ReplyWriter,
 ) -> Outcome {
-    let prefix = group.pending();
+    let (prefix, budget) = (group.pending(), editor.budget());
     let (mut claimed, mut deleted) = (Vec::new(), Vec::new());
     let mut cursor = editor.view().ids(editor.view().ranks_of(&prefix, start..=Id::MAX)).next();
     for _ in 0..count.saturating_mul(ATTEMPTS_PER_ENTRY) {
         let Some(id) = cursor else { break };
         match claim.attempt(editor, group, id)? {
-            Attempt::Claimed => claimed.push(id),
-            Attempt::Deleted => deleted.push(id),
+            Attempt::Claimed => budget.push(&mut claimed, id)?,
+            Attempt::Deleted => budget.push(&mut deleted, id)?,
             Attempt::Skipped => {}
         }
         cursor = editor.view().ids(editor.view().ranks_after(&prefix, id)).next();

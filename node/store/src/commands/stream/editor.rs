@@ -10,10 +10,6 @@ use crate::keyspace::Editor;
 use crate::resp::Command;
 use crate::state::Execution;
 
-/// Setting an element costs one step for this many bytes of its name. The price is high, because
-/// one command can replace the same element many times, and the undo keeps every copy.
-const NAME_BYTES_PER_STEP: usize = 4;
-
 pub(super) struct StreamEditor<'a, 'b> {
     elements: &'a mut Editor<'b>,
     execution: &'a Execution<'a>,
@@ -46,39 +42,31 @@ pub(super) fn edit_silently<T>(
     })
 }
 
-/// Like [`edit`], for the commands of consumers. They must work when memory is full, so that consumers can
-/// empty a stream. But they add consumers and pending entries, so they may use only a reserve.
-///
-/// The error is an ordinary one, because a transaction with only such commands cannot be undone.
+/// Like [`edit`], for the commands of consumers. Only a new consumer has a keyspace event.
 pub(super) fn edit_as_consumer<T>(
     db: &mut Db<'_>,
     key: &[u8],
     change: impl FnOnce(&mut StreamEditor<'_, '_>) -> Outcome<T>,
 ) -> Outcome<T> {
-    let bytes_before = db.store.memory_bytes();
     let (result, has_new_consumer) =
         edit_silently(db, key, |editor| Ok((change(editor)?, editor.has_new_consumer)))?;
     if has_new_consumer {
         db.notify(Class::Stream, "xgroup-createconsumer", key);
     }
-    if db.store.memory_bytes() > bytes_before && db.store.exceeds_reserve() {
-        return Err(error(
-            "OOM there is no memory for more pending entries or consumers: acknowledge entries \
-             with XACK, or read fewer with COUNT",
-        ));
-    }
     Ok(result)
 }
 
-impl StreamEditor<'_, '_> {
+impl<'a> StreamEditor<'a, '_> {
+    pub(super) fn budget(&self) -> &'a Budget {
+        self.execution.budget()
+    }
+
     pub(super) fn view(&self) -> Stream<'_> {
         Stream { elements: self.elements.view(), execution: self.execution }
     }
 
     fn set(&mut self, name: &Name, value: &[u8]) -> Outcome {
-        let name_steps = name.bytes().len() / NAME_BYTES_PER_STEP;
-        self.execution.spend(1 + name_steps + value.len() / STEP_BYTES)?;
-        self.elements.set(name.bytes(), value);
+        self.elements.set(name.bytes(), value)?;
         Ok(())
     }
 
@@ -90,7 +78,7 @@ impl StreamEditor<'_, '_> {
 
     fn remove(&mut self, name: &Name) -> Outcome<bool> {
         self.execution.spend(1 + name.bytes().len() / STEP_BYTES)?;
-        Ok(self.elements.remove(name.bytes()))
+        Ok(self.elements.remove(name.bytes())?)
     }
 
     pub(super) fn set_header(&mut self, header: Header) -> Outcome {
@@ -157,6 +145,7 @@ impl StreamEditor<'_, '_> {
     /// Removes a group with its consumers and pending entries.
     pub(super) fn remove_group(&mut self, name: &[u8], group: Group) -> Outcome {
         let consumers = self.view().named::<Consumer>(&group.consumers())?;
+        self.execution.budget().hold(consumers.iter().map(|(name, _)| name.len()).sum())?;
         for consumer in Vec::from_iter(consumers.into_iter().map(|(name, _)| name.to_vec())) {
             self.remove_consumer(group, &consumer)?;
         }

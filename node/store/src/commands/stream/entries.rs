@@ -175,6 +175,7 @@ pub(super) fn xdel(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWrit
         if !editor.view().exists() {
             return Ok(0);
         }
+        editor.budget().hold(2 * args.len() * size_of::<Id>())?;
         let mut ids = args.map(Id::parse).collect::<Outcome<Vec<Id>>>()?;
         ids.sort_unstable();
         let removed = editor.remove_entries(&ids)?;

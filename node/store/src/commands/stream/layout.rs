@@ -292,6 +292,7 @@ impl<'a> Stream<'a> {
     /// Returns the first `count` IDs of these elements.
     pub(super) fn first_ids(self, ranks: Range<usize>, count: usize) -> Outcome<Vec<Id>> {
         self.execution.spend(ranks.len().min(count))?;
+        self.execution.budget().hold(ranks.len().min(count) * size_of::<Id>())?;
         Ok(self.ids(ranks).take(count).collect())
     }
 
@@ -300,7 +301,9 @@ impl<'a> Stream<'a> {
         let mut all = Vec::new();
         for [name, value] in self.elements.range(self.ranks(prefix)) {
             self.execution.spend(4 + name.len() / STEP_BYTES)?;
-            all.push((&name[prefix.bytes().len()..], decode(value)?));
+            self.execution
+                .budget()
+                .push(&mut all, (&name[prefix.bytes().len()..], decode(value)?))?;
         }
         Ok(all)
     }

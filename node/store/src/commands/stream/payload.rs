@@ -170,16 +170,13 @@ struct Builder<'a, 'b> {
 }
 
 impl Builder<'_, '_> {
-    /// Checks the memory after each change, because a short payload can hold a huge stream.
     fn edit<T>(
         &mut self,
         change: impl FnOnce(&mut StreamEditor<'_, '_>) -> Outcome<T>,
     ) -> Outcome<T> {
         const EDIT_STEPS: usize = 16;
         self.db.view().spend(EDIT_STEPS + self.key.len() / BYTES_PER_STEP)?;
-        let result = edit_silently(self.db, self.key, change)?;
-        self.db.store.check_memory()?;
-        Ok(result)
+        edit_silently(self.db, self.key, change)
     }
 
     fn add_node(&mut self, base: Id, listpack: &[u8]) -> Outcome {

@@ -7,9 +7,6 @@ use super::layout::{Group, Pending, Stream, damaged};
 use crate::commands::prelude::*;
 use crate::resp::{Command, CommandBuf};
 
-/// `XREADGROUP` checks the memory whenever it has made this many entries pending.
-const DELIVERIES_PER_CHECK: usize = 1024;
-
 pub(in crate::commands) struct Request<'a> {
     /// The most entries from each stream.
     count: usize,
@@ -154,17 +151,18 @@ pub(super) fn xreadgroup(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWr
             })?;
             continue;
         }
-        let mut entries = stream.entries_after(group.last_id)?.take(request.count).peekable();
-        if entries.peek().is_none() {
+        let entries = stream.entries_after(group.last_id)?.take(request.count);
+        let ids = db.view().gather(entries.map(|entry| entry.id))?;
+        if ids.is_empty() {
             continue;
         }
-        let mut ids = Vec::new();
-        stream.write_entries(entries.inspect(|entry| ids.push(entry.id)), served.begin(key))?;
-        for ids in ids.chunks(DELIVERIES_PER_CHECK) {
-            edit_as_consumer(&mut db, key, |editor| {
-                record_delivery(editor, &request, &mut group, ids)
-            })?;
-        }
+        stream.write_entries(
+            stream.entries_after(group.last_id)?.take(ids.len()),
+            served.begin(key),
+        )?;
+        edit_as_consumer(&mut db, key, |editor| {
+            record_delivery(editor, &request, &mut group, &ids)
+        })?;
     }
     served.finish(reply)
 }

@@ -1,10 +1,6 @@
 //! Tests the limits that the store checks when it applies a command.
 
-use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
-
 use super::*;
-use crate::commands::Transaction;
 use crate::tests::thread_time;
 
 fn words(line: &str) -> Vec<Vec<u8>> {
@@ -22,7 +18,7 @@ fn run(store: &mut Store, line: &str) -> Reply {
 
 fn leave_room(store: &mut Store, bytes: usize) {
     let data_bytes_max = (store.memory_bytes() + bytes) as u64;
-    store.set_limits(Limits { data_bytes_max, value_bytes_max: 0 });
+    store.set_limits(Limits { data_bytes_max, ..Limits::default() });
 }
 
 /// The limit for data shows how much memory the members have. Replies must fit into it too.
@@ -31,7 +27,11 @@ fn replies_are_shorter_if_a_member_has_little_memory() {
     let mut store = Store::new();
     run(&mut store, &format!("SET k {}", "v".repeat(1 << 20)));
     for (data_mib, reply_mib) in [(0, 64), (1, 16), (64, 16), (160, 40), (4_096, 64)] {
-        store.set_limits(Limits { data_bytes_max: data_mib << 20, value_bytes_max: 8 << 20 });
+        store.set_limits(Limits {
+            data_bytes_max: data_mib << 20,
+            value_bytes_max: 8 << 20,
+            ..Limits::default()
+        });
         let mget = |count| {
             let argv = [vec![&b"MGET"[..]], vec![b"k"; count]].concat();
             store.read(Reading { clock_ms: 1, seed: 0 }, &argv).expect("no key has a deadline")
@@ -54,7 +54,7 @@ fn values_grow_to_a_limit() {
         ("SETRANGE k 10 ", true),
     ] {
         let mut store = Store::new();
-        store.set_limits(Limits { data_bytes_max: 0, value_bytes_max: 10 });
+        store.set_limits(Limits { data_bytes_max: 0, value_bytes_max: 10, ..Limits::default() });
         run(&mut store, "SET k 12345");
         let before = store.state_hash();
         assert_eq!(!run(&mut store, line).is_error(), is_done, "{line}");
@@ -65,7 +65,11 @@ fn values_grow_to_a_limit() {
 #[test]
 fn append_after_a_deletion_in_a_transaction_starts_with_an_empty_value() {
     let mut store = Store::new();
-    store.set_limits(Limits { data_bytes_max: 64 << 20, value_bytes_max: 8 << 20 });
+    store.set_limits(Limits {
+        data_bytes_max: 64 << 20,
+        value_bytes_max: 8 << 20,
+        ..Limits::default()
+    });
     run(&mut store, &format!("SET k {}", "v".repeat(7 << 20)));
     let reply = run(&mut store, &format!("MULTI 0 2 DEL k 3 APPEND k {}", "w".repeat(2 << 20)));
     assert_eq!(reply, Reply::Array(vec![Reply::Integer(1), Reply::Integer(2 << 20)]));
@@ -114,7 +118,7 @@ fn write_beyond_the_memory_limit_changes_nothing() {
 fn commands_that_add_no_data_work_above_the_memory_limit() {
     let mut store = Store::new();
     run(&mut store, "MSET a 1 b 2 c 3");
-    store.set_limits(Limits { data_bytes_max: 1, value_bytes_max: 0 });
+    store.set_limits(Limits { data_bytes_max: 1, ..Limits::default() });
     for line in ["EXPIRE a 9", "RENAME a d", "SETNX b 1", "DEL b", "MULTI 0 2 DEL c", "FLUSHALL"] {
         assert!(!run(&mut store, line).is_error(), "{line}");
     }
@@ -129,73 +133,4 @@ fn write_beyond_the_memory_limit_uses_no_once_number() {
     assert_eq!(run(&mut store, "MULTI 0 5 ONCE 1 1 INCR k").error_code(), Some("EXECABORT"));
     leave_room(&mut store, 1_000);
     assert_eq!(run(&mut store, "ONCE 1 1 INCR k"), Reply::Integer(1));
-}
-
-#[test]
-fn write_pays_steps_for_the_value_that_it_returns() {
-    let mut store = Store::new();
-    run(&mut store, "SETRANGE k 1000000 x");
-    for line in ["GETEX k", "SET k v NX GET"] {
-        let before = store.entry_steps;
-        run(&mut store, line);
-        assert!(store.entry_steps - before >= 1_000_000 / crate::STEP_BYTES, "{line}");
-    }
-}
-
-fn any_write(random: &mut SmallRng) -> Vec<Vec<u8>> {
-    let (key, other) = (random.random_range(0..300), random.random_range(0..300));
-    words(&match random.random_range(0..39) / 2 {
-        0 => format!("SET k{key} {other}"),
-        1 => format!("SET k{key} v EX {}", other + 1),
-        2 => format!("DEL k{key} k{other}"),
-        3 => format!("APPEND k{} {other}", key % 3),
-        4 => format!("SETRANGE k{} {} abc", key % 3, other % 9 * (other % 4) * 1_000),
-        5 => format!("EXPIRE k{key} {}", other % 3),
-        6 => format!("PERSIST k{key}"),
-        7 => format!("RENAME k{key} k{other}"),
-        8 => format!("COPY k{key} new{other}"),
-        9 => format!("MSET k{key} 1 k{other} 2 k{key} 3"),
-        10 => "ONCE OPEN".to_owned(),
-        11 => format!("ONCE 1 {} INCR n", 1 + other % 3),
-        12 => format!("HSET h{} f{} 1 f{} {other}", key % 3, key % 4, other % 4),
-        13 => format!("HDEL h{} f{} f{}", key % 3, key % 4, other % 4),
-        14 => format!("{} h{} h{}", ["COPY", "RENAME", "DEL"][key % 3], key % 2, other % 3),
-        15 => format!("EXPIRE h{} {}", key % 3, other % 3),
-        16 => format!("HSET large f{} 1 g{other} 2", key % 9),
-        17 => format!("HDEL large f{} g{other}", key % 9),
-        18 => format!("{} {}", ["SELECT", "SWAPDB 0", "MOVE k7"][key % 3], other % 2),
-        _ => "FLUSHALL".to_owned(),
-    })
-}
-
-/// Random transactions exceed the limit with their last command. The store and an earlier copy
-/// of it must be as if there had been no such transaction.
-#[test]
-fn transaction_beyond_the_memory_limit_is_undone_completely() {
-    for seed in 0..20 {
-        let mut random = SmallRng::seed_from_u64(seed);
-        let mut store = Store::new();
-        store.set_version(STORE_VERSION_NEWEST);
-        for line in ["ONCE OPEN", "ONCE 1 1 SET k0 first", "HSET h0 f0 a f1 b", "HSET h1 f2 c"] {
-            run(&mut store, line);
-        }
-        for key in 1..300 {
-            run(&mut store, &format!("HSET large f{key} v"));
-            run(&mut store, &format!("SET k{key} {key} {}", ["KEEPTTL", "EX 50"][key % 2]));
-        }
-        leave_room(&mut store, 500_000);
-        let figures = |store: &Store| (store.state_hash(), store.memory_bytes(), store.len());
-        let before = figures(&store);
-        let copy = (seed % 2 == 0).then(|| store.clone());
-        for _ in 0..30 {
-            let mut commands: Vec<_> = (0..12).map(|_| any_write(&mut random)).collect();
-            commands.push(words("SETRANGE last 999999 x"));
-            let reply = run_at(&mut store, 2, &Transaction::write(&[], &commands));
-            assert_eq!(reply.error_code(), Some("EXECABORT"), "seed {seed}");
-            assert_eq!(figures(&store), before, "seed {seed}");
-        }
-        for store in copy.iter().chain([&store]) {
-            assert_eq!(figures(&reloaded(store)), before, "seed {seed}");
-        }
-    }
 }

@@ -1,0 +1,140 @@
+//! Heavy but ordinary requests, with the default limits of a node with 256 MiB.
+
+use super::*;
+
+const SMALL_NODE: Limits = Limits {
+    data_bytes_max: 64 << 20,
+    value_bytes_max: 8 << 20,
+    steps_max: 0,
+    working_bytes: 16 << 20,
+};
+
+fn move_jobs(jobs: impl Iterator<Item = usize>) -> CommandBuf {
+    transaction(jobs.flat_map(|job| {
+        [command(&format!("LREM from 0 {job}")), command(&format!("RPUSH to {job}"))]
+    }))
+}
+
+/// Lowers the limit for data to the present size.
+fn make_full(node: &mut Node, working_bytes: u64) {
+    let data_bytes_max = node.store.memory_bytes() as u64;
+    node.store.set_limits(Limits { data_bytes_max, working_bytes, ..SMALL_NODE });
+}
+
+#[test]
+fn transaction_moves_400_of_200_000_jobs_or_none() {
+    let mut node = Node::new(SMALL_NODE);
+    node.ask(&format!("RPUSH from {}", numbered("#", 200_000)));
+    let request = move_jobs(100_000..100_400);
+
+    let mut limited = node.clone();
+    limited.store.set_limits(Limits { steps_max: 1_000_000, ..SMALL_NODE });
+    assert_eq!(limited.refusal(&request), Some(Limit::Steps));
+    assert_eq!(limited.store.state_hash(), node.store.state_hash());
+
+    node.run(&request);
+    assert_eq!([node.ask("LLEN from"), node.ask("LLEN to")], [199_600, 400].map(Reply::Integer));
+}
+
+#[test]
+fn endless_scripts_share_their_steps_and_tear_no_later_transaction() {
+    const STEPS: usize = 10_000_000;
+    let mut node = Node::new(Limits { steps_max: STEPS as u64, ..SMALL_NODE });
+    node.ask(&format!("RPUSH from {}", numbered("#", 5_000)));
+    let endless = script("while true do end");
+    let steps: usize = (0..50).map(|_| node.apply(&endless, 0).cost.steps).sum();
+    assert!((STEPS..2 * STEPS).contains(&steps), "{steps}");
+
+    node.run(&move_jobs(1..2));
+    assert!(node.apply(&move_jobs(2..200), 1_000).reply.starts_with(b"-BUSY"));
+    assert_eq!(node.ask("LLEN to"), Reply::Integer(1));
+    node.slot += 1;
+    node.run(&move_jobs(2..200));
+}
+
+#[test]
+fn long_requests_that_end_take_no_steps_from_others_in_their_entry() {
+    let long = script("for i = 1, 1e6 do end");
+    let steps_max = Node::new(SMALL_NODE).apply(&long, 0).cost.steps as u64 + 100;
+    let mut node = Node::new(Limits { steps_max, ..SMALL_NODE });
+    for _ in 0..20 {
+        node.run(&long);
+    }
+}
+
+/// PITFALLS 67: a short transaction asks for gigabytes of replies.
+#[test]
+fn data_stays_if_its_client_cannot_get_it() {
+    let mut node = Node::new(SMALL_NODE);
+    node.run(&script("for i = 1, 20 do redis.call('RPUSH', 'l', ('x'):rep(1e6)) end"));
+    for request in [transaction(["LRANGE l 0 -1", "DEL l"].map(command)), command("LPOP l 20")] {
+        assert_eq!(node.refusal(&request), Some(Limit::Reply));
+    }
+    assert_eq!(node.ask("LLEN l"), Reply::Integer(20));
+}
+
+#[test]
+fn undo_does_not_keep_a_chunk_for_each_push() {
+    for call in ["'RPUSH', 'k', i", "'XADD', 'k', '*', 'f', i", "'HINCRBY', 'k', i % 100, 1"] {
+        let mut node =
+            Node::new(Limits { data_bytes_max: 4 << 20, working_bytes: 4 << 20, ..SMALL_NODE });
+        node.run(&script(&format!("for i = 1, 50000 do redis.call({call}) end")));
+    }
+}
+
+#[test]
+fn full_store_renames_and_empties_a_large_key_but_does_not_copy_it() {
+    let mut node = Node::new(SMALL_NODE);
+    node.ask(&format!("ZADD k {}", numbered("# #", 50_000)));
+    make_full(&mut node, 1 << 20);
+    for line in ["ZUNIONSTORE out 1 k", "COPY k out", "SORT k"] {
+        assert!(node.apply(&command(line), 1_000).reply.starts_with(b"-OOM"), "{line}");
+    }
+    node.ask("RENAME k old");
+    assert_eq!(node.ask("ZREMRANGEBYSCORE old -inf inf"), Reply::Integer(50_000));
+}
+
+#[test]
+fn workers_drain_a_full_store_while_producers_are_refused() {
+    let add = script(
+        "local id = redis.call('INCR', 'id') redis.call('HSET', id, 'data', ('x'):rep(500))
+         redis.call('LPUSH', 'wait', id) redis.call('LTRIM', 'wait', 0, 1e6)",
+    );
+    let take = script(
+        "redis.call('XADD', 'events', '*', 'event', 'active')
+         redis.call('SET', 'lock' .. redis.call('RPOPLPUSH', 'wait', 'active'), 'me', 'PX', 999)",
+    );
+    let finish =
+        script("local id = redis.call('RPOP', 'active') redis.call('DEL', id, 'lock' .. id)");
+    let mut node = Node::new(SMALL_NODE);
+    for _ in 0..5_000 {
+        node.run(&add);
+    }
+    make_full(&mut node, 16 << 20);
+    assert_eq!(node.refusal(&add), Some(Limit::Data));
+
+    let taken = (0..5_000).take_while(|_| node.refusal(&take).is_none()).count();
+    assert!((500..5_000).contains(&taken), "the reserve has lasted for {taken} jobs");
+    for job in 0..5_000 {
+        if job >= taken {
+            node.run(&take);
+        }
+        node.run(&finish);
+    }
+    assert_eq!(node.ask("EXISTS wait active"), Reply::Integer(0));
+    node.run(&add);
+}
+
+/// Laravel's queue moves its due jobs in this way.
+#[test]
+fn script_moves_20_000_due_jobs_of_1_kb() {
+    let mut node = Node::new(SMALL_NODE);
+    let job = format!("# {0}#{0}", "x".repeat(500));
+    node.ask(&format!("ZADD delayed {}", numbered(&job, 20_000)));
+    node.run(&script(
+        "local due = redis.call('ZRANGEBYSCORE', 'delayed', '-inf', 'inf')
+         redis.call('ZREMRANGEBYRANK', 'delayed', 0, #due - 1)
+         for first = 1, #due, 100 do redis.call('RPUSH', 'ready', unpack(due, first, first + 99)) end",
+    ));
+    assert_eq!(node.ask("LLEN ready"), Reply::Integer(20_000));
+}

@@ -1,0 +1,102 @@
+//! The limits of the store: they count what a request really needs, they stop a request as a whole, and
+//! they let heavy but ordinary requests pass.
+
+#[expect(unsafe_code, reason = "a global allocator counts the real memory")]
+#[path = "../../../tests/nonsense/memory.rs"]
+mod allocator;
+mod heavy;
+mod memory;
+mod whole;
+
+use store::activity::CallLog;
+use store::commands::{Cost, Transaction, Watch};
+use store::resp::{CommandBuf, Protocol, Reply, ReplyWriter};
+use store::{Applying, Limit, Limits, Loader, STORE_VERSION_NEWEST, Store};
+
+/// A store that applies all requests in one log entry, until a test changes `slot`.
+#[derive(Clone)]
+struct Node {
+    store: Store,
+    slot: u64,
+}
+
+struct Applied {
+    cost: Cost,
+    refusal: Option<Limit>,
+    /// Only as much of the reply as the node has kept.
+    reply: Vec<u8>,
+}
+
+impl Node {
+    fn new(limits: Limits) -> Node {
+        let mut store = Store::new();
+        store.set_version(STORE_VERSION_NEWEST);
+        store.set_limits(limits);
+        let mut node = Node { store, slot: 1 };
+        node.store.mark_time(node.applying());
+        node
+    }
+
+    fn applying(&self) -> Applying {
+        Applying { slot: self.slot, time_ms: 1, seed: self.slot }
+    }
+
+    /// A node without the client keeps 0 bytes of the reply.
+    fn apply(&mut self, request: &CommandBuf, kept_bytes: usize) -> Applied {
+        let (log, mut reply) = (CallLog::default(), ReplyWriter::new(Protocol::Resp2, kept_bytes));
+        let cost = self.store.apply_command(
+            self.applying(),
+            (0, request.as_command()),
+            &[],
+            &log,
+            &mut reply,
+        );
+        Applied { cost, refusal: log.refusal(), reply: reply.into_bytes() }
+    }
+
+    fn refusal(&mut self, request: &CommandBuf) -> Option<Limit> {
+        self.apply(request, 0).refusal
+    }
+
+    /// Executes a request that must succeed.
+    fn run(&mut self, request: &CommandBuf) -> Reply {
+        let reply = Reply::take(&mut &self.apply(request, usize::MAX).reply[..]).unwrap();
+        assert!(!reply.is_error(), "{reply:?}");
+        reply
+    }
+
+    fn ask(&mut self, line: &str) -> Reply {
+        self.run(&command(line))
+    }
+
+    /// Returns a node that has loaded a snapshot of this one. That checks the state hash.
+    fn reloaded(&self) -> Node {
+        let mut loader = Loader::new(self.store.snapshot_head(), self.store.version());
+        self.store.snapshot_chunks(|chunk| loader.add(chunk)).unwrap();
+        Node { store: loader.finish().unwrap(), slot: self.slot }
+    }
+}
+
+fn command(line: &str) -> CommandBuf {
+    CommandBuf::of(line.split_whitespace())
+}
+
+fn script(text: &str) -> CommandBuf {
+    CommandBuf::of(["EVAL", text, "0"])
+}
+
+fn transaction(commands: impl IntoIterator<Item = CommandBuf>) -> CommandBuf {
+    let mut whole = Transaction::head(&[] as &[Watch<&[u8]>]);
+    for command in commands {
+        whole.push(command.as_command().len().to_string().as_bytes());
+        for word in command.as_command().words() {
+            whole.push(word);
+        }
+    }
+    whole
+}
+
+/// Repeats `pattern` with the numbers from 1 to `count` in the place of `#`.
+fn numbered(pattern: &str, count: usize) -> String {
+    (1..=count).map(|number| pattern.replace('#', &number.to_string()) + " ").collect()
+}

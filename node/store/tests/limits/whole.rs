@@ -1,0 +1,164 @@
+//! Runs random transactions and scripts under tiny limits. The data must be that of the run without
+//! limits, or unchanged.
+
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+
+use super::*;
+
+/// `@` stands for one of two keys of a type, `#` for a number, and `$` for a long value.
+const LINES: &[&str] = &[
+    "SET k@ #",
+    "SET k@ $ EX 9",
+    "MSET k@ 1 k# 2",
+    "APPEND k@ $",
+    "SETRANGE k@ #00 x",
+    "GETDEL k@",
+    "INCR n",
+    "EXPIRE k@ @",
+    "PERSIST k@",
+    "RENAME k@ k@",
+    "MOVE k@ @",
+    "DEL k@ k#",
+    "HSET h@ # $",
+    "HSET h@ @ $",
+    "HSET small @ #",
+    "HDEL h@ # @",
+    "HGETALL h@",
+    "EXPIRE h@ 9",
+    "RENAME h@ h@",
+    "COPY h@ h@ REPLACE",
+    "MOVE h@ @",
+    "DEL h1",
+    "RPUSH l@ # $",
+    "LPUSH l@ #",
+    "LPOP l@ @",
+    "LREM l@ 0 #",
+    "LINSERT l@ AFTER # $",
+    "LMOVE l@ l@ LEFT RIGHT",
+    "LTRIM l@ @ -2",
+    "SORT s0 STORE l1",
+    "SADD s@ #",
+    "SPOP s@ 1@",
+    "SUNIONSTORE s1 s0 s1",
+    "SRANDMEMBER s@ -#0",
+    "ZADD z@ # #",
+    "ZPOPMIN z@",
+    "ZUNIONSTORE z1 2 z0 s0",
+    "ZREMRANGEBYSCORE z@ # #",
+    "XADD x * f $",
+    "XREADGROUP GROUP g c COUNT 2 STREAMS x >",
+    "XTRIM x MAXLEN 1@",
+    "ONCE OPEN",
+    "ONCE 1 1 APPEND k0 $",
+    "PUBLISH c $",
+    "INCR l0",
+    "GET big",
+];
+/// Behind these commands, most others would find no data.
+const RARE_LINES: &[&str] = &[
+    "SELECT @",
+    "SWAPDB 0 1",
+    "FLUSHDB",
+    "MGET big big big big big big big big big big big big big big big big big",
+];
+
+fn filled() -> Node {
+    let mut node = Node::new(Limits::default());
+    for (start, pattern) in [
+        ("HSET h0", "# v"),
+        ("RPUSH l0", "#"),
+        ("SADD s0", "#"),
+        ("ZADD z0", "# #"),
+        ("MSET", "k# #"),
+    ] {
+        node.ask(&format!("{start} {}", numbered(pattern, 300)));
+    }
+    for line in ["XGROUP CREATE x g 0 MKSTREAM", "ONCE OPEN", "SETRANGE big 999999 x"] {
+        node.ask(line);
+    }
+    node.slot += 1;
+    node
+}
+
+fn any_line(random: &mut SmallRng) -> String {
+    let lines = if random.random_ratio(1, 100) { RARE_LINES } else { LINES };
+    let mut line = String::new();
+    for letter in lines.choose(random).unwrap().chars() {
+        line += &match letter {
+            '@' => random.random_range(0..2).to_string(),
+            '#' => random.random_range(1..400).to_string(),
+            '$' => "v".repeat(1 << random.random_range(0..16)),
+            _ => letter.to_string(),
+        };
+    }
+    line
+}
+
+/// The script goes on after each error that it can catch.
+fn any_script(random: &mut SmallRng, count: usize) -> CommandBuf {
+    let call = |_| format!("pcall(redis.pcall, '{}') ", any_line(random).replace(' ', "', '"));
+    script(&String::from_iter((0..count).map(call)))
+}
+
+/// Some requests are long enough for several compactions of their undo.
+fn any_request(random: &mut SmallRng) -> CommandBuf {
+    let count = 1 << random.random_range(0..10);
+    if random.random_ratio(1, 3) {
+        return any_script(random, count);
+    }
+    transaction((0..count).map(|_| match random.random_ratio(1, 30) {
+        true => any_script(random, 20),
+        false => command(&any_line(random)),
+    }))
+}
+
+/// Returns limits that stop the request somewhere on its way, or just let it pass.
+fn any_limits(random: &mut SmallRng, data_bytes: u64, cost: Cost) -> Limits {
+    let mut limits = Limits::default();
+    match random.random_range(0..4) {
+        0 => limits.steps_max = random.random_range(1..cost.steps as u64 * 9 / 8 + 2),
+        1 => limits.data_bytes_max = data_bytes - random.random_range(0..data_bytes / 8),
+        2 => limits.value_bytes_max = 1 << random.random_range(10..18),
+        _ => {
+            limits.data_bytes_max = data_bytes;
+            limits.working_bytes = 1 << random.random_range(8..23);
+        }
+    }
+    limits
+}
+
+#[test]
+fn request_under_tiny_limits_has_its_whole_effect_or_none() {
+    let first: u64 = std::env::var("PROPTEST_RNG_SEED").map_or(0, |it| it.parse().unwrap());
+    let state = |node: &Node| (node.store.state_hash(), node.store.memory_bytes());
+    let (before, mut seen) = (filled(), Vec::new());
+    for seed in first..first + 600 {
+        let random = &mut SmallRng::seed_from_u64(seed);
+        let (request, mut unlimited) = (any_request(random), before.clone());
+        let whole = unlimited.apply(&request, 1 << 20);
+        let limits = any_limits(random, before.store.memory_bytes() as u64, whole.cost);
+
+        // The other node has no client, and its trees have other shapes.
+        let (mut own, mut other) = (before.clone(), before.reloaded());
+        own.store.set_limits(limits);
+        other.store.set_limits(limits);
+        let (applied, at_other) = (own.apply(&request, 1 << 20), other.apply(&request, 0));
+        assert_eq!(
+            (applied.cost, applied.refusal),
+            (at_other.cost, at_other.refusal),
+            "seed {seed}"
+        );
+        assert!(applied.refusal.is_some() || applied.reply == whole.reply, "seed {seed}");
+        let expected = if applied.refusal.is_some() { &before } else { &unlimited };
+        for node in [&own, &other, &other.reloaded()] {
+            assert_eq!(state(node), state(expected), "seed {seed}, {:?}", applied.refusal);
+        }
+        seen.push(applied.refusal);
+    }
+    assert!(seen.contains(&None));
+    for limit in [Limit::Data, Limit::Memory, Limit::Steps, Limit::Size, Limit::Reply] {
+        assert!(seen.contains(&Some(limit)), "no request has reached {limit:?}");
+    }
+}
