@@ -284,7 +284,11 @@ impl Worker {
         };
         let reply = match result {
             CommandResult::Done(reply) => reply,
-            CommandResult::Refused(word) if !is_caused_by_fault(&word) => Reply::Error(word),
+            CommandResult::Refused(word)
+                if request.expects(&word) || !is_caused_by_fault(&word) =>
+            {
+                Reply::Error(word)
+            }
             CommandResult::Refused(_) | CommandResult::Unknown(_) => return false,
         };
         let checked = lock(&self.shared.variety).answered(&request, &reply);

@@ -42,6 +42,11 @@ impl Request {
         ROWS[self.row].is_read
     }
 
+    /// Whether this request must fail with this error, even without a fault.
+    pub fn expects(&self, error_word: &str) -> bool {
+        matches!(ROWS[self.row].expect, Expect::Error(expected) if expected == error_word)
+    }
+
     /// Whether one of the commands is a `SELECT`.
     pub fn selects(&self) -> bool {
         self.commands.iter().any(|command| command[0] == "SELECT")
@@ -113,6 +118,8 @@ impl Variety {
             (Expect::Success | Expect::SuccessOr(_), None) => replies.iter().all(shows_effect),
             (Expect::SuccessOr(allowed), Some(word)) if word == allowed => false,
             (Expect::Error(expected), Some(word)) if word == expected => true,
+            // An earlier request of the same log entry has used up its steps.
+            (_, Some("BUSY")) => false,
             _ => return Err(format!("`{}` was answered {reply:?}", row.name())),
         };
         self.effects[request.row] += u64::from(has_effect);

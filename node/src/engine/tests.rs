@@ -100,7 +100,12 @@ impl TestNode {
 
     /// Returns a node that leads a cluster without other nodes, and a client.
     fn single() -> (TestNode, ClientId) {
-        let mut node = TestNode::new(1);
+        TestNode::single_with_steps(config::STEPS_MAX_DEFAULT)
+    }
+
+    fn single_with_steps(steps_max: u64) -> (TestNode, ClientId) {
+        let behaviour = config::Behaviour { hold_ms: 1_000, steps_max, ..Default::default() };
+        let mut node = TestNode::with(1, 0, behaviour);
         node.pass(500_000);
         let client = node.connect();
         (node, client)
@@ -312,7 +317,7 @@ fn keys_command_waits_for_a_new_time_stamp() {
 /// delayed.
 #[test]
 fn a_pattern_that_takes_too_long_is_refused() {
-    let (mut node, client) = TestNode::single();
+    let (mut node, client) = TestNode::single_with_steps(1_000_000);
     let key = vec![b'a'; 60_000];
     node.ask(client, &[b"SET", &key, b"v"]);
     let slow = [&b"*"[..], &[b'a'; 4_000], b"b"].concat();
@@ -320,7 +325,7 @@ fn a_pattern_that_takes_too_long_is_refused() {
         node.ask(client, words);
         (0..5).for_each(|_| node.pass(5_000));
         let reply = node.read_text(client);
-        assert!(reply.contains("-ERR the pattern takes too long"), "{reply}");
+        assert!(reply.contains("it ran too long"), "{reply}");
     }
     // A pattern with many stars is allowed if it is fast.
     let stars = [&b"a*".repeat(50)[..], b"b"].concat();

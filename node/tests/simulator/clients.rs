@@ -297,6 +297,10 @@ impl Clients {
     ) -> Option<Option<NodeId>> {
         if let Some(word) = reply.error_word() {
             let rare = match (word, &asked.what) {
+                (_, What::Varied { request, .. }) if request.expects(word) => {
+                    self.check_varied(request, reply);
+                    return None;
+                }
                 ("MOVED", _) => Rare::Moved,
                 ("CLUSTERDOWN" | "TRYAGAIN", _) => Rare::Overdue,
                 ("OOM", _) => Rare::FullRefused,

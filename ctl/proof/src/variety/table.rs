@@ -107,7 +107,13 @@ pub(super) const ROWS: &[Row] = &[
     script("EVAL $script 3 $any @copy @seen", STORE_PAYLOAD),
     script("EVAL $script 1 @seen $value", STORE_TIME_AND_CHANCE),
     script("EVAL $script 1 @list $value", FAIL_AFTER_WRITE).fails("ERR"),
-    script("EVAL $script 2 @set @list $number", EXCEED_MEMORY).fails("ERR"),
+    script("EVAL $script 2 @set @list $number", EXCEED_MEMORY).fails("OOM"),
+    script("INCR v:undone; DEL @hash; EVAL $script 2 @set @list $number", EXCEED_MEMORY)
+        .fails("EXECABORT"),
+    // The choice needs too many steps. It pays in advance, so it takes no time.
+    write("INCR v:undone; SADD v:set:0 $member; SRANDMEMBER v:set:0 -9999999999999; DEL @list")
+        .fails("EXECABORT"),
+    script("EVAL_RO $script 0", "return assert(not redis.call('GET', 'v:undone'))").read(),
     script("SCRIPT LOAD $script", LOADED).learns(Learn::Sha),
     write("EVALSHA $sha 1 @zset write"),
     write("EVALSHA_RO $sha 1 @zset").read(),
@@ -163,8 +169,9 @@ const FAIL_AFTER_WRITE: &str = "-- fail after a write
 const EXCEED_MEMORY: &str = "-- exceed the memory
     redis.call('SADD', KEYS[1], ARGV[1])
     redis.call('DEL', KEYS[2])
-    local word, words = string.rep('x', 2^16), {}
-    for i = 1, 600 do words[i] = word end
+    redis.call('INCR', 'v:undone')
+    local word, words = string.rep(string.rep('x', 2^9), 2^9), {}
+    for i = 1, 4200 do words[i] = word end
     return redis.call('EXISTS', unpack(words))";
 
 /// The number makes the texts differ, so that a later `SCRIPT LOAD` rarely hides a lost one.

@@ -247,13 +247,13 @@ fn repeated_fields_count_for_the_memory_of_clients() {
 /// A pattern is slow on each of many keys. All other long reads would wait for this `KEYS`.
 #[test]
 fn keys_has_one_limit_for_all_its_comparisons() {
-    let (mut node, client) = TestNode::single();
+    let (mut node, client) = TestNode::single_with_steps(1_000_000);
     for number in 0..50 {
         node.ask(client, &[b"SET", &[&[b'a'; 4_000][..], &[number]].concat(), b"v"]);
     }
     node.ask(client, &[b"KEYS", &[&b"*"[..], &[b'a'; 300], b"!"].concat()]);
     node.turn();
-    assert!(node.read_text(client).contains("-ERR the pattern takes too long"));
+    assert!(node.read_text(client).contains("it ran too long"));
 }
 
 /// Twenty clients request many long values and read no replies. The node keeps only a limited size
