@@ -61,7 +61,7 @@ impl Store {
     pub fn reply_bytes_max(&self) -> usize {
         /// A value of the maximum length also needs its header.
         const HEADER_BYTES: usize = 4 << 10;
-        let Limits { data_bytes_max, value_bytes_max } = self.limits;
+        let Limits { data_bytes_max, value_bytes_max, .. } = self.limits;
         let share = if data_bytes_max == 0 { u64::MAX } else { data_bytes_max / 4 };
         (share.max(value_bytes_max) as usize).clamp(16 << 20, REPLY_BYTES_MAX) + HEADER_BYTES
     }
