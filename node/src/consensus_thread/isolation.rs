@@ -14,19 +14,21 @@ impl ConsensusThread {
         let others = self.consensus.replica.peer_views(now);
         let is_there = |peer: &PeerView| peer.connected || self.links.is_connected(peer.node);
         if others.is_empty() || others.iter().any(is_there) {
-            (self.tracker.alone_since_us, self.tracker.isolation) = (None, None);
+            self.tracker.alone_since_us = None;
+            self.tracker.has_traced_isolation = false;
             return None;
         }
         let since_us = *self.tracker.alone_since_us.get_or_insert(now.mono_us);
         if now.mono_us.saturating_sub(since_us) < ALONE_US {
             return None;
         }
-        if self.tracker.isolation.is_none() {
-            let text = self.isolation_reason(&others);
+        // The status has the newest reasons, because a peer that was down may now refuse this node.
+        let text = self.isolation_reason(&others);
+        if !self.tracker.has_traced_isolation {
             tracing::warn!("{text}");
-            self.tracker.isolation = Some(text);
+            self.tracker.has_traced_isolation = true;
         }
-        self.tracker.isolation.clone()
+        Some(text)
     }
 
     fn isolation_reason(&self, others: &[PeerView]) -> String {

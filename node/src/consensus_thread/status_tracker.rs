@@ -31,8 +31,7 @@ pub(super) struct StatusTracker {
     progress_us: u64,
     pub(super) chosen_history: ChosenHistory,
     pub(super) alone_since_us: Option<u64>,
-    /// The warning that was logged when this node became isolated. `None` if it is not isolated.
-    pub(super) isolation: Option<String>,
+    pub(super) has_traced_isolation: bool,
 }
 
 impl StatusTracker {
