@@ -29,7 +29,11 @@ pub(super) fn run(
     let outcome = execution.log().observe(spec.label(), (execution.db.get(), command), || {
         store.atomically(|store| {
             let db = Access::to(Db { store, execution });
-            budget.for_command(|| write(spec.arguments(command), db, reply))
+            budget.for_command(|| {
+                // A write may copy its arguments once, to build the new value.
+                budget.hold(command.encoded().len())?;
+                write(spec.arguments(command), db, reply)
+            })
         })
     });
     if store.keyspace.recorded_count() > count_before {

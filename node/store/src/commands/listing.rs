@@ -72,6 +72,7 @@ pub(super) fn scan_elements<'a>(
         return Ok((0, Vec::new()));
     }
     let scan = Scan::parse(args, false)?;
+    view.budget().hold(scan.count.min(collection.len()) * size_of::<Element<'_>>())?;
     let (cursor, found) = collection.scan(cursor, scan.count);
     let mut wanted = Vec::new();
     for element in found {

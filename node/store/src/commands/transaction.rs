@@ -112,6 +112,8 @@ pub(super) fn execute(
     answered: &[Answered],
     reply: &mut ReplyWriter,
 ) -> Outcome {
+    // Each queued command has at least two words.
+    execution.budget().hold(command.len() / 2 * size_of::<Command<'_>>())?;
     let Some(Transaction { watches, commands }) = Transaction::read(command) else {
         reply.error("ERR the log contains a transaction that cannot be read");
         return Ok(());
@@ -123,7 +125,6 @@ pub(super) fn execute(
             return Ok(());
         }
     }
-    execution.budget().hold(size_of_val(&commands[..]))?;
     reply.array(commands.len() + answered.len());
     let mut answered = answered.iter().peekable();
     let mut compaction = store.keyspace.begin_compaction();

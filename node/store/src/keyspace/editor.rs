@@ -11,6 +11,8 @@ use crate::budget::{Budget, Limit, TREE_STEPS};
 
 /// About the memory of an element without its bytes: its header, and its entries in the trees and the undo.
 const ELEMENT_BYTES: usize = 64;
+/// The memory of a [`Former`] without its element.
+pub(super) const FORMER_BYTES: usize = 16;
 /// One step pays for a search through this many bytes of a packed collection.
 const PACKED_BYTES_PER_STEP: usize = 64;
 
@@ -118,8 +120,7 @@ impl<'a> Editor<'a> {
 
     /// Returns false if there is no element with this name.
     pub(crate) fn remove(&mut self, name: &[u8]) -> Result<bool, Limit> {
-        // The undo needs less memory than the tree gives back. So a full store can be emptied at once.
-        self.pay(0)?;
+        self.pay(FORMER_BYTES)?;
         let existed = match &mut self.target {
             Target::Packed(bytes) => packed::remove(bytes, name),
             Target::Unpacked(trees) => trees.remove(name).is_some(),

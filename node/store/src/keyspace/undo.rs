@@ -8,7 +8,7 @@ mod compaction;
 
 pub(crate) use self::compaction::Compaction;
 use super::database::Database;
-use super::editor::Former;
+use super::editor::{FORMER_BYTES, Former};
 use super::effects::{KeyId, Publication};
 use super::expires::ExpiresAt;
 use super::record::{Form, Record, Value};
@@ -17,9 +17,8 @@ use super::{DATABASES, Keyspace};
 
 /// The list of changes keeps memory for this many changes between two commands.
 const CAPACITY_KEPT: usize = 64;
-/// About the memory of one [`Change`] and of one [`Former`] in their lists.
+/// About the memory of one [`Change`] in its list.
 pub(crate) const CHANGE_BYTES: usize = 96;
-const FORMER_BYTES: usize = 16;
 
 #[derive(Clone)]
 pub(super) struct KeyName {

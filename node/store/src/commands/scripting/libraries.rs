@@ -49,6 +49,7 @@ impl<'a> Library<'a> {
         let mut functions = Vec::new();
         for key in self.function_keys.split(|&byte| byte == b' ') {
             view.spend(8 + key.len() / BYTES_PER_STEP)?;
+            view.budget().reserve(&mut functions, 1)?;
             functions.extend(function(view.store, key));
         }
         Ok(functions)
