@@ -134,7 +134,7 @@ fn request_under_tiny_limits_has_its_whole_effect_or_none() {
     let first: u64 = std::env::var("PROPTEST_RNG_SEED").map_or(0, |it| it.parse().unwrap());
     let state = |node: &Node| (node.store.state_hash(), node.store.memory_bytes());
     let (before, mut seen) = (filled(), Vec::new());
-    for seed in first..first + 600 {
+    for seed in first..first + 250 {
         let random = &mut SmallRng::seed_from_u64(seed);
         let (request, mut unlimited) = (any_request(random), before.clone());
         let whole = unlimited.apply(&request, 1 << 20);
