@@ -36,18 +36,28 @@
 #include "ldo.h"
 #include "lgc.h"
 #include "lstate.h"
+#include "lstring.h"
 #include "ltable.h"
 
 _Static_assert(sizeof(TValue) == 16 && offsetof(TValue, tt) == 8, "see Slot in ffi.rs");
 _Static_assert(sizeof(TString) == 24 && offsetof(TString, tsv.len) == 16, "see RawText in ffi.rs");
+_Static_assert(sizeof(Udata) == 40 && offsetof(Udata, uv.len) == 32, "see Scratch in ffi.rs");
 _Static_assert(offsetof(lua_State, top) == 16 && offsetof(lua_State, base) == 24, "see State in ffi.rs");
 _Static_assert(LUA_MINSTACK == 20, "see FREE_SLOTS in ffi.rs");
 
-/* 1. Memory safety. */
+/* `#define luaH_set SANDBOX_JOIN(sandbox_set, ltable_c)` replaces a function. Only ltable.c defines
+ * `ltable_c`, as an empty macro. So that file defines the original under the name `sandbox_set`, and all
+ * other files call our `sandbox_setltable_c`. */
+#define SANDBOX_PASTE(a, b) a##b
+#define SANDBOX_JOIN(a, b) SANDBOX_PASTE(a, b)
 
-/* The garbage collector never runs. So no object is used after it was freed (CVE-2025-49844). */
-#undef luaC_checkGC
-#define luaC_checkGC(L) {}
+/* For a function that Rust calls too. Each file gets a copy, and the linker keeps one. */
+#define SANDBOX_SHARED __attribute__((weak, visibility("hidden")))
+
+/* 1. Memory. */
+
+#include "collector.h"
+#include "texts.h"
 
 /* 2. Equal results in all processes and on all processors. */
 
@@ -100,10 +110,6 @@ static inline TValue *sandbox_setnumltable_c(lua_State *L, Table *table, int key
     return sandbox_setnum(L, sandbox_writable(L, table), key);
 }
 
-/* Only ltable.c defines `ltable_c`, as an empty macro. So that file defines `luaH_set` under the
- * name `sandbox_set`, and all other files call the checking function above. */
-#define SANDBOX_PASTE(a, b) a##b
-#define SANDBOX_JOIN(a, b) SANDBOX_PASTE(a, b)
 #define luaH_set SANDBOX_JOIN(sandbox_set, ltable_c)
 #define luaH_setnum SANDBOX_JOIN(sandbox_setnum, ltable_c)
 
@@ -123,11 +129,15 @@ static inline const void *sandbox_memchr(const void *start, int byte, size_t byt
 static inline size_t sandbox_strlen(const char *text) {
     return sandbox_spend_bytes(strlen(text));
 }
+static inline const char *sandbox_strchr(const char *text, int byte) {
+    sandbox_strlen(text);
+    return strchr(text, byte);
+}
 /* Compares bytes, whatever the locale is. */
 static inline int sandbox_strcoll(const char *a, const char *b) {
     size_t equal = 0;
     while (a[equal] != 0 && a[equal] == b[equal]) equal++;
-    sandbox_spend(1 + equal / 2);
+    sandbox_spend(1 + equal / 8);
     return (unsigned char)a[equal] - (unsigned char)b[equal];
 }
 /* For slow functions that may read all of a text. */
@@ -136,7 +146,7 @@ static inline const char *sandbox_scanned(const char *text) {
     return text;
 }
 static inline int sandbox_printed(int bytes) {
-    sandbox_spend(60 + 4 * bytes);
+    sandbox_spend(40 + 6 * bytes);
     return bytes;
 }
 
@@ -144,6 +154,7 @@ static inline int sandbox_printed(int bytes) {
 #undef memcmp
 #undef memchr
 #undef strlen
+#undef strchr
 #undef strcoll
 #undef strcspn
 #undef strpbrk
@@ -154,6 +165,7 @@ static inline int sandbox_printed(int bytes) {
 #define memcmp sandbox_memcmp
 #define memchr sandbox_memchr
 #define strlen sandbox_strlen
+#define strchr sandbox_strchr
 #define strcoll sandbox_strcoll
 #define strcspn(text, set) strcspn(sandbox_scanned(text), set)
 #define strpbrk(text, set) strpbrk(sandbox_scanned(text), set)
@@ -171,8 +183,13 @@ static inline size_t sandbox_readlzio_c(ZIO *input, void *to, size_t bytes) {
     input->n -= bytes;
     return 0;
 }
-/* As for `luaH_set` above: lzio.c defines the original under another name. */
 #define luaZ_read SANDBOX_JOIN(sandbox_read, lzio_c)
+
+/* The libraries reach values through Lua's API. Most of its functions begin with `lua_lock`. */
+#undef lua_lock
+#define lua_lock(L) sandbox_spend(1)
+#undef luai_threadyield
+#define luai_threadyield(L) {}
 
 /* Each round of each loop in Lua's source costs one step. This covers the instructions of a script,
  * but also the parser, patterns, sorting, and collisions in hash tables. */

@@ -28,27 +28,6 @@ void sandbox_stop(int reason) {
     _longjmp(*way_out, 1);
 }
 
-static size_t aligned(size_t bytes) {
-    return (bytes + 7) & ~(size_t)7;
-}
-
-/* Lua's allocator. It never uses memory twice. It stops the script if the block is full. */
-void *sandbox_allocate(void *unused, void *old, size_t old_bytes, size_t new_bytes) {
-    (void)unused;
-    if (new_bytes == 0) return NULL;
-    if (new_bytes <= old_bytes) return old;
-
-    size_t start = sandbox.used_bytes;
-    int grows_in_place = old != NULL && (char *)old + aligned(old_bytes) == sandbox.block + start;
-    if (grows_in_place) start -= aligned(old_bytes);
-    if (new_bytes > sandbox.block_bytes - start) sandbox_stop(SANDBOX_OUT_OF_MEMORY);
-    sandbox_spend(4 + new_bytes / SANDBOX_BYTES_PER_STEP);
-
-    sandbox.used_bytes = start + aligned(new_bytes);
-    if (old != NULL && !grows_in_place) memcpy(sandbox.block + start, old, old_bytes);
-    return sandbox.block + start;
-}
-
 /* For an error handler: returns the name of the source that has failed, or NULL. Sets `line`. */
 const char *sandbox_error_position(lua_State *L, int *line) {
     lua_Debug frame;

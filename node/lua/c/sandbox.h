@@ -12,19 +12,25 @@ struct sandbox_limits {
     int64_t steps_left;
     /* All memory of Lua comes from this block. */
     char *block;
-    size_t block_bytes;
-    size_t used_bytes;
     /* The tables in the first bytes of the block are the libraries. They are read-only. */
     size_t sealed_bytes;
+    /* The allocator in machine.rs maintains the remaining fields. */
+    void *heap;
+    int64_t object_count;
+    _Bool is_collection_due;
 };
 
 enum { SANDBOX_FINISHED, SANDBOX_OUT_OF_STEPS, SANDBOX_OUT_OF_MEMORY };
-enum { SANDBOX_BYTES_PER_STEP = 16 };
+enum { SANDBOX_BYTES_PER_STEP = 64 };
 
 extern __thread struct sandbox_limits sandbox __attribute__((tls_model("initial-exec")));
 
 /* Jumps back to `sandbox_enter`, past every `pcall`. The state of Lua is unusable afterwards. */
 void sandbox_stop(int reason) __attribute__((noreturn, cold));
+
+/* Defined in machine.rs. */
+void *sandbox_allocate(void *unused, void *old, size_t old_bytes, size_t new_bytes);
+void sandbox_plan_collection(void);
 
 /* Defined in Rust, because the C library rounds differently on different systems. */
 double sandbox_pow(double base, double exponent);

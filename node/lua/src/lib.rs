@@ -6,9 +6,10 @@
 //! 1. **One block of memory.** Each thread has a block from which Lua allocates. Before each script,
 //!    the block is restored to its first state. So a script sees nothing of earlier scripts,
 //!    and each call of a function first runs the body of its library again.
-//! 2. **No garbage collector.** A script may allocate [`Budget::memory_bytes`] in total.
+//! 2. **Allocator and garbage collector are deterministic.** They depend only on the script and on
+//!    [`Budget::memory_bytes`]. The collector runs between two instructions (`c/collector.h`).
 //! 3. **All work costs steps.** `c/patches.h` makes each loop in Lua's C source count its rounds.
-//!    A step takes a few nanoseconds.
+//!    A step takes about as long as a simple instruction. `examples/step_times.rs` measures that.
 //! 4. **The end of the budget jumps out of Lua**, past every `pcall`. Nothing needs to be cleaned
 //!    up, because of rule 1.
 //!
@@ -16,6 +17,9 @@
 //!
 //! Lua's errors and rule 4 jump over Rust's stack frames. So **a function that has a `Lua` must not
 //! own a value with a destructor**, such as a `Vec` or `String`. It uses a `Buffer` instead.
+//!
+//! The collector does not see the variables of Rust. So **a function that calls a function of the
+//! script must not keep a `Buffer` across that call, nor a value that Lua cannot reach**.
 //!
 //! Only the module `vm` has unsafe code.
 

@@ -21,6 +21,7 @@ use crate::vm::{Lua, Native, Table, Value};
 /// Turns the standard libraries of Lua into those of Redis.
 pub(crate) fn install(lua: Lua) {
     let globals = lua.globals();
+    // `newproxy` would give finalizers to scripts.
     for name in ["dofile", "loadfile", "print", "newproxy"] {
         lua.set_field(globals, name, Value::Nil);
     }

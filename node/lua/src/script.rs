@@ -122,10 +122,16 @@ impl Script {
         let mut message = None;
         let mut body = |lua: Lua| match self.register(lua) {
             Ok(registered) => {
+                let mut copied_bytes = 0;
                 for function in registered.all(lua) {
                     // Many functions can share one long description, and each gets a copy here.
-                    let text_bytes = function.description.unwrap_or_default().len();
-                    lua.spend(200 + 8 * (function.name.len() + text_bytes));
+                    let text_bytes =
+                        function.name.len() + function.description.map_or(0, <[u8]>::len);
+                    lua.spend(200 + 8 * text_bytes);
+                    copied_bytes += size_of::<Function>() + text_bytes;
+                    if copied_bytes > budget.memory_bytes {
+                        lua.stop(Stop::OutOfMemory);
+                    }
                     functions.push(Function {
                         name: function.name.to_vec(),
                         description: function.description.map(<[u8]>::to_vec),

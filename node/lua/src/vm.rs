@@ -3,6 +3,7 @@
 mod buffer;
 mod ffi;
 mod handle;
+mod heap;
 mod machine;
 mod value;
 

@@ -8,9 +8,6 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("setmetatable", setmetatable),
     ("loadstring", loadstring),
     ("load", load),
-    // There is no garbage collector.
-    ("collectgarbage", |lua| lua.give(Value::Number(0.0))),
-    ("gcinfo", |lua| lua.give(Value::Number(0.0))),
 ];
 
 /// Returns the bytes of a string or a number.
@@ -78,18 +75,30 @@ fn load(lua: Lua) -> usize {
     if lua.argument(1).type_name() != "function" {
         lua.bad_argument(1, c"function expected");
     }
-    let mut text = lua.buffer();
+    // The reader may start a collection, so all that we need afterwards is on Lua's stack.
+    let pieces = lua.table(0);
+    lua.give(Value::Table(pieces));
+    lua.give(Value::Text(name));
+    let mut count = 0;
     loop {
-        let piece = lua.call(lua.argument(1));
-        match as_bytes(lua, piece) {
-            None if !piece.is_nil() => {
+        match lua.call(lua.argument(1)) {
+            Value::Nil => break,
+            Value::Text(piece) if piece.bytes().is_empty() => break,
+            piece @ (Value::Text(_) | Value::Number(_)) => {
+                count += 1;
+                lua.set_element(pieces, count, piece);
+            }
+            _ => {
                 let message = lua.string(b"reader function must return a string");
                 return lua.give(Value::Nil) + lua.give(message);
             }
-            None | Some([]) => return give_compiled(lua, text.finish(), name),
-            Some(bytes) => text.extend(bytes),
         }
     }
+    let mut text = lua.buffer();
+    for position in 1..=count {
+        text.extend(describe(lua, lua.element(pieces, position)));
+    }
+    give_compiled(lua, text.finish(), name)
 }
 
 fn give_compiled<'a>(lua: Lua<'a>, text: &[u8], name: Text<'a>) -> usize {

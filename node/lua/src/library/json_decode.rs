@@ -10,7 +10,7 @@ fn decode(lua: Lua) -> usize {
         lua.bad_argument(1, c"expected 1 argument");
     }
     let text = lua.text(1);
-    lua.spend(text.bytes().len());
+    lua.spend(text.bytes().len() / 4);
     if let [0, _, ..] | [_, 0, ..] = text.bytes() {
         lua.fail(format_args!("JSON parser does not support UTF-16 or UTF-32"));
     }
@@ -195,7 +195,13 @@ impl<'a> Decoder<'a> {
                 [b'\\', b'f', ..] => (12, 2),
                 [b'\\', b'r', ..] => (b'\r', 2),
                 [b'\\', ..] => break "invalid escape code",
-                [byte, ..] => (*byte, 1),
+                rest => {
+                    let end = rest.iter().position(|byte| matches!(byte, b'"' | b'\\' | 0));
+                    let plain = &rest[..end.unwrap_or(rest.len())];
+                    self.scratch.extend(plain);
+                    self.position += plain.len();
+                    continue;
+                }
             };
             self.scratch.push(byte);
             self.position += length;

@@ -98,9 +98,14 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    fn string(&mut self, bytes: &[u8]) {
+    fn string(&mut self, mut rest: &[u8]) {
+        let needs_escape = |byte: &u8| matches!(byte, b'"' | b'\\' | b'/' | 0..32 | 127);
+        self.lua.spend(rest.len() / 4);
         self.output.push(b'"');
-        for &byte in bytes {
+        while let Some(position) = rest.iter().position(needs_escape) {
+            self.output.extend(&rest[..position]);
+            let byte = rest[position];
+            rest = &rest[position + 1..];
             match byte {
                 b'"' | b'\\' | b'/' => self.output.extend(&[b'\\', byte]),
                 8 => self.output.extend(b"\\b"),
@@ -108,10 +113,10 @@ impl<'a> Encoder<'a> {
                 b'\n' => self.output.extend(b"\\n"),
                 12 => self.output.extend(b"\\f"),
                 b'\r' => self.output.extend(b"\\r"),
-                0..32 | 127 => write!(self.output, "\\u{byte:04x}"),
-                _ => self.output.push(byte),
+                _ => write!(self.output, "\\u{byte:04x}"),
             }
         }
+        self.output.extend(rest);
         self.output.push(b'"');
     }
 

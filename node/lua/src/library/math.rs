@@ -23,7 +23,7 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("randomseed", randomseed),
 ];
 
-const FUNCTION_STEPS: usize = 40;
+const FUNCTION_STEPS: usize = 25;
 
 fn unary(lua: Lua, function: fn(f64) -> f64) -> usize {
     lua.spend(FUNCTION_STEPS);

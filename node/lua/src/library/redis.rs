@@ -88,7 +88,7 @@ fn command<'a>(lua: Lua<'a>) -> Result<&'a [&'a [u8]], Value<'a>> {
                 return Err(error_table(lua, message));
             }
         };
-        lua.spend(word.len() / 4);
+        lua.spend(word.len() / 32);
         words.push(word);
     }
     Ok(words.finish())
@@ -129,7 +129,7 @@ fn sha1hex(lua: Lua) -> usize {
         raise(lua, "ERR wrong number of arguments");
     }
     let text = as_bytes(lua, lua.argument(1)).unwrap_or_default();
-    lua.spend(100 + text.len());
+    lua.spend(50 + text.len() / 2);
     lua.give(lua.string(&sha1_hex(text)))
 }
 

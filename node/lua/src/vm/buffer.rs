@@ -3,10 +3,13 @@
 use std::marker::PhantomData;
 use std::{fmt, ptr, slice};
 
-use super::ffi;
+use super::ffi::{self, Scratch, State};
 
-/// A vector without a destructor. Its memory and its work count for the script.
+/// A vector without a destructor. Its memory and its work count for the script. The next garbage
+/// collection frees it.
 pub(crate) struct Buffer<'a, T: Copy = u8> {
+    state: *mut State,
+    /// The first item, which follows a `Scratch`. It is dangling while the capacity is 0.
     start: *mut T,
     length: usize,
     capacity: usize,
@@ -16,9 +19,9 @@ pub(crate) struct Buffer<'a, T: Copy = u8> {
 impl<'a, T: Copy> Buffer<'a, T> {
     /// # Safety
     /// The thread must be inside `sandbox_enter` for all of `'a`.
-    pub(super) unsafe fn new() -> Self {
+    pub(super) unsafe fn new(state: *mut State) -> Self {
         const { assert!(align_of::<T>() <= 8 && size_of::<T>() > 0) };
-        Buffer { start: ptr::dangling_mut(), length: 0, capacity: 0, script: PhantomData }
+        Buffer { state, start: ptr::dangling_mut(), length: 0, capacity: 0, script: PhantomData }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -36,24 +39,27 @@ impl<'a, T: Copy> Buffer<'a, T> {
     pub(crate) fn extend(&mut self, items: &[T]) {
         let length = self.length + items.len();
         if length > self.capacity {
-            self.grow(length.max(2 * self.capacity).max(8));
+            self.grow(length);
         }
         // SAFETY: The script is running, and there is room for the items.
         unsafe {
-            ffi::spend(1 + size_of_val(items) as u64 / 16);
+            ffi::spend(1 + size_of_val(items) as u64 / 64);
             ptr::copy_nonoverlapping(items.as_ptr(), self.start.add(self.length), items.len());
         }
         self.length = length;
     }
 
-    fn grow(&mut self, capacity: usize) {
-        let old = if self.capacity == 0 { ptr::null_mut() } else { self.start.cast() };
-        let old_bytes = self.capacity * size_of::<T>();
-        let new_bytes = capacity.saturating_mul(size_of::<T>());
+    fn grow(&mut self, length: usize) {
         // SAFETY: The script is running. The allocator does not return if the block is full.
-        self.start =
-            unsafe { ffi::sandbox_allocate(ptr::null_mut(), old, old_bytes, new_bytes) }.cast();
-        self.capacity = capacity;
+        unsafe {
+            let old = match self.capacity {
+                0 => ptr::null_mut(),
+                _ => self.start.cast::<Scratch>().sub(1),
+            };
+            let scratch = ffi::sandbox_reserve(self.state, old, length * size_of::<T>());
+            self.start = scratch.add(1).cast();
+            self.capacity = (*scratch).capacity_bytes / size_of::<T>();
+        }
     }
 
     pub(crate) fn as_slice(&self) -> &[T] {
@@ -62,7 +68,7 @@ impl<'a, T: Copy> Buffer<'a, T> {
     }
 
     pub(crate) fn finish(self) -> &'a [T] {
-        // SAFETY: The allocator never uses memory twice during a script.
+        // SAFETY: The items no longer move, and no caller keeps them across a collection.
         unsafe { slice::from_raw_parts(self.start, self.length) }
     }
 }

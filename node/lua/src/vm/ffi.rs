@@ -57,18 +57,27 @@ pub(super) struct RawText {
     pub(super) length: usize,
 }
 
+/// `Udata`. The bytes follow it.
+#[repr(C)]
+pub(super) struct Scratch {
+    header: [usize; 4],
+    pub(super) capacity_bytes: usize,
+}
+
 /// `struct sandbox_limits`
 #[repr(C)]
 pub(super) struct Limits {
     pub(super) steps_left: i64,
     pub(super) block: *mut u8,
-    pub(super) block_bytes: usize,
-    pub(super) used_bytes: usize,
     pub(super) sealed_bytes: usize,
+    /// The `Heap`.
+    pub(super) heap: *mut c_void,
+    pub(super) object_count: i64,
+    pub(super) is_collection_due: bool,
 }
 
 pub(super) type Function = unsafe extern "C" fn(*mut State) -> c_int;
-type Allocator = unsafe extern "C" fn(*mut c_void, *mut c_void, usize, usize) -> *mut c_void;
+type Allocator = unsafe extern "C" fn(*mut c_void, *mut u8, usize, usize) -> *mut u8;
 type Writer = unsafe extern "C" fn(*mut State, *const u8, usize, *mut c_void) -> c_int;
 
 unsafe extern "C" {
@@ -78,12 +87,16 @@ unsafe extern "C" {
         data: *mut c_void,
     ) -> c_int;
     fn sandbox_stop(reason: c_int) -> !;
-    pub(super) fn sandbox_allocate(
-        unused: *mut c_void,
-        old: *mut c_void,
-        old_bytes: usize,
-        new_bytes: usize,
-    ) -> *mut c_void;
+    pub(super) fn sandbox_intern(
+        state: *mut State,
+        bytes: *const u8,
+        length: usize,
+    ) -> *mut RawText;
+    pub(super) fn sandbox_reserve(
+        state: *mut State,
+        old: *mut Scratch,
+        bytes: usize,
+    ) -> *mut Scratch;
     pub(super) fn sandbox_error_position(state: *mut State, line: *mut c_int) -> *const c_char;
     pub(super) fn sandbox_set(state: *mut State, table: *mut c_void, key: *const Slot)
     -> *mut Slot;
@@ -92,7 +105,6 @@ unsafe extern "C" {
     pub(super) fn luaH_new(state: *mut State, elements: c_int, fields: c_int) -> *mut c_void;
     pub(super) fn luaH_get(table: *mut c_void, key: *const Slot) -> *const Slot;
     pub(super) fn luaH_next(state: *mut State, table: *mut c_void, pair: *mut Slot) -> c_int;
-    pub(super) fn luaS_newlstr(state: *mut State, bytes: *const u8, length: usize) -> *mut RawText;
 
     pub(super) fn lua_newstate(allocator: Allocator, data: *mut c_void) -> *mut State;
     pub(super) fn lua_settop(state: *mut State, top: c_int);

@@ -99,7 +99,7 @@ impl<'a> Lua<'a> {
     }
 
     pub(crate) fn buffer<T: Copy>(self) -> Buffer<'a, T> {
-        unsafe { Buffer::new() }
+        unsafe { Buffer::new(self.state) }
     }
 
     pub(crate) fn session(self) -> &'a Session<'a> {
@@ -239,7 +239,7 @@ impl<'a> Lua<'a> {
 /// Strings and tables. No method here calls a metamethod or respects read-only tables.
 impl<'a> Lua<'a> {
     pub(crate) fn new_text(self, bytes: &[u8]) -> Text<'a> {
-        Text(unsafe { ffi::luaS_newlstr(self.state, bytes.as_ptr(), bytes.len()) }, PhantomData)
+        Text(unsafe { ffi::sandbox_intern(self.state, bytes.as_ptr(), bytes.len()) }, PhantomData)
     }
 
     pub(crate) fn string(self, bytes: &[u8]) -> Value<'a> {
@@ -333,7 +333,8 @@ impl<'a> Lua<'a> {
     }
 }
 
-/// Functions.
+/// Functions. A method with `call` in its name may run the garbage collector, and so may a failing
+/// `compile`. Afterwards, only values that Lua can reach are valid, such as arguments and results.
 impl<'a> Lua<'a> {
     /// Creates a function. It can pass its arguments on to `original`, with `call_original`.
     pub(crate) fn function(self, native: Native, original: Value<'a>) -> Value<'a> {
@@ -392,7 +393,6 @@ impl<'a> Lua<'a> {
         if self.height() == 0 {
             self.bad_argument(1, c"value expected");
         }
-        self.spend(20);
         self.give(Value::Boolean(true));
         unsafe {
             ffi::lua_insert(self.state, 1);

@@ -5,55 +5,76 @@ use std::{io, ptr, slice};
 
 use super::ffi::{self, Limits, State};
 use super::handle::{Lua, SESSION, Session};
+use super::heap::Heap;
 use crate::host::Stop;
 
 /// The size of the block. A higher [`Budget::memory_bytes`] has no effect.
-pub const MEMORY_BYTES: usize = 64 << 20;
+// It must not be larger, because Lua keeps some lengths in an `int`.
+pub const MEMORY_BYTES: usize = 2 << 30;
 
 /// What one run may use.
 #[derive(Clone, Copy, Debug)]
 pub struct Budget {
     pub steps: u64,
-    /// All memory that it allocates, including its garbage and its reply.
+    /// The size of its heap, which also holds its arguments and its reply. Outside of the heap, this
+    /// crate only keeps copies of the result.
     pub memory_bytes: usize,
-}
-
-impl Budget {
-    const UNLIMITED: Budget = Budget { steps: u64::MAX, memory_bytes: MEMORY_BYTES };
 }
 
 /// This part of the block stays resident between scripts. It is a multiple of every page size.
 const RESIDENT_BYTES: usize = 1 << 20;
 
+/// The price of allocating or freeing an object.
+const ALLOCATION_STEPS: usize = 6;
+const MOVED_BYTES_PER_STEP: usize = 64;
+/// The price of pages that the kernel must provide, and take back after the script.
+const FRESH_BYTES_PER_STEP: usize = 8;
+
 /// An interpreter. A thread can have only one running at a time.
 pub(crate) struct Machine {
     block: *mut u8,
+    /// The start of the block that may be used. It grows with the highest budget so far.
+    accessible_bytes: usize,
     state: *mut State,
     /// The start of the block after the libraries were loaded. The rest was zero.
     image: Vec<u8>,
 }
 
+/// How a run has ended.
+struct End {
+    stop: Option<Stop>,
+    steps: u64,
+    top: usize,
+    touched_bytes: usize,
+}
+
 impl Machine {
     /// Loads the standard libraries of Lua, and lets `install` change them.
     pub(crate) fn new(install: fn(Lua)) -> Machine {
-        let mut machine = Machine { block: map_block(), state: ptr::null_mut(), image: Vec::new() };
+        let mut machine = Machine {
+            block: map_block(),
+            accessible_bytes: 0,
+            state: ptr::null_mut(),
+            image: Vec::new(),
+        };
         let mut state = ptr::null_mut();
+        let budget = Budget { steps: u64::MAX, memory_bytes: RESIDENT_BYTES };
         // SAFETY: This runs inside `sandbox_enter`. A new state has room for some values.
-        let (stop, limits) =
-            machine.enter(&Session::new(None, 0), Budget::UNLIMITED, &mut || unsafe {
-                state = ffi::lua_newstate(ffi::sandbox_allocate, ptr::null_mut());
-                for open in
-                    [ffi::luaopen_base, ffi::luaopen_table, ffi::luaopen_string, ffi::luaopen_math]
-                {
-                    ffi::lua_pushcclosure(state, open, 0);
-                    ffi::lua_call(state, 0, 0);
-                }
-                install(Lua::new(state));
-            });
-        assert_eq!(stop, None, "the libraries of Lua do not fit into its memory");
+        let end = machine.enter(&Session::new(None, 0), budget, &mut || unsafe {
+            state = ffi::lua_newstate(sandbox_allocate, ptr::null_mut());
+            for open in
+                [ffi::luaopen_base, ffi::luaopen_table, ffi::luaopen_string, ffi::luaopen_math]
+            {
+                ffi::lua_pushcclosure(state, open, 0);
+                ffi::lua_call(state, 0, 0);
+            }
+            install(Lua::new(state));
+        });
+        assert_eq!(end.stop, None, "the libraries of Lua do not fit into its memory");
         machine.state = state;
         // SAFETY: These bytes are inside the block.
-        machine.image = unsafe { slice::from_raw_parts(machine.block, limits.used_bytes) }.to_vec();
+        machine.image = unsafe { slice::from_raw_parts(machine.block, end.top) }.to_vec();
+        machine.restore(end.touched_bytes);
         machine
     }
 
@@ -66,28 +87,30 @@ impl Machine {
     ) -> (Option<Stop>, u64) {
         let state = self.state;
         // SAFETY: This runs inside `sandbox_enter`.
-        let (stop, limits) = self.enter(session, budget, &mut || body(unsafe { Lua::new(state) }));
-        self.restore(limits.used_bytes);
-        (stop, budget.steps.min(i64::MAX as u64) - limits.steps_left.max(0) as u64)
+        let end = self.enter(session, budget, &mut || body(unsafe { Lua::new(state) }));
+        self.restore(end.touched_bytes);
+        (end.stop, end.steps)
     }
 
-    fn enter(
-        &mut self,
-        session: &Session,
-        budget: Budget,
-        mut body: &mut dyn FnMut(),
-    ) -> (Option<Stop>, Limits) {
+    fn enter(&mut self, session: &Session, budget: Budget, mut body: &mut dyn FnMut()) -> End {
         unsafe extern "C" fn call(body: *mut c_void) {
             // SAFETY: `enter` passes a pointer to its variable `body`.
             unsafe { (*body.cast::<&mut dyn FnMut()>())() }
         }
         assert!(SESSION.get().is_null(), "a script has started another script");
+        let sealed_bytes = self.image.len();
+        let end = sealed_bytes.saturating_add(budget.memory_bytes).min(MEMORY_BYTES);
+        self.make_accessible(end);
+        // SAFETY: The block is zero behind the image.
+        let mut heap = unsafe { Heap::new(self.block, sealed_bytes, end) };
+        let steps = budget.steps.try_into().unwrap_or(i64::MAX);
         let limits = Limits {
-            steps_left: budget.steps.try_into().unwrap_or(i64::MAX),
+            steps_left: steps,
             block: self.block,
-            block_bytes: budget.memory_bytes.clamp(RESIDENT_BYTES, MEMORY_BYTES),
-            used_bytes: self.image.len(),
-            sealed_bytes: self.image.len(),
+            sealed_bytes,
+            heap: (&raw mut heap).cast(),
+            object_count: 0,
+            is_collection_due: false,
         };
         SESSION.set(ptr::from_ref(session).cast());
         // SAFETY: The limits belong to this thread, and no other script is running on it.
@@ -101,7 +124,20 @@ impl Machine {
             ffi::OUT_OF_MEMORY => Some(Stop::OutOfMemory),
             _ => None,
         };
-        (stop, limits)
+        let steps = steps.abs_diff(limits.steps_left.max(0));
+        End { stop, steps, top: heap.top(), touched_bytes: heap.touched_bytes() }
+    }
+
+    /// A kernel that does not overcommit counts all accessible pages, even if they are never used.
+    fn make_accessible(&mut self, bytes: usize) {
+        if bytes <= self.accessible_bytes {
+            return;
+        }
+        self.accessible_bytes = bytes.next_multiple_of(RESIDENT_BYTES);
+        let access = libc::PROT_READ | libc::PROT_WRITE;
+        // SAFETY: The range is inside the block.
+        let status = unsafe { libc::mprotect(self.block.cast(), self.accessible_bytes, access) };
+        assert!(status == 0, "cannot reserve memory for scripts: {}", io::Error::last_os_error());
     }
 
     /// Gives each byte of the block the value that it had before the first script.
@@ -115,8 +151,11 @@ impl Machine {
                 .write_bytes(0, used_bytes.min(RESIDENT_BYTES) - image_bytes);
             if used_bytes > RESIDENT_BYTES {
                 let rest = self.block.add(RESIDENT_BYTES);
-                if libc::madvise(rest.cast(), MEMORY_BYTES - RESIDENT_BYTES, libc::MADV_DONTNEED)
-                    != 0
+                if libc::madvise(
+                    rest.cast(),
+                    self.accessible_bytes - RESIDENT_BYTES,
+                    libc::MADV_DONTNEED,
+                ) != 0
                 {
                     rest.write_bytes(0, used_bytes - RESIDENT_BYTES);
                 }
@@ -125,12 +164,57 @@ impl Machine {
     }
 }
 
+/// Lua's allocator. It stops the script if the heap is full.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn sandbox_allocate(
+    _: *mut c_void,
+    old: *mut u8,
+    old_bytes: usize,
+    new_bytes: usize,
+) -> *mut u8 {
+    // SAFETY: A script is running. Lua passes an object with its size, or the null pointer.
+    unsafe {
+        let limits = &mut *ffi::sandbox_limits();
+        let heap = &mut *limits.heap.cast::<Heap>();
+        let paid_bytes = heap.touched_bytes().max(RESIDENT_BYTES);
+        let object = if old.is_null() {
+            limits.object_count += 1;
+            heap.allocate(new_bytes)
+        } else if new_bytes == 0 {
+            // The objects of the image were not counted.
+            limits.object_count = (limits.object_count - 1).max(0);
+            heap.free(old);
+            Some(ptr::null_mut())
+        } else {
+            heap.resize(old, old_bytes, new_bytes)
+        };
+        let Some(object) = object else { ffi::stop(Stop::OutOfMemory) };
+        limits.is_collection_due = heap.is_collection_due();
+
+        let moved_bytes = if object == old { 0 } else { old_bytes.min(new_bytes) };
+        let fresh_bytes = heap.touched_bytes().saturating_sub(paid_bytes);
+        let steps = moved_bytes / MOVED_BYTES_PER_STEP + fresh_bytes / FRESH_BYTES_PER_STEP;
+        ffi::spend((ALLOCATION_STEPS + steps) as u64);
+        object
+    }
+}
+
+/// Called after each garbage collection.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn sandbox_plan_collection() {
+    // SAFETY: A script is running.
+    unsafe {
+        let limits = &mut *ffi::sandbox_limits();
+        (*limits.heap.cast::<Heap>()).plan_collection();
+        limits.is_collection_due = false;
+    }
+}
+
 /// Reserves the addresses of a block. The system provides a page when it is first used.
 fn map_block() -> *mut u8 {
-    let access = libc::PROT_READ | libc::PROT_WRITE;
     let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
     // SAFETY: This creates a new mapping.
-    let block = unsafe { libc::mmap(ptr::null_mut(), MEMORY_BYTES, access, flags, -1, 0) };
+    let block = unsafe { libc::mmap(ptr::null_mut(), MEMORY_BYTES, libc::PROT_NONE, flags, -1, 0) };
     assert!(
         block != libc::MAP_FAILED,
         "cannot reserve memory for scripts: {}",
@@ -170,9 +254,10 @@ mod tests {
         }
         let fill = |machine: &mut Machine| {
             let block = machine.block.addr();
-            machine.run(&Session::new(None, 0), Budget::UNLIMITED, &mut |lua| {
-                lua.table(MEMORY_BYTES / 2 / size_of::<ffi::Slot>());
-                assert!(resident_bytes(block) >= Some(MEMORY_BYTES / 2));
+            let budget = Budget { steps: u64::MAX, memory_bytes: MEMORY_BYTES };
+            machine.run(&Session::new(None, 0), budget, &mut |lua| {
+                lua.table((32 << 20) / size_of::<ffi::Slot>());
+                assert!(resident_bytes(block) >= Some(32 << 20));
             });
             assert!(resident_bytes(block).unwrap() <= RESIDENT_BYTES);
             block

@@ -1,4 +1,4 @@
-//! The values of Lua. Objects never move and are never freed, so they are valid for a whole script.
+//! The values of Lua. Objects never move. The text in `lib.rs` says how long they are valid.
 
 use std::ffi::{c_char, c_int, c_void};
 use std::marker::PhantomData;

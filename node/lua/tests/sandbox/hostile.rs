@@ -49,7 +49,7 @@ fn budget_can_end_at_every_step() {
 fn steps_are_equal_for_all_compilers_and_processors() {
     let text = b"local t = {} for i = 1, 100 do t[i] = ('%5.2f'):format(i ^ 0.5 % 3) end table.sort(t) \
                  return cmsgpack.pack(cjson.decode(cjson.encode(t)), table.concat(t):gsub('%d+', '<%0>'))";
-    assert_eq!(&run(text, u64::MAX)[..30], "30870 steps, 85994abb13863b1cd");
+    assert_eq!(&run(text, u64::MAX)[..30], "27540 steps, 85994abb13863b1cd");
 }
 
 #[test]

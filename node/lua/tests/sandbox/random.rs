@@ -7,7 +7,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
 use crate::repeat::RepeatHint;
-use crate::support::run_in_two_processes;
+use crate::support::{COLLECT_ALWAYS, run_in_two_processes};
 
 /// Collects all functions in `F`, so that new functions are tested too.
 const START: &str = "local F, R, a, b, c = {}, {}, {3, 1, 2}, 'text', 2 \
@@ -56,6 +56,7 @@ const ATOMS: &[&str] = &[
     "...",
     "('ab'):rep(700)",
     "'return ...'",
+    "'kv'",
 ];
 
 /// Pieces of patterns, formats, JSON, MessagePack and Lua.
@@ -158,8 +159,8 @@ fn call(random: &mut SmallRng, depth: u32) -> String {
     format!("pick({})({})", random.random_range(0..1000), arguments.join(", "))
 }
 
-fn script(random: &mut SmallRng) -> Vec<u8> {
-    let mut text = START.to_string();
+fn script(random: &mut SmallRng, prefix: &str) -> Vec<u8> {
+    let mut text = format!("{START}{prefix}");
     for _ in 0..30 {
         let target = ["a", "b", "c"].choose(random).unwrap();
         let depth = random.random_range(0..3);
@@ -182,12 +183,21 @@ fn setting(name: &str, default: u64) -> u64 {
 
 #[test]
 fn random_scripts_give_equal_results_in_two_processes() {
-    let (seed, count) = (setting("LUA_SEED", 1), setting("LUA_SCRIPTS", 1000));
+    check("random::random_scripts_give_equal_results_in_two_processes", "", 1000, 500_000);
+}
+
+#[test]
+fn random_scripts_survive_a_collection_after_each_allocation() {
+    let test = "random::random_scripts_survive_a_collection_after_each_allocation";
+    check(test, COLLECT_ALWAYS, 100, 10_000_000);
+}
+
+fn check(test: &str, prefix: &str, default_count: u64, steps: u64) {
+    let (seed, count) = (setting("LUA_SEED", 1), setting("LUA_SCRIPTS", default_count));
     let _hint = RepeatHint { variables: format!("LUA_SEED={seed} LUA_SCRIPTS={count}") };
     let mut random = SmallRng::seed_from_u64(seed);
-    let scripts: Vec<_> = (0..count).map(|_| script(&mut random)).collect();
-    let test = "random::random_scripts_give_equal_results_in_two_processes";
-    let results = run_in_two_processes(test, &scripts, 300_000);
+    let scripts: Vec<_> = (0..count).map(|_| script(&mut random, prefix)).collect();
+    let results = run_in_two_processes(test, &scripts, steps);
     let finished = results.iter().filter(|result| result.contains(" *30\\r")).count();
     assert!(finished > scripts.len() / 2, "only {finished} scripts have reached their end");
 }

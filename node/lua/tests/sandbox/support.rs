@@ -3,15 +3,21 @@
 use std::process::Command;
 use std::{env, thread};
 
-use lua::{Answer, Host, Input, Kind, LoadError, Protocol, Script, Stop};
+use lua::{Answer, Budget, Host, Input, Kind, LoadError, Protocol, Script, Stop};
 
-/// Answers each command with its last word.
+/// After this text, each allocation starts a collection. Debug builds overwrite freed objects.
+pub(crate) const COLLECT_ALWAYS: &str = "collectgarbage('setpause', 0) ";
+
+/// Answers each command with its last word. For the command `raw`, that word is already RESP.
 struct Echo(Vec<u8>);
 
 impl Host for Echo {
     fn call(&mut self, command: &[&[u8]], _: Protocol) -> Result<Answer<'_>, Stop> {
         let last = command[command.len() - 1];
-        self.0 = [format!("${}\r\n", last.len()).as_bytes(), last, b"\r\n"].concat();
+        self.0 = match command[0] {
+            b"raw" => last.to_vec(),
+            _ => [format!("${}\r\n", last.len()).as_bytes(), last, b"\r\n"].concat(),
+        };
         Ok(Answer { reply: &self.0, steps: 100 })
     }
 
@@ -23,6 +29,10 @@ impl Host for Echo {
 /// Returns one line with the used steps and the result. A text that begins with `--[[library]]` is
 /// loaded, and then its function `test` is called.
 pub(crate) fn run(text: &[u8], steps: u64) -> String {
+    run_with(text, Budget { steps, memory_bytes: 8 << 20 })
+}
+
+pub(crate) fn run_with(text: &[u8], budget: Budget) -> String {
     let kind = if text.starts_with(b"--[[library]]") { Kind::Library } else { Kind::Script };
     let script = match Script::compile(kind, text) {
         Ok(script) => script,
@@ -31,7 +41,6 @@ pub(crate) fn run(text: &[u8], steps: u64) -> String {
         }
         Err(error) => return format!("{error:?}"),
     };
-    let budget = lua::Budget { steps, memory_bytes: lua::MEMORY_BYTES };
     if kind == Kind::Library {
         match script.functions(budget) {
             (Ok(_), _) => {}

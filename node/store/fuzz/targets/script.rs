@@ -35,8 +35,11 @@ fn run(text: &[u8]) -> Vec<(String, u128)> {
     let start = b"redis.register_function('test', function(KEYS, ARGV) ";
     let as_function = [first_line, start, text, b"\nend)"].concat();
     let as_library = [if text.starts_with(b"#!") { b"" } else { first_line }, text].concat();
-    let commands: [&[&[u8]]; 5] = [
+    // Each allocation then starts a garbage collection, which overwrites the freed objects.
+    let collecting = [b"collectgarbage('setpause', 0) ", text].concat();
+    let commands: [&[&[u8]]; 6] = [
         &[b"EVAL", text, b"2", b"a", b"b", b"1", b"two"],
+        &[b"EVAL", &collecting, b"2", b"a", b"b", b"1", b"two"],
         &[b"FUNCTION", b"LOAD", &as_function],
         &[b"FUNCTION", b"LOAD", b"REPLACE", &as_library],
         &[b"FCALL", b"test", b"2", b"a", b"b", b"1", b"two"],
@@ -47,6 +50,9 @@ fn run(text: &[u8]) -> Vec<(String, u128)> {
     for words in commands {
         let protocol = if text.len().is_multiple_of(2) { Protocol::Resp2 } else { Protocol::Resp3 };
         let mut reply = ReplyWriter::new(protocol, usize::MAX);
+        // A collection costs some thousand steps of Lua.
+        let factor = if words[1] == collecting { 5 } else { 1 };
+        store.set_limits(Limits { steps_max: factor * LIMITS.steps_max, ..LIMITS });
         store.apply_command(APPLYING, (0, CommandBuf::of(words).as_command()), &[], &Default::default(), &mut reply);
         results.push((reply.into_bytes().escape_ascii().to_string(), store.state_hash()));
     }
