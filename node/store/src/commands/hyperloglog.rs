@@ -6,7 +6,7 @@ mod registers;
 
 use super::prelude::*;
 use crate::keyspace::Form;
-use format::Stored;
+use format::{Raise, Stored};
 use registers::{Observation, Registers};
 
 pub(super) const COMMANDS: &[Spec] = &[
@@ -22,6 +22,8 @@ pub(super) const COMMANDS: &[Spec] = &[
 
 /// The cost of one pass over all registers.
 const PASS_STEPS: usize = 256;
+/// For more elements than this, one pass over all registers is faster than a change for each element.
+const SINGLY_MAX: usize = 8;
 
 /// The union of some HyperLogLogs.
 #[derive(Default)]
@@ -36,17 +38,20 @@ impl Union {
         stored.merge_into(&mut self.registers)
     }
 
-    /// Replaces the string of `key`, and keeps its deadline.
     fn save(&self, db: &mut Db<'_>, key: &[u8]) -> Outcome {
         db.view().spend(PASS_STEPS)?;
         let sparse = if self.has_dense_part { None } else { format::sparse(&self.registers) };
         let value = sparse.unwrap_or_else(|| format::dense(&self.registers));
-        db.store.check_length(value.len())?;
-        let expires = db.find(key).map_or(ExpiresAt::NEVER, Record::expires);
-        db.put(Parts { form: Form::Raw, ..natural(key, &value, expires) })?;
-        db.notify(Class::String, "pfadd", key);
-        Ok(())
+        put(db, key, &value)
     }
+}
+
+/// Replaces the string of `key`, and keeps its deadline.
+fn put(db: &mut Db<'_>, key: &[u8], value: &[u8]) -> Outcome {
+    db.store.check_length(value.len())?;
+    let expires = db.find(key).map_or(ExpiresAt::NEVER, Record::expires);
+    db.put(Parts { form: Form::Raw, ..natural(key, value, expires) })?;
+    Ok(())
 }
 
 /// Also spends the steps to read all registers.
@@ -59,12 +64,45 @@ fn find<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Outcome<Option<Stored<'a>>> {
 fn pfadd(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let (key, mut db) = (args.word()?, db.open()?);
     db.view().spend(args.len())?;
-    let observations = args.map(Observation::of);
-    let old = find(&mut db, key)?;
+    let is_changed = match args.len() {
+        0 if find(&mut db, key)?.is_some() => false,
+        1..=SINGLY_MAX => add_singly(&mut db, key, args)?,
+        _ => add_in_one_pass(&mut db, key, args.map(Observation::of))?,
+    };
+    if is_changed {
+        db.notify(Class::String, "pfadd", key);
+    }
+    reply.integer(is_changed.into());
+    Ok(())
+}
+
+/// Returns whether the string has changed.
+fn add_singly(db: &mut Db<'_>, key: &[u8], elements: Args<'_>) -> Outcome<bool> {
+    let mut is_changed = false;
+    for seen in elements.map(Observation::of) {
+        match find(db, key)?.map_or(Ok(Raise::NeedsPass), |old| old.raise(seen))? {
+            Raise::Needless => continue,
+            Raise::WriteAt(offset, bytes) => db.write_at(key, offset, &bytes)?,
+            Raise::Replace(value) => put(db, key, &value)?,
+            Raise::NeedsPass => _ = add_in_one_pass(db, key, [seen].into_iter())?,
+        }
+        is_changed = true;
+    }
+    Ok(is_changed)
+}
+
+/// Returns whether the string has changed.
+fn add_in_one_pass(
+    db: &mut Db<'_>,
+    key: &[u8],
+    observations: impl Iterator<Item = Observation> + Clone,
+) -> Outcome<bool> {
+    let old = find(db, key)?;
     // Most elements do not change a large HyperLogLog. Then there is no need to decode it.
-    if old.is_some_and(|old| observations.clone().all(|it| old.surely_covers(it))) {
-        reply.integer(0);
-        return Ok(());
+    if let Some(old) = old.filter(|old| old.is_dense())
+        && observations.clone().all(|seen| matches!(old.raise(seen), Ok(Raise::Needless)))
+    {
+        return Ok(false);
     }
     let (mut union, mut is_changed) = (Union::default(), old.is_none());
     if let Some(old) = old {
@@ -74,10 +112,9 @@ fn pfadd(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
         is_changed |= union.registers.raise(index, rank);
     }
     if is_changed {
-        union.save(&mut db, key)?;
+        union.save(db, key)?;
     }
-    reply.integer(is_changed.into());
-    Ok(())
+    Ok(is_changed)
 }
 
 /// `PFCOUNT key [key …]`. Redis saves the count in the string. Here the command is only a read.
@@ -108,6 +145,7 @@ fn pfmerge(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outco
         }
     }
     union.save(&mut db, destination)?;
+    db.notify(Class::String, "pfadd", destination);
     reply.ok();
     Ok(())
 }

@@ -88,3 +88,18 @@ fn hyperloglog_with_only_impossible_ranks_has_the_highest_count() {
     pair.check_line("PFADD k a");
     assert_eq!(pair.ours(&["PFCOUNT", "k"]), format!(":{}\r\n", i64::MAX).as_bytes());
 }
+
+#[test]
+fn single_additions_give_the_bytes_of_redis_in_both_encodings() {
+    let Some(real) = Real::start() else { return };
+    let mut pair = Pair::new(&real, Protocol::Resp2);
+    for number in 0..1_500 {
+        pair.check_line(&format!("PFADD k a{number} a{} b{number}", number / 2));
+        if number % 100 == 0 {
+            assert!(pair.ours(&["GET", "k"]) == pair.theirs(&["GET", "k"]), "{number}");
+        }
+    }
+    set(&mut pair, &string(0, 77, &[0; 12_288]));
+    pair.check_line("PFADD k a");
+    pair.check_line("PFCOUNT k");
+}

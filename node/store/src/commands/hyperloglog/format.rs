@@ -28,6 +28,16 @@ pub(super) struct Stored<'a> {
     body: &'a [u8],
 }
 
+pub(super) enum Raise {
+    /// The register is high enough.
+    Needless,
+    /// These bytes belong at this offset of the string.
+    WriteAt(usize, [u8; 3]),
+    Replace(Vec<u8>),
+    /// The string needs another encoding or header.
+    NeedsPass,
+}
+
 impl<'a> Stored<'a> {
     pub(super) fn parse(value: &'a [u8]) -> Outcome<Stored<'a>> {
         let invalid = || error("WRONGTYPE Key is not a valid HyperLogLog string value.");
@@ -49,10 +59,21 @@ impl<'a> Stored<'a> {
         (self.count >= 0).then_some(self.count)
     }
 
-    /// Whether the register is high enough already. Always false for a sparse string, because it has
-    /// no quick access to one register.
-    pub(super) fn surely_covers(self, Observation { index, rank }: Observation) -> bool {
-        self.is_dense() && unpack(self.body.as_chunks().0[index / 4])[index % 4] >= rank
+    /// Says how to raise one register, without a pass over all of them.
+    pub(super) fn raise(self, seen: Observation) -> Outcome<Raise> {
+        if !self.is_dense() {
+            return raise_sparse(self.body, seen);
+        }
+        let (group, position) = (seen.index / 4, seen.index % 4);
+        let mut ranks = unpack(self.body.as_chunks().0[group]);
+        if ranks[position] >= seen.rank {
+            return Ok(Raise::Needless);
+        }
+        ranks[position] = seen.rank;
+        Ok(match self.cached_count() {
+            Some(_) => Raise::NeedsPass,
+            None => Raise::WriteAt(HEADER_BYTES + 3 * group, pack(ranks)),
+        })
     }
 
     /// Raises each of the `registers` to its rank in this string.
@@ -93,6 +114,60 @@ fn merge_sparse(mut body: &[u8], registers: &mut Registers) -> Outcome {
     if start == REGISTER_COUNT && body.is_empty() { Ok(()) } else { Err(corrupt()) }
 }
 
+/// Encodes only the run of the register again, and the runs beside it.
+fn raise_sparse(body: &[u8], seen: Observation) -> Outcome<Raise> {
+    let (mut rest, mut start) = (body, 0);
+    let (mut previous, mut kept_bytes) = ((0, 0), 0);
+    let (rank, length) = loop {
+        let offset = body.len() - rest.len();
+        let (rank, length) = take_run(&mut rest).ok_or_else(corrupt)?;
+        if seen.index < start + length {
+            break (rank, length);
+        }
+        start += length;
+        previous = (rank, length);
+        kept_bytes = offset;
+    };
+    let (mut unchecked, mut end) = (rest, start + length);
+    while end < REGISTER_COUNT {
+        end += take_run(&mut unchecked).ok_or_else(corrupt)?.1;
+    }
+    if end > REGISTER_COUNT || !unchecked.is_empty() {
+        return Err(corrupt());
+    }
+    if rank >= seen.rank {
+        return Ok(Raise::Needless);
+    }
+    let (before, next) = (seen.index - start, take_run(&mut rest).unwrap_or_default());
+    let mut runs =
+        vec![previous, (rank, before), (seen.rank, 1), (rank, length - before - 1), next];
+    runs.retain(|(_, length)| *length > 0);
+    let mut value = [&header(SPARSE), &body[..kept_bytes]].concat();
+    for equal in runs.chunk_by(|one, other| one.0 == other.0) {
+        if put_run(&mut value, equal[0].0, equal.iter().map(|run| run.1).sum()).is_none() {
+            return Ok(Raise::NeedsPass);
+        }
+    }
+    value.extend_from_slice(rest);
+    Ok(if value.len() <= SPARSE_BYTES_MAX { Raise::Replace(value) } else { Raise::NeedsPass })
+}
+
+/// Returns `None` if the rank is too high for the sparse encoding.
+fn put_run(value: &mut Vec<u8>, rank: u8, length: usize) -> Option<()> {
+    let [n_high, n_low] = (length as u16 - 1).to_be_bytes();
+    match (rank, length) {
+        (0, ..=64) => value.push(n_low),
+        (0, _) => value.extend([LONG_ZEROS_TAG + n_high, n_low]),
+        (1..=32, _) => {
+            for done in (0..length).step_by(4) {
+                value.push(RANK_TAG + (rank - 1) * 4 + (length - done - 1).min(3) as u8);
+            }
+        }
+        _ => return None,
+    }
+    Some(())
+}
+
 /// Returns the rank and the length of the next run.
 fn take_run(body: &mut &[u8]) -> Option<(u8, usize)> {
     let first = *body.split_off_first()?;
@@ -127,16 +202,7 @@ pub(super) fn dense(registers: &Registers) -> Vec<u8> {
 pub(super) fn sparse(registers: &Registers) -> Option<Vec<u8>> {
     let mut value = header(SPARSE);
     for run in registers.ranks().chunk_by(|a, b| a == b) {
-        let [n_high, n_low] = (run.len() as u16 - 1).to_be_bytes();
-        match (run[0], run.len()) {
-            (0, ..=64) => value.push(n_low),
-            (0, _) => value.extend([LONG_ZEROS_TAG + n_high, n_low]),
-            (rank @ 1..=32, _) => {
-                let code = RANK_TAG + (rank - 1) * 4;
-                value.extend(run.chunks(4).map(|part| code + (part.len() as u8 - 1)));
-            }
-            _ => return None,
-        }
+        put_run(&mut value, run[0], run.len())?;
     }
     (value.len() <= SPARSE_BYTES_MAX).then_some(value)
 }
