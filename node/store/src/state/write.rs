@@ -219,8 +219,10 @@ impl Store {
     /// Whether a key was changed after the log slot `slot`. Sometimes also true if another key was
     /// changed (`key_versions.rs`).
     pub(crate) fn was_changed_after(&mut self, db: u8, key: &[u8], slot: u64) -> bool {
-        // The removal of an expired key is a change too.
+        // The removal of an expired key is a change too. The table shows it only after the request.
+        let expired_before = self.expired_count;
         self.remove_if_expired(db, key);
-        self.may_have_changed_after(self.keyspace.key_id(db, key), slot)
+        self.expired_count > expired_before
+            || self.may_have_changed_after(self.keyspace.key_id(db, key), slot)
     }
 }
