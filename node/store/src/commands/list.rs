@@ -1,11 +1,12 @@
 //! The commands on lists. `list/chunks.rs` describes how a list is stored.
 
 pub(super) mod chunks;
+mod labels;
 
 use std::ops::Range;
 
 use self::chunks::{End, List};
-use super::items::{at_least, copies, pay, positive_count};
+use super::items::{at_least, copies, positive_count};
 use super::prelude::*;
 use super::timeout::{keys_before_timeout, timeout_ms};
 use crate::spec::{Begin, Blocks, Find};
@@ -127,24 +128,22 @@ impl<'a> Search<'a> {
         Search { wanted, from: End::Left, skipped: 0, matches_max: 1, visited_max: usize::MAX }
     }
 
-    /// Returns the indexes in the order in which they were found.
-    fn run(mut self, view: View<'_>, list: List<'_>) -> Outcome<Vec<usize>> {
-        let mut found = Vec::new();
-        for (distance, item) in list.walk(self.from, self.visited_max).enumerate() {
-            pay(view, item)?;
-            if item != self.wanted {
-                continue;
+    /// Calls `found` with the index of each match.
+    fn run(&self, view: View<'_>, list: List<'_>, mut found: impl FnMut(usize)) -> Outcome {
+        let mut count = 0;
+        list.search(view.execution, (self.from, self.visited_max), self.wanted, |index| {
+            count += 1;
+            if count > self.skipped {
+                found(index);
             }
-            if self.skipped > 0 {
-                self.skipped -= 1;
-                continue;
-            }
-            found.push(if self.from == End::Left { distance } else { list.len() - 1 - distance });
-            if found.len() == self.matches_max {
-                break;
-            }
-        }
-        Ok(found)
+            count < self.skipped.saturating_add(self.matches_max)
+        })
+    }
+
+    fn last_match(&self, view: View<'_>, list: List<'_>) -> Outcome<Option<usize>> {
+        let mut last = None;
+        self.run(view, list, |index| last = Some(index))?;
+        Ok(last)
     }
 }
 
@@ -183,14 +182,19 @@ fn lpos(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> 
         }
     }
     let view = view.open()?;
-    let found = search.run(view, list(view, key)?)?;
+    let list = list(view, key)?;
     if has_count {
-        reply.array(found.len());
-    } else if found.is_empty() {
-        reply.null();
-    }
-    for index in found {
+        // The reply begins with the number of matches. A second search needs no memory for them.
+        let mut count = 0;
+        search.run(view, list, |_| count += 1)?;
+        reply.array(count);
+        if count > 0 {
+            Search { matches_max: count, ..search }.run(view, list, |index| reply.count(index))?;
+        }
+    } else if let Some(index) = search.last_match(view, list)? {
         reply.count(index);
+    } else {
+        reply.null();
     }
     Ok(())
 }
@@ -250,11 +254,8 @@ fn pop_items(
             None if list.is_empty() => reply.null(),
             None => {}
         }
-        for item in list.walk(end, popped) {
-            reply.bulk(item);
-        }
-        chunks::trim(editor, end, popped)?;
-        Ok(())
+        list.walk(end, popped, |item| reply.bulk(item));
+        chunks::trim(editor, end, popped)
     })
 }
 
@@ -330,20 +331,16 @@ fn move_item(
     [from, to]: [End; 2],
     reply: &mut ReplyWriter,
 ) -> Outcome {
-    let Some(item) = copies(db.view(), list(db.view(), source)?.walk(from, 1))?.pop() else {
+    let mut moved = None;
+    list(db.view(), source)?.walk(from, 1, |item| moved = Some(item));
+    let Some(item) = copies(db.view(), moved)?.pop() else {
         reply.null();
         return Ok(());
     };
     reply.bulk(&item);
     // The push comes first, so that a list with one item keeps its deadline when it is rotated.
-    db.edit(destination, Kind::List, push_event(to), |editor| {
-        chunks::push(editor, to, [item])?;
-        Ok(())
-    })?;
-    db.edit(source, Kind::List, pop_event(from), |editor| {
-        chunks::trim(editor, from, 1)?;
-        Ok(())
-    })
+    db.edit(destination, Kind::List, push_event(to), |editor| chunks::push(editor, to, [item]))?;
+    db.edit(source, Kind::List, pop_event(from), |editor| chunks::trim(editor, from, 1))
 }
 
 /// `LMOVE source destination LEFT | RIGHT LEFT | RIGHT`, and `BLMOVE`, which ends with a timeout.
@@ -368,7 +365,7 @@ fn lset(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outc
             return Err(error("ERR no such key"));
         }
         let index = index_in(list, args.integer()?).ok_or(error("ERR index out of range"))?;
-        chunks::replace(editor, index, args.word()?)?;
+        chunks::splice(editor, index..index + 1, args.word()?)?;
         reply.ok();
         Ok(())
     })
@@ -379,7 +376,6 @@ fn ltrim(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
     let (key, start, stop, mut db) = (args.word()?, args.integer()?, args.integer()?, db.open()?);
     let list = list(db.view(), key)?;
     let (len, kept) = (list.len(), indexes_in(list, start, stop));
-    db.view().spend(len - kept.len())?;
     // Redis has this event even if the list keeps all its items.
     if len > 0 && kept.len() == len {
         db.notify(Class::List, "ltrim", key);
@@ -388,35 +384,6 @@ fn ltrim(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
         chunks::trim(editor, End::Left, kept.start)?;
         chunks::trim(editor, End::Right, len - kept.end)?;
         reply.ok();
-        Ok(())
-    })
-}
-
-/// Lets `change` edit the items with these indexes. Removes the items from there to the nearer end of
-/// the list, and pushes them again.
-fn rewrite(
-    db: &mut Db<'_>,
-    key: &[u8],
-    event: &str,
-    indexes: Range<usize>,
-    change: impl FnOnce(&mut Vec<Vec<u8>>),
-) -> Outcome {
-    let (view, list) = (db.view(), list(db.view(), key)?);
-    let (before, after) = (0..indexes.start, indexes.end..list.len());
-    let (end, outer) =
-        if before.len() < after.len() { (End::Left, before) } else { (End::Right, after) };
-    let removed = indexes.len() + outer.len();
-    let mut items = copies(view, list.range(indexes))?;
-    change(&mut items);
-    if end == End::Left {
-        items.reverse();
-        items.extend(copies(view, list.range(outer).rev())?);
-    } else {
-        items.extend(copies(view, list.range(outer))?);
-    }
-    db.edit(key, Kind::List, event, |editor| {
-        chunks::trim(editor, end, removed)?;
-        chunks::push(editor, end, items)?;
         Ok(())
     })
 }
@@ -431,23 +398,22 @@ fn linsert(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> O
     };
     let ([pivot, item], mut db) = (args.words()?, db.open()?);
     let list = list(db.view(), key)?;
-    let Some(index) = Search::first(pivot).run(db.view(), list)?.pop() else {
+    let Some(index) = Search::first(pivot).last_match(db.view(), list)? else {
         reply.integer(if list.is_empty() { 0 } else { -1 });
         return Ok(());
     };
     reply.count(list.len() + 1);
-    rewrite(&mut db, key, "linsert", index + offset..index + offset, |items| {
-        items.push(item.to_vec())
-    })
+    let index = index + offset;
+    db.edit(key, Kind::List, "linsert", |editor| chunks::splice(editor, index..index, item))
 }
 
 /// `LREM key count element`
 fn lrem(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let (key, count, wanted, mut db) = (args.word()?, args.integer()?, args.word()?, db.open()?);
     let matches_max = zero_is_unlimited(count.unsigned_abs() as usize);
-    let search = Search { from: direction(count), matches_max, ..Search::first(wanted) };
-    let found = search.run(db.view(), list(db.view(), key)?)?;
-    reply.count(found.len());
-    let (Some(first), Some(last)) = (found.iter().min(), found.iter().max()) else { return Ok(()) };
-    rewrite(&mut db, key, "lrem", *first..last + 1, |items| items.retain(|item| item != wanted))
+    let execution = db.execution;
+    reply.count(db.edit(key, Kind::List, "lrem", |editor| {
+        chunks::remove_equal(editor, execution, (direction(count), matches_max), wanted)
+    })?);
+    Ok(())
 }

@@ -5,9 +5,10 @@
 //! A small collection is *packed* into the bytes of its record (`packed.rs`). A larger one has
 //! [`Trees`], and is never packed again. The *rank* of an element is the number of elements before it.
 
+use std::cmp::Ordering;
 use std::ops::Range;
 
-use super::element::{Element, SharedElement};
+use super::element::{self, Element, SharedElement};
 use super::kind::{Kind, Order, score_key};
 use super::packed;
 use super::table::{ENTRY_BYTES, Item, Place, Secret, Table, Totals};
@@ -22,7 +23,7 @@ pub(crate) enum Collection<'a> {
 
 #[derive(Clone)]
 pub(crate) struct Trees {
-    kind: Kind,
+    pub(super) kind: Kind,
     secret: Secret,
     pub(super) table: Table<SharedElement>,
     /// The same elements in the order of their scores. Only a sorted set has it.
@@ -63,6 +64,30 @@ impl<'a> Collection<'a> {
     /// True only if the key does not exist, because a key is removed with its last element.
     pub(crate) fn is_empty(self) -> bool {
         self.len() == 0
+    }
+
+    /// Returns the sum of the [weights](element::weight) in a list.
+    pub(crate) fn weight(self) -> usize {
+        match self {
+            Collection::Packed(_, bytes) => packed::elements(bytes).map(element::weight).sum(),
+            Collection::Trees(trees) => trees.in_order().weight(),
+        }
+    }
+
+    /// Returns how many elements at the beginning of a list weigh at most `weight` together, and the
+    /// rest of `weight`.
+    pub(crate) fn find_weight(self, mut weight: usize) -> (usize, usize) {
+        let bytes = match self {
+            Collection::Packed(_, bytes) => bytes,
+            Collection::Trees(trees) => return trees.in_order().find_weight(weight),
+        };
+        for (rank, own) in packed::elements(bytes).map(element::weight).enumerate() {
+            if weight < own {
+                return (rank, weight);
+            }
+            weight -= own;
+        }
+        (self.len(), weight)
     }
 
     pub(crate) fn get(self, name: &[u8]) -> Option<&'a [u8]> {
@@ -115,10 +140,8 @@ impl<'a> Collection<'a> {
         let Collection::Trees(trees) = self else {
             return self.partition_point(|[own, _]| own <= name);
         };
-        let place = Place::in_order_of(name);
-        trees.in_order().partition_point(&|(own, element)| {
-            *own < place || (*own == place && element.get()[0] <= name)
-        })
+        let compare = |element: &SharedElement| element.key().cmp(name).then(Ordering::Less);
+        trees.in_order().rank_of(Place::in_order_of(name), compare)
     }
 
     /// Returns the next cursor, and about `count` elements from `cursor` on. A packed collection

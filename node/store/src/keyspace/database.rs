@@ -38,8 +38,7 @@ impl Database {
         if !expires.has_passed(time_ms, behind_ms) {
             return None;
         }
-        let mut records = self.table.iter_from(self.table.rank(place));
-        let due = records.find(|(_, record)| record.expires() == expires);
-        Some(due.expect("each deadline in the index belongs to a record").1.key())
+        let due = self.table.tree().first_with(place, &|record| record.expires() == expires);
+        Some(due.expect("each deadline in the index belongs to a record").key())
     }
 }

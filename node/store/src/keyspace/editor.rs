@@ -103,14 +103,16 @@ impl<'a> Editor<'a> {
                 }
                 let mut trees = Trees::new(self.kind, self.secret);
                 for element in packed::elements(bytes) {
-                    trees.put(SharedElement::new(element));
+                    trees.put(SharedElement::new(self.kind, element));
                 }
                 self.target = Target::Unpacked(trees);
                 self.put(name, value)
             }
-            Target::Unpacked(trees) => trees.put(SharedElement::new([name, value])).is_none(),
+            Target::Unpacked(trees) => {
+                trees.put(SharedElement::new(self.kind, [name, value])).is_none()
+            }
             Target::InPlace(trees, formers) => {
-                let old = trees.put(SharedElement::new([name, value]));
+                let old = trees.put(SharedElement::new(self.kind, [name, value]));
                 let is_new = old.is_none();
                 formers.push(old.map_or_else(|| Former::Missing(name.into()), Former::Present));
                 is_new

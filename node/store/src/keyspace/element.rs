@@ -3,19 +3,30 @@
 
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::kind::Kind;
 use super::pointer::{Pointer, Target};
 use super::table::{ENTRY_BYTES, Item, Totals};
+use super::tree::Value;
+
+/// This bit of the length marks a chunk of a list.
+const HAS_WEIGHT: u32 = 1 << 31;
 
 /// The name and the value of an element.
 pub(crate) type Element<'a> = [&'a [u8]; 2];
+
+/// The *weight* of a chunk of a list is the first byte of its value: the number of its items.
+pub(super) fn weight([_, value]: Element<'_>) -> usize {
+    value.first().map_or(0, |count| (*count).into())
+}
 
 /// The pointer always leads to bytes, and never to a number.
 #[derive(Clone)]
 pub(super) struct SharedElement(Pointer<u64>);
 
 impl SharedElement {
-    pub(super) fn new([name, value]: Element<'_>) -> SharedElement {
-        SharedElement(Pointer::to_bytes(&[&(name.len() as u32).to_le_bytes(), name, value]))
+    pub(super) fn new(kind: Kind, [name, value]: Element<'_>) -> SharedElement {
+        let length = name.len() as u32 | if kind == Kind::List { HAS_WEIGHT } else { 0 };
+        SharedElement(Pointer::to_bytes(&[&length.to_le_bytes(), name, value]))
     }
 
     fn bytes(&self) -> &[u8] {
@@ -27,7 +38,7 @@ impl SharedElement {
 
     pub(super) fn get(&self) -> Element<'_> {
         let (length, rest) = self.bytes().split_first_chunk().expect("`new` writes a length");
-        rest.split_at(u32::from_le_bytes(*length) as usize).into()
+        rest.split_at((u32::from_le_bytes(*length) & !HAS_WEIGHT) as usize).into()
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
@@ -36,6 +47,17 @@ impl SharedElement {
 
     pub(super) fn is_shared(&self) -> bool {
         self.0.is_shared()
+    }
+}
+
+impl Value for SharedElement {
+    fn weight(&self) -> usize {
+        let length = self.bytes().first_chunk().expect("`new` writes a length");
+        if u32::from_le_bytes(*length) & HAS_WEIGHT == 0 { 0 } else { weight(self.get()) }
+    }
+
+    fn prefetch(&self, bytes: usize) {
+        self.0.prefetch(bytes);
     }
 }
 

@@ -12,7 +12,8 @@ pub(crate) struct IncompleteRecord(Record);
 
 impl IncompleteRecord {
     pub(crate) fn add(&mut self, element: Element<'_>) {
-        self.trees().put(SharedElement::new(element));
+        let trees = self.trees();
+        trees.put(SharedElement::new(trees.kind, element));
     }
 
     /// Drops the elements so far, but keeps their sums.

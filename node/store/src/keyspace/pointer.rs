@@ -48,7 +48,27 @@ pub(super) fn memory_bytes(length: usize) -> usize {
     allocated_bytes(size_of::<Header>() + length)
 }
 
+/// Tells the processor that these bytes will be read soon. The address need not be valid.
+#[inline]
+pub(super) fn prefetch<T>(start: *const T, bytes: usize) {
+    const CACHE_LINE_BYTES: usize = 64;
+    for line in 0..bytes.div_ceil(CACHE_LINE_BYTES) {
+        let address = start.cast::<i8>().wrapping_add(line * CACHE_LINE_BYTES);
+        // SAFETY: the instruction is only a hint. It never faults, and changes nothing.
+        unsafe {
+            #[cfg(target_arch = "x86_64")]
+            std::arch::x86_64::_mm_prefetch(address, std::arch::x86_64::_MM_HINT_T0);
+            #[cfg(target_arch = "aarch64")]
+            std::arch::asm!("prfm pldl1keep, [{}]", in(reg) address, options(nostack, readonly));
+        }
+    }
+}
+
 impl<T> Pointer<T> {
+    pub(super) fn prefetch(&self, bytes: usize) {
+        prefetch(self.0.as_ptr(), bytes);
+    }
+
     /// Points to a copy of all `parts`, one after the other.
     pub(super) fn to_bytes(parts: &[&[u8]]) -> Pointer<T> {
         let length: usize = parts.iter().map(|part| part.len()).sum();

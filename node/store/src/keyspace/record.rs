@@ -18,12 +18,13 @@ use super::expires::ExpiresAt;
 use super::kind::Kind;
 use super::pointer::{self, Pointer, Target, allocated_bytes};
 use super::table::{ENTRY_BYTES, Item, Totals};
+use super::tree;
 
 /// Maximum length of the key and the value of a short record together.
 pub(crate) const SHORT_BYTES_MAX: usize = 4 << 10;
 const EXPIRES: u8 = 0x80;
 /// The state hash of a long string is a sum over blocks of this length.
-const BLOCK_BYTES: usize = 16 << 10;
+const BLOCK_BYTES: usize = 1 << 10;
 
 /// What the bytes of a value mean. For a string, this decides `OBJECT ENCODING`, which in Redis can
 /// depend on the command that set the value.
@@ -106,7 +107,9 @@ pub(crate) enum Value<'a> {
 fn sum_of_blocks(bytes: &[u8], range: Range<usize>) -> u128 {
     let blocks = bytes.chunks(BLOCK_BYTES).enumerate().take(range.end.div_ceil(BLOCK_BYTES));
     let blocks = blocks.skip(range.start / BLOCK_BYTES);
-    blocks.fold(0, |sum, (at, block)| sum.wrapping_add(xxh3_128_with_seed(block, at as u64)))
+    // A seed would make the hash of a whole block slower.
+    let hash = |(at, block)| xxh3_128_with_seed(&xxh3_128(block).to_le_bytes(), at as u64);
+    blocks.map(hash).fold(0, u128::wrapping_add)
 }
 
 fn short_parts(bytes: &[u8]) -> Parts<'_> {
@@ -296,6 +299,12 @@ impl Record {
     }
 }
 
+impl tree::Value for Record {
+    fn prefetch(&self, bytes: usize) {
+        self.0.prefetch(bytes);
+    }
+}
+
 impl Item for Record {
     fn key(&self) -> &[u8] {
         Record::key(self)
@@ -328,8 +337,8 @@ mod tests {
     fn changed_string_equals_a_new_one_and_its_copy_stays() {
         let mut random = SmallRng::seed_from_u64(1);
         let mut any_length = |max: usize| {
-            let near =
-                [1, SHORT_BYTES_MAX - 3, BLOCK_BYTES, 3 * BLOCK_BYTES][random.random_range(0..4)];
+            let near = [1, SHORT_BYTES_MAX - 3, 5 * BLOCK_BYTES, 8 * BLOCK_BYTES]
+                [random.random_range(0..4)];
             (near + random.random_range(0..3) - 1).min(max)
         };
         let (mut value, mut expires) = (Vec::new(), ExpiresAt::NEVER);
@@ -351,7 +360,7 @@ mod tests {
 
     #[test]
     fn state_hash_of_a_long_string_depends_on_every_part() {
-        let value: Vec<u8> = [[1; BLOCK_BYTES], [2; BLOCK_BYTES]].concat();
+        let value: Vec<u8> = [[1; 4 * BLOCK_BYTES], [2; 4 * BLOCK_BYTES]].concat();
         let swapped: Vec<u8> = value.iter().rev().copied().collect();
         let parts = natural(b"key", &value, ExpiresAt::NEVER);
         for other in [

@@ -6,7 +6,7 @@
 use std::hash::Hasher;
 
 use super::key_hash_slot::hash_slot;
-use super::tree::{Key, Tree};
+use super::tree::{Key, Tree, Value};
 
 /// The position of a record, which is computed from its key. A hash has 53 bits, because some client
 /// languages have no exact numbers with more bits.
@@ -61,18 +61,18 @@ impl Secret {
 pub(crate) const ENTRY_BYTES: usize = 24;
 
 /// A record of a table.
-pub(crate) trait Item: Clone {
+pub(crate) trait Item: Value {
     fn key(&self) -> &[u8];
     fn totals(&self) -> Totals;
 }
 
 #[derive(Clone)]
-pub(crate) struct Table<R> {
+pub(crate) struct Table<R: Item> {
     tree: Tree<Place, R>,
     totals: Totals,
 }
 
-impl<R> Default for Table<R> {
+impl<R: Item> Default for Table<R> {
     fn default() -> Self {
         Table { tree: Tree::default(), totals: Totals::default() }
     }

@@ -8,45 +8,84 @@
 //! The *rank* of an entry is the number of entries before it. The shape of a tree depends on earlier
 //! changes, but no function shows the shape. So trees with the same entries behave alike.
 
+mod search;
+
 use std::cmp::Ordering;
 use std::ops::Range;
 use std::slice;
 use std::sync::Arc;
 
+use self::search::Wanted;
+use super::pointer::prefetch;
+
 /// A node is divided when it has this number of entries or children. Tests use a small number, so
 /// that their trees are deep.
 const WIDTH_MAX: usize = if cfg!(test) { 8 } else { 256 };
+/// An iterator begins to load the value that it will return this many calls later.
+const AHEAD: usize = 8;
+/// So much of a value is loaded in advance. The processor itself notices that more is read.
+const AHEAD_BYTES: usize = 192;
 
 pub(crate) trait Key: Ord + Copy {
     /// A number that does not decrease if the key increases. It is used only for guesses.
     fn number(self) -> u64;
 }
 
-/// A key, and a guess where it is in the current node. Hashes are spread evenly, so the guess is
-/// good. A search then reads little of a node, and mostly does not have to wait for the memory.
-#[derive(Clone, Copy)]
-struct Wanted<K> {
-    key: K,
-    /// The part of the node's range that is below the key, in 256ths.
-    guess: usize,
+pub(crate) trait Value: Clone {
+    /// The tree adds up the weights of its values. Either all of them are 0, or none.
+    fn weight(&self) -> usize {
+        0
+    }
+
+    /// Begins to load the first bytes that this value points to into the cache of the processor.
+    fn prefetch(&self, _bytes: usize) {}
 }
 
+impl Value for () {}
+
 #[derive(Clone)]
-pub(crate) struct Tree<K, V> {
+pub(crate) struct Tree<K, V: Value> {
     len: usize,
+    weight: usize,
     node: Arc<Node<K, V>>,
 }
 
-#[derive(Clone)]
-enum Node<K, V> {
+enum Node<K, V: Value> {
     Leaf(Vec<(K, V)>),
     /// Each child with the key at which its range begins. The first child has no lower limit. Entries
     /// with this key can also be in earlier children. No child is empty.
     Branch(Vec<(K, Tree<K, V>)>),
 }
 
+impl<K, V: Value> Node<K, V> {
+    /// A copy or a drop changes a counter in each value. The processor would wait for one after the other.
+    fn prefetch_values(&self) {
+        if let Node::Leaf(entries) = self {
+            for (_, value) in entries {
+                value.prefetch(1);
+            }
+        }
+    }
+}
+
+impl<K: Clone, V: Value> Clone for Node<K, V> {
+    fn clone(&self) -> Self {
+        self.prefetch_values();
+        match self {
+            Node::Leaf(entries) => Node::Leaf(entries.clone()),
+            Node::Branch(children) => Node::Branch(children.clone()),
+        }
+    }
+}
+
+impl<K, V: Value> Drop for Node<K, V> {
+    fn drop(&mut self) {
+        self.prefetch_values();
+    }
+}
+
 /// Iterates over some entries, in both directions.
-pub(crate) struct Iter<'a, K, V> {
+pub(crate) struct Iter<'a, K, V: Value> {
     tree: &'a Tree<K, V>,
     front: slice::Iter<'a, (K, V)>,
     /// The ranks of the entries between `front` and `back`.
@@ -54,19 +93,41 @@ pub(crate) struct Iter<'a, K, V> {
     back: slice::Iter<'a, (K, V)>,
 }
 
-impl<K, V> Default for Tree<K, V> {
+impl<K, V: Value> Default for Tree<K, V> {
     fn default() -> Self {
-        Tree { len: 0, node: Arc::new(Node::Leaf(Vec::new())) }
+        Tree { len: 0, weight: 0, node: Arc::new(Node::Leaf(Vec::new())) }
     }
 }
 
-impl<K: Key, V: Clone> Tree<K, V> {
+impl<K: Key, V: Value> Tree<K, V> {
     fn of(node: Node<K, V>) -> Self {
-        let len = match &node {
-            Node::Leaf(entries) => entries.len(),
-            Node::Branch(children) => children.iter().map(|(_, child)| child.len).sum(),
+        let (len, weight) = match &node {
+            Node::Leaf(entries) => {
+                let weights = entries.iter().map(|(_, value)| value.weight());
+                (entries.len(), weights.take_while(|weight| *weight > 0).sum())
+            }
+            Node::Branch(children) => {
+                (len_of(children), children.iter().map(|(_, child)| child.weight).sum())
+            }
         };
-        Tree { len, node: Arc::new(node) }
+        Tree { len, weight, node: Arc::new(node) }
+    }
+
+    pub(crate) fn weight(&self) -> usize {
+        self.weight
+    }
+
+    /// Returns how many entries at the beginning weigh at most `weight` together, and the rest of `weight`.
+    pub(crate) fn find_weight(&self, weight: usize) -> (usize, usize) {
+        match &*self.node {
+            _ if weight >= self.weight => (self.len, weight - self.weight),
+            Node::Leaf(entries) => locate(entries, weight, self.weight, |(_, it)| it.weight()),
+            Node::Branch(children) => {
+                let (at, rest) = locate(children, weight, self.weight, |(_, it)| it.weight);
+                let (rank, rest) = children[at].1.find_weight(rest);
+                (len_of(&children[..at]) + rank, rest)
+            }
+        }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -85,6 +146,49 @@ impl<K: Key, V: Clone> Tree<K, V> {
         }
     }
 
+    /// Returns the first value with this key for which `is_wanted` is true.
+    pub(crate) fn first_with(&self, key: K, is_wanted: &impl Fn(&V) -> bool) -> Option<&V> {
+        match &*self.node {
+            Node::Leaf(entries) => {
+                let rest = &entries[Wanted::new(key).count(entries, |other| other < key)..];
+                rest.iter().take_while(|it| it.0 == key).map(|it| &it.1).find(|it| is_wanted(it))
+            }
+            Node::Branch(children) => {
+                let at = Wanted::new(key).count(&children[1..], |begin| begin < key);
+                let more = children[at + 1..].iter().take_while(|it| it.0 == key).count();
+                children[at..=at + more].iter().find_map(|it| it.1.first_with(key, is_wanted))
+            }
+        }
+    }
+
+    /// Loads the entries with these keys into the cache of the processor. All searches descend together,
+    /// so that they wait for the memory at the same time.
+    pub(crate) fn prefetch(&self, keys: impl Iterator<Item = K>) {
+        let mut searches = Vec::from_iter(keys.map(|key| (&*self.node, Wanted::new(key))));
+        while !searches.is_empty() {
+            searches.retain_mut(|(node, wanted)| match node {
+                Node::Leaf(entries) => {
+                    if let Ok(at) = wanted.entry(entries, |_| Ordering::Equal) {
+                        entries[at].1.prefetch(AHEAD_BYTES);
+                    }
+                    false
+                }
+                Node::Branch(children) => {
+                    *node = &children[wanted.child(children, |_| Ordering::Equal)].1.node;
+                    prefetch(*node, 1);
+                    true
+                }
+            });
+            for (node, wanted) in &searches {
+                match node {
+                    Node::Leaf(entries) => wanted.prefetch(entries),
+                    Node::Branch(children) => wanted.prefetch(children),
+                }
+            }
+        }
+    }
+
+    /// The caller must not change the weight of the value.
     pub(crate) fn get_mut(&mut self, key: K, compare: impl Fn(&V) -> Ordering) -> Option<&mut V> {
         let (mut tree, mut wanted) = (self, Wanted::new(key));
         loop {
@@ -114,15 +218,32 @@ impl<K: Key, V: Clone> Tree<K, V> {
             Node::Leaf(entries) => entries.partition_point(is_before),
             Node::Branch(children) => {
                 let at = children[1..].partition_point(|(_, it)| it.first().is_some_and(is_before));
-                let before: usize = children[..at].iter().map(|(_, child)| child.len).sum();
-                before + children[at].1.partition_point(is_before)
+                len_of(&children[..at]) + children[at].1.partition_point(is_before)
             }
         }
     }
 
     /// Returns the number of entries with a lower key.
     pub(crate) fn rank(&self, key: K) -> usize {
-        self.partition_point(&|(other, _)| *other < key)
+        self.rank_of(key, |_| Ordering::Greater)
+    }
+
+    /// Returns the rank that the wanted entry has, or would have.
+    pub(crate) fn rank_of(&self, key: K, compare: impl Fn(&V) -> Ordering) -> usize {
+        let (mut tree, mut wanted, mut before) = (self, Wanted::new(key), 0);
+        loop {
+            match &*tree.node {
+                Node::Leaf(entries) => {
+                    let (Ok(at) | Err(at)) = wanted.entry(entries, compare);
+                    return before + at;
+                }
+                Node::Branch(children) => {
+                    let at = wanted.child(children, &compare);
+                    before += len_of(&children[..at]);
+                    tree = &children[at].1;
+                }
+            }
+        }
     }
 
     /// Returns the entries with these ranks. Ranks beyond the last entry are ignored.
@@ -137,18 +258,13 @@ impl<K: Key, V: Clone> Tree<K, V> {
     }
 
     /// Returns the leaf of the entry at `rank`, and the index of this entry in the leaf.
-    fn leaf_of(&self, mut rank: usize) -> (&[(K, V)], usize) {
+    fn leaf_of(&self, rank: usize) -> (&[(K, V)], usize) {
         let children = match &*self.node {
             Node::Leaf(entries) => return (entries, rank),
             Node::Branch(children) => children,
         };
-        for (_, child) in children {
-            if rank < child.len {
-                return child.leaf_of(rank);
-            }
-            rank -= child.len;
-        }
-        unreachable!("the rank is lower than the length of the tree")
+        let (at, rank) = locate(children, rank, self.len, |(_, child)| child.len);
+        children[at].1.leaf_of(rank)
     }
 
     /// Adds an entry, or replaces an equal one and returns its value. `compare` gets an old value,
@@ -174,24 +290,31 @@ impl<K: Key, V: Clone> Tree<K, V> {
         value: V,
         compare: impl Fn(&V, &V) -> Ordering,
     ) -> (Option<V>, Option<(K, Self)>) {
-        let upper = match Arc::make_mut(&mut self.node) {
+        self.weight += value.weight();
+        let (old, upper) = match Arc::make_mut(&mut self.node) {
             Node::Leaf(entries) => match wanted.entry(entries, |old| compare(old, &value)) {
-                Ok(at) => return (Some(std::mem::replace(&mut entries[at].1, value)), None),
-                Err(at) => insert_or_divide(entries, at, (wanted.key, value))
-                    .map(|upper| (upper[0].0, Tree::of(Node::Leaf(upper)))),
+                Ok(at) => (Some(std::mem::replace(&mut entries[at].1, value)), None),
+                Err(at) => {
+                    let upper = insert_or_divide(entries, at, (wanted.key, value));
+                    (None, upper.map(|upper| (upper[0].0, Tree::of(Node::Leaf(upper)))))
+                }
             },
             Node::Branch(children) => {
                 let at = wanted.child(children, |old| compare(old, &value));
-                match children[at].1.insert_below(wanted, value, compare) {
-                    (Some(old), _) => return (Some(old), None),
-                    (None, None) => None,
-                    (None, Some(child)) => insert_or_divide(children, at + 1, child)
-                        .map(|upper| (upper[0].0, Tree::of(Node::Branch(upper)))),
-                }
+                let (old, child) = children[at].1.insert_below(wanted, value, compare);
+                let upper = child.and_then(|child| insert_or_divide(children, at + 1, child));
+                (old, upper.map(|upper| (upper[0].0, Tree::of(Node::Branch(upper)))))
             }
         };
-        self.len = self.len + 1 - upper.as_ref().map_or(0, |(_, upper)| upper.len);
-        (None, upper)
+        match &old {
+            Some(old) => self.weight -= old.weight(),
+            None => self.len += 1,
+        }
+        if let Some((_, upper)) = &upper {
+            self.len -= upper.len;
+            self.weight -= upper.weight;
+        }
+        (old, upper)
     }
 
     pub(crate) fn remove(&mut self, key: K, compare: impl Fn(&V) -> Ordering) -> Option<V> {
@@ -228,6 +351,7 @@ impl<K: Key, V: Clone> Tree<K, V> {
             }
         };
         self.len -= 1;
+        self.weight -= old.weight();
         Some(old)
     }
 
@@ -239,7 +363,7 @@ impl<K: Key, V: Clone> Tree<K, V> {
     }
 }
 
-impl<'a, K: Key, V: Clone> Iterator for Iter<'a, K, V> {
+impl<'a, K: Key, V: Value> Iterator for Iter<'a, K, V> {
     type Item = &'a (K, V);
 
     fn next(&mut self) -> Option<&'a (K, V)> {
@@ -247,6 +371,9 @@ impl<'a, K: Key, V: Clone> Iterator for Iter<'a, K, V> {
             let (leaf, at) = self.tree.leaf_of(self.ranks.start);
             self.front = leaf[at..leaf.len().min(at + self.ranks.len())].iter();
             self.ranks.start += self.front.len();
+        }
+        if let Some((_, later)) = self.front.as_slice().get(AHEAD) {
+            later.prefetch(AHEAD_BYTES);
         }
         self.front.next().or_else(|| self.back.next())
     }
@@ -257,69 +384,46 @@ impl<'a, K: Key, V: Clone> Iterator for Iter<'a, K, V> {
     }
 }
 
-impl<K: Key, V: Clone> DoubleEndedIterator for Iter<'_, K, V> {
+impl<K: Key, V: Value> DoubleEndedIterator for Iter<'_, K, V> {
     fn next_back(&mut self) -> Option<Self::Item> {
         if self.back.len() == 0 && !self.ranks.is_empty() {
             let (leaf, at) = self.tree.leaf_of(self.ranks.end - 1);
             self.back = leaf[(at + 1).saturating_sub(self.ranks.len())..=at].iter();
             self.ranks.end -= self.back.len();
         }
+        if let Some((_, later)) = self.back.clone().nth_back(AHEAD) {
+            later.prefetch(AHEAD_BYTES);
+        }
         self.back.next_back().or_else(|| self.front.next_back())
     }
 }
 
-impl<K: Key> Wanted<K> {
-    fn new(key: K) -> Wanted<K> {
-        Wanted { key, guess: 128 }
-    }
-
-    /// Returns the number of items at the beginning for which `is_before` is true.
-    fn count<T>(self, items: &[(K, T)], is_before: impl Fn(K) -> bool) -> usize {
-        let (lower, upper) = items.split_at(items.len() * self.guess / 256);
-        match upper.iter().take_while(|(key, _)| is_before(*key)).count() {
-            0 => lower.iter().rposition(|(key, _)| is_before(*key)).map_or(0, |at| at + 1),
-            more => lower.len() + more,
+/// Lays the items end to end, each with its `size`, and finds the item at `position`. Returns its index
+/// and the position in it. `total` is the sum of all sizes, and must be higher than `position`.
+fn locate<T>(
+    items: &[T],
+    position: usize,
+    total: usize,
+    size: impl Fn(&T) -> usize,
+) -> (usize, usize) {
+    if position < total / 2 {
+        let (mut at, mut rest) = (0, position);
+        while rest >= size(&items[at]) {
+            rest -= size(&items[at]);
+            at += 1;
         }
+        return (at, rest);
     }
+    let (mut at, mut start) = (items.len(), total);
+    while start > position {
+        at -= 1;
+        start -= size(&items[at]);
+    }
+    (at, position - start)
+}
 
-    /// Returns the index of the child to which the wanted entry belongs, and makes the guess for this
-    /// child.
-    fn child<V: Clone>(
-        &mut self,
-        children: &[(K, Tree<K, V>)],
-        compare: impl Fn(&V) -> Ordering,
-    ) -> usize {
-        let mut at = self.count(&children[1..], |first| first <= self.key);
-        if children[at].0 == self.key {
-            // Several children may have entries with this key. Their first entries decide.
-            let is_reached = |(key, value): &(K, V)| *key == self.key && compare(value).is_le();
-            at = children[1..=at].partition_point(|(begin, child)| {
-                *begin < self.key || child.first().is_some_and(is_reached)
-            });
-        }
-        self.guess = children.get(at + 1).map_or(128, |(end, _)| {
-            let from_start = |key: K| key.number().saturating_sub(children[at].0.number());
-            (from_start(self.key) / (from_start(*end) / 256 + 1)) as usize
-        });
-        at
-    }
-
-    /// Returns the index of the wanted entry, or as an error the index at which it belongs.
-    fn entry<V>(
-        self,
-        entries: &[(K, V)],
-        compare: impl Fn(&V) -> Ordering,
-    ) -> Result<usize, usize> {
-        let at = self.count(entries, |key| key < self.key);
-        let has_key = |(key, _): &(K, V)| *key == self.key;
-        // Most keys are unique. Then no search is needed, which would wait for the memory.
-        let count = match entries.get(at + 1).is_some_and(has_key) {
-            true => entries[at..].partition_point(has_key),
-            false => entries.get(at).is_some_and(has_key).into(),
-        };
-        let found = entries[at..at + count].binary_search_by(|(_, value)| compare(value));
-        found.map(|index| at + index).map_err(|index| at + index)
-    }
+fn len_of<K, V: Value>(children: &[(K, Tree<K, V>)]) -> usize {
+    children.iter().map(|(_, child)| child.len).sum()
 }
 
 /// Inserts an item. If the node is full then, removes and returns its upper part.
@@ -336,114 +440,20 @@ fn insert_or_divide<K, T>(items: &mut Vec<(K, T)>, at: usize, item: (K, T)) -> O
 }
 
 /// Joins the child `upper` with the child before it, if they fit into one node.
-fn join<K: Key, V: Clone>(children: &mut Vec<(K, Tree<K, V>)>, upper: usize) {
+fn join<K: Key, V: Value>(children: &mut Vec<(K, Tree<K, V>)>, upper: usize) {
     if children[upper - 1].1.width() + children[upper].1.width() >= WIDTH_MAX {
         return;
     }
     let (_, moved) = children.remove(upper);
     let kept = &mut children[upper - 1].1;
     kept.len += moved.len;
-    match (Arc::make_mut(&mut kept.node), Arc::unwrap_or_clone(moved.node)) {
-        (Node::Leaf(kept), Node::Leaf(moved)) => kept.extend(moved),
-        (Node::Branch(kept), Node::Branch(moved)) => kept.extend(moved),
+    kept.weight += moved.weight;
+    match (Arc::make_mut(&mut kept.node), &mut Arc::unwrap_or_clone(moved.node)) {
+        (Node::Leaf(kept), Node::Leaf(moved)) => kept.append(moved),
+        (Node::Branch(kept), Node::Branch(moved)) => kept.append(moved),
         _ => unreachable!("all leaves have the same depth"),
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use rand::rngs::SmallRng;
-    use rand::{Rng, SeedableRng};
-
-    use super::*;
-
-    /// A value is a name, which orders the entries with the same key, and a content.
-    type Tested = Tree<u32, (u32, u32)>;
-    type Model = BTreeMap<(u32, u32), u32>;
-
-    impl Key for u32 {
-        fn number(self) -> u64 {
-            u64::from(self) << 8
-        }
-    }
-
-    fn check(tree: &Tested, model: &Model) {
-        let entries = |rank| tree.iter_from(rank).map(|(key, (name, value))| (*key, *name, *value));
-        let expected = || model.iter().map(|((key, name), value)| (*key, *name, *value));
-        assert_eq!(tree.len(), model.len());
-        assert!(entries(0).eq(expected()));
-        let backwards = tree.range(1..model.len().saturating_sub(1)).rev().map(|(key, _)| *key);
-        assert!(backwards.eq(model.keys().skip(1).rev().skip(1).map(|(key, _)| *key)));
-        for (rank, (key, name, value)) in expected().enumerate() {
-            assert_eq!(entries(rank).next(), Some((key, name, value)));
-            assert_eq!(tree.get(key, |old| old.0.cmp(&name)), Some(&(name, value)));
-            assert_eq!(tree.rank(key), rank - model.range((key, 0)..(key, name)).count());
-        }
-        assert_eq!(entries(model.len()).next(), None);
-    }
-
-    fn nodes(tree: &Tested) -> Vec<*const Node<u32, (u32, u32)>> {
-        let mut all = vec![Arc::as_ptr(&tree.node)];
-        if let Node::Branch(children) = &*tree.node {
-            all.extend(children.iter().flat_map(|(_, child)| nodes(child)));
-        }
-        all
-    }
-
-    /// The tree grows and shrinks in turn. Each copy must keep the entries that it had.
-    #[test]
-    fn tree_and_its_copies_behave_like_a_sorted_map() {
-        for seed in 0..60 {
-            let mut random = SmallRng::seed_from_u64(seed);
-            let (keys, names) = [(2_000, 1), (300, 3), (4, 400)][seed as usize % 3];
-            let (mut tree, mut model) = (Tested::default(), Model::new());
-            let mut copies = Vec::new();
-            for step in 0..6_000 {
-                let key = match seed % 4 {
-                    0 => step % keys,
-                    1 => keys - step % keys,
-                    _ => random.random_range(0..keys),
-                };
-                let name = random.random_range(0..names);
-                let compare = |old: &(u32, u32)| old.0.cmp(&name);
-                let (old, expected) = match random.random_range(0..10) {
-                    0 => (
-                        tree.get_mut(key, compare).map(|old| std::mem::replace(old, (name, step))),
-                        model.get_mut(&(key, name)).map(|old| std::mem::replace(old, step)),
-                    ),
-                    dice if (dice > 1) == (step / 2_000 != 1) => (
-                        tree.insert(key, (name, step), |old, new| old.0.cmp(&new.0)),
-                        model.insert((key, name), step),
-                    ),
-                    _ => (tree.remove(key, compare), model.remove(&(key, name))),
-                };
-                assert_eq!(old.map(|old| old.1), expected, "seed {seed}, step {step}");
-                if step % 500 == 499 {
-                    copies.push((tree.clone(), model.clone()));
-                }
-            }
-            for (key, name) in model.keys() {
-                assert!(tree.remove(*key, |old| old.0.cmp(name)).is_some(), "seed {seed}");
-            }
-            assert_eq!((tree.len(), nodes(&tree).len()), (0, 1), "seed {seed}");
-            copies.iter().for_each(|(tree, model)| check(tree, model));
-        }
-    }
-
-    #[test]
-    fn change_copies_only_its_path_and_only_once() {
-        let mut tree = Tested::default();
-        let set = |tree: &mut Tested, key| tree.insert(key, (0, 0), |_, _| Ordering::Equal);
-        assert!((0..10_000).all(|key| set(&mut tree, key).is_none()));
-        let copy = tree.clone();
-        let shared = nodes(&copy);
-        assert!(shared.len() < 10_000 / 4, "{} nodes", shared.len());
-        set(&mut tree, 5_000);
-        let changed = nodes(&tree);
-        assert_eq!(changed.iter().zip(&shared).filter(|(new, old)| new != old).count(), 6);
-        set(&mut tree, 5_000);
-        assert_eq!(nodes(&tree), changed);
-    }
-}
+mod tests;

@@ -1,21 +1,21 @@
-//! The form of a list in the store. Its items have consecutive *positions*. A *chunk* holds some
-//! neighbouring items, and is one element of a [`Collection`]: its name is the position of its first
-//! item as a big-endian u64, and its value has the length and the bytes of each item.
+//! The form of a list in the store. A *chunk* holds some neighbouring items, and is one element of a
+//! [`Collection`]. Its name only gives it a place among the others (`labels.rs`). Its value has the
+//! number of items as a u8, then the length and the bytes of each item.
 //!
-//! So the ends and each index are found in logarithmic time. An insertion or a removal in the middle
-//! writes the shorter side of the list again. Such a command must search the list anyway.
+//! The collection adds up these numbers as *weights*. So each index is found in logarithmic time, and
+//! a change in the middle of a list writes only the chunk at that place.
 
 use std::ops::Range;
 
 use bytes::{Buf, BufMut};
 
+use super::labels::{self, Label};
+use crate::budget::STEP_BYTES;
 use crate::keyspace::{Collection, Editor, Element};
-use crate::state::Outcome;
+use crate::state::{Execution, Outcome};
 
-/// Only a chunk with a single item is longer. Each push copies and hashes one chunk.
-const CHUNK_BYTES_MAX: usize = 492;
-/// The position in a new list. A list would need 2^63 pushes to reach an end of the numbers.
-const FIRST_POSITION: u64 = 1 << 63;
+/// Only a chunk with a single item has more bytes of items. Each push copies and hashes one chunk.
+const CHUNK_BYTES_MAX: usize = 491;
 /// A shorter length takes one byte. Otherwise this byte is followed by the length as a u32.
 const LONG: u8 = u8::MAX;
 
@@ -29,70 +29,127 @@ pub(in crate::commands) enum End {
 #[derive(Clone, Copy)]
 pub(in crate::commands) struct List<'a> {
     chunks: Collection<'a>,
-    /// The position of the first item.
-    start: u64,
     len: usize,
 }
 
-#[derive(Clone, Copy)]
-struct Chunk<'a> {
-    start: u64,
+/// Some neighbouring items, and an iterator over them.
+#[derive(Clone, Default)]
+struct Items<'a> {
+    len: usize,
     bytes: &'a [u8],
 }
 
-impl<'a> Chunk<'a> {
-    fn of([name, bytes]: Element<'a>) -> Chunk<'a> {
-        Chunk { start: u64::from_be_bytes(name.try_into().unwrap_or_default()), bytes }
+impl<'a> Items<'a> {
+    fn of(value: &'a [u8]) -> Items<'a> {
+        let (len, bytes) = value.split_first().unwrap_or((&0, &[]));
+        Items { len: (*len).into(), bytes }
     }
 
-    fn at_end(chunks: Collection<'a>, end: End) -> Option<Chunk<'a>> {
-        let rank = if end == End::Left { 0 } else { chunks.len().checked_sub(1)? };
-        chunks.at(rank).map(Chunk::of)
+    /// Returns the first `count` items, and the others.
+    fn split(&self, count: usize) -> (Items<'a>, Items<'a>) {
+        let (before, after) = self.bytes.split_at(self.clone().take(count).map(encoded_len).sum());
+        (Items { len: count, bytes: before }, Items { len: self.len - count, bytes: after })
     }
 
-    fn items(self) -> impl Iterator<Item = &'a [u8]> {
-        let mut rest = self.bytes;
-        std::iter::from_fn(move || take_item(&mut rest))
+    fn has_room_for(&self, count: usize, bytes: usize) -> bool {
+        self.len + count <= u8::MAX.into() && self.bytes.len() + bytes <= CHUNK_BYTES_MAX
     }
 
-    /// Returns the bytes of the first `count` items, and those of the others.
-    fn split(self, count: usize) -> (&'a [u8], &'a [u8]) {
-        self.bytes.split_at(self.items().take(count).map(encoded_len).sum())
+    /// Returns how many items equal `wanted`, and spends the steps for the search.
+    fn count_equal(&self, wanted: &[u8], execution: &Execution<'_>) -> Outcome<usize> {
+        const ITEMS_PER_STEP: usize = 4;
+        let compared_bytes = self.bytes.len().min(self.len * wanted.len());
+        execution.spend(1 + self.len / ITEMS_PER_STEP + compared_bytes / STEP_BYTES)?;
+        Ok(self.clone().filter(|item| *item == wanted).count())
     }
 }
 
-fn take_item<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let length = match rest.try_get_u8().ok()? {
-        LONG => rest.try_get_u32_le().ok()? as usize,
-        short => short.into(),
-    };
-    rest.split_off(..length)
-}
+impl<'a> Iterator for Items<'a> {
+    type Item = &'a [u8];
 
-fn put_item(bytes: &mut Vec<u8>, item: &[u8]) {
-    if item.len() < LONG.into() {
-        bytes.push(item.len() as u8);
-    } else {
-        bytes.push(LONG);
-        bytes.put_u32_le(item.len() as u32);
+    #[inline]
+    fn next(&mut self) -> Option<&'a [u8]> {
+        self.len = self.len.checked_sub(1)?;
+        let length = match *self.bytes.split_off_first()? {
+            LONG => self.bytes.try_get_u32_le().ok()? as usize,
+            short => short.into(),
+        };
+        self.bytes.split_off(..length)
     }
-    bytes.extend_from_slice(item);
 }
 
 fn encoded_len(item: &[u8]) -> usize {
     item.len() + if item.len() < LONG.into() { 1 } else { 1 + size_of::<u32>() }
 }
 
-fn fits(chunk: &[u8], item: &[u8]) -> bool {
-    chunk.len() + encoded_len(item) <= CHUNK_BYTES_MAX
+/// The value of a chunk that is not yet in the list.
+struct NewChunk(Vec<u8>);
+
+impl NewChunk {
+    fn of<'a>(parts: impl IntoIterator<Item = Items<'a>>) -> NewChunk {
+        let mut value = Vec::with_capacity(1 + CHUNK_BYTES_MAX);
+        value.push(0);
+        for part in parts {
+            value[0] += part.len as u8;
+            value.extend_from_slice(part.bytes);
+        }
+        NewChunk(value)
+    }
+
+    fn items(&self) -> Items<'_> {
+        Items::of(&self.0)
+    }
+
+    fn has_room_for(&self, item: &[u8]) -> bool {
+        self.items().len == 0 || self.items().has_room_for(1, encoded_len(item))
+    }
+
+    fn push(&mut self, end: End, item: &[u8]) {
+        self.0[0] += 1;
+        if item.len() < LONG.into() {
+            self.0.push(item.len() as u8);
+        } else {
+            self.0.push(LONG);
+            self.0.put_u32_le(item.len() as u32);
+        }
+        self.0.extend_from_slice(item);
+        if end == End::Left {
+            self.0[1..].rotate_right(encoded_len(item));
+        }
+    }
+
+    /// Adds or replaces the chunk with this label.
+    fn write(&self, editor: &mut Editor<'_>, label: Label) -> Outcome {
+        editor.set(&label.name(), &self.0)?;
+        Ok(())
+    }
+}
+
+fn parse([name, value]: Element<'_>) -> (Label, Items<'_>) {
+    (Label::of(name), Items::of(value))
+}
+
+/// Returns the chunks from one end on, without the first `skipped` ones.
+fn chunks_from(
+    chunks: Collection<'_>,
+    end: End,
+    skipped: usize,
+) -> impl Iterator<Item = Items<'_>> {
+    let len = chunks.len();
+    let mut rest = chunks.range(if end == End::Left { skipped..len } else { 0..len - skipped });
+    let next = move || if end == End::Left { rest.next() } else { rest.next_back() };
+    std::iter::from_fn(next).map(|[_, value]| Items::of(value))
+}
+
+/// Returns the chunk that has `distance` chunks between itself and one end.
+fn chunk_at(chunks: Collection<'_>, end: End, distance: usize) -> Option<(Label, Items<'_>)> {
+    let rank = if end == End::Left { distance } else { chunks.len().checked_sub(distance + 1)? };
+    chunks.at(rank).map(parse)
 }
 
 impl<'a> List<'a> {
     pub(in crate::commands) fn of(chunks: Collection<'a>) -> List<'a> {
-        let start = Chunk::at_end(chunks, End::Left).map_or(FIRST_POSITION, |first| first.start);
-        let last = Chunk::at_end(chunks, End::Right);
-        let len = last.map_or(0, |last| (last.start - start) as usize + last.items().count());
-        List { chunks, start, len }
+        List { chunks, len: chunks.weight() }
     }
 
     pub(in crate::commands) fn len(self) -> usize {
@@ -103,79 +160,66 @@ impl<'a> List<'a> {
         self.len == 0
     }
 
-    /// Returns the rank of the chunk with this index.
-    fn rank_of(self, index: usize) -> usize {
-        let position = self.start + index as u64;
-        self.chunks.partition_point(|chunk| Chunk::of(chunk).start <= position).saturating_sub(1)
-    }
-
-    /// Returns the items with these indexes, which must not exceed the length.
+    /// Returns the items with these indexes. Indexes beyond the last item are ignored.
     pub(in crate::commands) fn range(
         self,
         indexes: Range<usize>,
-    ) -> impl DoubleEndedIterator<Item = &'a [u8]> {
-        let ranks = match indexes.clone().next_back() {
-            Some(last) => self.rank_of(indexes.start)..self.rank_of(last) + 1,
-            None => 0..0,
-        };
-        self.chunks.range(ranks).map(Chunk::of).flat_map(move |chunk| {
-            let first = (chunk.start - self.start) as usize;
-            let items = chunk.items().take(indexes.end - first);
-            Vec::from_iter(items.skip(indexes.start.saturating_sub(first)))
-        })
+    ) -> impl Iterator<Item = &'a [u8]> {
+        let (rank, offset) = self.chunks.find_weight(indexes.start);
+        chunks_from(self.chunks, End::Left, rank).flatten().skip(offset).take(indexes.len())
     }
 
-    /// Returns up to `count` items, beginning at one end.
-    pub(super) fn walk(self, end: End, count: usize) -> impl Iterator<Item = &'a [u8]> {
-        let count = count.min(self.len);
-        let mut items =
-            self.range(if end == End::Left { 0..count } else { self.len - count..self.len });
-        std::iter::from_fn(move || if end == End::Left { items.next() } else { items.next_back() })
+    /// Calls `visit` with up to `count` items, beginning at one end.
+    pub(super) fn walk(self, end: End, mut count: usize, mut visit: impl FnMut(&'a [u8])) {
+        let mut chunks = chunks_from(self.chunks, end, 0);
+        while count > 0
+            && let Some(items) = chunks.next()
+        {
+            let (len, taken) = (items.len, count.min(items.len));
+            match end {
+                End::Left => items.take(taken).for_each(&mut visit),
+                End::Right => {
+                    Vec::from_iter(items.skip(len - taken)).into_iter().rev().for_each(&mut visit);
+                }
+            }
+            count -= taken;
+        }
     }
-}
 
-/// Fills chunks in one direction, and writes each of them only once.
-struct Filler {
-    end: End,
-    /// The position of the first item in `bytes`.
-    start: u64,
-    bytes: Vec<u8>,
-}
-
-impl Filler {
-    fn fill(
-        mut self,
-        editor: &mut Editor<'_>,
-        items: impl Iterator<Item = impl AsRef<[u8]>>,
+    /// Searches up to `visited_max` items from one end. Calls `found` with the index of each item that
+    /// equals `wanted`, as long as it returns true.
+    pub(super) fn search(
+        self,
+        execution: &Execution<'_>,
+        (end, visited_max): (End, usize),
+        wanted: &[u8],
+        mut found: impl FnMut(usize) -> bool,
     ) -> Outcome {
-        for item in items {
-            let item = item.as_ref();
-            if !fits(&self.bytes, item) {
-                self.flush(editor)?;
+        let mut visited = 0;
+        for items in chunks_from(self.chunks, end, 0) {
+            if visited >= visited_max {
+                break;
             }
-            put_item(&mut self.bytes, item);
-            if self.end == End::Left {
-                self.bytes.rotate_right(encoded_len(item));
-                self.start -= 1;
+            if items.count_equal(wanted, execution)? > 0 {
+                execution.spend(items.len)?;
+                let mut are_equal = Vec::from_iter(items.clone().map(|item| item == wanted));
+                if end == End::Right {
+                    are_equal.reverse();
+                }
+                for (distance, is_equal) in (visited..visited_max).zip(are_equal) {
+                    let index = if end == End::Left { distance } else { self.len - 1 - distance };
+                    if is_equal && !found(index) {
+                        return Ok(());
+                    }
+                }
             }
+            visited += items.len;
         }
-        self.flush(editor)
-    }
-
-    fn flush(&mut self, editor: &mut Editor<'_>) -> Outcome {
-        if self.bytes.is_empty() {
-            return Ok(());
-        }
-        editor.set(&self.start.to_be_bytes(), &self.bytes)?;
-        if self.end == End::Right {
-            self.start += Chunk { start: self.start, bytes: &self.bytes }.items().count() as u64;
-        }
-        self.bytes.clear();
         Ok(())
     }
 }
 
-/// Adds the items at one end, one after the other.
+/// Adds the items at one end, one after the other. Writes each chunk only once.
 pub(in crate::commands) fn push(
     editor: &mut Editor<'_>,
     end: End,
@@ -183,49 +227,146 @@ pub(in crate::commands) fn push(
 ) -> Outcome {
     let mut items = items.into_iter().peekable();
     let Some(first) = items.peek() else { return Ok(()) };
-    let mut filler = Filler { end, start: FIRST_POSITION, bytes: Vec::new() };
-    if let Some(chunk) = Chunk::at_end(editor.view(), end) {
-        filler.start = chunk.start;
-        if fits(chunk.bytes, first.as_ref()) {
-            filler.bytes = chunk.bytes.to_vec();
-        } else if end == End::Right {
-            filler.start += chunk.items().count() as u64;
+    let beyond = if end == End::Left { Label::previous } else { Label::next };
+    let (mut label, mut chunk) = match chunk_at(editor.view(), end, 0) {
+        Some((label, old)) if old.has_room_for(1, encoded_len(first.as_ref())) => {
+            (label, NewChunk::of([old]))
         }
+        Some((label, _)) => (beyond(label), NewChunk::of([])),
+        None => (Label::FIRST, NewChunk::of([])),
+    };
+    for item in items {
+        if !chunk.has_room_for(item.as_ref()) {
+            chunk.write(editor, label)?;
+            label = beyond(label);
+            chunk = NewChunk::of([]);
+        }
+        chunk.push(end, item.as_ref());
     }
-    // A chunk that grows to the left gets another name.
-    if end == End::Left && !filler.bytes.is_empty() {
-        editor.remove(&filler.start.to_be_bytes())?;
-    }
-    filler.fill(editor, items)
+    chunk.write(editor, label)
 }
 
 /// Removes up to `count` items at one end.
 pub(super) fn trim(editor: &mut Editor<'_>, end: End, mut count: usize) -> Outcome {
     while count > 0
-        && let Some(chunk) = Chunk::at_end(editor.view(), end)
+        && let Some((label, items)) = chunk_at(editor.view(), end, 0)
     {
-        let (start, len) = (chunk.start, chunk.items().count());
-        if count >= len {
-            editor.remove(&start.to_be_bytes())?;
-        } else if end == End::Left {
-            let kept = chunk.split(count).1.to_vec();
-            editor.remove(&start.to_be_bytes())?;
-            editor.set(&(start + count as u64).to_be_bytes(), &kept)?;
-        } else {
-            let kept = chunk.split(len - count).0.to_vec();
-            editor.set(&start.to_be_bytes(), &kept)?;
+        if count < items.len {
+            let kept = match end {
+                End::Left => items.split(count).1,
+                End::Right => items.split(items.len - count).0,
+            };
+            return NewChunk::of([kept]).write(editor, label);
         }
-        count = count.saturating_sub(len);
+        count -= items.len;
+        editor.remove(&label.name())?;
     }
     Ok(())
 }
 
-/// Replaces the item with this index, which must exist.
-pub(super) fn replace(editor: &mut Editor<'_>, index: usize, item: &[u8]) -> Outcome {
-    let list = List::of(editor.view());
-    let Some(chunk) = list.chunks.at(list.rank_of(index)).map(Chunk::of) else { return Ok(()) };
-    let (start, offset) = (chunk.start, index - (chunk.start - list.start) as usize);
-    let (before, after) = (chunk.split(offset).0.to_vec(), chunk.split(offset + 1).1.to_vec());
-    let items = std::iter::once(item).chain(Chunk { start, bytes: &after }.items());
-    Filler { end: End::Right, start, bytes: before }.fill(editor, items)
+/// Puts `item` in the place of the items with these indexes, which are none or one.
+pub(super) fn splice(editor: &mut Editor<'_>, indexes: Range<usize>, item: &[u8]) -> Outcome {
+    let (rank, offset) = editor.view().find_weight(indexes.start);
+    let Some((label, old)) = chunk_at(editor.view(), End::Left, rank) else {
+        return push(editor, End::Right, [item]);
+    };
+    if indexes.is_empty() && offset == 0 && !old.has_room_for(1, encoded_len(item)) {
+        return insert_before_chunk(editor, rank, item);
+    }
+    let (before, rest) = old.split(offset);
+    let after = rest.split(indexes.len()).1;
+    let (mut new, mut last) = (Vec::new(), NewChunk::of([before]));
+    if !last.has_room_for(item) {
+        new.push(std::mem::replace(&mut last, NewChunk::of([])));
+    }
+    last.push(End::Right, item);
+    if after.len == 0 {
+        new.push(last);
+    } else if last.items().has_room_for(after.len, after.bytes.len()) {
+        new.push(NewChunk::of([last.items(), after]));
+    } else {
+        new.extend([last, NewChunk::of([after])]);
+    }
+    for (number, chunk) in new.iter().enumerate() {
+        let label = if number == 0 { label } else { labels::make_room(editor, rank + number)? };
+        chunk.write(editor, label)?;
+    }
+    Ok(())
+}
+
+/// Adds an item before the chunk with this rank, and leaves this chunk as it is.
+fn insert_before_chunk(editor: &mut Editor<'_>, rank: usize, item: &[u8]) -> Outcome {
+    let previous = rank.checked_sub(1).and_then(|rank| chunk_at(editor.view(), End::Left, rank));
+    let (label, mut chunk) = match previous {
+        Some((label, old)) if old.has_room_for(1, encoded_len(item)) => {
+            (label, NewChunk::of([old]))
+        }
+        _ => (labels::make_room(editor, rank)?, NewChunk::of([])),
+    };
+    chunk.push(End::Right, item);
+    chunk.write(editor, label)
+}
+
+/// Removes up to `count_max` items that equal `wanted`, beginning at one end. Returns their number.
+pub(super) fn remove_equal(
+    editor: &mut Editor<'_>,
+    execution: &Execution<'_>,
+    (end, count_max): (End, usize),
+    wanted: &[u8],
+) -> Outcome<usize> {
+    let (mut removed, mut distance) = (0, 0);
+    while removed < count_max {
+        let mut equal = 0;
+        for items in chunks_from(editor.view(), end, distance) {
+            equal = items.count_equal(wanted, execution)?;
+            if equal > 0 {
+                break;
+            }
+            distance += 1;
+        }
+        let Some((label, items)) = chunk_at(editor.view(), end, distance) else { break };
+        execution.spend(items.len)?;
+        let count = equal.min(count_max - removed);
+        removed += count;
+        let numbers = if end == End::Left { 0..count } else { equal - count..equal };
+        let kept = without(items, wanted, numbers);
+        if kept.items().len == 0 || join_neighbour(editor, end, distance, kept.items())? {
+            editor.remove(&label.name())?;
+        } else {
+            kept.write(editor, label)?;
+            distance += 1;
+        }
+    }
+    Ok(removed)
+}
+
+/// Numbers the items that equal `wanted` from 0 on, and leaves out those with these numbers.
+fn without(items: Items<'_>, wanted: &[u8], numbers: Range<usize>) -> NewChunk {
+    let (mut kept, mut number) = (NewChunk::of([]), 0);
+    for item in items {
+        let is_equal = item == wanted;
+        if !is_equal || !numbers.contains(&number) {
+            kept.push(End::Right, item);
+        }
+        number += usize::from(is_equal);
+    }
+    kept
+}
+
+/// Adds the remaining items of the chunk at `distance` to its neighbour towards `end`, so that chunks
+/// do not stay nearly empty. Returns false if they do not fit.
+fn join_neighbour(
+    editor: &mut Editor<'_>,
+    end: End,
+    distance: usize,
+    items: Items<'_>,
+) -> Outcome<bool> {
+    match distance.checked_sub(1).and_then(|nearer| chunk_at(editor.view(), end, nearer)) {
+        Some((label, other)) if other.has_room_for(items.len, items.bytes.len()) => {
+            let parts = if end == End::Left { [other, items] } else { [items, other] };
+            NewChunk::of(parts).write(editor, label)?;
+            Ok(true)
+        }
+        _ => Ok(false),
+    }
 }

@@ -1,0 +1,104 @@
+//! The names of the chunks of a list. A *label* is a number with 64 bits before and after the point.
+//! Labels increase from left to right, and say nothing else.
+//!
+//! A new chunk at an end gets the next whole number, and any other one the middle between its
+//! neighbours. After 64 new chunks at one place, no number is left there. Then some chunks around this
+//! place get new labels. On average, their number grows with the logarithm of the insertions.
+
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use crate::keyspace::{Collection, Editor};
+use crate::state::Outcome;
+
+const ONE: u128 = 1 << 64;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Label(u128);
+
+impl Label {
+    /// The label in a new list. A list would need 2^63 pushes to reach an end of the numbers.
+    pub(super) const FIRST: Label = Label(1 << 127);
+
+    pub(super) fn of(name: &[u8]) -> Label {
+        match name.try_into() {
+            Ok(whole) => Label(u128::from(u64::from_be_bytes(whole)) * ONE),
+            Err(_) => Label(u128::from_be_bytes(name.try_into().unwrap_or_default())),
+        }
+    }
+
+    /// Returns the big-endian bytes. A whole number has only eight.
+    pub(super) fn name(self) -> SmallVec<[u8; 16]> {
+        let len = if self.0.is_multiple_of(ONE) { 8 } else { 16 };
+        SmallVec::from_buf_and_len(self.0.to_be_bytes(), len)
+    }
+
+    pub(super) fn previous(self) -> Label {
+        Label((self.0 / ONE - 1) * ONE)
+    }
+
+    pub(super) fn next(self) -> Label {
+        Label((self.0 / ONE + 1) * ONE)
+    }
+}
+
+fn label_at(chunks: Collection<'_>, rank: usize) -> Label {
+    Label::of(chunks.at(rank).expect("the list has a chunk with this rank")[0])
+}
+
+/// Returns the label for a new chunk that will have this rank. The list must not be empty.
+pub(super) fn make_room(editor: &mut Editor<'_>, rank: usize) -> Outcome<Label> {
+    let (chunks, len) = (editor.view(), editor.view().len());
+    if rank == 0 {
+        return Ok(label_at(chunks, 0).previous());
+    }
+    if rank == len {
+        return Ok(label_at(chunks, len - 1).next());
+    }
+    let mut reach = 0;
+    loop {
+        let ranks = rank.saturating_sub(reach)..len.min(rank + reach);
+        let low = match ranks.start {
+            0 => label_at(chunks, 0).previous(),
+            start => label_at(chunks, start - 1),
+        };
+        let high = match ranks.end == len {
+            true => label_at(chunks, len - 1).next().next(),
+            false => label_at(chunks, ranks.end),
+        };
+        let count = ranks.len() as u128 + 1;
+        let gap = (high.0 - low.0) / (count + 1);
+        // More chunks must get wider gaps. So a large part of the list is rarely moved again.
+        if gap >= count * count || ranks.len() == len {
+            let new = |rank: usize| Label(low.0 + gap * (rank - ranks.start + 1) as u128);
+            relabel(editor, ranks.clone(), |old| new(old + usize::from(old >= rank)))?;
+            return Ok(new(rank));
+        }
+        reach = (2 * reach).max(1);
+    }
+}
+
+/// Gives new labels to the chunks with these ranks. No chunk passes another one meanwhile: first some
+/// chunks move left, beginning at the left, and then the others move right, beginning at the right.
+fn relabel(editor: &mut Editor<'_>, ranks: Range<usize>, new: impl Fn(usize) -> Label) -> Outcome {
+    for rank in ranks.clone() {
+        if new(rank) < label_at(editor.view(), rank) {
+            rename(editor, rank, new(rank))?;
+        }
+    }
+    for rank in ranks.rev() {
+        if new(rank) > label_at(editor.view(), rank) {
+            rename(editor, rank, new(rank))?;
+        }
+    }
+    Ok(())
+}
+
+fn rename(editor: &mut Editor<'_>, rank: usize, label: Label) -> Outcome {
+    let chunk = editor.view().at(rank).expect("the list has a chunk with this rank");
+    let [name, value] = chunk.map(<[u8]>::to_vec);
+    editor.remove(&name)?;
+    editor.set(&label.name(), &value)?;
+    Ok(())
+}
