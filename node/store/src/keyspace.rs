@@ -108,6 +108,14 @@ impl Keyspace {
         self.database(db).table.get(self.secret.place_of_key(key), key)
     }
 
+    /// See [`crate::Store::prefetch`].
+    pub(crate) fn prefetch<'k>(&self, db: u8, keys: impl Iterator<Item = &'k [u8]>) {
+        /// A longer word is probably a script, and its hash would take more time than it can save.
+        const KEY_BYTES_MAX: usize = 128;
+        let keys = keys.filter(|key| key.len() <= KEY_BYTES_MAX);
+        self.database(db).table.tree().prefetch(keys.map(|key| self.secret.place_of_key(key)));
+    }
+
     pub(crate) fn key_id(&self, db: u8, key: &[u8]) -> KeyId {
         KeyId { db, place: self.secret.place_of_key(key) }
     }

@@ -9,8 +9,7 @@
 //! lives, it keeps the old values of changed keys in memory ([`StoreFigures::kept_by_copy_bytes`]).
 //!
 //! **Time.** Log time is the highest time stamp in the log so far. A key expires when log time
-//! reaches its deadline. Its memory may be freed later: each log entry frees only a few keys, so
-//! that a million keys with the same deadline do not block the node.
+//! reaches its deadline. Its memory may be freed later (`state/expired.rs`).
 //!
 //! A read needs no log entry. It uses the leader's clock, which is ahead of log time. If
 //! the reply depends on a key that has expired only by this clock, it returns [`PastDeadline`].
@@ -20,6 +19,7 @@
 
 mod events;
 mod execution;
+mod expired;
 mod limits;
 mod once_sessions;
 mod read;
@@ -44,10 +44,11 @@ use crate::keyspace::{
     DATABASES, Database, ENTRY_BYTES, ExpiresAt, KeyId, KeyList, Keyspace, Publication, Recording,
     SESSIONS, Secret,
 };
+use crate::resp::Command;
 
 /// The newest store version that this program supports (DESIGN §3, same log, same bytes). Increase
 /// it for a new command, if entries are applied in a new way, or if a constant that affects the
-/// result changes, such as `DUE_PER_COMMAND`. Apply must use [`Store::version`], and never this
+/// result changes, such as `KEYS_PER_MS`. Apply must use [`Store::version`], and never this
 /// constant, because an entry keeps the behaviour of the version that was in use when it was
 /// chosen.
 pub const STORE_VERSION_NEWEST: u32 = 2;
@@ -84,11 +85,6 @@ pub enum Unfinished {
     /// The read needs more steps.
     OutOfSteps,
 }
-
-/// Maximum number of expired keys that each command removes from memory.
-const DUE_PER_COMMAND: usize = 64;
-/// Maximum number of expired keys that a time mark (an entry without commands) removes from memory.
-const DUE_PER_TIME_MARK: usize = 2048;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StoreFigures {
@@ -240,8 +236,7 @@ impl Store {
     /// Sets wall time minus log time. A lower value has no effect while expired keys are still in
     /// memory, because they would exist again. Each later entry repeats the value.
     pub fn set_behind_ms(&mut self, behind_ms: i64) {
-        let has_expired = || self.next_deadline_ms().is_some_and(|ms| ms <= self.time_ms);
-        if behind_ms >= self.behind_ms || !rule!(ExpiredKeyNeverReturns, has_expired()) {
+        if behind_ms >= self.behind_ms || !rule!(ExpiredKeyNeverReturns, self.has_expired_keys()) {
             self.behind_ms = behind_ms;
         }
     }
@@ -256,6 +251,21 @@ impl Store {
         let first = |db| self.keyspace.database(db).deadlines.first(self.behind_ms);
         let firsts = self.keyspace.used_below(DATABASES).filter_map(first);
         firsts.map(|(first, _)| first.log_ms(self.behind_ms)).min()
+    }
+
+    /// Whether the keys are too many for the cache of the processor, so that [`Store::prefetch`] saves time.
+    pub fn gains_from_prefetch(&self) -> bool {
+        self.len() > 50_000
+    }
+
+    /// Loads the records of the next commands into the cache of the processor, all at the same time.
+    /// Otherwise each command would wait for the memory several times. This is only a hint: it takes the
+    /// first argument as the key, and looks only at the database of the first command.
+    pub fn prefetch<'c>(&self, commands: impl Iterator<Item = (u8, Command<'c>)>) {
+        let mut commands = commands.peekable();
+        if let Some(&(db @ ..DATABASES, _)) = commands.peek() {
+            self.keyspace.prefetch(db, commands.filter_map(|(_, command)| command.words().nth(1)));
+        }
     }
 
     /// For tests: returns the string of a key in database 0, even if it has expired. It is empty if the
@@ -292,44 +302,31 @@ impl Store {
 
     /// Begins a log entry. An entry without commands is a *time mark*.
     pub fn mark_time(&mut self, applying: Applying) {
-        self.advance(applying, DUE_PER_TIME_MARK);
+        self.advance(applying);
+        self.remove_expired(expired::KEYS_PER_ENTRY);
     }
 
     /// Prepares the store for the next command of a log entry. Returns the seed for its random numbers.
     pub(crate) fn begin_command(&mut self, applying: Applying) -> u64 {
-        self.advance(applying, DUE_PER_COMMAND);
+        self.advance(applying);
         self.command_count += 1;
         xxh3_64_with_seed(&self.command_count.to_le_bytes(), applying.seed)
     }
 
     /// Sets log time to the time of a new entry, and removes some expired keys.
-    fn advance(&mut self, applying: Applying, mut due_max: usize) {
+    fn advance(&mut self, applying: Applying) {
         // The first entry of the log provides the secret, before any key exists.
         if self.keyspace.secret == Secret::default() {
             self.keyspace.secret = Secret(applying.seed.max(1));
         }
-        self.time_ms = applying.time_ms.max(self.time_ms);
         if self.keyspace.key_versions.slot != applying.slot {
             self.keyspace.key_versions.slot = applying.slot;
             (self.command_count, self.exhausted_count) = (0, 0);
             self.events.entry_steps = 0;
         }
         self.events.command_bytes = 0;
+        self.pass_time(applying.time_ms);
         self.remove_expired_sessions();
-        for db in self.keyspace.used_below(DATABASES) {
-            while due_max > 0
-                && let Some(key) = self.keyspace.remove_due(db, self.time_ms, self.behind_ms)
-            {
-                due_max -= 1;
-                self.note_expired(db, &key);
-            }
-        }
-    }
-
-    /// Call this after the removal of an expired key.
-    fn note_expired(&mut self, db: u8, key: &[u8]) {
-        self.expired_count += 1;
-        self.notify(db, Class::Expired, "expired", key);
     }
 }
 

@@ -148,7 +148,7 @@ pub(crate) fn noloop_hides_only_own_writes_and_keeps_the_key() {
     tell(&mut cluster, leader, "SET k 2");
     assert_eq!(cluster.replies(follower, client), ">2 $invalidate *1 $k");
 
-    // An entry removes at most 2 048 expired keys before its commands. So the write removes some too.
+    // An entry removes only some expired keys before its commands. The long write removes the others.
     let keys = Vec::from_iter((0..4_200).map(|number| format!("k{number}")));
     let script = "for\ti=0,4199\tdo\tredis.call('set','k'..i,1,'px',500)end\treturn(1)";
     tell(&mut cluster, leader, &format!("EVAL {script} 0"));
@@ -158,7 +158,7 @@ pub(crate) fn noloop_hides_only_own_writes_and_keeps_the_key() {
     while cluster.nodes[leader].log_time_ms(cluster.now(leader)).unwrap() + 5 < deadline_ms {
         cluster.step();
     }
-    let replies = ask(&mut cluster, leader, client, "SET other 1");
+    let replies = ask(&mut cluster, leader, client, "SETRANGE other 1100000 1");
     assert_eq!(replies.matches("invalidate").count(), keys.len());
 }
 

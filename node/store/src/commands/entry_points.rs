@@ -28,6 +28,7 @@ impl Store {
         reply: &mut ReplyWriter,
     ) -> Cost {
         let seed = self.begin_command(applying);
+        let figures = self.figures_if_expired();
         let request = Request::new(self.budget_for_write(), log);
         let execution = Execution::new(db, self.time_ms(), seed, &request);
         let (steps_max, bytes_before) = (request.budget.steps_left(), self.bytes_without_scripts());
@@ -46,6 +47,7 @@ impl Store {
             }
             Err(stop) => unreachable!("a write has ended with {stop:?}"),
         }
+        self.replace_expired(figures);
         let steps = steps_max - request.budget.steps_left();
         Cost { steps, peak_bytes: request.budget.peak_bytes() }
     }

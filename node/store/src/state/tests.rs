@@ -2,8 +2,10 @@
 //! `tests/redis_equivalence`.
 
 mod collections;
+mod expired;
 mod limits;
 mod listing;
+mod lists;
 mod snapshots;
 
 use super::*;
@@ -115,9 +117,9 @@ fn many_keys_that_expire_at_once_go_in_slices() {
     assert_eq!(apply(&mut store, 1000, &["GETDEL", "k77"]), Reply::Null);
     let mut marks = 0;
     while store.next_deadline_ms().is_some() {
-        mark_time(&mut store, 1000);
         marks += 1;
-        assert!(marks < 100);
+        mark_time(&mut store, 1000 + 10 * marks);
+        assert!(marks < 5);
     }
     assert_eq!(store.len(), 0);
     check_state_hash(&store);

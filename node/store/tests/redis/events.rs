@@ -170,7 +170,7 @@ fn each_key_expires_once_whether_a_write_or_the_sweep_finds_it() {
         assert_eq!(all.last(), Some(&format!("__keyevent@0__:expired {key}")));
     }
     assert!(apply(&mut store, 2_000, "LSET undone 0 v").is_error());
-    for time_ms in 2_001..2_010 {
+    for time_ms in (2_010..2_200).step_by(10) {
         store.mark_time(at(time_ms));
         all.extend(messages(&mut store));
     }
