@@ -48,8 +48,6 @@ settings!(Behaviour {
     /// A node takes a snapshot when its journal has grown by this much since the last snapshot.
     snapshot_every_bytes: u64 = 256 << 20, integer(1 << 20..=1 << 40);
     segment_bytes: u64 = 64 << 20, integer(64 << 10..=1 << 30);
-    /// The slots of the log whose commands no node executes, because they crash the nodes.
-    skip_slots: Vec<u64> = Vec::new(), integers(1..=i64::MAX.into());
     /// True if tests may inject faults into this node through its admin socket.
     chaos: bool = false, boolean();
 });

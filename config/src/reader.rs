@@ -130,28 +130,7 @@ impl<'a> Section<'a> {
         key: &'static str,
         allowed: RangeInclusive<i128>,
     ) -> Option<T> {
-        self.to_integer(key, self.get(key)?, allowed)
-    }
-
-    /// Like [`Self::integer`], for a list.
-    pub fn integers<T: TryFrom<i128>>(
-        &self,
-        key: &'static str,
-        allowed: RangeInclusive<i128>,
-    ) -> Option<Vec<T>> {
-        let list = self.get(key)?;
-        if !matches!(list.value, Value::Array(_)) {
-            return self.wrong_type(key, list, "a list of whole numbers");
-        }
-        list.items().iter().map(|item| self.to_integer(key, item, allowed.clone())).collect()
-    }
-
-    fn to_integer<T: TryFrom<i128>>(
-        &self,
-        key: &'static str,
-        item: &Spanned,
-        allowed: RangeInclusive<i128>,
-    ) -> Option<T> {
+        let item = self.get(key)?;
         let Value::Integer(number) = item.value else {
             return self.wrong_type(key, item, "a whole number");
         };

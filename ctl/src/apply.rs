@@ -194,6 +194,7 @@ fn make_plan(
     let plan =
         plan.map_err(|error| cluster_state::explain(error, &facts::by_node(facts), unasked))?;
     plan.refuse_troubles(inventory, facts)?;
+    plan.refuse_half_skipped(facts)?;
     if facts.is_empty() {
         // Without any answer, an empty plan does not mean that nothing is left to do.
         Error::merge(unasked.to_vec())?;

@@ -22,6 +22,7 @@ pub mod monitor;
 pub mod recover;
 pub mod restore;
 pub mod run;
+pub mod skip;
 pub mod start;
 pub mod status;
 pub mod stop;
@@ -118,6 +119,7 @@ pub enum Save {
     Backup(backup::Args),
     Restore(restore::Args),
     Recover(recover::Args),
+    Skip(skip::Args),
     Import(import::Args),
     #[command(subcommand)]
     Debug(debug::What),
@@ -169,6 +171,7 @@ impl Verb {
                 Save::Backup(args) =>     Job::new(Refused, AtOnce, backup::run(args, context)),
                 Save::Restore(args) =>    Job::new(Accepted, AfterStep, restore::run(args, context)),
                 Save::Recover(args) =>    Job::new(Accepted, AfterStep, recover::run(args, context)),
+                Save::Skip(args) =>       Job::new(Accepted, AfterStep, skip::run(args, context)),
                 Save::Import(args) =>     Job::new(Refused, AtOnce, import::run(args, context)),
                 Save::Debug(what) =>      what.job(context),
             },

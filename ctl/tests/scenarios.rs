@@ -22,6 +22,7 @@ mod root_logins;
 mod safety_net;
 mod service;
 mod short_outages;
+mod skip;
 mod ssh_logins;
 mod status;
 mod thin_link;

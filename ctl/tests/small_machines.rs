@@ -3,7 +3,7 @@
 //!
 //! The environment variable `SMALL_MACHINES` selects other memory sizes in MiB, such as `512,1024`.
 
-mod groups;
+pub(crate) mod groups;
 
 use std::fs;
 use std::io::{Read, Write};

@@ -16,7 +16,7 @@ use crate::error::{Error, Kind, Result};
 use crate::facts::{self, AllFacts, Facts};
 use crate::fleet::{Fleet, Member};
 use crate::progress::Progress;
-use crate::{diagnosis, digest, layout};
+use crate::{crashes, diagnosis, digest, layout};
 
 /// Pause between two requests for the progress of a snapshot. It doubles up to `PAUSE_MAX`, because
 /// the node writes each request into its trace.
@@ -63,6 +63,7 @@ pub struct Copied {
 /// Writes a backup to `out`, with every write that was acknowledged before the call. The snapshot
 /// comes from a follower if possible, so that the leader has less work.
 pub async fn take(
+    inventory: &hosts::Inventory,
     fleet: &Fleet,
     out: &mut (dyn AsyncWrite + Unpin + Send),
     progress: &Progress,
@@ -79,7 +80,11 @@ pub async fn take(
     }
     let now = cluster_state::read(fleet).await;
     let Some((leader, status)) = now.leader() else {
-        return Err(now.no_leader(doing));
+        let error = now.no_leader(doing);
+        return Err(match crashes::advice(inventory, &found) {
+            Some(advice) => error.hint(advice.text),
+            None => error,
+        });
     };
     let below = acknowledged_below(leader, doing).await?;
     let mut followers: Vec<_> = now

@@ -15,7 +15,8 @@ use crate::preflight;
 use crate::progress::Progress;
 use crate::run::Run;
 use crate::steps::{
-    await_removal, catch_up, change, data, install, members_toml, restart, start_stop, wait_healthy,
+    await_removal, catch_up, change, data, install, members_toml, restart, skip, start_stop,
+    wait_healthy,
 };
 
 /// Runs `work` while this command holds the operator lock. Writes an entry to the audit log of every
@@ -108,6 +109,12 @@ impl Run<'_> {
             Step::StopFormer { pid } => Box::pin(self.on_each(hosts, async |run, member, _| {
                 start_stop::stop_former(run, member, *pid).await
             })),
+            Step::CheckNotApplied { position, unchecked } => {
+                Box::pin(skip::check(self, hosts, *position, unchecked))
+            }
+            Step::SkipRequest { position } => Box::pin(
+                self.on_each(hosts, async |_, member, _| skip::leave_out(member, *position).await),
+            ),
             Step::SetUpService { .. } => Box::pin(self.on_each(hosts, install::set_up_service)),
             Step::Deploy { activation: Activation::AtOnce, .. } => {
                 Box::pin(self.on_each(hosts, install::select))

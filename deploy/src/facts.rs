@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use monitoring::format::{harmless, harmless_text};
+use monitoring::crash::CrashReport;
+use monitoring::format::{harmless, harmless_text, parse_harmless};
 use monitoring::status::{self, NodeStatus};
 pub use paxos_host::protocol::{Data, Identity, Process};
 use paxos_host::protocol::{Deployment, Disk, Machine, ReadSurvey, Service, Survey, Trouble};
@@ -76,6 +77,8 @@ pub struct Facts {
     pub former_inventory: String,
     #[serde(skip)]
     pub status: Option<NodeStatus>,
+    #[serde(skip)]
+    pub crashes: Option<CrashReport>,
 }
 
 /// The facts of all hosts that could be read, by host id.
@@ -229,6 +232,7 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         troubles: survey.troubles.into_iter().take(2).collect(),
         former_inventory: survey.inventory.unwrap_or_default(),
         status: survey.status.and_then(|page| serde_json::from_str(&page).ok()),
+        crashes: survey.crashes.and_then(|json| parse_harmless(&json).ok()),
         ..Facts::default()
     };
     let texts = [(SETTINGS, &survey.settings), (layout::ACCESS, &survey.access)];

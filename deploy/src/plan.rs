@@ -19,6 +19,7 @@ mod preconditions;
 mod restore;
 mod schedule;
 mod show;
+mod skip;
 mod step;
 mod up;
 
@@ -41,6 +42,7 @@ pub use membership::{Membership, membership_of, newest_configuration};
 pub use operators::{NamedChanges, Transition, Undone};
 pub use restore::{interrupted_restore, read_disks, restore};
 pub use schedule::Scheduled;
+pub use skip::skip;
 pub use step::{Activation, Step};
 pub use up::up;
 

@@ -9,5 +9,6 @@ pub(crate) mod data;
 pub(crate) mod install;
 pub(crate) mod members_toml;
 pub(crate) mod restart;
+pub(crate) mod skip;
 pub(crate) mod start_stop;
 pub(crate) mod wait_healthy;

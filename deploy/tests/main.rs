@@ -7,5 +7,6 @@ mod operators;
 mod plan;
 mod render;
 mod restore_plan;
+mod skip_plan;
 mod ssh;
 mod world;

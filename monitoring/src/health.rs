@@ -131,6 +131,8 @@ pub enum State {
     NonMember,
     /// The node still reads its journal after its start.
     Loading,
+    /// The same request ends the node at each start.
+    Crashing,
     /// The node or its host is alive, but this machine cannot read the status.
     Unreadable,
     /// No answer in time. The node may still be running.

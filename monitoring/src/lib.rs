@@ -2,6 +2,7 @@
 //!
 //! - [`metrics`]: the table of all metrics. [`exposition`]: their values, and the metrics page.
 //! - [`status`]: the `/status` page of a node. [`backup`]: the reports about backups and disks.
+//! - [`crash`]: the report about a request that crashes a node.
 //! - [`scrape`]: reads the pages of all nodes with [`http`]. [`sample`]: the result for one node.
 //! - [`health`]: judges the cluster. [`membership`]: compares the members with the inventory.
 //! - [`overview`]: the cluster for the page in the browser. [`timeline`]: events of the last hour.
@@ -9,6 +10,7 @@
 //! - [`trace`]: the trace output of our programs. [`date`], [`format`](mod@format): format values.
 
 pub mod backup;
+pub mod crash;
 pub mod date;
 pub mod exposition;
 pub mod format;

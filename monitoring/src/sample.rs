@@ -53,6 +53,8 @@ pub enum Failure {
     NoLogin(String),
     /// The node still reads its journal after the start.
     Loading(String),
+    /// ssh shows that the same request ends the node at each start.
+    Crashing(String),
     /// The node runs, but this machine may not read its pages (`scrape_from` in the inventory).
     Forbidden(String),
     /// Another node or other software has answered, or the answer cannot be parsed.

@@ -45,6 +45,7 @@ use self::monitors::Monitors;
 use self::reads::{PendingReads, ReadPath, WaitingRead};
 use self::tracking::Trackers;
 use crate::exchange::{Event, Report, Standing, ToConsensus, ToData};
+use crate::os::crash;
 use store::Store;
 use store::resp::ReplyWriter;
 
@@ -292,6 +293,7 @@ impl Data {
 
     fn install(&mut self, below: Slot, store: Store) {
         (self.first_unapplied, self.store, self.has_dropped_store) = (below, store, false);
+        crash::note_applied(below.previous().0);
         self.to_consensus.states.push((below.previous(), self.store.state_hash()));
         rule!(SnapshotClosesSubscribers, self.close_listeners(SNAPSHOT));
         self.look_at_all_keys();

@@ -6,6 +6,7 @@ pub mod log_writer;
 pub mod longest_lease;
 pub mod recent_starts;
 pub mod retired;
+pub mod skipped;
 pub mod small_file;
 
 use std::fs::DirBuilder;

@@ -26,6 +26,7 @@ pub mod disk;
 pub mod log;
 pub mod os;
 pub mod peers;
+pub mod skipping;
 pub mod snapshot;
 pub mod status;
 pub mod tls;

@@ -7,11 +7,13 @@ use std::sync::Arc;
 use anyhow::{Result, anyhow};
 use config::Behaviour;
 use journal::{Disk, Entry, Error as JournalError, Journal, Options, Refusal};
+use monitoring::crash::Position;
 use paxos::{Ballot, Configuration, NodeId, Now, OnDisk, Output, Record, Replica, Settings, Slot};
 
 use crate::consensus::{RestoredState, UnsupportedStoreVersion};
 use crate::engine::Engine;
 use crate::log::order::ProcessId;
+use crate::log::skip;
 use crate::snapshot;
 use crate::wire::{self, JournalRecord, PeerDisk};
 
@@ -27,6 +29,8 @@ pub struct Origin {
     pub granted_us: u64,
     pub behaviour: Behaviour,
     pub process: ProcessId,
+    /// The requests that an operator has left out.
+    pub skipped: Vec<Position>,
 }
 
 pub struct Start {
@@ -49,7 +53,7 @@ pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<St
     let snapshot::Found { newest: loaded, files: snapshots } =
         snapshot::load_newest(&*origin.snapshots)?;
     let covered_below = loaded.as_ref().map_or(Slot::FIRST, |loaded| loaded.below);
-    let mut kept = NeededRecords::new(covered_below);
+    let mut kept = NeededRecords::new(covered_below, &origin.skipped);
     let opened = Journal::open(Arc::clone(&origin.journal), origin.options, &mut |entry| {
         watch(kept.read(entry)?);
         Ok(())
@@ -111,6 +115,7 @@ fn refuse_unsupported(beyond: Option<UnsupportedStoreVersion>) -> Result<()> {
 pub(crate) struct NeededRecords {
     covered_below: Slot,
     trimmed_below: Slot,
+    skipped: Vec<Position>,
     uncovered_bytes: u64,
     pub(crate) records: Vec<Record>,
     /// The reports of the peers, by node id and incarnation (the random id of the data directory).
@@ -118,8 +123,13 @@ pub(crate) struct NeededRecords {
 }
 
 impl NeededRecords {
-    pub(crate) fn new(covered_below: Slot) -> NeededRecords {
-        NeededRecords { covered_below, trimmed_below: Slot::FIRST, ..NeededRecords::default() }
+    pub(crate) fn new(covered_below: Slot, skipped: &[Position]) -> NeededRecords {
+        NeededRecords {
+            covered_below,
+            trimmed_below: Slot::FIRST,
+            skipped: skipped.to_vec(),
+            ..NeededRecords::default()
+        }
     }
 
     /// Reads a journal entry, and returns its size in bytes.
@@ -134,7 +144,7 @@ impl NeededRecords {
     }
 
     fn take(&mut self, record: JournalRecord) {
-        let record = match record {
+        let mut record = match record {
             JournalRecord::Log(record) => record,
             JournalRecord::PeerDisk(disk) => {
                 self.peer_disks.insert((disk.node, disk.incarnation), disk);
@@ -147,6 +157,7 @@ impl NeededRecords {
             self.trimmed_below = below;
             self.forget_below(below.min(self.covered_below));
         }
+        skip::leave_out(&mut record, &self.skipped);
         self.records.push(record);
     }
 

@@ -3,4 +3,5 @@
 pub mod batch;
 pub mod entry;
 pub mod order;
+pub mod skip;
 pub mod time;

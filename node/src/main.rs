@@ -10,11 +10,12 @@ use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand};
 use config::NodeConfig;
 use journal::Error::{Corrupt, Missing};
+use monitoring::crash::Position;
 use node::consensus_thread::admin::{self, Refusal};
 use node::disk::identity::{self, Unformatted};
 use node::disk::retired::RetiredError::{Outvoted, Removed, RunsTwice};
 use node::snapshot::{SnapshotError, backup};
-use node::{startup, survivor};
+use node::{skipping, startup, survivor};
 use paxos::Slot;
 use tracing_appender::non_blocking::WorkerGuard;
 
@@ -65,6 +66,14 @@ enum Verb {
     /// commands `backup`, `restore` and `recover`.
     #[command(subcommand)]
     Backup(BackupVerb),
+    /// Print as JSON which request crashes the node at each start, and which slots it has applied.
+    Crashes,
+    /// Let a stopped node leave out a request. All nodes must do this before any of them starts, and
+    /// only if none has applied the slot. `paxosctl skip` makes sure of both.
+    Skip {
+        /// The position from the log of a crashing node, such as 4711.2.1.30.0.
+        position: Position,
+    },
 }
 
 #[derive(Subcommand)]
@@ -166,6 +175,8 @@ fn run(cli: Cli) -> Result<ExitCode> {
                 return Ok(ExitCode::FAILURE);
             }
         }
+        Some(Verb::Crashes) => say(&serde_json::to_string(&skipping::report(&config)?)?),
+        Some(Verb::Skip { position }) => skipping::skip(&config, position)?,
         Some(Verb::Backup(verb)) => run_backup(verb, &config, &path)?,
     }
     Ok(ExitCode::SUCCESS)
@@ -205,7 +216,6 @@ fn live(config: &NodeConfig, node: impl Future<Output = Result<()>>) -> Result<(
     let trace_dir = config.trace.dir.clone().unwrap_or_else(|| config.data_dir.join("trace"));
     node::disk::create_private(&trace_dir)?;
     end_on_panic(node::status::trace::start(config, &trace_dir)?);
-    node::os::crash::name_slot_at_crash();
     break_rule()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -1,7 +1,7 @@
 //! What the node needs from the operating system.
 
 pub mod clock;
-pub mod crash;
+pub(crate) mod crash;
 pub(crate) mod descriptors;
 pub mod memory;
 pub(crate) mod program;

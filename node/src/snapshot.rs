@@ -36,7 +36,7 @@ use crate::status::metrics::{Metrics, SnapshotKind};
 use crate::wire::{FileId, TransferMessage};
 use store::StoreFigures;
 
-pub use self::file::{Found, SnapshotError, load_newest};
+pub use self::file::{Found, SnapshotError, load_newest, newest_on};
 pub use self::worker::{Done, Files, Job, Jobs, NewSnapshot};
 
 /// If the disk is full, the node writes a snapshot only if the log has at least this many bytes.

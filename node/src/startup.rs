@@ -20,13 +20,13 @@ use crate::disk::log_writer::LogWriter;
 use crate::disk::longest_lease::longest_lease_us;
 use crate::disk::recent_starts::Restarts;
 use crate::disk::small_file::write_durably;
-use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, retired};
+use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, retired, skipped};
 use crate::engine::Engine;
 use crate::loading::{self, Origin, Start};
 use crate::log::order::ProcessId;
 use crate::mailboxes::Mailboxes;
 use crate::os::memory::{self, MemoryGuard};
-use crate::os::{clock, descriptors, sockets, threads};
+use crate::os::{clock, crash, descriptors, sockets, threads};
 use crate::peers::{self, LinkSettings, Links};
 use crate::settings::{configuration, refuse_unprotected_ports, settings, users};
 use crate::snapshot::{Snapshots, backup};
@@ -255,6 +255,8 @@ fn load(
     let by_file_us = if takes_part { settings.lease_terms.lease_us } else { 0 };
     let granted_us = longest_lease_us(&config.data_dir, by_file_us)?;
     backup::install(&config.data_dir, &journal, &snapshots, &initial)?;
+    let skipped = skipped::read(&config.data_dir)?;
+    crash::start(&config.data_dir, process.starts == 1, &skipped)?;
     let origin = Origin {
         name: config.name.clone(),
         journal: Arc::new(journal),
@@ -265,6 +267,7 @@ fn load(
         granted_us,
         behaviour: config.behaviour.clone(),
         process: ProcessId { start: process.starts, nonce: process.nonce },
+        skipped,
     };
     let start = loading::load(origin, now, &mut |bytes| {
         metrics.loading_records.inc();

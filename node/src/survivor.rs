@@ -21,7 +21,7 @@ use paxos::{Ballot, BatchId, NodeId, OnDisk, Record, Role, Slot, Value};
 use serde_json::json;
 
 use crate::consensus::RestoredState;
-use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, identity, retired};
+use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, identity, retired, skipped};
 use crate::engine::Engine;
 use crate::loading::{NeededRecords, start_engine};
 use crate::log::entry::Entry as LogEntry;
@@ -175,14 +175,15 @@ fn read(config: &NodeConfig, path: &Path) -> Result<Found> {
         Err(error) => return Err(error.into()),
     };
     let loaded = newest.unwrap_or_else(|| RestoredState::nothing(initial));
-    let mut needed = NeededRecords::new(loaded.below);
+    let skipped = skipped::read(&config.data_dir)?;
+    let mut needed = NeededRecords::new(loaded.below, &skipped);
     let read = journal::read(&journal, &mut |entry| needed.read(entry).map(drop));
     let damage = read.err().map(|error| error.to_string());
     let mut log = Log::default();
     needed.records.into_iter().for_each(|record| log.add(record));
     if damage.is_some() {
         // Also use the entries after the damaged part of the journal.
-        let mut rest = NeededRecords::new(loaded.below);
+        let mut rest = NeededRecords::new(loaded.below, &skipped);
         journal::salvage(&journal, &mut |entry| drop(rest.read(entry)))?;
         rest.records.into_iter().for_each(|record| log.add_salvaged(record));
     }

@@ -10,7 +10,6 @@ pub(crate) mod held;
 mod minority;
 pub(crate) mod order;
 pub(crate) mod pace;
-mod skipped;
 pub(crate) mod time;
 pub(crate) mod tracking;
 pub(crate) mod waiting;

@@ -5,6 +5,8 @@
 mod addresses;
 mod broken_rules;
 mod copies;
+#[cfg(feature = "mutants")]
+mod crashes;
 mod exactly_once;
 mod follower_reads;
 mod format_command;

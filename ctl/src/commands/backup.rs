@@ -57,7 +57,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         let stdout = std::io::stdout().as_fd().try_clone_to_owned();
         let stdout = stdout.map_err(common::internal("open stdout"))?;
         let mut file = tokio::fs::File::from_std(stdout.into());
-        let copied = take(&fleet, &mut file, &progress).await?;
+        let copied = take(&inventory, &fleet, &mut file, &progress).await?;
         say_copied(context, "stdout", &copied);
         return Ok(());
     }
@@ -72,7 +72,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     }
     let (partial, mut file) =
         local_file::create_private(&path).map_err(common::file_error("write", &path))?;
-    let copied = take(&fleet, &mut file, &progress).await?;
+    let copied = take(&inventory, &fleet, &mut file, &progress).await?;
     let (releases, why_unchecked) = match deploy::release::find(&inventory.cluster.binary) {
         Ok(releases) => (releases, "`binary` names no program for this machine".to_owned()),
         Err(error) => (Default::default(), error.to_string()),

@@ -85,6 +85,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         let args = restore::Args { file, set_aside: true, start: args.start };
         return Box::pin(restore::run(args, context)).await;
     }
+    deploy::crashes::refuse_before_skip(DOING, &inventory, &facts)?;
     let path = args.out.unwrap_or(new_name);
     let file = path.display();
     // Never overwrite this file. It may be the only copy of the data that an earlier `recover` has

@@ -1,3 +1,4 @@
+mod crashes;
 mod hosts_table;
 mod members_table;
 
@@ -7,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
+use deploy::facts::AllFacts;
 use deploy::fleet::Member;
 use deploy::ssh::{Destination, Session, sudo};
 use deploy::{cluster_state, diagnosis, facts, unfinished};
@@ -315,12 +317,21 @@ impl StatusReader {
     pub async fn once(&self, within: Duration) -> ClusterStatus {
         let within = within.saturating_sub(SHOW_WITHIN);
         let (deadlines, end) = (Deadlines::within(within), Instant::now() + within);
-        let samples = scrape::scrape_all(&self.targets, deadlines, self.fallback.clone()).await;
+        let mut samples = scrape::scrape_all(&self.targets, deadlines, self.fallback.clone()).await;
         let mut status = health::judge(&samples, &self.expectations);
-        let (changed, unfinished) = tokio::join!(
-            self.diagnose(&samples, end),
+        let ((changed, facts), unfinished) = tokio::join!(
+            self.diagnose(&samples, status.verdict, end),
             timeout_at(end.into(), self.unfinished(&status.rows))
         );
+        if let Some(advice) = crashes::mark(&self.logins.inventory, &mut samples, facts) {
+            status = health::judge(&samples, &self.expectations);
+            if advice.is_skip && status.leader.is_none() {
+                status.hints.iter_mut().for_each(Hint::remove_up_or_start);
+            }
+            status
+                .hints
+                .insert(usize::from(status.verdict == Health::Divergent), advice.text.into());
+        }
         status.hints.extend(changed);
         if let Ok(Some(hint)) = unfinished {
             status.hints.iter_mut().for_each(Hint::remove_up_or_start);
@@ -332,12 +343,19 @@ impl StatusReader {
     /// Asks the hosts what is wrong with their installations: those whose node has an open folder, or
     /// gives no status because it is down or frozen. Other nodes report a changed program themselves.
     /// This depends only on the sample of the host. Its row also depends on other hosts, which may lie.
-    async fn diagnose(&self, samples: &[Sample], end: Instant) -> Vec<Hint> {
+    /// In an unavailable cluster, running nodes are asked too, because they may be between two crashes.
+    async fn diagnose(
+        &self,
+        samples: &[Sample],
+        verdict: Health,
+        end: Instant,
+    ) -> (Vec<Hint>, AllFacts) {
         use Failure::{NoLogin, Silent, Unreachable};
         let mut reads = JoinSet::new();
         for (host, sample) in self.hosts.iter().zip(samples).filter(|_| self.fallback.is_some()) {
             let has_status = match &sample.outcome {
                 Ok(reading) if reading.status.has_open_folder => true,
+                Ok(_) if verdict == Health::Unavailable => true,
                 // After these failures, ssh has not worked just now.
                 Ok(_) | Err(Silent(_) | Unreachable(_) | NoLogin(_)) => continue,
                 Err(_) => false,
@@ -354,15 +372,20 @@ impl StatusReader {
                 let part = found.changed_part().filter(|_| !has_status);
                 let changed = part.map(|part| Finding::changed(&member.host.name, part).hint());
                 let hint = |trouble| Hint::from(diagnosis::of(&member.host, trouble).to_string());
-                Some(Vec::from_iter(found.troubles.iter().map(hint).chain(changed)))
+                let hints = Vec::from_iter(found.troubles.iter().map(hint).chain(changed));
+                Some((hints, Some((id, found))))
             };
             reads.spawn(async move {
-                timeout_at(end.into(), check).await.unwrap_or(Some(vec![too_late.into()]))
+                timeout_at(end.into(), check).await.unwrap_or(Some((vec![too_late.into()], None)))
             });
         }
-        let mut hints = Vec::from_iter(reads.join_all().await.into_iter().flatten().flatten());
+        let (mut hints, mut facts) = (Vec::new(), AllFacts::new());
+        for (of_host, found) in reads.join_all().await.into_iter().flatten() {
+            hints.extend(of_host);
+            facts.extend(found);
+        }
         hints.sort_by_key(Hint::to_string);
-        hints
+        (hints, facts)
     }
 
     /// Returns a hint if an interrupted command has left the nodes in this state.

@@ -15,7 +15,7 @@ use crate::state::data_dir_in;
 use crate::{diagnosis, install, node, process, service};
 
 const IDENTITY_WITHIN: Duration = Duration::from_secs(5);
-const FORMAT_WITHIN: Duration = Duration::from_secs(25);
+const CHANGE_WITHIN: Duration = Duration::from_secs(25);
 /// Exit code of `paxos-node identity` for a data folder that was never formatted.
 const UNFORMATTED: i32 = 4;
 
@@ -144,7 +144,17 @@ pub(crate) fn format(site: &Site) -> Result<()> {
     // A watcher that waits for the disk of a former node would start the new node too early.
     service::keep_stopped(site)?;
     install::create_data_dir(site)?;
-    node::demand(site, &["format"], FORMAT_WITHIN).map(drop)
+    node::demand(site, &["format"], CHANGE_WITHIN).map(drop)
+}
+
+/// Returns `None` if the node's program gives no report.
+pub(crate) fn crashes(site: &Site) -> Option<String> {
+    node::demand(site, &["crashes"], IDENTITY_WITHIN).ok()
+}
+
+pub(crate) fn skip_request(site: &Site, position: &str) -> Result<()> {
+    service::keep_stopped(site)?;
+    node::demand(site, &["skip", position], CHANGE_WITHIN).map(drop)
 }
 
 pub(crate) fn retire(site: &Site, &Retire { id, configuration }: &Retire) -> Result<bool> {

@@ -16,7 +16,7 @@ pub use requests::*;
 pub use values::*;
 
 /// Raise this number with each change of a message.
-pub const VERSION: u32 = 1;
+pub const VERSION: u32 = 2;
 /// `serve` begins its output with a line of this word and the [`VERSION`].
 pub const GREETING: &str = "paxos-host-serves";
 
@@ -113,6 +113,7 @@ requests! {
     Stop -> Stopped, needs_lock: true;
     KeepStopped -> (), needs_lock: true;
     Format -> (), needs_lock: true;
+    SkipRequest -> (), needs_lock: true;
     Retire -> bool, needs_lock: true;
     SetAside -> String, needs_lock: true;
     ClearRecovery -> (), needs_lock: true;

@@ -179,6 +179,7 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
         AnyRequest::Stop(it) => done(it, |_| service::stop(site)),
         AnyRequest::KeepStopped(it) => done(it, |_| service::keep_stopped(site)),
         AnyRequest::Format(it) => done(it, |_| data::format(site)),
+        AnyRequest::SkipRequest(it) => done(it, |it| data::skip_request(site, &it.position)),
         AnyRequest::Retire(it) => done(it, |it| data::retire(site, &it)),
         AnyRequest::SetAside(it) => done(it, |it| data::set_aside(site, &it.backup)),
         AnyRequest::ClearRecovery(it) => done(it, |it| data::clear_recovery(site, it.keeps_folder)),

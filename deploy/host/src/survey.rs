@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::data::{self, Readable};
 use crate::failure::Result;
 use crate::files::{is_missing, is_same_file, system_text};
-use crate::protocol::{Boot, Machine, Page, Process, Service, Survey};
+use crate::protocol::{Boot, Data, Machine, Page, Process, Service, Survey};
 use crate::site::Site;
 use crate::state::State;
 use crate::watcher::link::{Order, Report, Running};
@@ -66,6 +66,10 @@ pub(crate) fn read(site: &Site, allows_systemd: bool) -> Result<Survey> {
         survey.inventory = deploy.read(layout::INVENTORY)?;
     }
     survey.data = data::examine(site, &readable(&survey))?;
+    let is_intact = current.is_some_and(|current| survey.releases.contains(&current.release));
+    if is_intact && matches!(survey.data.content, Data::Identity(_)) {
+        survey.crashes = data::crashes(site);
+    }
     Ok(survey)
 }
 

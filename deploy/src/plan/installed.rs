@@ -213,7 +213,7 @@ pub(super) fn is_installed(host: &Host, facts: &Facts) -> Result<()> {
 
 /// Returns a plan with `steps` for the selected members. The plan also contains all other running
 /// nodes, because the health checks need them.
-fn plan(
+pub(super) fn plan(
     inventory: &Inventory,
     selected: &[&Host],
     facts: &AllFacts,

@@ -55,6 +55,12 @@ impl Plan {
             let count = self.hosts.iter().filter(|host| which(host)).count();
             format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
         };
+        let skips =
+            |host: &HostPlan| host.steps.iter().any(|it| matches!(it, Step::SkipRequest { .. }));
+        if self.hosts.iter().any(skips) {
+            let nodes = count("node", &skips);
+            return format!("Plan: leave out one request on {nodes}. All other writes stay.");
+        }
         if self.goal == Goal::Started {
             let started = count("node", &|host| host.steps.contains(&Step::Start));
             return format!("Plan: start {started} with the installed release and settings.");

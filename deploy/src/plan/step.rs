@@ -1,6 +1,7 @@
 //! The steps of all plans. The order of the variants is the order of their execution, for every
 //! command. Each step can be repeated, so the operator can run an interrupted command again.
 
+use monitoring::crash::Position;
 use monitoring::format::mebibytes;
 use paxos_host::protocol::Boot;
 use serde::Serialize;
@@ -25,6 +26,10 @@ pub enum Step {
     Stop,
     /// Stop the node that ran on this host before the host got its current id.
     StopFormer { pid: u32 },
+    /// Make sure that no member has applied a request. Members in `unchecked` need no proof.
+    CheckNotApplied { position: Position, unchecked: Vec<String> },
+    /// Let the stopped node leave out a request of its log.
+    SkipRequest { position: Position },
     /// Install the watcher that starts the node after a crash. `boot` starts it at boot.
     SetUpService { boot: Boot },
     /// Give the node the release `to` with the settings of the plan.
@@ -122,6 +127,15 @@ impl Step {
                 '-',
                 "stop the former node of the host",
                 &format!("stop process {pid}, the former node of this host"),
+            ),
+            Step::CheckNotApplied { .. } => {
+                let text = "check that no member has executed the request";
+                words('~', text, text)
+            }
+            Step::SkipRequest { position } => words(
+                '-',
+                "leave out the request",
+                &format!("leave out the request at position {position}"),
             ),
             Step::SetUpService { boot } => {
                 let text = match boot {

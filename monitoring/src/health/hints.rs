@@ -242,6 +242,7 @@ fn node_hint(sample: &Sample, row: &Row, is_alive: bool) -> Option<Hint> {
             "{name} is alive, because other nodes reach it, but this machine cannot read its status \
              ({reason}): `paxosctl check -n {name}` shows what is wrong with ssh"
         )),
+        (State::Crashing, _) => format!("{name} is {reason}").into(),
         (State::Loading, _) => format!("{name} is starting: {reason}").into(),
         (State::Unexpected, _) => {
             format!("another process answers at the address of {name}: {reason}").into()

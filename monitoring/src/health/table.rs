@@ -99,6 +99,7 @@ impl Row {
             State::Learner => "learner",
             State::NonMember => "non-member",
             State::Loading => "loading",
+            State::Crashing => "CRASHING",
             State::Unreadable => "unreadable",
             State::NoAnswer => "no answer",
             State::Unreachable => "unreachable",

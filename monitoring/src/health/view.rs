@@ -126,7 +126,9 @@ impl<'a> View<'a> {
                     self.healthy.contains(&id)
                         && !self.statuses.iter().any(|status| Some(status.id) == leader)
                 }
-                Some(Err(Failure::Stopped(_) | Failure::Loading(_))) => false,
+                Some(Err(Failure::Stopped(_) | Failure::Loading(_) | Failure::Crashing(_))) => {
+                    false
+                }
                 Some(Err(Failure::Refused(_))) => self.link_to(id).is_some(),
                 Some(Err(
                     Failure::Unreachable(_) | Failure::Unexpected(_) | Failure::Frozen(_),
@@ -191,6 +193,7 @@ impl<'a> View<'a> {
                 let state = match failure {
                     Failure::Unexpected(_) => State::Unexpected,
                     Failure::Loading(_) => State::Loading,
+                    Failure::Crashing(_) => State::Crashing,
                     Failure::Stopped(_) => State::Down,
                     Failure::Frozen(_) => State::NoAnswer,
                     Failure::Forbidden(_) | Failure::NoLogin(_) => State::Unreadable,

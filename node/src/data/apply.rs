@@ -9,6 +9,7 @@ use super::batching::{BatchedRequest, RequestKind};
 use super::clients::{ClientId, OUT_BYTES_REFUSE, OwnedCommand, RequestId};
 use crate::exchange::ValidEntry;
 use crate::log::batch::{Batch, LoggedCommand};
+use crate::log::skip;
 use crate::os::crash;
 use store::activity::Caller;
 use store::commands::{SubscriberUpdate, Transaction};
@@ -19,15 +20,11 @@ use store::{Applying, Limit, Reading, Recording};
 const TOO_LONG: &str =
     "TRYAGAIN The command was not executed: read the earlier replies, then retry";
 
-const SKIPPED: &str = "ERR the command was not executed, because its slot of the log is listed in the \
-     setting skip_slots";
-
 impl Data {
     pub(super) fn apply(&mut self, now: Now, slot: Slot, entry: Option<ValidEntry>) {
         assert_eq!(slot, self.first_unapplied, "slots must be applied in order");
         if let Some(ValidEntry { head, batches }) = entry {
             let _timer = self.clients.metrics.as_ref().map(|it| it.apply_seconds.start_timer());
-            let _applying = crash::Applying::begin(slot.0);
             let log_time_ms = head.stamp_ms.max(rule!(LogTimeNeverGoesBack, self.store.time_ms()));
             let time_ms = rule!(ApplyUsesLogTime, log_time_ms, instead_of = now.wall_ms);
             let applying = Applying { slot: slot.0, time_ms, seed: head.seed };
@@ -43,6 +40,7 @@ impl Data {
             self.note_changed_keys(None);
             self.count_expired_keys();
         }
+        crash::note_applied(slot.0);
         self.first_unapplied = slot.next();
         self.reads.confirmed.retry_past_deadline();
         self.to_consensus.states.push((slot, self.store.state_hash()));
@@ -80,23 +78,18 @@ impl Data {
 
     /// Executes the commands of a batch, and the reads between them.
     fn apply_batch(&mut self, applying: Applying, batch: &Batch, requests: Vec<BatchedRequest>) {
-        if self.behaviour.skip_slots.contains(&applying.slot) {
-            tracing::warn!("skipped commands in slot {}, because of skip_slots", applying.slot);
-            for request in requests {
-                self.give_up_update(&request);
-                self.clients.complete(request.id, &Reply::error(SKIPPED));
-            }
-            return;
-        }
         let is_read = |request: &BatchedRequest| matches!(request.kind, RequestKind::Read(_));
         let (mut requests, mut commands) = (requests.into_iter().peekable(), batch.commands());
-        loop {
+        let wall_ms = applying.time_ms.saturating_add_signed(self.store.behind_ms());
+        for index in 0.. {
             while let Some(BatchedRequest { id, kind: RequestKind::Read(read) }) =
                 requests.next_if(is_read)
             {
                 self.read_in_batch(applying, id, &read);
             }
             let Some(logged) = commands.next() else { break };
+            let position = skip::position(applying.slot, batch.name, index);
+            let _recorded = crash::Applying::begin(position, wall_ms, logged.command.name());
             let (from, request) = (batch.name.node, requests.next());
             if logged.command.name() == SubscriberUpdate::NAME {
                 self.apply_update(applying, (from, logged.command), request);
@@ -134,7 +127,7 @@ impl Data {
         };
         let reply = &mut self.reply;
         reply.restart(mode.protocol, room_bytes);
-        // The leader has refused a command without arguments.
+        // The leader has refused a command without arguments. A skipped request has no client left.
         if command.is_empty() {
             log.note_refusal(Limit::Disk);
             let text = self.store.refusal(Limit::Disk);

@@ -23,7 +23,7 @@ fn slots(kept: &NeededRecords) -> Vec<u64> {
 /// the entries that are still in the log.
 #[test]
 fn loading_discards_trimmed_entries_while_it_reads() {
-    let mut kept = NeededRecords::new(Slot(900));
+    let mut kept = NeededRecords::new(Slot(900), &[]);
     for slot in 1..=1_000 {
         kept.take(JournalRecord::Log(accepted(slot, slot)));
     }
@@ -41,7 +41,7 @@ fn loading_discards_trimmed_entries_while_it_reads() {
 /// loading discards the entry, it must keep the promise.
 #[test]
 fn discarded_entry_keeps_its_promise() {
-    let mut kept = NeededRecords::new(Slot(10));
+    let mut kept = NeededRecords::new(Slot(10), &[]);
     kept.take(JournalRecord::Log(accepted(1, 7)));
     kept.take(JournalRecord::Log(accepted(2, 3)));
     kept.take(JournalRecord::Log(Record::TrimmedBelow(Slot(10))));
@@ -91,6 +91,7 @@ fn origin(journal: &FaultyDisk, snapshots: &FaultyDisk) -> Origin {
         granted_us: 0,
         behaviour: Behaviour::default(),
         process: ProcessId { start: 2, nonce: 0 },
+        skipped: Vec::new(),
     }
 }
 

@@ -5,6 +5,7 @@
 //! the length of all commands u32. Each command begins with a u32 that holds its length and the bit
 //! [`MAY_GROW`], and a u8 with its [`Mode`]. Then each argument has its length u32 and its bytes. A
 //! command without arguments stands for a command that the leader has refused, because disks are full.
+//! It also stands for a request that an operator has left out (`skip.rs`).
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::{Buf, BufMut, Bytes};
@@ -129,9 +130,18 @@ impl Batch {
 
     /// Returns this batch with all commands refused that could add data.
     pub fn without_growth(self) -> Batch {
+        self.without(|_, may_grow| may_grow)
+    }
+
+    /// Returns this batch with some commands refused. `is_refused` gets the index of each command, and
+    /// whether it could add data.
+    pub fn without(&self, is_refused: impl Fn(u64, bool) -> bool) -> Batch {
         let mut builder = BatchBuilder::default();
-        for (mode, encoded, may_grow) in self.encoded_commands() {
-            builder.push_encoded(mode, &[if may_grow { &[] } else { encoded }], false);
+        for ((mode, encoded, may_grow), index) in self.encoded_commands().zip(0..) {
+            match is_refused(index, may_grow) {
+                true => builder.push_encoded(mode, &[], false),
+                false => builder.push_encoded(mode, &[encoded], may_grow),
+            }
         }
         builder.finish(self.name)
     }

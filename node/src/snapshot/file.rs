@@ -67,6 +67,11 @@ fn slot_of(name: &str) -> Option<Slot> {
     name.strip_prefix(PREFIX)?.parse().ok().map(Slot)
 }
 
+/// Returns the first slot that no snapshot file covers. Reads only the names, and changes nothing.
+pub fn newest_on(disk: &dyn Disk) -> io::Result<Slot> {
+    Ok(disk.list()?.iter().filter_map(|name| slot_of(name)).max().unwrap_or(Slot::FIRST))
+}
+
 /// Lists complete snapshot files, oldest first: the first slot that the file does not cover, and
 /// its size in bytes. Removes unfinished files.
 fn list(disk: &dyn Disk) -> Result<Vec<(Slot, u64)>, SnapshotError> {

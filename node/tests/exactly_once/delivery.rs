@@ -90,17 +90,16 @@ pub(crate) fn subscription_is_confirmed_when_publish_counts_it() {
 
 #[test]
 pub(crate) fn numbers_of_subscribers_are_true_after_a_lost_update() {
-    const SKIPPED: u64 = 20;
-    let behaviour = Behaviour { skip_slots: vec![SKIPPED], ..Behaviour::default() };
+    let behaviour = Behaviour { hold_ms: 500, ..Behaviour::default() };
     let (mut cluster, leader, follower) = with_follower(behaviour);
     subscribed(&mut cluster, follower, "SUBSCRIBE sport");
     let leaving = subscribed(&mut cluster, follower, "SUBSCRIBE news");
-    for _ in cluster.nodes[follower].first_unapplied().0..SKIPPED {
-        tell(&mut cluster, follower, "INCR filler");
-    }
-    assert_eq!(cluster.nodes[follower].first_unapplied().0, SKIPPED);
+    cluster.lose_power(follower);
     cluster.nodes[follower].data.close(leaving);
-    cluster.wait(500);
+    // The follower gives up its batch, but is back before it would close its subscribers anyway.
+    cluster.wait(2_000);
+    cluster.heal();
+    cluster.wait(1_000);
     assert_eq!(tell(&mut cluster, leader, "PUBLISH news 1"), ":0", "it counts a closed subscriber");
 }
 

@@ -13,7 +13,7 @@ use journal::{Disk, Entry, Journal, Options};
 use node::consensus::RestoredState;
 use node::disk::identity::{self, FORMER_COUNT, Process};
 use node::disk::log_writer::{Append, Appender};
-use node::disk::retired;
+use node::disk::{retired, skipped};
 use node::loading::{Origin, load};
 use node::log::order::{BatchName, Order, ProcessId};
 use node::snapshot::{Done, Files, Job, load_newest};
@@ -248,6 +248,7 @@ fn older_journal_and_snapshot_are_refused_and_not_changed() {
             granted_us: 0,
             behaviour: config::Behaviour::default(),
             process: ProcessId { start: 2, nonce: 7 },
+            skipped: Vec::new(),
         };
         let now = paxos::Now { mono_us: 1, wall_ms: 1 };
         let error = format!("{:#}", load(origin, now, &mut |_| {}).err().expect("a refusal"));
@@ -380,6 +381,18 @@ fn outvoted_file_keeps_its_format() {
     fs::write(&path, &newer).unwrap();
     assert_refused(&refuse().unwrap_err(), &path, "has version 2, but");
     assert_eq!(fs::read_to_string(&path).unwrap(), newer);
+}
+
+#[test]
+fn skipped_file_keeps_its_format() {
+    let directory = tempfile::tempdir().unwrap();
+    let positions = ["4711.2.1.30.0", "4712.3.5.0.9"].map(|text| text.parse().unwrap());
+    for position in positions {
+        skipped::add(directory.path(), position).unwrap();
+    }
+    let today = fs::read_to_string(directory.path().join("skipped")).unwrap();
+    golden::check("skipped-1.txt", "SKIPPED in node/src/disk/skipped.rs", &today);
+    assert_eq!(skipped::read(directory.path()).unwrap(), positions);
 }
 
 #[test]

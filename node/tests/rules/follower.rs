@@ -80,6 +80,7 @@ impl Follower {
             granted_us: 0,
             behaviour,
             process: ProcessId { start: 2, nonce: 0 },
+            skipped: Vec::new(),
         };
         let start = load(origin, NOW, &mut |_| ()).unwrap_or_else(|error| panic!("{error:#}"));
         let metrics = Arc::new(Metrics::new("0", "0"));

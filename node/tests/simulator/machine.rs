@@ -294,6 +294,7 @@ impl Machine {
             settings,
             behaviour: self.behaviour.clone(),
             process: ProcessId { start: self.started.starts, nonce },
+            skipped: Vec::new(),
         };
         let listed = initial;
         let Start {

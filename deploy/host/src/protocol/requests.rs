@@ -221,6 +221,13 @@ pub struct KeepStopped;
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Format;
 
+/// Lets a node, which is down, leave out one request of its log.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SkipRequest {
+    /// The argument of `paxos-node skip`.
+    pub position: String,
+}
+
 /// Makes sure that a removed node, which is down, never starts again. The answer is false if the
 /// data folder does not belong to this node.
 #[derive(Debug, Serialize, Deserialize)]

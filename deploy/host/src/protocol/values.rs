@@ -90,6 +90,8 @@ pub struct Survey {
     pub process: Option<Process>,
     /// The page `/status`.
     pub status: Option<String>,
+    /// The output of `paxos-node crashes`.
+    pub crashes: Option<String>,
     pub service: Service,
     pub data: DataFolder,
     pub data_disk: Option<Disk>,

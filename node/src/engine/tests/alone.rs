@@ -44,6 +44,7 @@ impl Alone {
             granted_us: 0,
             behaviour,
             process: ProcessId { start: mono_us, nonce: 0 },
+            skipped: Vec::new(),
         };
         let start = load(origin, now, &mut |_| ()).unwrap_or_else(|error| panic!("{error:#}"));
         Alone { engine: start.engine, appender: Appender::new(start.journal), now }

@@ -1,0 +1,69 @@
+use std::time::Duration;
+
+use deploy::facts::AllFacts;
+use deploy::plan::{self, Plan};
+use deploy::run::Run;
+use hosts::Inventory;
+use serde_json::json;
+
+use crate::apply::{Change, LockWait, apply};
+use crate::cli;
+use crate::common::{self, Context};
+use crate::error::{Error, Result};
+
+/// Leave out a request that crashes all nodes.
+///
+/// Each start of a node executes such a request again. `paxosctl status` names it. First stop the
+/// client that sends it. This command then stops the nodes, removes this one request from their
+/// logs, and starts them. All other writes stay. A transaction or a script is one request.
+///
+/// The command refuses if a node has executed the request, or may have, because clients may have
+/// seen its effects. It asks first; scripts need --yes. If it was interrupted, run it again.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Continue although it is unknown whether these nodes have executed the request, for example
+    /// because their hosts are lost. If one of them has, an acknowledged write is lost.
+    #[arg(long, value_name = "NODES", value_delimiter = ',')]
+    unchecked: Vec<String>,
+    /// Maximum time to wait until the nodes have a leader and have caught up.
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = cli::duration)]
+    settle: Duration,
+    #[command(flatten)]
+    lock: LockWait,
+}
+
+struct Skip<'a> {
+    args: &'a Args,
+    inventory: &'a Inventory,
+}
+
+pub async fn run(args: Args, context: &Context) -> Result<()> {
+    common::refuse_selection(context, "`skip` works on the whole cluster, not on selected nodes")?;
+    let inventory = common::load_inventory(context)?;
+    let fleet = common::connect_to_change(context, &inventory).await;
+    let command = match args.unchecked.as_slice() {
+        [] => "skip".to_owned(),
+        names => format!("skip --unchecked {}", names.join(",")),
+    };
+    let skip = Skip { args: &args, inventory: &inventory };
+    let applied = apply(context, &inventory, &fleet, &args.lock, &command, &skip).await?;
+    if applied.report(context, "skip", json!({})) {
+        context.say_next("");
+    }
+    Ok(())
+}
+
+impl Change for Skip<'_> {
+    fn plan(&self, facts: &AllFacts, _errors: &[Error]) -> Result<Plan> {
+        plan::skip(self.inventory, facts, &self.args.unchecked)
+    }
+
+    fn confirm(&self, context: &Context, _plan: &Plan, _facts: &AllFacts) -> Result<()> {
+        context.ui.confirm("Leave out this request permanently?")
+    }
+
+    async fn execute(&self, mut run: Run<'_>) -> Result<()> {
+        run.healthy_within = self.args.settle;
+        run.execute().await
+    }
+}

@@ -1,0 +1,25 @@
+//! Adds to the status what the hosts know about a request that crashes their nodes.
+
+use deploy::crashes::{self, Advice};
+use deploy::facts::AllFacts;
+use hosts::Inventory;
+use monitoring::sample::{Failure, Sample};
+
+/// Replaces the samples of the crashing nodes, and returns what the operator can do. `facts` has only
+/// the hosts that were asked through ssh.
+pub(super) fn mark(
+    inventory: &Inventory,
+    samples: &mut [Sample],
+    mut facts: AllFacts,
+) -> Option<Advice> {
+    for sample in samples {
+        let found = facts.entry(sample.target.id).or_default();
+        if let Ok(reading) = &sample.outcome {
+            found.status.get_or_insert_with(|| reading.status.clone());
+        }
+        if let Some(crash) = found.crashes.as_ref().and_then(|report| report.crash.as_ref()) {
+            sample.outcome = Err(Failure::Crashing(crash.to_string()));
+        }
+    }
+    crashes::advice(inventory, &facts)
+}

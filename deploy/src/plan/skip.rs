@@ -1,0 +1,76 @@
+//! The plan for `skip`: stop the nodes, check again that none has applied the request, let each of them
+//! leave it out, and start them. A stopped node stays down, so the check stays true.
+
+use hosts::{Host, Inventory};
+
+use super::{Goal, Membership, Plan, Quorum, Step, installed, membership_of};
+use crate::crashes::{self, DOING, Stage};
+use crate::error::{Error, Kind, Result};
+use crate::facts::AllFacts;
+
+/// `unchecked` names the nodes for which the operator needs no proof that they lack the request.
+pub fn skip(inventory: &Inventory, facts: &AllFacts, unchecked: &[String]) -> Result<Plan> {
+    let Some(position) = crashes::target(facts) else {
+        return Err(Error::new(Kind::Guard, "there is no request to leave out")
+            .because("no node has crashed repeatedly in the same request")
+            .hint("`paxosctl status` shows what is wrong"));
+    };
+    let is_member = |host: &&Host| membership_of(host.id, facts) == Membership::Member;
+    let mut members: Vec<&Host> = inventory.hosts.iter().filter(is_member).collect();
+    crashes::refuse_applied(&members, position, unchecked, facts)?;
+    let absent =
+        members.extract_if(.., |host| facts.get(&host.id).is_none_or(|it| it.crashes.is_none()));
+    let absent: Vec<&Host> = absent.collect();
+    let mut plan = installed::plan(inventory, &members, facts, Goal::Started, |host, found| {
+        installed::is_installed(host, found)?;
+        Ok(match crashes::stage(host.id, position, facts) {
+            Stage::Skipped if found.process.is_some() => Vec::new(),
+            Stage::Skipped => vec![Step::Start],
+            _ => {
+                let check = Step::CheckNotApplied { position, unchecked: unchecked.to_vec() };
+                vec![Step::Stop, check, Step::SkipRequest { position }, Step::Start]
+            }
+        })
+    })?;
+    plan.quorum = Quorum::MayBeLost;
+    let crash = crashes::latest(facts).filter(|crash| crash.position == position);
+    plan.notes.extend(crash.map(|crash| format!("nodes are {crash}")));
+    for Host { id, name, .. } in absent {
+        if facts.get(id).is_some_and(|found| found.process.is_some() || found.service.is_watched) {
+            return Err(Error::new(Kind::Guard, DOING)
+                .because(format!("the data of {name} cannot be read, but its node may run"))
+                .hint("run `paxosctl stop --all` first"));
+        }
+        plan.notes.push(format!(
+            "{name} keeps the request. Make sure that it does not run, and replace it with `paxosctl \
+             member replace`"
+        ));
+    }
+    // The operator may have removed lost voters from the inventory.
+    let removed =
+        unchecked.iter().filter(|name| inventory.hosts.iter().all(|it| it.name != **name));
+    let voters = inventory.voters().count() + removed.count();
+    if 2 * plan.hosts.iter().filter(|host| host.votes).count() <= voters {
+        plan.goal = Goal::Launched;
+        plan.notes.push("these nodes are no quorum: `paxosctl recover` comes next".to_owned());
+    }
+    Ok(plan)
+}
+
+impl Plan {
+    /// Returns an error if the plan starts nodes after an interrupted `skip`. Some of them could execute
+    /// a request that the others leave out.
+    pub fn refuse_half_skipped(&self, facts: &AllFacts) -> Result<()> {
+        let steps = || self.hosts.iter().flat_map(|host| &host.steps);
+        let settles_it = steps().any(|it| matches!(it, Step::SkipRequest { .. } | Step::SetAside));
+        // `skip` stops all nodes first. So one hostile host cannot block starts in a running cluster.
+        let is_stopped = facts.values().all(|found| found.process.is_none());
+        let starts = steps().any(|step| *step == Step::Start);
+        if starts && is_stopped && !settles_it && crashes::half_skipped(facts).is_some() {
+            return Err(Error::new(Kind::Guard, "cannot start the nodes")
+                .because("only some nodes leave out a request, because a command was interrupted")
+                .hint("`paxosctl skip` finishes its work, and starts the nodes"));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,40 @@
+//! The commands `paxos-node crashes` and `paxos-node skip`, for a request that crashes all nodes.
+
+use anyhow::{Context, Result, bail};
+use config::NodeConfig;
+use journal::RealDisk;
+use monitoring::crash::{CrashReport, Position};
+
+use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, identity, skipped};
+use crate::os::crash;
+use crate::snapshot;
+
+pub fn report(config: &NodeConfig) -> Result<CrashReport> {
+    identity::load(config)?;
+    let mut report = crash::report(&config.data_dir, skipped::read(&config.data_dir)?);
+    // A snapshot proves applied slots even if a power cut has taken the other record of them.
+    let folder = config.data_dir.join(SNAPSHOT_DIR);
+    if folder.exists() {
+        let below = snapshot::newest_on(&RealDisk::open_to_read(&folder)?)
+            .with_context(|| format!("cannot list {}", folder.display()))?;
+        report.applied_slot = report.applied_slot.max(below.previous().0);
+    }
+    Ok(report)
+}
+
+/// Lets a stopped node leave out a request from now on. Does nothing if it does so already.
+pub fn skip(config: &NodeConfig, position: Position) -> Result<()> {
+    let _lock = RealDisk::open(config.data_dir.join(JOURNAL_DIR))
+        .context("cannot lock the journal: stop the node first")?;
+    let report = report(config)?;
+    if report.skipped.contains(&position) {
+        return Ok(());
+    }
+    if report.applied_slot >= position.slot {
+        bail!(
+            "this node has applied slot {}, so clients may have seen its effects; nothing was changed",
+            position.slot
+        );
+    }
+    skipped::add(&config.data_dir, position)
+}

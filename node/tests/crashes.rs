@@ -1,0 +1,106 @@
+//! Real nodes that end during a request. `PAXOS_CRASH` needs the feature `mutants`.
+
+use std::io::Write;
+use std::net::TcpStream;
+
+use monitoring::crash::{Cause, CrashReport};
+use node::snapshot::load_newest;
+use node::survivor;
+use wait::blocking::{eventually, until};
+
+use crate::processes::Site;
+
+fn report(site: &Site, id: u32) -> CrashReport {
+    serde_json::from_slice(&site.ask(id, &["crashes"]).stdout).unwrap()
+}
+
+/// Returns the error of `paxos-node skip`, or an empty text.
+fn skip(site: &Site, id: u32, position: &str) -> String {
+    String::from_utf8(site.ask(id, &["skip", position]).stderr).unwrap()
+}
+
+#[test]
+fn killed_request_is_left_out_also_by_a_node_that_joins_later() {
+    let mut site = Site::format();
+    site.configs[0].behaviour.hold_ms = 60_000;
+    site.write_config(1);
+    let start = |id| site.start(id, &[("PAXOS_CRASH", "APPEND kill")]);
+    // The requests wait for the first leader, so they share one batch.
+    let first = start(1);
+    let mut client =
+        eventually("a port", || TcpStream::connect(site.configs[0].listen.client).ok());
+    client.write_all(b"SET before 1\r\nAPPEND bad 1\r\nSET after 1\r\n").unwrap();
+    // Each of these replies shows that the connections have had another turn.
+    for _ in 0..3 {
+        until("a reply", || site.answers(1, "SELECT 0\r\n", "+OK"));
+    }
+    let mut nodes = [first, start(2)];
+    let crash = eventually("a node blames the request", || {
+        for (node, id) in nodes.iter_mut().zip(1..) {
+            if !node.is_running() {
+                *node = start(id);
+            }
+        }
+        report(&site, 1).crash.or(report(&site, 2).crash)
+    });
+    assert_eq!((&*crash.command, crash.position.node, crash.position.index), ("APPEND", 1, 1));
+    drop(nodes);
+    let position = crash.position.to_string();
+    for id in [1, 2, 2] {
+        assert_eq!(skip(&site, id, &position), "");
+    }
+
+    let path = site.configs[0].data_dir.with_file_name("node.toml");
+    let into = path.with_file_name("recovered");
+    survivor::merge(&site.configs[0], &path, &[], &into).unwrap();
+    let recovered = load_newest(&journal::RealDisk::open(into).unwrap()).unwrap().newest.unwrap();
+    assert_eq!(recovered.store.len(), 2, "`recover` must save all keys except `bad`");
+
+    // Node 3 has never run, and was told nothing.
+    let _nodes = [1, 2, 3].map(start);
+    for id in 1..=3 {
+        until("the other writes", || site.answers(id, "EXISTS before after\r\n", ":2"));
+        until("no skipped write", || site.answers(id, "EXISTS bad\r\n", ":0"));
+        assert_eq!(report(&site, id).crash, None);
+    }
+    assert!(skip(&site, 3, "999.1.1.0.0").contains("stop the node first"));
+}
+
+#[test]
+fn crashes_in_a_replay_name_their_cause_but_allow_no_skip() {
+    let site = Site::format();
+    let [first, _second] = [1, 2].map(|id| site.start(id, &[]));
+    until("a write", || site.answers(1, "SETRANGE k 0 v\r\n", ":1"));
+    drop(first);
+    let segmentation_fault = Cause::Signal(libc::SIGSEGV as u8);
+    for (how, cause) in [
+        ("other-thread", None),
+        ("panic", Some(Cause::Panic)),
+        ("pointer", Some(segmentation_fault)),
+    ] {
+        for _ in 0..4 {
+            let (code, said) =
+                site.start(1, &[("PAXOS_CRASH", &format!("SETRANGE {how}"))]).ended();
+            assert_eq!(code, None, "{said}");
+        }
+        assert_eq!(report(&site, 1).crash.map(|crash| crash.cause), cause, "{how}");
+    }
+    let position = report(&site, 1).crash.unwrap().position.to_string();
+    assert!(skip(&site, 1, &position).contains("has applied slot"));
+
+    let first = site.start(1, &[]);
+    until("the write", || site.answers(1, "EXISTS k\r\n", ":1"));
+    assert_eq!(report(&site, 1).crash, None);
+
+    // A snapshot proves the execution, even if the other record is lost.
+    let below = (report(&site, 1).applied_slot + 1).to_string();
+    let data_dir = &site.configs[0].data_dir;
+    std::fs::remove_file(data_dir.join("applying")).unwrap();
+    assert!(report(&site, 1).uncertain_before_ms > 0);
+    until("a snapshot", || {
+        site.ask(1, &["admin", "snapshot", &below]);
+        report(&site, 1).applied_slot > 0
+    });
+    drop(first);
+    assert!(skip(&site, 1, &position).contains("has applied slot"));
+}
