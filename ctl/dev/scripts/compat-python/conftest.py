@@ -1,4 +1,4 @@
-"""The fixtures of the group `libraries` of `make compat`.
+"""The fixtures of the groups `libraries` and `heavy` of `make compat`.
 
 Each test is a quickstart of one library. It also checks an effect in the store, because some
 libraries hide errors. A test imports its library itself, so a broken package fails only one test.
