@@ -22,8 +22,14 @@ fn skip(site: &Site, id: u32, position: &str) -> String {
 #[test]
 fn killed_request_is_left_out_also_by_a_node_that_joins_later() {
     let mut site = Site::format();
-    site.configs[0].behaviour.hold_ms = 60_000;
-    site.write_config(1);
+    for id in 1..=3 {
+        let behaviour = &mut site.configs[id as usize - 1].behaviour;
+        behaviour.hold_ms = 60_000;
+        behaviour.command_bytes_max = 64 << 10;
+        behaviour.segment_bytes = 1 << 20;
+        behaviour.snapshot_every_bytes = 1 << 20;
+        site.write_config(id);
+    }
     let start = |id| site.start(id, &[("PAXOS_CRASH", "APPEND kill")]);
     // The requests wait for the first leader, so they share one batch.
     let first = start(1);
@@ -56,8 +62,14 @@ fn killed_request_is_left_out_also_by_a_node_that_joins_later() {
     let recovered = load_newest(&journal::RealDisk::open(into).unwrap()).unwrap().newest.unwrap();
     assert_eq!(recovered.store.len(), 2, "`recover` must save all keys except `bad`");
 
+    // These writes push the entry out of the log in memory, but cause no snapshot.
+    let _nodes = [1, 2].map(start);
+    let filler = format!("SET filler {}\r\n", "x".repeat(40_000));
+    for _ in 0..16 {
+        until("a write", || site.answers(1, &filler, "+OK"));
+    }
     // Node 3 has never run, and was told nothing.
-    let _nodes = [1, 2, 3].map(start);
+    let _third = start(3);
     for id in 1..=3 {
         until("the other writes", || site.answers(id, "EXISTS before after\r\n", ":2"));
         until("no skipped write", || site.answers(id, "EXISTS bad\r\n", ":0"));

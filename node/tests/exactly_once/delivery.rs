@@ -90,16 +90,19 @@ pub(crate) fn subscription_is_confirmed_when_publish_counts_it() {
 
 #[test]
 pub(crate) fn numbers_of_subscribers_are_true_after_a_lost_update() {
-    let behaviour = Behaviour { hold_ms: 500, ..Behaviour::default() };
-    let (mut cluster, leader, follower) = with_follower(behaviour);
+    let (mut cluster, leader, follower) = Cluster::with_follower();
     subscribed(&mut cluster, follower, "SUBSCRIBE sport");
     let leaving = subscribed(&mut cluster, follower, "SUBSCRIBE news");
     cluster.lose_power(follower);
     cluster.nodes[follower].data.close(leaving);
-    // The follower gives up its batch, but is back before it would close its subscribers anyway.
-    cluster.wait(2_000);
+    cluster.wait(10);
+    // The follower gives up its batch. Its data half would close the subscribers if it saw the outage.
+    cluster.held.insert(follower);
+    cluster.wait(11_000);
     cluster.heal();
     cluster.wait(1_000);
+    cluster.held.clear();
+    cluster.wait(500);
     assert_eq!(tell(&mut cluster, leader, "PUBLISH news 1"), ":0", "it counts a closed subscriber");
 }
 
