@@ -16,6 +16,7 @@ use ctl::local_setup::NodeProgram;
 use ctl::ui::Cell;
 
 mod curves;
+mod large;
 mod plot;
 mod queues;
 mod report;

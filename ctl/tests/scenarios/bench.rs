@@ -120,6 +120,17 @@ fn other_commands_are_compared_with_set() {
     }
 }
 
+/// A refused command fails the measurement.
+#[test]
+fn commands_on_collections_are_compared_with_redis() {
+    let dir = tempfile::tempdir().unwrap();
+    let report = json(&bench(&path(), dir.path(), "large collections", &["--duration=20ms"]));
+    if report["versions"]["redis"].is_string() {
+        let figures = row(&report["collections"], "SUNION set other", "paxos").unwrap();
+        assert!(number(&figures["of_redis"]) > 0.0, "{figures}");
+    }
+}
+
 #[test]
 fn queues_and_messages_are_measured() {
     let dir = tempfile::tempdir().unwrap();

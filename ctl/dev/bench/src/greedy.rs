@@ -4,7 +4,7 @@
 use std::io::{ErrorKind, Result};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -25,16 +25,24 @@ pub struct Greedy {
     reads: bool,
     /// If true, the client connects to a follower. If false, it connects to the leader.
     at_follower: bool,
+    /// The number of keys that expire together when the measurement begins.
+    expiring: usize,
 }
 
 const LONG_VALUE: usize = 1 << 20;
 const MANY: usize = 200_000;
 
-pub const KINDS: [Greedy; 23] = [
+pub const KINDS: [Greedy; 24] = [
     reading("no greedy clients", 0, Vec::new),
     unread("4 000 x GET of 1 MB, not read", 1),
     unread("4 000 x GET of 1 MB, not read, on 20 connections", 20),
     reading("200 000 x SET in a pipeline", 1, || pipeline(MANY, set)),
+    Greedy {
+        expiring: 1_000_000,
+        ..reading("200 000 x SET in a pipeline, while a million keys expire", 1, || {
+            pipeline(MANY, set)
+        })
+    },
     reading("MSET of 200 000 pairs, by 4 clients", 4, || one("MSET", MANY, Some("v"))),
     reading("3 x SET of 5 MB in a pipeline, by 4 clients", 4, || {
         pipeline(3, |n| command(&["SET", &key(n), &"v".repeat(5 << 20)]))
@@ -85,19 +93,19 @@ const fn at_follower(greedy: Greedy) -> Greedy {
 }
 
 const fn reading(name: &'static str, connections: usize, request: fn() -> Vec<u8>) -> Greedy {
-    Greedy { name, connections, request, reads: true, at_follower: false }
+    Greedy { name, connections, request, reads: true, at_follower: false, expiring: 0 }
 }
 
 const fn unread(name: &'static str, connections: usize) -> Greedy {
     let request = || pipeline(4_000, |_| command(&["GET", "long"]));
-    Greedy { name, connections, request, reads: false, at_follower: false }
+    Greedy { name, connections, request, reads: false, at_follower: false, expiring: 0 }
 }
 
 fn key(number: usize) -> String {
     format!("greedy:{number:06}")
 }
 
-fn command(words: &[&str]) -> Vec<u8> {
+pub(crate) fn command(words: &[&str]) -> Vec<u8> {
     let mut out = BytesMut::new();
     resp::encode(&mut out, words);
     out.into()
@@ -152,6 +160,7 @@ pub fn measure(
     let mut normal = this_thread.block_on(Client::connect(leader))?;
     this_thread.block_on(normal.ask(&preparation()))?;
     let request = Bytes::from(complete((greedy.request)()));
+    this_thread.block_on(let_keys_expire(&mut normal, greedy.expiring))?;
     let requests = Arc::new(AtomicU64::new(0));
     let connect = |_| greedy_thread.block_on(Client::connect(address));
     for client in (0..greedy.connections).map(connect).collect::<Result<Vec<_>>>()? {
@@ -170,6 +179,21 @@ pub fn measure(
     Ok(Measurement { latencies, requests: requests.load(Relaxed) })
 }
 
+/// Writes `count` keys with the same deadline, and waits for this deadline.
+async fn let_keys_expire(client: &mut Client, count: usize) -> Result<()> {
+    let for_all = |name: &str, last: &str| {
+        complete(pipeline(count, |n| command(&[name, &format!("expiring:{n}"), last])))
+    };
+    // The first pass shows how much time the second one needs.
+    let began = Instant::now();
+    client.ask(&for_all("SET", "v")).await?;
+    let deadline = SystemTime::now() + 3 * began.elapsed();
+    let deadline_ms = deadline.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    client.ask(&for_all("PEXPIREAT", &deadline_ms.to_string())).await?;
+    tokio::time::sleep(deadline.duration_since(SystemTime::now()).unwrap_or_default()).await;
+    Ok(())
+}
+
 /// Returns the request that writes the keys that the clients read.
 fn preparation() -> Vec<u8> {
     let text = |step: usize| -> String {
@@ -186,17 +210,18 @@ fn preparation() -> Vec<u8> {
 
 /// Appends an `ECHO` to a request. When the reply to the `ECHO` arrives, all earlier replies have
 /// arrived too.
-fn complete(request: Vec<u8>) -> Vec<u8> {
+pub(crate) fn complete(request: Vec<u8>) -> Vec<u8> {
     [request, command(&["ECHO", END.trim_end()])].concat()
 }
 
-struct Client {
+/// A connection that skips its replies.
+pub(crate) struct Client {
     stream: TcpStream,
     input: Vec<u8>,
 }
 
 impl Client {
-    async fn connect(address: &str) -> Result<Client> {
+    pub(crate) async fn connect(address: &str) -> Result<Client> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         Ok(Client { stream, input: vec![0; 64 << 10] })
@@ -220,7 +245,7 @@ impl Client {
     }
 
     /// Sends a request, and reads until all its replies have arrived.
-    async fn ask(&mut self, request: &[u8]) -> Result<()> {
+    pub(crate) async fn ask(&mut self, request: &[u8]) -> Result<()> {
         let (mut reader, mut writer) = self.stream.split();
         let read_replies = async {
             let mut tail = Vec::new();

@@ -3,8 +3,9 @@
 //!
 //! [`etcd`] uses etcd's gRPC protocol, which is faster than its JSON gateway. [`greedy`] measures how much
 //! one client can slow down the others. [`queues`] measures blocked clients and subscribers. [`relay`] adds
-//! distance between nodes.
+//! distance between nodes. [`commands`] measures single commands on large collections.
 
+pub mod commands;
 pub mod etcd;
 pub mod floor;
 pub mod greedy;

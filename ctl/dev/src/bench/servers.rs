@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bench::relay::Relay;
 use config::{Members, PeerSecurity};
-use monitoring::metrics::JOURNAL_SYNC_DURATION;
+use monitoring::metrics::{JOURNAL_SYNC_DURATION, SNAPSHOT_SLOT};
 use proof::client::Target;
 use proof::resp::Reply;
 use proof::speed::{self, succeeded};
@@ -84,11 +84,16 @@ pub(super) struct Running {
 }
 
 impl Running {
-    /// Removes all keys and loads the scripts. Not for etcd.
-    pub(super) async fn reset(&self) -> speed::Result<()> {
+    /// Returns clients that may send all commands. Not for etcd.
+    pub(super) fn owner(&self) -> speed::Server {
         let mut owner = PAXOS.clients(self);
         owner.target.credentials = self.password.clone().map(|password| (OWNER.into(), password));
-        let mut connection = owner.connect(0).await?;
+        owner
+    }
+
+    /// Removes all keys and loads the scripts. Not for etcd.
+    pub(super) async fn reset(&self) -> speed::Result<()> {
+        let mut connection = self.owner().connect(0).await?;
         succeeded(connection.call(&[b"FLUSHALL"]).await?)?;
         for script in speed::SCRIPTS {
             succeeded(connection.call(&[b"SCRIPT", b"LOAD", script.as_bytes()]).await?)?;
@@ -102,6 +107,20 @@ impl Running {
         let of_leader = NEAR / 2;
         for (relay, round_trip) in self.relays.iter().zip([NEAR, NEAR, round_trip, FAR, FAR]) {
             relay.set_delay(round_trip - of_leader);
+        }
+    }
+
+    /// Waits until the leader of a Paxos cluster has finished another snapshot.
+    pub(super) async fn next_snapshot(&self) {
+        let Some((cluster, leader)) = &self.paxos else { return };
+        let mut first = None;
+        loop {
+            let slot = local::metric(cluster.spec.listen(*leader).http, SNAPSHOT_SLOT.name).await;
+            first = first.or(slot);
+            if slot > first {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(250)).await;
         }
     }
 
@@ -335,7 +354,7 @@ fn write_users(path: &Path, password: &str) -> io::Result<()> {
     let data = "+get +set +del +hset +lpush +ltrim +zadd +xadd +evalsha";
     let queues = "+rpush +blpop +publish +subscribe +role";
     writeln!(file, "user default on nopass ~* &* {data} {queues} +wait +ping +psync +replconf")?;
-    writeln!(file, "user {OWNER} on >{password} ~* +flushall +script|load")
+    writeln!(file, "user {OWNER} on >{password} ~* +@all -@admin")
 }
 
 fn start_process(mut command: Command, log: &Path) -> Result<ChildProcess> {

@@ -2,11 +2,12 @@
 //! So no server runs beside another one, and no server leaves work for the disk to the next one.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use ::bench::etcd;
 use ::bench::queues::{self, Scenario};
-use proof::speed::{self, Workload};
+use ::bench::{commands, etcd};
+use proof::speed::{self, Length, Workload};
 use serde::Serialize;
 
 use super::Args;
@@ -19,6 +20,7 @@ use ctl::ui::Unit;
 
 /// A fill is left out unless each process has this much free memory for each key.
 const FREE_BYTES_PER_KEY: u64 = 400;
+const SNAPSHOT_WITHIN: Duration = Duration::from_secs(600);
 
 pub(super) struct Session {
     pub(super) server: Server,
@@ -48,6 +50,11 @@ pub(super) enum Work {
         workload: Workload,
         lasts: Duration,
     },
+    /// A load from the end of one snapshot to the end of another, for at least this time. So the result
+    /// has the true share of snapshots.
+    Cycles(Workload, Duration),
+    /// Measures each command on collections with this number of elements.
+    Commands(usize),
     Queue(Scenario, Duration),
     /// Measures the processor time of a process without clients, in percent of a core.
     Idle(Duration),
@@ -82,6 +89,8 @@ pub(super) struct Results {
     pub(super) loads: Vec<Load>,
     pub(super) queues: Vec<(&'static str, Server, queues::Measured)>,
     pub(super) costs: Vec<(&'static str, &'static str, f64)>,
+    /// These tuples have only the name of the server.
+    pub(super) commands: Vec<(&'static str, commands::Measured)>,
     pub(super) failures: Vec<String>,
 }
 
@@ -168,33 +177,18 @@ async fn run(
         Work::Distance(round_trip) => running.set_distance(round_trip),
         Work::Pause(time) => tokio::time::sleep(time).await,
         Work::Load { label, x, workload, lasts } => {
-            let (before, syncs_before) = (Usage::of(&running.pids), running.sync_count().await);
-            let measured = on_own_thread(move || match server.product {
-                Product::Etcd => etcd::measure(&clients.target.nodes[0], workload, lasts.into()),
-                _ => clients.measure(workload, lasts.into()),
-            });
-            let measured = measured.await?;
-            let used = Usage::of(&running.pids).since(before);
-            let syncs = running.sync_count().await.zip(syncs_before).map(|(now, then)| now - then);
-            let commands = measured.answered.max(1) as f64;
-            let percentile_ms =
-                |percent| measured.latencies.percentile(percent).as_secs_f64() * 1e3;
-            results.loads.push(Load {
-                name,
-                server: server.name,
-                label,
-                x,
-                per_second: measured.per_second,
-                p50_ms: percentile_ms(50.0),
-                p99_ms: percentile_ms(99.0),
-                p999_ms: percentile_ms(99.9),
-                is_overloaded: workload.rate.is_some_and(|rate| measured.per_second < 0.9 * rate),
-                processor_us: used.processor_ns as f64 / 1e3 / commands,
-                leader_us: used.leader_ns as f64 / 1e3 / commands,
-                wakes_per_command: used.switches as f64 / commands,
-                commands_per_sync: syncs.filter(|syncs| *syncs > 0.0).map(|syncs| commands / syncs),
-                each_second: measured.each_second,
-            });
+            let load = measure(name, server, running, workload, lasts.into()).await?;
+            results.loads.push(Load { label, x, ..load });
+        }
+        Work::Cycles(workload, lasts) => {
+            measure_until_snapshot(name, server, running, workload, Duration::ZERO).await?;
+            let load = measure_until_snapshot(name, server, running, workload, lasts).await?;
+            results.loads.push(Load { x: workload.keys.into(), ..load });
+        }
+        Work::Commands(size) => {
+            let owner = running.owner();
+            let measured = on_own_thread(move || commands::measure(&owner, size)).await?;
+            results.commands.extend(measured.into_iter().map(|it| (server.name, it)));
         }
         Work::Queue(scenario, lasts) => {
             let address = |index: usize| running.addresses[index % running.addresses.len()].clone();
@@ -218,6 +212,63 @@ async fn run(
         }
     }
     Ok(())
+}
+
+async fn measure(
+    name: &'static str,
+    server: Server,
+    running: &Running,
+    workload: Workload,
+    length: Length,
+) -> speed::Result<Load> {
+    let clients = server.clients(running);
+    let (before, syncs_before) = (Usage::of(&running.pids), running.sync_count().await);
+    let measured = on_own_thread(move || match server.product {
+        Product::Etcd => etcd::measure(&clients.target.nodes[0], workload, length),
+        _ => clients.measure(workload, length),
+    });
+    let measured = measured.await?;
+    let used = Usage::of(&running.pids).since(before);
+    let syncs = running.sync_count().await.zip(syncs_before).map(|(now, then)| now - then);
+    let commands = measured.answered.max(1) as f64;
+    let percentile_ms = |percent| measured.latencies.percentile(percent).as_secs_f64() * 1e3;
+    Ok(Load {
+        name,
+        server: server.name,
+        label: "",
+        x: 0.0,
+        per_second: measured.per_second,
+        p50_ms: percentile_ms(50.0),
+        p99_ms: percentile_ms(99.0),
+        p999_ms: percentile_ms(99.9),
+        is_overloaded: workload.rate.is_some_and(|rate| measured.per_second < 0.9 * rate),
+        processor_us: used.processor_ns as f64 / 1e3 / commands,
+        leader_us: used.leader_ns as f64 / 1e3 / commands,
+        wakes_per_command: used.switches as f64 / commands,
+        commands_per_sync: syncs.filter(|syncs| *syncs > 0.0).map(|syncs| commands / syncs),
+        each_second: measured.each_second,
+    })
+}
+
+/// Measures for the time `lasts`, and then until the end of a snapshot.
+async fn measure_until_snapshot(
+    name: &'static str,
+    server: Server,
+    running: &Running,
+    workload: Workload,
+    lasts: Duration,
+) -> speed::Result<Load> {
+    let length = Length::from(lasts + SNAPSHOT_WITHIN);
+    let mut load = std::pin::pin!(measure(name, server, running, workload, length.clone()));
+    let snapshot = async {
+        tokio::time::sleep(lasts).await;
+        running.next_snapshot().await;
+    };
+    tokio::select! {
+        ended = &mut load => return ended.and(Err("the leader has written no snapshot".into())),
+        () = snapshot => length.ends_early.store(true, Relaxed),
+    }
+    load.await
 }
 
 async fn on_own_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {

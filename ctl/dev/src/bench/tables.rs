@@ -6,12 +6,12 @@ use monitoring::format::grouped;
 use proof::speed::{Workload, Write};
 use serde_json::json;
 
-use super::queues;
 use super::rows::{Row, Table, or_dash};
 use super::servers::Layout::{Plain, Spread, Tls};
 use super::servers::Product::{Baseline, Paxos};
 use super::servers::{BASELINE, ETCD, PAXOS, REDIS, REPLICATED, SYNCED, Server};
 use super::session::{Load, Results, Session, Step, Work, distinct};
+use super::{large, queues};
 
 /// The standard workloads, without their names.
 const STANDARD: &[Workload] = &{
@@ -47,6 +47,8 @@ const OTHER: &str = "other";
 
 const IDLE: &str = "cost: idle process, % of a core";
 const MEMORY: &str = "cost: memory for a million keys, MB";
+const REWRITTEN: &str = "cost: memory after steady writes to them, MB";
+const FLUSHED: &str = "cost: memory after FLUSHALL, MB";
 
 pub(super) fn sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
     let load =
@@ -83,20 +85,38 @@ pub(super) fn sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
         sessions.push(Session { server, steps });
     }
     sessions.extend(queues::sessions(lasts));
+    sessions.extend(large::sessions(lasts));
     for server in [PAXOS, BASELINE, REDIS] {
         // A new node first creates its journal files, and slows down its heartbeats after five seconds.
         let idle =
             [Work::Pause(4 * lasts), Work::Idle(3 * lasts)].map(|work| Step { name: IDLE, work });
-        let memory = [Work::Fill(0..1_000_000), Work::Pause(2 * lasts), Work::Memory];
-        let memory = memory.map(|work| Step { name: MEMORY, work });
-        sessions.push(Session { server, steps: idle.into_iter().chain(memory).collect() });
+        let workload = Workload { keys: 1_000_000, ..Workload::PIPELINED };
+        let fill = || Work::Fill(0..workload.keys);
+        let rewrite = Work::Load { label: "", x: 0.0, workload, lasts: 10 * lasts };
+        let mut steps = Vec::from(idle);
+        for (name, mut work) in [
+            (MEMORY, vec![fill()]),
+            (REWRITTEN, vec![fill(), rewrite]),
+            (FLUSHED, vec![fill(), Work::Reset]),
+        ] {
+            work.extend([Work::Pause(3 * lasts), Work::Memory]);
+            steps.extend(work.into_iter().map(|work| Step { name, work }));
+        }
+        sessions.push(Session { server, steps });
     }
     sessions
 }
 
 /// Returns the tables that have rows.
 pub(super) fn of(results: &Results) -> Vec<Table> {
-    let tables = [comparison(results), commands(results), queues::table(results), costs(results)];
+    let tables = [
+        comparison(results),
+        commands(results),
+        queues::table(results),
+        large::collections(results),
+        large::keys(results),
+        costs(results),
+    ];
     tables.into_iter().filter(|table| !table.rows.is_empty()).collect()
 }
 
@@ -242,7 +262,7 @@ fn costs(results: &Results) -> Table {
         key: "costs",
         title: "Without load",
         head: &["100 B", "server", "value", "of Redis"],
-        legend: &["memory: resident in the leader, some seconds after each key was written once."],
+        legend: &["memory: resident in the leader, some seconds after the last write."],
         rows,
     }
 }

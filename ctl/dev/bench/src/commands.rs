@@ -1,0 +1,108 @@
+//! Measures how long a server executes each command on large collections. `commands.txt` has the cases.
+//!
+//! The times come from `INFO commandstats`. So they include neither the network nor the log.
+
+use proof::connection::Connection;
+use proof::resp::Reply;
+use proof::speed::{Result, Server, block_on};
+
+use crate::greedy::{Client, command, complete};
+
+const CASES: &str = include_str!("commands.txt");
+/// The fastest round counts, because other work on the machine only adds time.
+const ROUNDS: usize = 3;
+/// A prime. Its multiples scatter the numbers, and repeat none.
+const STRIDE: usize = 1_061_807;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Measured {
+    pub line: &'static str,
+    /// The mean time of one call.
+    pub took_us: f64,
+}
+
+/// `size` is the number of elements in each collection. Removes all data of the server.
+pub fn measure(server: &Server, size: usize) -> Result<Vec<Measured>> {
+    block_on(async {
+        let mut fastest = round(server, size).await?;
+        for _ in 1..ROUNDS {
+            for (old, new) in fastest.iter_mut().zip(round(server, size).await?) {
+                old.took_us = old.took_us.min(new.took_us);
+            }
+        }
+        Ok(fastest)
+    })
+}
+
+async fn round(server: &Server, size: usize) -> Result<Vec<Measured>> {
+    let mut observer = server.connect(0).await?;
+    let mut client = Client::connect(&server.target.nodes[0]).await?;
+    if let Some((user, password)) = &server.target.credentials {
+        client.ask(&complete(command(&["AUTH", user, password]))).await?;
+    }
+    let scattered = |count: usize| (1..=count).map(|number| number * STRIDE % size).collect();
+    let mut all = Vec::new();
+    for case in CASES.lines().filter(|case| !case.starts_with("//")) {
+        let (how_often, line) = case.split_once(' ').unwrap_or(("first", "FLUSHALL"));
+        let (numbers, is_measured): (Vec<usize>, bool) = match how_often {
+            "fill" => ((0..size).collect(), false),
+            "first" => (scattered(1), false),
+            "many" => (scattered(size.div_ceil(50)), true),
+            "few" => (scattered(10), true),
+            "once" => (scattered(1), true),
+            _ => return Err(format!("the case `{case}` has an unknown first word").into()),
+        };
+        let requests = Vec::from_iter(numbers.iter().map(|number| request(line, *number)));
+        let before = totals(&mut observer, line).await?;
+        client.ask(&complete(requests.concat())).await?;
+        let after = totals(&mut observer, line).await?;
+        if after.calls - before.calls != numbers.len() || after.failed > before.failed {
+            return Err(format!("the server has refused `{line}`").into());
+        }
+        if is_measured {
+            let took_us = (after.took_us - before.took_us) as f64 / numbers.len() as f64;
+            all.push(Measured { line, took_us });
+        }
+    }
+    Ok(all)
+}
+
+fn request(line: &str, number: usize) -> Vec<u8> {
+    let mut text = String::new();
+    for letter in line.chars() {
+        match letter {
+            '#' => text += &number.to_string(),
+            '%' => text += &format!("{number:06}"),
+            '@' => text += &format!("{number:x>500}"),
+            _ => text.push(letter),
+        }
+    }
+    command(&Vec::from_iter(text.split(' ')))
+}
+
+#[derive(Default)]
+struct Totals {
+    calls: usize,
+    failed: usize,
+    took_us: usize,
+}
+
+/// Returns the figures of the command in `line`, with all its subcommands.
+async fn totals(connection: &mut Connection, line: &str) -> Result<Totals> {
+    let Reply::Bulk(info) = connection.call(&[b"INFO", b"commandstats"]).await? else {
+        return Err("the server has refused `INFO commandstats`".into());
+    };
+    let name = format!("cmdstat_{}", line.split(' ').next().unwrap_or(line).to_lowercase());
+    let rows = str::from_utf8(&info)?.lines();
+    let rows = rows.filter(|row| row.split([':', '|']).next() == Some(&name));
+    let mut totals = Totals::default();
+    for field in rows.flat_map(|row| row.split([':', ','])) {
+        match field.split_once('=') {
+            Some(("calls", number)) => totals.calls += number.parse::<usize>()?,
+            Some(("failed_calls", number)) => totals.failed += number.parse::<usize>()?,
+            Some(("usec", number)) => totals.took_us += number.parse::<usize>()?,
+            _ => {}
+        }
+    }
+    Ok(totals)
+}
