@@ -20,6 +20,9 @@ use store::{Applying, Limit, Reading, Recording};
 const TOO_LONG: &str =
     "TRYAGAIN The command was not executed: read the earlier replies, then retry";
 
+/// The store loads the keys of this many commands together.
+const PREFETCHED: usize = 32;
+
 impl Data {
     pub(super) fn apply(&mut self, now: Now, slot: Slot, entry: Option<ValidEntry>) {
         assert_eq!(slot, self.first_unapplied, "slots must be applied in order");
@@ -81,7 +84,13 @@ impl Data {
         let is_read = |request: &BatchedRequest| matches!(request.kind, RequestKind::Read(_));
         let (mut requests, mut commands) = (requests.into_iter().peekable(), batch.commands());
         let wall_ms = applying.time_ms.saturating_add_signed(self.store.behind_ms());
+        let mut ahead = self.store.gains_from_prefetch().then(|| batch.commands());
         for index in 0.. {
+            if let Some(ahead) = &mut ahead
+                && (index as usize).is_multiple_of(PREFETCHED)
+            {
+                self.store.prefetch(ahead.take(PREFETCHED).map(|it| (it.mode.db, it.command)));
+            }
             while let Some(BatchedRequest { id, kind: RequestKind::Read(read) }) =
                 requests.next_if(is_read)
             {
