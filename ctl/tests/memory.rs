@@ -56,6 +56,24 @@ async fn the_data_stays_within_its_limit_on_all_nodes() {
     cluster.wait_until_caught_up(SOON).await.unwrap();
 }
 
+/// A script writes the data, so that the log stays short. Its deletions leave a gap in each page of the
+/// allocator.
+#[tokio::test]
+async fn idle_node_returns_the_memory_of_flushed_data() {
+    let mut cluster = start(1, |_| ()).await;
+    let (mut client, pid) = (Client::new(cluster.target(), 0), cluster.node(1).pid().unwrap());
+    for first in (0..50_000).step_by(1_000) {
+        let fill =
+            format!("for i = {first}, {first} + 999 do redis.call('SETRANGE', i, 1900, 1) end");
+        call(&mut client, &[b"EVAL", fill.as_bytes(), b"0"]).await;
+    }
+    call(&mut client, &[b"EVAL", b"for i = 0, 50000, 10 do redis.call('DEL', i) end", b"0"]).await;
+    let full = resident_bytes(pid);
+    call(&mut client, &[b"FLUSHALL"]).await;
+    until("the return of the memory", async || resident_bytes(pid) + 60 * (MIB as u64) < full)
+        .await;
+}
+
 /// Each client sends one long inline command and the first byte of another one. Then it is idle.
 #[tokio::test]
 async fn idle_connections_keep_no_buffer_of_their_last_request() {

@@ -85,6 +85,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     // it. If the call fails, the node is only slower.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     let log_bytes_max = memory::share_out(&mut config.behaviour, memory::available_bytes());
+    memory::start_purging()?;
     retired::refuse(&config.data_dir, &config.name)?;
     let identity = identity::load(&config)?;
     let members = members(&config, config_path)?;

@@ -11,6 +11,7 @@ use std::ffi::{c_int, c_long};
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use config::Behaviour;
 use mimalloc as _;
@@ -89,6 +90,24 @@ pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64
 /// kernel. Without this call, a node with 256 MiB kept up to 50 MiB of unused memory.
 pub fn take_back_freed() {
     mi_collect(true);
+}
+
+/// Starts a thread that returns freed memory to the kernel. The allocator does this only inside its own
+/// calls, so a node without load would keep the memory of removed data.
+pub fn start_purging() -> std::io::Result<()> {
+    /// The number of the option `page_max_reclaim`: how many pages with blocks of one size a thread takes
+    /// for itself when it frees a block in them.
+    const PAGE_MAX_RECLAIM: c_int = 41;
+    const PURGE_EVERY: Duration = Duration::from_secs(2);
+    // Only its owner can return such a page. After many deletions, the data thread would own all pages.
+    mi_option_set(PAGE_MAX_RECLAIM, 128);
+    let purge = || {
+        loop {
+            std::thread::sleep(PURGE_EVERY);
+            take_back_freed();
+        }
+    };
+    super::threads::start("purge", purge).map(drop)
 }
 
 /// The control groups that can limit the memory of this process.
