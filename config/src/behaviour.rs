@@ -34,8 +34,9 @@ settings!(Behaviour {
     hold_ms: u64 = 5_000, integer(0..=MINUTE_MS);
     /// True if a follower answers `-MOVED` and names the leader, instead of serving its clients.
     redirect: bool = false, boolean();
-    /// Maximum size of a client command with its key and value.
-    command_bytes_max: u64 = 8 << 20, integer(1 << 10..=15 << 20);
+    /// Maximum size of a value, a command or a transaction. If it is 0, the node computes the limit from
+    /// the memory of its machine.
+    command_bytes_max: u64 = 0, integer(0..=512 << 20);
     connections_max: u64 = 20_000, integer(1..=1_000_000);
     /// Memory limit for all client connections together. If it is 0, the node computes the limit
     /// from the memory of its machine.
@@ -51,6 +52,13 @@ settings!(Behaviour {
     /// True if tests may inject faults into this node through its admin socket.
     chaos: bool = false, boolean();
 });
+
+impl Behaviour {
+    /// Returns `command_bytes_max`. If it is 0, returns the lowest value that a node computes.
+    pub fn command_bytes(&self) -> u64 {
+        if self.command_bytes_max == 0 { 8 << 20 } else { self.command_bytes_max }
+    }
+}
 
 /// How the leader confirms, before it answers a read, that it is still the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

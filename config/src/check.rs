@@ -13,7 +13,7 @@ pub const VOTERS_MAX: usize = 9;
 
 /// Each row is a rule: the first setting must be at least the factor times the second setting. The
 /// last column is the reason for the rule.
-const NOT_BELOW: [(&str, u64, &str, &str); 7] = [
+const NOT_BELOW: [(&str, u64, &str, &str); 4] = [
     ("phase1_ms", 1, "heartbeat_ms", "an attempt at phase 1 takes at least one round trip"),
     (
         "phase1_max_ms",
@@ -26,19 +26,6 @@ const NOT_BELOW: [(&str, u64, &str, &str); 7] = [
         1,
         "silence_ms",
         "a leader must not step down before the other nodes assume that it has failed",
-    ),
-    ("window_bytes", 1, "command_bytes_max", "the largest command must fit into the window"),
-    (
-        "clients_bytes_max",
-        4,
-        "command_bytes_max",
-        "a few clients that each send the largest command must fit into this limit",
-    ),
-    (
-        "segment_bytes",
-        2,
-        "command_bytes_max",
-        "a segment must have room for its checkpoint and the largest command",
     ),
     (
         "snapshot_every_bytes",
@@ -118,11 +105,16 @@ pub(crate) fn behaviour(behaviour: &Behaviour, table: &Spanned, findings: &Findi
     for (key, times, other, why) in NOT_BELOW.iter().chain(with_leases) {
         let bound_name = match times {
             1 => (*other).to_owned(),
-            2 => format!("twice {other}"),
-            _ => format!("four times {other}"),
+            _ => format!("twice {other}"),
         };
         check(key, &bound_name, times * number(other), why);
     }
+    check("command_bytes_max", "the lowest useful limit", 1 << 10, "ordinary commands must fit");
+    let why = "a few clients that each send the largest command must fit into this limit";
+    check("clients_bytes_max", "four times command_bytes_max", 4 * behaviour.command_bytes(), why);
+    // The journal gets a longer command in parts of 1 MiB.
+    let why = "a segment must have room for its checkpoint and a batch";
+    check("segment_bytes", "two batches", 2 * behaviour.command_bytes().min(1 << 20), why);
     if uses_leases {
         // The leader uses its lease for less time than `lease_ms`: it subtracts `drift_percent`
         // percent and one millisecond. Heartbeats must renew the lease within the remaining time.

@@ -112,13 +112,13 @@ fn values_that_contradict_each_other_are_found() {
       |
       = hint: a leader must not step down before the other nodes assume that it has failed: use 200 or more
 
-    error: segment_bytes = 65536 is below twice command_bytes_max = 16777216
+    error: segment_bytes = 65536 is below two batches = 2097152
      --> mine.toml:5:17
       |
     5 | segment_bytes = 65536
       |                 ^^^^^
       |
-      = hint: a segment must have room for its checkpoint and the largest command: use 16777216 or more
+      = hint: a segment must have room for its checkpoint and a batch: use 2097152 or more
     ");
     let text = "election = \"highest-id\"\n";
     insta::assert_snapshot!(Behaviour::parse(text, "mine.toml").unwrap_err(), @r#"

@@ -21,6 +21,7 @@ mod kill_rounds;
 mod lab_site;
 mod local_cluster;
 mod locks;
+mod long_writes;
 mod make_target;
 mod measures;
 mod membership;

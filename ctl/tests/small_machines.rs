@@ -3,23 +3,20 @@
 //!
 //! The environment variable `SMALL_MACHINES` selects other memory sizes in MiB, such as `512,1024`.
 
-pub(crate) mod groups;
-
-use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::local_cluster::{SOON, TestCluster, memory_bytes, spec};
-use crate::node_program::node_binary;
 use crate::{show, skipped};
+use bench::groups::{Group, confine};
 use bytes::Bytes;
 use ctl::local::LocalCluster;
-use groups::Group;
 use proof::client::{Client, Command, CommandResult, Target};
+use proof::connection::Connection;
+use proof::resp::Reply;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
@@ -39,43 +36,24 @@ struct SmallMachines {
     peak: u64,
 }
 
-/// A shell script that moves itself into the control group of its node and then starts
-/// `paxos-node`. It finds the group by the path of `node.toml`.
-const IN_ITS_GROUP: &str = r#"#!/bin/sh
-for word in "$@"; do
-    case "$word" in */node.toml) group="${word%/node.toml}/group" ;; esac
-done
-[ -e "$group" ] && echo $$ > "$(cat "$group")"
-exec "#;
-
 impl SmallMachines {
     /// Starts three nodes, each with `mib` MiB of memory. Returns `None` if this machine does not
     /// allow control groups.
     async fn start(mib: u64) -> Option<SmallMachines> {
-        let groups = (1..=3).map(|id| Group::new(&format!("{mib}-n{id}"), mib * MIB));
-        let groups = match groups.collect::<Result<Vec<Group>, String>>() {
+        let dir = TempDir::with_prefix("paxos-test-").unwrap();
+        let mut spec = spec(3, &dir);
+        let groups = match confine(&spec.dir, &mut spec.binary, spec.servers, mib) {
             Ok(groups) => groups,
             Err(why) => {
                 skipped(&why);
                 return None;
             }
         };
-        let dir = TempDir::with_prefix("paxos-test-").unwrap();
-        let mut spec = spec(3, &dir);
         // The function `spec` sets small size limits for tests. Restore the default limits, because
         // this test checks whether a node with the default limits fits into the memory.
         let shipped = config::Behaviour::default();
         spec.behaviour.command_bytes_max = shipped.command_bytes_max;
         spec.behaviour.segment_bytes = shipped.segment_bytes;
-        spec.binary = dir.path().join("node-in-its-group");
-        let program = format!("{IN_ITS_GROUP}'{}' \"$@\"\n", node_binary().display());
-        fs::write(&spec.binary, program).unwrap();
-        fs::set_permissions(&spec.binary, fs::Permissions::from_mode(0o755)).unwrap();
-        for (id, group) in (1..).zip(&groups) {
-            let folder = dir.path().join(format!("n{id}"));
-            fs::create_dir_all(&folder).unwrap();
-            fs::write(folder.join("group"), group.processes().to_str().unwrap()).unwrap();
-        }
         let cluster = LocalCluster::start(spec).unwrap_or_else(|error| panic!("{error}"));
         let mut cluster = TestCluster { cluster, dir };
         cluster.wait_until_caught_up(SOON).await.unwrap_or_else(|error| panic!("{error}"));
@@ -249,6 +227,32 @@ mod long_runs {
         let sizes = std::env::var("SMALL_MACHINES").unwrap_or_else(|_| "256".to_owned());
         for size in sizes.split(',') {
             holds(size.parse().expect("SMALL_MACHINES is a list of MiB, such as 512,1024")).await;
+        }
+    }
+
+    /// Clients of all nodes write and read the longest values at the same time, beside much data. Together
+    /// they send more than the memory for clients holds.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn writers_of_the_longest_values_are_all_served_within_the_memory() {
+        for (mib, key_count) in [(256, 2), (2_048, 8)] {
+            let Some(mut machines) = SmallMachines::start(mib).await else { return };
+            let value = Bytes::from(vec![b'v'; (mib * MIB / 32) as usize]);
+            let addresses = machines.cluster.client_addresses();
+            let mut writers = JoinSet::new();
+            for (writer, node) in [0, 0, 0, 0, 0, 0, 1, 2].into_iter().enumerate() {
+                let mut connection = Connection::open(&addresses[node], 4 * SOON).await.unwrap();
+                let (key, value) = (format!("k{}", writer % key_count), value.clone());
+                writers.spawn(async move {
+                    for _ in 0..2 {
+                        let reply = connection.call(&[b"SET", key.as_bytes(), &value]).await;
+                        assert_eq!(reply.unwrap(), Reply::Simple("OK".into()));
+                    }
+                    let reply = connection.call(&[b"GET", key.as_bytes()]).await;
+                    assert!(reply.unwrap() == Reply::Bulk(value));
+                });
+            }
+            writers.join_all().await;
+            machines.check("eight writers of the longest values");
         }
     }
 

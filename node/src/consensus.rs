@@ -158,6 +158,7 @@ impl Consensus {
             behaviour,
             random,
         };
+        consensus.replica.set_command_bytes_max(consensus.behaviour.command_bytes());
         consensus.pass_on_chosen(now);
         consensus
     }
@@ -286,6 +287,7 @@ impl Consensus {
             disks_are_full: self.is_full() || self.data_limit.leader_refuses,
             own_bytes_max: self.own_bytes_max(),
             others_bytes_max: self.data_limit.of_others,
+            command_bytes_max: Some(self.command_bytes_max()),
             batch_bytes_max: self.batch_bytes_max(),
         }
     }

@@ -5,7 +5,8 @@
 //! once, posts [`Data::to_consensus`], and does the I/O in the returned [`Effects`].
 //!
 //! - A write joins the open batch (`batching.rs`). When the batch comes back in a chosen slot, the
-//!   store executes it, and the client gets its reply (`apply.rs`).
+//!   store executes it, and the client gets its reply (`apply.rs`). A write that is longer than a batch
+//!   goes in parts (`long_writes.rs`).
 //! - A read is confirmed by the leader, and served from the store (`reads.rs`). If an earlier write
 //!   of its connection is not applied yet, it joins a batch instead, so that it sees the write.
 //! - While there is no leader, a new request waits, by default for at most five seconds. Then the
@@ -21,6 +22,7 @@ mod blocking;
 pub mod clients;
 mod confirmed_reads;
 mod held_requests;
+mod long_writes;
 mod messages;
 mod monitors;
 mod name_index;
@@ -40,6 +42,7 @@ use self::batching::Batches;
 use self::blocking::{TouchedKeys, Turns, Waiters};
 use self::clients::{ClientId, Clients, Stage};
 pub use self::confirmed_reads::{LongRead, ServedRead};
+use self::long_writes::LongWrite;
 use self::messages::Messages;
 use self::monitors::Monitors;
 use self::reads::{PendingReads, ReadPath, WaitingRead};
@@ -107,6 +110,7 @@ pub struct Data {
     first_unapplied: Slot,
     has_dropped_store: bool,
     batches: Batches,
+    long_write: Option<LongWrite>,
     reads: PendingReads,
     last_tick_us: u64,
     pub counts: Counts,
@@ -141,6 +145,7 @@ impl Data {
             first_unapplied: below,
             has_dropped_store: false,
             batches: Batches::default(),
+            long_write: None,
             reads: PendingReads::default(),
             last_tick_us: 0,
             counts: Counts::default(),
@@ -178,6 +183,11 @@ impl Data {
     /// Whether clients wait for the writes of other nodes.
     fn has_listeners(&self) -> bool {
         self.waiters.has_queues() || self.messages.has_subscribers() || !self.trackers.is_empty()
+    }
+
+    /// Returns the lowest `command_bytes_max` of the members, because each of them executes each write.
+    pub fn command_bytes_max(&self) -> usize {
+        self.standing.command_bytes_max.unwrap_or(self.behaviour.command_bytes()) as usize
     }
 
     pub fn first_unapplied(&self) -> Slot {
@@ -323,11 +333,15 @@ impl Data {
             self.close_sleepers();
             self.close_listeners("this node has lost the contact to the cluster");
         }
+        // Clients that wait for memory must not be closed because the cluster is slow.
+        if self.clients.is_at_limit() && self.has_large_write() {
+            self.clients.note_progress();
+        }
         if let Some(spare_bytes) = spare_bytes {
             // The limit always leaves enough memory for the longest command and its reply.
-            let Behaviour { clients_bytes_max, command_bytes_max, .. } = self.behaviour;
+            let least = 2 * self.behaviour.command_bytes();
             let most = spare_bytes.saturating_add(self.clients.bytes() as u64);
-            self.clients.limit_bytes(most.max(2 * command_bytes_max).min(clients_bytes_max));
+            self.clients.limit_bytes(most.max(least).min(self.behaviour.clients_bytes_max));
         }
     }
 }

@@ -91,7 +91,9 @@ pub struct Standing {
     pub own_bytes_max: Option<u64>,
     /// The lowest such limit that another connected node has.
     pub others_bytes_max: Option<u64>,
-    /// A batch of this size takes no more requests.
+    /// The lowest `command_bytes_max` of the members. `None` while the node loads its data.
+    pub command_bytes_max: Option<u64>,
+    /// A batch of this size takes no more requests. A longer write is sent in parts of this size.
     pub batch_bytes_max: usize,
 }
 

@@ -7,6 +7,7 @@ mod events;
 pub(crate) mod forwarding;
 pub(crate) mod full;
 pub(crate) mod held;
+mod long_writes;
 mod minority;
 pub(crate) mod order;
 pub(crate) mod pace;

@@ -3,6 +3,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use ::bench::greedy::{Greedy, KINDS, Measurement};
+use ::bench::groups::confine;
 use monitoring::format::grouped;
 use monitoring::metrics::{LOOP_MOST_WORK, TICK_LATEST};
 use serde_json::{Value, json};
@@ -17,7 +18,7 @@ use ctl::ui::{Cell, Style};
 /// Measure how much greedy clients slow down other clients, with a cluster on this machine.
 ///
 /// Each kind of greedy client is measured alone. It requests as much as the protocol allows, or
-/// does not read the replies. Meanwhile, a normal client reads a short value.
+/// does not read the replies. Meanwhile, a normal client reads a short value, and another one writes it.
 ///
 /// The table also shows how late a heartbeat was at most, and the longest processor time of one
 /// iteration of a consensus thread. Three nodes and the clients share this machine, so every thread
@@ -68,7 +69,16 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let mut items = Vec::new();
     for greedy in chosen {
         context.ui.step("greedy", greedy.name);
-        items.push(row(greedy, &measure(greedy, &args).await?));
+        let dir = local_setup::folder_of_this_account(&args.dir);
+        let mut spec =
+            Spec { base_port: args.base_port, ..Spec::new(MEMBERS, &dir, args.program.path()?) };
+        local_setup::prepare(&spec, false)?;
+        let groups = greedy.node_mib.map(|mib| confine(&spec.dir, &mut spec.binary, MEMBERS, mib));
+        if let Some(Err(why)) = &groups {
+            context.ui.step("greedy", &format!("skipped: {why}"));
+            continue;
+        }
+        items.push(row(greedy, &measure(greedy, spec, args.duration).await?));
         context.ui.step("greedy", "done");
     }
     let head = [
@@ -77,6 +87,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         "GET p50 ms",
         "p99 ms",
         "max ms",
+        "SET max ms",
         "heartbeat late ms",
         "idle thread late ms",
         "consensus processor ms",
@@ -88,17 +99,13 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 
 /// Measures one kind of greedy clients. Starts a new cluster each time, so that earlier
 /// measurements cannot affect the result.
-async fn measure(greedy: Greedy, args: &Args) -> Result<Outcome> {
-    let dir = local_setup::folder_of_this_account(&args.dir);
-    let spec = Spec { base_port: args.base_port, ..Spec::new(MEMBERS, &dir, args.program.path()?) };
-    local_setup::prepare(&spec, false)?;
+async fn measure(greedy: Greedy, spec: Spec, lasts: Duration) -> Result<Outcome> {
     let idle_threads = [(); MEMBERS as usize].map(|()| start_idle_thread());
     let mut cluster = LocalCluster::start(spec)?;
     let leader = cluster.wait_until_caught_up(START_WITHIN).await?;
     let leader_address = cluster.node(leader).listen.client.to_string();
     let follower = cluster.node(leader % MEMBERS + 1).listen.client.to_string();
     let before = rounds(&cluster).await;
-    let lasts = args.duration;
     let measure = move || ::bench::greedy::measure(greedy, &leader_address, &follower, lasts);
     let measured = tokio::task::spawn_blocking(measure).await;
     let measured = measured.expect("no measurement panics");
@@ -142,7 +149,8 @@ fn start_idle_thread() -> impl FnOnce() -> Duration {
 
 fn row(greedy: Greedy, outcome: &Outcome) -> (Value, Vec<Cell>) {
     let &Outcome { late_ms, idle_late_ms, work_ms, elections, .. } = outcome;
-    let Measurement { requests, latencies } = &outcome.measured;
+    let Measurement { requests, latencies, slowest_write } = &outcome.measured;
+    let write_ms = slowest_write.as_secs_f64() * 1e3;
     let [p50, p99, max] =
         [50.0, 99.0, 100.0].map(|percent| latencies.percentile(percent).as_secs_f64() * 1e3);
     let json = json!({
@@ -151,6 +159,7 @@ fn row(greedy: Greedy, outcome: &Outcome) -> (Value, Vec<Cell>) {
         "get_p50_ms": p50,
         "get_p99_ms": p99,
         "get_max_ms": max,
+        "set_max_ms": write_ms,
         "heartbeat_late_max_ms": late_ms,
         "idle_thread_late_max_ms": idle_late_ms,
         "consensus_processor_max_ms": work_ms,
@@ -163,6 +172,7 @@ fn row(greedy: Greedy, outcome: &Outcome) -> (Value, Vec<Cell>) {
         format!("{p50:.2}").into(),
         format!("{p99:.2}").into(),
         format!("{max:.2}").into(),
+        format!("{write_ms:.2}").into(),
         Cell::new(format!("{late_ms:.1}"), style(late_ms > 2.0 * idle_late_ms)),
         format!("{idle_late_ms:.1}").into(),
         format!("{work_ms:.1}").into(),

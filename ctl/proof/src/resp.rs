@@ -7,8 +7,10 @@ use bytes::{Buf, Bytes, BytesMut};
 
 /// Maximum nesting depth of arrays. Redis never sends deeper arrays.
 const DEPTH_MAX: usize = 16;
-/// Default for the maximum length of a reply. A node sends at most half as many bytes of values.
-pub(crate) const REPLY_BYTES_MAX: usize = 128 << 20;
+/// Default for the maximum length of a reply. It is more than a node sends by default.
+pub(crate) const REPLY_BYTES_MAX: usize = 129 << 20;
+/// Maximum length of a string or an array: twice the longest string of Redis.
+const LENGTH_MAX: i64 = 1 << 30;
 /// A reply may have one element for this many bytes of its maximum length. An element needs three
 /// bytes in the reply, but much more memory.
 const BYTES_PER_ELEMENT: usize = 16;
@@ -127,6 +129,9 @@ impl<'a> Cursor<'a> {
 
     fn bulk(&mut self, length: Option<usize>) -> Parsed<Reply> {
         let Some(length) = length else { return Ok(Reply::Nil) };
+        if length > self.bytes_max {
+            return Err(Some(too_long()));
+        }
         let body = self.bytes.get(self.at..self.at + length + 2).ok_or(None)?;
         let Some(content) = body.strip_suffix(b"\r\n") else {
             return Err(garbled(format!("a bulk string of {length} bytes without its end")));
@@ -176,7 +181,7 @@ fn number(bytes: &[u8]) -> Parsed<i64> {
 fn length(bytes: &[u8]) -> Parsed<Option<usize>> {
     match number(bytes)? {
         -1 => Ok(None),
-        length if length > REPLY_BYTES_MAX as i64 => Err(Some(too_long())),
+        length if length > LENGTH_MAX => Err(Some(too_long())),
         length @ 0.. => Ok(Some(length as usize)),
         length => Err(garbled(format!("the invalid length {length}"))),
     }

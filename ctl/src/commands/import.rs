@@ -106,7 +106,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     refuse_keys(&mut cluster, &hosts, args.replace).await?;
     let mut connection = source.open(args.source_ca.as_deref()).await?;
     let databases = source.databases(&mut connection).await?;
-    let bytes_max = key_and_value_bytes_max(&mut cluster).await;
+    let bytes_max = value_bytes_max(&mut cluster).await;
+    // A reply of the source may be longer than a command, so that the survey can name such a key.
+    let mut connection = connection.with_replies_up_to(2 * bytes_max.clamp(64 << 20, 512 << 20));
     let mut survey = Survey::default();
     for &database in &databases {
         select(&mut connection, &mut cluster, database).await?;
@@ -164,11 +166,10 @@ async fn select(source: &mut Connection, cluster: &mut Client, database: Databas
     Ok(())
 }
 
-/// Returns how long a key and its value may be together, so that they fit into one command.
-async fn key_and_value_bytes_max(cluster: &mut Client) -> usize {
-    /// The default of `command_bytes_max`, for a user who may not read the settings.
+/// Returns how long a value may be. Its whole command may be a 16th longer.
+async fn value_bytes_max(cluster: &mut Client) -> usize {
+    /// The lowest default of `command_bytes_max`, for a user who may not read the settings.
     const DEFAULT_BYTES: usize = 8 << 20;
-    const OTHER_ARGUMENTS_BYTES: usize = 256;
     let setting = match cluster.call(&[b"CONFIG", b"GET", b"proto-max-bulk-len"]).await {
         CommandResult::Done(Reply::Array(pair)) => match &pair[..] {
             [_, Reply::Bulk(number)] => String::from_utf8_lossy(number).parse().ok(),
@@ -176,7 +177,7 @@ async fn key_and_value_bytes_max(cluster: &mut Client) -> usize {
         },
         _ => None,
     };
-    setting.unwrap_or(DEFAULT_BYTES).saturating_sub(OTHER_ARGUMENTS_BYTES)
+    setting.unwrap_or(DEFAULT_BYTES)
 }
 
 async fn refuse_keys(cluster: &mut Client, hosts: &[&hosts::Host], replace: bool) -> Result<()> {
@@ -255,7 +256,10 @@ impl Survey {
                     }
                     _ => None,
                 };
-                match obstacle(kind, value, bytes_max.saturating_sub(key.len())) {
+                const OTHER_ARGUMENTS_BYTES: usize = 256;
+                let excess_bytes =
+                    (key.len() + OTHER_ARGUMENTS_BYTES).saturating_sub(bytes_max / 16);
+                match obstacle(kind, value, bytes_max.saturating_sub(excess_bytes)) {
                     Some(reason) => self.add_unsupported(database, key, reason),
                     None => self.supported_count += 1,
                 }

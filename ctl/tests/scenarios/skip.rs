@@ -6,7 +6,7 @@ use std::net::TcpStream;
 
 use crate::lab_site::{HEALTHY, Site};
 use crate::skipped;
-use crate::small_machines::groups::Group;
+use bench::groups::Group;
 
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 const MEMORY_BYTES: u64 = 64 << 20;

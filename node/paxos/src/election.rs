@@ -64,6 +64,7 @@ pub(crate) struct Health {
     pub(crate) can_accept: bool,
     pub(crate) disk_full: bool,
     pub(crate) data_bytes_max: u64,
+    pub(crate) command_bytes_max: u64,
     /// Whether the store is far behind the log.
     pub(crate) store_lags: bool,
     pub(crate) wants_reports: bool,
@@ -135,6 +136,7 @@ impl Election {
                 can_accept: true,
                 disk_full: false,
                 data_bytes_max: 0,
+                command_bytes_max: 0,
                 store_lags: false,
                 wants_reports: false,
             },

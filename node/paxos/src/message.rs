@@ -114,6 +114,8 @@ pub struct Heartbeat {
     pub wants_reports: bool,
     /// Maximum size of the data in the sender's memory; 0 for no limit.
     pub data_bytes_max: u64,
+    /// Maximum size of a command that the sender has memory for; 0 for no limit.
+    pub command_bytes_max: u64,
     /// True if the sender reaches a quorum that can accept, and does not have to catch up first.
     pub quorum_connected: bool,
     /// Nodes from and to which heartbeats have recently arrived.

@@ -271,6 +271,11 @@ impl Replica {
         self.election.health.data_bytes_max = bytes;
     }
 
+    /// Sets the maximum size of a command. See [`Replica::command_bytes_max_of_others`].
+    pub fn set_command_bytes_max(&mut self, bytes: u64) {
+        self.election.health.command_bytes_max = bytes;
+    }
+
     /// Sets whether this node wants to learn of each chosen slot at once. Heartbeats tell the leader: see
     /// [`Replica::peers_that_want_reports`].
     pub fn set_wants_reports(&mut self, wants: bool) {

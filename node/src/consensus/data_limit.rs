@@ -45,6 +45,12 @@ impl Consensus {
         self.own_bytes_max().into_iter().chain(self.data_limit.of_others).min()
     }
 
+    /// Returns the lowest `command_bytes_max` of the members.
+    pub(super) fn command_bytes_max(&self) -> u64 {
+        let of_others = self.replica.command_bytes_max_of_others().unwrap_or(u64::MAX);
+        self.behaviour.command_bytes().min(of_others)
+    }
+
     pub(super) fn memory_is_full(&self) -> bool {
         self.lowest_bytes_max().is_some_and(|max| self.report.store.memory_bytes as u64 >= max)
     }
@@ -77,7 +83,7 @@ impl Consensus {
         let data_bytes_max = self.lowest_bytes_max().unwrap_or(0);
         Limits {
             data_bytes_max,
-            value_bytes_max: self.behaviour.command_bytes_max,
+            value_bytes_max: self.command_bytes_max(),
             steps_max: self.behaviour.steps_max,
             working_bytes: (data_bytes_max / 4).clamp(WORKING_BYTES_MIN, WORKING_BYTES_MAX),
         }

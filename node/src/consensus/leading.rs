@@ -95,9 +95,10 @@ impl Consensus {
         });
     }
 
-    /// A batch or an entry of this size takes nothing more.
+    /// A batch or an entry of this size takes nothing more. Several of them fit into the window.
     pub(super) fn batch_bytes_max(&self) -> usize {
-        self.throttle.map_or(BATCH_BYTES_MAX, |throttle| throttle.batch_bytes_max)
+        let most = BATCH_BYTES_MAX.min(self.behaviour.window_bytes as usize / 8);
+        self.throttle.map_or(most, |throttle| throttle.batch_bytes_max.min(most))
     }
 
     /// Proposes the next entry, if this node serves as leader and the entry does not have to wait.

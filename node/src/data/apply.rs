@@ -6,15 +6,17 @@ use rules::rule;
 
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind};
-use super::clients::{ClientId, OUT_BYTES_REFUSE, OwnedCommand, RequestId};
+use super::clients::{
+    ClientId, LONG_REPLY_BYTES, NOBODY, OUT_BYTES_REFUSE, OwnedCommand, RequestId,
+};
 use crate::exchange::ValidEntry;
 use crate::log::batch::{Batch, LoggedCommand};
 use crate::log::skip;
 use crate::os::crash;
 use store::activity::Caller;
 use store::commands::{SubscriberUpdate, Transaction};
-use store::resp::Reply;
-use store::{Applying, Limit, Reading, Recording};
+use store::resp::{Command, Reply};
+use store::{Applying, Joined, Limit, Part, Reading, Recording};
 
 /// The reply to a read that is not executed, because there are too many unread replies.
 const TOO_LONG: &str =
@@ -22,6 +24,8 @@ const TOO_LONG: &str =
 
 /// The store loads the keys of this many commands together.
 const PREFETCHED: usize = 32;
+const PARTS_ARE_LOST: &str = "OOM the long command was not executed: disks were full, or long commands of \
+     other nodes took the free memory (store_bytes_max). Try again";
 
 impl Data {
     pub(super) fn apply(&mut self, now: Now, slot: Slot, entry: Option<ValidEntry>) {
@@ -96,10 +100,19 @@ impl Data {
             {
                 self.read_in_batch(applying, id, &read);
             }
-            let Some(logged) = commands.next() else { break };
-            let position = skip::position(applying.slot, batch.name, index);
-            let _recorded = crash::Applying::begin(position, wall_ms, logged.command.name());
+            let Some(mut logged) = commands.next() else { break };
             let (from, request) = (batch.name.node, requests.next());
+            let position = skip::position(applying.slot, batch.name, index);
+            let whole;
+            if logged.command.name() == Part::NAME {
+                let _recorded = crash::Applying::begin(position, wall_ms, Part::NAME);
+                let Some(joined) = self.apply_part(from, logged.command, request.as_ref()) else {
+                    continue;
+                };
+                whole = joined;
+                logged.command = Command::decode(&whole);
+            }
+            let _recorded = crash::Applying::begin(position, wall_ms, logged.command.name());
             if logged.command.name() == SubscriberUpdate::NAME {
                 self.apply_update(applying, (from, logged.command), request);
                 continue;
@@ -114,6 +127,28 @@ impl Data {
             "slot {} has fewer commands than requests that wait for their replies",
             applying.slot
         );
+    }
+
+    /// Returns the whole write if this is its last part. Only that part has the request of a client.
+    fn apply_part(
+        &mut self,
+        from: NodeId,
+        part: Command<'_>,
+        request: Option<&BatchedRequest>,
+    ) -> Option<Vec<u8>> {
+        match (self.store.add_part(from.0, part), request) {
+            (Joined::Whole(encoded), _) => return Some(encoded),
+            (Joined::Lost, Some(BatchedRequest { id, kind })) if *id != NOBODY => {
+                self.clients.count_refusal(Limit::Memory);
+                let reply = match kind {
+                    RequestKind::Exec(_) => Transaction::discarded(PARTS_ARE_LOST),
+                    _ => Reply::error(PARTS_ARE_LOST),
+                };
+                self.clients.complete(*id, &reply);
+            }
+            (Joined::Lost | Joined::Unfinished, _) => {}
+        }
+        None
     }
 
     /// Executes a write. `request` is `None` if the write comes from a client of another node.
@@ -177,12 +212,16 @@ impl Data {
     fn read_in_batch(&mut self, applying: Applying, id: RequestId, read: &OwnedCommand) {
         let Some(client) = self.clients.get(id.client_id) else { return };
         // An earlier write may have made the replies much longer than they were in the trial.
-        if self.clients.is_far_above_limit() || client.reply_bytes() >= OUT_BYTES_REFUSE {
+        let is_far_above = self.clients.is_far_above_limit();
+        if (is_far_above && !self.clients.takes_short_reply(id.client_id))
+            || client.reply_bytes() >= OUT_BYTES_REFUSE
+        {
             return self.clients.complete(id, &Reply::error(TOO_LONG));
         }
         let mode = client.mode(id.sequence);
         let reading = Reading { clock_ms: applying.time_ms, seed: self.random.next_u64() };
-        self.reply.restart(mode.protocol, self.store.reply_bytes_max());
+        let bytes_max = if is_far_above { LONG_REPLY_BYTES } else { self.store.reply_bytes_max() };
+        self.reply.restart(mode.protocol, bytes_max);
         let mut log = self.call_log_for(id);
         self.store
             .read_command(
@@ -193,6 +232,9 @@ impl Data {
                 &mut self.reply,
             )
             .expect("no key is past its deadline by log time");
+        if !self.reply.is_complete() {
+            return self.clients.complete(id, &Reply::error(TOO_LONG));
+        }
         let read_keys = log.take_read_keys();
         self.clients.executed(id.client_id, log);
         self.counts.reads_served += 1;

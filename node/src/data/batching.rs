@@ -7,7 +7,7 @@ use paxos::Now;
 
 use super::Data;
 use super::clients::{ClientId, Exec, OwnedCommand, RequestId};
-use crate::log::batch::BatchBuilder;
+use crate::log::batch::{BatchBuilder, Mode};
 use store::resp::Reply;
 
 /// A batch takes no more requests when applying it needs this many [steps](store::STEP_BYTES), which
@@ -82,16 +82,16 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    /// Adds a command to the open batch with `push`. `once` is its session and number, if it has any.
-    pub(super) fn add_command(
-        &mut self,
-        once: Option<(u64, u64)>,
-        push: impl FnOnce(&mut BatchBuilder),
-    ) {
+    /// Adds a command to the open batch: see [`BatchBuilder::push_encoded`].
+    pub(super) fn add_command(&mut self, mode: Mode, encoded: &[&[u8]], may_grow: bool) {
         let bytes_before = self.commands.len_bytes();
-        push(&mut self.commands);
+        self.commands.push_encoded(mode, encoded, may_grow);
         let bytes = self.commands.len_bytes() - bytes_before;
         self.open.large_bytes += if bytes > LARGE_BYTES { bytes } else { 0 };
+    }
+
+    /// Notes the session and the number of the last command, if it is a `ONCE` command.
+    pub(super) fn note_once(&mut self, once: Option<(u64, u64)>) {
         self.open.once.extend(once);
     }
 
@@ -127,11 +127,13 @@ impl Batches {
         self.all().flat_map(|batch| &batch.requests).map(|request| request.id)
     }
 
+    pub(super) fn large_bytes(&self) -> usize {
+        self.all().map(|batch| batch.large_bytes).sum()
+    }
+
     /// Whether a write of this size has to wait until earlier large writes are executed.
     pub(super) fn holds_back(&self, bytes: usize) -> bool {
-        bytes > LARGE_BYTES
-            && self.all().map(|batch| batch.large_bytes).sum::<usize>()
-                >= self.large_bytes_max.max(LARGE_BYTES_MIN)
+        bytes > LARGE_BYTES && self.large_bytes() >= self.large_bytes_max.max(LARGE_BYTES_MIN)
     }
 
     /// Whether the open batch waits for more requests, because each batch costs messages and syncs on all
@@ -227,6 +229,8 @@ impl Data {
     }
 
     pub(super) fn refuse_open_batch(&mut self) {
+        // A long write may lose parts here, so it begins again.
+        self.long_write = None;
         self.batches.commands = BatchBuilder::default();
         let open = std::mem::take(&mut self.batches.open);
         self.refuse_batched(open.requests);

@@ -65,6 +65,7 @@ impl Data {
         let (spec, db) = (call.spec, self.clients.selected_db(client_id));
         let key_count = BlockingCall { spec, db, command: call.command }.keys().count();
         if key_count > KEYS_MAX || call.command.len() > WORDS_MAX || call.len_bytes() > BYTES_MAX {
+            self.clients.count_refusal(store::Limit::Size);
             let error = format!(
                 "ERR a command that waits can have at most {KEYS_MAX} keys, {WORDS_MAX} arguments \
                  and {BYTES_MAX} bytes"

@@ -10,6 +10,7 @@
 mod call;
 mod memory_limit;
 mod queue;
+mod relief;
 mod replies;
 mod reply_buffer;
 
@@ -25,9 +26,9 @@ use store::commands::{AuthenticatedUser, ConnectionState};
 use store::resp::{Command, Reply, ReplyWriter};
 
 pub use call::{Call, Growth, OwnedCommand};
-pub(super) use memory_limit::SHORT_REPLY_BYTES;
 use memory_limit::{ClientMemory, MemoryLimit};
 pub use queue::{Exec, Queue, Watches};
+use relief::Relief;
 pub use replies::Stage;
 use replies::{Pending, ReplyQueue};
 
@@ -44,6 +45,9 @@ pub struct RequestId {
     pub client_id: ClientId,
     pub sequence: Sequence,
 }
+
+/// Stands for the client of a log command that gets no reply.
+pub(super) const NOBODY: RequestId = RequestId { client_id: ClientId(0), sequence: Sequence(0) };
 
 /// A request that has to wait, for example because the cluster has no leader.
 #[derive(Clone, Debug)]
@@ -71,7 +75,7 @@ impl ClientRequest {
         match self {
             ClientRequest::Command(command) => request_bytes(command.call().command),
             ClientRequest::Unwatch(_) => REQUEST_BYTES,
-            ClientRequest::Exec(exec) => exec.queue.bytes + REQUEST_BYTES,
+            ClientRequest::Exec(exec) => exec.len_bytes() + REQUEST_BYTES,
         }
     }
 }
@@ -106,8 +110,6 @@ pub struct Client {
 
 /// Memory that a request or a watched key takes in addition to its own bytes.
 pub(super) const REQUEST_BYTES: usize = 96;
-/// Maximum size of unread replies. Above it, the node closes the connection (PITFALLS 42).
-pub const OUT_BYTES_MAX: usize = 256 << 20;
 /// Maximum number of requests that one connection may have in batches at the same time. Only
 /// reads and transactions are limited.
 const VALUES_MAX: u32 = 256;
@@ -182,6 +184,7 @@ pub struct Clients {
     /// What this node has executed, for `INFO`, `SLOWLOG` and `MONITOR`.
     pub activity: Activity,
     pub(super) budget: MemoryLimit,
+    relief: Relief,
     /// When the data half was last called.
     pub(super) now_us: u64,
 }
@@ -229,7 +232,7 @@ impl Clients {
         self.next_id += 1;
         let id = ClientId(self.next_id);
         self.by_id.insert(id, Client { connection: make(id.0), ..Client::default() });
-        self.recount(id);
+        self.progressed(id);
         id
     }
 
@@ -256,11 +259,17 @@ impl Clients {
     /// Adds a new request to a connection. Returns `None` if the connection no longer exists.
     pub fn add_request(&mut self, client_id: ClientId, op: Op, bytes: usize) -> Option<RequestId> {
         let now_us = self.now_us;
+        if self.relief.lets_finish(client_id) && self.get(client_id)?.queue.is_none() {
+            self.relief.note_complete_request();
+        }
         let sequence = self.update(client_id, |client| client.add_request(op, now_us, bytes))?;
         Some(RequestId { client_id, sequence })
     }
 
     pub fn complete(&mut self, id: RequestId, reply: &Reply) {
+        if id == NOBODY {
+            return;
+        }
         let code = self.count_error(reply.error_code());
         self.finish(id, code, |client| {
             let protocol = client.mode(id.sequence).protocol;
@@ -290,10 +299,15 @@ impl Clients {
             let &Pending { op, arrived_us, .. } = client.unanswered(id.sequence);
             counts.observe(op, code, now_us.saturating_sub(arrived_us));
         }
-        if client.is_some_and(|client| !client.is_modest()) {
-            self.budget.since_us = self.budget.since_us.map(|_| now_us);
+        if self.is_at_limit() && client.is_some_and(|client| !self.is_modest(client)) {
+            self.note_progress();
         }
+        let clock_us = self.relief.clock_us();
         let was_alone = self.change(id.client_id, |client| {
+            // The time in which a client should read begins with its first unread reply.
+            if !client.has_unsent() {
+                client.memory.active_us = clock_us;
+            }
             complete(client);
             client.alone.take_if(|alone| *alone == id.sequence).is_some()
         });
@@ -438,6 +452,13 @@ impl Clients {
     pub fn take_next_held(&mut self) -> Option<(ClientId, VecDeque<HeldRequest>)> {
         let id = self.holding.pop_front()?;
         Some((id, self.take_held(id)))
+    }
+
+    /// Whether this is the first waiting request of its connection.
+    pub(super) fn holds_first(&self, id: RequestId) -> bool {
+        self.get(id.client_id)
+            .and_then(|client| client.held.front())
+            .is_some_and(|held| held.id == id)
     }
 
     pub fn holding_count(&self) -> usize {

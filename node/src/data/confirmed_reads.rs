@@ -9,7 +9,7 @@ use paxos::Slot;
 use rand::RngCore;
 use rustc_hash::FxHashMap;
 
-use super::clients::{ClientId, OwnedCommand, SHORT_REPLY_BYTES};
+use super::clients::{ClientId, OwnedCommand};
 use super::transactions::is_watch;
 use super::{Data, WaitingRead};
 use crate::log::batch::Mode;
@@ -230,8 +230,11 @@ impl Data {
             self.end_look(read.id);
             return Ok(command.len());
         }
-        let bytes_max =
-            if self.clients.is_at_limit() { SHORT_REPLY_BYTES } else { SHORT_BYTES_MAX };
+        let bytes_max = if self.clients.is_at_limit() {
+            self.clients.short_reply_bytes(read.id.client_id)
+        } else {
+            SHORT_BYTES_MAX
+        };
         let (log, reply) = (self.call_log_for(read.id), &mut self.reply);
         reply.restart(mode.protocol, bytes_max);
         let steps =

@@ -61,8 +61,10 @@ impl Data {
             // Do not refuse requests that only wait for earlier requests of the same connection.
             // Unless the node stops (`hold_us` is 0), they may also wait until the client reads
             // earlier replies, or until other large writes are executed.
+            let may_continue = now.mono_us < self.served_us + hold_us;
             let is_patient = !client.takes_reply_to(sequence)
                 || self.batches.holds_back(first.request.len_bytes())
+                || (may_continue && self.is_long(first.request.len_bytes()))
                 || self.waiters.is_cause(client_id);
             let is_due = client.unanswered(sequence).arrived_us + hold_us <= now.mono_us;
             if client.is_at_work() || (hold_us > 0 && is_patient) || !is_due {

@@ -17,12 +17,12 @@ use paxos::NodeId;
 use rules::rule;
 use store::commands::{Handler, Spec, SubscriberUpdate, SubscriptionChange};
 use store::resp::{Command, Protocol, Reply, ReplyWriter, longer_than};
-use store::{Applying, Publication, Topic};
+use store::{Applying, Limit, Publication, Topic};
 
 use self::subscribers::Subscribers;
 use super::Data;
 use super::batching::{BatchedRequest, LARGE_BYTES, RequestKind, Update, own_steps};
-use super::clients::{Call, ClientId, Clients, RequestId, Sequence, Stage, request_bytes};
+use super::clients::{Call, ClientId, Clients, NOBODY, RequestId, Stage, request_bytes};
 use super::name_index::{Name, entry_bytes};
 use crate::log::batch::Mode;
 use crate::status::metrics::Op;
@@ -30,8 +30,8 @@ use crate::status::metrics::Op;
 /// A node with subscribers renews the lease of their numbers three times in each lease.
 const RENEWAL_US: u64 = SubscriberUpdate::LEASE_MS * 1_000 / 3;
 const LEASE_ENDED: &str = "the cluster has not heard from this node for too long";
-/// Stands for the client of an update that the node sends by itself.
-const NOBODY: RequestId = RequestId { client_id: ClientId(0), sequence: Sequence(0) };
+/// Maximum length of an update. It is not sent in parts, so it must fit into one log entry.
+const UPDATE_BYTES_MAX: usize = crate::wire::VALUE_BYTES_MAX / 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Messages {
@@ -112,8 +112,7 @@ impl Data {
         if call.command.len() == 1 {
             names.extend(index.names_of(id.client_id));
         }
-        // An update has fewer bytes than its subscriptions, so it fits into a command.
-        let bytes_max = self.behaviour.command_bytes_max as usize;
+        let bytes_max = self.command_bytes_max();
         let mut bytes = subscribers.bytes_of(id.client_id);
         for name in call.command.words_after(1) {
             let is_changed = index.has(id.client_id, name) != change.subscribes;
@@ -121,6 +120,7 @@ impl Data {
                 bytes += entry_bytes(name);
             }
             if bytes > bytes_max {
+                self.clients.count_refusal(Limit::Size);
                 let error = format!("ERR the subscriptions would be {}", longer_than(bytes_max));
                 return self.clients.complete(id, &Reply::error(error));
             }
@@ -130,6 +130,13 @@ impl Data {
         }
         let mut update = SubscriberUpdate::new(self.begins_numbers());
         names.into_iter().for_each(|name| update.push(change, name));
+        if update.as_command().encoded().len() > UPDATE_BYTES_MAX {
+            self.clients.count_refusal(Limit::Size);
+            let error = format!(
+                "ERR the names have more than {UPDATE_BYTES_MAX} bytes: use several commands"
+            );
+            return self.clients.complete(id, &Reply::error(error));
+        }
         self.clients.set_stage(id, Stage::InBatch, 0);
         rule!(
             SubscriptionBeginsAtApply,
@@ -156,9 +163,7 @@ impl Data {
 
     fn log_update(&mut self, id: RequestId, update: &SubscriberUpdate, call: Option<Call<'_>>) {
         let command = update.as_command();
-        self.batches.add_command(None, |batch| {
-            batch.push_encoded(Mode::default(), &[command.encoded()], false);
-        });
+        self.batches.add_command(Mode::default(), &[command.encoded()], false);
         let update = Update { epoch: self.messages.epoch, command: call.map(Call::into_owned) };
         let request = BatchedRequest { id, kind: RequestKind::Update(update) };
         self.batches.add_request(request, own_steps(command.len(), command.encoded().len()));

@@ -39,8 +39,12 @@ impl Data {
             connection.last_command = spec.name;
             connection.last_command_ms = now.wall_ms;
             commands::authorize(connection, spec)?;
-            commands::check_size(spec, command)?;
             commands::check_version(spec, command, self.store.version())?;
+            Ok(spec)
+        });
+        let allowed = allowed.and_then(|spec| {
+            commands::check_size(spec, command)
+                .inspect_err(|_| self.clients.count_refusal(store::Limit::Size))?;
             Ok(spec)
         });
         let spec = allowed.inspect_err(|reply| self.refuse_command(id, command, reply)).ok()?;
@@ -153,12 +157,14 @@ impl Data {
             };
         // A woken pop does not wait until its client reads, because other clients wait behind it.
         let client = self.clients.get(id.client_id).filter(|it| !it.awaits_alone(id.sequence));
-        if client.is_some_and(|it| !it.takes_reply_to(id.sequence)) {
+        if client.is_some_and(|it| !it.takes_reply_to(id.sequence)) && !self.has_begun(id) {
+            return false;
+        }
+        if !self.add_write(id, mode, &[call.command.encoded()], may_grow) {
             return false;
         }
         self.clients.set_stage(id, Stage::InBatch, 0);
-        let encoded = [call.command.encoded()];
-        self.batches.add_command(once, |batch| batch.push_encoded(mode, &encoded, may_grow));
+        self.batches.note_once(once);
         let steps = own_steps(call.command.len(), call.len_bytes());
         self.batches.add_request(BatchedRequest { id, kind: RequestKind::Write }, steps);
         true
@@ -192,7 +198,10 @@ impl Data {
     pub(super) fn waits_for_batch(&self, id: RequestId, bytes: usize) -> bool {
         let client = self.clients.get(id.client_id);
         let is_reading = client.is_some_and(|client| client.count_in(Stage::Read) > 0);
-        is_reading || self.batch_is_full() || self.batches.holds_back(bytes)
+        is_reading
+            || self.batch_is_full()
+            || self.batches.holds_back(bytes)
+            || self.waits_for_long_write(id, bytes)
     }
 
     /// Whether this node leaves its clients to the leader, because of the setting `redirect`.

@@ -8,7 +8,7 @@ use paxos::Now;
 use rules::rule;
 
 use super::Data;
-use super::batching::{BatchedRequest, RequestKind, own_steps};
+use super::batching::{BatchedRequest, LARGE_BYTES, RequestKind, own_steps};
 use super::clients::{
     Call, ClientId, ClientRequest, Exec, HeldRequest, Queue, REQUEST_BYTES, RequestId, Stage,
     Watches,
@@ -17,11 +17,8 @@ use crate::status::metrics::Op;
 use store::commands::{
     self, ConnectionEffect, Handler, Spec, Transaction, TransactionStep as Step,
 };
-use store::resp::{Args, Command, Reply, longer_than};
-use store::{PastDeadline, Reading};
-
-/// Maximum number of watched keys of one client. Other clients wait while the node looks them up.
-const WATCHED_KEYS_MAX: usize = 1_000;
+use store::resp::{Args, Command, Reply, longer_than, whole_bytes_max};
+use store::{Limit, PastDeadline, Reading};
 
 const QUEUED: Reply = Reply::Simple(std::borrow::Cow::Borrowed("QUEUED"));
 
@@ -98,9 +95,7 @@ impl Data {
             }
             (Step::Watch, false) => {
                 self.clients.executed_at_once(id, call);
-                // `watch` refuses more than `WATCHED_KEYS_MAX` keys, so keep only one more.
-                let command = call.command.words().take_command(WATCHED_KEYS_MAX + 2);
-                return self.request(id, Call { command: command.unwrap_or(call.command), ..call });
+                return self.request(id, call);
             }
             // After `MULTI`, `UNWATCH` has no effect, because `EXEC` checks the watched keys before
             // it executes the queued commands.
@@ -169,11 +164,12 @@ impl Data {
     /// Calls `push` with the queue of this client and its maximum size in bytes. Sends `QUEUED`, or
     /// an error if the queue would become too long.
     fn queue(&mut self, id: ClientId, push: impl FnOnce(&mut Queue, usize) -> bool) {
-        let bytes_max = self.behaviour.command_bytes_max as usize;
+        let bytes_max = self.command_bytes_max();
         let Some(queue) = self.queue_of(id) else { return };
-        if push(queue, bytes_max) {
+        if push(queue, whole_bytes_max(bytes_max)) {
             self.answer(id, Op::Local, &QUEUED);
         } else {
+            self.clients.count_refusal(Limit::Size);
             let reply = Reply::error(format!("ERR the transaction is {}", longer_than(bytes_max)));
             self.refuse(id, &reply);
         }
@@ -238,7 +234,7 @@ impl Data {
         keys: Args<'_>,
         reading: Reading,
     ) -> Result<Reply, PastDeadline> {
-        if let Some(refusal) = self.refuse_watch(id, db, keys.clone()) {
+        if let Some(refusal) = self.refuse_watch(id, keys.clone()) {
             return Ok(refusal);
         }
         // A watched key may have expired by the clock, but not by the time stamps in the log. Its
@@ -250,20 +246,14 @@ impl Data {
     }
 
     /// Returns an error if the client would watch too many or too long keys.
-    fn refuse_watch(&mut self, id: ClientId, db: u8, keys: Args<'_>) -> Option<Reply> {
-        let bytes_max = self.behaviour.command_bytes_max as usize;
+    fn refuse_watch(&mut self, id: ClientId, keys: Args<'_>) -> Option<Reply> {
+        let bytes_max = self.command_bytes_max();
         let watches = &self.clients.get(id)?.watches;
-        let has_too_many = keys.len() > WATCHED_KEYS_MAX
-            || watches.count_with(db, keys.clone()) > WATCHED_KEYS_MAX;
-        let refusal = if has_too_many {
-            format!("ERR a client can watch at most {WATCHED_KEYS_MAX} keys")
-        } else if watches.bytes + keys.map(|key| key.len() + REQUEST_BYTES).sum::<usize>()
-            > bytes_max
-        {
-            format!("ERR the watched keys are {}", longer_than(bytes_max))
-        } else {
+        if watches.bytes + keys.map(|key| key.len() + REQUEST_BYTES).sum::<usize>() <= bytes_max {
             return None;
-        };
+        }
+        self.clients.count_refusal(Limit::Size);
+        let refusal = format!("ERR the watched keys are {}", longer_than(bytes_max));
         self.watch_failed(id);
         Some(Reply::error(refusal))
     }
@@ -300,16 +290,24 @@ impl Data {
         let Some(mode) = self.clients.get(id.client_id).map(|it| it.mode(id.sequence)) else {
             return true;
         };
-        if self.waits_for_batch(id, exec.queue.bytes) || !self.clients.takes_value_in_batch(id) {
+        let bytes = exec.len_bytes();
+        if self.waits_for_batch(id, bytes) {
+            return false;
+        }
+        // A large transaction does not wait for free memory, because only its execution frees its own.
+        let reads_replies =
+            self.clients.get(id.client_id).is_some_and(|it| it.takes_reply_to(id.sequence));
+        let frees_memory = bytes > LARGE_BYTES && reads_replies;
+        if !(frees_memory || self.has_begun(id) || self.clients.takes_value_in_batch(id)) {
             return false;
         }
         let head = exec.log_command_head();
         let parts = [head.as_command().encoded(), &exec.queue.data];
         // The queued commands and the watched keys each have a size limit, but together they form
-        // one log entry. So check the size of the entry too. An entry that does not fit into a
-        // message could never be chosen, and each new leader would propose it again (PITFALLS 66).
-        let bytes_max = self.behaviour.command_bytes_max as usize;
-        if parts[0].len() + parts[1].len() > bytes_max {
+        // one command in the log (PITFALLS 66).
+        let bytes_max = self.command_bytes_max();
+        if parts[0].len() + parts[1].len() > whole_bytes_max(bytes_max) {
+            self.clients.count_refusal(Limit::Size);
             let longer = longer_than(bytes_max);
             let because = format!("the transaction, together with its watched keys, is {longer}");
             self.clients.complete(id, &Transaction::discarded(&because));
@@ -322,8 +320,10 @@ impl Data {
                 return true;
             }
         };
+        if !self.add_write(id, mode, &parts, may_grow) {
+            return false;
+        }
         self.clients.set_stage(id, Stage::ValueInBatch, 0);
-        self.batches.add_command(None, |batch| batch.push_encoded(mode, &parts, may_grow));
         // `bytes` includes the replies to queued commands such as `ECHO`, which the batch keeps.
         let steps = own_steps(exec.queue.word_count, exec.queue.bytes);
         exec.queue.data = Vec::new();

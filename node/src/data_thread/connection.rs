@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use paxos::Now;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep_until};
@@ -23,13 +23,13 @@ use crate::os::clock;
 use crate::os::descriptors;
 use crate::os::sockets;
 use store::commands::{self, CommandContext, ConnectionState};
-use store::resp::{Command, Reply, RequestLimits, RequestParser};
+use store::resp::{Command, ProtocolError, Reply, RequestLimits, RequestParser};
 
 /// After the last reply, the node waits this long for the client to close the connection.
 const PATIENCE: Duration = Duration::from_secs(10);
 const READ_BYTES: usize = 64 << 10;
 /// Like `READ_BYTES`, for a client that has not logged in. It is enough for `HELLO 3 AUTH …`, and
-/// other strangers need not wait for long. It also applies to all clients at the memory limit.
+/// other strangers need not wait for long. At the memory limit, it applies outside of arguments.
 const SHORT_READ_BYTES: usize = 1 << 10;
 /// The node reads at most this much of the requests behind a blocked one.
 const BLOCKED_BYTES_MAX: usize = 1 << 20;
@@ -151,6 +151,8 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
     let mut parser = RequestParser::default();
     // True if `parse_requests` has stopped early, so that `rest` may hold complete requests.
     let mut has_requests = false;
+    // True if the client has closed its sending side behind the requests in `rest`.
+    let mut has_sent_all = false;
     let mut check_at = Instant::now() + CHECK_INTERVAL;
     // If a login has already arrived, read it before the next connections are accepted. Otherwise, the
     // node would accept faster than clients can log in, and they would displace each other.
@@ -183,8 +185,9 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
             true => handle.scheduler.enter_as_stranger(&connection.turns).await,
             false => handle.scheduler.enter_as_user(connection.last_requests.get()).await,
         };
-        let is_at_limit = is_blocked && handle.thread.borrow().data.clients.is_at_limit();
-        let blocked_bytes_max = if is_at_limit { SHORT_READ_BYTES } else { BLOCKED_BYTES_MAX };
+        let reads_ahead = !has_room
+            && (is_blocked || !has_sent_all)
+            && rest.len() < handle.thread.borrow().read_ahead_bytes_max(id);
         connection.paused.set(!has_room);
         tokio::select! {
             () = std::future::ready(()), if has_room && has_requests => {
@@ -216,8 +219,12 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
                     }
                 }
                 // A long read would let each modest client exceed the memory limit by much.
-                let reads_little = is_stranger || handle.thread.borrow().data.clients.is_at_limit();
-                let read_bytes = if reads_little { SHORT_READ_BYTES } else { READ_BYTES };
+                let is_at_limit = handle.thread.borrow().data.clients.limits_reading(id);
+                let read_bytes = match (is_stranger, is_at_limit) {
+                    (true, _) => SHORT_READ_BYTES,
+                    (false, true) => parser.lacking_bytes().clamp(SHORT_READ_BYTES, READ_BYTES),
+                    (false, false) => READ_BYTES,
+                };
                 let read = SCRATCH.with_borrow_mut(|scratch| {
                     let scratch = &mut scratch[..read_bytes];
                     let count = transport.try_read(stream, scratch)?;
@@ -227,7 +234,7 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
                     Ok::<usize, std::io::Error>(count)
                 });
                 match read {
-                    Ok(0) => end_of_input(handle, id, &mut rest),
+                    Ok(0) => { parser = RequestParser::default(); end_of_input(handle, id, &mut rest); }
                     Err(error) if error.kind() == ErrorKind::InvalidData => {
                         handle.thread.borrow_mut().connections.trace_tls_failure(connection, error);
                         return false;
@@ -236,12 +243,12 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
                     _ => {}
                 }
             }
-            ready = transport.readable(stream), if is_blocked && rest.len() < blocked_bytes_max => {
-                // `blocked_bytes_max` does not limit the work for TLS, because records can be padded.
-                let _pass = if transport.is_plain() { None } else { Some(take_turn().await) };
-                if ready.and_then(|()| read_while_blocked(handle, id, connection, &mut rest)).is_err() {
+            ready = transport.readable(stream), if reads_ahead => {
+                let _pass = take_turn().await;
+                let Ok(has_ended) = ready.and_then(|()| read_ahead(handle, id, connection, &parser, &mut rest)) else {
                     return false;
-                }
+                };
+                has_sent_all = has_ended;
                 has_requests = !rest.is_empty();
             }
             ready = connection.stream.writable(), if connection.backlog.get() => {
@@ -263,31 +270,33 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
     }
 }
 
-/// Keeps the next requests of a blocked client in `rest`. The node reads them only to notice the end of
-/// the connection. Otherwise it would take an element for a client that is gone.
-fn read_while_blocked(
+/// Keeps requests in `rest` that the node cannot take yet. Returns true at the end of the input.
+fn read_ahead(
     handle: &Rc<Handle>,
     id: ClientId,
     connection: &ClientSocket,
+    parser: &RequestParser,
     rest: &mut BytesMut,
-) -> std::io::Result<()> {
-    let mut bytes = [0; SHORT_READ_BYTES];
+) -> std::io::Result<bool> {
+    let mut bytes = [0; READ_BYTES];
     let mut thread = handle.thread.borrow_mut();
-    match connection.transport.try_read(&connection.stream, &mut bytes) {
+    let read_bytes = if thread.data.clients.is_at_limit() { SHORT_READ_BYTES } else { READ_BYTES };
+    match connection.transport.try_read(&connection.stream, &mut bytes[..read_bytes]) {
         Ok(0) if thread.data.is_blocked(id) => {
             thread.data.unblock(id, &Reply::NullArray);
             drop(thread);
             end_of_input(handle, id, rest);
         }
+        Ok(0) => return Ok(true),
         Ok(count) => {
             rest.extend_from_slice(&bytes[..count]);
             thread.data.clients.activity.totals.received_bytes += count as u64;
-            thread.data.clients.received(id, rest.len());
+            thread.data.clients.received(id, rest.len() + parser.released_bytes());
         }
         Err(error) if error.kind() == ErrorKind::WouldBlock => {}
         Err(error) => return Err(error),
     }
-    Ok(())
+    Ok(false)
 }
 
 /// Called when the client has closed its sending side. The client may still read, as `nc -N` does,
@@ -296,6 +305,7 @@ fn end_of_input(handle: &Rc<Handle>, id: ClientId, rest: &mut BytesMut) {
     *rest = BytesMut::new();
     let mut thread = handle.thread.borrow_mut();
     thread.data.clients.received(id, 0);
+    thread.data.clients.announced(id, 0);
     thread.data.clients.close_after_replies(id);
     handle.mailboxes.wake_data.notify_one();
 }
@@ -338,21 +348,30 @@ pub(super) fn parse_requests(
                 }
             }
             Err(error) => {
+                if let ProtocolError::TooLong(_) = error {
+                    thread.data.clients.count_refusal(store::Limit::Size);
+                }
                 thread.data.clients.refuse_protocol(id, &error.reply());
                 consumed = buffer.len();
                 break;
             }
         }
     }
-    if consumed > 0 || !had_rest {
-        *rest = buffer[consumed..].into();
-    }
     // An idle connection must not keep the buffers of its last request: no memory limit counts them.
     if consumed > 0 {
         *parser = RequestParser::default();
     }
+    consumed += parser.release();
+    // A copy frees the consumed bytes. Of a long pipeline, it is made only at each halving.
+    let left_bytes = buffer.len() - consumed;
+    if had_rest && left_bytes > READ_BYTES && left_bytes.ilog2() == buffer.len().ilog2() {
+        rest.advance(consumed);
+    } else if consumed > 0 || !had_rest {
+        *rest = buffer[consumed..].into();
+    }
     // The memory limit counts only received bytes. So `rest` must not reserve space for missing ones.
-    thread.data.clients.received(id, rest.len() + parser.memory_bytes());
+    thread.data.clients.received(id, rest.len() + parser.released_bytes());
+    thread.data.clients.announced(id, parser.lacking_bytes());
     let requests = thread.connections.commands - commands_before;
     if requests > 0 {
         connection.last_requests.set(requests as u32);
@@ -366,11 +385,27 @@ pub(super) fn parse_requests(
 }
 
 impl DataThread {
+    /// Returns how many bytes the node reads although it takes no request of this client now.
+    fn read_ahead_bytes_max(&self, id: ClientId) -> usize {
+        let clients = &self.data.clients;
+        let Some(client) = clients.get(id).filter(|client| !client.is_ending()) else { return 0 };
+        if client.connection.is_blocked {
+            // The node must notice the end of the connection, or it takes an element for nobody.
+            if clients.is_at_limit() { SHORT_READ_BYTES } else { BLOCKED_BYTES_MAX }
+        } else if client.takes_replies() || client.connection.is_stranger() || clients.is_at_limit()
+        {
+            0
+        } else {
+            // Many libraries send a whole pipeline before they read its first reply.
+            self.data.command_bytes_max()
+        }
+    }
+
     fn request_limits(&self, id: ClientId) -> RequestLimits {
         let client = self.data.clients.get(id);
         let authenticated = client.is_some_and(|client| !client.connection.is_stranger());
         if authenticated {
-            RequestLimits::authenticated(self.behaviour.command_bytes_max as usize)
+            RequestLimits::authenticated(self.data.command_bytes_max())
         } else {
             RequestLimits::unauthenticated()
         }

@@ -6,7 +6,7 @@ use paxos::Now;
 use socket2::SockRef;
 
 use super::DataThread;
-use crate::data::clients::{ClientId, OUT_BYTES_MAX};
+use crate::data::clients::ClientId;
 
 impl DataThread {
     /// Writes replies to a client with one system call. The task of the connection writes the rest.
@@ -28,10 +28,6 @@ impl DataThread {
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
                 Err(_) => client.close_now(),
             }
-        }
-        // Disconnect a client that sends requests but does not read the replies (PITFALLS 42).
-        if client.reply_bytes() > OUT_BYTES_MAX {
-            client.close_now();
         }
         connection.backlog.set(client.has_unsent());
         let (closing, is_blocked) = (client.is_closing(), client.connection.is_blocked);

@@ -31,7 +31,8 @@ fn announced_length_of_a_value_takes_no_memory() {
         let bytes = [&b"*2\r\n$3\r\nGET\r\n$4000000\r\n"[..], &[b'k'; 70_000]].concat();
         let (mut parser, mut rest) = Default::default();
         connection::parse_requests(&alone.handle, id, &socket, &mut parser, &mut rest, &bytes);
-        assert!((70_000..200_000).contains(&rest.capacity()), "{}", rest.capacity());
+        let bytes = rest.capacity() + parser.memory_bytes();
+        assert!((70_000..200_000).contains(&bytes), "{bytes}");
     });
 }
 

@@ -88,7 +88,10 @@ impl ServerView for NodeView<'_> {
         let (subscriber_count, subscribed_names) = data.subscriber_counts();
         let usage = ProcessUsage::read();
         ServerFigures {
-            settings: behaviour.clone(),
+            settings: config::Behaviour {
+                command_bytes_max: data.command_bytes_max() as u64,
+                ..behaviour.clone()
+            },
             store: data.store.figures(),
             databases: data.store.database_figures(),
             scripts: data.store.script_counts(),

@@ -6,6 +6,7 @@ mod batches;
 mod commands;
 mod expired;
 mod following;
+mod greedy;
 mod holding;
 mod long_requests;
 mod memory;
@@ -406,7 +407,7 @@ fn retry_once_command(pairs: usize) {
 #[test]
 fn too_large_transaction_is_refused() {
     let (mut node, client) = TestNode::single();
-    let most = config::Behaviour::default().command_bytes_max as usize - 200;
+    let most = config::Behaviour::default().command_bytes() as usize - 200;
     let watched: Vec<Vec<u8>> = (0..most / 60_000).map(|n| vec![n as u8; 60_000]).collect();
     let watched: Vec<&[u8]> = watched.iter().map(Vec::as_slice).collect();
     node.ask(client, &[&[&b"WATCH"[..]], &watched[..]].concat());

@@ -26,6 +26,11 @@ const PROGRAM_BYTES: u64 = 32 << 20;
 /// since the second newest snapshot, and continues to grow while the next snapshot is written.
 const SNAPSHOTS_IN_LOG: u64 = 4;
 
+/// The computed `command_bytes_max` is a multiple of this.
+const COMMAND_STEP_BYTES: u64 = 8 << 20;
+/// A longer command needs a setting, because all clients wait while the stores execute it.
+const COMMAND_BYTES_DEFAULT: u64 = 64 << 20;
+
 /// The node allows one client connection for this much memory. An idle connection takes about an eighth
 /// of it, and `clients_bytes_max` covers only a part of that.
 const BYTES_PER_CONNECTION: u64 = 32 << 10;
@@ -43,7 +48,8 @@ unsafe extern "C" {
 /// Sets the memory limits that the settings do not contain, and lowers some limits if there
 /// is too little memory. Returns the log's share, or `u64::MAX` if the memory is unknown.
 pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64 {
-    let command_bytes = behaviour.command_bytes_max;
+    let command_bytes = command_bytes_max(behaviour, available_bytes);
+    behaviour.command_bytes_max = command_bytes;
     let clients_least = 4 * command_bytes;
     let clients_most = CLIENTS_BYTES_MAX.max(clients_least);
     let Some(available) = available_bytes else {
@@ -62,13 +68,16 @@ pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64
     let log = available / 4;
     let every = behaviour.snapshot_every_bytes.min(log / SNAPSHOTS_IN_LOG);
     behaviour.snapshot_every_bytes = every;
-    behaviour.window_bytes = behaviour.window_bytes.min((available / 32).max(command_bytes));
+    behaviour.window_bytes =
+        behaviour.window_bytes.min((available / 32).max(command_bytes.min(COMMAND_STEP_BYTES)));
     if behaviour.clients_bytes_max == 0 {
         behaviour.clients_bytes_max = (available / 8).clamp(clients_least, clients_most);
     }
     behaviour.connections_max = behaviour.connections_max.min(available / BYTES_PER_CONNECTION);
     let (clients, window) = (behaviour.clients_bytes_max, behaviour.window_bytes);
-    let others = PROGRAM_BYTES + available / 8 + log + clients.min(clients_most) + 4 * window;
+    // While the stores collect the parts of a long write, only a few of them are in flight.
+    let in_transit = (4 * window).max(window + command_bytes);
+    let others = PROGRAM_BYTES + available / 8 + log + clients.min(clients_most) + in_transit;
     let rest = available.saturating_sub(others);
     if rest < available / 8 {
         tracing::warn!(
@@ -82,8 +91,41 @@ pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64
         behaviour.store_bytes_max = rest.clamp(available / 16, available / 2);
     }
     let store = behaviour.store_bytes_max;
-    tracing::info!(available, store, log, clients, window, snapshot_every = every, "memory limits");
+    tracing::info!(
+        available,
+        store,
+        log,
+        clients,
+        window,
+        command = command_bytes,
+        snapshot_every = every,
+        "memory limits"
+    );
     log
+}
+
+/// Returns the length of the longest command. The divisors are below 32 and 16, because the kernel keeps a
+/// part of the memory: a machine with 2 GiB reports about 1.9 GiB.
+fn command_bytes_max(behaviour: &Behaviour, available_bytes: Option<u64>) -> u64 {
+    const DEFAULT_DIVISOR: u64 = 28;
+    const DIVISOR_MIN: u64 = 15;
+    let Some(available) = available_bytes else { return behaviour.command_bytes() };
+    let Behaviour { command_bytes_max: given, clients_bytes_max, .. } = *behaviour;
+    if given == 0 {
+        let by_clients = if clients_bytes_max == 0 { u64::MAX } else { clients_bytes_max / 4 };
+        let steps = (available / DEFAULT_DIVISOR).min(by_clients) / COMMAND_STEP_BYTES;
+        return (steps.max(1) * COMMAND_STEP_BYTES).min(COMMAND_BYTES_DEFAULT);
+    }
+    let most = (available / DIVISOR_MIN).max(COMMAND_STEP_BYTES);
+    if given > most {
+        tracing::warn!(
+            "command_bytes_max = {given} needs {} MiB of memory, but this node has {} MiB; the cluster \
+             refuses commands above {most} bytes. Add memory, or lower the setting",
+            (given * DIVISOR_MIN) >> 20,
+            available >> 20
+        );
+    }
+    given.min(most)
 }
 
 /// Lets this thread reuse memory that other threads have freed, and returns unused memory to the
@@ -169,6 +211,26 @@ mod tests {
         assert_eq!(shared(Behaviour::default(), 512), [160, 64, 16, 32]);
         assert_eq!(shared(Behaviour::default(), 1_024), [416, 128, 16, 64]);
         assert_eq!(shared(Behaviour::default(), 64 << 10), [32 << 10, 1_024, 16, 256]);
+    }
+
+    #[test]
+    fn longest_command_follows_the_memory_and_fits_into_the_data() {
+        for [given, available, expected] in [
+            [0, 240, 8],
+            [0, 256, 8],
+            [0, 1_024, 32],
+            [0, 1_900, 64],
+            [0, 64 << 10, 64],
+            [1, 2_048, 1],
+            [512, 7_800, 512],
+            [512, 1_500, 100],
+        ] {
+            let mut behaviour =
+                Behaviour { command_bytes_max: given * MIB, ..Behaviour::default() };
+            share_out(&mut behaviour, Some(available * MIB));
+            assert_eq!(behaviour.command_bytes_max, expected * MIB, "with {available} MiB");
+            assert!(behaviour.store_bytes_max > 3 * expected * MIB, "with {available} MiB");
+        }
     }
 
     #[test]

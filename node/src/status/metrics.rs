@@ -157,7 +157,7 @@ impl Metrics {
             Limit::Disk => "disk",
             Limit::Memory => "working_memory",
             Limit::Steps | Limit::Busy => "steps",
-            Limit::Size | Limit::Key | Limit::Script => "size",
+            Limit::Size | Limit::Script => "size",
             Limit::Reply => "reply",
         };
         self.exposition.counter_with(&table::LIMIT_REFUSALS, &[label]).inc();

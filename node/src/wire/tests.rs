@@ -101,6 +101,7 @@ fn heartbeats() -> impl Strategy<Value = Heartbeat> {
             store_lags: lease.3 % 2 == 1,
             wants_reports: lease.3 % 3 == 1,
             data_bytes_max: lease.3,
+            command_bytes_max: !lease.3,
         })
 }
 

@@ -31,7 +31,6 @@ pub enum Limit {
     /// A request or a value would be too long.
     Size,
     Reply,
-    Key,
     /// The compilation of a script would take too long.
     Script,
 }

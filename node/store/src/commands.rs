@@ -69,7 +69,7 @@ pub use crate::spec::{
     MemberView, ServerFigures, ServerView, Spec, SubscriptionChange, Tracking, TrackingFigures,
     TrackingMode, TransactionStep, User, database,
 };
-use crate::state::{KEY_BYTES_MAX, Stop};
+use crate::state::Stop;
 
 /// All commands with the properties that they have in Redis 7.0, sorted by name.
 pub static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
@@ -158,7 +158,7 @@ pub fn carried<'a>(spec: &'static Spec, command: Command<'a>) -> (&'static Spec,
     check(inside).map_or((spec, command), |carried| (carried, inside))
 }
 
-/// Refuses very long keys. Also refuses very many arguments for a command that needs no store, because
+/// Refuses very many arguments for a command that needs no store, because
 /// its reply can be a thousand times longer than the request, as for `COMMAND INFO client client …`.
 pub fn check_size(spec: &'static Spec, command: Command<'_>) -> Result<(), Reply> {
     let (spec, command) = carried(spec, command);
@@ -167,16 +167,6 @@ pub fn check_size(spec: &'static Spec, command: Command<'_>) -> Result<(), Reply
             "ERR too many arguments for '{}' command: at most {ANSWERED_ARGUMENTS_MAX} are allowed",
             spec.name
         )));
-    }
-    if command.encoded().len() <= KEY_BYTES_MAX {
-        return Ok(());
-    }
-    spec.keys(command).try_for_each(check_key)
-}
-
-fn check_key(key: &[u8]) -> Result<(), Reply> {
-    if key.len() > KEY_BYTES_MAX {
-        return Err(Reply::error(format!("ERR a key can have at most {KEY_BYTES_MAX} bytes")));
     }
     Ok(())
 }

@@ -29,7 +29,7 @@ pub use keyspace::{
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules};
 pub use state::{
-    Applying, DatabaseFigures, EventFlags, Limits, LoadError, Loader, PastDeadline, Reading,
-    STORE_VERSION_FIRST, STORE_VERSION_NEWEST, ScriptCounts, SnapshotHead, Store, StoreFigures,
-    Unfinished,
+    Applying, DatabaseFigures, EventFlags, Joined, Limits, LoadError, Loader, Part, PastDeadline,
+    Reading, STORE_VERSION_FIRST, STORE_VERSION_NEWEST, ScriptCounts, SnapshotHead, Store,
+    StoreFigures, Unfinished,
 };

@@ -11,5 +11,7 @@ mod writer;
 pub use command::{Args, Command, CommandBuf, put_word};
 pub use double::format_double;
 pub use reply::Reply;
-pub use request::{ParsedRequest, ProtocolError, RequestLimits, RequestParser, longer_than};
+pub use request::{
+    ParsedRequest, ProtocolError, RequestLimits, RequestParser, longer_than, whole_bytes_max,
+};
 pub use writer::{Protocol, ReplyWriter};

@@ -21,6 +21,7 @@ mod events;
 mod execution;
 mod expired;
 mod limits;
+mod long_writes;
 mod once_sessions;
 mod read;
 mod snapshot;
@@ -30,8 +31,8 @@ mod write;
 pub(crate) use events::Class;
 pub use events::EventFlags;
 pub(crate) use execution::{Execution, Outcome, Request, Stop, error};
-pub(crate) use limits::KEY_BYTES_MAX;
 pub use limits::Limits;
+pub use long_writes::{Joined, Part};
 pub(crate) use read::View;
 pub use snapshot::{LoadError, Loader, SnapshotHead};
 pub(crate) use write::Db;
@@ -40,6 +41,7 @@ use rules::rule;
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
 use self::events::Events;
+use self::long_writes::LongWrites;
 use crate::keyspace::{
     DATABASES, Database, ENTRY_BYTES, ExpiresAt, KeyId, KeyList, Keyspace, Publication, Recording,
     SESSIONS, Secret,
@@ -146,6 +148,7 @@ pub struct Store {
     /// See [`Store::take_expired_count`]. It is not a part of the state.
     expired_count: u64,
     events: Events,
+    long_writes: LongWrites,
 }
 
 impl Store {
@@ -298,12 +301,14 @@ impl Store {
         let sums = (data, keyspace.key_versions.sum(), sessions);
         let numbers = (keyspace.secret.0, self.last_session_id, self.time_ms, self.behind_ms);
         xxh3_128(&borsh::to_vec(&(sums, numbers, self.version())).expect("these are only numbers"))
+            ^ self.long_writes.state_hash()
     }
 
     /// Begins a log entry. An entry without commands is a *time mark*.
     pub fn mark_time(&mut self, applying: Applying) {
         self.advance(applying);
         self.remove_expired(expired::KEYS_PER_ENTRY);
+        self.long_writes.drop_abandoned(self.time_ms);
     }
 
     /// Prepares the store for the next command of a log entry. Returns the seed for its random numbers.

@@ -94,6 +94,7 @@ pub(crate) fn one_of_each(configuration: Configuration) -> Vec<Message> {
             store_lags: true,
             wants_reports: true,
             data_bytes_max: 1 << 30,
+            command_bytes_max: 64 << 20,
             quorum_connected: false,
             connected: vec![NodeId(1), NodeId(3)],
             first_unchosen: Slot(10),

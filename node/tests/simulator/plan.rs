@@ -275,6 +275,10 @@ impl Plan {
             plan.faults_us = 7 * SECOND;
             plan.faults.extend([Fault::Isolate, Fault::Isolate, Fault::PowerCut, Fault::Kill]);
         }
+        if plan.value_bytes >= 20_000 && plan.keys > 2 {
+            // The batches are then so short that these values are sent in parts.
+            plan.behaviour.window_bytes = 128 << 10;
+        }
         if chance.one_in(3) {
             plan.spares = chance.between(1, 3) as u32;
             plan.change_every_us = *chance.pick(&[80 * MS, 300 * MS, 800 * MS]);

@@ -3,6 +3,19 @@
 use super::Cluster;
 use crate::processes::Site;
 
+/// The client sends everything before it reads, like redis-py. The node stops executing its requests at
+/// 8 MiB of unread replies, and the sockets cannot hold the other ones.
+#[test]
+fn long_pipeline_is_read_although_its_replies_wait() {
+    let mut site = Site::format();
+    for config in &mut site.configs {
+        config.behaviour.command_bytes_max = 64 << 20;
+    }
+    let bulk = format!("$50000\r\n{}\r\n", "v".repeat(50_000));
+    let pipeline = format!("*2\r\n$4\r\nECHO\r\n{bulk}").repeat(1_200);
+    assert!(Cluster::start(site).half_closed(pipeline.as_bytes()) == bulk.repeat(1_200).as_bytes());
+}
+
 /// After a protocol error, the node resets the connection if the client pauses for 200 ms.
 mod alone_on_machine {
     use super::*;
@@ -22,7 +35,7 @@ mod alone_on_machine {
             }
             bytes
         };
-        let (half, whole) = (long(most / 2 + 100), long(most + 1));
+        let (half, whole) = (long(most / 2 + most / 16), long(most + 1));
         assert_eq!(cluster.half_closed(&command(&[b"SET", b"k", &half])), b"+OK\r\n");
         let beyond = most.to_string();
         let transaction = [
@@ -45,9 +58,6 @@ mod alone_on_machine {
             let answer = String::from_utf8(cluster.half_closed(&bytes)).unwrap();
             assert!(answer.contains(&setting), "{what}: {answer}");
         }
-        let answer = cluster.half_closed(b"*1048577\r\n");
-        let expect = "-ERR Protocol error: invalid multibulk length: more than 1048576 arguments; send \
-                      several commands\r\n";
-        assert_eq!(String::from_utf8(answer).unwrap(), expect);
+        assert_eq!(cluster.half_closed(&command(&[b"SET", &long(1_000), &long(most)])), b"+OK\r\n");
     }
 }

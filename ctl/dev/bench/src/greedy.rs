@@ -18,21 +18,41 @@ use proof::resp;
 pub struct Greedy {
     pub name: &'static str,
     connections: usize,
-    /// Builds the request of each connection.
-    request: fn() -> Vec<u8>,
-    /// If true, the client reads all replies, and then repeats its request. If false, it sends the
-    /// request once and reads nothing.
-    reads: bool,
+    /// The memory of each node in MiB. `None` for that of this machine.
+    pub node_mib: Option<u64>,
+    manner: Manner,
     /// If true, the client connects to a follower. If false, it connects to the leader.
     at_follower: bool,
     /// The number of keys that expire together when the measurement begins.
     expiring: usize,
 }
 
+/// What the connections do. The functions build their requests.
+#[derive(Clone, Copy, Debug)]
+enum Manner {
+    /// Each one reads all replies, and then repeats the request.
+    Reads(fn() -> Vec<u8>),
+    /// Each one sends the request once, and reads nothing.
+    ReadsNothing(fn() -> Vec<u8>),
+    /// Each one sends one of the requests, reads nothing, and is soon replaced by a new connection.
+    Reconnects(fn() -> Vec<Vec<u8>>),
+}
+
+impl Manner {
+    fn requests(self) -> Vec<Bytes> {
+        match self {
+            Manner::Reads(request) | Manner::ReadsNothing(request) => {
+                vec![complete(request()).into()]
+            }
+            Manner::Reconnects(requests) => requests().into_iter().map(Bytes::from).collect(),
+        }
+    }
+}
+
 const LONG_VALUE: usize = 1 << 20;
 const MANY: usize = 200_000;
 
-pub const KINDS: [Greedy; 24] = [
+pub const KINDS: [Greedy; 25] = [
     reading("no greedy clients", 0, Vec::new),
     unread("4 000 x GET of 1 MB, not read", 1),
     unread("4 000 x GET of 1 MB, not read, on 20 connections", 20),
@@ -57,7 +77,6 @@ pub const KINDS: [Greedy; 24] = [
     reading("MSET, then DEL of 200 000 keys", 1, || {
         [one("MSET", MANY, Some("v")), one("DEL", MANY, None)].concat()
     }),
-    // These transactions are nearly as long as `command_bytes_max` allows.
     reading("EXEC of 50 000 x SET, by 4 clients", 4, || transaction(50_000, set)),
     reading("EXEC of 70 000 x GET, by 4 clients", 4, || {
         transaction(70_000, |n| command(&["GET", &key(n)]))
@@ -86,6 +105,23 @@ pub const KINDS: [Greedy; 24] = [
         pipeline(3, |n| command(&["SET", &key(n), &"v".repeat(5 << 20)]))
     })),
     at_follower(unread("at a follower: 4 000 x GET of 1 MB, not read", 1)),
+    Greedy {
+        name: "256 MiB: 120 clients reconnect; unread, unfinished, SET of 5 MB",
+        connections: 120,
+        node_mib: Some(256),
+        manner: Manner::Reconnects(|| {
+            let set = command(&["SET", "large", &"v".repeat(5 << 20)]);
+            vec![
+                pipeline(200, |_| command(&["GET", "long"])),
+                command(&[&["MGET"][..], &["long"; 15]].concat()),
+                set[..4 << 20].to_vec(),
+                [command(&["MULTI"]), set.clone()].concat(),
+                set.repeat(3),
+            ]
+        }),
+        at_follower: false,
+        expiring: 0,
+    },
 ];
 
 const fn at_follower(greedy: Greedy) -> Greedy {
@@ -93,12 +129,26 @@ const fn at_follower(greedy: Greedy) -> Greedy {
 }
 
 const fn reading(name: &'static str, connections: usize, request: fn() -> Vec<u8>) -> Greedy {
-    Greedy { name, connections, request, reads: true, at_follower: false, expiring: 0 }
+    Greedy {
+        name,
+        connections,
+        node_mib: None,
+        manner: Manner::Reads(request),
+        at_follower: false,
+        expiring: 0,
+    }
 }
 
 const fn unread(name: &'static str, connections: usize) -> Greedy {
     let request = || pipeline(4_000, |_| command(&["GET", "long"]));
-    Greedy { name, connections, request, reads: false, at_follower: false, expiring: 0 }
+    Greedy {
+        name,
+        connections,
+        node_mib: None,
+        manner: Manner::ReadsNothing(request),
+        at_follower: false,
+        expiring: 0,
+    }
 }
 
 fn key(number: usize) -> String {
@@ -134,12 +184,16 @@ fn one(name: &str, count: usize, value: Option<&str>) -> Vec<u8> {
 pub struct Measurement {
     /// Latencies of the normal client's `GET`s.
     pub latencies: Latencies,
+    /// The longest time that a `SET` of a second normal client took.
+    pub slowest_write: Duration,
     /// Number of requests of the greedy clients that were answered completely.
     pub requests: u64,
 }
 
 /// Pause between two requests of the normal client.
 const PAUSE: Duration = Duration::from_millis(1);
+/// A client that reconnects keeps each connection this long.
+const STAYS: Duration = Duration::from_secs(2);
 const REPLY_WITHIN: Duration = Duration::from_secs(60);
 /// The last reply to each request. It comes from the `ECHO` that [`complete`] appends.
 const END: &str = "end-of-greed\r\n";
@@ -159,24 +213,27 @@ pub fn measure(
     let this_thread = Builder::new_current_thread().enable_all().build()?;
     let mut normal = this_thread.block_on(Client::connect(leader))?;
     this_thread.block_on(normal.ask(&preparation()))?;
-    let request = Bytes::from(complete((greedy.request)()));
+    let sent = greedy.manner.requests();
+    let mut writer = this_thread.block_on(Client::connect(leader))?;
     this_thread.block_on(let_keys_expire(&mut normal, greedy.expiring))?;
     let requests = Arc::new(AtomicU64::new(0));
     let connect = |_| greedy_thread.block_on(Client::connect(address));
-    for client in (0..greedy.connections).map(connect).collect::<Result<Vec<_>>>()? {
+    let clients = (0..greedy.connections).map(connect).collect::<Result<Vec<_>>>()?;
+    for (client, request) in clients.into_iter().zip(sent.into_iter().cycle()) {
         // A node may close the connection of a greedy client. The measurement then continues.
-        greedy_thread.spawn(client.be_greedy(request.clone(), greedy.reads, Arc::clone(&requests)));
+        greedy_thread.spawn(client.be_greedy(request, greedy.manner, Arc::clone(&requests)));
     }
-    let mut latencies = Latencies::default();
-    let get = complete(command(&["GET", "innocent"]));
-    let began = Instant::now();
-    while began.elapsed() < lasts {
-        let asked = Instant::now();
-        this_thread.block_on(normal.ask(&get))?;
-        latencies.record(asked.elapsed(), 1);
-        std::thread::sleep(PAUSE);
-    }
-    Ok(Measurement { latencies, requests: requests.load(Relaxed) })
+    let (latencies, writes) = this_thread.block_on(async {
+        tokio::try_join!(
+            normal.repeat(&["GET", "innocent"], lasts),
+            writer.repeat(&["SET", "innocent", "v"], lasts)
+        )
+    })?;
+    Ok(Measurement {
+        latencies,
+        slowest_write: writes.percentile(100.0),
+        requests: requests.load(Relaxed),
+    })
 }
 
 /// Writes `count` keys with the same deadline, and waits for this deadline.
@@ -231,17 +288,41 @@ impl Client {
     async fn be_greedy(
         mut self,
         request: Bytes,
-        reads: bool,
+        manner: Manner,
         answered: Arc<AtomicU64>,
     ) -> Result<()> {
-        if !reads {
-            self.stream.write_all(&request).await?;
-            return std::future::pending().await;
-        }
+        let address = self.stream.peer_addr()?;
         loop {
-            self.ask(&request).await?;
-            answered.fetch_add(1, Relaxed);
+            match manner {
+                Manner::Reads(_) => {
+                    self.ask(&request).await?;
+                    answered.fetch_add(1, Relaxed);
+                }
+                Manner::ReadsNothing(_) => {
+                    self.stream.write_all(&request).await?;
+                    return std::future::pending().await;
+                }
+                Manner::Reconnects(_) => {
+                    // The node may stop reading, or close the connection.
+                    let send = tokio::time::timeout(STAYS, self.stream.write_all(&request));
+                    let _ = tokio::join!(send, tokio::time::sleep(STAYS));
+                    self.stream = TcpStream::connect(address).await?;
+                }
+            }
         }
+    }
+
+    /// Measures the command of a normal client.
+    async fn repeat(&mut self, words: &[&str], lasts: Duration) -> Result<Latencies> {
+        let request = complete(command(words));
+        let (mut latencies, began) = (Latencies::default(), Instant::now());
+        while began.elapsed() < lasts {
+            let asked = Instant::now();
+            self.ask(&request).await?;
+            latencies.record(asked.elapsed(), 1);
+            tokio::time::sleep(PAUSE).await;
+        }
+        Ok(latencies)
     }
 
     /// Sends a request, and reads until all its replies have arrived.
@@ -277,7 +358,7 @@ mod tests {
         names.dedup();
         assert_eq!(names.len(), KINDS.len());
         for kind in KINDS.iter().filter(|kind| kind.connections > 0) {
-            assert_eq!((kind.request)().first(), Some(&b'*'), "{}", kind.name);
+            assert_eq!(kind.manner.requests()[0].first(), Some(&b'*'), "{}", kind.name);
         }
     }
 }

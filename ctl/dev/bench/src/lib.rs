@@ -9,5 +9,6 @@ pub mod commands;
 pub mod etcd;
 pub mod floor;
 pub mod greedy;
+pub mod groups;
 pub mod queues;
 pub mod relay;

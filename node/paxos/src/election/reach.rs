@@ -8,6 +8,11 @@ use crate::configuration::Configuration;
 use crate::message::Heartbeat;
 
 impl Election {
+    /// Returns the `command_bytes_max` in the last heartbeat of each peer.
+    pub(crate) fn command_limits(&self) -> impl Iterator<Item = u64> {
+        self.peers.values().map(|peer| peer.heartbeat.command_bytes_max)
+    }
+
     /// Returns the peers from and to which heartbeats have recently arrived.
     pub(crate) fn connected(&self, now_us: u64) -> impl Iterator<Item = (NodeId, &Peer)> + '_ {
         let silence_us = self.settings.timing.silence_us;

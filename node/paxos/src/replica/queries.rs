@@ -123,6 +123,12 @@ impl Replica {
         connected.map(|(_, peer)| peer.heartbeat.data_bytes_max).filter(|bytes| *bytes > 0).min()
     }
 
+    /// Returns the lowest limit for a command that another member has reported. An absent member counts
+    /// too, because it applies the log when it returns.
+    pub fn command_bytes_max_of_others(&self) -> Option<u64> {
+        self.election.command_limits().filter(|bytes| *bytes > 0).min()
+    }
+
     /// Returns whether the cluster needs this node for a quorum, so that it has to accept proposals
     /// even if its disk is nearly full. `None` if there is no working leader.
     pub fn is_needed(&self, now: Now) -> Option<bool> {

@@ -210,6 +210,7 @@ impl Replica {
             store_lags: self.election.health.store_lags,
             wants_reports: self.election.health.wants_reports,
             data_bytes_max: self.election.health.data_bytes_max,
+            command_bytes_max: self.election.health.command_bytes_max,
             quorum_connected,
             connected: self.election.connected(self.now.mono_us).map(|(node, _)| node).collect(),
             first_unchosen,

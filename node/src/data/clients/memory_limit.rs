@@ -1,62 +1,51 @@
 //! A limit for the memory of all connections together, because thousands of connections within
 //! their own limits could still take more memory than the machine has.
 //!
-//! At the limit, the node serves only *modest* clients, which hold almost no memory, and makes only short
-//! replies. The others wait until clients have read enough replies. It closes no client immediately,
-//! because a client cannot complete its command while the node does not read. If none of the others
-//! finishes a request for a while, inactive clients
-//! hold the memory: they do not read their replies, or do not complete a command or a transaction.
-//! Then the node closes the connections that hold the most memory, until half of the limit is free.
-//! With less free memory, the limit would soon be reached again.
+//! At the limit, the node serves only *modest* clients, which hold little memory, and makes only short
+//! replies. The others wait until memory is free again (`relief.rs`). What counts as little depends on the
+//! number of clients, and not on their memory. So a few greedy clients cannot make a modest one wait.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::reply_buffer::SharedBytes;
-use super::{Client, ClientId, Clients, LONG_REPLY_BYTES, OUT_BYTES_MAX, RequestId};
+use super::{Client, ClientId, Clients, LONG_REPLY_BYTES, RequestId};
 use store::resp::{Reply, ReplyWriter};
 
-/// The node closes connections if the memory limit is reached and no request is finished for this
-/// long. Active clients finish requests more often.
-const NO_PROGRESS_US: u64 = 200_000;
-/// Like `NO_PROGRESS_US`, but applies while the node executes requests, which may take longer. If
-/// there is a quorum, at least one request is finished within this time.
-const NO_PROGRESS_AT_WORK_US: u64 = 2_000_000;
 /// The node closes a client that reads nothing for this time, while at least `OUT_BYTES_PAUSE`
 /// bytes of replies wait for it (PITFALLS 42).
 const UNREAD_US_MAX: u64 = 60_000_000;
 /// Like `UNREAD_US_MAX`, for the last replies of a closing connection.
 const CLOSING_US_MAX: u64 = 10_000_000;
-/// The node closes no client that holds less memory than this, because that would free too little.
-/// With a higher value, thousands of such clients could keep the limit reached for ever.
-const EVICTED_BYTES_MIN: usize = 512;
 /// This much memory of a client that has not logged in does not count, so that strangers cannot use
 /// up the memory of users. The limits for requests and replies keep a stranger far below it. Only a
 /// user who has logged out with `RESET` can hold more.
 const STRANGER_BYTES: usize = 32 << 10;
 /// A reply may always have this length.
-pub(in crate::data) const SHORT_REPLY_BYTES: usize = 4 << 10;
+const SHORT_REPLY_BYTES: usize = 4 << 10;
 /// A subscriber, tracker or monitor with this many unread bytes is closed, as in Redis.
 const UNASKED_BYTES_MAX: usize = 32 << 20;
-/// A client that holds no more memory than this is modest.
-const MODEST_BYTES_MAX: usize = 8 << 10;
+/// The range of [`MemoryLimit::modest_bytes_max`].
+const MODEST_BYTES_MIN: usize = 8 << 10;
+const MODEST_BYTES_MAX: usize = 256 << 10;
+/// At the limit, a client with more memory than this sends no request behind unanswered ones.
+const PIPELINE_BYTES_MAX: usize = MODEST_BYTES_MIN / 2;
 
 #[derive(Debug, Default)]
 pub(in crate::data) struct MemoryLimit {
     bytes_max: usize,
     bytes: usize,
+    /// Number of clients that hold more than `MODEST_BYTES_MIN`.
+    holder_count: usize,
+    /// The memory of all other clients.
+    small_bytes: usize,
     /// The memory of all [`SharedBytes`]. No single connection counts them.
     shared_bytes: Arc<AtomicUsize>,
     /// The part of `bytes` that stands for `shared_bytes`.
     counted_shared_bytes: usize,
     /// Whether the limit is reached. Becomes false when an eighth of the limit is free again.
     pub(super) is_reached: bool,
-    /// Time at which the memory limit was reached, or at which a request was finished after that.
-    /// `None` while the limit is not reached.
-    pub(super) since_us: Option<u64>,
-    /// Whether the node is closing connections. It stops when half of the limit is free.
-    is_evicting: bool,
     /// Whether the node may make one long reply although the memory limit is reached. Set if there
     /// is no connection to close. Otherwise requests with long replies could wait forever.
     pub(super) allows_one_reply: bool,
@@ -70,10 +59,14 @@ pub(in crate::data) struct MemoryLimit {
 pub(super) struct ClientMemory {
     /// Number of received bytes that belong to an incomplete request.
     rest_bytes: usize,
+    /// Number of bytes that this request lacks at least.
+    announced_bytes: usize,
     /// The part of `MemoryLimit::bytes` that this connection takes.
     pub(super) counted_bytes: usize,
     /// When bytes were last received from the client or sent to it.
     pub(super) progress_us: u64,
+    /// The same by the clock of `relief.rs`, or when its first unread reply was made, if that is later.
+    pub(super) active_us: u64,
 }
 
 impl Client {
@@ -82,8 +75,13 @@ impl Client {
         self.pending_bytes() + self.held_by_client_bytes()
     }
 
-    pub(super) fn is_modest(&self) -> bool {
-        self.memory.counted_bytes <= MODEST_BYTES_MAX
+    /// Length of the command or transaction that the client has begun to send.
+    pub(super) fn incomplete_bytes(&self) -> usize {
+        self.memory.rest_bytes + self.queue.as_ref().map_or(0, |queue| queue.bytes)
+    }
+
+    pub(super) fn sends_long_request(&self) -> bool {
+        self.incomplete_bytes() + self.memory.announced_bytes > MODEST_BYTES_MAX
     }
 
     /// Memory that the client must free, by reading replies or completing a command or transaction.
@@ -96,7 +94,7 @@ impl Client {
     }
 
     /// The memory that closing the connection would free. A blocked request may never end by itself.
-    fn evictable_bytes(&self) -> usize {
+    pub(super) fn evictable_bytes(&self) -> usize {
         if self.connection.is_blocked { self.bytes() } else { self.held_by_client_bytes() }
     }
 
@@ -108,7 +106,7 @@ impl Client {
         self.memory.rest_bytes > 0
     }
 
-    fn why_it_holds(&self) -> &'static str {
+    pub(super) fn why_it_holds(&self) -> &'static str {
         let (unread, rest) = (self.unread_bytes(), self.memory.rest_bytes);
         match unread.max(rest).max(self.transaction_bytes()) {
             most if most < self.subscribed_bytes => "the client has many subscriptions",
@@ -125,7 +123,9 @@ impl Clients {
     /// Sets the memory limit for all connections together; 0 for no limit.
     pub fn limit_bytes(&mut self, bytes_max: u64) {
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
-        self.budget.bytes_max = if bytes_max == 0 { usize::MAX } else { bytes_max };
+        let bytes_max = if bytes_max == 0 { usize::MAX } else { bytes_max };
+        self.budget.relieved |= self.budget.is_reached && bytes_max > self.budget.bytes_max;
+        self.budget.bytes_max = bytes_max;
         self.budget.count(0, 0);
     }
 
@@ -150,8 +150,8 @@ impl Clients {
     pub fn room_for_reply_bytes(&self, id: ClientId) -> usize {
         match self.get(id).filter(|client| !client.drops_replies) {
             None => 0,
-            Some(_) if self.is_far_above_limit() => SHORT_REPLY_BYTES,
-            Some(client) => OUT_BYTES_MAX.saturating_sub(client.reply_bytes()),
+            Some(_) if self.is_far_above_limit() => self.short_reply_bytes(id),
+            Some(client) => self.bytes_max().saturating_mul(2).saturating_sub(client.reply_bytes()),
         }
     }
 
@@ -172,8 +172,8 @@ impl Clients {
     pub(in crate::data) fn takes_unasked(&mut self, id: ClientId, len_bytes: usize) -> bool {
         let Some(client) = self.get(id).filter(|client| !client.is_closing()) else { return false };
         let unread_max = if self.is_at_limit() { LONG_REPLY_BYTES } else { UNASKED_BYTES_MAX };
-        let is_short = len_bytes <= SHORT_REPLY_BYTES;
-        let takes = client.reply_bytes() < unread_max && (is_short || !self.is_far_above_limit());
+        let is_short = || len_bytes <= self.short_reply_bytes(id);
+        let takes = client.reply_bytes() < unread_max && (!self.is_far_above_limit() || is_short());
         if !takes {
             self.cut_off(id, "new messages for it keep arriving");
         }
@@ -197,13 +197,42 @@ impl Clients {
 
     /// Whether the node may read more from this connection's socket.
     pub fn has_room(&self, id: ClientId) -> bool {
-        self.get(id).is_some_and(Client::has_room) && self.takes_short_reply(id)
+        let Some(client) = self.get(id).filter(|client| client.has_room()) else { return false };
+        let is_long_pipeline =
+            client.has_pending() && client.memory.counted_bytes > PIPELINE_BYTES_MAX;
+        !self.limits_reading(id) || (self.is_modest(client) && !is_long_pipeline)
+    }
+
+    /// Whether the node reads only short requests of this client.
+    pub fn limits_reading(&self, id: ClientId) -> bool {
+        self.budget.is_reached && !self.relief.lets_finish(id)
+    }
+
+    /// Stores how many more bytes the incomplete request of a client has announced.
+    pub fn announced(&mut self, id: ClientId, bytes: usize) {
+        if let Some(client) = self.get_mut(id) {
+            client.memory.announced_bytes = bytes;
+        }
+    }
+
+    /// Announced bytes count here, so that a long request waits in its socket and takes no share.
+    pub(super) fn is_modest(&self, client: &Client) -> bool {
+        client.memory.counted_bytes + client.memory.announced_bytes < self.budget.modest_bytes_max()
+    }
+
+    fn modest_room_bytes(&self, id: ClientId) -> usize {
+        let bytes = self.get(id).map_or(usize::MAX, |client| client.memory.counted_bytes);
+        self.budget.modest_bytes_max().saturating_sub(bytes)
+    }
+
+    /// Returns how long the next reply to this client may be at the memory limit.
+    pub(in crate::data) fn short_reply_bytes(&self, id: ClientId) -> usize {
+        self.modest_room_bytes(id).max(SHORT_REPLY_BYTES)
     }
 
     /// Whether the memory limit allows a request of this client with a short reply.
     pub fn takes_short_reply(&self, id: ClientId) -> bool {
-        let is_modest = || self.get(id).is_some_and(Client::is_modest);
-        !self.budget.is_reached || (is_modest() && !self.is_far_above_limit())
+        !self.budget.is_reached || self.modest_room_bytes(id) > 0
     }
 
     /// Whether the node may make a long reply to this request now. At the memory limit, this is
@@ -226,32 +255,7 @@ impl Clients {
     /// Whether clients may be waiting because of the memory limit. The event loop must then run a
     /// tick soon, which closes connections or lets the node read again.
     pub fn wait_for_tick(&self) -> bool {
-        self.budget.is_reached || self.budget.is_evicting || self.budget.relieved
-    }
-
-    /// At the memory limit, closes the inactive client that holds the most memory, if no request
-    /// was finished for some time. After that, each tick closes one more, until half of the limit
-    /// is free. Returns the closed client, and why it held the memory.
-    pub fn evict(&mut self, now_us: u64) -> Option<(ClientId, &'static str)> {
-        let works = |client: &Client| client.is_at_work() && !client.is_modest();
-        let is_at_work = self.budget.is_reached && self.by_id.values().any(works);
-        let patience_us = if is_at_work { NO_PROGRESS_AT_WORK_US } else { NO_PROGRESS_US };
-        if !self.budget.is_evicting(now_us, patience_us) {
-            return None;
-        }
-        let is_idle = |client: &Client| {
-            !client.has_ended()
-                && now_us.saturating_sub(client.memory.progress_us) >= NO_PROGRESS_US
-        };
-        let idle = self.by_id.iter().filter(|(_, client)| is_idle(client));
-        let held = idle.map(|(id, client)| (client.evictable_bytes(), *id));
-        let most = held.filter(|(bytes, _)| *bytes >= EVICTED_BYTES_MIN).max();
-        self.budget.allows_one_reply |= most.is_none();
-        let ((_, id), MemoryLimit { bytes, bytes_max, .. }) = (most?, &self.budget);
-        let why_now = format!("all clients together use {bytes} of {bytes_max} allowed bytes");
-        let because = self.get(id)?.why_it_holds();
-        self.cut_off(id, &why_now);
-        Some((id, because))
+        self.budget.is_reached || self.relief.is_evicting() || self.budget.relieved
     }
 
     /// Closes a client that has left many replies, or its last ones, unread for too long.
@@ -297,16 +301,20 @@ impl Clients {
     /// Stores the time of the client's last progress. Called after bytes were sent to it, and when
     /// its connection begins to close.
     pub fn progressed(&mut self, id: ClientId) {
-        let now_us = self.now_us;
-        self.update(id, |client| client.memory.progress_us = now_us);
+        let (now_us, clock_us) = (self.now_us, self.relief.clock_us());
+        self.update(id, |client| {
+            client.memory.progress_us = now_us;
+            client.memory.active_us = clock_us;
+        });
     }
 
     /// Stores the time of the client's last progress. Called after bytes were received from it.
     /// `rest_bytes` is the length of its incomplete request.
     pub fn received(&mut self, id: ClientId, rest_bytes: usize) {
-        let now_us = self.now_us;
+        let (now_us, clock_us) = (self.now_us, self.relief.clock_us());
         self.update(id, |client| {
             client.memory.progress_us = now_us;
+            client.memory.active_us = clock_us;
             client.memory.rest_bytes = rest_bytes;
         });
     }
@@ -317,15 +325,14 @@ impl MemoryLimit {
         self.bytes / 3 * 2 > self.bytes_max
     }
 
-    fn is_evicting(&mut self, now_us: u64, patience_us: u64) -> bool {
-        if self.is_reached {
-            let since_us = *self.since_us.get_or_insert(now_us);
-            self.is_evicting |= now_us.saturating_sub(since_us) >= patience_us;
-        } else {
-            self.since_us = None;
-            self.is_evicting &= self.bytes >= self.bytes_max / 2;
+    /// A client with less memory than this is modest. The clients get equal shares of a further quarter of
+    /// the limit. The result is a power of two, because each increase wakes all connections.
+    pub(super) fn modest_bytes_max(&self) -> usize {
+        match (self.bytes_max / 4).saturating_sub(self.small_bytes) / self.holder_count.max(1) {
+            share @ MODEST_BYTES_MIN.. => 1 << share.min(MODEST_BYTES_MAX).ilog2(),
+            _ if self.is_far_above() => 0,
+            _ => MODEST_BYTES_MIN,
         }
-        self.is_evicting
     }
 
     pub(super) fn recount(&mut self, client: &mut Client) {
@@ -336,11 +343,19 @@ impl MemoryLimit {
     }
 
     pub(super) fn count(&mut self, before: usize, after: usize) {
-        let was_far_above = self.is_far_above();
+        let modest_before = self.is_reached.then(|| self.modest_bytes_max());
+        match before {
+            ..=MODEST_BYTES_MIN => self.small_bytes -= before,
+            _ => self.holder_count -= 1,
+        }
+        match after {
+            ..=MODEST_BYTES_MIN => self.small_bytes += after,
+            _ => self.holder_count += 1,
+        }
         let shared_bytes = self.shared_bytes.load(Relaxed);
         self.bytes = self.bytes - before - self.counted_shared_bytes + after + shared_bytes;
         self.counted_shared_bytes = shared_bytes;
-        self.relieved |= was_far_above && !self.is_far_above();
+        self.relieved |= modest_before.is_some_and(|bytes| bytes < self.modest_bytes_max());
         if self.bytes >= self.bytes_max {
             self.is_reached = true;
         } else if self.is_reached && self.bytes < self.bytes_max - self.bytes_max / 8 {

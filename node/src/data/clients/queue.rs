@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use store::commands::{Answered, Transaction, Watch};
 use store::resp::number::parse_u64;
-use store::resp::{Args, Command, CommandBuf, Protocol, Reply, put_word};
+use store::resp::{Command, CommandBuf, Protocol, Reply, put_word};
 
-use super::{Call, Growth, REQUEST_BYTES, request_bytes};
+use super::{Call, Growth, REQUEST_BYTES};
 
 #[derive(Clone, Debug, Default)]
 pub struct Queue {
@@ -28,12 +28,13 @@ pub struct Queue {
 impl Queue {
     /// Queues a data command. Returns false if the queue would become larger than `bytes_max`.
     pub fn push(&mut self, call: Call<'_>, bytes_max: usize) -> bool {
-        if !self.add_bytes(request_bytes(call.command), bytes_max) {
+        let count = call.command.len().to_string();
+        if !self.add_bytes(size_of::<u32>() + count.len() + call.len_bytes(), bytes_max) {
             return false;
         }
         self.command_count += 1;
         self.word_count += 1 + call.command.len();
-        put_word(&mut self.data, call.command.len().to_string().as_bytes());
+        put_word(&mut self.data, count.as_bytes());
         self.data.extend_from_slice(call.command.encoded());
         self.growth = self.growth.and(call.carried().spec);
         true
@@ -85,11 +86,6 @@ pub struct Watches {
 }
 
 impl Watches {
-    /// Returns how many keys the client would watch together with `keys`.
-    pub fn count_with(&self, db: u8, keys: Args<'_>) -> usize {
-        self.keys.len() + keys.filter(|key| !self.keys.contains_key(&(db, key.to_vec()))).count()
-    }
-
     /// Watches a key from `slot` on, unless it is already watched.
     pub fn add(&mut self, db: u8, key: &[u8], slot: u64) {
         self.keys.entry((db, key.to_vec())).or_insert_with(|| {
@@ -108,6 +104,10 @@ pub struct Exec {
 }
 
 impl Exec {
+    pub fn len_bytes(&self) -> usize {
+        self.queue.bytes + self.watches.as_ref().map_or(0, |watches| watches.bytes)
+    }
+
     fn watched(&self) -> impl Iterator<Item = Watch<&[u8]>> {
         let keys = self.watches.iter().flat_map(|watches| &watches.keys);
         keys.map(|((db, key), slot)| Watch { db: *db, key: &key[..], slot: *slot })
@@ -147,9 +147,9 @@ mod tests {
         let mut queue = Queue::default();
         let ping = CommandBuf::of(["PING"]);
         let ping = Call::of(ping.as_command()).expect("a known command");
-        assert!(queue.push(ping, 160));
-        assert!(!queue.push(ping, 160));
-        assert!(!queue.push_answered(Reply::bulk([b'x'; 99]), 250));
+        assert!(queue.push(ping, 20));
+        assert!(!queue.push(ping, 20));
+        assert!(!queue.push_answered(Reply::bulk([b'x'; 99]), 200));
         assert!(!queue.push_answered(Reply::Set(vec![Reply::Null; 100]), 1_000));
         assert_eq!((queue.command_count, queue.answered.len()), (1, 0));
     }

@@ -125,14 +125,14 @@ fn read_in_a_batch_is_not_the_last_write_of_its_client() {
     assert_eq!(Slot(last_write_slot), write_slot);
 }
 
-/// Four clients write 4 MB each, and each write needs two seconds. A small write waits only for the
-/// one in flight. The large writes are not refused, although they wait longer than `hold_ms`.
+/// Four clients write 4 MB each, and each of the 16 parts needs two seconds. A small write waits only for
+/// the part in flight. The large writes are not refused, although they wait longer than `hold_ms`.
 #[test]
 fn small_write_passes_large_writes_on_a_slow_link() {
     let (mut node, small) = TestNode::single();
     let large = [(); 4].map(|()| node.connect());
-    large.iter().for_each(|client| node.ask(*client, &[b"SET", b"k", &vec![b'v'; 4 << 20]]));
-    for done in 1..=large.len() {
+    large.iter().for_each(|client| node.ask(*client, &[b"SET", b"k", &vec![b'v'; 4_000_000]]));
+    for done in 1..=16 {
         node.engine.turn(node.now, &mut node.effects);
         node.ask(small, &[b"INCR", b"n"]);
         for _ in 0..20 {
@@ -142,7 +142,8 @@ fn small_write_passes_large_writes_on_a_slow_link() {
         node.engine.synced(node.now, node.effects.position);
         node.engine.turn(node.now, &mut node.effects);
         assert_eq!(node.read_text(small), format!(":{done}\r\n"));
-        assert_eq!(large.map(|client| node.read_text(client)).concat(), "+OK\r\n");
+        let expected = if done % 4 == 0 { "+OK\r\n" } else { "" };
+        assert_eq!(large.map(|client| node.read_text(client)).concat(), expected);
     }
 }
 
@@ -164,13 +165,13 @@ fn iteration_serves_few_reads_of_many_keys() {
     }
 }
 
-/// One client can watch only a limited number of keys. If a `WATCH` is refused, the next
+/// One client can watch as many keys as fit into a command. If a `WATCH` is refused, the next
 /// transaction aborts.
 #[test]
 fn number_of_watched_keys_is_limited() {
     let (mut node, client) = TestNode::single();
     let watch = |prefix: char| -> Vec<Vec<u8>> {
-        let keys = (0..600).map(|number| format!("{prefix}{number}"));
+        let keys = (0..8_000).map(|number| format!("{prefix:500}{number}"));
         std::iter::once("WATCH".to_owned()).chain(keys).map(String::into_bytes).collect()
     };
     node.ask_words(client, &watch('a'));
@@ -179,7 +180,8 @@ fn number_of_watched_keys_is_limited() {
     node.ask(client, &[b"SET", b"k", b"v"]);
     node.ask(client, &[b"EXEC"]);
     node.turn();
-    let refused = "-ERR a client can watch at most 1000 keys";
+    let refused =
+        "-ERR the watched keys are longer than 8388608 bytes (command_bytes_max in node.toml)";
     let expected = format!("+OK\r\n{refused}\r\n+OK\r\n+QUEUED\r\n*-1\r\n");
     assert_eq!(node.read_text(client), expected);
 }
@@ -304,17 +306,14 @@ fn commands_without_the_store_have_few_arguments() {
     assert_eq!(node.read_text(client), refused);
 }
 
-/// Many accesses to keys of several MB would delay other clients.
 #[test]
-fn length_of_keys_is_limited() {
+fn key_may_be_as_long_as_a_value() {
     let (mut node, client) = TestNode::single();
-    for (bytes, reply) in
-        [(65_536, ":0\r\n"), (65_537, "-ERR a key can have at most 65536 bytes\r\n")]
-    {
-        node.ask(client, &[b"STRLEN", &vec![b'k'; bytes]]);
-        node.turn();
-        assert_eq!(node.read_text(client), reply);
-    }
+    let key = vec![b'k'; 200_000];
+    node.ask(client, &[b"SADD", &key, b"a", b"b"]);
+    node.ask(client, &[b"SCARD", &key]);
+    node.turn();
+    assert_eq!(node.read_text(client), ":2\r\n:2\r\n");
 }
 
 /// The replies to later reads are ready before a search through all keys ends. Together they are

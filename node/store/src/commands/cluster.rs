@@ -134,7 +134,6 @@ fn info(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Repl
 }
 
 fn keyslot(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
-    super::check_key(argv[2])?;
     Ok(Reply::Integer(hash_slot(argv[2]).into()))
 }
 

@@ -97,6 +97,17 @@ impl CommandBuf {
         self.word_count += 1;
     }
 
+    /// Adds a word whose bytes follow with [`CommandBuf::continue_word`].
+    pub(super) fn begin_word(&mut self, length: usize) {
+        self.encoded
+            .put_u32_le(length.try_into().expect("the parser refuses an argument of 4 GiB"));
+        self.word_count += 1;
+    }
+
+    pub(super) fn continue_word(&mut self, bytes: &[u8]) {
+        self.encoded.extend_from_slice(bytes);
+    }
+
     /// Makes room for this many more encoded bytes.
     pub(crate) fn reserve(&mut self, bytes: usize) {
         self.encoded.reserve(bytes);

@@ -14,10 +14,13 @@ use super::inline;
 use super::number::parse_i64;
 
 const LINE_BYTES_MAX: usize = 64 * 1024;
+/// When this much of a request has arrived, the parser reserves memory for the rest of its argument. A
+/// growing buffer would be copied many times. The kernel provides the memory only when it is used.
+const RESERVES_AFTER_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestLimits {
-    /// Maximum length of a request in bytes, with its headers.
+    /// Maximum length of an argument. See also [`whole_bytes_max`].
     pub command_bytes_max: usize,
     pub arguments_max: usize,
     /// Whether the client has authenticated. Some error texts depend on it.
@@ -26,7 +29,7 @@ pub struct RequestLimits {
 
 impl RequestLimits {
     pub fn authenticated(command_bytes_max: usize) -> RequestLimits {
-        RequestLimits { command_bytes_max, arguments_max: 1024 * 1024, authenticated: true }
+        RequestLimits { command_bytes_max, arguments_max: i32::MAX as usize, authenticated: true }
     }
 
     /// The limits before authentication. They are large enough for `HELLO 3 AUTH user password`.
@@ -48,6 +51,12 @@ impl RequestLimits {
     }
 }
 
+/// Maximum length of a whole command or transaction. Values of `command_bytes_max` bytes also need their
+/// keys, options and headers.
+pub fn whole_bytes_max(command_bytes_max: usize) -> usize {
+    command_bytes_max.saturating_add(command_bytes_max / 16)
+}
+
 pub fn longer_than(command_bytes_max: usize) -> String {
     format!("longer than {command_bytes_max} bytes (command_bytes_max in node.toml)")
 }
@@ -57,6 +66,9 @@ pub fn longer_than(command_bytes_max: usize) -> String {
 pub enum ProtocolError {
     #[error("{0}")]
     Invalid(Cow<'static, str>),
+    /// The request of a user exceeds `command_bytes_max`.
+    #[error("invalid bulk length: a command {}", longer_than(*.0))]
+    TooLong(usize),
     /// The request comes from a browser or an HTTP proxy. The connection is closed without a reply.
     #[error("this is not an HTTP server")]
     Http,
@@ -91,6 +103,10 @@ pub struct RequestParser {
     missing: Option<usize>,
     position: usize,
     scanned: usize,
+    /// Number of bytes that the current argument lacks, with its line end. 0 between two arguments.
+    lacking_bytes: usize,
+    /// Number of bytes of this request that [`RequestParser::release`] has returned.
+    released_bytes: usize,
     /// The arguments that have arrived.
     command: CommandBuf,
 }
@@ -102,6 +118,24 @@ impl RequestParser {
     /// Returns the memory for the arguments that were found so far.
     pub fn memory_bytes(&self) -> usize {
         self.command.memory_bytes()
+    }
+
+    /// Returns how many bytes of an incomplete request the parser no longer needs. The caller must remove
+    /// them from the start of its buffer. Without this call, a long request is in memory twice.
+    pub fn release(&mut self) -> usize {
+        let count = std::mem::take(&mut self.position);
+        self.scanned -= count;
+        self.released_bytes += count;
+        count
+    }
+
+    /// Returns how many more bytes the header of the current argument has announced.
+    pub fn lacking_bytes(&self) -> usize {
+        self.lacking_bytes
+    }
+
+    pub fn released_bytes(&self) -> usize {
+        self.released_bytes
     }
 
     /// Parses the request at the start of `buffer`. Returns `None` if more bytes are needed. The
@@ -122,8 +156,7 @@ impl RequestParser {
             self.missing = Some(count);
         }
         while let Some(missing @ 1..) = self.missing {
-            let Some(argument) = self.bulk(buffer, limits)? else { return Ok(None) };
-            self.command.push(&buffer[argument]);
+            let Some(()) = self.bulk(buffer, limits)? else { return Ok(None) };
             self.missing = Some(missing - 1);
         }
         let consumed = self.position;
@@ -140,17 +173,17 @@ impl RequestParser {
         if count > count_max as i64 {
             return Err(limits.passed(
                 format!("unauthenticated multibulk length: at most {count_max} arguments"),
-                format!(
-                    "invalid multibulk length: more than {count_max} arguments; send several \
-                     commands"
-                ),
+                "invalid multibulk length".to_owned(),
             ));
         }
         Ok(Some(count.max(0) as usize))
     }
 
     /// Parses one argument: `$length\r\n…\r\n`.
-    fn bulk(&mut self, buffer: &[u8], limits: &RequestLimits) -> Parsed<Range<usize>> {
+    fn bulk(&mut self, buffer: &[u8], limits: &RequestLimits) -> Parsed<()> {
+        if self.lacking_bytes > 0 {
+            return Ok(self.continue_argument(buffer));
+        }
         let start = self.position;
         let Some(number) = self.line(buffer, limits, "too big bulk count string")? else {
             return Ok(None);
@@ -166,19 +199,38 @@ impl RequestParser {
         let length: usize = length.ok_or(invalid("invalid bulk length"))?;
         let argument = self.position..self.position + length;
         let (end, bytes_max) = (argument.end + 2, limits.command_bytes_max);
-        if length > bytes_max || end > bytes_max.saturating_add(64) {
-            return Err(limits.passed(
-                format!("unauthenticated bulk length: at most {bytes_max} bytes"),
-                format!("invalid bulk length: a command {}", longer_than(bytes_max)),
-            ));
+        if length > bytes_max || self.released_bytes + end > whole_bytes_max(bytes_max) {
+            return Err(match limits.authenticated {
+                true => ProtocolError::TooLong(bytes_max),
+                false => invalid(format!(
+                    "unauthenticated bulk length: at most {bytes_max} bytes before AUTH"
+                )),
+            });
         }
         if buffer.len() < end {
-            // The value is incomplete. Go back, so that the next call parses this header again.
-            (self.position, self.scanned) = (start, start);
-            return Ok(None);
+            self.command.begin_word(length);
+            self.lacking_bytes = length + 2;
+            return Ok(self.continue_argument(buffer));
         }
+        self.command.push(&buffer[argument]);
         (self.position, self.scanned) = (end, end);
-        Ok(Some(argument))
+        Ok(Some(()))
+    }
+
+    /// Takes the next bytes of an argument that arrives in pieces. Returns `None` if more are needed.
+    fn continue_argument(&mut self, buffer: &[u8]) -> Option<()> {
+        /// Room for the short arguments behind a value.
+        const OPTIONS_BYTES: usize = 1 << 10;
+        if self.released_bytes >= RESERVES_AFTER_BYTES {
+            self.command.reserve(self.lacking_bytes + OPTIONS_BYTES);
+        }
+        let count = self.lacking_bytes.min(buffer.len() - self.position);
+        let value_count = count.min(self.lacking_bytes.saturating_sub(2));
+        self.command.continue_word(&buffer[self.position..][..value_count]);
+        self.lacking_bytes -= count;
+        self.position += count;
+        self.scanned = self.position;
+        (self.lacking_bytes == 0).then_some(())
     }
 
     /// Returns a line without its type marker, and moves `position` to the next line.
@@ -241,6 +293,7 @@ impl RequestParser {
     /// Resets the position, for the next request.
     fn forget(&mut self) {
         self.missing = None;
+        self.released_bytes = 0;
         (self.position, self.scanned) = (0, 0);
     }
 }

@@ -19,10 +19,6 @@ const STRING_BYTES_MAX: usize = 512 << 20;
 /// of a transaction count together: a short transaction can read a long value many times.
 const REPLY_BYTES_MAX: usize = 64 << 20;
 
-/// Maximum length of a key. Each command computes the hash slots of its keys, which takes long for
-/// a key of several MB.
-pub(crate) const KEY_BYTES_MAX: usize = 64 << 10;
-
 /// In the first two fields, 0 means no limit. In the others, it stands for a default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
@@ -56,14 +52,15 @@ impl Store {
         }
     }
 
-    /// Like [`REPLY_BYTES_MAX`], but lower if a member has little memory: a quarter of the limit for
-    /// data, and at least 16 MiB.
+    /// Maximum length of a reply: twice that of a value. With short values, it is still a quarter of the
+    /// limit for data, between 16 MiB and [`REPLY_BYTES_MAX`].
     pub fn reply_bytes_max(&self) -> usize {
         /// A value of the maximum length also needs its header.
         const HEADER_BYTES: usize = 4 << 10;
         let Limits { data_bytes_max, value_bytes_max, .. } = self.limits;
         let share = if data_bytes_max == 0 { u64::MAX } else { data_bytes_max / 4 };
-        (share.max(value_bytes_max) as usize).clamp(16 << 20, REPLY_BYTES_MAX) + HEADER_BYTES
+        let value_bytes = STRING_BYTES_MAX.min(value_bytes_max as usize);
+        (share as usize).clamp(16 << 20, REPLY_BYTES_MAX).max(2 * value_bytes) + HEADER_BYTES
     }
 
     pub(crate) fn steps_max(&self) -> usize {
@@ -178,7 +175,6 @@ impl Store {
                  read less at once, for example with a scan",
                 self.reply_bytes_max()
             ),
-            Limit::Key => format!("ERR a key can have at most {KEY_BYTES_MAX} bytes"),
             Limit::Script => format!("ERR {BECAUSE} its script is too large to compile: split it"),
         }
     }

@@ -27,6 +27,8 @@ const ELEMENT: u8 = 9;
 const NUMBERS: u8 = 16;
 /// The following records belong to the database whose number is the value.
 const DATABASE: u8 = 17;
+/// Bytes of an unfinished long write.
+const LONG_WRITE: u8 = 18;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
@@ -70,6 +72,9 @@ impl Store {
         };
         let numbers = borsh::to_vec(&(self.keyspace.key_versions.save(), self.last_session_id));
         add(NUMBERS, natural(b"", &numbers.expect("the table is short"), ExpiresAt::NEVER))?;
+        for (key, value) in self.long_writes.save() {
+            add(LONG_WRITE, natural(&key, value, ExpiresAt::NEVER))?;
+        }
         for db in 0..=SESSIONS {
             let table = &self.keyspace.database(db).table;
             if table.len() == 0 || (db == SESSIONS && !rule!(SnapshotContainsOnceSessions, true)) {
@@ -158,13 +163,16 @@ impl Loader {
         if kind != ELEMENT {
             self.complete_collection();
         }
-        let Store { keyspace, last_session_id, .. } = &mut self.store;
+        let Store { keyspace, last_session_id, long_writes, .. } = &mut self.store;
         match (kind, key, value, expires) {
             (DATABASE, b"", &[db @ ..=SESSIONS], ExpiresAt::NEVER) => self.db = Some(db),
             (NUMBERS, b"", _, ExpiresAt::NEVER) => {
                 let key_versions;
                 (key_versions, *last_session_id) = borsh::from_slice(value).ok()?;
                 keyspace.key_versions.load(key_versions)?;
+            }
+            (LONG_WRITE, _, _, ExpiresAt::NEVER) => {
+                long_writes.load(key, value, self.only_checks)?
             }
             _ if self.db.is_none() => return None,
             (COLLECTION, _, &[kind], _) => {

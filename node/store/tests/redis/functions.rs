@@ -192,7 +192,7 @@ fn library_or_function_that_exceeds_a_limit_changes_nothing() {
     let before = store.state_hash();
     for (body, reason) in [
         ("local s = 'x' while true do s = s .. s end", "working memory"),
-        ("redis.register_function(('f'):rep(70000), function() end)", "at most 65536 bytes"),
+        ("redis.register_function(('f'):rep(70000), function() end)", "script is too large"),
         (
             "for i = 1, 20000 do redis.register_function('f' .. i, redis.log) end",
             "OOM command not allowed",

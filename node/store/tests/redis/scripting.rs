@@ -115,12 +115,6 @@ fn script_that_exceeds_a_limit_changes_nothing() {
 }
 
 #[test]
-fn script_cannot_create_a_key_that_a_client_cannot() {
-    let text = "return redis.call('set', ('k'):rep(70000), 1)";
-    assert_error(&apply(&mut Store::new(), &["EVAL", text, "0"]), "a key can have at most");
-}
-
-#[test]
 fn lock_is_released_when_memory_is_full() {
     let mut store = Store::new();
     apply(&mut store, &["MSET", "first", "me", "second", "me", "third", "me"]);

@@ -96,7 +96,6 @@ impl<'a> Calls<'a> {
                 "ERR {name} command is not allowed with BLOCK option from scripts"
             )));
         }
-        commands::check_size(spec, command).map_err(|_| Limit::Key)?;
         let execution = &self.outer.inner(self.db);
         if spec.is_read() {
             self.has_read = true;

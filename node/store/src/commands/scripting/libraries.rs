@@ -105,7 +105,11 @@ pub(super) fn insert(db: &mut Db<'_>, library: &NewLibrary<'_>) -> Outcome {
 
 fn put(db: &mut Db<'_>, database: u8, key: &[u8], words: &CommandBuf) -> Outcome {
     let value = words.as_command().encoded();
-    crate::commands::check_key(key).map_err(|_| Limit::Key)?;
+    // Short commands read the names of functions and libraries, and pay no steps for their length.
+    const NAME_BYTES_MAX: usize = 64 << 10;
+    if key.len() > NAME_BYTES_MAX {
+        return Err(Limit::Script.into());
+    }
     db.execution.budget().change(key.len() + value.len())?;
     db.execution.spend(RECORD_STEPS + (key.len() + value.len()) / BYTES_PER_STEP)?;
     let parts = Parts { key, value, form: Form::Raw, expires: ExpiresAt::NEVER };

@@ -72,8 +72,6 @@ fn a_passed_limit_is_named_with_its_setting() {
         &LIMITS,
         "too big inline request: at most 1024 bytes; send long commands as arrays",
     );
-    let count = "invalid multibulk length: more than 64 arguments; send several commands";
-    check("*65\r\n", &LIMITS, count);
     let line = "too big inline request: at most 65536 bytes; send long commands as arrays";
     check(&"x".repeat(70_000), &RequestLimits::authenticated(8 << 20), line);
 
@@ -101,6 +99,18 @@ fn the_limit_is_exact() {
 }
 
 #[test]
+fn released_bytes_count_for_the_limit() {
+    let stream = format!("*20\r\n{}", format!("$99\r\n{}\r\n", "v".repeat(99)).repeat(20));
+    let error = outcome(stream.as_bytes(), 50).1.expect("it is too long");
+    assert!(error.to_string().contains("longer than 1024 bytes"));
+}
+
+#[test]
+fn command_may_have_millions_of_arguments() {
+    assert_eq!(parse(b"*5000000\r\n", &RequestLimits::authenticated(64 << 20)), Ok(None));
+}
+
+#[test]
 fn any_cut_gives_the_same_requests() {
     let stream = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\nv\r\nvv\r\nPING \"a b\"\r\n*1\r\n$4\r\nPING\r\n\r\n*0\r\n";
     let whole = outcome(stream, stream.len());
@@ -121,7 +131,10 @@ fn outcome(stream: &[u8], piece: usize) -> (Vec<Vec<Vec<u8>>>, Option<ProtocolEr
         loop {
             let consumed = match parser.parse(&buffer, &LIMITS) {
                 Err(error) => return (requests, Some(error), 0),
-                Ok(None) => break,
+                Ok(None) => {
+                    buffer.drain(..parser.release());
+                    break;
+                }
                 Ok(Some(request)) => {
                     requests.push(request.command.words().map(|word| word.to_vec()).collect());
                     request.consumed
@@ -149,7 +162,7 @@ fn headers_reserve_nothing() {
     for bytes in ["*1048576\r\n", "*1048576\r\n$8388000\r\n", "*2\r\n$8388000\r\nabc"] {
         let mut parser = RequestParser::default();
         assert_eq!(parser.parse(bytes.as_bytes(), &limits), Ok(None), "{bytes:?}");
-        assert_eq!(held(&parser), 0, "{bytes:?}");
+        assert!(held(&parser) < 100, "{bytes:?}");
     }
 }
 
@@ -160,11 +173,10 @@ fn half_a_request_is_not_scanned_again() {
     let mut parser = RequestParser::default();
     let limits = RequestLimits::authenticated(1 << 20);
     let mut buffer = b"*2\r\n$3\r\nSET\r\n$1000000\r\n".to_vec();
-    let header = buffer.len();
-    while buffer.len() < header + 1_000_000 {
+    for _ in 0..1_000 {
         assert_eq!(parser.parse(&buffer, &limits), Ok(None));
-        assert_eq!(parser.command.as_command().len(), 1);
-        assert_eq!(&buffer[parser.position..header], b"$1000000\r\n");
+        assert_eq!(parser.release(), buffer.len());
+        buffer.clear();
         buffer.extend_from_slice(&[b'v'; 1000]);
     }
     buffer.extend_from_slice(b"\r\n");

@@ -3,12 +3,13 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// A control group that is removed when this value is dropped. Its processes must have ended by
 /// then.
-pub(crate) struct Group {
+pub struct Group {
     folder: PathBuf,
     version: Version,
 }
@@ -19,10 +20,43 @@ enum Version {
     Two,
 }
 
+/// A shell script that moves itself into the control group of its node and then starts
+/// `paxos-node`. It finds the group by the path of `node.toml`.
+const IN_ITS_GROUP: &str = r#"#!/bin/sh
+for word in "$@"; do
+    case "$word" in */node.toml) group="${word%/node.toml}/group" ;; esac
+done
+[ -e "$group" ] && echo $$ > "$(cat "$group")"
+exec "#;
+
+/// Gives each node of the local cluster in `dir` a group with `mib` MiB. Replaces `binary` by a program
+/// that starts a node in its group. Returns the reason if this machine does not allow it.
+pub fn confine(
+    dir: &Path,
+    binary: &mut PathBuf,
+    servers: u32,
+    mib: u64,
+) -> Result<Vec<Group>, String> {
+    let failed = |error: io::Error| format!("cannot write into {}: {error}", dir.display());
+    let mut groups = Vec::new();
+    for id in 1..=servers {
+        let group = Group::new(&format!("{mib}-n{id}"), mib << 20)?;
+        let folder = dir.join(format!("n{id}"));
+        fs::create_dir_all(&folder).map_err(failed)?;
+        fs::write(folder.join("group"), group.processes().display().to_string()).map_err(failed)?;
+        groups.push(group);
+    }
+    let program = format!("{IN_ITS_GROUP}'{}' \"$@\"\n", binary.display());
+    *binary = dir.join("node-in-its-group");
+    fs::write(&binary, program).map_err(failed)?;
+    fs::set_permissions(binary, fs::Permissions::from_mode(0o755)).map_err(failed)?;
+    Ok(groups)
+}
+
 impl Group {
     /// Creates a group next to or below the group of this process, so that limits of its parent
     /// groups still apply. Returns an error with the reason if this machine does not allow it.
-    pub(crate) fn new(name: &str, limit_bytes: u64) -> Result<Group, String> {
+    pub fn new(name: &str, limit_bytes: u64) -> Result<Group, String> {
         let (parent, version) = parent()?;
         let folder = parent.join(format!("paxos-test-{}-{name}", std::process::id()));
         let failed = |error: io::Error| {
@@ -44,12 +78,12 @@ impl Group {
 
     /// The file that assigns processes to the group. A process joins the group by writing its id to
     /// this file.
-    pub(crate) fn processes(&self) -> PathBuf {
+    pub fn processes(&self) -> PathBuf {
         self.folder.join("cgroup.procs")
     }
 
     /// Number of processes in this group that the kernel killed because of the memory limit.
-    pub(crate) fn kill_count(&self) -> u64 {
+    pub fn kill_count(&self) -> u64 {
         let name = match self.version {
             Version::One => "memory.oom_control",
             Version::Two => "memory.events",

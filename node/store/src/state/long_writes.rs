@@ -1,0 +1,213 @@
+//! A *long write* is a command or transaction that is longer than a batch. Its node sends it through the
+//! log in *parts*, and the store keeps them until the last one arrives. Then the write is executed at once.
+//!
+//! So no message, record or sync is longer than a batch, and other writes pass between the parts. A node
+//! sends one long write at a time. A write that lacks a part is never executed.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use xxhash_rust::xxh3::xxh3_128_with_seed;
+
+use super::Store;
+use crate::resp::{Command, CommandBuf};
+
+/// The store drops an unfinished write this long after its latest part, in log time. Its node or its
+/// client is probably gone.
+const KEPT_MS: u64 = 60_000;
+
+/// Says where the bytes of a part belong.
+#[derive(Clone, Copy, Debug, BorshSerialize, BorshDeserialize)]
+pub struct Part {
+    /// A random number that all parts of one write have.
+    write_id: u64,
+    offset: usize,
+    total_bytes: usize,
+}
+
+/// The result of [`Store::add_part`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum Joined {
+    Unfinished,
+    /// The [encoded](Command::encoded) write. The caller must execute it now.
+    Whole(Vec<u8>),
+    /// An earlier part is missing, or there is no memory for the write.
+    Lost,
+}
+
+/// The unfinished write of each node.
+#[derive(Clone, Default)]
+pub(super) struct LongWrites(BTreeMap<u32, LongWrite>);
+
+#[derive(Clone)]
+struct LongWrite {
+    /// The part that must come next.
+    next: Part,
+    /// The log time of the latest part.
+    time_ms: u64,
+    pieces: Vec<Arc<[u8]>>,
+    /// The sum of the hashes of `pieces`.
+    sum: u128,
+}
+
+impl Part {
+    /// The name of the log command. No command of a client has it.
+    pub const NAME: &[u8] = b"PART";
+
+    /// Returns the log command with the bytes in `range` of a write, which is `encoded` in several slices.
+    pub fn command(write_id: u64, encoded: &[&[u8]], range: Range<usize>) -> CommandBuf {
+        let total_bytes = encoded.iter().map(|slice| slice.len()).sum();
+        let part = Part { write_id, offset: range.start, total_bytes };
+        let mut command = CommandBuf::of([Part::NAME, &numbers(part)]);
+        let mut start = 0;
+        for slice in encoded {
+            let within = |offset: usize| offset.saturating_sub(start).min(slice.len());
+            command.push(&slice[within(range.start)..within(range.end)]);
+            start += slice.len();
+        }
+        command
+    }
+}
+
+impl Store {
+    /// Applies a [`Part::command`] of `node`.
+    pub fn add_part(&mut self, node: u32, command: Command<'_>) -> Joined {
+        let earlier = self.long_writes.0.remove(&node);
+        let mut words = command.words_after(1);
+        let Ok(part) = Part::try_from_slice(words.next().unwrap_or_default()) else {
+            return Joined::Lost;
+        };
+        let mut write = match earlier {
+            Some(write) if write.continues_with(part) => write,
+            _ if part.offset == 0 && self.has_room_for_parts(part.total_bytes) => {
+                LongWrite::new(part)
+            }
+            _ => return Joined::Lost,
+        };
+        for piece in words {
+            write.push(piece, self.time_ms);
+        }
+        if write.next.offset < write.next.total_bytes {
+            self.long_writes.0.insert(node, write);
+            return Joined::Unfinished;
+        }
+        // Unlike `concat`, this loop frees each piece as soon as it is copied.
+        let mut whole = Vec::with_capacity(write.next.offset);
+        for piece in write.pieces {
+            whole.extend_from_slice(&piece);
+        }
+        Joined::Whole(whole)
+    }
+
+    /// Each node has memory for one write of the maximum length. Further writes at the same time need the
+    /// unused share of the data.
+    fn has_room_for_parts(&self, total_bytes: usize) -> bool {
+        let others = self.long_writes.0.values().map(|write| write.next.total_bytes);
+        let all_bytes = others.fold(total_bytes, usize::saturating_add);
+        let room_bytes = self.free_bytes().saturating_add(self.limits.value_bytes_max as usize);
+        self.long_writes.0.is_empty() || all_bytes <= room_bytes
+    }
+}
+
+impl LongWrite {
+    fn new(part: Part) -> LongWrite {
+        LongWrite { next: Part { offset: 0, ..part }, time_ms: 0, pieces: Vec::new(), sum: 0 }
+    }
+
+    fn continues_with(&self, part: Part) -> bool {
+        self.next.write_id == part.write_id && self.next.offset == part.offset
+    }
+
+    fn push(&mut self, piece: &[u8], time_ms: u64) {
+        self.sum = self.sum.wrapping_add(xxh3_128_with_seed(piece, self.next.offset as u64));
+        self.next.offset += piece.len();
+        self.time_ms = time_ms;
+        self.pieces.push(piece.into());
+    }
+}
+
+impl LongWrites {
+    pub(super) fn drop_abandoned(&mut self, time_ms: u64) {
+        self.0.retain(|_, write| time_ms.saturating_sub(write.time_ms) < KEPT_MS);
+    }
+
+    /// Returns 0 if no write is unfinished.
+    pub(super) fn state_hash(&self) -> u128 {
+        let mut hash = 0;
+        for (node, write) in &self.0 {
+            hash ^= xxh3_128_with_seed(
+                &numbers((write.next, write.time_ms, write.sum)),
+                (*node).into(),
+            );
+        }
+        hash
+    }
+
+    /// Returns the keys and values for a snapshot.
+    pub(super) fn save(&self) -> impl Iterator<Item = (Vec<u8>, &[u8])> {
+        self.0.iter().flat_map(|(node, write)| {
+            let key = numbers((node, write.next, write.time_ms));
+            write.pieces.iter().map(move |piece| (key.clone(), &piece[..]))
+        })
+    }
+
+    /// Adds the next item of [`LongWrites::save`]. Returns `None` if it is invalid.
+    pub(super) fn load(&mut self, key: &[u8], value: &[u8], only_checks: bool) -> Option<()> {
+        let (node, part, time_ms) = borsh::from_slice(key).ok()?;
+        let write = self.0.entry(node).or_insert_with(|| LongWrite::new(part));
+        write.push(value, time_ms);
+        if only_checks {
+            write.pieces.clear();
+        }
+        Some(())
+    }
+}
+
+fn numbers(numbers: impl BorshSerialize) -> Vec<u8> {
+    borsh::to_vec(&numbers).expect("these are only numbers")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Applying;
+
+    fn add(store: &mut Store, node: u32, write_id: u64, range: Range<usize>) -> Joined {
+        store.add_part(node, Part::command(write_id, &[b"abc", b"defghi"], range).as_command())
+    }
+
+    #[test]
+    fn parts_of_two_nodes_are_joined_at_any_cut() {
+        for cut in 1..9 {
+            let mut store = Store::new();
+            assert_eq!(add(&mut store, 1, 7, 0..cut), Joined::Unfinished);
+            assert_eq!(add(&mut store, 2, 7, 0..4), Joined::Unfinished);
+            assert_eq!(add(&mut store, 1, 7, cut..9), Joined::Whole(b"abcdefghi".into()));
+            assert_eq!(add(&mut store, 2, 7, 4..9), Joined::Whole(b"abcdefghi".into()));
+            assert_eq!(store.state_hash(), Store::new().state_hash());
+        }
+    }
+
+    #[test]
+    fn part_after_a_gap_or_of_another_write_completes_nothing() {
+        for (write_id, range) in [(7, 6..9), (8, 3..9)] {
+            let mut store = Store::new();
+            add(&mut store, 1, 7, 0..3);
+            assert_eq!(add(&mut store, 1, write_id, range), Joined::Lost);
+        }
+    }
+
+    #[test]
+    fn abandoned_write_keeps_its_memory_for_a_minute() {
+        let mut store = Store::new();
+        store.limits.data_bytes_max = 1;
+        store.limits.value_bytes_max = 9;
+        assert_eq!(add(&mut store, 1, 7, 0..3), Joined::Unfinished);
+        for (time_ms, expected) in [(KEPT_MS - 1, Joined::Lost), (KEPT_MS, Joined::Unfinished)] {
+            store.mark_time(Applying { slot: time_ms, time_ms, seed: 1 });
+            assert_eq!(add(&mut store, 2, 8, 0..3), expected);
+        }
+    }
+}

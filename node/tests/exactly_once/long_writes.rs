@@ -1,0 +1,143 @@
+//! Writes that are longer than a batch, and go through the log in parts. A small window makes the batches
+//! short, so that a write of 512 KiB has as many parts as one of 64 MiB by default.
+
+use config::Behaviour;
+use paxos::{Message, Record, Slot};
+
+use super::cluster::Cluster;
+
+const BATCH_BYTES: usize = 8 << 10;
+
+/// Returns three nodes. The first one leads.
+fn cluster() -> Cluster {
+    let behaviour = Behaviour { window_bytes: 8 * BATCH_BYTES as u64, ..Behaviour::default() };
+    let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
+    cluster.make_lead(0);
+    cluster.wait(200);
+    cluster
+}
+
+/// Returns a value of 64 different parts.
+fn value() -> String {
+    (0..64).map(|part| format!("{part:02}").repeat(BATCH_BYTES / 2)).collect()
+}
+
+/// Lets the leader choose only `count` more slots. The followers also accept some later ones.
+fn choose_only(cluster: &mut Cluster, count: u64) {
+    let end = Slot(cluster.nodes[0].replica.first_unchosen().0 + count);
+    cluster.lose(move |sent| matches!(sent.message, Message::Accepted { slot, .. } if slot >= end));
+    cluster.wait(50);
+    cluster.lose(|_| false);
+}
+
+/// The consensus thread copies, checks and encrypts whole entries. So their length bounds its pauses.
+#[test]
+fn long_writes_of_all_nodes_keep_their_order_in_short_entries() {
+    let (mut cluster, value) = (cluster(), value());
+    let clients = [0, 0, 1, 1, 2].map(|place| (place, cluster.client(place)));
+    for (key, (place, client)) in clients.into_iter().enumerate() {
+        let transaction = format!("WATCH w; MULTI; APPEND {key} {value}; APPEND {key} c; EXEC");
+        cluster.send(place, client, &format!("SET {key} a; APPEND {key} {value}; APPEND {key} b"));
+        cluster.send(place, client, &transaction);
+    }
+    for (key, (place, client)) in clients.into_iter().enumerate() {
+        let replies = cluster.ask(place, client, &format!("GET {key}"));
+        assert!(replies.ends_with(&format!(" $a{value}b{value}c")), "{replies:.200}");
+    }
+    for record in cluster.records.iter().flatten() {
+        if let Record::Accepted { value, .. } = record {
+            assert!(value.len_bytes() < 3 * BATCH_BYTES, "{} bytes", value.len_bytes());
+        }
+    }
+    cluster.assert_equal();
+}
+
+#[test]
+fn short_write_passes_a_long_one_and_sees_nothing_of_it() {
+    let mut cluster = cluster();
+    let [long, short] = [(); 2].map(|()| cluster.client(1));
+    cluster.send(1, long, &format!("SET k {}", value()));
+    cluster.send(1, short, "APPEND k x");
+    choose_only(&mut cluster, 8);
+    assert_eq!(cluster.replies(1, short), ":1");
+    assert_eq!(cluster.ask(1, long, "STRLEN k"), "+OK :524288");
+}
+
+#[test]
+fn long_write_is_whole_or_absent_after_the_death_of_the_leader() {
+    for (place, chosen_count, is_whole) in
+        [(0, 1, false), (0, 40, false), (0, 64, true), (1, 1, true), (1, 40, true), (1, 64, true)]
+    {
+        let mut cluster = cluster();
+        let (writer, reader) = (cluster.client(place), cluster.client(2));
+        cluster.send(place, writer, &format!("APPEND k {}", value()));
+        choose_only(&mut cluster, chosen_count);
+        assert_eq!(cluster.replies(place, writer), "");
+        cluster.cut_off(0);
+        cluster.restart(0);
+        cluster.wait(1_000);
+        let expected = if is_whole { format!("${}", value()) } else { "$-1".to_owned() };
+        assert!(
+            cluster.ask(2, reader, "GET k") == expected,
+            "at {place}, after {chosen_count} slots"
+        );
+        if place != 0 {
+            assert_eq!(cluster.replies(place, writer), ":524288");
+        }
+        cluster.heal();
+        cluster.assert_equal();
+    }
+}
+
+#[test]
+fn snapshot_in_the_middle_of_a_long_write_has_its_parts() {
+    let mut cluster = cluster();
+    let writer = cluster.client(1);
+    cluster.cut_off(2);
+    cluster.send(1, writer, &format!("SET k {}", value()));
+    choose_only(&mut cluster, 30);
+    cluster.hand_snapshot(0, 2);
+    assert!(cluster.nodes[2].data.store.is_empty());
+    cluster.heal();
+    cluster.assert_equal();
+    assert!(cluster.nodes[2].data.store.peek(b"k") == value().as_bytes());
+}
+
+#[test]
+fn closed_client_leaves_nothing_and_the_next_long_write_begins() {
+    let mut cluster = cluster();
+    let [gone, next] = [(); 2].map(|()| cluster.client(1));
+    cluster.send(1, gone, &format!("SET gone {}", value()));
+    cluster.send(1, next, &format!("SET next {}", value()));
+    choose_only(&mut cluster, 30);
+    cluster.nodes[1].data.close(gone);
+    assert_eq!(cluster.ask(1, next, "STRLEN gone; STRLEN next"), "+OK :0 :524288");
+}
+
+#[test]
+fn long_write_is_refused_if_the_disks_become_full_in_its_middle() {
+    let mut cluster = cluster();
+    let writer = cluster.client(1);
+    cluster.send(1, writer, &format!("SET k {}", value()));
+    choose_only(&mut cluster, 30);
+    (0..3).for_each(|place| cluster.set_full(place, true));
+    cluster.wait(3_000);
+    let replies = cluster.ask(1, writer, "DEL k");
+    assert!(replies.starts_with("-OOM") && replies.ends_with(" :0"), "{replies}");
+}
+
+#[test]
+fn smallest_member_limits_the_writes_of_all_nodes_also_while_it_is_away() {
+    let behaviours = [64 << 20, 64 << 20, 100_000]
+        .map(|command_bytes_max| Behaviour { command_bytes_max, ..Behaviour::default() });
+    let mut cluster = Cluster::start(&[0; 3], behaviours.into());
+    cluster.make_lead(0);
+    cluster.wait(200);
+    cluster.cut_off(2);
+    cluster.wait(1_000);
+    let client = cluster.client(1);
+    for lines in ["SETRANGE k 100000 x".to_owned(), format!("MULTI; SET k {}; EXEC", value())] {
+        let replies = cluster.ask(1, client, &lines);
+        assert!(replies.contains("longer than 100000 bytes (command_bytes_max"), "{replies}");
+    }
+}
