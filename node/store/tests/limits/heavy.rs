@@ -138,3 +138,23 @@ fn script_moves_20_000_due_jobs_of_1_kb() {
     ));
     assert_eq!(node.ask("LLEN ready"), Reply::Integer(20_000));
 }
+
+/// Without a price for these copies, an endless loop would take hours.
+#[test]
+fn script_pays_for_replies_even_if_they_are_discarded() {
+    let mut node = Node::new(Limits { steps_max: 1_000_000, ..SMALL_NODE });
+    node.ask("SETRANGE b 999999 x");
+    // The second command finds its wrong time only after it has copied the value.
+    for call in ["'GET', 'b'", "'GETEX', 'b', 'EX', 0"] {
+        node.slot += 1;
+        let copies = script(&format!("for i = 1, 50 do redis.pcall({call}) end"));
+        assert_eq!(node.refusal(&copies), Some(Limit::Steps), "{call}");
+    }
+}
+
+#[test]
+fn script_gets_less_memory_if_a_member_is_small() {
+    let keeps_40_mb = script("local s, t = ('x'):rep(1e5), {} for i = 1, 400 do t[i] = s .. i end");
+    assert_eq!(Node::new(Limits::default()).refusal(&keeps_40_mb), None);
+    assert_eq!(Node::new(SMALL_NODE).refusal(&keeps_40_mb), Some(Limit::Memory));
+}
