@@ -250,6 +250,27 @@ pub(crate) fn admin(cluster: &LocalCluster, at: u32, words: &str) -> Result<Stri
     ask_node(&cluster.nodes[at as usize - 1], ["admin"].into_iter().chain(words.split(' ')))
 }
 
+/// Asks node `at` for a snapshot of all slots that it has applied.
+pub(crate) async fn request_snapshot(cluster: &TestCluster, at: u32) {
+    let slot = status_of(cluster, at).await.applied_slot;
+    admin(cluster, at, &format!("snapshot {}", slot + 1)).unwrap();
+}
+
+/// Lets these nodes trim their logs up to the present slot. This takes two snapshots.
+pub(crate) async fn trim_logs(cluster: &TestCluster, nodes: &[u32]) {
+    let mut client = Client::new(cluster.target(), 0);
+    for &node in nodes {
+        let slot = status_of(cluster, node).await.chosen_slot;
+        until("a trimmed log", async || {
+            // Each snapshot must cover a new slot.
+            call(&mut client, &[b"DEL", b"no such key"]).await;
+            request_snapshot(cluster, node).await;
+            status_of(cluster, node).await.first_kept_slot > slot + 1
+        })
+        .await;
+    }
+}
+
 /// Runs `paxos-node` with the settings of this node and these arguments. Returns its output or
 /// its error message.
 pub(crate) fn ask_node<'a>(

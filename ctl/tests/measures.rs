@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 
 use crate::local_cluster::{
     SOON, TestCluster, as_by_default, bytes_below, call, description, held_by, member,
-    number_from_env, start, status_of, wait_for_writes, within, writes_per_second,
+    number_from_env, request_snapshot, start, status_of, trim_logs, wait_for_writes, within,
+    writes_per_second,
 };
 use crate::show;
 use bytes::BytesMut;
@@ -25,6 +26,7 @@ use proof::resp::{self, Reply};
 use proof::stats::Stats;
 use wait::until;
 
+const KEY_BYTES: usize = 17;
 const VALUE_BYTES: usize = 100;
 /// Approximate size of one write in the journal.
 const WRITE_BYTES: u64 = 150;
@@ -68,8 +70,7 @@ fn watched() -> Duration {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshots_a_join_and_restarts_of_a_large_store() {
     let mut cluster = start(3, |spec| {
-        // Choose the snapshot interval so that there are several snapshots while the store is
-        // filled, and one every few seconds under load.
+        // There are several snapshots while the store is filled.
         spec.behaviour.snapshot_every_bytes = (keys() * WRITE_BYTES / 4).max(1 << 20);
         spec.behaviour.segment_bytes = spec.behaviour.snapshot_every_bytes.min(64 << 20);
         spec.behaviour.command_bytes_max = 256 << 10;
@@ -80,6 +81,7 @@ async fn snapshots_a_join_and_restarts_of_a_large_store() {
     .await;
     let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
     fill(&cluster, leader, keys(), keys(), MANY).await;
+    trim_logs(&cluster, &[1, 2, 3]).await;
 
     let load = Load::start(load_of_sets(&cluster));
     let stats = load.stats().clone();
@@ -206,6 +208,32 @@ async fn small_overwrites_leave_memory_and_disk_flat() {
     }
 }
 
+/// Fills a store that is much larger than `snapshot_every_bytes`, and overwrites it four times.
+/// Compares the bytes that the leader writes to its disk with the bytes of the keys and values.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a measurement that needs the whole machine; `make measures` runs it"]
+async fn bytes_on_disk_for_each_written_byte() {
+    const ROUNDS: u64 = 5;
+    let mut cluster = start(3, |spec| {
+        spec.behaviour.snapshot_every_bytes = (keys() * WRITE_BYTES / 16).max(MIB);
+        spec.behaviour.segment_bytes = spec.behaviour.snapshot_every_bytes.min(64 * MIB);
+        spec.behaviour.command_bytes_max = 256 << 10;
+    })
+    .await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let counters = format!("/proc/{}/io", cluster.node(leader).pid().unwrap());
+    let disk_bytes = || {
+        let text = fs::read_to_string(&counters).unwrap();
+        let bytes = text.lines().find_map(|line| line.strip_prefix("write_bytes: "));
+        bytes.unwrap().parse::<f64>().unwrap()
+    };
+    let before = disk_bytes();
+    fill(&cluster, leader, ROUNDS * keys(), keys(), MANY).await;
+    let written = ROUNDS * keys() * (KEY_BYTES + VALUE_BYTES) as u64;
+    let ratio = (disk_bytes() - before) / written as f64;
+    show(&format!("{ratio:.2} bytes went to the disk for each written byte, at {} keys", keys()));
+}
+
 /// Asks the leader to change the members. Repeats the request if it is refused.
 async fn tell(cluster: &mut TestCluster, words: &[String]) {
     let mut refusal = String::new();
@@ -298,6 +326,11 @@ impl Gaps {
             began.elapsed() < LONG && !(all && (quiet_enough || is_long))
         };
         while is_few(&gaps) {
+            // This load would need minutes to make a snapshot of a large store due.
+            let is_requested = !is_taking && gaps.quiet.len() > gaps.taking.len();
+            for node in (1..=3).filter(|_| is_requested) {
+                request_snapshot(cluster, node).await;
+            }
             let window = Instant::now();
             stats.reset_gap();
             while window.elapsed() < WINDOW {

@@ -137,7 +137,7 @@ async fn overload_stays_within_the_memory_limits() {
     let mut cluster = start(3, |spec| {
         spec.behaviour.chaos = true;
         (spec.behaviour.command_bytes_max, spec.behaviour.window_bytes) = (64 << 10, 512 << 10);
-        // Take snapshots often, because the log stays in memory until a snapshot covers it.
+        // With frequent snapshots, only a short tail of the log stays in memory.
         (spec.behaviour.snapshot_every_bytes, spec.behaviour.segment_bytes) = (8 << 20, 4 << 20);
         spec.behaviour.clients_bytes_max = CLIENTS_LIMIT as u64;
     })

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::local_cluster::{SOON, TestCluster, memory_bytes, spec};
+use crate::local_cluster::{SOON, TestCluster, memory_bytes, spec, trim_logs};
 use crate::{show, skipped};
 use bench::groups::{Group, confine};
 use bytes::Bytes;
@@ -183,17 +183,22 @@ async fn holds(mib: u64) {
     delete_and_go_on(&target, count, 1_000).await;
     machines.check("deletions");
 
-    // Stop a follower until it has missed more entries than the other nodes keep in their logs.
-    // After its start, the follower then needs a snapshot of the whole store.
-    let leader = machines.leader().await;
-    let away = if leader == 3 { 2 } else { 3 };
-    machines.cluster.node(away).kill();
-    overwrite(&target, mib * MIB / 2).await;
-    let count = fill(&target, 1_000).await;
-    machines.check(&format!("writing without a follower, with {count} new keys"));
-    machines.cluster.node(away).start().unwrap();
-    machines.leader().await;
-    machines.check("the return of the follower");
+    // A follower misses much. It catches up first from the journals, and then from a snapshot.
+    for needs_snapshot in [false, true] {
+        let leader = machines.leader().await;
+        let away = if leader == 3 { 2 } else { 3 };
+        machines.cluster.node(away).kill();
+        if needs_snapshot {
+            trim_logs(&machines.cluster, &[1, 5 - away]).await;
+        } else {
+            overwrite(&target, mib * MIB / 2).await;
+            let count = fill(&target, 1_000).await;
+            machines.check(&format!("writing without a follower, with {count} new keys"));
+        }
+        machines.cluster.node(away).start().unwrap();
+        machines.leader().await;
+        machines.check("the return of the follower");
+    }
 
     let leader = machines.leader().await;
     let at_leader = machines.cluster.node(leader).listen.client;

@@ -66,7 +66,7 @@ async fn trim_entries_that_are_missing(
     let last_slot = status_of(cluster, others[0]).await.chosen_slot;
     for other in others {
         until("the trimming of entries that the absent node lacks", async || {
-            overwrite(client, keys, 1, b't').await;
+            overwrite(client, keys, 1 + keys * VALUE_BYTES / MIB / 8, b't').await;
             status_of(cluster, other).await.first_kept_slot > last_slot + 1
         })
         .await;
@@ -281,8 +281,8 @@ async fn restarted_node_needs_no_snapshot() {
         let away = leader % 3 + 1;
         cluster.node(away).kill();
         // Write so little that no node takes two new snapshots. A node keeps the log after its
-        // second newest snapshot, so the log still has all entries that the stopped node has
-        // missed.
+        // second newest snapshot, so the journal still has all entries that the stopped node has
+        // missed. Only half of them are in memory.
         overwrite(&mut client, KEYS, 1, round).await;
         cluster.node(away).start().unwrap();
         cluster.wait_until_caught_up(SOON).await.unwrap();

@@ -19,8 +19,8 @@ mod snapshots;
 use bytes::Bytes;
 use config::Behaviour;
 use paxos::{
-    Ballot, BatchId, Change, ChangeRefusal, Configuration, Envelope, HandoverRefusal, NodeId, Note,
-    Now, Output, Position, Record, Replica,
+    Ballot, BatchId, Change, ChangeRefusal, Configuration, Envelope, HandoverRefusal, JournalRead,
+    NodeId, Note, Now, Output, Position, Record, Replica,
 };
 use rand::{RngCore, SeedableRng, rngs::SmallRng};
 use rules::rule;
@@ -37,7 +37,7 @@ use self::service::Lag;
 pub use self::snapshots::RestoredState;
 use crate::exchange::{Event, Report, Standing, ToConsensus, ToData};
 use crate::log::order::{BatchName, ProcessId};
-use crate::wire;
+use crate::{settings, wire};
 
 /// The work with files, sockets and threads that has to be done after one iteration.
 #[derive(Default)]
@@ -52,6 +52,7 @@ pub struct Effects {
     /// Messages to the peers, which can be sent before `records` are synced.
     pub sends: Vec<Envelope>,
     pub snapshot_for: Vec<NodeId>,
+    pub journal_reads: Vec<JournalRead>,
     pub notes: Vec<Note>,
     /// Whether the data thread has to wake up. Slots for which no client of this node waits wake it
     /// only once per tick, because waking a thread takes longer than applying a slot.
@@ -106,8 +107,9 @@ pub struct Consensus {
     throttle: Option<WriteThrottle>,
     /// The state for a snapshot, and whether the data half has delivered its store.
     copy: Option<(RestoredState, bool)>,
-    /// Whether the memory is too full for more writes until this node's snapshot is complete.
-    pub waits_for_snapshot: bool,
+    /// Whether the memory is too full for more writes until this node has completed its snapshot, or
+    /// has caught up.
+    pub waits_for_memory: bool,
     lag: Lag,
     /// When this node last had a leader from which its writes could get an answer.
     contact_us: u64,
@@ -147,7 +149,7 @@ impl Consensus {
             leading: Leading::default(),
             throttle: None,
             copy: None,
-            waits_for_snapshot: false,
+            waits_for_memory: false,
             lag: Lag::default(),
             contact_us: 0,
             outcomes: Vec::new(),
@@ -233,7 +235,7 @@ impl Consensus {
     pub fn tick(&mut self, now: Now) {
         self.detect_pause(now);
         self.replica.set_wants_reports(self.report.has_listeners);
-        self.replica.set_store_lags(self.store_lags() || self.waits_for_snapshot);
+        self.replica.set_store_lags(self.store_lags() || self.waits_for_memory);
         let stamp = rule!(
             HeartbeatIsStampedBeforeSending,
             now,
@@ -247,6 +249,13 @@ impl Consensus {
         self.follow_wall_clocks(now);
         self.mark_deadline(now);
         self.log.has_ticked = true;
+    }
+
+    /// Evicts old entries from the log in memory. Call this function at each tick, and serve
+    /// [`Effects::journal_reads`].
+    pub fn evict(&mut self) {
+        let tail_bytes = settings::log_tail_bytes(&self.behaviour);
+        self.replica.evict(self.report.first_unapplied, tail_bytes, &mut self.output);
     }
 
     /// Returns when the next [`Consensus::tick`] is due, by the monotonic clock.
@@ -309,6 +318,7 @@ impl Consensus {
         self.detect_pause(now);
         if !self.store_lags() {
             self.replica.deliver_next_chunk(now, &mut self.output);
+            effects.journal_reads.extend(self.replica.own_journal_read());
         }
         loop {
             self.send_batches(now);
@@ -343,6 +353,7 @@ impl Consensus {
         self.append_records(output.records, effects);
         effects.sends.extend(output.now);
         effects.snapshot_for.extend(output.snapshot_for);
+        effects.journal_reads.extend(output.journal_reads);
         if let Some(clock_ms) = output.leader_clock_ms {
             self.log_time.quorum_clock = Now { mono_us: now.mono_us, wall_ms: clock_ms };
         }

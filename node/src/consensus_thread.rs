@@ -35,6 +35,7 @@ use crate::client_tls::ClientTls;
 use crate::consensus::{Consensus, Effects};
 use crate::disk::ADMIN_SOCKET;
 use crate::disk::identity::Identity;
+use crate::disk::log_reader::LogReader;
 use crate::disk::log_writer::{DiskFullPolicy, LogWriter};
 use crate::disk::recent_starts::Restarts;
 use crate::exchange::ToConsensus;
@@ -68,6 +69,7 @@ pub struct ConsensusThread {
     from_data: ToConsensus,
     links: Links,
     log_writer: LogWriter,
+    log_reader: LogReader,
     disk_full_policy: DiskFullPolicy,
     snapshots: Snapshots,
     metrics: Arc<Metrics>,
@@ -92,6 +94,7 @@ impl ConsensusThread {
         consensus: Consensus,
         links: Links,
         log_writer: LogWriter,
+        log_reader: LogReader,
         snapshots: Snapshots,
         membership: Membership,
     ) -> ConsensusThread {
@@ -115,6 +118,7 @@ impl ConsensusThread {
             faults: Faults::new(),
             consensus,
             log_writer,
+            log_reader,
         };
         thread.publish(clock::now());
         thread
@@ -147,7 +151,7 @@ impl ConsensusThread {
         match frame {
             Frame::Paxos(message) => {
                 if self.log_writer.state.takes_in(&message, &self.consensus.replica)
-                    && self.snapshots.takes_in(&message, &self.consensus.replica)
+                    && self.snapshots.takes_in(&message, &self.consensus)
                 {
                     let envelope = Envelope { from, to: self.setup.identity.id, message };
                     self.consensus.received(now, envelope);
@@ -193,6 +197,7 @@ impl ConsensusThread {
             && !self.shutdown.declines_leadership(&self.consensus, now);
         self.consensus.set_can_accept(can_accept, self.log_writer.state.is_full());
         self.consensus.tick(now);
+        self.consensus.evict();
         let journal_bytes = self.log_writer.state.written_bytes.load(Relaxed);
         self.snapshots.tick(now, &mut self.consensus, &self.links, journal_bytes);
         if now.mono_us >= self.tracker.next_publish_us {
@@ -257,6 +262,7 @@ impl ConsensusThread {
     fn turn(&mut self, effects: &mut Effects) -> bool {
         let now = clock::now();
         self.take_synced(now);
+        self.log_reader.finish(now, &mut self.consensus);
         let former_service = self.consensus.to_data.standing.service;
         self.consensus.turn(now, effects);
         // Leased reads rely on this order: first the data thread, then the peers (`exchange.rs`).
@@ -271,6 +277,9 @@ impl ConsensusThread {
             self.setup.mailboxes.wake_data.notify_one();
         }
         self.report_when_synced(effects.position);
+        for read in effects.journal_reads.drain(..) {
+            self.log_reader.begin(read);
+        }
         for peer in effects.snapshot_for.drain(..) {
             self.snapshots.wanted(now, peer, &self.consensus.replica, &self.links);
         }

@@ -1,21 +1,27 @@
 //! Loads a node from its disk: from the newest readable snapshot and the journal. Deletes no
 //! data, and reads everything before it writes anything.
+//!
+//! The journal may be larger than the memory. So a first pass only checks it, and finds the chosen
+//! slots (`outline.rs`). A second pass reads the entries after the snapshot, and applies them in pieces.
 
-use std::collections::BTreeMap;
+mod outline;
+
 use std::sync::Arc;
 
 use anyhow::{Result, anyhow};
 use config::Behaviour;
-use journal::{Disk, Entry, Error as JournalError, Journal, Options, Refusal};
+use journal::{Disk, Error as JournalError, Journal, Options};
 use monitoring::crash::Position;
-use paxos::{Ballot, Configuration, NodeId, Now, OnDisk, Output, Record, Replica, Settings, Slot};
+use paxos::{Configuration, Now, OnDisk, Output, Replica, Settings, Slot};
 
+use self::outline::Outline;
 use crate::consensus::{RestoredState, UnsupportedStoreVersion};
+use crate::disk::log_reader::StoredLog;
 use crate::engine::Engine;
 use crate::log::order::ProcessId;
-use crate::log::skip;
-use crate::snapshot;
-use crate::wire::{self, JournalRecord, PeerDisk};
+use crate::settings::log_tail_bytes;
+use crate::wire::PeerDisk;
+use crate::{data, snapshot};
 
 pub struct Origin {
     pub name: String,
@@ -35,6 +41,7 @@ pub struct Origin {
 
 pub struct Start {
     pub journal: Journal,
+    pub log: StoredLog,
     pub found: journal::ReplaySummary,
     pub engine: Engine,
     /// The first slot that the loaded snapshot does not cover.
@@ -47,15 +54,15 @@ pub struct Start {
     pub peer_disks: Vec<PeerDisk>,
 }
 
-/// Loads a node from its disk. Calls `watch` with the size of each journal record in bytes. An
+/// Loads a node from its disk. Calls `watch` with the size of each record that a pass reads. An
 /// error about damaged data has a [`journal::Error`] or a [`snapshot::SnapshotError`] as its cause.
 pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<Start> {
     let snapshot::Found { newest: loaded, files: snapshots } =
         snapshot::load_newest(&*origin.snapshots)?;
     let covered_below = loaded.as_ref().map_or(Slot::FIRST, |loaded| loaded.below);
-    let mut kept = NeededRecords::new(covered_below, &origin.skipped);
+    let mut outline = Outline::new(covered_below, log_tail_bytes(&origin.behaviour));
     let opened = Journal::open(Arc::clone(&origin.journal), origin.options, &mut |entry| {
-        watch(kept.read(entry)?);
+        watch(outline.read(entry)?);
         Ok(())
     });
     let (journal, found) = match opened {
@@ -74,15 +81,20 @@ pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<St
     let (snapshot_below, snapshot_version) = (loaded.below, loaded.configuration.store_version);
     tracing::info!(%snapshot_below, snapshot_version, found.records, found.bytes, "read the disk");
     let Origin { settings, granted_us, behaviour, process, .. } = origin;
-    let on_disk = OnDisk { snapshot_below, records: kept.records, granted_us };
+    let log = StoredLog::new(journal.reader(), origin.skipped);
+    let on_disk =
+        outline.on_disk(&log, granted_us).map_err(|error| refusal(&origin.name, error))?;
+    let mut engine = start_engine(settings, behaviour, process, loaded, on_disk, now)?;
+    apply_evicted(&mut engine, &log, now, watch)?;
     Ok(Start {
         journal,
+        log,
         found,
-        engine: start_engine(settings, behaviour, process, loaded, on_disk, now)?,
+        engine,
         snapshot_below,
         snapshots,
-        uncovered_bytes: kept.uncovered_bytes,
-        peer_disks: kept.peer_disks.into_values().collect(),
+        uncovered_bytes: outline.uncovered_bytes,
+        peer_disks: outline.peer_disks.into_values().collect(),
     })
 }
 
@@ -110,71 +122,25 @@ fn refuse_unsupported(beyond: Option<UnsupportedStoreVersion>) -> Result<()> {
     beyond.map_or(Ok(()), |beyond| Err(beyond.into()))
 }
 
-/// The journal records that loading needs, in order. Drops trimmed entries that a snapshot covers.
-#[derive(Default)]
-pub(crate) struct NeededRecords {
-    covered_below: Slot,
-    trimmed_below: Slot,
-    skipped: Vec<Position>,
-    uncovered_bytes: u64,
-    pub(crate) records: Vec<Record>,
-    /// The reports of the peers, by node id and incarnation (the random id of the data directory).
-    peer_disks: BTreeMap<(NodeId, u64), PeerDisk>,
-}
-
-impl NeededRecords {
-    pub(crate) fn new(covered_below: Slot, skipped: &[Position]) -> NeededRecords {
-        NeededRecords {
-            covered_below,
-            trimmed_below: Slot::FIRST,
-            skipped: skipped.to_vec(),
-            ..NeededRecords::default()
+/// Applies the chosen entries between the snapshot and the log in memory, and then that log.
+fn apply_evicted(
+    engine: &mut Engine,
+    log: &StoredLog,
+    now: Now,
+    watch: &mut dyn FnMut(usize),
+) -> Result<()> {
+    while let Some(read) = engine.replica.own_journal_read() {
+        let values = log.values(&read)?;
+        for value in &values {
+            watch(value.len_bytes());
         }
+        let (replica, output) = engine.replica_mut();
+        replica.finish_journal_read(now, &read, values, output);
+        engine.pass_on_chosen(now);
+        engine.turn_data(now, &mut data::Effects::default());
+        refuse_unsupported(engine.unsupported_store_version())?;
     }
-
-    /// Reads a journal entry, and returns its size in bytes.
-    pub(crate) fn read(&mut self, entry: Entry<'_>) -> Result<usize, Refusal> {
-        let (Entry::Checkpoint(bytes) | Entry::Record { bytes, .. }) = entry;
-        // The label of a record is its slot, or 0.
-        if matches!(entry, Entry::Record { label, .. } if label >= self.covered_below.0) {
-            self.uncovered_bytes += bytes.len() as u64;
-        }
-        wire::decode_records(bytes)?.into_iter().for_each(|record| self.take(record));
-        Ok(bytes.len())
-    }
-
-    fn take(&mut self, record: JournalRecord) {
-        let mut record = match record {
-            JournalRecord::Log(record) => record,
-            JournalRecord::PeerDisk(disk) => {
-                self.peer_disks.insert((disk.node, disk.incarnation), disk);
-                return;
-            }
-        };
-        if let Record::TrimmedBelow(below) = record
-            && below > self.trimmed_below
-        {
-            self.trimmed_below = below;
-            self.forget_below(below.min(self.covered_below));
-        }
-        skip::leave_out(&mut record, &self.skipped);
-        self.records.push(record);
-    }
-
-    /// Removes the entries of slots below `below` from memory. An accepted entry also proves a
-    /// promise of its ballot, so the highest of these ballots is kept as a promise.
-    fn forget_below(&mut self, below: Slot) {
-        let mut implied: Option<Ballot> = None;
-        self.records.retain(|record| match record {
-            Record::Accepted { slot, ballot, .. } if *slot < below => {
-                implied = implied.max(Some(*ballot));
-                false
-            }
-            Record::Chosen { slot, .. } => *slot >= below,
-            _ => true,
-        });
-        self.records.extend(implied.map(Record::Promised));
-    }
+    Ok(())
 }
 
 fn refusal(name: &str, error: JournalError) -> anyhow::Error {

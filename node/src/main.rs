@@ -203,7 +203,7 @@ fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> 
             let dir = dir.unwrap_or_else(|| config.data_dir.join(node::disk::SNAPSHOT_DIR));
             return backup::send(&dir, Slot(slot), &mut out);
         }
-        BackupVerb::Log { slot } => return survivor::send_log(config, path, Slot(slot), &mut out),
+        BackupVerb::Log { slot } => return survivor::send_log(config, Slot(slot), &mut out),
         BackupVerb::Survey => serde_json::to_string(&survivor::survey(config, path)?)?,
         BackupVerb::Merge { into, logs } => {
             serde_json::to_string(&survivor::merge(config, path, &logs, &into)?)?

@@ -14,6 +14,12 @@ fn bytes(text: &str) -> Vec<u8> {
     hex::decode(text).expect("the reader of the settings files has checked the digits")
 }
 
+/// Returns how many bytes of applied entries stay in memory. A healthy peer lacks at most two
+/// windows. If snapshots are frequent, the whole log is short, and only a part of it stays.
+pub(crate) fn log_tail_bytes(behaviour: &Behaviour) -> u64 {
+    (2 * behaviour.window_bytes).min(behaviour.snapshot_every_bytes / 4)
+}
+
 pub(crate) fn configuration(members: &Members) -> Configuration {
     let lease = members.lease_ms.zip(members.drift_percent);
     let members_by_id = members.members.iter().map(|member| {

@@ -14,6 +14,7 @@ mod lagging;
 mod log_share;
 mod partial_file;
 mod receiver;
+mod schedule;
 mod sender;
 mod worker;
 
@@ -30,6 +31,7 @@ use rules::rule;
 use self::lagging::LaggingPeer;
 use self::log_share::{LogShare, Pace};
 use self::receiver::Incoming;
+use self::schedule::{Schedule, Sizes};
 use crate::consensus::Consensus;
 use crate::peers::Links;
 use crate::status::metrics::{Metrics, SnapshotKind};
@@ -91,20 +93,6 @@ pub struct Snapshots {
     pub failure: Option<String>,
 }
 
-/// When this node writes its next snapshot.
-struct Schedule {
-    every_bytes: u64,
-    /// Bytes that this process has written to the journal.
-    journal_bytes: u64,
-    /// A snapshot is due when `journal_bytes` reaches this number.
-    due_bytes: u64,
-    /// If set, the next snapshot begins at this time, even if the journal has not grown enough.
-    /// Used after a failure, and if a peer or an administrator needs a snapshot.
-    retry_us: Option<u64>,
-    /// While the disk is full, the node writes extra snapshots, but none before this time.
-    full_again_us: u64,
-}
-
 #[derive(Clone, Copy, Debug)]
 struct CompleteFile {
     bytes: u64,
@@ -150,9 +138,6 @@ impl Snapshots {
         let kept: BTreeMap<_, _> = found.into_iter().map(file).collect();
         let newest = kept.last_key_value().map_or(Slot::ZERO, |(below, _)| *below);
         let unreadable = file::skipped(&*disk, newest);
-        let due_bytes = every_bytes;
-        let schedule =
-            Schedule { every_bytes, journal_bytes: 0, due_bytes, retry_us: None, full_again_us: 0 };
         let snapshots = Snapshots {
             disk,
             jobs,
@@ -160,7 +145,7 @@ impl Snapshots {
             metrics,
             kept,
             unreadable,
-            schedule,
+            schedule: Schedule::new(every_bytes),
             writing: None,
             to_load: None,
             is_full: false,
@@ -183,7 +168,7 @@ impl Snapshots {
     /// count for the next snapshot, which is therefore due earlier. Otherwise a node that restarts
     /// often would never write any.
     pub fn behind(mut self, found_bytes: u64) -> Snapshots {
-        self.schedule.due_bytes = self.schedule.every_bytes.saturating_sub(found_bytes);
+        self.schedule.grown_bytes = found_bytes;
         self
     }
 
@@ -212,7 +197,7 @@ impl Snapshots {
         links: &dyn PartSender,
         journal_bytes: u64,
     ) {
-        self.schedule.journal_bytes = journal_bytes;
+        self.schedule.note_journal(journal_bytes);
         let was_full = std::mem::replace(&mut self.is_full, consensus.is_full());
         if self.is_full && !was_full {
             self.order(Job::Remove { below: None });
@@ -263,7 +248,7 @@ impl Snapshots {
         consensus: &mut Consensus,
         peers_room: Option<u64>,
     ) -> Option<Pace> {
-        let log_bytes = consensus.replica.log_bytes(consensus.replica.first_kept());
+        let log_bytes = consensus.replica.log_memory_bytes();
         let copy = self.writing.as_ref().filter(|writing| writing.part_written() < 1.0);
         let copy_bytes =
             copy.map_or(0, |writing| consensus.report.store.kept_by_copy_bytes(&writing.copy));
@@ -271,25 +256,37 @@ impl Snapshots {
         let pace = self.log_share.pace(now.mono_us, log_bytes + copy_bytes, written, peers_room);
         // One short command, such as `FLUSHALL`, can make the copies of all nodes large at once. If
         // they all ignored entries, the leader would step down. So they ask it to wait instead.
-        consensus.waits_for_snapshot = self.writing.is_some() && self.log_share.is_exceeded(0);
+        consensus.waits_for_memory = self.frees_memory_soon(consensus)
+            && (self.log_share.is_exceeded(0) || log_bytes > self.log_share.share_bytes());
         let is_needed = !consensus.replica.other_stores_keep_up(now);
         self.is_overfull = self.log_share.is_exceeded(if is_needed { copy_bytes } else { 0 });
         pace
     }
 
+    /// Returns true if the log's memory will shrink without further Accepts: a snapshot is under way,
+    /// or the store is behind the slots that are known to be chosen.
+    fn frees_memory_soon(&self, consensus: &Consensus) -> bool {
+        self.writing.is_some()
+            || self.is_installing()
+            || consensus.first_unapplied() < consensus.replica.known_chosen_below()
+    }
+
     /// Returns false if the node must ignore `message`, because the log already uses too much
-    /// memory and will soon be trimmed. The sender repeats the message.
-    pub fn takes_in(&self, message: &Message, replica: &Replica) -> bool {
-        let frees_soon = self.writing.is_some() || self.is_installing();
-        if !frees_soon || !self.is_overfull {
+    /// memory and will soon shrink. The sender repeats the message.
+    pub fn takes_in(&self, message: &Message, consensus: &Consensus) -> bool {
+        if !self.is_overfull || !self.frees_memory_soon(consensus) {
             return true;
         }
+        let replica = &consensus.replica;
         match message {
-            Message::Accept { .. } => false,
-            // If an entry is missing before most of the log, the node needs it to trim the log.
+            Message::Accept { slot, .. } => {
+                *slot == replica.first_unchosen() && self.writing.is_none()
+            }
+            // If an entry is missing before most of the log, the node needs it to apply the log.
             Message::Chosen { .. } => {
-                let log_bytes = replica.log_bytes(replica.first_kept());
-                replica.log_bytes(replica.first_unchosen()) >= log_bytes / 2
+                let is_most =
+                    replica.log_bytes(replica.first_unchosen()) >= replica.log_memory_bytes() / 2;
+                !consensus.store_lags() && (is_most || self.writing.is_none())
             }
             _ => true,
         }
@@ -404,54 +401,45 @@ impl Snapshots {
         }
     }
 
-    /// Returns true if a snapshot is due because the log uses much memory. Small entries use more
-    /// space in memory than in the journal. One new snapshot may not free enough memory, because
-    /// the log is trimmed only up to the second newest one. So this function also checks the size
-    /// of the whole log.
-    fn log_wants_snapshot(&self, consensus: &Consensus) -> bool {
-        let log_bytes = |slot| consensus.replica.log_bytes(slot);
-        let added = log_bytes(self.newest_below().max(consensus.replica.first_kept()));
-        let unapplied = log_bytes(consensus.first_unpassed());
-        let can_trim = self.first_needed().is_none_or(|slot| slot > consensus.replica.first_kept());
-        self.log_share.wants_snapshot(added.saturating_sub(unapplied))
-            || (self.log_share.is_nearly_used_up() && can_trim)
+    fn sizes(&self, consensus: &Consensus) -> Sizes {
+        Sizes {
+            data: consensus.report.store.memory_bytes as u64,
+            newest_file: self.kept.last_key_value().map_or(0, |(_, newest)| newest.bytes),
+            all_files: self.kept.values().map(|file| file.bytes).sum(),
+        }
     }
 
     /// Begins a snapshot if one is due. A full disk is a reason too: the journal then hardly grows,
     /// but only a new snapshot allows the node to trim it.
     fn begin_if_due(&mut self, now: Now, consensus: &mut Consensus) {
-        let is_full = consensus.is_full()
-            && consensus.replica.log_bytes(consensus.replica.first_kept()) >= FREED_BYTES_MIN
-            && now.mono_us >= self.schedule.full_again_us;
-        let due = match self.schedule.retry_us {
-            Some(retry_us) => now.mono_us >= retry_us,
-            None => {
-                is_full
-                    || self.schedule.journal_bytes >= self.schedule.due_bytes
-                    || self.log_wants_snapshot(consensus)
-            }
-        };
         // If the next log entry needs a newer program, this node is about to stop. It must not
         // begin a snapshot.
         if self.writing.is_some()
-            || !due
             || consensus.unsupported_store_version().is_some()
             || !consensus.replica.has_store()
         {
             return;
         }
+        let first_available = consensus.replica.first_available();
+        let is_full = consensus.is_full()
+            && consensus.replica.log_bytes(first_available) >= FREED_BYTES_MIN
+            && now.mono_us >= self.schedule.full_again_us;
+        let is_due = match self.schedule.retry_us {
+            Some(retry_us) => now.mono_us >= retry_us,
+            None => is_full || self.schedule.has_grown_enough(self.sizes(consensus), &*self.disk),
+        };
+        if !is_due {
+            return;
+        }
         if consensus.first_unpassed() <= self.newest_below() {
             // One more snapshot may allow the node to trim the journal, but this snapshot must
             // cover at least one new slot. So request a time mark (a log entry without commands).
-            if is_full && consensus.replica.first_kept() < self.newest_below() {
+            if is_full && first_available < self.newest_below() {
                 consensus.want_mark();
             }
             return;
         }
-        self.schedule.due_bytes =
-            self.schedule.journal_bytes.saturating_add(self.schedule.every_bytes);
-        self.schedule.retry_us = None;
-        self.schedule.full_again_us = now.mono_us + RETRY_US;
+        self.schedule.snapshot_begins(now.mono_us + RETRY_US);
         consensus.begin_snapshot();
         self.log_share.snapshot_begins();
         let (below, copy) = (consensus.first_unpassed(), consensus.report.store);

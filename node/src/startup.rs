@@ -16,6 +16,7 @@ use crate::consensus_thread::membership::Membership;
 use crate::consensus_thread::{self, ConsensusThread, Setup, admin};
 use crate::data_thread;
 use crate::disk::identity::{self, Process};
+use crate::disk::log_reader::LogReader;
 use crate::disk::log_writer::LogWriter;
 use crate::disk::longest_lease::longest_lease_us;
 use crate::disk::recent_starts::Restarts;
@@ -147,7 +148,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
             }
         }
     };
-    let Start { journal, engine, snapshots, uncovered_bytes, peer_disks, .. } =
+    let Start { journal, log, engine, snapshots, uncovered_bytes, peer_disks, .. } =
         start.context("the thread that reads the data from disk ended unexpectedly")??;
     identity::count_process(&config.data_dir, &process)?;
     let restarts = Restarts::note_start(&config.data_dir, clock::now().wall_ms);
@@ -155,6 +156,8 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let wake = Arc::new(Notify::new());
     let syncs = Arc::clone(&metrics);
     let observe = move |took| syncs.observe_sync(took);
+    let (log_reader, reads) = LogReader::new(log);
+    reads.start_thread(Arc::clone(&wake))?;
     let log_writer = LogWriter::start(journal, Arc::clone(&wake), observe)?;
     log_writer.state.limit_unsynced(4 * config.behaviour.window_bytes);
     let every_bytes = config.behaviour.snapshot_every_bytes;
@@ -192,8 +195,9 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let listener = client_port.listen(sockets::BACKLOG).and_then(|listener| listener.into_std());
     let listener = listener.with_context(cannot_listen)?;
     let setup = Setup { config, identity, latest_status, scrape_from, tls, mailboxes };
-    let mut thread =
-        ConsensusThread::new(setup, consensus, links, log_writer, snapshots, membership);
+    let mut thread = ConsensusThread::new(
+        setup, consensus, links, log_writer, log_reader, snapshots, membership,
+    );
     (thread.memory_guard, thread.restarts) = (MemoryGuard::of_this_process(), restarts);
     data_thread::start(of_data, orders, listener)?;
     stop_on_signals(admin_requests)?;

@@ -6,36 +6,39 @@
 //! any of these disks holds it. The result is a backup, from which a new cluster begins. Its nodes
 //! must never connect to nodes of the old cluster, because these may have other values for the same
 //! slots.
+//!
+//! A journal may be larger than the memory. So consecutive chosen slots are sent or applied while it
+//! is read. Only the entries after the first slot that is not known to be chosen stay in memory.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io::Write;
+use std::fs::File;
+use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 use config::{Behaviour, NodeConfig};
-use journal::{Disk, RealDisk};
+use journal::{Disk, Entry, RealDisk};
 use monitoring::backup::{Merged, Survey, SurveyedMember};
+use monitoring::crash::Position;
 use paxos::{Ballot, BatchId, NodeId, OnDisk, Record, Role, Slot, Value};
 use serde_json::json;
 
 use crate::consensus::RestoredState;
 use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, identity, retired, skipped};
 use crate::engine::Engine;
-use crate::loading::{NeededRecords, start_engine};
+use crate::loading::start_engine;
 use crate::log::entry::Entry as LogEntry;
 use crate::log::order::ProcessId;
+use crate::log::skip;
 use crate::os::clock;
 use crate::settings::settings;
 use crate::snapshot::{self, SnapshotError, backup};
-use crate::{startup, wire};
+use crate::startup;
+use crate::wire::{self, JournalRecord};
 
-struct Found {
-    loaded: RestoredState,
-    log: Log,
-    damage: Option<String>,
-}
+/// Chosen entries are sent or applied in pieces of this size.
+const PIECE_BYTES: u64 = 1 << 20;
 
 /// The value of each slot. The ballot is `None` if the value is known to be chosen.
 #[derive(Default)]
@@ -70,17 +73,6 @@ impl Log {
             }
             Record::TrimmedBelow(below) => self.trimmed_below = self.trimmed_below.max(below),
             Record::Promised(_) => {}
-        }
-    }
-
-    /// Adds a record that may come after the damaged part of a journal.
-    fn add_salvaged(&mut self, record: Record) {
-        match record {
-            // This record says that the last accepted values of some slots are chosen. If these
-            // values are in the damaged part, the record could wrongly confirm older values.
-            Record::ChosenRange { .. } => {}
-            Record::Chosen { slot, value } => self.put(slot, Some(CONFIGURATION_UNKNOWN), value),
-            record => self.add(record),
         }
     }
 
@@ -158,12 +150,66 @@ impl Log {
     }
 }
 
-/// Reads the data of a stopped node. Returns an error if the node is running or was removed, or if
+/// Collects records, and passes the consecutive chosen entries from a slot on to `take`, in pieces.
+struct Stream<F> {
+    /// The entries from the slot `next` on.
+    rest: Log,
+    next: Slot,
+    piece: Vec<(Slot, Value)>,
+    piece_bytes: u64,
+    take: F,
+}
+
+impl<F: FnMut(Vec<(Slot, Value)>) -> Result<()>> Stream<F> {
+    fn new(from: Slot, take: F) -> Stream<F> {
+        Stream { rest: Log::default(), next: from, piece: Vec::new(), piece_bytes: 0, take }
+    }
+
+    fn add(&mut self, record: Record) -> Result<()> {
+        self.rest.add(record);
+        while let Some(first) = self.rest.entries.first_entry() {
+            let (slot, (ballot, _)) = (*first.key(), first.get());
+            if slot > self.next || (slot == self.next && ballot.is_some()) {
+                break;
+            }
+            let (_, value) = first.remove();
+            if slot == self.next {
+                self.next = slot.next();
+                self.piece_bytes += paxos::entry_bytes(&value);
+                self.piece.push((slot, value));
+            }
+            if self.piece_bytes >= PIECE_BYTES {
+                self.piece_bytes = 0;
+                (self.take)(std::mem::take(&mut self.piece))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes on the last piece. Returns the entries after it.
+    fn finish(mut self) -> Result<Log> {
+        (self.take)(self.piece)?;
+        Ok(self.rest)
+    }
+}
+
+struct StoppedJournal {
+    disk: RealDisk,
+    /// The requests that an operator has left out.
+    skipped: Vec<Position>,
+}
+
+/// Opens the journal of a stopped node. Returns an error if the node is running or was removed, or if
 /// its data is known to be wrong.
-fn read(config: &NodeConfig, path: &Path) -> Result<Found> {
+fn open_journal(config: &NodeConfig) -> Result<StoppedJournal> {
     retired::refuse(&config.data_dir, &config.name)?;
     identity::load(config)?;
-    let journal = RealDisk::open(config.data_dir.join(JOURNAL_DIR))?;
+    let disk = RealDisk::open(config.data_dir.join(JOURNAL_DIR))?;
+    Ok(StoppedJournal { disk, skipped: skipped::read(&config.data_dir)? })
+}
+
+/// Returns the state in the newest readable snapshot, and the reason if none can be read.
+fn load_snapshot(config: &NodeConfig, path: &Path) -> Result<(RestoredState, Option<String>)> {
     let snapshots = RealDisk::open(config.data_dir.join(SNAPSHOT_DIR))?;
     let initial = startup::members(config, path)?;
     let (newest, unreadable) = match snapshot::load_newest(&snapshots) {
@@ -174,33 +220,75 @@ fn read(config: &NodeConfig, path: &Path) -> Result<Found> {
         }
         Err(error) => return Err(error.into()),
     };
-    let loaded = newest.unwrap_or_else(|| RestoredState::nothing(initial));
-    let skipped = skipped::read(&config.data_dir)?;
-    let mut needed = NeededRecords::new(loaded.below, &skipped);
-    let read = journal::read(&journal, &mut |entry| needed.read(entry).map(drop));
-    let damage = read.err().map(|error| error.to_string());
-    let mut log = Log::default();
-    needed.records.into_iter().for_each(|record| log.add(record));
+    Ok((newest.unwrap_or_else(|| RestoredState::nothing(initial)), unreadable))
+}
+
+/// Calls `add` with each record that can be read. Returns the damage of the journal, if it has any.
+fn read_journal(
+    journal: &StoppedJournal,
+    mut add: impl FnMut(Record) -> Result<()>,
+) -> Result<Option<String>> {
+    // An error of `add` is no damage of the journal.
+    let mut added = Ok(());
+    let mut visit = |entry: Entry<'_>, usable: fn(Record) -> Option<Record>| {
+        let (Entry::Checkpoint(bytes) | Entry::Record { bytes, .. }) = entry;
+        let records = wire::decode_records(bytes)?.into_iter().filter_map(JournalRecord::log);
+        if added.is_ok() {
+            added = records.filter_map(usable).try_for_each(|mut record| {
+                skip::leave_out(&mut record, &journal.skipped);
+                add(record)
+            });
+        }
+        Ok(())
+    };
+    let damage = journal::read(&journal.disk, &mut |entry| visit(entry, Some)).err();
     if damage.is_some() {
         // Also use the entries after the damaged part of the journal.
-        let mut rest = NeededRecords::new(loaded.below, &skipped);
-        journal::salvage(&journal, &mut |entry| drop(rest.read(entry)))?;
-        rest.records.into_iter().for_each(|record| log.add_salvaged(record));
+        journal::salvage(&journal.disk, &mut |entry| drop(visit(entry, salvaged)))?;
     }
-    Ok(Found { loaded, log, damage: damage.or(unreadable) })
+    added.map(|()| damage.map(|error| error.to_string()))
+}
+
+/// Returns what a record proves if it may come after the damaged part of a journal.
+fn salvaged(record: Record) -> Option<Record> {
+    match record {
+        // This record says that the last accepted values of some slots are chosen. If these values
+        // are in the damaged part, the record could wrongly confirm older values.
+        Record::ChosenRange { .. } => None,
+        Record::Chosen { slot, value } => {
+            Some(Record::Accepted { slot, ballot: CONFIGURATION_UNKNOWN, value })
+        }
+        record => Some(record),
+    }
 }
 
 pub fn survey(config: &NodeConfig, path: &Path) -> Result<Survey> {
-    let Found { loaded, log, damage } = read(config, path)?;
+    let journal = open_journal(config)?;
+    let (loaded, unreadable) = load_snapshot(config, path)?;
     let stamp = |value: &Value| match value {
         Value::Batch { payload, .. } => LogEntry::read(payload)
             .ok()
             .map(|entry| entry.head.stamp_ms.saturating_add_signed(entry.head.behind_ms)),
         _ => None,
     };
+    // This log gets only the slots in which a configuration was accepted.
+    let mut log = Log::default();
+    let mut last_slot = Slot::ZERO;
+    let mut last_stamp = None;
+    let damage = read_journal(&journal, |record| {
+        if let Record::Accepted { slot, value, .. } | Record::Chosen { slot, value } = &record {
+            last_slot = last_slot.max(*slot);
+            last_stamp = last_stamp.max(stamp(value).map(|time_ms| (*slot, time_ms)));
+            if !matches!(value, Value::Configuration { .. }) && !log.entries.contains_key(slot) {
+                return Ok(());
+            }
+        }
+        log.add(record);
+        Ok(())
+    })?;
     let lost_snapshot = (log.trimmed_below > loaded.below)
         .then(|| format!("no snapshot covers the slots below {}", log.trimmed_below));
-    let time_ms = log.entries.values().rev().find_map(|(_, value)| stamp(value));
+    let time_ms = last_stamp.filter(|(slot, _)| *slot >= loaded.below).map(|(_, time_ms)| time_ms);
     let later = log.entries.range(loaded.below..).filter_map(|(_, (_, value))| match value {
         Value::Configuration { configuration, .. } => Some(configuration),
         _ => None,
@@ -215,34 +303,69 @@ pub fn survey(config: &NodeConfig, path: &Path) -> Result<Survey> {
         client: member.client_address.clone(),
         http: member.http_address.clone(),
     };
-    let last_slot = log.entries.last_key_value().map_or(Slot::ZERO, |(slot, _)| *slot);
     Ok(Survey {
         snapshot_below: loaded.below.0,
-        last_slot: last_slot.max(loaded.below.previous()).0,
+        last_slot: last_slot.max(configuration.slot).max(loaded.below.previous()).0,
         time_ms: time_ms
             .unwrap_or(loaded.store.time_ms().saturating_add_signed(loaded.store.behind_ms())),
         configuration: configuration.number,
         members: configuration.members.iter().map(member).collect(),
-        damage: damage.or(lost_snapshot),
+        damage: damage.or(unreadable).or(lost_snapshot),
     })
 }
 
-pub fn send_log(config: &NodeConfig, path: &Path, from: Slot, out: &mut impl Write) -> Result<()> {
-    let records = wire::encode_records(&read(config, path)?.log.records(from), &[]);
-    backup::stream(&json!({"bytes": records.len()}), records.len() as u64, &records[..], out)
+pub fn send_log(config: &NodeConfig, from: Slot, out: &mut impl Write) -> Result<()> {
+    let journal = open_journal(config)?;
+    // The length comes first, so the journal is read twice.
+    let mut bytes = 0;
+    encode_log(&journal, from, &mut |piece| {
+        bytes += piece.len();
+        Ok(())
+    })?;
+    backup::stream_pieces(&json!({"bytes": bytes}), out, |write| encode_log(&journal, from, write))
+}
+
+/// Calls `write` with the encoded entries from the slot `from` on, in the order of their slots.
+fn encode_log(
+    journal: &StoppedJournal,
+    from: Slot,
+    write: &mut backup::WritePiece<'_>,
+) -> Result<()> {
+    let mut stream = Stream::new(from, |piece: Vec<(Slot, Value)>| {
+        let records = piece.into_iter().map(|(slot, value)| Record::Chosen { slot, value });
+        write(&wire::encode_records(&Vec::from_iter(records), &[]))
+    });
+    read_journal(journal, |record| stream.add(record))?;
+    for record in stream.finish()?.records(from) {
+        write(&wire::encode_records(&[record], &[]))?;
+    }
+    Ok(())
 }
 
 /// Combines this disk with the log entries in `logs`. Writes a snapshot into the new folder `into`.
 pub fn merge(config: &NodeConfig, path: &Path, logs: &[PathBuf], into: &Path) -> Result<Merged> {
-    let Found { loaded, mut log, .. } = read(config, path)?;
+    let journal = open_journal(config)?;
+    let (mut loaded, _) = load_snapshot(config, path)?;
+    let node = (NodeId(config.id), &config.behaviour);
+    let mut stream = Stream::new(loaded.below, |piece: Vec<(Slot, Value)>| {
+        let below = Slot(loaded.below.0 + piece.len() as u64);
+        let before = std::mem::replace(&mut loaded, RestoredState::nothing(Default::default()));
+        loaded = apply(node, before, &piece, below)?.snapshot();
+        Ok(())
+    });
+    read_journal(&journal, |record| stream.add(record))?;
     for log_path in logs {
-        let records = || anyhow::Ok(wire::decode_records(&fs::read(log_path)?)?);
-        let records = records().with_context(|| format!("cannot read {}", log_path.display()))?;
-        records.into_iter().filter_map(wire::JournalRecord::log).for_each(|record| log.add(record));
+        let cannot_read = || format!("cannot read {}", log_path.display());
+        let mut file = BufReader::new(File::open(log_path).with_context(cannot_read)?);
+        while !file.fill_buf().with_context(cannot_read)?.is_empty() {
+            if let Some(record) = JournalRecord::decode(&mut file).with_context(cannot_read)?.log()
+            {
+                stream.add(record)?;
+            }
+        }
     }
-    let (entries, merged) = log.decide(loaded.below, loaded.configuration.number);
-    let (id, below) = (NodeId(config.id), Slot(merged.below));
-    let mut engine = apply((id, &config.behaviour), loaded, &entries, below)?;
+    let (entries, merged) = stream.finish()?.decide(loaded.below, loaded.configuration.number);
+    let mut engine = apply(node, loaded, &entries, Slot(merged.below))?;
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::create(into)?);
     backup::write(&mut engine, &disk).context("cannot write a snapshot of the recovered data")?;
     Ok(merged)
@@ -256,7 +379,7 @@ fn apply(
     below: Slot,
 ) -> Result<Engine> {
     let start = |loaded: RestoredState, records| {
-        let on_disk = OnDisk { snapshot_below: loaded.below, records, granted_us: 0 };
+        let on_disk = OnDisk { snapshot_below: loaded.below, records, ..OnDisk::default() };
         let settings = settings(behaviour, id, 1);
         start_engine(
             settings,
@@ -288,229 +411,4 @@ fn apply(
 }
 
 #[cfg(test)]
-mod tests {
-    use paxos::Configuration;
-
-    use super::*;
-    use crate::engine::tests::{entry, write};
-    use crate::log::entry::Head;
-
-    fn ballot(round: u64) -> Ballot {
-        Ballot { configuration: 0, round, node: NodeId(1) }
-    }
-
-    fn set(value: &str) -> Value {
-        write(1, &["SET", "k", value])
-    }
-
-    fn run(from: u64, values: &[&str]) -> Vec<(Slot, Value)> {
-        (from..).zip(values).map(|(slot, value)| (Slot(slot), set(value))).collect()
-    }
-
-    /// Each slot must get its chosen value. If none is known to be chosen, it must get the value
-    /// with the highest ballot on any disk. The order of the disks must make no difference.
-    #[test]
-    fn slot_gets_the_chosen_value_or_the_highest_ballot() {
-        let slot = Slot;
-        let one = [
-            Record::Accepted { slot: slot(5), ballot: ballot(1), value: set("old") },
-            Record::Accepted { slot: slot(6), ballot: ballot(9), value: set("never chosen") },
-            Record::Accepted { slot: slot(7), ballot: ballot(1), value: set("seven") },
-            Record::ChosenRange { from: slot(7), below: slot(8) },
-        ];
-        let other = [
-            Record::Accepted { slot: slot(5), ballot: ballot(2), value: set("new") },
-            Record::Chosen { slot: slot(6), value: set("chosen") },
-            Record::Accepted { slot: slot(9), ballot: ballot(2), value: set("nine") },
-        ];
-        for disks in [[&one[..], &other], [&other, &one]] {
-            let mut log = Log::default();
-            for record in disks.into_iter().flatten() {
-                log.add(record.clone());
-            }
-            let (entries, merged) = log.decide(slot(5), 0);
-            let expected = [run(5, &["new", "chosen", "seven"]), run(9, &["nine"])];
-            assert_eq!(entries, expected.concat());
-            let expected = Merged { below: 10, unconfirmed: 2, missing: 1, ..Merged::default() };
-            assert_eq!(merged, expected);
-        }
-    }
-
-    /// The snapshot of a disk is lost, and only a few log entries are left, with billions of
-    /// missing slots between them. The result must not need memory for the missing slots.
-    #[test]
-    fn slots_of_a_lost_snapshot_are_skipped_and_counted() {
-        let [first, last, trimmed] = [1 << 40, 1 << 41, 1 << 42].map(Slot);
-        let mut log = Log::default();
-        log.add(Record::Chosen { slot: first, value: set("first") });
-        log.add(Record::Chosen { slot: last, value: set("last") });
-        log.add(Record::TrimmedBelow(trimmed));
-        assert_eq!(log.records(last).last(), Some(&Record::TrimmedBelow(trimmed)));
-        let (entries, merged) = log.decide(Slot(5), 0);
-        assert_eq!(entries, [(first, set("first")), (last, set("last"))]);
-        let (missing, missing_last) = (trimmed.0 - 5 - 2, trimmed.0 - last.0 - 1);
-        let expected = Merged { below: trimmed.0, missing, missing_last, ..Merged::default() };
-        assert_eq!(merged, expected);
-    }
-
-    fn configuration(number: u32, slot: u64) -> Configuration {
-        Configuration { number, slot: Slot(slot), ..Configuration::default() }
-    }
-
-    fn accepted(slot: u64, configuration: u32, round: u64) -> Record {
-        let ballot = Ballot { configuration, ..ballot(round) };
-        Record::Accepted { slot: Slot(slot), ballot, value: write(slot, &["SET", "k", "v"]) }
-    }
-
-    fn slots(entries: &[(Slot, Value)]) -> Vec<u64> {
-        entries.iter().map(|(slot, _)| slot.0).collect()
-    }
-
-    /// The log has lost the slots 6 to 9. Slot 7 held a new configuration, which may have raised
-    /// the store version. The entries in slots 10 and 11 must be applied with this configuration.
-    /// If no disk knows the configuration, these entries cannot be applied, and must be reported as
-    /// lost.
-    #[test]
-    fn entries_after_a_gap_need_the_configuration_in_effect() {
-        let lost = [accepted(5, 0, 1), accepted(10, 1, 2), accepted(11, 1, 2)];
-        for is_known in [true, false] {
-            let mut log = Log::default();
-            lost.iter().for_each(|record| log.add(record.clone()));
-            if is_known {
-                log.add(Record::Configuration(configuration(1, 7)));
-            }
-            let (entries, merged) = log.decide(Slot(5), 0);
-            let expected = match is_known {
-                true => Merged { unconfirmed: 3, missing: 3, ..Merged::default() },
-                false => Merged {
-                    unconfirmed: 1,
-                    missing: 6,
-                    missing_last: 6,
-                    unusable: 2,
-                    ..Merged::default()
-                },
-            };
-            assert_eq!(merged, Merged { below: 12, ..expected });
-            assert_eq!(slots(&entries), if is_known { vec![5, 7, 10, 11] } else { vec![5] });
-            let loaded = RestoredState::nothing(Configuration::default());
-            let engine =
-                apply((NodeId(1), &Behaviour::default()), loaded, &entries, Slot(12)).unwrap();
-            assert_eq!(engine.configuration_in_effect().number, u32::from(is_known));
-        }
-    }
-
-    /// A damaged journal has lost the slots 6 to 9, and slot 7 may have held a new configuration
-    /// with another store version. The journal still holds chosen values of later slots, but these
-    /// records have no ballot. They must not be applied with the old configuration. But they must
-    /// be applied if another disk holds the lost slots.
-    #[test]
-    fn chosen_values_after_a_gap_in_a_damaged_journal_are_not_applied() {
-        let chosen = |slot| Record::Chosen { slot: Slot(slot), value: set("v") };
-        for is_known in [true, false] {
-            let mut log = Log::default();
-            [5, 10, 11].into_iter().for_each(|slot| log.add_salvaged(chosen(slot)));
-            // A value that was never chosen must not replace a chosen one.
-            log.add(accepted(10, 0, 9));
-            if is_known {
-                (6..10).for_each(|slot| log.add(chosen(slot)));
-            }
-            let (entries, merged) = log.decide(Slot(5), 0);
-            let (missing, unusable) = if is_known { (0, 0) } else { (6, 2) };
-            let expected =
-                Merged { below: 12, missing, missing_last: missing, unusable, unconfirmed: 0 };
-            assert_eq!(merged, expected);
-            assert_eq!(slots(&entries), if is_known { (5..12).collect() } else { vec![5] });
-            assert!(entries.iter().all(|(_, value)| *value == set("v")));
-        }
-    }
-
-    /// The slots 6 to 9 are lost. One disk has accepted a value in slot 10, and a damaged journal
-    /// shows that this value was chosen. The ballot of the accepted value shows the configuration,
-    /// so the value must be applied if this configuration is known.
-    #[test]
-    fn chosen_value_of_a_damaged_journal_gets_the_configuration_of_the_accepted_value() {
-        for (configuration, is_usable) in [(0, true), (1, false)] {
-            let accepted = accepted(10, configuration, 1);
-            let Record::Accepted { slot, value, .. } = accepted.clone() else { unreachable!() };
-            let chosen = Record::Chosen { slot, value };
-            for is_damaged_first in [true, false] {
-                let mut log = Log::default();
-                if is_damaged_first {
-                    log.add_salvaged(chosen.clone());
-                }
-                log.add(accepted.clone());
-                if !is_damaged_first {
-                    // `paxosctl recover` combines the logs on one host. If the damaged disk is on
-                    // another host, its log arrives as the list that `records` returns.
-                    let mut damaged = Log::default();
-                    damaged.add_salvaged(chosen.clone());
-                    damaged.records(Slot(5)).into_iter().for_each(|record| log.add(record));
-                }
-                // A value that was never chosen must not replace a chosen one.
-                let ballot = Ballot { configuration, ..ballot(9) };
-                log.add(Record::Accepted { slot, ballot, value: set("never chosen") });
-                let (entries, merged) = log.decide(Slot(5), 0);
-                assert_eq!(slots(&entries), if is_usable { vec![10] } else { vec![] });
-                assert!(entries.iter().all(|(_, value)| *value != set("never chosen")));
-                assert_eq!((merged.unusable, merged.unconfirmed), (u64::from(!is_usable), 0));
-            }
-        }
-    }
-
-    /// A damaged journal holds a chosen value, and another disk holds a value that was accepted in
-    /// a newer configuration but never chosen. The chosen value must be used, whichever disk is
-    /// read first.
-    #[test]
-    fn chosen_value_of_a_damaged_journal_outranks_a_newer_configuration() {
-        let chosen = accepted(10, 0, 1);
-        let Record::Accepted { slot, value, .. } = chosen.clone() else { unreachable!() };
-        let mut damaged = Log::default();
-        damaged.add(chosen);
-        damaged.add_salvaged(Record::Chosen { slot, value: value.clone() });
-        let damaged = damaged.records(Slot(5));
-        let ballot = Ballot { configuration: 1, ..ballot(9) };
-        let other = vec![Record::Accepted { slot, ballot, value: set("never chosen") }];
-        for disks in [[&damaged, &other], [&other, &damaged]] {
-            let mut log = Log::default();
-            disks.into_iter().flatten().for_each(|record| log.add(record.clone()));
-            let (entries, _) = log.decide(Slot(5), 0);
-            assert_eq!(entries, [(slot, value.clone())]);
-        }
-    }
-
-    /// A new configuration is in slot 6. The entry in slot 7 has a lower ballot, so it was never
-    /// chosen. It must be dropped, because its client may have got an error.
-    #[test]
-    fn entries_of_ballots_that_a_configuration_has_ended_are_dropped() {
-        let id = BatchId::default();
-        let value = Value::Configuration { id, configuration: configuration(1, 6) };
-        let mut log = Log::default();
-        log.add(Record::Accepted { slot: Slot(6), ballot: ballot(5), value });
-        [accepted(5, 0, 5), accepted(7, 0, 3)].into_iter().for_each(|record| log.add(record));
-        let (entries, merged) = log.decide(Slot(5), 0);
-        assert_eq!(slots(&entries), [5, 6]);
-        assert_eq!(merged, Merged { below: 7, unconfirmed: 2, ..Merged::default() });
-    }
-
-    /// The batches with the numbers 2 to 6 were in the lost slots. A copy of a batch is still void.
-    #[test]
-    fn entries_after_a_gap_continue_the_state_before_it() {
-        let mut log = Log::default();
-        for (number, slot) in [(0, 5), (1, 6), (7, (1 << 40) - 1), (7, 1 << 40)] {
-            let value = entry(Head::default(), (1, number), [["APPEND", "k", "abcde"]]);
-            log.add(Record::Chosen { slot: Slot(slot), value });
-        }
-        let (entries, merged) = log.decide(Slot(5), 0);
-        let loaded = RestoredState::nothing(Configuration::default());
-        let node = (NodeId(1), &Behaviour::default());
-        let engine = apply(node, loaded, &entries, Slot(merged.below)).unwrap();
-        assert_eq!(engine.first_unapplied(), Slot((1 << 40) + 1));
-        assert_eq!(engine.data.store.peek(b"k").len(), 15);
-    }
-
-    #[test]
-    fn disk_without_entries_after_its_snapshot_adds_nothing() {
-        let (entries, merged) = Log::default().decide(Slot(12), 0);
-        assert_eq!((entries, merged), (vec![], Merged { below: 12, ..Merged::default() }));
-    }
-}
+mod tests;

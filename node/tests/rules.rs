@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use faulty_disk::{FailedSync, FaultyDisk};
-use follower::{EVERY_BYTES, Follower, OPTIONS, members};
+use follower::{DUE_BYTES, Follower, OPTIONS, members};
 use journal::{Disk, Journal};
 use node::consensus::RestoredState;
 use node::disk::log_writer::{Append, Appender};
@@ -29,7 +29,7 @@ pub(crate) fn damaged_newest_snapshot_loses_no_slot() {
     follower.learn(11..31);
     let newest = follower.take_snapshot();
     follower.learn(31..36);
-    assert!(follower.node.replica.first_kept() >= Slot(11), "nothing was trimmed");
+    assert!(follower.node.replica.first_available() >= Slot(11), "nothing was trimmed");
     let (slot, hash) = (follower.node.first_unapplied(), follower.node.data.store.state_hash());
     assert_eq!(slot, Slot(36));
 
@@ -78,7 +78,7 @@ pub(crate) fn state_is_complete_after_a_crash_at_any_step_of_a_snapshot() {
                     let done = receive(&mut follower.files, file, &bytes);
                     follower.jobs.results.send(done).expect("it listens");
                 }
-                false => follower.journal_bytes += EVERY_BYTES,
+                false => follower.journal_bytes += DUE_BYTES,
             }
             let lives = (0..100).all(|_| matches!(follower.go_on(), Ok(true)));
             let state = follower.state();

@@ -4,11 +4,61 @@
 use std::fs;
 use std::sync::Arc;
 
+use crate::eviction::set;
+use crate::nonsense::memory::peak_of;
 use crate::processes::Site;
 use journal::{Group, Journal, Options, RealDisk};
 use node::disk::{JOURNAL_DIR, SNAPSHOT_DIR};
 use node::{survivor, wire};
 use paxos::{Ballot, NodeId, Record, Slot, Value};
+
+fn append(config: &config::NodeConfig, records: impl IntoIterator<Item = Record>) {
+    let disk = Arc::new(RealDisk::open(config.data_dir.join(JOURNAL_DIR)).unwrap());
+    let bytes = config.behaviour.segment_bytes;
+    let options = Options { segment_bytes: bytes, reserve_bytes: bytes, ..Options::default() };
+    let (mut journal, _) = Journal::open(disk, options, &mut |_| Ok(())).unwrap();
+    for record in records {
+        let label = record.slot().map_or(0, |slot| slot.0);
+        let record = wire::encode_records(&[record], &[]);
+        journal.append(Group { records: &[(label, &record)], checkpoint: &[] }).unwrap();
+    }
+    journal.sync().unwrap();
+}
+
+/// One disk has 12 MB of the log, and another one has 24 MB. The last slot is not known to be chosen.
+#[test]
+fn long_journals_are_combined_in_little_memory() {
+    let site = Site::format();
+    let (base, other) = (&site.configs[0], &site.configs[1]);
+    let records = |slot| {
+        [
+            Record::Accepted {
+                slot: Slot(slot),
+                ballot: Ballot::ZERO,
+                value: set(slot, 0, 40_000),
+            },
+            Record::ChosenRange { from: Slot(slot - 1), below: Slot(slot) },
+        ]
+    };
+    fs::create_dir_all(base.data_dir.join(SNAPSHOT_DIR)).unwrap();
+    append(base, (1..=300).flat_map(records));
+    append(other, (1..=600).flat_map(records));
+    let [path, log, into] =
+        ["node.toml", "log", "recovered"].map(|name| base.data_dir.with_file_name(name));
+    let mut sent = Vec::with_capacity(32 << 20);
+    let peak = peak_of(|| {
+        assert_eq!(survivor::survey(base, &path).unwrap().last_slot, 300);
+        survivor::send_log(other, Slot::FIRST, &mut sent).unwrap();
+        let head = sent.split_inclusive(|byte| *byte == b'\n').next().unwrap();
+        let bytes = serde_json::from_slice::<serde_json::Value>(head).unwrap()["bytes"].as_u64();
+        fs::write(&log, &sent[head.len()..][..bytes.unwrap() as usize]).unwrap();
+        let merged = survivor::merge(base, &path, &[log], &into).unwrap();
+        assert_eq!((merged.below, merged.missing, merged.unconfirmed), (601, 0, 1));
+    });
+    assert!(peak < 8 << 20, "{peak} bytes of memory");
+    let found = node::snapshot::load_newest(&RealDisk::open(into).unwrap()).unwrap();
+    assert_eq!(found.newest.unwrap().store.peek(b"n"), b"600");
+}
 
 /// All snapshots of the disk are damaged, so the node cannot start. The entries in its journal must
 /// be saved, because other copies of them may be lost.
@@ -17,18 +67,11 @@ fn journal_of_a_disk_with_damaged_snapshots_is_saved() {
     let site = Site::format();
     let config = &site.configs[0];
     let path = config.data_dir.with_file_name("node.toml");
-    let disk = Arc::new(RealDisk::open(config.data_dir.join(JOURNAL_DIR)).unwrap());
-    let bytes = config.behaviour.segment_bytes;
-    let options = Options { segment_bytes: bytes, reserve_bytes: bytes, ..Options::default() };
-    let (mut journal, _) = Journal::open(disk, options, &mut |_| Ok(())).unwrap();
-    for slot in [Slot(1), Slot(2)] {
-        let ballot = Ballot { round: 1, node: NodeId(1), ..Ballot::ZERO };
-        let record =
-            wire::encode_records(&[Record::Accepted { slot, ballot, value: Value::Noop }], &[]);
-        journal.append(Group { records: &[(slot.0, &record)], checkpoint: &[] }).unwrap();
-    }
-    journal.sync().unwrap();
-    drop(journal);
+    let ballot = Ballot { round: 1, node: NodeId(1), ..Ballot::ZERO };
+    append(
+        config,
+        [Slot(1), Slot(2)].map(|slot| Record::Accepted { slot, ballot, value: Value::Noop }),
+    );
     let snapshots = config.data_dir.join(SNAPSHOT_DIR);
     fs::create_dir_all(&snapshots).unwrap();
     fs::write(snapshots.join(format!("snapshot-{:020}", 40)), "damaged").unwrap();

@@ -2,7 +2,7 @@
 //! memory of an install, and endless writing.
 
 use super::*;
-use crate::local_cluster::{current_leader, held_by, memory_bytes, resident_bytes};
+use crate::local_cluster::{current_leader, held_by, memory_bytes, resident_bytes, trim_logs};
 use crate::show;
 
 /// PITFALLS 70: the leader dies while it sends a snapshot to another node. This node has no
@@ -28,9 +28,9 @@ async fn unfinished_install_continues_after_its_sender_died() {
     let mut client = Client::new(cluster.target(), 0);
     let mut was_cut = 0;
     for round in 0..8 {
-        // Write a lot of data. The restarted node then needs a while to install a snapshot, and
-        // both other nodes trim their logs.
+        // Write a lot of data. The restarted node then needs a while to install a snapshot.
         overwrite(&mut client, KEYS, KEYS * VALUE_BYTES / MIB, b'0' + round).await;
+        trim_logs(&cluster, &[leader, third]).await;
         let source = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
         let had = newest();
         cluster.node(victim).start().unwrap();

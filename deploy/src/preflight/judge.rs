@@ -14,6 +14,8 @@ use crate::machine;
 const SYNC_WARN_MS: f64 = 10.0;
 const SYNC_FAIL_MS: f64 = 100.0;
 const DISK_WARN_BYTES: u64 = 2 << 30;
+/// Snapshots and the journal need this many times the size of the data.
+const DISK_PER_DATA: u64 = 6;
 const DISK_FAIL_BYTES: u64 = 256 << 20;
 const INODES_FAIL: u64 = 1_000;
 const CLOCK_WARN_MS: i64 = 500;
@@ -188,7 +190,8 @@ fn disk(host: &Host, facts: &Facts) -> Judgement {
     } else if free < DISK_WARN_BYTES {
         warn(format!("only {gib:.1} GiB are free for {data_dir}: delete files on that disk soon"))
     } else {
-        pass(format!("{gib:.1} GiB free for {data_dir}"))
+        let data_gib = ((free - DISK_WARN_BYTES) / DISK_PER_DATA) as f64 / (1_u64 << 30) as f64;
+        pass(format!("{gib:.1} GiB free for {data_dir}: room for {data_gib:.1} GiB of data"))
     }
 }
 

@@ -335,7 +335,11 @@ groups:
             increase(paxos_snapshots_total{kind="write",result="ok"}[30m]) == 0
           )
           or
-          paxos_journal_bytes > 2 * 1024 * 1024 * 1024
+          (
+            paxos_journal_bytes > 2 * 1024 * 1024 * 1024
+              unless on (cluster, node)
+            paxos_journal_bytes < 4 * max_over_time(paxos_store_bytes[1d])
+          )
         for: 10m
         labels: {severity: warning}
         annotations:

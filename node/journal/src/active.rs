@@ -80,7 +80,7 @@ impl Active {
         Active { segment, name, file, buffer: Vec::new(), synced: segment.end, needs_seal }
     }
 
-    fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.segment.end + self.buffer.len() as u64
     }
 

@@ -1,6 +1,7 @@
 //! The open journal: appends and syncs records, starts new segments, and trims old segments.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use rules::rule;
@@ -10,6 +11,7 @@ use crate::disk::Disk;
 use crate::error::{Error, Result};
 use crate::frame::{GROUP_HEADER_BYTES, Kind, TRIM_BODY_BYTES, group_bytes, records_body_bytes};
 use crate::pool::{Options, Pool, Purpose};
+use crate::reader::Reader;
 use crate::replay::{self, ReplaySummary, Visit};
 use crate::segment::{SEGMENT, Segment, SegmentHeader, file_name};
 
@@ -51,6 +53,11 @@ pub struct Journal {
     /// Full segments, oldest first. All of them are synced.
     closed: VecDeque<Segment>,
     active: Active,
+    /// Trimmed segments whose files are not recycled yet.
+    trimmed: VecDeque<Segment>,
+    reader: Reader,
+    /// The records that enter the index at the next sync: the offsets of the group, and the label.
+    unindexed: Vec<(Range<u64>, u64)>,
     /// True if the active segment was started for [`Purpose::MustWrite`], and so may occupy a file
     /// of the reserve. False after a restart, because this is not stored. A wrong `true` could
     /// block the records of earlier requests forever.
@@ -62,6 +69,9 @@ pub struct Journal {
 
 /// When the buffer has this size, it is written to the file without waiting for the next sync.
 const FLUSH_BYTES: u64 = 1 << 20;
+/// A trim recycles this many files at once, and each later append one more. Deleting hundreds of
+/// files would delay the next sync by seconds.
+const RECYCLED_AT_ONCE: usize = 8;
 
 impl Journal {
     /// Creates a journal whose first segment starts with `checkpoint`. Fails if a journal with
@@ -95,6 +105,7 @@ impl Journal {
     ) -> Result<(Journal, ReplaySummary)> {
         let found = replay::survey(&*disk, visit)?;
         let file = found.repair(&*disk)?;
+        let reader = Reader::new(Arc::clone(&disk), found.index);
         let mut pool = Pool::open(disk, options)?;
         for number in found.leftovers {
             let name = file_name(SEGMENT, number);
@@ -108,12 +119,19 @@ impl Journal {
             pool,
             closed,
             active: Active::resume(newest, file, needs_seal),
+            trimmed: VecDeque::new(),
+            reader,
+            unindexed: Vec::new(),
             is_in_reserve: false,
             poison: None,
             written_bytes: 0,
         };
         journal.seal()?;
         Ok((journal, found.summary))
+    }
+
+    pub fn reader(&self) -> Reader {
+        self.reader.clone()
     }
 
     /// Appends the records to the buffer. They are durable after the next [`Journal::sync`].
@@ -158,11 +176,13 @@ impl Journal {
         self.guarded(|journal| journal.trim_below(below_label))
     }
 
-    /// Creates a missing spare file, or writes up to `budget_bytes` of zeroes into a new one. Call this
-    /// function when the node is idle. Returns false if there was nothing to do.
+    /// Recycles a trimmed file, creates a missing spare file, or writes up to `budget_bytes` of zeroes into
+    /// a new one. Call this function when the node is idle. Returns false if there was nothing to do.
     pub fn prepare(&mut self, budget_bytes: u64) -> Result<bool> {
-        self.guarded(|Journal { pool, .. }| {
-            Ok(unless_full(pool.add_missing())? || pool.fill(budget_bytes)?)
+        self.guarded(|journal| {
+            let has_recycled = journal.recycle(1)?;
+            let pool = &mut journal.pool;
+            Ok(has_recycled || unless_full(pool.add_missing())? || pool.fill(budget_bytes)?)
         })
     }
 
@@ -202,7 +222,7 @@ impl Journal {
     }
 
     pub fn stats(&self) -> Stats {
-        let segments = self.closed.iter().chain([&self.active.segment]);
+        let segments = self.closed.iter().chain(&self.trimmed).chain([&self.active.segment]);
         let segment_bytes: u64 = segments.map(|segment| segment.header.file_bytes).sum();
         Stats {
             bytes: segment_bytes + self.pool.bytes(),
@@ -238,10 +258,14 @@ impl Journal {
         if largest > limit {
             return Err(Error::TooLarge { bytes: largest, limit });
         }
+        self.recycle(1)?;
         if !self.active.has_room_for_records(bytes) {
             self.roll(group.checkpoint, bytes, purpose)?;
         }
+        let start = self.active.end();
         self.active.add_records(group.records);
+        let end = self.active.end();
+        self.unindexed.extend(group.records.iter().map(|(label, _)| (start..end, *label)));
         if self.active.buffered_bytes() >= FLUSH_BYTES {
             unless_full(self.flush())?;
         }
@@ -277,7 +301,12 @@ impl Journal {
 
     fn sync_active(&mut self) -> Result<()> {
         self.flush()?;
-        self.active.sync(&*self.pool.disk)
+        self.active.sync(&*self.pool.disk)?;
+        let mut index = self.reader.index();
+        for (group, label) in self.unindexed.drain(..) {
+            index.add(self.active.segment.header.number, group, label);
+        }
+        Ok(())
     }
 
     fn trim_below(&mut self, below_label: u64) -> Result<u64> {
@@ -294,13 +323,27 @@ impl Journal {
         // files that exist again after a crash.
         self.active.add_note(Kind::Trim, &first.to_le_bytes());
         self.sync_active()?;
-        for closed in self.closed.drain(..count) {
+        self.reader.index().trim(first);
+        self.trimmed.extend(self.closed.drain(..count));
+        // The journal will about double until the next trim.
+        self.pool.expect_segments(self.closed.len());
+        self.recycle(RECYCLED_AT_ONCE)?;
+        Ok(count as u64)
+    }
+
+    /// Recycles the files of up to `count` trimmed segments, or else removes a surplus spare file.
+    /// Returns false if there was nothing to do.
+    fn recycle(&mut self, count: usize) -> Result<bool> {
+        if self.trimmed.is_empty() {
+            return self.pool.remove_surplus();
+        }
+        for closed in self.trimmed.drain(..count.min(self.trimmed.len())) {
             let SegmentHeader { number, file_bytes, .. } = closed.header;
             self.pool.recycle(&file_name(SEGMENT, number), file_bytes)?;
         }
         let disk = &self.pool.disk;
         disk.sync_dir().map_err(disk.error("sync the directory", ""))?;
-        Ok(count as u64)
+        Ok(true)
     }
 }
 

@@ -24,10 +24,11 @@
 //! * After a failed sync every call fails until a restart.
 //! * When the disk is full, `append` and `sync` return [`Error::Full`] and lose nothing. They work
 //!   again as soon as there is space. Small, necessary records can use a reserve until then.
-//! * The journal needs no more memory than the largest group, even if lengths on disk are corrupt.
+//! * The journal needs memory only for the largest group and a sparse index, even if lengths on
+//!   disk are corrupt.
 //!
-//! Records can be read only when the journal is opened. The journal has no threads; the caller
-//! syncs on its own thread.
+//! A [`Reader`] finds synced records by their labels. The journal has no threads; the caller syncs
+//! and reads on its own threads.
 //!
 //! Known limitation: nothing on disk says that the newest groups were synced. If the disk loses
 //! exactly these groups, replay takes them for an unfinished write and reports no error.
@@ -39,8 +40,10 @@ mod active;
 mod disk;
 mod error;
 mod frame;
+mod index;
 mod journal;
 mod pool;
+mod reader;
 mod replay;
 #[cfg(feature = "mutants")]
 mod rule;
@@ -51,6 +54,7 @@ pub use error::Error;
 pub use frame::Entry;
 pub use journal::{Group, Journal, Leeway, Stats};
 pub use pool::Options;
+pub use reader::Reader;
 pub use replay::{Refusal, ReplaySummary, Visit, read, salvage};
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules};

@@ -20,8 +20,8 @@ use crate::segment::{FILLING, SEGMENT_HEADER_BYTES, SPARE, file_name, file_numbe
 const GROUP_BYTES_MAX: u64 = u32::MAX as u64 - 4096;
 /// Number of spare files to keep ready in addition to the reserve.
 const READY_BEYOND_RESERVE: usize = 1;
-/// Maximum number of recycled files to keep in addition to the reserve. Each snapshot makes about
-/// this number of segments unnecessary. A recycled file need not be filled with zeroes.
+/// This many recycled files may always be kept in addition to the reserve. A recycled file need not
+/// be filled with zeroes.
 const KEPT_BEYOND_RESERVE: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +69,8 @@ pub(crate) struct Pool {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) options: Options,
     reserve: usize,
+    /// Maximum number of spare files, including the reserve.
+    kept_max: usize,
     /// The spare files, oldest first.
     pub(crate) ready: Vec<Spare>,
     next_number: u64,
@@ -93,14 +95,15 @@ impl Pool {
     pub(crate) fn open(disk: Arc<dyn Disk>, options: Options) -> Result<Pool> {
         options.check();
         let reserve = options.reserve_bytes.div_ceil(options.segment_bytes) as usize;
-        let mut pool = Pool { disk, options, reserve, ready: Vec::new(), next_number: 1 };
+        let kept_max = reserve + KEPT_BEYOND_RESERVE;
+        let mut pool = Pool { disk, options, reserve, kept_max, ready: Vec::new(), next_number: 1 };
         for name in pool.disk.list().map_err(pool.disk.error("list", ""))? {
             let spare = file_number(SPARE, &name);
             let Some(number) = spare.or(file_number(FILLING, &name)) else { continue };
             pool.next_number = pool.next_number.max(number + 1);
             if spare.is_some()
                 && pool.file_bytes(&name)? == options.segment_bytes
-                && pool.ready.len() < pool.kept_max()
+                && pool.ready.len() < pool.kept_max
             {
                 pool.add_filled(number);
             } else {
@@ -134,8 +137,20 @@ impl Pool {
         Ok(free >= bytes + self.options.keep_free_bytes)
     }
 
-    fn kept_max(&self) -> usize {
-        self.reserve + KEPT_BEYOND_RESERVE
+    /// Lets the pool keep files for `count` new segments, but not more than a part of the free space.
+    pub(crate) fn expect_segments(&mut self, count: usize) {
+        let affordable = self.disk.free_bytes().unwrap_or(0) / 2 / self.options.segment_bytes;
+        self.kept_max = self.reserve + count.min(affordable as usize).max(KEPT_BEYOND_RESERVE);
+    }
+
+    /// Removes one spare file if there are too many. Returns false if there are not.
+    pub(crate) fn remove_surplus(&mut self) -> Result<bool> {
+        let has_surplus = self.ready.len() > self.kept_max;
+        if has_surplus {
+            let spare = self.ready.remove(self.kept_max);
+            self.remove(&file_name(SPARE, spare.number))?;
+        }
+        Ok(has_surplus)
     }
 
     /// Creates one spare file if more are needed. Returns false if there are enough.
@@ -218,7 +233,7 @@ impl Pool {
 
     /// Turns the file of an old segment into a spare file, or removes it.
     pub(crate) fn recycle(&mut self, name: &str, file_bytes: u64) -> Result<()> {
-        if file_bytes != self.options.segment_bytes || self.ready.len() >= self.kept_max() {
+        if file_bytes != self.options.segment_bytes || self.ready.len() >= self.kept_max {
             return self.remove(name);
         }
         let number = self.new_number();

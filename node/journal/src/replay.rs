@@ -23,6 +23,7 @@
 //!
 //! Nothing on disk changes until the caller has accepted every record.
 
+use std::ops::Range;
 use std::path::PathBuf;
 
 use rules::{required, rule};
@@ -30,6 +31,7 @@ use rules::{required, rule};
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Error, Result};
 use crate::frame::{ALIGNMENT, Entry, GROUP_HEADER_BYTES, GroupHeader, Kind, MAGIC_BYTES, entries};
+use crate::index::Index;
 use crate::segment::{
     SEGMENT, SEGMENT_HEADER_BYTES, Segment, SegmentHeader, VERSION, file_name, file_number,
 };
@@ -56,6 +58,7 @@ pub(crate) struct Survey {
     pub(crate) tail: Tail,
     /// Segments that were trimmed, but whose files still exist because of a crash.
     pub(crate) leftovers: Vec<u64>,
+    pub(crate) index: Index,
     pub(crate) summary: ReplaySummary,
 }
 
@@ -97,6 +100,32 @@ pub fn salvage(disk: &dyn Disk, visit: &mut dyn FnMut(Entry<'_>)) -> Result<()> 
     Ok(())
 }
 
+/// Calls `visit` with the content of the synced groups at `offsets` in the segment `number`.
+pub(crate) fn read_span(
+    disk: &dyn Disk,
+    number: u64,
+    offsets: Range<u64>,
+    visit: &mut Visit<'_>,
+) -> Result<()> {
+    let mut reader = SegmentReader::open(disk, number)?;
+    reader.window_bytes = offsets.end - offsets.start;
+    let file = reader.path.clone();
+    let mut offset = offsets.start;
+    while offset < offsets.end {
+        let Some(group) = reader.group_at(offset)? else {
+            return Err(reader.corrupt(offset, "synced data is damaged"));
+        };
+        let Some(entries) = entries(&group, reader.body(offset, &group)?) else {
+            return Err(reader.corrupt(offset, MALFORMED));
+        };
+        for entry in entries {
+            visit(entry).map_err(|source| Error::Refused { file: file.clone(), offset, source })?;
+        }
+        offset += group.group_bytes();
+    }
+    Ok(())
+}
+
 /// Returns the numbers of all segments on the disk, in ascending order.
 fn segment_numbers(disk: &dyn Disk) -> Result<Vec<u64>> {
     let names = disk.list().map_err(disk.error("list", ""))?;
@@ -129,6 +158,7 @@ pub(crate) fn survey(disk: &dyn Disk, visit: &mut Visit<'_>) -> Result<Survey> {
     let cut = (!tail.stale.is_empty()).then_some(cut);
     let mut survey = Survey {
         segments: Vec::new(),
+        index: Index::default(),
         leftovers: numbers.into_iter().filter(|number| *number < tail.first).collect(),
         summary: ReplaySummary { cut, ..ReplaySummary::default() },
         tail,
@@ -164,8 +194,7 @@ impl Survey {
                 )
             };
             let Some(entries) = entries(&group, reader.body(offset, &group)?) else {
-                let what = "malformed records in a group with a correct checksum";
-                return Err(reader.corrupt(offset, what));
+                return Err(reader.corrupt(offset, MALFORMED));
             };
             let refused = |source| Error::Refused { file: file.clone(), offset, source };
             for entry in entries {
@@ -174,6 +203,8 @@ impl Survey {
                     Entry::Checkpoint(bytes) => bytes,
                     Entry::Record { label, bytes } => {
                         segment.max_label = segment.max_label.max(label);
+                        let offsets = offset..offset + group.group_bytes();
+                        self.index.add(segment.header.number, offsets, label);
                         self.summary.records += 1;
                         bytes
                     }
@@ -256,6 +287,7 @@ fn find_tail(disk: &dyn Disk, reader: &mut SegmentReader) -> Result<Tail> {
     Ok(tail)
 }
 
+const MALFORMED: &str = "malformed records in a group with a correct checksum";
 const WINDOW_BYTES: u64 = 1 << 20;
 
 /// Reads one segment through a buffer in memory. The buffer grows only for larger records, and only
@@ -266,6 +298,8 @@ struct SegmentReader {
     header: SegmentHeader,
     window: Vec<u8>,
     window_start: u64,
+    /// Minimum length of a read.
+    window_bytes: u64,
 }
 
 impl SegmentReader {
@@ -294,7 +328,14 @@ impl SegmentReader {
         } else if was != file_bytes {
             format!("the file has {file_bytes} bytes, but its header says {was} bytes")
         } else {
-            return Ok(SegmentReader { file, path, header, window: Vec::new(), window_start: 0 });
+            return Ok(SegmentReader {
+                file,
+                path,
+                header,
+                window: Vec::new(),
+                window_start: 0,
+                window_bytes: WINDOW_BYTES,
+            });
         };
         Err(corrupt(what))
     }
@@ -344,7 +385,7 @@ impl SegmentReader {
     fn bytes(&mut self, offset: u64, count: u64) -> Result<&[u8]> {
         let window_end = self.window_start + self.window.len() as u64;
         if offset < self.window_start || offset + count > window_end {
-            let wanted = count.max(WINDOW_BYTES).min(self.header.file_bytes - offset);
+            let wanted = count.max(self.window_bytes).min(self.header.file_bytes - offset);
             self.window.resize(wanted as usize, 0);
             self.window_start = offset;
             let read = self.file.read_at(offset, &mut self.window);

@@ -32,9 +32,9 @@ pub(crate) struct Entry {
 /// - `promised` never goes down.
 /// - No entry has a ballot above `promised`.
 /// - An entry that is `Chosen` never changes.
-/// - The slots below `first_kept` are trimmed. After a restart from an older snapshot, this node
-///   still has entries there, but only to bring its own store up to date. These entries are chosen,
-///   and never sent to other nodes.
+/// - The slots below `first_kept` are trimmed or evicted. After a restart, this node may still have
+///   entries there, but only to bring its own store up to date. These entries are chosen, and never
+///   sent to other nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Acceptor {
     pub(crate) promised: Ballot,
@@ -127,6 +127,11 @@ impl Acceptor {
 
     pub(crate) fn entry(&self, slot: Slot) -> Option<&Entry> {
         self.entries.get(&slot)
+    }
+
+    /// Returns the slot below which all slots are chosen, according to the newest leader's report.
+    pub(crate) fn reported_chosen_below(&self) -> Slot {
+        self.chosen_below.1
     }
 
     pub(crate) fn last_slot(&self) -> Option<Slot> {
@@ -345,14 +350,26 @@ impl Acceptor {
         bytes + before.sum::<u64>()
     }
 
-    pub(crate) fn trim(&mut self, first_kept: Slot) -> Trimmed {
-        if first_kept <= self.first_kept {
-            return Trimmed::default();
+    /// Returns the lowest slot from which the entries below `below` have at most `tail_bytes`.
+    pub(crate) fn start_of_tail(&self, below: Slot, tail_bytes: u64) -> Slot {
+        let mut bytes = self.memory_from(Slot::FIRST) - self.memory_from(below.max(Slot::FIRST));
+        let mut start = Slot::FIRST;
+        for (slot, entry) in &self.entries {
+            if bytes <= tail_bytes {
+                break;
+            }
+            bytes -= entry_bytes(&entry.value);
+            start = slot.next();
         }
-        self.first_kept = first_kept;
-        self.size.trim(first_kept);
-        let kept = self.entries.split_off(&first_kept);
-        Trimmed(std::mem::replace(&mut self.entries, kept))
+        start
+    }
+
+    pub(crate) fn trim(&mut self, below: Slot) -> Trimmed {
+        self.first_kept = self.first_kept.max(below);
+        let kept = self.entries.split_off(&below);
+        let removed = std::mem::replace(&mut self.entries, kept);
+        self.size.trim(below, removed.iter().rev().map(|(slot, entry)| (*slot, &entry.value)));
+        Trimmed(removed)
     }
 
     /// Promises `ballot` if it is higher than the current promise. Returns true if it is.

@@ -81,6 +81,7 @@ mod acceptor;
 mod ballot;
 mod configuration;
 mod election;
+mod evicted;
 mod learner;
 mod lease;
 mod log_size;
@@ -99,8 +100,10 @@ pub use ballot::{Ballot, NodeId, Slot};
 pub use configuration::{
     Addresses, Change, ChangeRefusal, ClusterSettings, Configuration, LeaseTerms, Member, Role,
 };
+pub use evicted::Evicted;
+pub use log_size::entry_bytes;
 pub use message::{Accepted, BatchId, Envelope, Heartbeat, Message, PromisedEntry, Value};
-pub use output::{Deposed, Note, Output, Position, ReadId, Record};
+pub use output::{Deposed, JournalRead, Note, Output, Position, ReadId, Record};
 pub use replica::{HandoverRefusal, OnDisk, PeerView, Refusal, Replica};
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules, has_broken_rules};

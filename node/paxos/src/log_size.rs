@@ -9,7 +9,8 @@ use crate::message::Value;
 const ENTRY_BYTES: u64 = 256;
 const SECTION_SLOTS: u64 = 256;
 
-pub(crate) fn entry_bytes(value: &Value) -> u64 {
+/// Returns the approximate memory of a log entry with this value.
+pub fn entry_bytes(value: &Value) -> u64 {
     ENTRY_BYTES + value.len_bytes() as u64
 }
 
@@ -24,8 +25,17 @@ impl LogSize {
         *bytes = (*bytes + entry_bytes(value)).saturating_sub(former.map_or(0, entry_bytes));
     }
 
-    pub(crate) fn trim(&mut self, first_kept: Slot) {
-        self.0 = self.0.split_off(&first_kept);
+    /// Forgets the entries below `first_kept`. `removed` has them, with the highest slot first.
+    pub(crate) fn trim<'a>(
+        &mut self,
+        first_kept: Slot,
+        removed: impl Iterator<Item = (Slot, &'a Value)>,
+    ) {
+        let section = Slot(first_kept.0 - first_kept.0 % SECTION_SLOTS);
+        self.0 = self.0.split_off(&section);
+        for (_, value) in removed.take_while(|(slot, _)| *slot >= section) {
+            *self.0.get_mut(&section).expect("the entry was counted") -= entry_bytes(value);
+        }
     }
 
     /// Returns the first slot of the section after the one with `slot`, and the bytes of all

@@ -42,7 +42,7 @@ pub enum Value {
 
 impl Value {
     /// Approximate number of bytes that a `Chosen` message adds to each value.
-    pub(crate) const CHOSEN_OVERHEAD_BYTES: usize = 32;
+    pub const CHOSEN_OVERHEAD_BYTES: usize = 32;
 
     /// The size of this value in memory and on the wire, in bytes.
     pub fn len_bytes(&self) -> usize {

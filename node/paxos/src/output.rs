@@ -5,6 +5,8 @@
 //! immediately. An answer that states something about this node's disk, such as a Promise, has the
 //! private type `Withheld`. Only `Replica::durable` turns it into an [`Envelope`], after the sync.
 
+use std::ops::Range;
+
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 
@@ -28,7 +30,7 @@ pub enum Record {
     /// This node learned from a peer that `value` is chosen.
     Chosen { slot: Slot, value: Value },
     /// Every slot from `from` up to, but not including, `below` is chosen. Their values are in
-    /// earlier records. The record only speeds up a restart.
+    /// earlier records. A restart can apply them at once, and need not keep them in memory.
     ///
     /// The range must not include slots that this process knows only from a snapshot. The journal
     /// may hold an older value of such a slot that was not chosen, and a restart would take this
@@ -60,6 +62,16 @@ impl Record {
 /// loop chooses the number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadId(pub u64);
+
+/// A request to read the values of evicted slots from the journal: see `Replica::evict`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JournalRead {
+    /// The node that needs the values: a peer, or this node itself.
+    pub node: NodeId,
+    pub slots: Range<Slot>,
+    /// The read may end before the last slot when it has this many bytes.
+    pub enough_bytes: usize,
+}
 
 /// An event for traces, metrics and tests. Correctness never depends on it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -149,6 +161,8 @@ pub struct Output {
     pub reads_refused: Vec<ReadId>,
     /// Peers that need a snapshot, because this node has trimmed slots that they lack.
     pub snapshot_for: Vec<NodeId>,
+    /// Reads for peers that lack evicted slots. `Replica::finish_journal_read` takes the results.
+    pub journal_reads: Vec<JournalRead>,
     /// Set when this node has just become leader: the wall-clock time for the start of the new
     /// leader's clock (DESIGN §3, Time in the log).
     pub leader_clock_ms: Option<u64>,

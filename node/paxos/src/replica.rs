@@ -8,6 +8,7 @@
 
 mod catch_up;
 mod dispatch;
+mod eviction;
 mod failovers;
 mod follower_reads;
 mod invariants;
@@ -30,6 +31,7 @@ use crate::acceptor::{Acceptor, Trimmed};
 use crate::ballot::{Ballot, NodeId, Slot};
 use crate::configuration::Configuration;
 use crate::election::Election;
+use crate::evicted::Evicted;
 use crate::learner::Learner;
 use crate::lease::{Granter, Holder};
 use crate::message::{BatchId, Envelope, Message, Value};
@@ -83,6 +85,8 @@ pub struct Replica {
     configuration: Configuration,
     membership: Membership,
     acceptor: Acceptor,
+    /// These slots end at `acceptor.first_kept`.
+    evicted: Evicted,
     proposer: Proposer,
     learner: Learner,
     ids: Ids,
@@ -348,6 +352,7 @@ impl Replica {
         if first_kept > self.journal.trimmed_below {
             self.call(self.now, output, |replica| replica.record_trimmed_below(first_kept));
         }
+        self.evicted.trim(first_kept);
         self.acceptor.trim(first_kept)
     }
 
@@ -384,6 +389,7 @@ impl Replica {
             replica.output.unknown.extend(replica.learner.install(below));
             replica.journal.chosen_below = below;
             let trimmed = replica.acceptor.trim(below);
+            replica.evicted.trim(below);
             replica.record_trimmed_below(below);
             if configuration.number > replica.configuration.number {
                 replica.adopt_configuration(configuration);

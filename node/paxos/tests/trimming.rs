@@ -20,8 +20,11 @@ fn a_trim_after_a_restart_is_recorded() {
     let configuration = Configuration { members, store_version: 1, ..Configuration::default() };
     let ballot = Ballot { configuration: 0, round: 1, node: NodeId(2) };
     let accepted = |slot| Record::Accepted { slot: Slot(slot), ballot, value: Value::Noop };
-    let on_disk =
-        OnDisk { snapshot_below: Slot(4), records: (1..=3).map(accepted).collect(), granted_us: 0 };
+    let on_disk = OnDisk {
+        snapshot_below: Slot(4),
+        records: (1..=3).map(accepted).collect(),
+        ..OnDisk::default()
+    };
     let now = Now { mono_us: 0, wall_ms: 0 };
     let mut output = Output::default();
     let settings = Settings::new(id, 7, 7);

@@ -126,7 +126,7 @@ impl Consensus {
     /// Whether the store is a whole window behind the log. The leader proposes no batches while its
     /// own store lags, or while the other stores form no quorum with it. Acceptors answer at the
     /// speed of their disks, so unapplied slots could otherwise fill the memory.
-    pub(super) fn store_lags(&self) -> bool {
+    pub(crate) fn store_lags(&self) -> bool {
         self.log.unapplied_bytes >= self.behaviour.window_bytes
     }
 
@@ -142,7 +142,7 @@ impl Consensus {
 
     /// Takes the chosen slots from the replica's output. If this node's leadership has ended, first
     /// drops the batches that it has not proposed: their nodes send them to the next leader.
-    pub(super) fn pass_on_chosen(&mut self, now: Now) {
+    pub(crate) fn pass_on_chosen(&mut self, now: Now) {
         if self.output.notes.iter().any(|note| matches!(note, Note::Deposed { led: true, .. })) {
             self.log_time.clock = None;
             self.leading = Leading::default();

@@ -68,7 +68,7 @@ impl ConsensusThread {
             chosen_slot,
             applied_slot: self.consensus.first_unapplied().0 - 1,
             highest_known_slot: highest_acked_slot.max(chosen_slot),
-            first_kept_slot: replica.first_kept().0,
+            first_kept_slot: replica.first_available().0,
             snapshot_slot: self.snapshots.newest_below().0 - 1,
             log_holes: replica.hole_count(),
             proposals_pending,

@@ -18,6 +18,7 @@ use super::*;
 use crate::consensus::RestoredState;
 use crate::data_thread::{self, Handle};
 use crate::disk::identity;
+use crate::disk::log_reader::StoredLog;
 use crate::disk::retired::{self, RetiredError};
 use crate::engine::Engine;
 use crate::log::order::ProcessId;
@@ -81,6 +82,7 @@ impl Alone {
 
         let journal = Journal::create(Arc::new(disk.clone()), OPTIONS, &[]).expect("create");
         let synced = Arc::new(Notify::new());
+        let (log_reader, _) = LogReader::new(StoredLog::new(journal.reader(), Vec::new()));
         let log_writer = LogWriter::start(journal, Arc::clone(&synced), |_| ()).expect("a thread");
         let metrics = Arc::new(Metrics::new("0", "0"));
         let latest_status = Arc::new(LatestStatus::new(Arc::clone(&metrics)));
@@ -113,8 +115,9 @@ impl Alone {
         });
         let scrape_from = crate::status::http::ScrapeFrom::default();
         let setup = Setup { config, identity, latest_status, scrape_from, tls: None, mailboxes };
-        let thread =
-            ConsensusThread::new(setup, consensus, links, log_writer, snapshots, membership);
+        let thread = ConsensusThread::new(
+            setup, consensus, links, log_writer, log_reader, snapshots, membership,
+        );
         let timer = TickTimer::new().expect("create a timer");
         tokio::task::spawn_local(data_thread::run(Rc::clone(&handle), orders, timer));
         let (admin, requests) = mpsc::channel(1);

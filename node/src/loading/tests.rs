@@ -1,6 +1,6 @@
 use faulty_disk::FaultyDisk;
 use journal::Group;
-use paxos::{Member, NodeId, Value};
+use paxos::{Ballot, Member, NodeId, Record, Value};
 
 use super::*;
 use crate::disk::identity::FORMER_COUNT;
@@ -8,49 +8,24 @@ use crate::engine::tests::entry;
 use crate::log::entry::Head;
 use crate::peers::{DiskHistory, Remembered};
 use crate::snapshot::{Files, Job, SnapshotError};
-use crate::wire::{Hello, Lane, Versions};
+use crate::wire::{self, Hello, Lane, Versions};
 
 fn accepted(slot: u64, round: u64) -> Record {
     let ballot = Ballot { configuration: 0, round, node: NodeId(1) };
     Record::Accepted { slot: Slot(slot), ballot, value: Value::Noop }
 }
 
-fn slots(kept: &NeededRecords) -> Vec<u64> {
-    kept.records.iter().filter_map(|record| record.slot()).map(|slot| slot.0).collect()
-}
-
-/// Loading discards trimmed entries while it reads the journal, so that it needs memory only for
-/// the entries that are still in the log.
-#[test]
-fn loading_discards_trimmed_entries_while_it_reads() {
-    let mut kept = NeededRecords::new(Slot(900), &[]);
-    for slot in 1..=1_000 {
-        kept.take(JournalRecord::Log(accepted(slot, slot)));
-    }
-    assert_eq!(kept.records.len(), 1_000);
-    kept.take(JournalRecord::Log(Record::TrimmedBelow(Slot(500))));
-    assert_eq!(slots(&kept), (500..=1_000).collect::<Vec<u64>>());
-    // The journal says that the log was trimmed below slot 950. But the snapshot covers only the
-    // slots below 900, so loading must keep the entries of slots 900 to 949. The replica can still
-    // apply them if they are chosen.
-    kept.take(JournalRecord::Log(Record::TrimmedBelow(Slot(950))));
-    assert_eq!(slots(&kept), (900..=1_000).collect::<Vec<u64>>());
-}
-
 /// PITFALLS 17: an accepted entry also proves that the node promised the entry's ballot. When
 /// loading discards the entry, it must keep the promise.
 #[test]
 fn discarded_entry_keeps_its_promise() {
-    let mut kept = NeededRecords::new(Slot(10), &[]);
-    kept.take(JournalRecord::Log(accepted(1, 7)));
-    kept.take(JournalRecord::Log(accepted(2, 3)));
-    kept.take(JournalRecord::Log(Record::TrimmedBelow(Slot(10))));
-    let promised = kept.records.iter().filter_map(|record| match record {
-        Record::Promised(ballot) => Some(ballot.round),
-        _ => None,
-    });
-    assert_eq!(promised.max(), Some(7));
+    let journal = journal_with(&[accepted(1, 7), accepted(2, 3), Record::TrimmedBelow(Slot(10))]);
+    let snapshots = FaultyDisk::new(2);
+    write_snapshot(&snapshots, 10);
+    let node = start(&journal, &snapshots).engine;
+    assert_eq!((node.replica.promised().round, node.replica.log_memory_bytes()), (7, 0));
 }
+
 const OPTIONS: Options = Options {
     segment_bytes: 16 << 10,
     reserve_bytes: 16 << 10,

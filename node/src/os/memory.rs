@@ -22,9 +22,6 @@ pub use self::guard::MemoryGuard;
 const CLIENTS_BYTES_MAX: u64 = 1 << 30;
 /// Memory for the program itself, its threads, and the buffers that every node has.
 const PROGRAM_BYTES: u64 = 32 << 20;
-/// The log's share is at least this many times `snapshot_every_bytes`. The log keeps all entries
-/// since the second newest snapshot, and continues to grow while the next snapshot is written.
-const SNAPSHOTS_IN_LOG: u64 = 4;
 
 /// The computed `command_bytes_max` is a multiple of this.
 const COMMAND_STEP_BYTES: u64 = 8 << 20;
@@ -66,8 +63,6 @@ pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64
     // allocator returns it to the kernel at once, although this makes long values slower.
     mi_option_set(PURGE_DELAY, if available < 1 << 30 { 0 } else { 1_000 });
     let log = available / 4;
-    let every = behaviour.snapshot_every_bytes.min(log / SNAPSHOTS_IN_LOG);
-    behaviour.snapshot_every_bytes = every;
     behaviour.window_bytes =
         behaviour.window_bytes.min((available / 32).max(command_bytes.min(COMMAND_STEP_BYTES)));
     if behaviour.clients_bytes_max == 0 {
@@ -98,7 +93,6 @@ pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64
         clients,
         window,
         command = command_bytes,
-        snapshot_every = every,
         "memory limits"
     );
     log
@@ -195,22 +189,21 @@ mod tests {
         assert_eq!(number_after("file", "file_mapped 7\nfile 9\n"), Some(9));
     }
 
-    /// Returns the limits for the data, the clients, the window and the snapshot interval, in MiB,
+    /// Returns the limits for the data, the clients and the window, in MiB,
     /// for a machine with `available` MiB of memory.
-    fn shared(behaviour: Behaviour, available: u64) -> [u64; 4] {
+    fn shared(behaviour: Behaviour, available: u64) -> [u64; 3] {
         let mut behaviour = behaviour;
         share_out(&mut behaviour, Some(available * MIB));
         let Behaviour { store_bytes_max, clients_bytes_max, .. } = behaviour;
-        [store_bytes_max, clients_bytes_max, behaviour.window_bytes, behaviour.snapshot_every_bytes]
-            .map(|bytes| bytes / MIB)
+        [store_bytes_max, clients_bytes_max, behaviour.window_bytes].map(|bytes| bytes / MIB)
     }
 
     #[test]
     fn defaults_follow_the_memory() {
-        assert_eq!(shared(Behaviour::default(), 256), [64, 32, 8, 16]);
-        assert_eq!(shared(Behaviour::default(), 512), [160, 64, 16, 32]);
-        assert_eq!(shared(Behaviour::default(), 1_024), [416, 128, 16, 64]);
-        assert_eq!(shared(Behaviour::default(), 64 << 10), [32 << 10, 1_024, 16, 256]);
+        assert_eq!(shared(Behaviour::default(), 256), [64, 32, 8]);
+        assert_eq!(shared(Behaviour::default(), 512), [160, 64, 16]);
+        assert_eq!(shared(Behaviour::default(), 1_024), [416, 128, 16]);
+        assert_eq!(shared(Behaviour::default(), 64 << 10), [32 << 10, 1_024, 16]);
     }
 
     #[test]
@@ -245,7 +238,7 @@ mod tests {
     #[test]
     fn all_shares_fit_into_the_memory() {
         for available in [256, 300, 512, 1_000, 2_048, 4_096, 100_000] {
-            let [store, clients, window, _] = shared(Behaviour::default(), available);
+            let [store, clients, window] = shared(Behaviour::default(), available);
             let all = store + available / 4 + clients + 4 * window + PROGRAM_BYTES / MIB;
             assert!(all <= available - available / 8, "{all} of {available} MiB");
         }
@@ -258,7 +251,7 @@ mod tests {
             clients_bytes_max: 70 * MIB,
             ..Behaviour::default()
         };
-        assert_eq!(shared(given, 64 << 10), [5, 70, 16, 256]);
+        assert_eq!(shared(given, 64 << 10), [5, 70, 16]);
         let mut unknown = Behaviour::default();
         assert_eq!(share_out(&mut unknown, None), u64::MAX);
         assert_eq!((unknown.store_bytes_max, unknown.clients_bytes_max), (0, 1 << 30));

@@ -94,17 +94,33 @@ pub fn stream(
     mut data: impl Read,
     out: &mut impl Write,
 ) -> Result<()> {
+    stream_pieces(head, out, |write| {
+        let mut buffer = vec![0; COPY_BYTES];
+        let mut left = bytes as usize;
+        while left > 0 {
+            let piece = &mut buffer[..left.min(COPY_BYTES)];
+            data.read_exact(piece).context("cannot read the whole snapshot")?;
+            write(piece)?;
+            left -= piece.len();
+        }
+        Ok(())
+    })
+}
+
+pub(crate) type WritePiece<'a> = dyn FnMut(&[u8]) -> Result<()> + 'a;
+
+/// Like [`stream`], but `produce` passes the data piece by piece to the function that it gets.
+pub(crate) fn stream_pieces(
+    head: &impl Serialize,
+    out: &mut impl Write,
+    produce: impl FnOnce(&mut WritePiece<'_>) -> Result<()>,
+) -> Result<()> {
     writeln!(out, "{}", serde_json::to_string(head)?)?;
     let mut digest = Digest::new(&SHA256);
-    let mut buffer = vec![0; COPY_BYTES];
-    let mut left = bytes as usize;
-    while left > 0 {
-        let piece = &mut buffer[..left.min(COPY_BYTES)];
-        data.read_exact(piece).context("cannot read the whole snapshot")?;
+    produce(&mut |piece| {
         digest.update(piece);
-        out.write_all(piece)?;
-        left -= piece.len();
-    }
+        Ok(out.write_all(piece)?)
+    })?;
     writeln!(out, "{}", hex::encode(digest.finish().as_ref()))?;
     Ok(out.flush()?)
 }

@@ -124,7 +124,7 @@ impl Growing {
 }
 
 /// Limits how fast a snapshot file is written, so that syncs of the journal are not delayed. But
-/// the log stays in memory until the file is complete, so writing must not take too long. If every
+/// old values stay in memory until the file is complete, so writing must not take too long. If every
 /// sync is slow, the pieces between two syncs become larger. If even the largest pieces are written
 /// slowly, there are no pauses between them.
 #[derive(Clone)]

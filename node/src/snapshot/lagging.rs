@@ -2,12 +2,13 @@
 //! snapshot too. Otherwise it would need one snapshot after another (PITFALLS 68). The peer reports
 //! its progress to all members. So all of them keep the log, and the leader may change meanwhile.
 //!
-//! The *lag* of the peer is the memory of these entries. It has a limit, and the leader throttles
+//! The *lag* of the peer is the size of these entries. It has a limit, and the leader throttles
 //! writers near this limit (`log_share.rs`). The limit rises while the file arrives. Afterwards it
 //! sinks by half of what the peer receives. So writers get half of the link, and the peer catches
 //! up.
 //!
-//! The log is not kept for a peer that makes no progress, or whose lag has used up the log's memory.
+//! The log is not kept for a peer that makes no progress, or whose lag has grown by the log's share
+//! of the memory. The peer holds the new entries in its memory until it has the older ones.
 
 use paxos::{NodeId, Now, PeerView, Replica, Slot};
 use rules::rule;
@@ -33,6 +34,8 @@ pub(super) struct LaggingPeer {
     /// The first slot that the peer needs from the log. It rises when the file is installed.
     needs: Slot,
     lag_bytes_max: u64,
+    /// With a larger lag than this, the log is no longer kept for the peer.
+    given_up_bytes: u64,
     /// By how much each byte of the file raises `lag_bytes_max`. Below 1 if memory is scarce.
     lag_per_byte: f64,
     progress_us: u64,
@@ -52,14 +55,15 @@ impl LaggingPeer {
         share: &LogShare,
         lag_bytes: u64,
     ) -> LaggingPeer {
-        // Writers get a third of the free memory now, and a third while the file arrives.
-        let third = share.bytes_max().saturating_sub(lag_bytes) / 3;
+        // Writers get a third of the log's share now, and a third while the file arrives.
+        let third = share.share_bytes() / 3;
         LaggingPeer {
             file,
             started_us: now_us,
             have,
             needs: file.below,
             lag_bytes_max: lag_bytes + third.min(STEPS_AHEAD * share.step_bytes()),
+            given_up_bytes: lag_bytes.saturating_add(share.share_bytes()),
             lag_per_byte: (third as f64 / file.bytes.max(1) as f64).min(1.0),
             progress_us: now_us,
             heard_us: now_us,
@@ -110,7 +114,7 @@ impl LaggingPeer {
         if self.is_served && is_queued {
             (self.progress_us, self.heard_us) = (now_us, now_us);
         }
-        let is_served = now_us < self.progress_us + STALLED_US && lag_bytes <= share.bytes_max();
+        let is_served = now_us < self.progress_us + STALLED_US && lag_bytes <= self.given_up_bytes;
         let peer = view.node;
         if std::mem::replace(&mut self.is_served, is_served) && !is_served {
             tracing::warn!(%peer, lag_bytes, "the peer does not catch up; giving up its log entries");

@@ -1,8 +1,7 @@
 //! Limits the memory that the log uses, by throttling the clients that write.
 //!
-//! The log in memory begins at the second newest snapshot. While a snapshot is written, the log
-//! grows, and the store keeps old values that the snapshot still needs. This memory can be freed
-//! only when the snapshot file is complete.
+//! The log in memory is short. But while a snapshot is written, the store keeps the old values that
+//! the snapshot still needs. They count for the log's share until the snapshot file is complete.
 //!
 //! When a snapshot begins, clients may fill only half of the memory that is left for the log. The
 //! other half becomes available step by step while the snapshot is written. So clients are
@@ -44,8 +43,8 @@ impl LogShare {
         LogShare { share_bytes: bytes_max, step_bytes, bytes_max, ..LogShare::default() }
     }
 
-    pub(super) fn bytes_max(&self) -> u64 {
-        self.bytes_max
+    pub(super) fn share_bytes(&self) -> u64 {
+        self.share_bytes
     }
 
     /// Returns `snapshot_every_bytes`, or less if the machine has little memory.
@@ -63,19 +62,8 @@ impl LogShare {
         self.bytes_at_start = self.bytes;
     }
 
-    /// Returns true if a snapshot is due. `added_bytes` is the growth of the log since the last
-    /// snapshot.
-    pub(super) fn wants_snapshot(&self, added_bytes: u64) -> bool {
-        added_bytes >= self.bytes_max / 4
-    }
-
     pub fn is_half_used_up(&self) -> bool {
         self.bytes > self.share_bytes / 2
-    }
-
-    /// Returns true if the log is near its limit, because snapshots are not finished in time.
-    pub(super) fn is_nearly_used_up(&self) -> bool {
-        self.bytes >= self.bytes_max / 4 * 3
     }
 
     /// Returns true if a follower must not accept more log entries. Its log may borrow the unused
@@ -182,11 +170,31 @@ mod tests {
             engine.turn(NOW, &mut Effects::default());
             learn(&mut engine, slots, value_bytes);
             snapshots.tick(NOW, &mut engine, &Nowhere, 10);
-            [&accept, &chosen].map(|message| snapshots.takes_in(message, &engine.replica))
+            [&accept, &chosen].map(|message| snapshots.takes_in(message, &engine))
         };
         assert_eq!(taken_after(1..3, 10), [true, true]);
         assert_eq!(taken_after(4..12, 256 << 10), [false, true]);
         assert_eq!(taken_after(3..4, 10), [false, false]);
+    }
+
+    /// A follower needs long to fetch old entries from a peer's journal. It writes no snapshot.
+    #[test]
+    fn new_entries_do_not_fill_the_memory_of_a_follower_that_catches_up() {
+        let ballot = Ballot { configuration: 0, round: 1, node: NodeId(1) };
+        let mut engine = new_node_of(NodeId(2));
+        let (snapshots, _jobs) = snapshots_found(&FaultyDisk::new(1), Vec::new(), 1 << 30);
+        let mut snapshots = snapshots.within(1 << 20);
+        for slot in (100..150).map(Slot) {
+            let value = Value::Batch { id: Default::default(), payload: vec![0; 100_000].into() };
+            let message = Message::Accept { ballot, slot, value, chosen_below: slot };
+            if snapshots.takes_in(&message, &engine) {
+                engine.received(NOW, paxos::Envelope { from: NodeId(1), to: NodeId(2), message });
+            }
+            snapshots.tick(NOW, &mut engine, &Nowhere, 0);
+        }
+        assert!(engine.replica.log_memory_bytes() < 2 << 20 && engine.waits_for_memory);
+        let missing = Message::Chosen { first: Slot(1), values: vec![Value::Noop] };
+        assert!(snapshots.takes_in(&missing, &engine));
     }
 
     /// A follower writes a snapshot, and its copy of the store keeps all data that `FLUSHALL` has
@@ -204,7 +212,7 @@ mod tests {
             engine.received(NOW, paxos::Envelope { from: NodeId(1), to: NodeId(2), message });
             engine.turn(NOW, &mut Effects::default());
             snapshots.tick_with_data(NOW, engine, 10);
-            (engine.waits_for_snapshot, snapshots.takes_in(&accept, &engine.replica))
+            (engine.waits_for_memory, snapshots.takes_in(&accept, engine))
         };
         assert_eq!(learn(&mut engine, 1, &["SETRANGE", "k", "4000000", "x"]), (false, true));
         assert_eq!(learn(&mut engine, 2, &["FLUSHALL"]), (true, true));
@@ -229,6 +237,6 @@ mod tests {
         share.pace(0, MAX, None, None);
         let allowed = share.pace(1_000_000, MAX, Some(0.0), None);
         assert_eq!(allowed, Some((MAX / 4 / 1_024, 4 << 10)));
-        assert!(share.is_nearly_used_up() && !share.is_exceeded(0));
+        assert!(!share.is_exceeded(0));
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use faulty_disk::FaultyDisk;
 use paxos::{NodeId, Now, Slot};
 
+use super::schedule::{Schedule, Sizes};
 use super::tests::{
     NOW, Nowhere, installed, jobs, learn, names, new_node, snapshots, snapshots_found,
     write_snapshot, written,
@@ -199,4 +200,39 @@ fn a_full_disk_makes_a_snapshot_due() {
     engine.set_can_accept(true, false);
     learn_in_a_turn(&mut engine, 5..7);
     assert_eq!(begins_at(&mut engine, &mut snapshots, 20_000_000), None);
+}
+
+/// Clients fill a store with `data_bytes`, and overwrite it nine times. Returns the highest ratio of
+/// all bytes on their way to the disk to those of the journal. Fails if the disk becomes full.
+fn write_ratio(data_bytes: u64, disk_bytes: u64) -> f64 {
+    let (disk, mut schedule) = (FaultyDisk::new(1), Schedule::new(256 << 20));
+    // Of the three newest snapshots, newest first: the sizes, and the positions in the journal.
+    let (mut files, mut positions) = ([0; 3], [0; 3]);
+    let (mut snapshot_bytes, mut ratio_max) = (0, 0.0_f64);
+    for journal_bytes in (1..10 * data_bytes).step_by(32 << 20) {
+        let used = files.iter().sum::<u64>() + journal_bytes - positions[1];
+        let free = disk_bytes.checked_sub(used).expect("the journal has space");
+        disk.set_capacity(Some(free));
+        schedule.note_journal(journal_bytes);
+        let data = data_bytes.min(journal_bytes);
+        let sizes = Sizes { data, newest_file: files[0], all_files: files[0] + files[1] };
+        if schedule.has_grown_enough(sizes, &disk) {
+            assert!(data <= free + files[2], "the snapshot has no space");
+            schedule.snapshot_begins(0);
+            files = [data, files[0], files[1]];
+            positions = [journal_bytes, positions[0], positions[1]];
+            snapshot_bytes += data;
+            ratio_max = ratio_max.max(1.0 + snapshot_bytes as f64 / journal_bytes as f64);
+        }
+    }
+    ratio_max
+}
+
+#[test]
+fn disk_sizes_of_the_guide_suffice_for_large_stores() {
+    for data_bytes in [1 << 28, 2 << 30, 20 << 30, 200 << 30] {
+        let [_, _, ratio] =
+            [3, 4, 6].map(|times| write_ratio(data_bytes, times * data_bytes + (2 << 30)));
+        assert!((1.9..2.6).contains(&ratio), "{ratio:.2} times at {data_bytes} bytes");
+    }
 }

@@ -16,6 +16,14 @@ impl Snapshots {
     /// Offers a snapshot to `peer`, which needs trimmed log entries. The replica repeats this
     /// request until the peer has caught up.
     pub fn wanted(&mut self, now: Now, peer: NodeId, replica: &Replica, links: &dyn PartSender) {
+        // After damage to the journal, the log may no longer reach back to the newest snapshot.
+        let first = replica.first_available();
+        if self.writing.is_none()
+            && self.newest_below() < first
+            && first <= replica.first_unchosen()
+        {
+            self.schedule.retry_us.get_or_insert(now.mono_us);
+        }
         // Prefer the file that the peer has fetched last, because it may have a part of it.
         let begun = self.lagging.get(&peer).and_then(LaggingPeer::fetched_below);
         let begun = begun.filter(|below| self.kept.contains_key(below));
@@ -36,7 +44,10 @@ impl Snapshots {
         let Some(kept) = self.kept.get_mut(&below) else { return };
         match kept.check {
             Check::Passed(file) => {
-                links.send(peer, TransferMessage::Offer { file, first_kept: replica.first_kept() });
+                links.send(
+                    peer,
+                    TransferMessage::Offer { file, first_kept: replica.first_available() },
+                );
             }
             Check::Running(_) => {}
             Check::Missing => {

@@ -1,6 +1,8 @@
 //! The records of the journal. Each has a version, a group, and then a [`JournalRecord`]. The
 //! journal adds the length and a checksum.
 
+use std::io::Read;
+
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use paxos::{Ballot, NodeId, Record, Slot};
@@ -50,6 +52,12 @@ impl JournalRecord {
         }
     }
 
+    pub fn decode(input: &mut impl Read) -> Result<JournalRecord, WireError> {
+        Versions::only(RECORD_VERSION).check("record", u8::deserialize_reader(input)?)?;
+        check_group(u32::deserialize_reader(input)?)?;
+        Ok(JournalRecord::deserialize_reader(input)?)
+    }
+
     pub fn encode(&self, out: &mut Vec<u8>) {
         (RECORD_VERSION, GROUP, self).serialize(out).expect("a record is shorter than 4 GiB");
     }
@@ -66,9 +74,7 @@ pub fn encode_records(records: &[Record], disks: &[PeerDisk]) -> Bytes {
 pub fn decode_records(mut bytes: &[u8]) -> Result<Vec<JournalRecord>, WireError> {
     let mut records = Vec::new();
     while !bytes.is_empty() {
-        Versions::only(RECORD_VERSION).check("record", u8::deserialize(&mut bytes)?)?;
-        check_group(u32::deserialize(&mut bytes)?)?;
-        records.push(JournalRecord::deserialize(&mut bytes)?);
+        records.push(JournalRecord::decode(&mut bytes)?);
     }
     Ok(records)
 }

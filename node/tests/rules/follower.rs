@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Journal, Options};
+use monitoring::crash::Position;
 use node::consensus::Effects;
+use node::disk::log_reader::{LogReader, ReadJobs};
 use node::disk::log_writer::{Append, Appender};
 use node::engine::Engine;
 use node::loading::{Origin, load};
@@ -49,15 +51,23 @@ pub struct Follower {
     pub journal: FaultyDisk,
     pub snapshot_disk: FaultyDisk,
     pub node: Engine,
-    appender: Appender,
+    pub appender: Appender,
+    log_reader: LogReader,
+    reads: ReadJobs,
+    /// The messages that the node has sent.
+    pub sent: Vec<Message>,
     pub snapshots: Snapshots,
     pub jobs: Jobs,
     pub files: Files,
     pub journal_bytes: u64,
 }
 
-/// The node writes a snapshot when its journal has grown by this number of bytes.
-pub const EVERY_BYTES: u64 = 1_000;
+/// The minimum growth of the journal between two snapshots.
+const EVERY_BYTES: u64 = 1_000;
+/// If the journal grows by this number of bytes, a snapshot is due at any size of the data.
+pub const DUE_BYTES: u64 = 1 << 30;
+/// The size of the applied entries that stay in memory.
+pub const TAIL_BYTES: u64 = 32 << 10;
 
 impl Follower {
     pub fn new() -> Follower {
@@ -69,7 +79,15 @@ impl Follower {
 
     /// Starts the node with the loading code of a real node.
     pub fn start(journal: FaultyDisk, snapshot_disk: FaultyDisk) -> Follower {
-        let behaviour = config::Behaviour::default();
+        Follower::start_without(journal, snapshot_disk, Vec::new())
+    }
+
+    pub fn start_without(
+        journal: FaultyDisk,
+        snapshot_disk: FaultyDisk,
+        skipped: Vec<Position>,
+    ) -> Follower {
+        let behaviour = config::Behaviour { window_bytes: TAIL_BYTES / 2, ..Default::default() };
         let origin = Origin {
             name: "n2".to_owned(),
             journal: Arc::new(journal.clone()),
@@ -80,13 +98,14 @@ impl Follower {
             granted_us: 0,
             behaviour,
             process: ProcessId { start: 2, nonce: 0 },
-            skipped: Vec::new(),
+            skipped,
         };
         let start = load(origin, NOW, &mut |_| ()).unwrap_or_else(|error| panic!("{error:#}"));
         let metrics = Arc::new(Metrics::new("0", "0"));
         let shared: Arc<dyn Disk> = Arc::new(snapshot_disk.clone());
         let (snapshots, jobs) =
             Snapshots::new(Arc::clone(&shared), EVERY_BYTES, start.snapshots, metrics);
+        let (log_reader, reads) = LogReader::new(start.log);
         Follower {
             journal,
             snapshot_disk,
@@ -94,6 +113,9 @@ impl Follower {
             appender: Appender::new(start.journal),
             snapshots,
             jobs,
+            log_reader,
+            reads,
+            sent: Vec::new(),
             files: Files::new(shared),
             journal_bytes: 0,
         }
@@ -107,10 +129,14 @@ impl Follower {
             entry(Head { stamp_ms: 1, ..Head::default() }, name(3, 1, slot - 1), &lines)
         };
         for slot in slots {
-            let message = Message::Chosen { first: Slot(slot), values: vec![value(slot)] };
-            self.node.received(NOW, Envelope { from: NodeId(3), to: NodeId(2), message });
+            self.receive(Message::Chosen { first: Slot(slot), values: vec![value(slot)] });
             self.turn();
         }
+    }
+
+    /// Gives the node a message from n3.
+    pub fn receive(&mut self, message: Message) {
+        self.node.received(NOW, Envelope { from: NodeId(3), to: NodeId(2), message });
     }
 
     pub fn turn(&mut self) {
@@ -119,7 +145,17 @@ impl Follower {
 
     pub fn try_turn(&mut self) -> Result<(), journal::Error> {
         let mut effects = Effects::default();
+        self.node.evict();
+        self.reads.work_off();
+        self.log_reader.finish(NOW, &mut self.node);
         self.node.turn(NOW, &mut effects);
+        self.sent.extend(effects.sends.drain(..).map(|envelope| envelope.message));
+        for read in effects.journal_reads.drain(..) {
+            self.log_reader.begin(read);
+        }
+        for peer in effects.snapshot_for.drain(..) {
+            self.snapshots.wanted(NOW, peer, &self.node.replica, &Nowhere);
+        }
         if let Some(append) = Append::of(&mut effects, &PeerDisks::default()) {
             self.appender.take(append);
         }
@@ -127,14 +163,16 @@ impl Follower {
         if self.appender.needs_sync() {
             assert!(self.appender.sync()?, "there is space");
         }
-        self.appender.settle()?;
+        if let Some(position) = self.appender.settle()?.synced {
+            self.node.synced(NOW, position);
+        }
         self.appender.idle().map(|_| ())
     }
 
     /// Writes a snapshot of the current state. Returns the name of the file.
     pub fn take_snapshot(&mut self) -> String {
         let name = format!("snapshot-{:020}", self.node.first_unapplied().0);
-        self.journal_bytes += EVERY_BYTES;
+        self.journal_bytes += DUE_BYTES;
         for _ in 0..100 {
             assert!(self.go_on().expect("the disk is well"));
         }

@@ -26,6 +26,8 @@ rare! {
     StorelessEnded: "a process ended after it had dropped its store for a snapshot",
     StartedFromSnapshot: "a node restarted from a snapshot",
     OlderSnapshotUsed: "a node restarted from its older snapshot",
+    SentFromJournal: "evicted entries were read from the journal for a peer",
+    AppliedFromJournal: "a starting node applied entries that it did not keep in memory",
     JournalTrimmed: "a journal was trimmed",
     RotRefused: "a node refused to start on a damaged journal",
     RotHarmless: "a node started although its disk was damaged",

@@ -127,6 +127,22 @@ impl Simulation {
         }
     }
 
+    /// A read may fail only if its slots were trimmed meanwhile, or if the disk has stopped.
+    pub(super) fn read_journal(&mut self, node: NodeId) {
+        let machine = &self.machines[&node];
+        let Some(process) = &machine.process else { return };
+        for (read, is_ok) in process.reads.work_off() {
+            self.coverage.add(Rare::SentFromJournal, u64::from(is_ok && read.node != node));
+            if !is_ok
+                && !machine.doomed
+                && read.slots.start >= process.node.replica.first_available()
+            {
+                self.checker.fail(format!("{node} cannot read evicted entries: {read:?}"));
+            }
+        }
+        self.at(node, |_, _| {});
+    }
+
     pub(super) fn file(&mut self, node: NodeId, nonce: u64) {
         let machine = self.machines.get_mut(&node).expect("a member");
         let Some(process) = &mut machine.process else { return };

@@ -60,6 +60,10 @@ impl Simulation {
                 self.trace(|| format!("{node} starts from {snapshot_below}, {found:?}"));
                 let machine = &self.machines[&node];
                 let process = machine.process.as_ref().expect("just started");
+                let replica = &process.node.replica;
+                if (replica.first_available()..replica.first_kept()).contains(&snapshot_below) {
+                    self.coverage.count(Rare::AppliedFromJournal);
+                }
                 let remembered = Remembered::of(&process.node.replica);
                 if !is_copy {
                     self.checker.introduced(node, machine.started, remembered);

@@ -16,6 +16,7 @@ use node::consensus::{self, Effects};
 use node::consensus_thread::shutdown::NodeShutdown;
 use node::data::{self, ServedRead, clients::ClientId};
 use node::disk::identity;
+use node::disk::log_reader::{LogReader, ReadJobs};
 use node::disk::log_writer::DiskFullPolicy;
 use node::disk::log_writer::{Appender, SyncState};
 use node::engine::Engine;
@@ -94,6 +95,8 @@ pub struct Process {
     pub appender: Appender,
     pub state: SyncState,
     disk_full_policy: DiskFullPolicy,
+    log_reader: LogReader,
+    pub reads: ReadJobs,
     files: Files,
     jobs: Jobs,
     /// The next job on a snapshot file.
@@ -165,6 +168,8 @@ pub struct Turned {
     pub has_left: bool,
     /// Whether writers are throttled to let a peer catch up.
     pub slows: bool,
+    /// Whether the replica has asked for entries from the journal.
+    pub reads_journal: bool,
 }
 
 /// The result of one iteration of the data thread.
@@ -299,6 +304,7 @@ impl Machine {
         let listed = initial;
         let Start {
             journal,
+            log,
             engine: node,
             snapshots: kept,
             snapshot_below,
@@ -328,6 +334,7 @@ impl Machine {
         let metrics = Arc::clone(&METRICS);
         let (core, jobs) = Snapshots::new(Arc::clone(&snapshots), every_bytes, kept, metrics);
         let core = core.behind(uncovered_bytes);
+        let (log_reader, reads) = LogReader::new(log);
         let appender = Appender::new(journal);
         let state = SyncState::default();
         state.publish(&appender);
@@ -342,6 +349,8 @@ impl Machine {
             job: None,
             node,
             appender,
+            log_reader,
+            reads,
             state,
             files: Files::new(snapshots),
             jobs,

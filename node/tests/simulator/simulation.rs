@@ -58,6 +58,10 @@ pub enum Event {
         node: NodeId,
         nonce: u64,
     },
+    ReadJournal {
+        node: NodeId,
+        nonce: u64,
+    },
     File {
         node: NodeId,
         nonce: u64,
@@ -465,6 +469,7 @@ impl Simulation {
             Event::DataTurn { node, .. } => self.turn_data(node),
             Event::Append { node, nonce } => self.append(node, nonce),
             Event::Sync { node, nonce } => self.sync(node, nonce),
+            Event::ReadJournal { node, .. } => self.read_journal(node),
             Event::File { node, nonce } => self.file(node, nonce),
             Event::Filed { node, done, .. } => {
                 self.count_done(node, &done);
@@ -522,6 +527,7 @@ impl Event {
             | Event::DataTurn { node, .. }
             | Event::Append { node, .. }
             | Event::Sync { node, .. }
+            | Event::ReadJournal { node, .. }
             | Event::File { node, .. }
             | Event::Filed { node, .. }
             | Event::Connected { node, .. }
@@ -542,6 +548,7 @@ impl Event {
             | Event::DataTurn { node, nonce }
             | Event::Append { node, nonce }
             | Event::Sync { node, nonce }
+            | Event::ReadJournal { node, nonce }
             | Event::File { node, nonce }
             | Event::Filed { node, nonce, .. }
             | Event::Request { node, nonce, .. }

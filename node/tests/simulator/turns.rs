@@ -70,6 +70,11 @@ impl Simulation {
             let delay_us = self.chance.between(5, 50);
             self.after(delay_us, Event::Append { node, nonce });
         }
+        if turned.reads_journal {
+            let delay_us =
+                self.chance.between(50, if self.calm { 200 } else { self.plan.file_us.1 });
+            self.after(delay_us, Event::ReadJournal { node, nonce });
+        }
         if starts_filing {
             let (low, high) = self.plan.file_us;
             let delay_us = self.chance.between(low, high);

@@ -144,6 +144,10 @@ tests:
       - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
       - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
       - {series: 'paxos_journal_bytes{cluster="demo",node="n1",host="h-n1"}', values: '3000000000x70'}
+      - {series: 'paxos_store_bytes{cluster="demo",node="n1",host="h-n1"}', values: '100000000x70'}
+      # The same journal is normal for a node with much data.
+      - {series: 'paxos_journal_bytes{cluster="demo",node="n2",host="h-n2"}', values: '3000000000x70'}
+      - {series: 'paxos_store_bytes{cluster="demo",node="n2",host="h-n2"}', values: '1500000000x70'}
     alert_rule_test:
       - alertname: PaxosSnapshotStale
         eval_time: 1h

@@ -7,6 +7,7 @@ mod full;
 mod model;
 #[cfg(feature = "mutants")]
 mod mutants;
+mod reading;
 mod real_disk;
 mod seeds;
 mod support;

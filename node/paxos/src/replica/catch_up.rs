@@ -1,12 +1,14 @@
 //! Sends chosen entries to nodes that lack them, and asks for entries that this node lacks.
 
+use std::ops::Range;
+
 use rules::rule;
 
 use super::Replica;
 use crate::ballot::{NodeId, Slot};
 use crate::election::Sent;
 use crate::message::{Message, Value};
-use crate::output::Output;
+use crate::output::{JournalRead, Output};
 
 #[derive(Clone, Debug)]
 pub(super) struct CatchUp {
@@ -57,7 +59,7 @@ impl Replica {
         if first >= until {
             return;
         }
-        if first < self.acceptor.first_kept {
+        if first < self.evicted.slots().start {
             let asked_us = known.snapshot_us;
             if asked_us.is_none_or(|asked_us| now_us.saturating_sub(asked_us) >= resend_us) {
                 known.snapshot_us = Some(now_us);
@@ -70,18 +72,39 @@ impl Replica {
         if known.sent_chosen.is_some_and(is_receiving) {
             return;
         }
-        let mut values = Vec::new();
+        if first < self.acceptor.first_kept {
+            let read = self.journal_read(peer, first..until.min(self.acceptor.first_kept));
+            return self.output.journal_reads.push(read);
+        }
+        let entries = first.until(until).map_while(|slot| self.acceptor.entry(slot));
+        let (values, _) = self.first_chunk(entries.map(|entry| entry.value.clone()));
+        self.send_chosen(peer, first, values);
+    }
+
+    pub(super) fn journal_read(&self, node: NodeId, slots: Range<Slot>) -> JournalRead {
+        JournalRead { node, slots, enough_bytes: self.settings.limits.chunk_bytes }
+    }
+
+    /// Returns the first values that fill one `Chosen` message, and their size.
+    fn first_chunk(&self, values: impl IntoIterator<Item = Value>) -> (Vec<Value>, usize) {
+        let mut chunk = Vec::new();
         let mut bytes = 0;
-        for slot in first.until(until) {
-            let Some(entry) = self.acceptor.entry(slot) else { break };
-            bytes += Value::CHOSEN_OVERHEAD_BYTES + entry.value.len_bytes();
-            values.push(entry.value.clone());
+        for value in values {
+            bytes += Value::CHOSEN_OVERHEAD_BYTES + value.len_bytes();
+            chunk.push(value);
             if bytes >= self.settings.limits.chunk_bytes {
                 break;
             }
         }
+        (chunk, bytes)
+    }
+
+    /// Sends as many of the chosen `values` as fit into one message. They begin at the slot `first`.
+    pub(super) fn send_chosen(&mut self, peer: NodeId, first: Slot, values: Vec<Value>) {
+        let (values, bytes) = self.first_chunk(values);
+        let Some(known) = self.election.peers.get_mut(&peer) else { return };
         let end = Slot(first.0 + values.len() as u64);
-        known.sent_chosen = Sent::new(end, bytes, now_us);
+        known.sent_chosen = Sent::new(end, bytes, self.now.mono_us);
         // Entries that are not synced here yet may be sent, because a quorum has them on disk.
         self.send(peer, Message::Chosen { first, values });
     }

@@ -11,7 +11,12 @@ impl Replica {
         let first_unchosen = self.learner.first_unchosen;
         self.acceptor.check_invariants(first_unchosen);
         self.learner.check_invariants();
-        self.journal.check_invariants(self.settings.id, self.acceptor.first_kept, first_unchosen);
+        let evicted = self.evicted.slots();
+        assert!(
+            evicted.end == self.acceptor.first_kept,
+            "the log in memory does not follow the evicted slots {evicted:?}"
+        );
+        self.journal.check_invariants(self.settings.id, evicted.start, first_unchosen);
         self.leases.granter.check_invariants(promised);
         self.leases.holder.check_invariants(self.leading());
         self.read_index.check_invariants(self.leading().is_some());

@@ -25,6 +25,8 @@ pub(super) struct JournalState {
     pub(super) withheld: VecDeque<Withheld>,
     /// All slots below this one are chosen, according to a journal record or a snapshot.
     pub(super) chosen_below: Slot,
+    /// The entries below this slot may be evicted when the journal is synced up to this position.
+    pub(super) evictable: (Position, Slot),
     /// When this replica last checked whether it needs a new `ChosenRange` record.
     pub(super) chosen_checked_us: u64,
     /// All slots below this one are trimmed, according to the newest `TrimmedBelow` record.
@@ -43,7 +45,7 @@ impl JournalState {
         );
         assert!(
             self.trimmed_below <= first_kept,
-            "the journal may delete slot {first_kept}, but the acceptor still answers for it"
+            "the journal may delete slot {first_kept}, but the replica still answers for it"
         );
         let mut previous = Position(0);
         for Withheld { after, to, message } in &self.withheld {

@@ -187,7 +187,7 @@ impl Replica {
     /// second case, it may have deleted its store to load a snapshot from an earlier leader.
     fn waits_for_snapshot(&self, node: NodeId) -> bool {
         let Some(peer) = self.election.peers.get(&node) else { return false };
-        let lacks_trimmed = peer.first_unchosen.max(Slot::FIRST) < self.acceptor.first_kept;
+        let lacks_trimmed = peer.first_unchosen.max(Slot::FIRST) < self.first_available();
         let reached = peer.heartbeat.connected.iter().chain([&node]);
         let reached = reached.filter(|other| self.configuration.is_voter(**other)).count();
         let reaches_quorum = reached >= self.configuration.quorum_size();

@@ -205,11 +205,27 @@ impl Replica {
         self.learner.has_store
     }
 
-    /// Returns the approximate memory use of the log from `slot` on. It reads few entries.
+    /// Returns the approximate size of the log from `slot` on, including evicted entries.
     pub fn log_bytes(&self, slot: Slot) -> u64 {
-        self.acceptor.memory_from(slot)
+        self.evicted.bytes_from(slot) + self.acceptor.memory_from(slot)
     }
 
+    /// Returns the approximate memory use of the log. It reads few entries.
+    pub fn log_memory_bytes(&self) -> u64 {
+        self.acceptor.memory_from(Slot::FIRST)
+    }
+
+    /// All slots below the returned one are chosen, although this node may lack their values.
+    pub fn known_chosen_below(&self) -> Slot {
+        self.acceptor.reported_chosen_below().max(self.learner.first_unchosen)
+    }
+
+    /// Returns the first slot that a peer can get from this node without a snapshot.
+    pub fn first_available(&self) -> Slot {
+        self.evicted.slots().start
+    }
+
+    /// Returns the first slot that is neither trimmed nor evicted.
     pub fn first_kept(&self) -> Slot {
         self.acceptor.first_kept
     }
@@ -221,7 +237,8 @@ impl Replica {
     }
 
     pub fn last_slot(&self) -> Option<Slot> {
-        self.acceptor.last_slot()
+        let evicted = self.evicted.slots();
+        self.acceptor.last_slot().max((!evicted.is_empty()).then(|| evicted.end.previous()))
     }
 
     pub fn configuration(&self) -> &Configuration {

@@ -13,6 +13,7 @@ use crate::acceptor::{Acceptor, Entry};
 use crate::ballot::{Ballot, Slot};
 use crate::configuration::Configuration;
 use crate::election::Election;
+use crate::evicted::Evicted;
 use crate::learner::Learner;
 use crate::lease::{Granter, Holder};
 use crate::message::Accepted;
@@ -27,6 +28,9 @@ pub struct OnDisk {
     /// The snapshot covers every slot below this one. `Slot::FIRST` if there is none.
     pub snapshot_below: Slot,
     pub records: Vec<Record>,
+    /// The slots whose entries are left out of `records`. If the snapshot does not cover them, the
+    /// store gets them through [`Replica::own_journal_read`].
+    pub evicted: Evicted,
     /// The longest lease that an earlier process on this disk may have granted; 0 if it granted
     /// none. The replica uses the current lease length if it is longer.
     pub granted_us: u64,
@@ -34,7 +38,12 @@ pub struct OnDisk {
 
 impl Default for OnDisk {
     fn default() -> Self {
-        OnDisk { snapshot_below: Slot::FIRST, records: Vec::new(), granted_us: 0 }
+        OnDisk {
+            snapshot_below: Slot::FIRST,
+            records: Vec::new(),
+            evicted: Evicted::none(Slot::FIRST),
+            granted_us: 0,
+        }
     }
 }
 
@@ -84,7 +93,7 @@ impl Replayed {
         self.entries.get(&slot).is_some_and(|entry| entry.accepted == Accepted::Chosen)
     }
 
-    fn into_acceptor(self, snapshot_below: Slot) -> Acceptor {
+    fn into_acceptor(self, snapshot_below: Slot, evicted_below: Slot) -> Acceptor {
         // Some peers may still need entries that the snapshot covers. Keep such an entry only if
         // its value is known to be chosen. Otherwise a different value may have been chosen, and
         // the journal may have lost the record of it.
@@ -95,7 +104,7 @@ impl Replayed {
         // If the newest snapshot is damaged, an older one may end below the first slot in the
         // journal. The slots in between are not empty, but this node lacks their entries. So they
         // count as trimmed.
-        let first_kept = self.trimmed_below.max(known_from);
+        let first_kept = self.trimmed_below.max(known_from).max(evicted_below);
         let mut entries = self.entries;
         let mut entries = entries.split_off(&snapshot_below.min(first_kept));
         entries.retain(|slot, entry| *slot >= first_kept || entry.accepted == Accepted::Chosen);
@@ -124,6 +133,11 @@ impl Replica {
         let terms = configuration.lease_terms.unwrap_or(settings.lease_terms);
         let own_us = if settings.has_leases() { terms.lease_us } else { 0 };
         let granted_us = on_disk.granted_us.max(own_us);
+        let mut evicted = on_disk.evicted;
+        let acceptor = replayed.into_acceptor(snapshot_below, evicted.slots().end);
+        if evicted.slots().end < acceptor.first_kept {
+            evicted = Evicted::none(acceptor.first_kept);
+        }
         let mut replica = Replica {
             election: Election::new(&settings, now.mono_us),
             settings,
@@ -132,7 +146,8 @@ impl Replica {
                 removal: Removal { announced_us: now.mono_us, ..Removal::default() },
                 ..Membership::default()
             },
-            acceptor: replayed.into_acceptor(snapshot_below),
+            acceptor,
+            evicted,
             proposer: Proposer::Following,
             learner: Learner::new(snapshot_below),
             failovers: Failovers::default(),

@@ -226,7 +226,12 @@ impl Cluster {
             _ => {}
         }
         let granted_us = node.longest_lease_us;
-        let on_disk = OnDisk { snapshot_below: store.applied_below, records, granted_us };
+        let on_disk = OnDisk {
+            snapshot_below: store.applied_below,
+            records,
+            granted_us,
+            ..OnDisk::default()
+        };
         let mut settings = node.settings.clone();
         settings.incarnation = incarnation;
         settings.seed = settings.seed.wrapping_add(incarnation);

@@ -32,8 +32,7 @@ impl MemoryGuard {
         MemoryGuard { reserve_bytes, ..MemoryGuard::default() }
     }
 
-    /// Whether little memory is left. The node then throttles writers, and writes snapshots more
-    /// often, so that the log shrinks.
+    /// Whether little memory is left. The node then throttles writers earlier during a snapshot.
     pub fn is_short(&self) -> bool {
         self.left_bytes.is_some_and(|left_bytes| left_bytes < self.reserve_bytes)
     }

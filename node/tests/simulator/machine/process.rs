@@ -108,6 +108,7 @@ impl Process {
             || self.broken == Some(Broken::FullDiskTakesPart) && state.is_full();
         self.node.set_can_accept(can_accept, state.is_full());
         self.node.tick(now);
+        self.node.evict();
         let _ = self.leaving.transfer(&mut self.node, now);
         let journal_bytes = state.written_bytes.load(std::sync::atomic::Ordering::Relaxed);
         self.snapshots.tick(now, &mut self.node, &self.outbox, journal_bytes);
@@ -171,6 +172,7 @@ impl Process {
             self.node.synced(now, synced);
             turned.synced = Some(synced);
         }
+        self.log_reader.finish(now, &mut self.node);
         let mut effects = std::mem::take(&mut self.effects);
         self.node.consensus.turn(now, &mut effects);
         self.data_is_woken |= std::mem::take(&mut effects.wakes_data);
@@ -202,6 +204,10 @@ impl Process {
             turned.claimed = Some(remembered);
             self.links.durable = remembered;
             self.claim = (effects.position, Remembered::durable(&self.node.replica));
+        }
+        for read in effects.journal_reads.drain(..) {
+            turned.reads_journal = true;
+            self.log_reader.begin(read);
         }
         for peer in effects.snapshot_for.drain(..) {
             self.snapshots.wanted(now, peer, &self.node.replica, &self.outbox);

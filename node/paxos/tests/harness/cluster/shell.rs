@@ -20,6 +20,8 @@ impl Cluster {
             reads,
             reads_refused,
             snapshot_for,
+            // Only the simulator of whole nodes evicts entries.
+            journal_reads: _,
             leader_clock_ms: _,
             tombstone,
             notes,

@@ -1,0 +1,55 @@
+//! Reads synced records by their labels, while another thread appends to the journal.
+
+use std::ops::RangeInclusive;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use crate::disk::Disk;
+use crate::error::Result;
+use crate::frame::Entry;
+use crate::index::Index;
+use crate::replay::{Refusal, read_span};
+
+#[derive(Clone)]
+pub struct Reader {
+    disk: Arc<dyn Disk>,
+    /// No thread uses the disk while it holds this lock.
+    index: Arc<Mutex<Index>>,
+}
+
+impl Reader {
+    pub(crate) fn new(disk: Arc<dyn Disk>, index: Index) -> Reader {
+        Reader { disk, index: Arc::new(Mutex::new(index)) }
+    }
+
+    pub(crate) fn index(&self) -> MutexGuard<'_, Index> {
+        self.index.lock().expect("no thread panics while it holds the index")
+    }
+
+    /// Returns consecutive labels from `first` on, whose records are close to each other: in one
+    /// group, or within some hundred KB. Returns `None` if no synced record has the label `first`.
+    pub fn run_from(&self, first: u64) -> Option<RangeInclusive<u64>> {
+        let index = self.index();
+        let (_, span) = index.spans(&(first..=first)).pop()?;
+        span.runs.iter().rfind(|run| run.contains(&first)).map(|run| first..=*run.end())
+    }
+
+    /// Calls `visit` with each synced record that has one of these labels, oldest first. Labels
+    /// begin at 1. Fails if a record is damaged, or if its segment is trimmed during the call.
+    pub fn read(
+        &self,
+        labels: RangeInclusive<u64>,
+        mut visit: impl FnMut(&[u8]) -> std::result::Result<(), Refusal>,
+    ) -> Result<()> {
+        let mut places = Vec::new();
+        for (number, span) in self.index().spans(&labels) {
+            places.push((number, span.offsets.clone()));
+        }
+        for (number, offsets) in places {
+            read_span(&*self.disk, number, offsets, &mut |entry| match entry {
+                Entry::Record { label, bytes } if labels.contains(&label) => visit(bytes),
+                _ => Ok(()),
+            })?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,96 @@
+//! The part of the log that is only in the journal.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use crate::ballot::Slot;
+
+/// Minimum size of the entries between two marks, except between the last two.
+const MARK_BYTES: u64 = 256 << 10;
+
+/// The evicted slots: their entries have left the memory, but the journal still has them.
+///
+/// Invariant: each of these slots is chosen. Its last record in the journal is synced, and has the
+/// chosen value.
+#[derive(Clone, Debug)]
+pub struct Evicted {
+    /// Some slots in ascending order, each with a running total of the bytes before it. The first
+    /// and the last mark are the bounds of the evicted slots.
+    marks: VecDeque<(Slot, u64)>,
+}
+
+impl Evicted {
+    /// `bytes` is the approximate size of the entries in `slots`.
+    pub fn new(slots: Range<Slot>, bytes: u64) -> Evicted {
+        let mut evicted = Evicted::none(slots.start);
+        evicted.extend(slots.end, bytes);
+        evicted
+    }
+
+    /// Returns an empty range of slots that begins at `first`.
+    pub(crate) fn none(first: Slot) -> Evicted {
+        Evicted { marks: VecDeque::from([(first, 0)]) }
+    }
+
+    pub(crate) fn slots(&self) -> Range<Slot> {
+        self.marks[0].0..self.last_mark().0
+    }
+
+    fn last_mark(&self) -> (Slot, u64) {
+        self.marks[self.marks.len() - 1]
+    }
+
+    /// Adds the slots up to `below`, whose entries have `bytes` bytes.
+    pub(crate) fn extend(&mut self, below: Slot, bytes: u64) {
+        let (end, total) = self.last_mark();
+        if below <= end {
+            return;
+        }
+        if self.marks.iter().nth_back(1).is_some_and(|(_, before)| total - before < MARK_BYTES) {
+            self.marks.pop_back();
+        }
+        self.marks.push_back((below, total + bytes));
+    }
+
+    /// Removes the slots below `first`.
+    pub(crate) fn trim(&mut self, first: Slot) {
+        if first > self.slots().start {
+            let total = self.total_before(first);
+            self.marks.retain(|(slot, _)| *slot > first);
+            self.marks.push_front((first, total));
+        }
+    }
+
+    /// Returns the approximate size of the evicted entries from `slot` on.
+    pub(crate) fn bytes_from(&self, slot: Slot) -> u64 {
+        self.last_mark().1 - self.total_before(slot)
+    }
+
+    /// Assumes that all entries between two marks have the same size.
+    fn total_before(&self, slot: Slot) -> u64 {
+        let slot = slot.max(self.slots().start);
+        let next = self.marks.partition_point(|(marked, _)| *marked <= slot);
+        let (low, low_total) = self.marks[next - 1];
+        let Some((high, high_total)) = self.marks.get(next) else { return low_total };
+        low_total + (high_total - low_total) / (high.0 - low.0) * (slot.0 - low.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn few_marks_give_the_size_from_any_slot() {
+        let mut evicted = Evicted::new(Slot(1)..Slot(101), 100_000);
+        for below in 102..=10_001 {
+            evicted.extend(Slot(below), 1_000);
+        }
+        assert!(evicted.marks.len() < 50, "{} marks", evicted.marks.len());
+        evicted.trim(Slot(1_001));
+        let bytes = [1, 1_001, 5_001, 10_000, 10_001].map(|slot| evicted.bytes_from(Slot(slot)));
+        assert_eq!(bytes, [9_000_000, 9_000_000, 5_000_000, 1_000, 0]);
+        evicted.trim(Slot(20_000));
+        assert_eq!((evicted.slots(), evicted.bytes_from(Slot(1))), (Slot(20_000)..Slot(20_000), 0));
+    }
+}

@@ -1,0 +1,77 @@
+//! Keeps only a tail of the log in memory. Older entries are *evicted*: only the journal has them.
+//!
+//! For the acceptor, an evicted slot is a trimmed slot: it answers `Behind`. But the value is still
+//! available without a snapshot. The event loop reads it from the journal for a peer that lacks it,
+//! or for this node's own store after a restart.
+
+use super::Replica;
+use crate::ballot::Slot;
+use crate::evicted::Evicted;
+use crate::message::Value;
+use crate::output::{JournalRead, Output};
+use crate::settings::Now;
+
+impl Replica {
+    /// Evicts the oldest entries below `applied_below`, until at most `tail_bytes` of them are
+    /// left. Call this function regularly, because an entry has to wait for a sync first.
+    pub fn evict(&mut self, applied_below: Slot, tail_bytes: u64, output: &mut Output) {
+        let applied_below = applied_below.min(self.learner.first_unchosen);
+        let wanted = self.acceptor.start_of_tail(applied_below, tail_bytes);
+        // Without this record, a restart would have to load the entries into memory again.
+        if wanted > self.journal.chosen_below {
+            self.call(self.now, output, Replica::record_chosen_below);
+        }
+        // Before the sync, a reader could find an older value of a slot, which was not chosen.
+        let (position, evictable_below) = self.journal.evictable;
+        if !self.journal.is_synced(position) {
+            return;
+        }
+        self.journal.evictable = (self.journal.written, self.journal.chosen_below);
+        let below = wanted.min(evictable_below);
+        if below > Slot::FIRST {
+            let bytes = self.log_memory_bytes() - self.acceptor.memory_from(below);
+            self.acceptor.trim(below);
+            self.evicted.extend(below, bytes);
+        }
+    }
+
+    /// Returns the evicted slots that this node's own store needs next, if there are any.
+    pub fn own_journal_read(&self) -> Option<JournalRead> {
+        let (first, evicted) = (self.learner.first_unchosen, self.evicted.slots());
+        let read = self.journal_read(self.settings.id, first..evicted.end);
+        (self.learner.has_store && evicted.contains(&first)).then_some(read)
+    }
+
+    /// Takes the values of the first slots of `read`. Sends them to the peer, or delivers them.
+    pub fn finish_journal_read(
+        &mut self,
+        now: Now,
+        read: &JournalRead,
+        values: Vec<Value>,
+        output: &mut Output,
+    ) {
+        self.call(now, output, |replica| {
+            if read.node != replica.settings.id {
+                return replica.send_chosen(read.node, read.slots.start, values);
+            }
+            if replica.own_journal_read().as_ref() != Some(read) {
+                return;
+            }
+            for (slot, value) in read.slots.start.until(read.slots.end).zip(&values) {
+                replica.acceptor.learn(slot, value);
+            }
+            replica.deliver_within(None);
+            replica.acceptor.trim(replica.learner.first_unchosen.min(read.slots.end));
+        });
+    }
+
+    /// Handles a failed read. Returns false if the slots were trimmed meanwhile, which explains the
+    /// failure. Otherwise the journal is damaged, so peers get a snapshot for all evicted slots.
+    pub fn fail_journal_read(&mut self, read: &JournalRead) -> bool {
+        let is_damaged = self.evicted.slots().contains(&read.slots.start);
+        if is_damaged {
+            self.evicted = Evicted::none(self.acceptor.first_kept);
+        }
+        is_damaged
+    }
+}

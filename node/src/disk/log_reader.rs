@@ -1,0 +1,154 @@
+//! Reads evicted log entries from the journal, for a peer that is behind the log in memory. A
+//! separate thread does this, because neither heartbeats nor syncs may wait for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use anyhow::{Context, Result};
+use journal::Reader;
+use monitoring::crash::Position;
+use paxos::{JournalRead, NodeId, Now, Record, Slot, Value};
+use tokio::sync::Notify;
+
+use crate::consensus::Consensus;
+use crate::log::skip;
+use crate::os::threads;
+use crate::wire::{self, JournalRecord};
+
+/// The log entries in the journal, without the requests that an operator has left out.
+pub struct StoredLog {
+    reader: Reader,
+    skipped: Vec<Position>,
+}
+
+impl StoredLog {
+    pub(crate) fn new(reader: Reader, skipped: Vec<Position>) -> StoredLog {
+        StoredLog { reader, skipped }
+    }
+
+    /// Returns all records with entries of these slots, oldest first.
+    pub(crate) fn records(
+        &self,
+        slots: RangeInclusive<u64>,
+    ) -> Result<Vec<Record>, journal::Error> {
+        let mut records = Vec::new();
+        self.reader.read(slots, |bytes| {
+            records.extend(wire::decode_records(bytes)?.into_iter().filter_map(JournalRecord::log));
+            Ok(())
+        })?;
+        for record in &mut records {
+            skip::leave_out(record, &self.skipped);
+        }
+        Ok(records)
+    }
+
+    /// Returns the chosen values of the first slots of `read`.
+    pub(crate) fn values(&self, read: &JournalRead) -> Result<Vec<Value>> {
+        let (mut values, mut bytes) = (Vec::new(), 0);
+        let mut next = read.slots.start;
+        let missing = |slot: Slot| format!("the journal has no entry for slot {slot}");
+        while next < read.slots.end && bytes < read.enough_bytes {
+            let run = self.reader.run_from(next.0).with_context(|| missing(next))?;
+            let last = Slot(*run.end()).min(read.slots.end.previous());
+            // The last record of a slot has the chosen value.
+            let mut newest = BTreeMap::new();
+            for record in self.records(next.0..=last.0)? {
+                if let Record::Accepted { slot, value, .. } | Record::Chosen { slot, value } =
+                    record
+                {
+                    newest.insert(slot, value);
+                }
+            }
+            while next <= last {
+                let value = newest.remove(&next).with_context(|| missing(next))?;
+                bytes += Value::CHOSEN_OVERHEAD_BYTES + value.len_bytes();
+                values.push(value);
+                next = next.next();
+            }
+        }
+        Ok(values)
+    }
+}
+
+type Finished = (JournalRead, Result<Vec<Value>>);
+
+/// The event loop's end of the queues to and from the reading thread.
+pub struct LogReader {
+    reads: Sender<JournalRead>,
+    finished: Receiver<Finished>,
+    /// The nodes for which a read is under way.
+    waiting: BTreeSet<NodeId>,
+}
+
+/// The reading thread's end of the queues.
+pub struct ReadJobs {
+    log: StoredLog,
+    reads: Receiver<JournalRead>,
+    finished: Sender<Finished>,
+}
+
+impl LogReader {
+    pub fn new(log: StoredLog) -> (LogReader, ReadJobs) {
+        let ((reads, received), (results, finished)) = (channel(), channel());
+        let jobs = ReadJobs { log, reads: received, finished: results };
+        (LogReader { reads, finished, waiting: BTreeSet::new() }, jobs)
+    }
+
+    /// Begins a read, unless another one is under way for this node. The replica will ask again.
+    pub fn begin(&mut self, read: JournalRead) {
+        if self.waiting.insert(read.node) {
+            // Sending fails only if the node is stopping.
+            let _ = self.reads.send(read);
+        }
+    }
+
+    /// Gives the results of the finished reads to the replica.
+    pub fn finish(&mut self, now: Now, consensus: &mut Consensus) {
+        let (replica, output) = consensus.replica_mut();
+        for (read, result) in self.finished.try_iter() {
+            self.waiting.remove(&read.node);
+            // The replica may have just asked again. The entries must not be sent twice.
+            output.journal_reads.retain(|again| again.node != read.node);
+            match result {
+                Ok(values) => replica.finish_journal_read(now, &read, values, output),
+                Err(error) => {
+                    if replica.fail_journal_read(&read) {
+                        tracing::error!(
+                            error = format!("{error:#}"),
+                            "cannot read old entries from the journal; {} gets a snapshot instead. \
+                             Check the disk of this node",
+                            read.node
+                        );
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl ReadJobs {
+    /// Starts the reading thread. It notifies `wake` after each read.
+    pub fn start_thread(self, wake: Arc<Notify>) -> std::io::Result<()> {
+        let work = move || {
+            for read in &self.reads {
+                self.work(read);
+                wake.notify_one();
+            }
+        };
+        threads::start("log reader", work).map(drop)
+    }
+
+    /// Does the waiting reads without a thread, for a simulator. Returns each with its success.
+    pub fn work_off(&self) -> Vec<(JournalRead, bool)> {
+        self.reads.try_iter().map(|read| (read.clone(), self.work(read))).collect()
+    }
+
+    fn work(&self, read: JournalRead) -> bool {
+        let values = self.log.values(&read);
+        let is_ok = values.is_ok();
+        let _ = self.finished.send((read, values));
+        is_ok
+    }
+}

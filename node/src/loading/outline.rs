@@ -1,0 +1,140 @@
+//! The first pass over the journal. It keeps no values, because they may not fit into the memory.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use journal::{Entry, Refusal};
+use paxos::{Ballot, Evicted, NodeId, OnDisk, Record, Slot};
+
+use crate::disk::log_reader::StoredLog;
+use crate::wire::{self, JournalRecord, PeerDisk};
+
+/// Everything that the journal says, except the values of its entries.
+#[derive(Default)]
+pub(super) struct Outline {
+    snapshot_below: Slot,
+    /// Bytes of journal records that the snapshot does not cover.
+    pub(super) uncovered_bytes: u64,
+    promised: Ballot,
+    trimmed_below: Slot,
+    configurations: Vec<Record>,
+    chosen: SlotSet,
+    tail: Tail,
+    /// The reports of the peers, by node id and incarnation (the random id of the data directory).
+    pub(super) peer_disks: BTreeMap<(NodeId, u64), PeerDisk>,
+}
+
+impl Outline {
+    pub(super) fn new(snapshot_below: Slot, tail_bytes: u64) -> Outline {
+        let tail = Tail { bytes_max: tail_bytes, ..Tail::default() };
+        Outline { snapshot_below, trimmed_below: Slot::FIRST, tail, ..Outline::default() }
+    }
+
+    /// Reads a journal entry, and returns its size in bytes.
+    pub(super) fn read(&mut self, entry: Entry<'_>) -> Result<usize, Refusal> {
+        let (Entry::Checkpoint(bytes) | Entry::Record { bytes, .. }) = entry;
+        // The label of a record is its slot, or 0.
+        if matches!(entry, Entry::Record { label, .. } if label >= self.snapshot_below.0) {
+            self.uncovered_bytes += bytes.len() as u64;
+        }
+        for record in wire::decode_records(bytes)? {
+            match record {
+                JournalRecord::Log(record) => self.add(record),
+                JournalRecord::PeerDisk(disk) => {
+                    self.peer_disks.insert((disk.node, disk.incarnation), disk);
+                }
+            }
+        }
+        Ok(bytes.len())
+    }
+
+    fn add(&mut self, record: Record) {
+        match record {
+            Record::Promised(ballot) => self.promised = self.promised.max(ballot),
+            Record::Accepted { slot, ballot, value } => {
+                // An accepted entry also proves a promise of its ballot (PITFALLS 17).
+                self.promised = self.promised.max(ballot);
+                self.tail.add(slot, paxos::entry_bytes(&value));
+            }
+            Record::Chosen { slot, value } => {
+                self.chosen.add(slot..slot.next());
+                self.tail.add(slot, paxos::entry_bytes(&value));
+            }
+            Record::ChosenRange { from, below } => self.chosen.add(from..below),
+            Record::TrimmedBelow(below) => self.trimmed_below = self.trimmed_below.max(below),
+            Record::Configuration(_) if self.configurations.last() == Some(&record) => {}
+            Record::Configuration(_) => self.configurations.push(record),
+        }
+    }
+
+    /// Reads the entries that the replica needs in memory: the tail of the log, and all entries from
+    /// the first slot that is not known to be chosen. The chosen slots before them count as evicted.
+    pub(super) fn on_disk(
+        &self,
+        log: &StoredLog,
+        granted_us: u64,
+    ) -> Result<OnDisk, journal::Error> {
+        let Outline { snapshot_below, trimmed_below, .. } = *self;
+        let chosen = self.chosen.run_at(snapshot_below.max(trimmed_below));
+        let first = chosen.start.max(trimmed_below);
+        let first_loaded = self.tail.first.clamp(first.min(snapshot_below), chosen.end);
+        let mut records = log.records(first_loaded.0..=u64::MAX)?;
+        for (&from, &below) in &self.chosen.0 {
+            records.push(Record::ChosenRange { from, below });
+        }
+        records.extend([Record::Promised(self.promised), Record::TrimmedBelow(trimmed_below)]);
+        records.extend_from_slice(&self.configurations);
+        let evicted = Evicted::new(first..first_loaded, self.tail.earlier_bytes);
+        Ok(OnDisk { snapshot_below, records, evicted, granted_us })
+    }
+}
+
+/// Finds the slot from which all entries fit into `bytes_max`.
+#[derive(Default)]
+struct Tail {
+    bytes_max: u64,
+    /// Slot and size of the newest records, and the sum of these sizes.
+    newest: VecDeque<(Slot, u64)>,
+    bytes: u64,
+    /// All earlier records have lower slots than this.
+    first: Slot,
+    earlier_bytes: u64,
+}
+
+impl Tail {
+    fn add(&mut self, slot: Slot, bytes: u64) {
+        self.newest.push_back((slot, bytes));
+        self.bytes += bytes;
+        while self.bytes > self.bytes_max {
+            let (slot, bytes) = self.newest.pop_front().expect("the bytes belong to records");
+            self.bytes -= bytes;
+            self.earlier_bytes += bytes;
+            self.first = self.first.max(slot.next());
+        }
+    }
+}
+
+/// Runs of consecutive slots: the first slot, and the slot after the last. No two runs touch.
+#[derive(Default)]
+struct SlotSet(BTreeMap<Slot, Slot>);
+
+impl SlotSet {
+    fn add(&mut self, slots: Range<Slot>) {
+        if slots.is_empty() {
+            return;
+        }
+        let joined = self.run_at(slots.start).start..self.run_at(slots.end).end;
+        while let Some((&start, _)) = self.0.range(joined.clone()).next() {
+            self.0.remove(&start);
+        }
+        self.0.insert(joined.start, joined.end);
+    }
+
+    /// Returns the run that contains `slot` or ends directly before it, or else an empty range.
+    fn run_at(&self, slot: Slot) -> Range<Slot> {
+        match self.0.range(..=slot).next_back() {
+            Some((&start, &end)) if end >= slot => start..end,
+            _ => slot..slot,
+        }
+    }
+}

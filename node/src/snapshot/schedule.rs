@@ -1,0 +1,68 @@
+//! Decides when the journal has grown enough for the next snapshot.
+//!
+//! A snapshot is due when the journal has grown by the size of the data. So snapshots write about
+//! as much as the journal does, at any size. On a small disk, they are due earlier.
+
+use journal::Disk;
+
+/// The sizes on which the schedule depends, in bytes.
+#[derive(Clone, Copy)]
+pub(super) struct Sizes {
+    /// The memory of the data. A snapshot of this data is a little smaller.
+    pub(super) data: u64,
+    pub(super) newest_file: u64,
+    pub(super) all_files: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Schedule {
+    /// The minimum growth of the journal between two snapshots.
+    pub(super) every_bytes: u64,
+    /// Bytes that this process has written to the journal.
+    journal_bytes: u64,
+    /// The growth of the journal since the last snapshot began.
+    pub(super) grown_bytes: u64,
+    /// The free space is read again when `grown_bytes` reaches this number.
+    next_look_bytes: u64,
+    /// If set, the next snapshot begins at this time, even if the journal has not grown enough.
+    /// Used after a failure, and if a peer or an administrator needs a snapshot.
+    pub(super) retry_us: Option<u64>,
+    /// While the disk is full, the node writes extra snapshots, but none before this time.
+    pub(super) full_again_us: u64,
+}
+
+impl Schedule {
+    pub(super) fn new(every_bytes: u64) -> Schedule {
+        Schedule { every_bytes, ..Schedule::default() }
+    }
+
+    pub(super) fn note_journal(&mut self, journal_bytes: u64) {
+        self.grown_bytes += journal_bytes.saturating_sub(self.journal_bytes);
+        self.journal_bytes = journal_bytes;
+    }
+
+    pub(super) fn has_grown_enough(&mut self, sizes: Sizes, disk: &dyn Disk) -> bool {
+        // While clients only add keys, the journal may never reach the size of the data.
+        let due_bytes = sizes.data.min(2 * sizes.newest_file);
+        self.grown_bytes >= self.every_bytes
+            && (self.grown_bytes >= due_bytes || self.is_space_short(sizes, disk))
+    }
+
+    /// Returns true if a longer journal would take space that snapshots need. Only the second
+    /// snapshot from now frees the journal of today, and a node has up to three files.
+    fn is_space_short(&mut self, sizes: Sizes, disk: &dyn Disk) -> bool {
+        if self.grown_bytes < self.next_look_bytes {
+            return false;
+        }
+        self.next_look_bytes = self.grown_bytes + self.every_bytes / 4;
+        let files_bytes = (3 * sizes.data).saturating_sub(sizes.all_files).max(sizes.data);
+        disk.free_bytes().unwrap_or(0) < files_bytes + 4 * self.every_bytes
+    }
+
+    pub(super) fn snapshot_begins(&mut self, full_again_us: u64) {
+        self.grown_bytes = 0;
+        self.next_look_bytes = 0;
+        self.retry_us = None;
+        self.full_again_us = full_again_us;
+    }
+}
