@@ -52,11 +52,11 @@ fn files_of_a_long_journal_are_reused_or_deleted_one_by_one() {
     let before = files();
     assert_eq!(journal.trim(31).unwrap(), 30);
     assert_eq!(open(&disk.fork()).unwrap().1.ids[0], 31);
-    for id in 81..=110 {
+    for id in 81..=105 {
         append(&mut journal, id, 1, 10_000).unwrap();
         assert_eq!(files(), before, "a file was created or deleted");
     }
-    journal.trim(110).unwrap();
+    journal.trim(105).unwrap();
     assert!(files() >= before - 8, "{} of {before} files are left", files());
     while journal.prepare(1 << 20).unwrap() {}
     assert_eq!(files(), 6);
