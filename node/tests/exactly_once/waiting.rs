@@ -303,7 +303,7 @@ fn publish_counts_the_subscribers_of_all_nodes_and_an_undone_script_publishes_no
     let shard = subscribed(&mut cluster, follower, "SSUBSCRIBE news");
     assert_eq!(tell(&mut cluster, follower, "PUBLISH news 1; SPUBLISH news 2"), ":2 :1");
     let greedy = "EVAL redis.call('publish','news',3)string.rep('x',1e9) 0";
-    assert!(tell(&mut cluster, leader, greedy).contains("has changed nothing"));
+    assert!(tell(&mut cluster, leader, greedy).contains("was not executed"));
     assert_eq!(cluster.replies(leader, here), "*3 $message $news $1");
     assert_eq!(cluster.replies(follower, there), "*4 $pmessage $n* $news $1");
     assert_eq!(cluster.replies(follower, shard), "*3 $smessage $news $2");
