@@ -19,7 +19,7 @@ pub(crate) use keys::{Begin, Find, Keys, key, keys};
 use crate::activity::Label;
 use crate::keyspace::{Kind, Topic};
 use crate::resp::{Args, Command, Reply, ReplyWriter};
-use crate::state::{Db, Outcome, STORE_VERSION_FIRST, View};
+use crate::state::{Consumption, Db, Outcome, STORE_VERSION_FIRST, View};
 
 /// The cursor begins behind the name of the command.
 type Write = fn(Args<'_>, Access<Db<'_>>, &mut ReplyWriter) -> Outcome;
@@ -122,9 +122,8 @@ pub struct Spec {
     pub connection_effect: ConnectionEffect,
     /// Whether the command can add data without bounds, like all with the flag `denyoom`.
     pub may_grow: bool,
-    /// Whether the command takes or deletes something, like all with the key flag `delete`. A request with
-    /// such a command is a *consumer*: it works if memory or disks are full, even if it also adds data.
-    pub consumes: bool,
+    /// For most commands, it follows from the flags of the first key.
+    pub(crate) consumption: Consumption,
     /// Whether the command is `ONCE`, whose last arguments are another command.
     pub carries_command: bool,
     /// Whether the command belongs to scripts (category `@scripting`).
@@ -146,7 +145,13 @@ impl Spec {
 
     /// Whether the command alone is refused if memory or disks are full.
     pub fn produces(&self) -> bool {
-        self.may_grow && !self.consumes
+        self.may_grow && !self.consumes()
+    }
+
+    /// A request with such a command is a *consumer*: it works if memory or disks are full, even if it
+    /// also adds data.
+    pub fn consumes(&self) -> bool {
+        self.consumption != Consumption::None
     }
 
     pub fn label(&self) -> Label {
@@ -254,7 +259,7 @@ impl Spec {
             has_secrets: false,
             connection_effect: ConnectionEffect::None,
             may_grow: contains(flags, "denyoom"),
-            consumes: false,
+            consumption: Consumption::None,
             carries_command: false,
             publishes: false,
             serves_subscribers: false,
@@ -265,12 +270,22 @@ impl Spec {
     }
 
     pub(crate) const fn keys_at(self, keys: &'static [Keys]) -> Spec {
-        Spec { keys, consumes: contains(keys[0].access, "delete"), ..self }
+        let consumption = match keys[0].access {
+            flags if contains(flags, "access delete") => Consumption::Takes,
+            flags if contains(flags, "delete") => Consumption::Deletes,
+            _ => Consumption::None,
+        };
+        Spec { keys, consumption, ..self }
+    }
+
+    /// For a command with which workers finish a job.
+    pub(crate) const fn acknowledging(self) -> Spec {
+        Spec { consumption: Consumption::Takes, ..self }
     }
 
     /// For the commands of consumer groups. They take entries, but need memory to keep them pending.
     pub(crate) const fn for_consumers(self) -> Spec {
-        Spec { may_grow: true, consumes: true, ..self }
+        Spec { may_grow: true, consumption: Consumption::Takes, ..self }
     }
 
     pub(crate) const fn tips(self, tips: Text) -> Spec {

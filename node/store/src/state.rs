@@ -30,7 +30,7 @@ mod write;
 
 pub(crate) use events::Class;
 pub use events::EventFlags;
-pub(crate) use execution::{Execution, Outcome, Request, Stop, error};
+pub(crate) use execution::{Consumption, Execution, Outcome, Request, Stop, error};
 pub use limits::Limits;
 pub use long_writes::{Joined, Part};
 pub(crate) use read::View;

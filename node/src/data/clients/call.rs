@@ -54,7 +54,7 @@ impl Growth {
     pub fn and(self, spec: &Spec) -> Growth {
         Growth {
             produces: self.produces || spec.produces(),
-            consumes: self.consumes || spec.consumes,
+            consumes: self.consumes || spec.consumes(),
             publishes: self.publishes || spec.publishes,
             runs_script: self.runs_script || (spec.runs_script && spec.is_write()),
         }

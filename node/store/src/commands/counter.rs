@@ -15,6 +15,9 @@ pub(super) const COMMANDS: &[Spec] = &[
     write("incrbyfloat", 3, FLAGS, incrbyfloat).keys_at(KEY),
 ];
 
+/// The price for each digit of a float, because the longest ones have thousands.
+pub(super) const DIGIT_STEPS: usize = 4;
+
 /// `INCR key`
 fn incr(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     add(args.word()?, 1, db.open()?, reply)
@@ -60,6 +63,7 @@ fn incrbyfloat(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) 
     db.view().spend(FLOAT_STEPS)?;
     let Parts { value, expires, .. } = counter(&mut db, key)?;
     let text = float_sum(float(value)?, float(by)?)?;
+    db.view().spend(text.len() * DIGIT_STEPS)?;
     db.put(Parts { form: Form::Text, ..natural(key, text.as_bytes(), expires) })?;
     db.notify(Class::String, "incrbyfloat", key);
     reply.bulk(text);

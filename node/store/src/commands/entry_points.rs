@@ -6,7 +6,8 @@ use crate::activity::CallLog;
 use crate::budget::{Budget, Limit};
 use crate::resp::{Args, Command, CommandBuf, Protocol, Reply, ReplyWriter};
 use crate::state::{
-    Applying, Execution, Outcome, PastDeadline, Reading, Request, Stop, Store, Unfinished, View,
+    Applying, Consumption, Execution, Outcome, PastDeadline, Reading, Request, Stop, Store,
+    Unfinished, View,
 };
 
 /// What the budget of a request has counted.
@@ -93,7 +94,8 @@ impl Store {
         let execution = Execution::new(db, self.time_ms(), 0, &request);
         let reply = &mut ReplyWriter::default();
         let outcome = self.clone().atomically(|copy| copy.execute(&execution, command, &[], reply));
-        !request.has_consumed.get() && (request.has_added.get() || outcome.is_err())
+        request.consumption.get() == Consumption::None
+            && (request.has_added.get() || outcome.is_err())
     }
 
     /// Executes a read with at most `steps_max` steps, and returns how many it has needed. With

@@ -38,7 +38,7 @@ pub(super) fn run(
     });
     if store.keyspace.recorded_count() > count_before {
         execution.request.has_added.update(|has| has || spec.may_grow);
-        execution.request.has_consumed.update(|has| has || spec.consumes);
+        execution.request.consumption.update(|highest| highest.max(spec.consumption));
     }
     budget.settle(store.keyspace.changed_bytes())?;
     outcome.inspect_err(|_| discard(View { store, execution }, start, reply))

@@ -1,6 +1,6 @@
 //! The commands on hashes. A hash is a [`Collection`] whose elements are its fields.
 
-use super::counter::{FLOAT_STEPS, float, float_sum, integer_sum};
+use super::counter::{DIGIT_STEPS, FLOAT_STEPS, float, float_sum, integer_sum};
 use super::listing::{begin_scan_reply, choose, random_count, scan_elements};
 use super::prelude::*;
 
@@ -206,10 +206,12 @@ fn hincrbyfloat(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter)
         return Err(error("ERR value is NaN or Infinity"));
     }
     let mut db = db.open()?;
-    db.view().spend(FLOAT_STEPS)?;
+    let execution = db.execution;
+    execution.spend(FLOAT_STEPS)?;
     db.edit(key, Kind::Hash, "hincrbyfloat", |hash| {
         let old = float(hash.view().get(name).unwrap_or(b"0"));
         let sum = float_sum(old.map_err(|_| error("ERR hash value is not a float"))?, by)?;
+        execution.spend(sum.len() * DIGIT_STEPS)?;
         hash.set(name, sum.as_bytes())?;
         reply.bulk(sum);
         Ok(())

@@ -89,7 +89,11 @@ fn last_access(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWrit
 fn encoding(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
     // A text of up to this length has the encoding `embstr`, as in Redis.
     const EMBEDDED_BYTES_MAX: usize = 44;
-    let encoding = view.open()?.find(args.word()?)?.map(|record| match record.value() {
+    /// The price for reading all members of a small set.
+    const STEPS: usize = 512;
+    let view = view.open()?;
+    view.spend(STEPS)?;
+    let encoding = view.find(args.word()?)?.map(|record| match record.value() {
         Value::String(Parts { form, value, .. }) => match form {
             Form::Raw => "raw",
             Form::Natural if parse_i64(value).is_some() => "int",

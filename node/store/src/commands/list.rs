@@ -42,7 +42,7 @@ pub(super) const COMMANDS: &[Spec] = &[
     write("lpush", -3, PUSHES, lpush).keys_at(INSERT),
     write("lpushx", -3, PUSHES, lpushx).keys_at(INSERT),
     read("lrange", 4, "readonly @list", lrange).keys_at(READ),
-    write("lrem", 4, "write @list", lrem).keys_at(&[key(1, "RW delete")]),
+    write("lrem", 4, "write @list", lrem).keys_at(&[key(1, "RW delete")]).acknowledging(),
     write("lset", 4, GROWS, lset).keys_at(&[key(1, "RW update")]),
     write("ltrim", 4, "write @list", ltrim).keys_at(&[key(1, "RW delete")]),
     write("rpop", -2, "write fast @list", rpop).keys_at(POP),

@@ -26,7 +26,7 @@ const ADD_KEY: Keys = Keys {
 };
 
 pub(super) const COMMANDS: &[Spec] = &[
-    write("xack", -4, FAST_WRITE, pending::xack).keys_at(&[key(1, "RW update")]).for_consumers(),
+    write("xack", -4, FAST_WRITE, pending::xack).keys_at(&[key(1, "RW update")]).acknowledging(),
     write("xadd", -5, GROWS, entries::xadd).keys_at(&[ADD_KEY]).tips(VARIES),
     write("xautoclaim", -6, FAST_WRITE, claim::xautoclaim)
         .keys_at(&[key(1, "RW delete")])

@@ -12,7 +12,7 @@ use crate::budget::{Budget, Limit, TREE_STEPS};
 /// About the memory of an element without its bytes: its header, and its entries in the trees and the undo.
 const ELEMENT_BYTES: usize = 64;
 /// The memory of a [`Former`] without its element.
-pub(super) const FORMER_BYTES: usize = 16;
+const FORMER_BYTES: usize = 16;
 /// One step pays for a search through this many bytes of a packed collection.
 const PACKED_BYTES_PER_STEP: usize = 64;
 
@@ -42,6 +42,13 @@ pub(super) enum Former {
 }
 
 impl Former {
+    pub(super) fn memory_bytes(&self) -> usize {
+        match self {
+            Former::Missing(name) => FORMER_BYTES + name.len(),
+            Former::Present(element) => FORMER_BYTES + element.memory_bytes(),
+        }
+    }
+
     pub(super) fn name(&self) -> &[u8] {
         match self {
             Former::Missing(name) => name,

@@ -8,7 +8,7 @@ mod compaction;
 
 pub(crate) use self::compaction::Compaction;
 use super::database::Database;
-use super::editor::{FORMER_BYTES, Former};
+use super::editor::Former;
 use super::effects::{KeyId, Publication};
 use super::expires::ExpiresAt;
 use super::record::{Form, Record, Value};
@@ -85,16 +85,12 @@ impl Change {
 
     /// The memory of this change, with the old values that it keeps.
     fn memory_bytes(&self) -> usize {
-        let of_element = |former: &Former| match former {
-            Former::Missing(name) => FORMER_BYTES + name.len(),
-            Former::Present(element) => FORMER_BYTES + element.memory_bytes(),
-        };
         let kept_bytes = match self {
             Change::Inserted(key) | Change::Expires { key, .. } => key.len(),
             Change::Replaced(old) => old.memory_bytes(),
             Change::Written { key, bytes, .. } => key.len() + bytes.len(),
             Change::Elements { key, formers } => {
-                key.len() + formers.iter().map(of_element).sum::<usize>()
+                key.len() + formers.iter().map(Former::memory_bytes).sum::<usize>()
             }
             Change::Renamed { key, from } => key.len() + from.key.len(),
             Change::Cleared(old) => old.memory_bytes(),

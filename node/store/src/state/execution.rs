@@ -9,14 +9,24 @@ use crate::budget::{Budget, Limit};
 use crate::keyspace::WrongType;
 use crate::resp::Reply;
 
+/// How a command helps to empty a full store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Consumption {
+    None,
+    /// Like `DEL` or `LTRIM`. Some producers do this too.
+    Deletes,
+    /// The command takes or acknowledges a job.
+    Takes,
+}
+
 /// What all commands of a transaction or a script share. A single command is a request too.
 pub(crate) struct Request<'a> {
     pub(crate) budget: Budget,
     log: &'a CallLog,
     /// Whether a command that may add data has changed something.
     pub(crate) has_added: Cell<bool>,
-    /// Whether a command of consumers has changed something.
-    pub(crate) has_consumed: Cell<bool>,
+    /// The highest value of the commands that have changed something.
+    pub(crate) consumption: Cell<Consumption>,
 }
 
 pub(crate) struct Execution<'a> {
@@ -44,7 +54,7 @@ pub enum Stop {
 
 impl<'a> Request<'a> {
     pub(crate) fn new(budget: Budget, log: &'a CallLog) -> Self {
-        Request { budget, log, has_added: false.into(), has_consumed: false.into() }
+        Request { budget, log, has_added: false.into(), consumption: Consumption::None.into() }
     }
 }
 

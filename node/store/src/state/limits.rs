@@ -8,7 +8,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use rules::rule;
 
 use super::Store;
-use super::execution::{Outcome, Request, error};
+use super::execution::{Consumption, Outcome, Request, error};
 use crate::budget::{Budget, Limit};
 use crate::keyspace::SCRIPTS;
 use crate::resp::longer_than;
@@ -133,7 +133,11 @@ impl Store {
         if data_bytes_max == 0 || !request.has_added.get() {
             return Ok(());
         }
-        let reserve_bytes = if request.has_consumed.get() { data_bytes_max / 16 } else { 0 };
+        let reserve_bytes = match request.consumption.get() {
+            Consumption::None => 0,
+            Consumption::Deletes => data_bytes_max / 32,
+            Consumption::Takes => data_bytes_max / 16,
+        };
         let exceeds = self.memory_bytes().saturating_sub(reserve_bytes) > data_bytes_max;
         if exceeds && self.bytes_without_scripts() > bytes_before {
             return Err(Limit::Data.into());

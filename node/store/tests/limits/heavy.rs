@@ -83,6 +83,12 @@ fn undo_does_not_keep_a_chunk_for_each_push() {
 }
 
 #[test]
+fn undo_stays_small_while_a_transaction_writes_to_many_keys_in_turn() {
+    let write = |number| command(&format!("HSET h{} {number} {number:030}", number % 1_000));
+    Node::new(SMALL_NODE).run(&transaction((0..100_000).map(write)));
+}
+
+#[test]
 fn full_store_renames_and_empties_a_large_key_but_does_not_copy_it() {
     let mut node = Node::new(SMALL_NODE);
     node.ask(&format!("ZADD k {}", numbered("# #", 50_000)));
@@ -112,6 +118,11 @@ fn workers_drain_a_full_store_while_producers_are_refused() {
     }
     make_full(&mut node, 16 << 20);
     assert_eq!(node.refusal(&add), Some(Limit::Data));
+    let adds_and_trims = script(
+        "redis.call('APPEND', 'text', ('x'):rep(500)) redis.call('LPUSH', 'log', 1, 2)
+         redis.call('LTRIM', 'log', 0, 0)",
+    );
+    assert!((0..5_000).any(|_| node.refusal(&adds_and_trims).is_some()));
 
     let taken = (0..5_000).take_while(|_| node.refusal(&take).is_none()).count();
     assert!((500..5_000).contains(&taken), "the reserve has lasted for {taken} jobs");

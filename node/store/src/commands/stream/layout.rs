@@ -185,7 +185,7 @@ impl<'a> Stream<'a> {
     }
 
     pub(super) fn get(self, name: &Name) -> Outcome<Option<&'a [u8]>> {
-        self.execution.spend(1 + name.bytes().len() / STEP_BYTES)?;
+        self.execution.spend(TREE_STEPS + name.bytes().len() / STEP_BYTES)?;
         Ok(self.elements.get(name.bytes()))
     }
 

@@ -6,81 +6,86 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Change, Keyspace, Place};
 
-/// The undo is compacted whenever it has grown by this much.
+/// The undo is compacted whenever it has grown by this much, and by [`BYTES_PER_CHANGE`] for each change
+/// that the last compaction has kept. So the time of all compactions is proportional to the written bytes.
 const EVERY_BYTES: usize = 256 << 10;
-/// A compaction looks again at this many changes that the last one has kept.
-const OVERLAP_COUNT: usize = 256;
+const BYTES_PER_CHANGE: usize = 256;
 /// A change of more elements stays as it is. It rarely repeats earlier changes, and a search would be slow.
 const ELEMENTS_MAX: usize = 8;
 
 /// The progress of one transaction or script.
 pub(crate) struct Compaction {
-    /// The index of the first change that the next compaction looks at.
+    /// The index of its first change.
     start: usize,
-    /// The memory of the undo after the last compaction.
-    old_bytes: usize,
+    /// The memory of the undo at which the next compaction is due.
+    due_bytes: usize,
 }
 
 /// What the undo of earlier changes restores of one key.
-#[derive(Default)]
-struct Restored<'a> {
+struct Restored {
+    /// The index of the first of these changes. It stands for the key in the set of restored elements.
+    first: usize,
     is_whole: bool,
-    elements: BTreeSet<&'a [u8]>,
 }
 
 impl Keyspace {
     pub(crate) fn begin_compaction(&self) -> Compaction {
-        Compaction { start: self.recorded_count(), old_bytes: self.undo.old_bytes }
+        Compaction { start: self.recorded_count(), due_bytes: self.undo.old_bytes + EVERY_BYTES }
     }
 
     /// Call this between two commands. Afterwards, the changes since [`Keyspace::begin_compaction`] can
     /// only be undone together.
     pub(crate) fn compact(&mut self, progress: &mut Compaction) {
         let undo = &mut self.undo;
-        if undo.old_bytes < progress.old_bytes + EVERY_BYTES {
+        if undo.old_bytes < progress.due_bytes {
             return;
         }
         let mut answers = find_needed(&undo.changes[progress.start..]).into_iter();
         let mut next_is_needed = || answers.next().expect("each change and element has an answer");
         let needless = undo.changes.extract_if(progress.start.., |(_, _, change)| {
-            undo.old_bytes -= change.memory_bytes();
             let is_needed = match change {
                 Change::Elements { formers, .. } if formers.len() <= ELEMENTS_MAX => {
-                    formers.retain(|_| next_is_needed());
+                    for former in formers.extract_if(.., |_| !next_is_needed()) {
+                        undo.old_bytes -= former.memory_bytes();
+                    }
                     !formers.is_empty()
                 }
                 _ => next_is_needed(),
             };
-            if is_needed {
-                undo.old_bytes += change.memory_bytes();
+            if !is_needed {
+                undo.old_bytes -= change.memory_bytes();
             }
             !is_needed
         });
         for change in needless {
             drop(change);
         }
-        progress.start = progress.start.max(undo.changes.len().saturating_sub(OVERLAP_COUNT));
-        progress.old_bytes = undo.old_bytes;
+        let kept_count = undo.changes.len() - progress.start;
+        progress.due_bytes = undo.old_bytes + EVERY_BYTES + kept_count * BYTES_PER_CHANGE;
     }
 }
 
 /// Returns for each change whether the undo needs it. A change of few elements gets an answer for each.
 fn find_needed(changes: &[(u8, Place, Change)]) -> Vec<bool> {
-    let mut keys: BTreeMap<(u8, &[u8]), Restored<'_>> = BTreeMap::new();
+    let mut keys: BTreeMap<(u8, &[u8]), Restored> = BTreeMap::new();
+    let mut elements = BTreeSet::new();
     let mut has_lost_event = false;
     let mut answers = Vec::new();
-    for (db, _, change) in changes {
+    for (index, (db, _, change)) in changes.iter().enumerate() {
+        let nothing = Restored { first: index, is_whole: false };
         let name = (*db, change.key().unwrap_or_default());
         match change {
             Change::Inserted(_) | Change::Replaced(_) => {
-                let restored = keys.entry(name).or_default();
+                let restored = keys.entry(name).or_insert(nothing);
                 answers.push(!restored.is_whole);
                 restored.is_whole = true;
             }
             Change::Elements { formers, .. } if formers.len() <= ELEMENTS_MAX => {
-                let restored = keys.entry(name).or_default();
+                let restored = keys.entry(name).or_insert(nothing);
                 for former in formers {
-                    answers.push(!restored.is_whole && restored.elements.insert(former.name()));
+                    answers.push(
+                        !restored.is_whole && elements.insert((restored.first, former.name())),
+                    );
                 }
             }
             Change::Elements { .. } | Change::Expires { .. } | Change::Written { .. } => {
