@@ -17,6 +17,11 @@ async def add(queue, count, **options):
 
 async def work_off(url, count):
     """Runs a worker until it has completed `count` jobs. Returns the ids of all that it has started."""
+    # A closed worker can still take jobs until its event loop ends.
+    return await asyncio.to_thread(asyncio.run, run_worker(url, count))
+
+
+async def run_worker(url, count):
     started, results = [], asyncio.Queue()
 
     async def process(job, _token):

@@ -53,7 +53,8 @@ def test_celery(url, client):
     with start_worker(app, perform_ping_check=False, shutdown_timeout=60):
         assert app.control.revoke(middle(IDS), reply=True, limit=1, timeout=60)
         assert app.AsyncResult(IDS[WORKED]).get(timeout=300) == 3
-    assert {app.AsyncResult(id).state for id in middle(IDS)} == {"REVOKED"}
+    # The destructor of an `AsyncResult` can deadlock inside another one.
+    assert {app.backend.get_state(id) for id in middle(IDS)} == {"REVOKED"}
     assert app.control.purge() > BACKLOG // 2
     assert client.llen("celery") == 0
 
