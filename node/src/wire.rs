@@ -34,10 +34,10 @@ pub use self::record::{
 };
 pub use self::transfer::{FileId, TransferMessage};
 
-pub const WIRE_VERSION: u8 = 7;
+pub const WIRE_VERSION: u8 = 8;
 /// The oldest frame version that this release reads. If a release raises [`WIRE_VERSION`], it must
 /// still read the version of the release before it.
-pub const WIRE_VERSION_OLDEST: u8 = 7;
+pub const WIRE_VERSION_OLDEST: u8 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]

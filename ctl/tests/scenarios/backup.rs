@@ -92,7 +92,7 @@ fn import(site: &Site, inventory: &Path) {
 
 /// A shell script that runs on a host. It asks the node for a snapshot of everything that the
 /// cluster has chosen so far, and waits for this snapshot.
-const SNAPSHOT: &str = r#"
+pub(super) const SNAPSHOT: &str = r#"
 node="/opt/paxos/paxos-host node"
 slot=$($node get /status | sed -n 's/.*"first_unchosen": "\([0-9]*\)".*/\1/p')
 for attempt in $(seq 300); do

@@ -49,7 +49,7 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
     assert_eq!(site.kill_node(far), 1);
     fill(&target).await;
     for host in HOSTS.iter().filter(|host| **host != far) {
-        take_snapshot(&site, host);
+        site.lab.output(host, super::backup::SNAPSHOT).unwrap();
     }
     let load = Load::start(LoadSpec::new(target.clone(), CLIENTS));
     let without = writes_per_second(&load, Duration::from_secs(5)).await;
@@ -112,17 +112,6 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
     assert!(change_queues(&site, far, "delete", ""));
     until("a healthy cluster", async || site.ctl(&inventory, &["status"]).code == 0).await;
     assert_no_lost_writes(load.stop().await, &target).await;
-}
-
-/// Lets the node on `host` write a snapshot of all its data.
-fn take_snapshot(site: &Site, host: &str) {
-    let ask = |words: &str, field: &str| {
-        let answer = site.lab.output(host, &format!("/opt/paxos/paxos-host node {words}")).unwrap();
-        serde_json::from_str::<Value>(&answer).unwrap()[field].as_u64().unwrap()
-    };
-    let slot = ask("get /status", "applied_slot");
-    let request = format!("admin snapshot {slot}");
-    eventually("a snapshot", || (ask(&request, "below") >= slot).then_some(()));
 }
 
 /// Changes the queues at both ends of a host's network link. A queue limits the speed in one

@@ -9,7 +9,7 @@ use paxos::{Ballot, NodeId, Record, Slot};
 
 use super::{GROUP, Versions, WireError, check_group};
 
-pub const RECORD_VERSION: u8 = 6;
+pub const RECORD_VERSION: u8 = 7;
 
 /// What this node knows about the disk of a peer: see `peers/disk_history.rs`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

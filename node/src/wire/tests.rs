@@ -373,7 +373,7 @@ fn newer_versions_are_named() {
     let error = decode_in_pieces(&bytes, 99).expect_err("newer");
     assert_eq!(
         error.to_string(),
-        "frame version 8 is newer than 7, the newest that this release reads"
+        "frame version 9 is newer than 8, the newest that this release reads"
     );
     let next = RECORD_VERSION + 1;
     let error = decode_records(&[next, 0, 0, 0, 0, 1]).expect_err("newer");

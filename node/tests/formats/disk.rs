@@ -39,7 +39,7 @@ fn records_keep_their_format() {
         assert_eq!(decoded, Ok(vec![JournalRecord::Log(expected)]), "{name}");
         bytes[0] = RECORD_VERSION + 1;
         let error = wire::decode_records(&bytes).expect_err("a newer version").to_string();
-        assert!(error.contains("record version 7 is newer than 6"), "{name}: {error}");
+        assert!(error.contains("record version 8 is newer than 7"), "{name}: {error}");
     }
 }
 
@@ -235,7 +235,7 @@ fn snapshot_files_keep_their_format() {
 fn older_journal_and_snapshot_are_refused_and_not_changed() {
     for (journal, snapshots, words) in [
         (golden::read_files("older-journal.hex"), vec![], "format version 1, but"),
-        (vec![], golden::read_files("older-snapshot.hex"), "file version 1 is older than 4"),
+        (vec![], golden::read_files("older-snapshot.hex"), "file version 1 is older than 5"),
     ] {
         let disks = [disk_with(&journal), disk_with(&snapshots)];
         let origin = Origin {

@@ -133,7 +133,7 @@ fn full_disk_takes_only_messages_that_add_no_data() {
 #[test]
 fn needed_node_with_a_full_disk_accepts_values_in_flight() {
     let value = write(1, &["SET", "key", "a value"]);
-    assert_eq!(value.len_bytes(), 136, "the sizes below depend on this one");
+    assert_eq!(value.len_bytes(), 152, "the sizes below depend on this one");
     let (ballot, slot) = (Ballot::ZERO, Slot::FIRST);
     let messages = [
         Message::Chosen { first: slot, values: vec![value.clone()] },
@@ -141,7 +141,7 @@ fn needed_node_with_a_full_disk_accepts_values_in_flight() {
     ];
     let state = SyncState::default();
     let taken = || messages.each_ref().map(|message| takes_in(&state, message));
-    state.set_leeway(Leeway { urgent_bytes: 1_000, patient_bytes: 370 });
+    state.set_leeway(Leeway { urgent_bytes: 1_120, patient_bytes: 410 });
     state.set_full(true);
     assert_eq!(taken(), [false, false]);
     state.set_participates_when_full(true);
@@ -150,7 +150,7 @@ fn needed_node_with_a_full_disk_accepts_values_in_flight() {
     assert!((5..10).contains(&count), "{count} more in one turn, each of which has room by itself");
     state.hand_over(300, 1);
     assert_eq!(taken(), [false, true], "what can wait leaves room for what cannot");
-    state.hand_over(600, 1);
+    state.hand_over(700, 1);
     assert_eq!(taken(), [false, false], "what waits for the disk will take up the room");
 }
 
