@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use crate::harness::cluster::Cluster;
 use paxos::{
-    Change, Configuration, Envelope, Message, NodeId, Now, Output, Position, ReadId, Replica, Slot,
+    Change, Configuration, Envelope, JournalRead, Message, NodeId, Now, Output, Position, ReadId,
+    Replica, Slot,
 };
 
 const MS: u64 = 1_000;
@@ -20,7 +21,7 @@ const PAUSE_MS: u64 = 5_000;
 type Entry = (&'static str, fn(&mut Replica, Now, &mut Output));
 
 /// All functions of a replica that take the current time as an argument and may change the replica.
-const ENTRIES: [Entry; 14] = [
+const ENTRIES: [Entry; 15] = [
     ("step", |replica, now, output| {
         let envelope = Envelope { from: OTHER, to: replica.id(), message: Message::Ping };
         replica.step(now, envelope, output);
@@ -28,6 +29,10 @@ const ENTRIES: [Entry; 14] = [
     ("tick", Replica::tick),
     ("durable", |replica, now, output| replica.durable(now, Position(0), output)),
     ("deliver_next_chunk", Replica::deliver_next_chunk),
+    ("finish_journal_read", |replica, now, output| {
+        let read = JournalRead { node: OTHER, slots: Slot::FIRST..Slot::FIRST, enough_bytes: 1 };
+        replica.finish_journal_read(now, &read, Vec::new(), output);
+    }),
     ("propose", |replica, now, output| {
         let _ = replica.propose(now, "y".into(), output);
     }),

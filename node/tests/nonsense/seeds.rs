@@ -13,7 +13,7 @@ pub fn of(parser: &str) -> Vec<Vec<u8>> {
         "resp" => requests(),
         "wire" => frames(),
         "record" => records(),
-        "batch" => bytes_of("entry-5.hex"),
+        "batch" => bytes_of("entry-6.hex"),
         "journal" => vec![joined(&golden::read_files("journal-2-7.hex"))],
         "snapshot" => snapshots(),
         "part" => vec![parts()],
