@@ -66,7 +66,7 @@ async fn malformed_requests_get_a_protocol_error() {
     for bytes in [
         &b"*1\r\n+PING\r\n"[..],
         b"*x\r\n",
-        b"*-7\r\n*2000000000\r\n",
+        b"*-7\r\n*3000000000\r\n",
         b"*1\r\n$-5\r\n",
         b"*1\r\n$abc\r\n",
         b"*2\r\n$4\r\nPING\r\n:5\r\n",

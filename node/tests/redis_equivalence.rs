@@ -412,6 +412,8 @@ fn invalid_requests_get_the_errors_of_redis() {
     let big = |byte: &str| byte.repeat(70_000).into_bytes();
     let streams: Vec<Vec<u8>> = vec![
         b"*x\r\n".to_vec(),
+        b"*99999999999\r\n".to_vec(),
+        b"*3000000000\r\n".to_vec(),
         b"*1\r\n$-1\r\n".to_vec(),
         b"*1\r\n$x\r\n".to_vec(),
         b"*1\r\n:1\r\n".to_vec(),
@@ -440,13 +442,7 @@ fn invalid_requests_get_the_errors_of_redis() {
     }
     // These requests exceed a limit. Our error begins like that of Redis, but then also names the
     // limit and its setting.
-    let oversized: [Vec<u8>; 4] = [
-        b"*99999999999\r\n".to_vec(),
-        b"*3000000000\r\n".to_vec(),
-        b"*1\r\n$536870913\r\n".to_vec(),
-        big("x"),
-    ];
-    for stream in oversized {
+    for stream in [b"*1\r\n$536870913\r\n".to_vec(), big("x")] {
         let theirs = String::from_utf8(real.connect().raw(&stream)).unwrap();
         let ours = String::from_utf8(Ours::new().raw(&stream)).unwrap();
         assert!(theirs.starts_with("-ERR Protocol error: "), "{theirs}");

@@ -49,11 +49,11 @@ impl Redis {
                         XADD events 1-1 f v\r\nPEXPIRE events 600000\r\n\
                         FUNCTION LOAD \"#!lua name=lib\\n\
                         redis.register_function('answer', function() return 42 end)\"\r\n\
-                        SETRANGE huge 16000000 x\r\nSELECT 5\r\nSET other 5\r\nQUIT\r\n";
+                        SETRANGE huge 70000000 x\r\nSELECT 5\r\nSET other 5\r\nQUIT\r\n";
         stream.write_all(commands.as_bytes()).unwrap();
         let mut replies = String::new();
         stream.read_to_string(&mut replies).unwrap();
-        let expected = "+OK +OK :2 :2 :1 :2 $3 1-1 :1 $3 lib :16000001 +OK +OK +OK ";
+        let expected = "+OK +OK :2 :2 :1 :2 $3 1-1 :1 $3 lib :70000001 +OK +OK +OK ";
         assert_eq!(replies.replace("\r\n", " "), expected);
         Some(redis)
     }
