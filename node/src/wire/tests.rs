@@ -414,10 +414,10 @@ fn unknown_refusal_is_read() {
 #[test]
 fn versions_are_agreed_on() {
     let agree = |oldest, newest| Versions::OURS.agree(Versions { oldest, newest });
-    assert_eq!(agree(7, 7), Some(7));
-    assert_eq!(agree(7, 8), Some(7));
-    assert_eq!(agree(8, 9), None);
-    assert_eq!(agree(6, 6), None);
+    assert_eq!(agree(8, 8), Some(8));
+    assert_eq!(agree(8, 9), Some(8));
+    assert_eq!(agree(9, 10), None);
+    assert_eq!(agree(7, 7), None);
 }
 
 /// The decoder does not copy a long payload, but returns a slice of the receive buffer. A slice
