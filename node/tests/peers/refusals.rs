@@ -358,7 +358,7 @@ fn answering_node_is_checked_too() {
             (|hello| hello.incarnation += 1, "formatted again"),
             (|hello| hello.to = NodeId(3), "tried to connect to n3, but reached n1"),
             (|hello| hello.id = NodeId(1), "n1 answered at the address of n2"),
-            (|hello| hello.versions = Versions { oldest: 8, newest: 9 }, "versions 8 to 9"),
+            (|hello| hello.versions = Versions { oldest: 98, newest: 99 }, "versions 98 to 99"),
         ];
         for (lie, words) in lies {
             let ([one, two, _three], listed) = format_cluster();
