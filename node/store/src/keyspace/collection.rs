@@ -8,8 +8,8 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use super::element::{self, Element, SharedElement};
-use super::kind::{Kind, Order, score_key};
+use super::element::{self, SharedElement};
+use super::kind::{Element, Kind, Order, score_key};
 use super::packed;
 use super::table::{ENTRY_BYTES, Item, Place, Secret, Table, Totals};
 use super::tree::{self, Tree};

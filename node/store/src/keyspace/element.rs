@@ -3,16 +3,13 @@
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::kind::Kind;
+use super::kind::{Element, Kind};
 use super::pointer::{Pointer, Target};
 use super::table::{ENTRY_BYTES, Item, Totals};
 use super::tree::Value;
 
 /// This bit of the length marks a chunk of a list.
 const HAS_WEIGHT: u32 = 1 << 31;
-
-/// The name and the value of an element.
-pub(crate) type Element<'a> = [&'a [u8]; 2];
 
 /// The *weight* of a chunk of a list is the first byte of its value: the number of its items.
 pub(super) fn weight([_, value]: Element<'_>) -> usize {

@@ -2,7 +2,8 @@
 
 use std::cmp::Ordering;
 
-use super::element::Element;
+/// The name and the value of an element.
+pub(crate) type Element<'a> = [&'a [u8]; 2];
 
 /// The Redis type of a collection. Snapshots store these numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

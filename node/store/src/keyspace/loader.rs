@@ -2,9 +2,9 @@
 
 use super::Keyspace;
 use super::collection::Trees;
-use super::element::{Element, SharedElement};
+use super::element::SharedElement;
 use super::expires::ExpiresAt;
-use super::kind::Kind;
+use super::kind::{Element, Kind};
 use super::record::Record;
 
 /// A record with a large collection, whose elements are still being loaded.

@@ -3,8 +3,7 @@
 
 use std::ops::Range;
 
-use super::element::Element;
-use super::kind::Order;
+use super::kind::{Element, Order};
 
 const ELEMENTS_MAX: usize = 128;
 const BYTES_MAX: usize = 4 << 10;
