@@ -2,8 +2,9 @@
 //!
 //! The times come from `INFO commandstats`. So they include neither the network nor the log.
 
+use bytes::BytesMut;
 use proof::connection::Connection;
-use proof::resp::Reply;
+use proof::resp::{self, Reply};
 use proof::speed::{Result, Server, block_on};
 
 use crate::greedy::{Client, command, complete};
@@ -52,7 +53,11 @@ async fn round(server: &Server, size: usize) -> Result<Vec<Measured>> {
             "once" => (scattered(1), true),
             _ => return Err(format!("the case `{case}` has an unknown first word").into()),
         };
-        let requests = Vec::from_iter(numbers.iter().map(|number| request(line, *number)));
+        let requests = if line.starts_with("RESTORE ") {
+            vec![restore_request(&mut observer, line).await?]
+        } else {
+            Vec::from_iter(numbers.iter().map(|number| request(line, *number)))
+        };
         let before = totals(&mut observer, line).await?;
         client.ask(&complete(requests.concat())).await?;
         let after = totals(&mut observer, line).await?;
@@ -78,6 +83,19 @@ fn request(line: &str, number: usize) -> Vec<u8> {
         }
     }
     command(&Vec::from_iter(text.split(' ')))
+}
+
+/// Puts the `DUMP` of a key in the place of its name, which is the last word of `line`.
+async fn restore_request(connection: &mut Connection, line: &str) -> Result<Vec<u8>> {
+    let mut words = Vec::from_iter(line.split(' ').map(str::as_bytes));
+    let key = words.pop().unwrap_or_default();
+    let Reply::Bulk(payload) = connection.call(&[b"DUMP", key]).await? else {
+        return Err(format!("the server has no `DUMP` for `{line}`").into());
+    };
+    words.push(&payload);
+    let mut request = BytesMut::new();
+    resp::encode(&mut request, &words);
+    Ok(request.into())
 }
 
 #[derive(Default)]
