@@ -161,7 +161,6 @@ impl Files {
                 is_wanted = continues(self);
                 if is_wanted { Ok(()) } else { Err(io::Error::other("it is not needed")) }
             })?;
-            drop(store);
             written_bytes.store(usize::MAX, Ordering::Relaxed);
             writer.finish()
         });

@@ -73,6 +73,11 @@ impl Keyspace {
         &self.databases[usize::from(db)]
     }
 
+    /// Returns the records of all databases, in the order of their numbers.
+    pub(crate) fn into_tables(self) -> impl Iterator<Item = table::Table<Record>> {
+        (*self.databases).map(|database| database.table).into_iter()
+    }
+
     fn database_mut(&mut self, db: u8) -> &mut Database {
         self.used |= 1 << db;
         &mut self.databases[usize::from(db)]

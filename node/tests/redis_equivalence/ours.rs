@@ -118,7 +118,7 @@ impl Ours {
     pub(crate) fn check_state_hash(&mut self) {
         let store = &self.node.data.store;
         let mut loader = Loader::only_checking(store.snapshot_head(), store.version());
-        store.snapshot_chunks(|chunk| loader.add(chunk)).expect("whole records");
+        store.clone().snapshot_chunks(|chunk| loader.add(chunk)).expect("whole records");
         loader.finish().expect("the state hash matches the records");
     }
 

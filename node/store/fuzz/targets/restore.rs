@@ -63,7 +63,7 @@ fn content(store: &Store) -> Vec<u8> {
 /// Copies the value through a snapshot, and through `DUMP` and `RESTORE`.
 fn check_copies(store: &Store) {
     let mut loader = Loader::new(store.snapshot_head(), store.version());
-    store.snapshot_chunks(|chunk| loader.add(chunk)).expect("the snapshot is readable");
+    store.clone().snapshot_chunks(|chunk| loader.add(chunk)).expect("the snapshot is readable");
     let mut copy = loader.finish().expect("the snapshot matches its state hash");
     assert_eq!(copy.state_hash(), store.state_hash());
     assert_eq!(copy.memory_bytes(), store.memory_bytes());

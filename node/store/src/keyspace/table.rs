@@ -105,6 +105,10 @@ impl<R: Item> Table<R> {
         &self.tree
     }
 
+    pub(crate) fn into_tree(self) -> Tree<Place, R> {
+        self.tree
+    }
+
     pub(crate) fn totals(&self) -> Totals {
         self.totals
     }

@@ -257,6 +257,16 @@ impl<K: Key, V: Value> Tree<K, V> {
         self.range(rank..self.len)
     }
 
+    /// Calls `visit` with all values in their order, until it fails. Drops each leaf after its visit.
+    pub(crate) fn consume<E>(self, visit: &mut impl FnMut(&V) -> Result<(), E>) -> Result<(), E> {
+        let Node::Branch(children) = &*self.node else {
+            return self.iter_from(0).try_for_each(|(_, value)| visit(value));
+        };
+        let children = children.clone();
+        drop(self);
+        children.into_iter().try_for_each(|(_, child)| child.consume(visit))
+    }
+
     /// Returns the leaf of the entry at `rank`, and the index of this entry in the leaf.
     fn leaf_of(&self, rank: usize) -> (&[(K, V)], usize) {
         let children = match &*self.node {

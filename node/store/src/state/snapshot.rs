@@ -56,8 +56,11 @@ impl Store {
 
     /// Passes the chunks of a snapshot to `write`, until it returns an error. A chunk contains only
     /// whole pieces. This takes long, so call it on a copy of the store, on another thread.
+    ///
+    /// The copy gives up each record that it has written. Otherwise it would keep every value that
+    /// clients replace meanwhile, and the allocator could not return these scattered holes later.
     pub fn snapshot_chunks<E>(
-        &self,
+        self,
         mut write: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut chunk = Vec::new();
@@ -75,18 +78,14 @@ impl Store {
         for (key, value) in self.long_writes.save() {
             add(LONG_WRITE, natural(&key, value, ExpiresAt::NEVER))?;
         }
-        for db in 0..=SESSIONS {
-            let table = &self.keyspace.database(db).table;
+        for (db, table) in (0..).zip(self.keyspace.into_tables()) {
             if table.len() == 0 || (db == SESSIONS && !rule!(SnapshotContainsOnceSessions, true)) {
                 continue;
             }
             add(DATABASE, natural(b"", &[db], ExpiresAt::NEVER))?;
-            for (_, record) in table.iter_from(0) {
+            table.into_tree().consume(&mut |record| {
                 let collection = match record.content() {
-                    Ok(parts) => {
-                        add(parts.form.number(), parts)?;
-                        continue;
-                    }
+                    Ok(parts) => return add(parts.form.number(), parts),
                     Err(trees) => Collection::Trees(trees),
                 };
                 add(
@@ -96,7 +95,8 @@ impl Store {
                 for [name, value] in collection.iter() {
                     add(ELEMENT, natural(name, value, ExpiresAt::NEVER))?;
                 }
-            }
+                Ok(())
+            })?;
         }
         write(&chunk)
     }

@@ -27,7 +27,7 @@ fn read(store: &Store, clock_ms: u64, words: &[&str]) -> Result<Reply, PastDeadl
 
 fn snapshot(store: &Store) -> (SnapshotHead, Vec<Vec<u8>>) {
     let mut chunks = Vec::new();
-    let Ok(()) = store.snapshot_chunks(|chunk| {
+    let Ok(()) = store.clone().snapshot_chunks(|chunk| {
         chunks.push(chunk.to_vec());
         Ok::<_, std::convert::Infallible>(())
     });
@@ -37,7 +37,7 @@ fn snapshot(store: &Store) -> (SnapshotHead, Vec<Vec<u8>>) {
 /// Returns a store that is loaded from a snapshot of `store`.
 pub(super) fn reloaded(store: &Store) -> Store {
     let mut loader = Loader::new(store.snapshot_head(), store.version());
-    store.snapshot_chunks(|chunk| loader.add(chunk)).expect("whole pieces");
+    store.clone().snapshot_chunks(|chunk| loader.add(chunk)).expect("whole pieces");
     loader.finish().expect("the loaded state matches the head of the snapshot")
 }
 

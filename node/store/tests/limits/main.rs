@@ -72,7 +72,7 @@ impl Node {
     /// Returns a node that has loaded a snapshot of this one. That checks the state hash.
     fn reloaded(&self) -> Node {
         let mut loader = Loader::new(self.store.snapshot_head(), self.store.version());
-        self.store.snapshot_chunks(|chunk| loader.add(chunk)).unwrap();
+        self.store.clone().snapshot_chunks(|chunk| loader.add(chunk)).unwrap();
         Node { store: loader.finish().unwrap(), slot: self.slot }
     }
 }

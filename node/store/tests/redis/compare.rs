@@ -166,7 +166,7 @@ impl Pair {
 
     fn restart_from_snapshot(&mut self) {
         let mut loader = store::Loader::new(self.store.snapshot_head(), self.store.version());
-        self.store.snapshot_chunks(|chunk| loader.add(chunk)).expect("whole pieces");
+        self.store.clone().snapshot_chunks(|chunk| loader.add(chunk)).expect("whole pieces");
         let loaded = loader.finish().expect("the state hash matches the records");
         // The limit decides which writes are executed, so all nodes must count the same memory.
         assert_eq!(loaded.memory_bytes(), self.store.memory_bytes());

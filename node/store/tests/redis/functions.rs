@@ -152,7 +152,7 @@ fn libraries_are_in_the_state_hash_and_in_snapshots() {
     assert!(store.memory_bytes() > bytes_before);
 
     let mut loader = Loader::new(store.snapshot_head(), store.version());
-    store.snapshot_chunks(|chunk| loader.add(chunk)).unwrap();
+    store.clone().snapshot_chunks(|chunk| loader.add(chunk)).unwrap();
     let mut loaded = loader.finish().unwrap();
     assert_eq!(loaded.script_counts(), ScriptCounts { scripts: 1, libraries: 1, functions: 2 });
     // The new thread has an empty cache.

@@ -142,3 +142,26 @@ fn verify_tampered(head: &SnapshotHead, chunks: &[Vec<u8>]) -> bool {
     *flipped[0].last_mut().expect("it is not empty") ^= 1;
     refused(&flipped) && refused(&chunks[1..])
 }
+
+#[test]
+fn snapshot_keeps_no_old_values_of_keys_that_it_has_written() {
+    let overwrite_all = |store: &mut Store| {
+        for index in 0..2_000 {
+            apply(store, 1, &["SET", &format!("k{index}"), &"v".repeat(1_000)]);
+        }
+    };
+    let mut store = Store::new();
+    overwrite_all(&mut store);
+    let (at_start, mut chunk_count) = (store.figures(), 0);
+    let Ok(()) = store.clone().snapshot_chunks(|_| {
+        chunk_count += 1;
+        if chunk_count == 3 {
+            overwrite_all(&mut store);
+        }
+        Ok::<_, std::convert::Infallible>(())
+    });
+    // Three of four chunks were written before the change.
+    assert_eq!(chunk_count, 4);
+    let kept_bytes = store.figures().kept_by_copy_bytes(&at_start);
+    assert!((400_000..800_000).contains(&kept_bytes), "{kept_bytes}");
+}
