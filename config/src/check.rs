@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use crate::behaviour::{Behaviour, Election, Reads};
-use crate::node::{ClientSecurity, Listen, Members, NodeConfig, PeerSecurity, Role};
+use crate::node::{Listen, Members, NodeConfig, PeerSecurity, Role};
 use crate::problem::{Problem, Span};
 use crate::reader::Findings;
 use crate::spanned::Spanned;
@@ -136,17 +136,6 @@ pub(crate) fn node(config: &NodeConfig, root: &Spanned, findings: &Findings) {
             .conflict(root.place("listen.peer"), "")
             .hint("any program that reaches that port could join the cluster: set peers = \"tls\"");
         findings.add(problem);
-    }
-    let needs_user = config.security.clients == ClientSecurity::Auth && config.users.is_empty();
-    let client = config.listen.client;
-    if needs_user && !client.ip().is_loopback() {
-        let message =
-            format!("clients on other machines can connect to {client}, but no user is configured");
-        let problem = Problem::error(root.place("listen.client"), message);
-        findings.add(problem.hint(
-            "add a user with `paxosctl user add app`, or allow every client without a password: \
-             clients = \"open\"",
-        ));
     }
 }
 

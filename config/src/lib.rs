@@ -1,6 +1,6 @@
 //! The settings files of a node, and the reader for all files that users write.
 //!
-//! [`NodeConfig`] is `node.toml`: the identity of the node, its listen addresses, its users and its
+//! [`NodeConfig`] is `node.toml`: the identity of the node, its listen addresses and its
 //! behaviour. [`Members`] is `members.toml`: the first membership of the cluster, with the public
 //! keys of all members. `deploy` or `paxosctl run` generates both files. Their only secret is the
 //! key in [`ClientTls`].
@@ -29,5 +29,4 @@ pub use check::VOTERS_MAX;
 pub use node::*;
 pub use presets::{PRESETS, is_path, preset, preset_names, unknown_preset};
 pub use problem::{NOWHERE, Problem, Problems, Severity, Span};
-pub use read::{revoked_passwords, users};
 pub use tls::{ClientTls, hide_private_keys};

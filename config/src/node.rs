@@ -39,10 +39,8 @@ pub struct NodeConfig {
     pub listen: Listen,
     pub behaviour: Behaviour,
     pub trace: Trace,
-    // These three fields are last, because of `RELOADED_BELOW`.
+    // These two fields are last, because of `RELOADED_BELOW`.
     pub security: Security,
-    #[serde(rename = "user", skip_serializing_if = "Vec::is_empty")]
-    pub users: Vec<User>,
     /// `None` if the client port has no TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ClientTls>,
@@ -59,7 +57,6 @@ impl NodeConfig {
             data_dir,
             listen,
             security: Security::default(),
-            users: Vec::new(),
             tls: None,
             behaviour: Behaviour::default(),
             trace: Trace::default(),
@@ -72,7 +69,6 @@ impl NodeConfig {
         let mut reloaded = self.clone();
         reloaded.security.clients = file.security.clients;
         reloaded.security.scrape_from = file.security.scrape_from;
-        reloaded.users = file.users;
         reloaded.tls = file.tls;
         reloaded
     }
@@ -205,30 +201,13 @@ words!(PeerSecurity { Tls = "tls", Plain = "plain" });
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientSecurity {
+    /// Each client must log in. If the cluster has no users, no client can.
     Auth,
+    /// A client that does not log in has all rights.
     Open,
 }
 
 words!(ClientSecurity { Auth = "auth", Open = "open" });
-
-// One table `[[user]]` of `node.toml` or of an inventory. All keys are required.
-settings!(User {
-    name: String = String::new(), parsed(validate::word);
-    role: UserRole = UserRole::Ro, word();
-    /// SHA-256 digests of the user's passwords, in lower-case hex. There are two while the password
-    /// is being changed. Each password has 64 hex digits, like the output of
-    /// `openssl rand -hex 32`. Nodes accept no other passwords, because people choose passwords
-    /// that can be guessed.
-    password_sha256: Vec<String> = Vec::new(), list(validate::text);
-});
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum UserRole {
-    Ro,
-    Rw,
-}
-
-words!(UserRole { Ro = "ro", Rw = "rw" });
 
 settings!(Trace {
     /// Minimum level of the messages in the trace. A single module can have another level, as in
@@ -261,11 +240,6 @@ pub(crate) mod tests {
                 http: "10.0.0.11:7381".parse().unwrap(),
             },
             security: Security::default(),
-            users: vec![User {
-                name: "app".to_owned(),
-                role: UserRole::Rw,
-                password_sha256: vec!["ab".repeat(32)],
-            }],
             tls: Some(ClientTls {
                 allow_plain: true,
                 certificate: "a long line\n".repeat(1_000),
@@ -304,7 +278,6 @@ pub(crate) mod tests {
         file.name = "other".to_owned();
         file.behaviour.lease_ms += 1;
         file.trace.files_max += 1;
-        file.users.clear();
         file.tls = None;
         file.security = Security {
             peers: PeerSecurity::Plain,
@@ -332,7 +305,7 @@ pub(crate) mod tests {
         let config = NodeConfig { tls: None, ..example() };
         let text = config.to_toml();
         let (settings, access) = split_node_toml(&text);
-        assert!(!settings.contains("[[user]]") && access.contains("[[user]]"), "{text}");
+        assert!(!settings.contains("clients = ") && access.contains("clients = "), "{text}");
         let load = |settings: &str, access: &str| {
             std::fs::write(&path, settings).unwrap();
             std::fs::write(&access_path, access).unwrap();
@@ -343,7 +316,7 @@ pub(crate) mod tests {
         assert!(
             load(settings, "no_such_key = 1").unwrap_err().contains("continued by access.toml")
         );
-        // Without its users, a node must not start.
+        // Without its access settings, a node must not start.
         std::fs::remove_file(&access_path).unwrap();
         assert!(NodeConfig::load(&path).unwrap_err().to_string().contains(ACCESS_FILE));
     }

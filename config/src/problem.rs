@@ -188,7 +188,7 @@ impl Problems {
     }
 }
 
-/// Returns true if the line sets a key such as `password_sha256` or `pass`. Messages do not show
+/// Returns true if the line sets a key such as `password` or `pass`. Messages do not show
 /// such a line, because a user may have written the password itself there.
 fn may_hold_password(line: &str) -> bool {
     let line = line.to_ascii_lowercase();

@@ -1,16 +1,15 @@
 //! Reads `node.toml`, `members.toml` and the presets.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use crate::behaviour::{Behaviour, DRIFT_PERCENT, LEASE_MS};
 use crate::check;
 use crate::node::{
-    ACCESS_FILE, Listen, MemberConfig, Members, NodeConfig, RELOADED_BELOW, Security, Trace, User,
+    ACCESS_FILE, Listen, MemberConfig, Members, NodeConfig, RELOADED_BELOW, Security, Trace,
 };
-use crate::problem::{NOWHERE, Problem, Problems, Span};
+use crate::problem::{NOWHERE, Problem, Problems};
 use crate::reader::{Findings, Section};
-use crate::spanned::{self, Spanned, Value};
+use crate::spanned::{self, Spanned};
 use crate::tls::{ClientTls, hide_private_keys};
 use crate::validate;
 
@@ -92,7 +91,6 @@ fn node(root: &Section<'_>) -> Option<NodeConfig> {
         name: root.parsed("name", validate::word).unwrap_or_default(),
         data_dir: root.parsed("data_dir", validate::absolute_path).unwrap_or_default(),
         security: root.table("security", Security::read).unwrap_or_default(),
-        users: users(root),
         tls: root.table("tls", ClientTls::read),
         behaviour: root.table("behaviour", Behaviour::read).unwrap_or_default(),
         trace: root.table("trace", Trace::read).unwrap_or_default(),
@@ -107,57 +105,6 @@ fn listen(table: &Section<'_>) -> Option<Listen> {
     let [client, peer, http] =
         ["client", "peer", "http"].map(|key| table.parsed(key, validate::socket_address));
     Some(Listen { client: client?, peer: peer?, http: http? })
-}
-
-pub fn users(root: &Section<'_>) -> Vec<User> {
-    let mut places: BTreeMap<String, &Span> = BTreeMap::new();
-    root.tables("user", |table| {
-        table.require(&["name", "role", "password_sha256"]);
-        let user = User::read(table);
-        let place = table.content.place("name");
-        let first = places.insert(user.name.clone(), place).filter(|_| !user.name.is_empty());
-        if let Some(first) = first {
-            let problem = Problem::error(place, format!("two users are called {}", user.name));
-            table.findings.add(problem.conflict(first, "the first one"));
-        }
-        if matches!(table.get("password_sha256").map(|list| &list.value), Some(Value::Array(_))) {
-            check_digests(&user, table);
-        }
-        user
-    })
-}
-
-/// Returns the digests in all tables `[[revoked]]`.
-pub fn revoked_passwords(root: &Section<'_>) -> Vec<String> {
-    let read = |table: &Section<'_>| {
-        table.require(&["password_sha256"]);
-        table.list("password_sha256", |digest| Ok(digest.to_owned())).unwrap_or_default()
-    };
-    root.tables("revoked", read).concat()
-}
-
-/// Checks the password digests of a user. Messages do not show a wrong digest, because it may be
-/// the password itself.
-fn check_digests(User { name, password_sha256: digests, .. }: &User, table: &Section<'_>) {
-    if digests.iter().any(|digest| validate::hex(64)(digest).is_err()) {
-        let message = format!("a password of user {name} is not written as a SHA-256 digest");
-        let problem = Problem::error(table.content.place("password_sha256"), message);
-        table.findings.add(problem.hint("write 64 lower-case hex digits"));
-    }
-    let distinct = digests.iter().collect::<BTreeSet<_>>().len();
-    if !(1..=2).contains(&digests.len()) || distinct < digests.len() {
-        let message = match digests.len() {
-            2 => format!("both passwords of user {name} are the same"),
-            count => format!("user {name} has {count} passwords"),
-        };
-        let problem = Problem::error(table.content.place("name"), message)
-            .label("a user has one password, or two different ones while the password is being changed")
-            .hint(format!(
-                "write one digest into password_sha256; `paxosctl user rotate {name}` changes the \
-                 password later"
-            ));
-        table.findings.add(problem);
-    }
 }
 
 fn members(root: &Section<'_>) -> Members {

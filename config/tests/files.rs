@@ -145,7 +145,7 @@ http = "127.0.0.1:7381"
 fn a_short_node_file_is_enough() {
     let node = NodeConfig::parse(NODE, "node.toml").unwrap();
     assert_eq!(node.behaviour, Behaviour::default());
-    assert!(node.users.is_empty());
+    assert_eq!(node.security.clients, config::ClientSecurity::Auth);
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn all_that_is_wrong_with_a_node_file_is_said_at_once() {
         .replace("\"/var/lib/paxos\"", "\"var/lib\"")
         .replace("127.0.0.1:7380", "localhost:7380")
         .replace("name = \"n1\"\n", "")
-        + "[behavior]\nheartbeat_ms = 1\n[trace]\nstderr = \"yes\"\n[[user]]\nname = 1\n";
+        + "[behavior]\nheartbeat_ms = 1\n[trace]\nstderr = \"yes\"\n";
     insta::assert_snapshot!(NodeConfig::parse(&text, "node.toml").unwrap_err(), @r#"
     error: node.toml has no name
     --> node.toml
@@ -197,24 +197,6 @@ fn all_that_is_wrong_with_a_node_file_is_said_at_once() {
        |
     14 | stderr = "yes"
        |          ^^^^^
-
-    error: [[user]] has no role
-      --> node.toml:15:1
-       |
-    15 | [[user]]
-       | ^^^^^^^^ role = … is missing
-
-    error: [[user]] has no password_sha256
-      --> node.toml:15:1
-       |
-    15 | [[user]]
-       | ^^^^^^^^ password_sha256 = … is missing
-
-    error: name is a string, not a whole number
-      --> node.toml:16:8
-       |
-    16 | name = 1
-       |        ^
     "#);
 }
 
@@ -234,14 +216,6 @@ fn insecure_and_invalid_node_settings_are_refused() {
       |                ^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^
       |
       = hint: write 32 lower-case hex digits
-
-    error: clients on other machines can connect to 0.0.0.0:6379, but no user is configured
-     --> node.toml:9:10
-      |
-    9 | client = "0.0.0.0:6379"
-      |          ^^^^^^^^^^^^^^
-      |
-      = hint: add a user with `paxosctl user add app`, or allow every client without a password: clients = "open"
 
     error: listen.http and listen.client are both 0.0.0.0:6379
       --> node.toml:11:8
@@ -280,48 +254,10 @@ fn insecure_and_invalid_node_settings_are_refused() {
 }
 
 #[test]
-fn a_password_in_the_place_of_its_digest_is_not_repeated_pitfall_94() {
-    let text = NODE.to_owned()
-        + "[[user]]\nname = \"app\"\nrole = \"rw\"\npassword_sha256 = [\"hunter2\"]\n\
-           [[user]]\nname = \"app\"\nrole = \"ro\"\npassword_sha256 = []\n";
+fn a_password_in_a_file_is_not_repeated_pitfall_94() {
+    let text = NODE.to_owned() + "[security]\npassword = \"hunter2\"\n";
     let said = NodeConfig::parse(&text, "node.toml").unwrap_err().to_string();
-    assert!(!said.contains("hunter2"), "{said}");
-    insta::assert_snapshot!(said, @r#"
-    error: a password of user app is not written as a SHA-256 digest
-    --> node.toml:15:19
-     = hint: write 64 lower-case hex digits
-
-    error: two users are called app
-      --> node.toml:17:8
-       |
-    17 | name = "app"
-       |        ^^^^^
-       |
-      ::: node.toml:13:8
-       |
-    13 | name = "app"
-       |        ----- the first one
-
-    error: user app has 0 passwords
-      --> node.toml:17:8
-       |
-    17 | name = "app"
-       |        ^^^^^ a user has one password, or two different ones while the password is being changed
-       |
-       = hint: write one digest into password_sha256; `paxosctl user rotate app` changes the password later
-    "#);
-}
-
-#[test]
-fn clients_beyond_loopback_need_a_user_or_an_explicit_word() {
-    let beyond = NODE.replace("127.0.0.1:6379", "10.0.0.11:6379");
-    assert!(NodeConfig::parse(&beyond, "node.toml").is_err());
-    let open = beyond.clone() + "[security]\nclients = \"open\"\n";
-    assert!(NodeConfig::parse(&open, "node.toml").is_ok());
-    let digest = "ab".repeat(32);
-    let user =
-        format!("[[user]]\nname = \"app\"\nrole = \"ro\"\npassword_sha256 = [\"{digest}\"]\n");
-    assert!(NodeConfig::parse(&(beyond + &user), "node.toml").is_ok());
+    assert!(said.contains("`password`") && !said.contains("hunter2"), "{said}");
 }
 
 #[test]

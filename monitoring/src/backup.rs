@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::format::read_name;
+use crate::format::{read_name, read_names};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupFacts {
@@ -15,6 +15,9 @@ pub struct BackupFacts {
     pub store_version: u32,
     /// Time of the last write, by the leader's wall clock, in milliseconds since 1970.
     pub time_ms: u64,
+    /// The names of the users, sorted. A restore brings them back, with their passwords.
+    #[serde(deserialize_with = "read_names")]
+    pub users: Vec<String>,
 }
 
 /// The report of `paxos-node backup check`.

@@ -53,6 +53,10 @@ pub(crate) fn read_name<'a, D: Deserializer<'a>>(from: D) -> Result<String, D::E
     String::deserialize(from).map(|name| harmless(&name))
 }
 
+pub(crate) fn read_names<'a, D: Deserializer<'a>>(from: D) -> Result<Vec<String>, D::Error> {
+    Ok(Vec::<String>::deserialize(from)?.iter().map(|name| harmless(name)).collect())
+}
+
 /// Replaces the characters with which a text of a host could forge a line of output, or a command in a
 /// hint: backquotes mark the commands that `paxosctl` itself suggests. Beyond ASCII, only letters stay,
 /// because several other characters look like a backquote.

@@ -2,7 +2,7 @@
 //!
 //! - [`metrics`]: the table of all metrics. [`exposition`]: their values, and the metrics page.
 //! - [`status`]: the `/status` page of a node. [`backup`]: the reports about backups and disks.
-//! - [`crash`]: the report about a request that crashes a node.
+//! - [`crash`]: the report about a request that crashes a node. [`users`]: the list of users.
 //! - [`scrape`]: reads the pages of all nodes with [`http`]. [`sample`]: the result for one node.
 //! - [`health`]: judges the cluster. [`membership`]: compares the members with the inventory.
 //! - [`overview`]: the cluster for the page in the browser. [`timeline`]: events of the last hour.
@@ -25,6 +25,7 @@ pub mod scrape;
 pub mod status;
 pub mod timeline;
 pub mod trace;
+pub mod users;
 
 /// What to do about each alert, as Markdown.
 pub const RUNBOOK: &str = include_str!("../RUNBOOK.md");

@@ -256,6 +256,8 @@ table! {
     CLIENT_EVICTIONS = counter("paxos_client_evictions_total",
         "Client connections that the node closed to free memory, because they held the most memory \
          or did not read their replies.");
+    FAILED_LOGINS = counter("paxos_failed_logins_total",
+        "Logins with a wrong name or password. The trace of the node has their addresses.");
     BLOCKED_CLIENTS = gauge("paxos_blocked_clients",
         "Clients that wait for a key in a blocking command, such as BLPOP.");
     SUBSCRIBERS = gauge("paxos_subscribers", "Clients that have subscribed to a channel or a pattern.");

@@ -125,6 +125,9 @@ pub struct NodeStatus {
     pub store_bytes: u64,
     #[serde(with = "string")]
     pub store_limit_bytes: u64,
+    /// The number of users in this node's store. `None` while the node does not serve clients.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub users: Option<u32>,
     /// How much more memory this node can use, and how much it could use if no other process used
     /// any. Like `age_ms`, these fields are set when the page is read. 0 in older releases.
     #[serde(with = "string")]

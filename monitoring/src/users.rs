@@ -1,0 +1,32 @@
+//! The answer of `paxos-node admin user …`: the users of a cluster, which are in its replicated log.
+
+use serde::{Deserialize, Serialize};
+
+use crate::format::read_name;
+
+/// The rules of a user who may do everything.
+pub const ALL_RIGHTS: &str = "~* &* +@all";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UserList {
+    /// The number of changes so far. A change must name the current revision. So a repeated or late
+    /// request has no effect.
+    pub revision: u64,
+    /// Sorted by name.
+    pub users: Vec<User>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct User {
+    #[serde(deserialize_with = "read_name")]
+    pub name: String,
+    /// The ACL rules as the operator has written them, with one space between two rules.
+    pub rules: String,
+    /// The [`fingerprint`] of each password. During a rotation there are two, and the old one is first.
+    pub fingerprints: Vec<String>,
+}
+
+/// Returns the first digits of the SHA-256 digest of a password, which is given in hex.
+pub fn fingerprint(digest: &str) -> String {
+    digest.chars().take(16).collect()
+}
