@@ -32,8 +32,6 @@ pub struct Problem {
     /// have the same id, this is the first of them.
     conflict: Option<(Span, String)>,
     hint: Option<String>,
-    /// True if the warning only reminds of a step that every new file still needs.
-    pub is_reminder: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +46,7 @@ impl Problem {
     pub fn error(span: &Span, message: impl Into<String>) -> Problem {
         let (message, span) = (message.into(), span.clone());
         let (severity, label) = (Severity::Error, String::new());
-        Problem { severity, message, span, label, conflict: None, hint: None, is_reminder: false }
+        Problem { severity, message, span, label, conflict: None, hint: None }
     }
 
     pub fn warning(span: &Span, message: impl Into<String>) -> Problem {
@@ -61,10 +59,6 @@ impl Problem {
 
     pub fn conflict(self, span: &Span, label: impl Into<String>) -> Problem {
         Problem { conflict: Some((span.clone(), label.into())), ..self }
-    }
-
-    pub fn reminder(self) -> Problem {
-        Problem { is_reminder: true, ..self }
     }
 
     pub fn hint(self, hint: impl Into<String>) -> Problem {

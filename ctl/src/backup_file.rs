@@ -138,6 +138,19 @@ pub fn describe(facts: &BackupFacts) -> String {
     }
 }
 
+/// Says which users a new cluster gets from a backup. `facts` is `None` if this machine cannot read
+/// the backup.
+pub fn returning_users(facts: Option<&BackupFacts>) -> String {
+    let users = match facts.map(|facts| facts.users.as_slice()) {
+        Some([]) => return "This data has no users.".to_owned(),
+        Some(names) => format!("These users come back: {}.", names.join(", ")),
+        None => "The users in this data come back.".to_owned(),
+    };
+    users
+        + " They have their passwords and rules of that time. If you have removed or changed a \
+           user since then, do this again in the new cluster."
+}
+
 pub fn last_write(facts: &BackupFacts) -> Option<String> {
     let time = UNIX_EPOCH + Duration::from_millis(facts.time_ms);
     (facts.time_ms > 0).then(|| rfc3339(time))

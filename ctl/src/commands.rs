@@ -133,6 +133,7 @@ impl Verb {
             self,
             Verb::Watch(Watch::Status(_) | Watch::Logs(_) | Watch::Call(_) | Watch::Bench(_))
                 | Verb::Run(Run::Start(_))
+                | Verb::SetUp(SetUp::User(_))
         )
     }
 
@@ -145,7 +146,7 @@ impl Verb {
                 SetUp::Init(args) =>      Job::new(Accepted, AtOnce, init::run(args, context)),
                 SetUp::Check(args) =>     Job::new(Accepted, AtOnce, check::run(args, context)),
                 SetUp::Up(args) =>        Job::new(Accepted, AfterStep, up::run(args, context)),
-                SetUp::User(args) =>      Job::new(Accepted, AtOnce, user::run(args, context)),
+                SetUp::User(args) =>      Job::new(Accepted, ByItself, user::run(args, context)),
                 SetUp::Bootstrap(args) => Job::new(Accepted, AtOnce, bootstrap::run(args, context)),
             },
             Verb::Watch(verb) => match verb {

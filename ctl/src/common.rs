@@ -135,7 +135,7 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
     if is_folder_of_run(&context.global) {
         return Err(Error::usage("this command cannot work with a cluster of `paxosctl run`")
             .because("it needs hosts with sshd, and an inventory of them")
-            .hint("only `status`, `logs`, `call` and `start` work with this cluster"));
+            .hint("only `status`, `logs`, `call`, `user` and `start` work with this cluster"));
     }
     let path = &context.global.inventory;
     if context.global.source == Source::Default && matches!(path.try_exists(), Ok(false)) {
@@ -143,7 +143,7 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
             .because(format!("the default inventory {} does not exist", path.display()))
             .hint(
                 "name an inventory with -i or PAXOS_INVENTORY; `paxosctl init HOST… > mine.toml` \
-                 writes one. Only `status`, `logs`, `call` and `start` also find a running \
+                 writes one. Only `status`, `logs`, `call`, `user` and `start` also find a running \
                  `paxosctl run`",
             ));
     }
@@ -308,18 +308,6 @@ pub fn show_insecure(context: &Context, inventory: &Inventory) {
         let word = context.ui.on_stderr("INSECURE:", Style::Warn);
         context.ui.say(format!("{word} {exception}"));
     }
-}
-
-pub fn refuse_unsettled(context: &Context, inventory: &Inventory) -> Result<()> {
-    let problems = inventory.unsettled();
-    if !problems.has_errors() {
-        return Ok(());
-    }
-    context.ui.say_lines(problems.to_string());
-    Err(Error::usage(format!(
-        "cannot start nodes, because the inventory {} is not complete: correct the errors above",
-        inventory.origin
-    )))
 }
 
 /// Shows the steps of a long command, with one line for each host. After Ctrl-C, stops the command

@@ -6,7 +6,7 @@ use crate::commands::{Change, Cli, Run, Save, SetUp, Watch};
 
 const FOOTER: &str = "\
 Try it on this machine:  paxosctl run
-Install it on hosts:     init, check --trust, user add, up
+Install it on hosts:     init, check --trust, up, user add
 Details and more:        COMMAND --help, man, completions SHELL";
 
 /// Returns the definition of the command line, with the grouped list as its help text.

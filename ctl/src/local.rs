@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use config::{
     Behaviour, ClientSecurity, Listen, MemberConfig, Members, NodeConfig, PeerSecurity, Role,
-    Security, Trace, User,
+    Security, Trace,
 };
 use deploy::facts::Identity;
 use monitoring::status::{self, NodeStatus};
@@ -42,8 +42,7 @@ pub struct Spec {
     pub behaviour: Behaviour,
     /// Whether the nodes use TLS between each other. Without TLS, `address` must be on loopback.
     pub peers: PeerSecurity,
-    /// The users of the cluster. If there are none, every client may connect.
-    pub users: Vec<User>,
+    pub clients: ClientSecurity,
     /// Trace filter of the nodes, for example `info`.
     pub trace: String,
     /// A rule of the protocol that the nodes break on purpose, to test the checks. The node program
@@ -64,7 +63,7 @@ impl Spec {
             binary,
             behaviour: Behaviour::default(),
             peers: PeerSecurity::Plain,
-            users: Vec::new(),
+            clients: ClientSecurity::Open,
             trace: "info".to_owned(),
             broken_rule: None,
         }
@@ -266,11 +265,8 @@ pub fn random_uuid() -> String {
 }
 
 fn write_node_toml(spec: &Spec, node: &LocalNode, uuid: &str) -> Result<()> {
-    let is_open = spec.users.is_empty();
-    let clients = if is_open { ClientSecurity::Open } else { ClientSecurity::Auth };
     let config = NodeConfig {
-        security: Security { peers: spec.peers, clients, scrape_from: Vec::new() },
-        users: spec.users.clone(),
+        security: Security { peers: spec.peers, clients: spec.clients, scrape_from: Vec::new() },
         behaviour: spec.behaviour.clone(),
         trace: Trace { filter: spec.trace.clone(), stderr: true, ..Trace::default() },
         ..NodeConfig::new(uuid, node.id, node.data_dir(), node.listen.clone())

@@ -9,11 +9,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::local_cluster::{
-    SOON, TestCluster, call, copy_dir, current_leader, resident_bytes, start, status_of,
+    APP, PASSWORD, SOON, TestCluster, call, copy_dir, current_leader, resident_bytes, start,
+    start_with_users, status_of,
 };
 use crate::node_program::node_binary;
 use crate::{show, skipped};
-use config::{User, UserRole};
 use ctl::local::{LocalCluster, last_lines};
 use proof::client::Client;
 use proof::resp::Reply;
@@ -229,15 +229,7 @@ async fn value_above_the_limit_is_refused_and_never_retried() {
 
 #[tokio::test]
 async fn commands_before_authentication_are_refused() {
-    let password = "c0ffee".repeat(11)[..64].to_owned();
-    let digest = |text: &str| deploy::digest::of_bytes(text.as_bytes());
-    let user = |name: &str, role| User {
-        name: name.to_owned(),
-        role,
-        password_sha256: vec![digest(&password)],
-    };
-    let users = vec![user("app", UserRole::Rw), user("reader", UserRole::Ro)];
-    let mut cluster = start(3, |spec| spec.users = users).await;
+    let mut cluster = start_with_users(3, &[APP, ("reader", "~* +@read")]).await;
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let address = cluster.node(leader).listen.client;
 
@@ -253,10 +245,10 @@ async fn commands_before_authentication_are_refused() {
     assert!(closed && !answer.starts_with('+'), "{answer}");
 
     let mut target = cluster.target();
-    target.credentials = Some(("app".into(), password.clone()));
+    target.credentials = Some(("app".into(), PASSWORD.into()));
     let mut app = Client::new(target.clone(), 0);
     assert_eq!(call(&mut app, &[b"SET", b"k", b"v"]).await, Reply::Simple("OK".into()));
-    target.credentials = Some(("reader".into(), password));
+    target.credentials = Some(("reader".into(), PASSWORD.into()));
     let mut reader = Client::new(target, leader as usize - 1);
     assert_eq!(call(&mut reader, &[b"GET", b"k"]).await, Reply::Bulk("v".into()));
     let refused = proof::client::CommandResult::Refused("NOPERM".into());

@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use config::{User, UserRole};
 use monitoring::http;
 use proof::client::Client;
 use proof::connection::{Connection, Lost};
@@ -11,7 +10,8 @@ use proof::resp::Reply;
 
 use crate::clients::{Program, python, script};
 use crate::local_cluster::{
-    SOON, TestCluster, admin, as_by_default, call, counter, start, start_patient, status_of,
+    APP, PASSWORD, SOON, TestCluster, admin, as_by_default, call, counter, start, start_patient,
+    start_with_users, status_of,
 };
 use wait::until;
 
@@ -163,14 +163,9 @@ async fn node_with_a_blocked_consensus_thread_stops() {
 /// Jedis and go-redis subscribe to the channel, and Lettuce to the pattern. They often do not log in.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sentinel_clients_hear_of_a_new_master_and_strangers_hear_nothing_else() {
-    let password = "c0ffee".repeat(11)[..64].to_owned();
-    let password_sha256 = vec![deploy::digest::of_bytes(password.as_bytes())];
-    let mut cluster = start(3, |spec| {
-        spec.users = vec![User { name: "app".to_owned(), role: UserRole::Rw, password_sha256 }];
-    })
-    .await;
+    let mut cluster = start_with_users(3, &[APP]).await;
     let old = cluster.wait_until_caught_up(SOON).await.unwrap();
-    let (follower, log_in) = (others(old)[0], format!("AUTH {password}"));
+    let (follower, log_in) = (others(old)[0], format!("AUTH {PASSWORD}"));
     let mut subscribers = Vec::new();
     for (is_user, request, head) in [
         (false, "SUBSCRIBE +switch-master", "message"),

@@ -75,12 +75,6 @@ fn new_operator_has_a_cluster_within_five_minutes() {
         assert!(of >= 3, "{check} was looked at on {of} hosts");
     }
 
-    // A cluster without a user does not start. So `up` is refused, and its message names the
-    // command that adds a user.
-    site.ctl(inventory, &["up"]).expect(2).says("paxosctl user add app");
-    let password = site.ctl(inventory, &["user", "add", "app"]).expect(0).stdout.trim().to_owned();
-    assert!(password.len() >= 32, "a password of 256 bits");
-
     // `paxosctl up --dry-run` shows the changes, and `up` makes them. A second `up` has nothing to do.
     let plan = site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("  start the node");
     assert!(plan.stdout.ends_with(
@@ -90,6 +84,9 @@ fn new_operator_has_a_cluster_within_five_minutes() {
     site.ctl(inventory, &["up"]).expect(0).says("audit ");
     site.ctl(inventory, &["up"]).expect(0).says("No changes");
     site.ctl(inventory, &["up", "--dry-run", "--detailed-exitcode"]).expect(0).says("No changes");
+
+    let password = site.ctl(inventory, &["user", "add", "app"]).expect(0).stdout.trim().to_owned();
+    assert_eq!(password.len(), 64, "a password of 256 bits");
 
     // `paxosctl status` must report a healthy cluster that can lose one more node.
     let healthy = ["status", "--wait", "healthy", "--timeout", "300s"];

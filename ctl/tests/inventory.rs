@@ -1,4 +1,4 @@
-//! Tests the commands that create an inventory, change its users, and generate files from it.
+//! Tests the commands that create an inventory, and generate files from it.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -31,14 +31,12 @@ fn read(path: &str) -> hosts::Inventory {
 }
 
 #[test]
-fn init_writes_an_inventory_that_needs_only_a_user() {
+fn init_writes_an_inventory_for_a_closed_cluster() {
     let (_folder, path) = initialised();
     let inventory = read(&path);
     assert_eq!(inventory.hosts.len(), 3);
     assert_eq!(inventory.hosts[2].ssh.port, Some(8022));
-    assert!(inventory.unsettled().has_errors());
-    assert_eq!(paxosctl(&["-i", &path, "user", "add", "app"]).code, 0);
-    assert!(read(&path).unsettled().is_empty());
+    assert!(inventory.needs_login());
 }
 
 #[test]
@@ -46,58 +44,6 @@ fn init_refuses_what_ssh_would_take_for_an_option() {
     let answer = paxosctl(&["init", "--", "-oProxyCommand=touch owned"]);
     assert_eq!((answer.code, answer.stdout.as_str()), (2, ""));
     assert!(answer.stderr.contains("an address never begins with `-`"), "{}", answer.stderr);
-}
-
-#[test]
-fn a_user_is_added_rotated_and_removed_and_the_rest_of_the_text_stays() {
-    let (_folder, path) = initialised();
-    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o640)).unwrap();
-    let original = std::fs::read_to_string(&path).unwrap();
-    let user = |args: &[&str]| paxosctl(&[&["-i", &path, "user"], args].concat());
-    let digests = || read(&path).users[0].password_sha256.clone();
-    let digest = |password: &str| deploy::digest::of_bytes(password.trim_end().as_bytes());
-
-    let added = user(&["add", "app", "--role", "ro"]);
-    assert_eq!(added.stdout.trim_end().len(), 64, "256 bits in hex, and nothing else");
-    assert_eq!(digests(), [digest(&added.stdout)]);
-    assert_eq!(read(&path).users[0].role, hosts::UserRole::Ro);
-    assert_eq!(user(&["add", "app"]).code, 2);
-
-    let rotated = user(&["rotate", "app"]);
-    assert_eq!(digests(), [digest(&added.stdout), digest(&rotated.stdout)], "the newest last");
-    assert!(user(&["rotate", "app"]).stderr.contains("already has two passwords"));
-    let finished = user(&["rotate", "app", "--finish"]);
-    assert_eq!((finished.code, finished.stdout.as_str()), (0, ""));
-    assert_eq!(digests(), [digest(&rotated.stdout)]);
-
-    // `paxosctl` prints a password once, and saves only its digest (PITFALLS 94).
-    let text = std::fs::read_to_string(&path).unwrap();
-    for answer in [&added, &rotated] {
-        let password = answer.stdout.trim_end();
-        assert!(!text.contains(password) && !answer.stderr.contains(password));
-    }
-
-    assert_eq!(user(&["remove", "app"]).code, 0);
-    let text = std::fs::read_to_string(&path).unwrap();
-    assert_eq!(text.split("\n[[revoked]]").next(), Some(&*original));
-    let digest = |answer: &Said| deploy::digest::of_bytes(answer.stdout.trim_end().as_bytes());
-    assert_eq!(read(&path).revoked, [digest(&added), digest(&rotated)]);
-    let mode = std::fs::metadata(&path).unwrap().permissions().mode();
-    assert_eq!(mode & 0o777, 0o640);
-    assert!(user(&["remove", "app"]).stderr.contains("there is no user yet"));
-}
-
-#[test]
-fn a_dry_run_and_a_bad_name_change_nothing() {
-    let (_folder, path) = initialised();
-    let original = std::fs::read_to_string(&path).unwrap();
-    let dry = paxosctl(&["-i", &path, "--dry-run", "user", "add", "app"]);
-    assert_eq!((dry.code, dry.stdout.as_str()), (0, ""));
-    let bad = paxosctl(&["-i", &path, "user", "add", "a b"]);
-    assert_eq!(bad.code, 2);
-    assert!(bad.stderr.contains("\"a b\" is not a valid user name"), "{}", bad.stderr);
-    assert_eq!(std::fs::read_to_string(&path).unwrap(), original);
-    assert_eq!(paxosctl(&["-i", "-", "user", "add", "app"]).code, 2);
 }
 
 #[test]

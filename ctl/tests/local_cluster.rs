@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::node_program::node_binary;
 use crate::show;
-use config::{Behaviour, MemberConfig};
+use config::{Behaviour, ClientSecurity, MemberConfig};
 use ctl::local::{LocalCluster, LocalNode, Spec, last_lines};
 use monitoring::status::NodeStatus;
 use proof::check::{Limits, Verdict};
@@ -116,6 +116,27 @@ pub(crate) async fn start(servers: u32, change: impl FnOnce(&mut Spec)) -> TestC
     let cluster = LocalCluster::start(spec).unwrap_or_else(|error| panic!("{error}"));
     let mut cluster = TestCluster { cluster, dir };
     cluster.wait_until_caught_up(SOON).await.unwrap_or_else(|error| panic!("{error}"));
+    cluster
+}
+
+/// The password of all users of [`start_with_users`].
+pub(crate) const PASSWORD: &str =
+    "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+/// A user who may do everything.
+pub(crate) const APP: (&str, &str) = ("app", monitoring::users::ALL_RIGHTS);
+
+/// Starts a cluster whose clients must log in. `users` has the name and the rules of each user.
+pub(crate) async fn start_with_users(servers: u32, users: &[(&str, &str)]) -> TestCluster {
+    let mut cluster = start(servers, |spec| spec.clients = ClientSecurity::Auth).await;
+    let digest = deploy::digest::of_bytes(PASSWORD.as_bytes());
+    for (revision, (name, rules)) in users.iter().enumerate() {
+        let mut add = Command::new(node_binary());
+        add.arg("--config").arg(cluster.node(1).config_path());
+        add.args(["admin", "user", "add", &revision.to_string(), name, &digest, rules]);
+        let output = add.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+    cluster.wait_until_caught_up(SOON).await.unwrap();
     cluster
 }
 

@@ -42,6 +42,7 @@ mod snapshots;
 mod team;
 mod terminal;
 mod tls;
+mod users;
 mod wan;
 
 #[expect(clippy::print_stderr, reason = "a skipped test says why")]

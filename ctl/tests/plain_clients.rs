@@ -8,8 +8,9 @@ use std::time::Duration;
 use crate::clients::{
     Program, has_redis_cli, has_ruby_redis, node_js, path_of, python, run_redis_cli, script,
 };
-use crate::local_cluster::{SOON, TestCluster, admin, call, counter, start, start_patient};
-use config::{User, UserRole};
+use crate::local_cluster::{
+    APP, PASSWORD, SOON, TestCluster, admin, call, counter, start, start_patient, start_with_users,
+};
 use proof::client::Client;
 use wait::until;
 
@@ -121,18 +122,12 @@ async fn redis_cli_sees_a_standalone_redis_at_every_node() {
     if !has_redis_cli() {
         return;
     }
-    let password = &"c0ffee".repeat(11)[..64];
-    let digest = deploy::digest::of_bytes(password.as_bytes());
-    let mut cluster = start(3, |spec| {
-        let (name, role) = ("app".to_owned(), UserRole::Rw);
-        spec.users = vec![User { name, role, password_sha256: vec![digest] }];
-    })
-    .await;
+    let mut cluster = start_with_users(3, &[APP]).await;
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let leader = cluster.node(leader).listen.client.to_string();
     for (place, address) in cluster.client_addresses().iter().enumerate() {
         let with = |words: &[&str]| {
-            run_redis_cli(address, &[&["-a", password, "--no-auth-warning"], words].concat())
+            run_redis_cli(address, &[&["-a", PASSWORD, "--no-auth-warning"], words].concat())
         };
         let value = format!("by way of {place}");
         assert!(run_redis_cli(address, &["GET", "k"]).starts_with("NOAUTH"));

@@ -124,12 +124,7 @@ fn colleagues_run_clusters_one_after_the_other() {
 #[test]
 fn colleagues_change_the_same_files() {
     let Some(shared) = Checkout::new() else { return };
-    for (account, name) in [(BOB, "bob"), (ANN, "ann")] {
-        shared
-            .ctl(account, &format!("-i {INVENTORY} user add {name}"))
-            .expect(0)
-            .never_says("account");
-        assert_eq!(shared.mode(INVENTORY), 0o664);
+    for account in [BOB, ANN] {
         shared.works(account, &format!("-i {INVENTORY} monitor render"));
     }
 }
@@ -137,20 +132,21 @@ fn colleagues_change_the_same_files() {
 #[test]
 fn default_inventory_must_be_the_users_own_in_a_folder_that_is_not_world_writable() {
     let Some(shared) = Checkout::new() else { return };
-    let add = "user add app --dry-run";
+    let render = "monitor render";
     let is_refused = |account, why: &str| {
         let named = format!("-i {}", shared.path(INVENTORY).canonicalize().unwrap().display());
-        shared.ctl(account, add).expect(2).says(why).says(&named);
-        shared.works(account, &format!("{named} {add}"));
-        let output = shared.command(account, add).env("PAXOS_INVENTORY", INVENTORY).output();
+        shared.ctl(account, render).expect(2).says(why).says(&named);
+        shared.works(account, &format!("{named} {render}"));
+        let output = shared.command(account, render).env("PAXOS_INVENTORY", INVENTORY).output();
         Said::of(output.unwrap()).expect(0);
     };
-    shared.works(ANN, add);
+    shared.works(ANN, render);
     is_refused(BOB, "it belongs to another account");
     is_refused(0, "it belongs to another account");
-    Said::of(shared.command(0, add).env("SUDO_UID", ANN.to_string()).output().unwrap()).expect(0);
+    Said::of(shared.command(0, render).env("SUDO_UID", ANN.to_string()).output().unwrap())
+        .expect(0);
     chown(shared.path(INVENTORY), Some(0), None).unwrap();
-    shared.works(BOB, add);
+    shared.works(BOB, render);
     fs::set_permissions(shared.path("hosts/inventories"), Permissions::from_mode(0o1777)).unwrap();
     is_refused(BOB, "every account can write to");
 }

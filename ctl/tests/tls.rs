@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use config::{NodeConfig, User, UserRole};
+use config::NodeConfig;
 use ctl::local::metric;
 use deploy::certificates::{Authority, Pair, Trust};
 use proof::connection::{Connection, Lost, command};
@@ -16,10 +16,8 @@ use proof::stream::Tls;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::local_cluster::{SOON, TestCluster, start};
+use crate::local_cluster::{APP, PASSWORD, SOON, TestCluster, start_with_users};
 use wait::until;
-
-const PASSWORD: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
 /// Makes a certificate of a year with the CA in `folder`, as if this had happened `age_days` ago.
 fn issue(folder: &Path, address: &str, age_days: u64) -> Pair {
@@ -38,9 +36,7 @@ struct Encrypted {
 impl Encrypted {
     /// Starts nodes that require TLS.
     async fn start(servers: u32) -> Encrypted {
-        let password_sha256 = vec![deploy::digest::of_bytes(PASSWORD.as_bytes())];
-        let user = User { name: "app".to_owned(), role: UserRole::Rw, password_sha256 };
-        let cluster = start(servers, |spec| spec.users = vec![user]).await;
+        let cluster = start_with_users(servers, &[APP]).await;
         let ca = cluster.dir.path().join("ca.pem");
         Authority::create(&ca, &ca.with_extension("key"), SystemTime::now()).unwrap();
         let tls = Trust::of(Some(&ca)).unwrap().client_config();

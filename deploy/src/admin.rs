@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use config::Members;
 use monitoring::format::harmless_text;
 use monitoring::status::{Configuration, NodeStatus};
-use paxos_host::protocol::AskNode;
+use paxos_host::protocol::{AskNode, Output};
 use serde_json::Value;
 
 use crate::cluster_state;
@@ -16,7 +16,7 @@ use crate::ssh::last_lines;
 
 /// Time limit for an answer. It is longer than the node's own limit of ten seconds, so that the
 /// node can still report its error.
-const ANSWER_WITHIN: Duration = Duration::from_secs(15);
+pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 /// Maximum time for which a refused request is repeated.
 const REFUSED_FOR: Duration = Duration::from_secs(10);
 /// Maximum time to wait for a leader. An election usually takes less than a second.
@@ -29,6 +29,18 @@ pub struct Refusal {
     pub said: String,
     /// True if the node would refuse the same request again.
     pub is_final: bool,
+}
+
+impl Refusal {
+    /// Reads the output of `paxos-node admin`. Returns `None` if the request has succeeded.
+    pub(crate) fn of(output: &Output) -> Option<Refusal> {
+        if output.status == 0 {
+            return None;
+        }
+        let said = last_lines(&output.stderr, 8).replace('\n', " ");
+        let said = said.strip_prefix("error: ").unwrap_or(&said).to_owned();
+        Some(Refusal { said, is_final: output.status == EXIT_REFUSED })
+    }
 }
 
 /// Sends a command to a node's admin socket. Returns `Ok(Err(refusal))` if the node refuses it.
@@ -53,10 +65,8 @@ async fn request_with(
     let arguments = ["admin"].into_iter().chain(words).map(str::to_owned).collect();
     let request = AskNode { arguments, seconds: ANSWER_WITHIN.as_secs() };
     let output = member.ask(&doing, request).await?;
-    if output.status != 0 {
-        let said = last_lines(&output.stderr, 8).replace('\n', " ");
-        let said = said.strip_prefix("error: ").unwrap_or(&said).to_owned();
-        return Ok(Err(Refusal { said, is_final: output.status == EXIT_REFUSED }));
+    if let Some(refusal) = Refusal::of(&output) {
+        return Ok(Err(refusal));
     }
     // `Member::parse` would cut the list of members, which is one long text.
     let answer = serde_json::from_str(&output.stdout).map(Ok);

@@ -1,11 +1,16 @@
 //! The audit log of all commands, as a file on each host. A command appends one line when it begins
-//! and one when it ends. Most arguments are left out, because they could be secret.
+//! and one when it ends. Most arguments are left out, because they could be secret. A command without the
+//! operator lock appends only the second line.
 
+use std::time::{Duration, SystemTime};
+
+use monitoring::date::rfc3339;
 use monitoring::format::parse_harmless;
 use paxos_host::protocol::{AppendAudit, ReadAudit};
 use serde::{Deserialize, Serialize};
 
-use crate::error::Result;
+use crate::digest;
+use crate::error::{Error, Kind, Result};
 use crate::fleet::{Fleet, Member};
 
 /// The result in the first entry of a command. If there is no second entry, the command still runs
@@ -27,14 +32,42 @@ pub struct Entry {
     pub duration_ms: u64,
 }
 
+impl Entry {
+    /// Returns the entry of the command `what`, which begins now.
+    pub fn begin(inventory: &hosts::Inventory, what: &str) -> Result<Entry> {
+        Ok(Entry {
+            id: digest::random(6)
+                .map_err(|cause| Error::new(Kind::Internal, what).because(cause))?,
+            time: rfc3339(SystemTime::now()),
+            who: operator(),
+            cluster: inventory.cluster.name.clone(),
+            what: what.to_owned(),
+            result: RUNNING.to_owned(),
+            duration_ms: 0,
+        })
+    }
+
+    pub fn end<T>(&mut self, outcome: &Result<T>, duration: Duration) {
+        self.result = match outcome {
+            Ok(_) => OK.to_owned(),
+            // Leave out the causes of the error, because they may contain secrets.
+            Err(Error { kind, host, doing, .. }) => {
+                format!("{kind:?} {}: {doing}", host.as_deref().unwrap_or("-"))
+            }
+        };
+        self.duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    }
+}
+
+pub(crate) async fn append_on(member: &Member, entry: &Entry) -> Result<()> {
+    let line = serde_json::to_string(entry).expect("all keys of an entry are strings");
+    member.ask("write to the audit log", AppendAudit(line)).await
+}
+
 /// Returns the names of the hosts where the entry could not be written. The function returns no
 /// error, because a missing entry must not stop the command.
 pub async fn append(fleet: &Fleet, entry: &Entry) -> Vec<String> {
-    let line = serde_json::to_string(entry).expect("all keys of an entry are strings");
-    let write = async |member: Member| {
-        member.ask("write to the audit log", AppendAudit(line.clone())).await
-    };
-    let (_, errors) = fleet.gather(write).await;
+    let (_, errors) = fleet.gather(async |member| append_on(&member, entry).await).await;
     errors.into_iter().filter_map(|error| Some(error.host?.into())).collect()
 }
 

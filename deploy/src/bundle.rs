@@ -2,7 +2,6 @@
 //! people. So it contains no data of clients, no private keys, and no passwords or their digests.
 
 use paxos_host::bundle::ITEMS;
-use paxos_host::layout;
 use paxos_host::protocol::{Output, ReadItem};
 
 use crate::certificates::hide_private_keys;
@@ -10,9 +9,6 @@ use crate::fleet::{Fleet, Member};
 
 /// Maximum length of all items of one host together. A hostile host ignores the limit of an item.
 const HOST_BYTES_MAX: usize = 32 << 20;
-/// These items contain digests of passwords.
-const WITH_SECRETS: [&str; 2] = ["node.toml", layout::INVENTORY];
-const DIGEST_DIGITS: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
@@ -47,9 +43,6 @@ async fn collect_one(member: &Member) -> Vec<Item> {
         let name = format!("{}/{file}", member.host.name);
         items.push(match member.ask("read this item", ReadItem(file.to_owned())).await {
             Ok(mut output) => {
-                if WITH_SECRETS.contains(&file) {
-                    output.stdout = without_digests(&output.stdout);
-                }
                 output.stdout = hide_private_keys(&output.stdout);
                 Item::within(&mut bytes_left, name, output)
             }
@@ -57,21 +50,6 @@ async fn collect_one(member: &Member) -> Vec<Item> {
         });
     }
     items
-}
-
-/// Removes all long words of hex digits: the digests of passwords, but also public keys.
-fn without_digests(text: &str) -> String {
-    let mut shown = String::new();
-    for part in text.split_inclusive(|c: char| !c.is_ascii_hexdigit()) {
-        let rest = part.trim_start_matches(|c: char| c.is_ascii_hexdigit());
-        if part.len() - rest.len() < DIGEST_DIGITS {
-            shown += part;
-        } else {
-            shown += "(removed)";
-            shown += rest;
-        }
-    }
-    shown
 }
 
 #[cfg(test)]

@@ -1,12 +1,9 @@
 //! Executes the steps of a plan in order. The executor makes no decisions of its own.
 
 use std::pin::Pin;
-use std::time::SystemTime;
-
-use monitoring::date::rfc3339;
+use std::time::Instant;
 
 use crate::audit;
-use crate::digest;
 use crate::error::{Error, Kind, Result};
 use crate::fleet::Fleet;
 use crate::lock::{self, Holder};
@@ -28,42 +25,24 @@ pub async fn under_lock<T>(
     progress: &Progress,
     work: impl AsyncFnOnce(&Fleet) -> Result<T>,
 ) -> Result<(String, T)> {
-    let internal = |cause: std::io::Error| Error::new(Kind::Internal, what).because(cause);
-    let id = digest::random(6).map_err(internal)?;
-    let (who, began) = (audit::operator(), SystemTime::now());
+    let began = Instant::now();
+    let mut entry = audit::Entry::begin(inventory, what)?;
     let holder = Holder {
-        token: id.clone(),
-        who: who.clone(),
+        token: entry.id.clone(),
+        who: entry.who.clone(),
         what: what.to_owned(),
-        since: rfc3339(began),
+        since: entry.time.clone(),
     };
     let renewal = lock::take(fleet, inventory.hosts.len(), &holder, progress).await?;
-    let mut entry = audit::Entry {
-        id: id.clone(),
-        time: rfc3339(began),
-        who,
-        cluster: inventory.cluster.name.clone(),
-        what: what.to_owned(),
-        result: audit::RUNNING.to_owned(),
-        duration_ms: 0,
-    };
     audit::append(fleet, &entry).await;
     let outcome = work(fleet).await;
-    entry.result = match &outcome {
-        Ok(_) => audit::OK.to_owned(),
-        // Leave out the causes of the error, because they may contain secrets.
-        Err(error) => {
-            format!("{:?} {}: {}", error.kind, error.host.as_deref().unwrap_or("-"), error.doing)
-        }
-    };
-    let duration = began.elapsed().unwrap_or_default();
-    entry.duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    entry.end(&outcome, began.elapsed());
     for host in audit::append(fleet, &entry).await {
         progress.step(&host, "could not write to the audit log of this host");
     }
     drop(renewal);
     lock::release(fleet).await;
-    outcome.map(|value| (id, value))
+    outcome.map(|value| (entry.id, value))
 }
 
 impl Run<'_> {

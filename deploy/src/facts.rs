@@ -41,7 +41,7 @@ pub struct Facts {
     /// The settings of `current`, which the node reads only at its start.
     #[serde(skip)]
     pub settings: String,
-    /// The users and all settings of `node.toml`.
+    /// All settings of `node.toml`.
     #[serde(skip)]
     pub values: Values,
     /// The table `[tls]` of `node.toml`. It is not verified, and it contains a private key.

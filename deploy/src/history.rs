@@ -1,27 +1,23 @@
-//! The history of a host: who has changed its node, and which passwords were revoked. It protects
-//! the cluster from an outdated inventory, and needs no state on the machine of an operator.
+//! The history of a host: who has changed its node. It protects the cluster from an outdated
+//! inventory, and needs no state on the machine of an operator.
 //!
 //! Each host keeps only its own changes, so a hostile host cannot hide the changes of other hosts.
-//! The revoked passwords of all hosts are merged. A host can add to them, but not remove any.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use monitoring::format::harmless_text;
 use serde::{Deserialize, Serialize};
 
-use crate::differences::{Difference, Fingerprint, Key, Text, Values};
+use crate::differences::{Difference, Key, Text, Values};
 
 /// The name of the file in `deploy_dir`. It has one line of JSON.
 pub const FILE: &str = crate::layout::HISTORY;
-/// Revoked passwords are never forgotten. This limit and the next one keep the facts of a host
-/// below the size that `paxosctl` reads.
-pub const REVOKED_MAX: usize = 5_000;
+/// This limit keeps the facts of a host below the size that `paxosctl` reads.
 const CHANGES_BYTES_MAX: usize = 48 << 10;
 const CHANGES_MAX: usize = 50;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
-    pub revoked: BTreeSet<Fingerprint>,
     /// The recent changes, oldest first. A change is recorded before it takes effect, so it may
     /// have failed.
     changes: Vec<Change>,
@@ -48,7 +44,7 @@ impl History {
         };
         let history: History = serde_json::from_str(json)
             .map_err(|error| damaged(&harmless_text(&error.to_string())))?;
-        if history.revoked.len() > REVOKED_MAX || history.has_too_many_changes() {
+        if history.has_too_many_changes() {
             return Err(damaged("it is too long"));
         }
         Ok(history)
@@ -74,32 +70,6 @@ impl History {
     fn has_too_many_changes(&self) -> bool {
         let json = serde_json::to_string(&self.changes).expect("all keys of a change are strings");
         self.changes.len() > CHANGES_MAX || json.len() > CHANGES_BYTES_MAX
-    }
-
-    /// Returns who has revoked a password, if this change is still known.
-    pub fn revoker_of(&self, password: &Fingerprint) -> Option<&Author> {
-        let removes = |it: &Difference| {
-            it.new.is_none() && matches!(&it.key, Key::Password(_, other) if other == password)
-        };
-        let change = self.changes.iter().rfind(|change| change.differences.iter().any(removes))?;
-        Some(&change.author)
-    }
-
-    /// Returns who has added a password, if this change is still known. Also returns the parts of
-    /// this change that have added the password and its user.
-    pub fn addition_of(&self, password: &Fingerprint) -> Option<(&Author, Vec<&Difference>)> {
-        for Change { author, differences } in self.changes.iter().rev() {
-            let added = || differences.iter().filter(|it| it.old.is_none());
-            for difference in added() {
-                if let Key::Password(user, other) = &difference.key
-                    && other == password
-                {
-                    let new_user = added().filter(|it| it.key == Key::User(user.clone()));
-                    return Some((author, new_user.chain([difference]).collect()));
-                }
-            }
-        }
-        None
     }
 
     /// Returns the parts of the last changes that are undone if the node goes from `present` to

@@ -37,6 +37,7 @@ mod steps;
 pub mod survivors;
 pub mod tunnel;
 pub mod unfinished;
+pub mod users;
 
 pub use error::{Error, Kind, LoginFailure, Result};
 pub use paxos_host::{digest, layout, protocol};

@@ -128,7 +128,7 @@ pub struct HostPlan {
     /// Empty if the node is new, or if the plan does not look at its values.
     #[serde(skip)]
     pub transition: Transition,
-    /// The history of the host with all revoked passwords. [`Step::Record`] adds the change to it.
+    /// The history of the host. [`Step::Record`] adds the change to it.
     #[serde(skip)]
     pub history: History,
 }

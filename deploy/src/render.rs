@@ -44,7 +44,6 @@ pub fn node_toml(
             listen(host.http_port),
         ),
         security: inventory.security.clone(),
-        users: inventory.users.clone(),
         tls: None,
         behaviour: behaviour(inventory)?,
         // Write the trace only to its own files, because their size is limited. The file that

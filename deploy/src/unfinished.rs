@@ -39,7 +39,8 @@ pub async fn up(member: &Member) -> Result<Option<String>> {
     let hint = "an `up` has begun, but has not finished. If it no longer runs, `paxosctl up` \
                 finishes it";
     let entries = audit::read(member, COMMANDS).await?;
-    if !entries.last().is_some_and(|last| is(last, "up") && last.result != audit::OK) {
+    let last = entries.iter().rfind(|entry| !is(entry, "user"));
+    if !last.is_some_and(|last| is(last, "up") && last.result != audit::OK) {
         return Ok(None);
     }
     let found = facts::read(member).await?;

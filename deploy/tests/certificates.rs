@@ -173,7 +173,7 @@ fn operator_without_the_key_of_the_ca_can_do_all_but_make_certificates() {
     let plan = site.world.plan().unwrap();
     assert!(plan.is_empty() && text(&plan).contains("ask an operator with this key"));
     assert_eq!(site.finding_of_n1().0, Outcome::Warn);
-    site.world.inventory.users[0].name = "other".to_owned();
+    site.world.inventory.security.scrape_from = vec!["10.0.9.0/24".to_owned()];
     assert_eq!(reloaded(&site.up("bob")), [1, 2, 3]);
     site.install(2, None);
     refused(&site.world, &["n2", "the key of the CA is not in"], "get the key from the operator");
@@ -203,7 +203,7 @@ fn renewal_does_not_hide_that_an_inventory_is_outdated() {
     site.up("ann");
     site.world.inventory = older;
     let mut plan = site.world.plan().unwrap();
-    plan.review("bob", &site.world.inventory, &site.world.facts);
+    plan.review("bob", &site.world.facts);
     assert_eq!(plan.undone.len(), 1, "{}", text(&plan));
 }
 

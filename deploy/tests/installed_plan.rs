@@ -201,9 +201,9 @@ fn a_start_uses_what_is_installed() {
 }
 
 #[test]
-fn new_users_need_no_restart() {
+fn new_access_settings_need_no_restart() {
     let mut world = World::running();
-    world.inventory.users[0].name = "web".to_owned();
+    world.inventory.security.scrape_from = vec!["10.0.9.0/24".to_owned()];
     assert_eq!(
         steps_of(&world.plan().unwrap(), 1),
         [Step::Record, Step::WriteAccess { reloads: true }]

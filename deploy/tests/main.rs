@@ -9,4 +9,5 @@ mod render;
 mod restore_plan;
 mod skip_plan;
 mod ssh;
+mod users;
 mod world;

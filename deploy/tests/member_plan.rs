@@ -18,7 +18,7 @@ const LEADER: u32 = 2;
 fn serving() -> World {
     let mut world = World::running();
     let n4 = "[[host]]\nname = \"n4\"\nid = 4\naddress = \"10.0.0.14\"\n";
-    rewrite(&mut world, |text| text.replace("[[user]]", &format!("{n4}[[user]]")));
+    rewrite(&mut world, |text| text.to_owned() + n4);
     world.facts.insert(4, Facts { arch: "x86_64".to_owned(), ..Facts::default() });
     members(&mut world, &[(1, MemberRole::Voter), (2, MemberRole::Voter), (3, MemberRole::Voter)]);
     world
@@ -139,7 +139,7 @@ fn a_bare_host_becomes_a_voter() {
     + n4  copy release aaaaaaaaaaaa (1.0 MiB)
     ~ n4  start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
     + n4  select release aaaaaaaaaaaa, and write its settings
-    ~ n4  write users and access settings
+    ~ n4  write the access settings
     + n4  create the node's identity and key (first time only)
     + n4  add the node to the cluster as a learner
     + n4  write members.toml with the current members
@@ -197,7 +197,7 @@ fn member_is_replaced_in_one_step() {
     + n4  copy release aaaaaaaaaaaa (1.0 MiB)
     ~ n4  start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
     + n4  select release aaaaaaaaaaaa, and write its settings
-    ~ n4  write users and access settings
+    ~ n4  write the access settings
     + n4  create the node's identity and key (first time only)
     + n4  add the node to the cluster as a learner
     + n4  write members.toml with the current members
@@ -432,7 +432,7 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     let n1 = "name = \"n1\"\n";
     rewrite(&mut world, |text| text.replace(n1, &format!("{n1}client_port = 7479\n")));
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r#"
-    ~ users and settings of n1
+    ~ settings of n1
         ~ listen.client: "0.0.0.0:6379" -> "0.0.0.0:7479"
     ~ n1  record the change in the history of the host
     ~ n1  select the new settings, on trial
@@ -461,7 +461,7 @@ fn new_port_is_written_to_the_log_before_the_restart() {
         status.configuration.members[0].client = "10.0.0.11:7479".to_owned();
     }
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r#"
-    ~ users and settings of n1
+    ~ settings of n1
         ~ listen.client: "0.0.0.0:6379" -> "0.0.0.0:7479"
     ~ n1  record the change in the history of the host
     ~ n1  select the new settings, on trial

@@ -21,7 +21,7 @@ fn a_first_up_formats_each_node_once() {
     + n1,n2,n3  copy release aaaaaaaaaaaa (1.0 MiB)
     ~ n1,n2,n3  start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
     + n1,n2,n3  select release aaaaaaaaaaaa, and write its settings
-    ~ n1,n2,n3  write users and access settings
+    ~ n1,n2,n3  write the access settings
     + n1,n2,n3  create the node's identity and key (first time only)
     + n1,n2,n3  write members.toml
     + n1,n2,n3  start the node
@@ -254,7 +254,7 @@ fn a_host_that_lost_its_deploy_dir_is_installed_again() {
     ~ n2  record the change in the history of the host
     ~ n2  start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
     + n2  select release aaaaaaaaaaaa, and write its settings
-    ~ n2  write users and access settings
+    ~ n2  write the access settings
     + n2  start the node
     ~     wait for a leader, and until all nodes have caught up
     ~ n2  save the inventory on the host
@@ -349,7 +349,7 @@ fn a_password_for_clients_that_needed_none_is_announced() {
     let insecure = vec!["clients=open".to_owned()];
     world.of(1).status = Some(monitoring::status::NodeStatus { insecure, ..Default::default() });
     let plan = text(&world.plan().unwrap());
-    assert!(plan.contains("every client must log in as app"), "{plan}");
+    assert!(plan.contains("every client must log in"), "{plan}");
 }
 
 #[test]
@@ -450,7 +450,7 @@ fn display_has_the_order_of_the_execution_and_the_leader_restarts_last() {
     }
     // The reasons for a restart must not decide the order.
     world.of(2).process.as_mut().unwrap().release = "c".repeat(12);
-    world.inventory.users[0].name = "web".to_owned();
+    world.inventory.security.scrape_from = vec!["10.0.9.0/24".to_owned()];
     let restarts = |world: &World| {
         let mut plan = world.plan().unwrap();
         plan.notes.clear();

@@ -48,7 +48,7 @@ fn restore_refuses_running_nodes_and_data() {
     - n1,n2     move the former data into data_dir/replaced-TIME
     ~ n3        start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
     + n1,n2,n3  select release aaaaaaaaaaaa, and write its settings
-    ~ n1,n2,n3  write users and access settings
+    ~ n1,n2,n3  write the access settings
     + n1,n2,n3  copy the backup (1.0 MiB)
     + n1,n2,n3  create the node's identity and key (first time only)
     + n1,n2,n3  write members.toml

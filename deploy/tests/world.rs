@@ -99,10 +99,6 @@ impl World {
         for id in 1..=3 {
             text += &format!("[[host]]\nname = \"n{id}\"\nid = {id}\naddress = \"10.0.0.1{id}\"\n");
         }
-        let digests = "d".repeat(64);
-        text += &format!(
-            "[[user]]\nname = \"app\"\nrole = \"rw\"\npassword_sha256 = [\"{digests}\"]\n"
-        );
         let folder = Path::new("/tmp");
         let inventory = hosts::parse(&text, "demo.toml", folder).unwrap();
         let release = Release {

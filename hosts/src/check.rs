@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use config::reader::Findings;
 use config::spanned::{Spanned, Value};
-use config::{ClientSecurity, PeerSecurity, Problem, Role, Span, VOTERS_MAX};
+use config::{PeerSecurity, Problem, Role, Span, VOTERS_MAX};
 
 use crate::model::{ConfigChoice, Host, is_same_address};
 use crate::read::Draft;
@@ -52,7 +52,6 @@ pub(crate) fn check(draft: &Draft<'_>, findings: &Findings) {
     ports(&hosts, findings);
     folders(&hosts, findings);
     loopback(draft, &hosts, findings);
-    users(draft, findings);
     scrape_interval(draft, findings);
     if !draft.incomplete {
         voters(&hosts, findings);
@@ -268,15 +267,6 @@ fn config(draft: &Draft<'_>, findings: &Findings) {
             findings.add(problem.hint(hint));
         }
         _ => {}
-    }
-}
-
-fn users(draft: &Draft<'_>, findings: &Findings) {
-    let inventory = &draft.inventory;
-    if inventory.security.clients == ClientSecurity::Auth && inventory.users.is_empty() {
-        let message = "clients must log in, but there is no user yet";
-        let problem = Problem::warning(draft.root.place("security"), message).reminder();
-        findings.add(problem.hint("`paxosctl user add app` adds a user"));
     }
 }
 

@@ -21,9 +21,7 @@ mod validate;
 
 use config::reader::{Findings, Section};
 use config::spanned::{self, Spanned};
-pub use config::{
-    ClientSecurity, PeerSecurity, Problems, Role, Security, Severity, User, UserRole,
-};
+pub use config::{ClientSecurity, PeerSecurity, Problems, Role, Security, Severity};
 use config::{NOWHERE, Problem};
 pub use model::{
     Binary, Cluster, ConfigChoice, Guard, Host, HostKeys, Inventory, Limits, Monitoring, Ssh,

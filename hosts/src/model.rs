@@ -5,9 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use config::{
-    ClientSecurity, NOWHERE, PeerSecurity, Problem, Problems, Role, Security, User, words,
-};
+use config::{ClientSecurity, PeerSecurity, Problems, Role, Security, words};
 
 use crate::tls::{Certificates, Tls};
 
@@ -22,10 +20,6 @@ pub struct Inventory {
     pub security: Security,
     /// `None` if the client ports have no TLS.
     pub tls: Option<Tls>,
-    pub users: Vec<User>,
-    /// Digests of the passwords that an operator has removed on purpose. If the inventory lacks any
-    /// other password of the cluster, it may be outdated.
-    pub revoked: Vec<String>,
     pub monitoring: Monitoring,
     /// Maximum number of ssh connections at the same time.
     pub max_parallel: usize,
@@ -214,23 +208,8 @@ impl Inventory {
         exceptions
     }
 
-    /// Returns whether clients must log in. This is false only with `clients = "open"` and no
-    /// users.
     pub fn needs_login(&self) -> bool {
-        self.security.clients == ClientSecurity::Auth || !self.users.is_empty()
-    }
-
-    /// Returns an error if clients must log in, but the inventory has no user. The nodes must not
-    /// start then. Reading such an inventory only gives a warning, so that an operator can add
-    /// users later.
-    pub fn unsettled(&self) -> Problems {
-        if self.security.clients == ClientSecurity::Open || !self.users.is_empty() {
-            return Problems::default();
-        }
-        let message = "clients = \"auth\", but there is no user, so no client could connect";
-        let hint = "`paxosctl user add app` adds a user, and shows the new password once";
-        let problem = Problem::error(&NOWHERE, message).hint(hint);
-        Problems::new(&self.origin, &self.text, vec![problem])
+        self.security.clients == ClientSecurity::Auth
     }
 }
 

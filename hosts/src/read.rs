@@ -42,8 +42,6 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
         guard: Guard { spread: None, max_lag_slots: 1_000 },
         security: Default::default(),
         tls: None,
-        users: Vec::new(),
-        revoked: Vec::new(),
         monitoring: Monitoring { scrape_interval: Duration::from_secs(5) },
         max_parallel: 8,
         origin: String::new(),
@@ -69,8 +67,11 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
         let read_tls = |table: &Section<'_>| tls::read(table, |text| local_path(text, folder));
         inventory.tls = table.table("tls", read_tls).flatten();
     });
-    inventory.users = config::users(root);
-    inventory.revoked = config::revoked_passwords(root);
+    for key in ["user", "revoked"] {
+        let hint = "remove these tables: the cluster itself keeps its users. After `paxosctl up`, \
+                    add each user with `paxosctl user add NAME`";
+        root.removed(key, hint);
+    }
     root.table("monitoring", |table| {
         let interval = table.parsed("scrape_interval", duration);
         set(&mut inventory.monitoring.scrape_interval, interval);

@@ -64,7 +64,6 @@ fn every_inventory_in_the_checkout_loads() {
         let inventory = hosts::load(&path).unwrap_or_else(|problems| panic!("{problems}"));
         assert!(inventory.warnings.is_empty(), "{}", inventory.warnings);
         assert_eq!(inventory.voters().count(), 3);
-        assert!(inventory.unsettled().is_empty());
         loaded += 1;
     }
     assert!(loaded >= 2);
@@ -204,10 +203,6 @@ address = "10.0.0.12"
 role = "voteer"
 [security]
 peers = "off"
-[[user]]
-name = "app"
-role = "admin"
-password_sha256 = ["hunter2"]
 "#;
     insta::assert_snapshot!(complaints(text));
 }
@@ -356,20 +351,19 @@ fn an_unknown_preset_is_an_error() {
 }
 
 #[test]
-fn an_inventory_without_users_may_be_written_but_not_started() {
+fn clients_must_log_in_by_default() {
     let inventory = read(&change("clients = \"open\"", "")).unwrap();
     assert_eq!(inventory.security.clients, ClientSecurity::Auth);
-    assert_eq!(inventory.warnings.iter().count(), 1);
-    assert!(inventory.unsettled().has_errors());
-    let digest = "a".repeat(64);
-    let user =
-        format!("[[user]]\nname = \"app\"\nrole = \"rw\"\npassword_sha256 = [\"{digest}\"]\n");
-    let inventory = read(&(change("clients = \"open\"", "") + &user)).unwrap();
-    assert!(inventory.unsettled().is_empty() && inventory.warnings.is_empty());
-    let twice = change("clients = \"open\"", "") + &user + &user;
-    assert_eq!(messages(&twice), ["error: two users are called app"]);
-    let same = user.replace(&format!("\"{digest}\""), &format!("\"{digest}\", \"{digest}\""));
-    assert_eq!(messages(&(THREE_HOSTS.to_owned() + &same)).len(), 1);
+    assert!(inventory.warnings.is_empty());
+}
+
+#[test]
+fn users_in_an_inventory_are_refused_with_the_command_that_adds_them() {
+    for table in ["user", "revoked"] {
+        let said = complaints(&format!("{THREE_HOSTS}[[{table}]]\npassword = \"hunter2\"\n"));
+        assert!(said.starts_with("error") && said.contains("`paxosctl user add NAME`"), "{said}");
+        assert!(!said.contains("hunter2"), "{said}");
+    }
 }
 
 #[test]

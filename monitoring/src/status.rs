@@ -383,6 +383,16 @@ impl Serialize for NodeStatus {
 }
 
 impl NodeStatus {
+    /// Whether a client without a login has all rights at this node.
+    pub fn is_open(&self) -> bool {
+        self.insecure.iter().any(|word| word == "clients=open")
+    }
+
+    /// Whether clients must log in, although there is no user.
+    pub fn lacks_users(&self) -> bool {
+        self.users == Some(0) && !self.is_open()
+    }
+
     /// Returns the version and the build, such as `0.1.0+eb9f2c31aabb`.
     pub fn version_and_build(&self) -> String {
         match self.build.as_str() {

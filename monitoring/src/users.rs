@@ -6,6 +6,9 @@ use crate::format::read_name;
 
 /// The rules of a user who may do everything.
 pub const ALL_RIGHTS: &str = "~* &* +@all";
+/// The hint for a cluster that no client can use yet.
+pub const NONE_YET: &str = "no client can log in, because the cluster has no user: \
+                            `paxosctl user add app` adds one, and shows its password";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserList {

@@ -9,6 +9,7 @@ use proof::connection::{Connection, Lost};
 use proof::resp::Reply;
 use proof::stream::Tls;
 
+use crate::cli::Source;
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
 use crate::login::{self, Login, refused};
@@ -57,14 +58,14 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn load(login: &Login, context: &Context) -> Result<Cluster> {
-        let (inventory, local) = run_cluster::load(context, common::load_inventory_quietly)?;
+        let (inventory, _) = run_cluster::load(context, common::load_inventory_quietly)?;
         let login = login.credentials()?;
         let tls = login::tls(&inventory)?;
-        if login.is_some() && local.is_some() {
+        if login.is_some() && context.global.source == Source::Run {
             // Every account can take the port of a node that is down, and would get the password.
-            return Err(Error::usage("cannot log in to a cluster of `paxosctl run`")
-                .because("it has no users, so the password must belong to another cluster")
-                .hint("name the inventory with -i, or leave out --user and PAXOS_USER"));
+            return Err(Error::usage("cannot log in to a cluster of `paxosctl run` without `-i`")
+                .because("the password may belong to another cluster")
+                .hint("name the inventory or the folder of the cluster with -i, or leave out --user and PAXOS_USER"));
         }
         Ok(Cluster { inventory, login, tls })
     }

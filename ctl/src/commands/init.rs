@@ -41,14 +41,14 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         Error::usage("cannot write a valid inventory for these hosts")
             .hint("write each host as [USER@]HOST[:PORT]")
     })?;
-    for warning in inventory.warnings.iter().filter(|warning| !warning.is_reminder) {
+    for warning in inventory.warnings.iter() {
         context.ui.warn(&warning.message);
     }
     context.ui.data(&text);
     if !context.ui.stdout_is_terminal {
         context.ui.hint(
             "next, run `paxosctl -i FILE check --trust` with the new inventory as FILE. Then run \
-             `user add app` and `up` in the same way",
+             `up` and `user add app` in the same way",
         );
     }
     Ok(())

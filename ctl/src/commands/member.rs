@@ -148,7 +148,6 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     };
     let inventory = common::load_inventory(context)?;
     common::show_insecure(context, &inventory);
-    common::refuse_unsettled(context, &inventory)?;
     let releases = match action {
         Change::Remove { .. } | Change::Settings { .. } => BTreeMap::new(),
         _ => deploy::release::find(&inventory.cluster.binary)?,

@@ -46,7 +46,6 @@ const STILL_RUNS: &str = "put its host back into the inventory; then `paxosctl s
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory(context)?;
-    common::refuse_unsettled(context, &inventory)?;
     common::refuse_selection(
         context,
         "`recover` works on the whole cluster, not on selected nodes",
@@ -136,7 +135,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         confirm: &|| {
             confirm(format!(
                 "`{paxosctl} {start_former}` starts the former nodes again. Start a new cluster \
-                 {name} with this data instead?"
+                 {name} with this data and its users instead?"
             ))?;
             let mark = backup_file::unfinished_mark(&path);
             common::write_atomically(&mark, "")
@@ -215,7 +214,7 @@ impl Recover<'_> {
             let from: Vec<&str> = found.iter().map(|(m, _)| m.host.name.as_str()).collect();
             let time = backup_file::last_write(&facts);
             let explained = explain(&place, time, &from.join(", "), &lost, &unknown, merged);
-            Ok((explained, lost))
+            Ok((explained + &backup_file::returning_users(Some(&facts)), lost))
         };
         match read.await {
             Ok(done) => Ok(done),

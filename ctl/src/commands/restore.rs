@@ -13,13 +13,13 @@ use serde_json::json;
 use crate::apply::{Change, LockWait, apply};
 use crate::backup_file;
 use crate::cli;
-use crate::commands::monitor;
+use crate::commands::{monitor, user};
 use crate::common::{self, Context};
 use crate::error::{Error, Result};
 
 /// Start a new cluster from a backup.
 ///
-/// The cluster runs on the hosts of the inventory.
+/// The cluster runs on the hosts of the inventory. It has the users and passwords of the backup.
 ///
 /// The new cluster has a new identity, so nodes of the former cluster cannot join it. If a host
 /// already holds data, the command refuses to start, unless `--set-aside` moves this data into a
@@ -57,7 +57,6 @@ const STILL_RUNS: &str = "hosts of this inventory belong to a running cluster. S
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory(context)?;
     common::show_insecure(context, &inventory);
-    common::refuse_unsettled(context, &inventory)?;
     common::refuse_selection(context, "`restore` starts a whole cluster, not selected nodes")?;
     let releases = deploy::release::find(&inventory.cluster.binary)?;
     let found = backup_file::check_for_restore(&releases, &args.file).await?;
@@ -68,8 +67,11 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let facts = survey_all(&fleet).await?;
     let content =
         found.as_ref().map_or_else(|| "content unknown".to_owned(), backup_file::describe);
-    let question =
-        format!("Start cluster {} from this backup ({content})?", inventory.cluster.name);
+    let question = format!(
+        "Start cluster {} with the data and the users of this backup ({content})?",
+        inventory.cluster.name
+    );
+    context.ui.say(backup_file::returning_users(found.as_ref()));
     let desired = DesiredState {
         inventory: &inventory,
         releases: &releases,
@@ -123,6 +125,7 @@ impl Restore<'_> {
         monitor::follow_members(inventory, fleet, context).await;
         if applied.report(context, self.command, json!({ "file": self.file })) {
             context.say_next("");
+            user::suggest_first(context, inventory, fleet).await;
         }
         Ok(())
     }

@@ -38,7 +38,7 @@ use crate::ui::{Cell, Style, View};
 /// columns.
 ///
 /// Without -i and PAXOS_INVENTORY, the command first looks for a cluster of `paxosctl run` on this
-/// machine. So do `logs`, `call` and `start`. To select one of several, name its folder with -i.
+/// machine. So do `logs`, `call`, `user` and `start`. To select one of several, name its folder with -i.
 ///
 /// Exit code 0: healthy. 12: degraded, so the cluster serves requests, but lacks redundancy, refuses
 /// writes or is slow. 5: unavailable. 6: the nodes have different data. 11: unknown, because too few

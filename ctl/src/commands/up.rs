@@ -15,7 +15,7 @@ use deploy::run::Run;
 use hosts::Host;
 
 use crate::apply::{Change, apply, confirm_restarts};
-use crate::commands::{monitor, start};
+use crate::commands::{monitor, start, user};
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
 use saved::Saved;
@@ -28,8 +28,8 @@ use saved::Saved;
 ///
 /// To try a change on one node first, select it with -n. Then run `up` again for the others.
 ///
-/// The plan names each change of users and settings. If it would undo the last change of another
-/// operator, the command asks first, even with --yes. It never installs a revoked password.
+/// The plan names each change of the settings. If it would undo the last change of another
+/// operator, the command asks first, even with --yes.
 ///
 /// With --dry-run, the command only shows its plan. If some hosts cannot be reached or read, this
 /// plan does not contain them, and the exit code is 9.
@@ -81,7 +81,6 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         return authority::create(context, &inventory).map(|()| ExitCode::SUCCESS);
     }
     common::show_insecure(context, &inventory);
-    common::refuse_unsettled(context, &inventory)?;
     if args.plan.is_some() || args.out.is_some() {
         common::refuse_selection(context, "a saved plan cannot be limited to selected nodes")?;
     }
@@ -121,6 +120,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     }
     if !context.json() {
         status_page::show(context, &inventory, &applied).await;
+        user::suggest_first(context, &inventory, &fleet).await;
     }
     common::except_on(skipped)?;
     let has_changes = args.detailed_exitcode && applied.plan.differs();
@@ -140,7 +140,7 @@ impl Up<'_> {
             Error::merge(self.skipped(errors)).err().filter(|_| self.is_dry_run).unwrap_or(error)
         })?;
         plan.limit_to(&self.selected, facts)?;
-        plan.review(&audit::operator(), self.desired.inventory, facts);
+        plan.review(&audit::operator(), facts);
         Ok(plan)
     }
 
@@ -204,15 +204,12 @@ impl Change for Up<'_> {
 fn confirm_undoing(context: &Context, plan: &Plan) -> Result<()> {
     let Some(last) = plan.undone.last() else { return Ok(()) };
     let Author { who, when } = &last.author;
-    let mut question = format!("Undo the change that {who} has made at {when}?");
-    if plan.revokes_passwords() {
-        question += " A password that this removes never works again.";
-    }
+    let question = format!("Undo the change that {who} has made at {when}?");
     context.ui.confirm_phrase(&question, "undo", "--undo-others").map_err(|error| {
         error.hint(
             "your inventory or your `paxosctl` is probably outdated: get the newest one, for example \
              with `git pull`, and run the command again. To undo the change on purpose, add \
-             `--undo-others`. A removal with `paxosctl user remove` needs no option",
+             `--undo-others`",
         )
     })
 }

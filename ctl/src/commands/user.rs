@@ -1,191 +1,231 @@
-use std::path::Path;
-use std::slice;
+mod local;
 
-use clap::{Subcommand, ValueEnum};
-use hosts::{User, UserRole, edit};
+use std::time::Duration;
+
+use clap::Subcommand;
+use config::validate::word;
+use deploy::fleet::Fleet;
+use deploy::users::{Change, Edit, HostNode, Node, Nodes, Users};
+use deploy::{audit, cluster_state, digest};
+use hosts::Inventory;
+use monitoring::format::harmless_text;
+use monitoring::users::{ALL_RIGHTS, NONE_YET, User};
 use serde_json::json;
 
 use crate::common::{self, Context};
-use crate::error::{Error, Result};
+use crate::error::{self, Error, Kind, Result};
+use crate::run_cluster;
 
 /// Add, change and remove the users that may connect.
 ///
-/// These commands change the inventory file. `paxosctl up` then sends the change to the nodes,
-/// which need no restart. A new password is printed to stdout, and only once. To keep it in a shell
-/// variable, run: PASSWORD=$(paxosctl user add app)
+/// A change holds at once at all nodes, also at those that are down now. A majority of the nodes
+/// must work. Two hosts must confirm the change, unless you select only one with -n.
+///
+/// A new password is printed to stdout, and only once. To keep it in a shell variable, run:
+/// PASSWORD=$(paxosctl user add app)
 #[derive(Debug, Subcommand)]
 pub enum Action {
     /// Add a user and print the new password.
     Add {
         /// Name of the user: letters, digits, `.`, `_` and `-`.
+        #[arg(value_parser = word)]
         name: String,
-        /// Permissions of the user.
-        #[arg(long, value_enum, default_value_t = Role::Rw)]
-        role: Role,
+        /// What the user may do, as ACL rules of Redis, such as '~billing:* +@all -@dangerous'.
+        #[arg(long, default_value = ALL_RIGHTS, value_parser = rules, allow_hyphen_values = true)]
+        rules: String,
+    },
+    /// Replace all rules of a user. The password stays.
+    Rules {
+        /// Name of the user.
+        #[arg(value_parser = word)]
+        name: String,
+        /// ACL rules of Redis in one argument, such as '~* +@read +@connection'.
+        #[arg(value_parser = rules, allow_hyphen_values = true)]
+        rules: String,
     },
     /// Change the password of a user. Clients can connect during the whole change.
     ///
     /// First run the command without --finish. It adds and prints a second password, and both
     /// passwords work. After all clients use the new password, run the command with --finish.
+    /// Open connections stay. So if a password was stolen, remove the user and add it again.
     Rotate {
         /// Name of the user.
+        #[arg(value_parser = word)]
         name: String,
         /// Remove the old password.
         #[arg(long)]
         finish: bool,
     },
-    /// Remove a user.
+    /// Remove a user, and close its connections.
     Remove {
         /// Name of the user.
+        #[arg(value_parser = word)]
         name: String,
     },
+    /// Show the users and their rules.
+    List,
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub enum Role {
-    /// Read only.
-    Ro,
-    /// Read and write.
-    Rw,
-}
+/// Enough time for several elections.
+const PATIENCE: Duration = Duration::from_secs(15);
+const IS_OPEN: &str = "this cluster is open, so a client without a login has all rights";
 
-struct Change {
-    /// The new text of the inventory, which contains only the digest of the password.
-    text: String,
+/// A change that is ready to be sent.
+struct Request {
+    change: Change,
+    /// The new password. The nodes get only its digest.
     password: Option<String>,
-    said: String,
 }
 
 pub async fn run(action: Action, context: &Context) -> Result<()> {
-    let path = context.global.inventory.as_path();
-    if path == Path::new("-") {
-        return Err(Error::usage(
-            "`paxosctl user` cannot change an inventory that comes from stdin",
-        )
-        .hint("select an inventory file on this machine, for example with `-i mine.toml`"));
+    let (inventory, local) = run_cluster::load(context, common::load_inventory_quietly)?;
+    let hosts = common::select(context, &inventory)?;
+    if let Some(cluster) = local {
+        let nodes = Nodes { all: local::nodes(&cluster, &hosts)?, patience: PATIENCE };
+        let users = read(&nodes, context).await?;
+        context.ui.warn(IS_OPEN);
+        let Some(request) = prepare(action, &users, context)? else { return Ok(()) };
+        return request.send(&nodes, &users, None, context).await;
     }
-    let inventory = common::load_inventory_quietly(context)?;
-    let change = change(&action, &inventory)?;
-    // Check that the edited text is still a valid inventory, and that no host was lost.
-    let folder = path.parent().unwrap_or(Path::new("."));
-    let after = hosts::parse(&change.text, &inventory.origin, folder)
-        .map_err(common::internal("edit the inventory"))?;
-    assert!(after.hosts.len() == inventory.hosts.len(), "a change of users keeps all hosts");
-    if context.global.dry_run {
+    let all = HostNode::connect(&inventory, &hosts, common::parallel(context, &inventory));
+    let nodes = Nodes { all, patience: PATIENCE };
+    let users = read(&nodes, context).await?;
+    if nodes.is_open(&users) {
+        context.ui.warn(IS_OPEN);
         context
             .ui
-            .say(format!("dry run: nothing was changed. The result would be: {}", change.said));
-        return Ok(());
+            .hint("to close it, set clients = \"auth\" in the inventory, and run `paxosctl up`");
     }
-    common::write_atomically(path, &change.text)?;
-    let (Action::Add { name, .. } | Action::Rotate { name, .. } | Action::Remove { name }) =
-        &action;
-    if !context.print_json(json!({ "user": name, "password": change.password })) {
-        context.ui.say(format!("{} in {}", change.said, path.display()));
-        if let Some(password) = &change.password {
-            context.ui.say("the password, which is shown only once:");
-            context.ui.data(password);
-        }
-        context.ui.hint("`paxosctl up` sends the change to the nodes");
+    let Some(request) = prepare(action, &users, context)? else { return Ok(()) };
+    let mut entry = audit::Entry::begin(&inventory, &request.change.command())?;
+    let outcome = request.send(&nodes, &users, Some(&entry.id), context).await;
+    entry.end(&outcome, context.began.elapsed());
+    if !nodes.audit(&users, &entry).await {
+        context.ui.warn("no host could write this command to its audit log");
     }
-    match (inventory.needs_login(), after.needs_login()) {
-        (false, true) => context.ui.warn(
-            "this is the first user of an open cluster. So far clients need no password; after the \
-             next `up`, every client must log in",
-        ),
-        (true, false) => context.ui.warn(
-            "there is no user left and clients = \"open\": after the next `up`, any program that \
-             reaches a client port may read and write",
-        ),
-        _ => {}
-    }
-    Ok(())
+    outcome
 }
 
-fn change(action: &Action, inventory: &hosts::Inventory) -> Result<Change> {
-    let text = &inventory.text;
-    let (edited, password, said) = match action {
-        Action::Add { name, role } => {
-            // Check the name before the edit. Otherwise the parser of the inventory would report an
-            // error in a line that is not in the file yet.
-            let refuse =
-                |rule| Error::usage(format!("{name:?} is not a valid user name")).hint(rule);
-            config::validate::word(name).map_err(refuse)?;
-            let (password, digest) = new_password()?;
-            let role = match role {
-                Role::Ro => UserRole::Ro,
-                Role::Rw => UserRole::Rw,
-            };
-            let user = User { name: name.clone(), role, password_sha256: vec![digest] };
-            (edit::add_user(text, &user), Some(password), format!("added user {name} ({role})"))
+/// Names the next step if no client can use the cluster, because it has no user.
+pub async fn suggest_first(context: &Context, inventory: &Inventory, fleet: &Fleet) {
+    if inventory.needs_login()
+        && let Some((_, leader)) = cluster_state::read(fleet).await.leader()
+        && leader.lacks_users()
+    {
+        context.ui.hint(NONE_YET);
+    }
+}
+
+/// Returns the rules as a node lists them. The nodes check their meaning.
+fn rules(text: &str) -> Result<String, &'static str> {
+    // The answers of hosts lose their backquotes, so no list could confirm such a rule.
+    if text.contains('`') {
+        return Err("a rule cannot contain a backquote; in a pattern, write ? for it");
+    }
+    match Vec::from_iter(text.split_whitespace()).as_slice() {
+        [] => Err("write at least one rule; -@all allows nothing"),
+        rules => Ok(rules.join(" ")),
+    }
+}
+
+async fn read(nodes: &Nodes<impl Node>, context: &Context) -> Result<Users> {
+    tokio::select! {
+        users = nodes.read() => users,
+        () = context.interrupt.requested() => {
+            Err(Error::new(Kind::Interrupted, "stopped by Ctrl-C or --timeout; nothing was changed"))
         }
-        Action::Rotate { name, finish } => {
-            let refuse = |what: &str, hint: String| {
-                Err(Error::usage(format!("user {name} {what}")).hint(hint))
-            };
-            match (finish, find(inventory, name)?.password_sha256.as_slice()) {
-                (false, [newest]) => {
-                    let (password, digest) = new_password()?;
-                    let passwords = [newest.clone(), digest];
-                    let said =
-                        format!("added a second password for user {name} (the first still works)");
-                    (edit::set_passwords(text, name, &passwords), Some(password), said)
-                }
-                (true, [old, newest]) => {
-                    let said = format!("removed the old password of user {name}");
-                    let edited = edit::set_passwords(text, name, slice::from_ref(newest));
-                    (
-                        edited.map(|text| edit::add_revoked(&text, name, slice::from_ref(old))),
-                        None,
-                        said,
-                    )
-                }
-                (false, []) => {
-                    let hint = format!(
-                        "run `paxosctl user remove {name}`, then `paxosctl user add {name}`"
-                    );
-                    return refuse("has no password", hint);
-                }
-                (false, _) => {
-                    let hint =
-                        format!("`paxosctl user rotate {name} --finish` removes the old password");
-                    return refuse("already has two passwords", hint);
-                }
-                (true, _) => {
-                    let what = "has only one password, so there is no old password to remove";
-                    let hint = format!("first add a new password: `paxosctl user rotate {name}`");
-                    return refuse(what, hint);
-                }
-            }
-        }
-        Action::Remove { name } => {
-            let passwords = &find(inventory, name)?.password_sha256;
-            let edited = edit::remove_user(text, name);
-            (
-                edited.map(|text| edit::add_revoked(&text, name, passwords)),
-                None,
-                format!("removed user {name}"),
-            )
+    }
+}
+
+/// Returns the request for a change. For a list or a dry run, prints the result and returns `None`.
+fn prepare(action: Action, users: &Users, context: &Context) -> Result<Option<Request>> {
+    let password = common::random(32)?;
+    let digest = digest::of_bytes(password.as_bytes());
+    let (name, edit) = match action {
+        Action::Add { name, rules } => (name, Edit::Add { digest, rules }),
+        Action::Rules { name, rules } => (name, Edit::SetRules { rules }),
+        Action::Rotate { name, finish: false } => (name, Edit::AddPassword { digest }),
+        Action::Rotate { name, finish: true } => (name, Edit::DropOldPassword),
+        Action::Remove { name } => (name, Edit::Remove),
+        Action::List => {
+            show(&users.list.users, context);
+            return Ok(None);
         }
     };
-    let text = edited.map_err(|error| Error::usage("cannot edit the inventory").because(error))?;
-    Ok(Change { text, password, said })
+    let password = matches!(edit, Edit::Add { .. } | Edit::AddPassword { .. }).then_some(password);
+    let change = Change::plan(&name, edit, &users.list)?;
+    if !context.global.dry_run {
+        return Ok(Some(Request { change, password }));
+    }
+    if !context.print_result(json!({ "result": "ok", "dry_run": true, "user": name })) {
+        context.ui.say(format!("dry run: nothing was changed. The command would {change}"));
+    }
+    Ok(None)
 }
 
-fn find<'a>(inventory: &'a hosts::Inventory, name: &str) -> Result<&'a User> {
-    inventory.users.iter().find(|user| user.name == name).ok_or_else(|| {
-        let names: Vec<&str> = inventory.users.iter().map(|user| user.name.as_str()).collect();
-        let known = match names.as_slice() {
-            [] => "there is no user yet; `paxosctl user add app` adds one".to_owned(),
-            names => format!("the users are {}", names.join(", ")),
+fn show(users: &[User], context: &Context) {
+    let item = |User { name, rules, fingerprints }: &User| {
+        let passwords = fingerprints.len();
+        let row = vec![name.into(), passwords.to_string().into(), harmless_text(rules).into()];
+        (json!({ "name": name, "passwords": passwords, "rules": rules }), row)
+    };
+    context.print_list("users", &["USER", "PASSWORDS", "RULES"], users.iter().map(item));
+}
+
+impl Request {
+    /// Makes the change and reports it. Prints the password also if the outcome is unknown, because
+    /// it may be valid, and nobody else has it.
+    async fn send(
+        &self,
+        nodes: &Nodes<impl Node>,
+        users: &Users,
+        audit_id: Option<&str>,
+        context: &Context,
+    ) -> Result<()> {
+        let Request { change, password } = self;
+        let outcome = tokio::select! {
+            outcome = nodes.change(users, change) => outcome,
+            () = context.interrupt.requested() => {
+                Err(change.unknown_outcome().because("stopped by Ctrl-C or --timeout"))
+            }
         };
-        Error::usage(format!("there is no user {name} in {}", inventory.origin)).hint(known)
-    })
+        let (result, title) = match &outcome {
+            Ok(()) => ("ok".to_owned(), "the password, which is shown only once:"),
+            Err(Error { kind: Kind::Unknown, .. }) => {
+                (error::word(Kind::Unknown), "keep this password, because it may be valid:")
+            }
+            Err(_) => return outcome,
+        };
+        let json = json!({
+            "result": result,
+            "dry_run": false,
+            "user": change.name,
+            "password": password,
+            "audit_id": audit_id,
+        });
+        if context.print_result(json) {
+            return outcome;
+        }
+        if outcome.is_ok() {
+            context.ui.say(context.ui.complete(&success(change)));
+        }
+        if let Some(password) = password {
+            context.ui.say(title);
+            context.ui.data(password);
+        }
+        outcome
+    }
 }
 
-/// Creates a password from 256 random bits. Returns the password and its SHA-256 digest.
-fn new_password() -> Result<(String, String)> {
-    let password = common::random(32)?;
-    let digest = deploy::digest::of_bytes(password.as_bytes());
-    Ok((password, digest))
+fn success(Change { name, edit, .. }: &Change) -> String {
+    match edit {
+        Edit::Add { rules, .. } => format!("added user {name} with the rules {rules}"),
+        Edit::SetRules { rules } => format!("user {name} now has the rules {rules}"),
+        Edit::AddPassword { .. } => format!(
+            "added a second password for user {name}. When all clients use it, run \
+             `paxosctl user rotate {name} --finish`"
+        ),
+        Edit::DropOldPassword => format!("removed the old password of user {name}"),
+        Edit::Remove => format!("removed user {name}"),
+    }
 }

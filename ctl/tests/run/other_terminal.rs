@@ -54,7 +54,8 @@ impl Terminal<'_> {
         self.ctl(&format!("-i {} restart --yes", self.dir())).expect(2).says("only `status`");
         let mut login = self.command("call --user app GET greeting");
         let said = Said::of(login.env("PAXOS_PASSWORD", "of-another-cluster").output().unwrap());
-        said.expect(2).says("it has no users");
+        said.expect(2).says("may belong to another cluster");
+        self.ctl("user list").expect(0).says(&choice);
         self.reads_the_logs();
         self.prefers_a_named_inventory();
         self.ignores_a_cluster_that_others_can_change();
@@ -92,7 +93,7 @@ impl Terminal<'_> {
         let default = self.folder.join("hosts/inventories/default.toml");
         fs::create_dir_all(default.parent().unwrap()).unwrap();
         fs::copy(checkout().join("hosts/inventories/default.toml"), default).unwrap();
-        self.ctl("user add app --dry-run").expect(0).says("default.toml (the default file)");
+        self.ctl("monitor render").expect(0).says("default.toml (the default file)");
     }
 
     fn ignores_a_cluster_that_others_can_change(&self) {

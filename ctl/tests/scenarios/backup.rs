@@ -193,6 +193,7 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     let name = site.lab.name().to_owned();
     site.ctl(inventory, &["up"]).expect(0);
     call(&site, inventory, &["SET", "city", "Delft"]);
+    site.ctl(inventory, &["user", "add", "app"]).expect(0);
     let session = call(&site, inventory, &["ONCE", "OPEN"]);
     let once = ["ONCE", &session, "1", "INCR", "visits"];
     assert_eq!(call(&site, inventory, &once), "1");
@@ -228,6 +229,7 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     let said = Said::of(restore.env("PAXOS_STORE_VERSION", "1").output().unwrap());
     said.expect(2).says("needs store version 2");
     site.ctl(inventory, &["destroy", "--yes-destroy", &name]).expect(0);
+    site.ctl(inventory, &["restore", "one.paxos"]).expect(2).says("users come back: app.");
     let restore = ["restore", "one.paxos", "--yes"];
     let said = site.ctrl_c_at(inventory, &restore, "==> copy the backup").expect(9);
     let finish = format!("restore {}", site.path("one.paxos").display());
@@ -273,6 +275,7 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     let targets = site.path(&format!(".monitor/prometheus/targets/{name}.json"));
     assert!(!fs::read_to_string(targets).unwrap().contains("\"n2\""));
     assert_eq!(call(&site, inventory, &["GET", "city"]), "Leiden");
+    site.ctl(inventory, &["user", "list"]).expect(0).says("\napp ");
     let left_ms: u64 = call(&site, inventory, &["PTTL", "lock"]).parse().unwrap();
     assert!((1..=600_000).contains(&left_ms), "{left_ms}");
     // This command was executed before the backup. Its retry must return the result of that

@@ -25,7 +25,6 @@ fn init(purpose: &str, logins: &[&str]) -> Option<(Site, PathBuf)> {
     init.extend(addresses.iter().map(String::as_str));
     fs::write(&inventory, site.ctl(&inventory, &init).expect(0).stdout).unwrap();
     fs::copy(site.lab.known_hosts(), site.path("known_hosts")).unwrap();
-    site.ctl(&inventory, &["user", "add", "app"]).expect(0);
     Some((site, inventory))
 }
 

@@ -65,26 +65,21 @@ fn cluster_works_on_unusual_hosts() {
     site.ctl(inventory, &["call", "SET", "k", "kept"]).expect(0);
     site.ctl(inventory, &["logs", "--lines", "3"]).expect(0).says("n1");
 
-    // So far, the clients of this cluster need no password. Add the first user to a copy of the
-    // inventory.
-    let users = renamed(&site, "users.toml", &[]);
-    let said = site.ctl(&users, &["user", "add", "app"]).expect(0);
-    let password = said.says("every client must log in").stdout.trim().to_owned();
-    site.ctl(&users, &["up", "--dry-run"]).expect(0).says("clients need no password now");
-    site.ctl(&users, &["status"]).expect(0).says("clients=open");
+    // So far, the clients of this cluster need no password. A user does not change this.
+    let said = site.ctl(inventory, &["user", "add", "app"]).expect(0);
+    let password = said.says("this cluster is open").stdout.trim().to_owned();
+    site.ctl(inventory, &["status"]).expect(0).says("clients=open");
 
-    // All hosts get new addresses while the cluster is down, and the users change too.
+    // All hosts get new addresses while the cluster is down, and clients must now log in.
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     let new = [("n1", "n1", 41), ("n2", "n2", 41), ("n3", "n3", 41)];
     for (host, _, offset) in new {
         let address = moved(&site, host, offset);
         on(host, &format!("ip address flush dev eth0; ip address add {address}/24 dev eth0"));
     }
-    let text = fs::read_to_string(&users).unwrap();
     let moved_inventory = renamed(&site, "moved.toml", &new);
-    let users_at = text.find("[[user]]").unwrap();
-    let all = fs::read_to_string(&moved_inventory).unwrap() + "\n" + &text[users_at..];
-    fs::write(&moved_inventory, all).unwrap();
+    let closed = fs::read_to_string(&moved_inventory).unwrap().replace("\"open\"", "\"auth\"");
+    fs::write(&moved_inventory, closed).unwrap();
     let said = site.ctl(&moved_inventory, &["up", "--dry-run"]).expect(0);
     said.says(&format!("{}:7380 -> {}:7380", site.address("n1"), moved(&site, "n1", 41)));
     site.ctl(&moved_inventory, &["up"]).expect(0);

@@ -137,10 +137,12 @@ fn pitfall_94_secrets_appear_in_no_output() {
     for name in ["id_ed25519", "known_hosts"] {
         fs::copy(site.lab.dir().join(name), site.path(name)).unwrap();
     }
-    let password = site.ctl(inventory, &["user", "add", "app"]).expect(0).stdout.trim().to_owned();
-    let mut said = String::new();
+    site.ctl(inventory, &["up"]).expect(0);
+    let added = site.ctl(inventory, &["-vv", "user", "add", "app"]).expect(0);
+    let password = added.stdout.trim().to_owned();
+    let mut said = added.stderr;
     let verbs: [&[&str]; 6] = [
-        &["-vv", "up"],
+        &["-vv", "user", "list"],
         &["-vv", "call", "--user", "app", "SET", "k", "v"],
         &["-vv", "call", "--user", "nobody", "GET", "k"],
         &["-vv", "debug", "audit"],

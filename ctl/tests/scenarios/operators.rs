@@ -2,7 +2,7 @@
 //! their own tests in `deploy/tests/operators.rs`.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -21,12 +21,12 @@ struct Team {
 #[test]
 fn operators_reach_the_page_and_do_not_undo_each_other() {
     let Some(team) = Team::new() else { return };
-    let app = team.add_user("app");
     let installed = team.ann(&["up"]).expect(0);
     let pids = team.pids();
+    let older = team.copy("bob.toml", |text| text);
     team.page_opens_as_printed(&installed);
-    team.outdated_inventory_changes_nothing(&app);
-    assert_eq!(team.pids()[..2], pids[..2], "only n3 was restarted");
+    team.outdated_inventory_changes_nothing(&older);
+    assert_eq!(team.pids(), pids, "no node was restarted");
 }
 
 impl Team {
@@ -56,10 +56,6 @@ impl Team {
         self.ctl("ann", &self.inventory, args)
     }
 
-    fn add_user(&self, name: &str) -> String {
-        self.ann(&["user", "add", name]).expect(0).stdout.trim().to_owned()
-    }
-
     /// Writes an edited copy of the newest inventory.
     fn copy(&self, name: &str, edit: impl Fn(String) -> String) -> PathBuf {
         let copy = self.inventory.with_file_name(name);
@@ -69,15 +65,6 @@ impl Team {
 
     fn pids(&self) -> [Vec<i32>; 3] {
         HOSTS.map(|host| self.site.lab.processes(host, "paxos-node").unwrap())
-    }
-
-    /// Returns for each node whether it accepts the password.
-    fn accepts(&self, user: &str, password: &str) -> [bool; 3] {
-        HOSTS.map(|host| {
-            let mut stream = TcpStream::connect((self.site.address(host), 6379)).unwrap();
-            write!(stream, "AUTH {user} {password}\r\n").unwrap();
-            BufReader::new(stream).lines().next().unwrap().unwrap() == "+OK"
-        })
     }
 
     fn page_opens_as_printed(&self, installed: &Said) {
@@ -103,38 +90,22 @@ impl Team {
         assert!(get_cluster(&page).unwrap().starts_with("HTTP/1.1 200"));
     }
 
-    fn outdated_inventory_changes_nothing(&self, app: &str) {
-        let older = self.copy("bob.toml", |text| text);
-        let bob = |args: &[&str]| self.ctl("bob", &older, args);
-        let web = self.add_user("web");
-        self.ann(&["up"]).expect(0).says("+ user web");
+    /// `older` lacks the line `scrape_from` that Ann has added.
+    fn outdated_inventory_changes_nothing(&self, older: &Path) {
+        let bob = |args: &[&str]| self.ctl("bob", older, args);
+        let page = || get_cluster(&format!("{}:7381", self.site.address("n1"))).unwrap();
         bob(&["up", "--yes"])
             .expect(2)
-            .says("- user web")
             .says("this plan undoes what ann@")
             .says("probably outdated")
             .says("--undo-others");
         let plan = bob(&["up", "--dry-run", "-o", "json"]).expect(0).json();
-        assert_eq!(plan["changes"][0]["changes"][0], "- user web");
-        assert_eq!(plan["plan"]["undone"][0]["changes"][0], "+ user web (rw)");
-        assert_eq!(self.accepts("web", &web), [true; 3]);
+        for changes in [&plan["changes"][0], &plan["plan"]["undone"][0]] {
+            assert!(changes["changes"][0].as_str().unwrap().contains("scrape_from"), "{plan}");
+        }
+        assert!(page().starts_with("HTTP/1.1 200"));
         bob(&["up", "--undo-others"]).expect(0);
-        assert_eq!(self.accepts("web", &web), [false; 3]);
-
-        // n3 is down while Ann revokes the password of `app`.
-        fs::copy(&older, &self.inventory).unwrap();
-        let pay = self.add_user("pay");
-        self.ann(&["user", "remove", "app"]).expect(0);
-        self.ann(&["stop", "-n", "n3", "--yes"]).expect(0);
-        self.ann(&["up", "-n", "n1,n2"]).expect(0).says("- user app");
-        bob(&["up", "--yes", "--undo-others"]).expect(7).says("revoked password of user app");
-        bob(&["start"]).expect(7).says("up -n n3");
-
-        // A fresh checkout with an ordinary edit needs no option.
-        let of_ci = self.copy("ci.toml", |text| text);
-        self.ctl("ci", &of_ci, &["user", "add", "report"]).expect(0);
-        self.ctl("ci", &of_ci, &["up"]).expect(0).never_says("undoes");
-        assert_eq!((self.accepts("app", app), self.accepts("pay", &pay)), ([false; 3], [true; 3]));
+        assert!(page().starts_with("HTTP/1.1 403"));
     }
 }
 

@@ -21,8 +21,8 @@ struct Cluster {
 #[test]
 fn nodes_are_started_restarted_updated_and_rolled_back() {
     let Some(cluster) = Cluster::new() else { return };
-    let password = cluster.ctl(&["user", "add", "app"]).expect(0).stdout.trim().to_owned();
     cluster.ctl(&["up"]).expect(0).says("undo: ").says(" stop --all\n");
+    let password = cluster.ctl(&["user", "add", "app"]).expect(0).stdout.trim().to_owned();
 
     let web = cluster.users_change_without_a_restart(&password);
     cluster.a_new_release_is_tried_on_one_node_and_rolled_back();
@@ -79,13 +79,11 @@ impl Cluster {
         let (mut removed, said) = self.login("n1", "app", password);
         assert_eq!(said, "+OK\r\n");
         let fresh = self.ctl(&["user", "add", "web"]).expect(0).stdout.trim().to_owned();
-        self.ctl(&["up"]).expect(0).says("+ user web (rw)").says("0 nodes to restart");
         let (mut stays, said) = self.login("n1", "web", &fresh);
         assert_eq!(said, "+OK\r\n");
         assert_eq!(ask(&mut removed, "PING"), "+PONG\r\n", "its user has not changed");
 
         self.ctl(&["user", "remove", "app"]).expect(0);
-        self.ctl(&["up"]).expect(0).says("- user app");
         assert_eq!(
             removed.read(&mut [0]).unwrap(),
             0,

@@ -285,7 +285,7 @@ fn remove_old(
 /// Writes the file first, so that a node that crashes now starts with the new settings.
 pub(crate) fn write_access(site: &mut Site, text: &str, reloads: bool) -> Result<()> {
     prepare(site)?;
-    // The file has digests of passwords, and may have a private key.
+    // The file may have a private key.
     let readers =
         if site.is_root() { Readers::Group(site.account()?.gid) } else { Readers::Nobody };
     let before = site.deploy.read(layout::ACCESS)?;

@@ -42,15 +42,11 @@ fn notes_by_log(inventory: &Inventory, facts: &AllFacts, live: &Configuration) -
 }
 
 fn clients_must_log_in(inventory: &Inventory, facts: &AllFacts) -> Option<String> {
-    let mut statuses = facts::statuses(facts);
-    let is_open = statuses.any(|status| status.insecure.iter().any(|word| word == "clients=open"));
-    let names: Vec<&str> = inventory.users.iter().map(|user| user.name.as_str()).collect();
+    let is_open = facts::statuses(facts).any(|status| status.is_open());
     (is_open && inventory.needs_login()).then(|| {
-        format!(
-            "clients need no password now. After this change, every client must log in as {}: give \
-             the password to all clients first",
-            names.join(" or ")
-        )
+        "clients need no password now. After this change, every client must log in: first give \
+         each client a password from `paxosctl user add NAME`"
+            .to_owned()
     })
 }
 

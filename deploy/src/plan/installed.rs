@@ -92,7 +92,7 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
     }
     for host in &mut plan.hosts {
         host.deployment = facts[&host.id].former.as_ref().map(|former| former.deployment.clone());
-        operators::record_rollback(host, facts)?;
+        operators::record_rollback(host, facts);
     }
     let others = hosts.iter().filter(|host| former(host).is_some() && target(host).is_none());
     let others = others.map(|host| host.name.as_str()).collect::<Vec<_>>().join(",");
@@ -235,16 +235,6 @@ pub(super) fn plan(
         };
         if steps.iter().any(|step| matches!(step, Step::Restart { .. })) {
             preconditions::can_start_again(inventory, host, facts)?;
-        }
-        if let Some(missed) = operators::missed_revocation(host, found, facts).filter(|_| is_member)
-        {
-            let remedy =
-                format!("`paxosctl up -n {}` with the newest inventory removes it", host.name);
-            if steps.contains(&Step::Start) {
-                let error = Error::new(Kind::Guard, "cannot start the node").on(&*host.name);
-                return Err(error.because(missed).hint(remedy + ", and starts the node"));
-            }
-            plan.notes.push(format!("{missed}: {remedy}"));
         }
         if !steps.is_empty() || found.process.is_some() {
             plan.hosts.push(HostPlan { steps, ..HostPlan::untouched(host, found, !is_member) });

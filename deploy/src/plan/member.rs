@@ -284,9 +284,8 @@ impl<'a> MembershipPlanner<'a> {
             // running node are changed by `up`.
             plan.steps.retain(|step| *step == Step::CopyInventory);
         } else {
-            operators::no_revoked_password(self.desired.inventory, self.facts)?;
-            operators::no_missing_password(self.desired.inventory, self.facts)?;
-            operators::record_update(&mut plan, self.facts)?;
+            self.refuse_open_node(host)?;
+            operators::record_update(&mut plan, self.facts);
             if !is_member && !plan.steps.contains(&Step::WriteCurrentMembers) {
                 plan.steps.push(Step::WriteCurrentMembers);
             }
@@ -324,6 +323,18 @@ impl<'a> MembershipPlanner<'a> {
         let behind = self.leader.chosen_slot.saturating_sub(status.applied_slot);
         let knows = status.configuration.member(host.id).is_some();
         status.id == host.id && knows && behind <= self.desired.inventory.guard.max_lag_slots
+    }
+
+    /// One open node would give every client all data of a closed cluster.
+    fn refuse_open_node(&self, host: &Host) -> Result<()> {
+        if self.desired.inventory.needs_login() || self.leader.is_open() {
+            return Ok(());
+        }
+        let cause = "clients of this cluster must log in, but the inventory has clients = \"open\"";
+        Err(self.error(Kind::Guard, &host.name, cause).hint(
+            "your inventory is probably outdated: get the newest one, for example with `git pull`. \
+             To open the cluster, run `paxosctl up` first",
+        ))
     }
 
     fn refuse_spent_id(&self, host: &Host) -> Result<()> {

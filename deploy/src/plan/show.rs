@@ -8,7 +8,7 @@ impl Plan {
     pub fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for group in self.named_changes() {
-            lines.push(format!("~ users and settings of {}", group.hosts.join(", ")));
+            lines.push(format!("~ settings of {}", group.hosts.join(", ")));
             lines.extend(group.changes.iter().map(|change| format!("    {change}")));
         }
         for host in self.hosts.iter().filter(|host| host.sign() == '+') {

@@ -19,7 +19,7 @@ pub enum Step {
     Upload { release: String, bytes: u64 },
     /// Move the data of the host's former node into a separate folder.
     SetAside,
-    /// Write the change and the revoked passwords into the history of the host.
+    /// Write the change into the history of the host.
     Record,
     /// Stop the node. It stays stopped after a reboot. This comes before lost files are written again,
     /// because after an interruption nothing else would show that the node must restart.
@@ -34,7 +34,7 @@ pub enum Step {
     SetUpService { boot: Boot },
     /// Give the node the release `to` with the settings of the plan.
     Deploy { from: Option<String>, to: String, activation: Activation },
-    /// Write the settings that need no restart, such as the users. A running node reloads them.
+    /// Write the settings that need no restart, such as `clients`. A running node reloads them.
     WriteAccess { reloads: bool },
     /// Copy the backup to the host. The new node loads its first data from the backup.
     CopyBackup(BackupFile),
@@ -156,10 +156,10 @@ impl Step {
             }
             Step::WriteAccess { reloads } => {
                 let text = match reloads {
-                    true => "reload users and access settings, without a restart",
-                    false => "write users and access settings",
+                    true => "reload the access settings, without a restart",
+                    false => "write the access settings",
                 };
-                words('~', "write users and access settings", text)
+                words('~', "write the access settings", text)
             }
             Step::CopyBackup(file) => words(
                 '+',

@@ -32,7 +32,6 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
         .unwrap_or_else(|| desired.fresh_uuid.to_owned());
     preconditions::data_is_not_elsewhere(&members, facts)?;
     preconditions::no_lost_disk(inventory, &members, facts)?;
-    operators::no_revoked_password(inventory, facts)?;
 
     let live = newest_configuration(facts);
     let known_addresses = addresses::known(live, facts);
@@ -50,7 +49,7 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
             continue;
         }
         let mut host_plan = host_plan(desired, host, found, &plan.cluster_uuid, live.is_some())?;
-        operators::record_update(&mut host_plan, facts)?;
+        operators::record_update(&mut host_plan, facts);
         let restarts = host_plan.restarts();
         if restarts {
             preconditions::can_start_again(inventory, host, facts)?;

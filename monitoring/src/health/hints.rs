@@ -10,6 +10,7 @@ use crate::format::harmless;
 use crate::membership;
 use crate::sample::{Failure, Sample};
 use crate::status::{Ballot, MemberRole, NodeStatus, Refused, Role, writers_slowed};
+use crate::users;
 
 const KEEP_EVIDENCE: &str = "Stop all clients that write, do not delete any data, and save the \
                              evidence: `paxosctl logs --lines 100000 > logs.txt` and \
@@ -48,6 +49,9 @@ impl View<'_> {
         }));
         hints.extend(self.older_copy_hints().into_iter().map(Hint::from));
         hints.extend(self.refused_hints().into_iter().map(Hint::from));
+        if self.leader.is_some_and(NodeStatus::lacks_users) {
+            hints.push(users::NONE_YET.to_owned().into());
+        }
         hints.extend(advice.iter().map(Finding::hint));
         hints.extend(self.version_hint(rows));
         hints.extend(self.store_version_hints());

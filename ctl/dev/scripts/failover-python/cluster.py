@@ -26,11 +26,6 @@ data_dir = "{folder}/data"
 
 [security]
 scrape_from = ["{clients}/32"]
-
-[[user]]
-name = "app"
-role = "rw"
-password_sha256 = ["{digest}"]
 """
 
 MEMBER_TOML = """
@@ -61,6 +56,7 @@ class Cluster(Store):
         for host in self.hosts:
             (self.folder / host.name / "members.toml").write_text(members)
             self.start(host)
+        wait_until("the cluster has a user", self._add_user)
 
     def command(self, host):
         return [self.program, "--config", self.folder / host.name / "node.toml"]
@@ -89,15 +85,22 @@ class Cluster(Store):
         # An attempt fails if a disk is slow at that moment.
         wait_until(f"{leader.name} has transferred its leadership to {successor.name}", is_transferred)
 
+    def _add_user(self):
+        """Returns whether the user exists now. A repeated request has no effect, because it names revision 0."""
+        user = [*self.command(self.hosts[0]), "admin", "user"]
+        digest = hashlib.sha256(PASSWORD.encode()).hexdigest()
+        subprocess.run([*user, "add", "0", "app", digest, "~* &* +@all"], capture_output=True)
+        listed = subprocess.run([*user, "list"], capture_output=True)
+        return listed.returncode == 0 and bool(json.loads(listed.stdout)["users"])
+
     def _format(self, host, uuid):
         """Creates the settings and the data folder of a node. Returns its part of `members.toml`."""
         folder = self.folder / host.name
         folder.mkdir()
         ports = {"client": PORT, "peer": PEER_PORT, "http": HTTP_PORT}
         addresses = "\n".join(f'{name} = "{host.address}:{port}"' for name, port in ports.items())
-        digest = hashlib.sha256(PASSWORD.encode()).hexdigest()
         settings = NODE_TOML.format(
-            uuid=uuid, host=host, folder=folder, addresses=addresses, clients=CLIENTS_ADDRESS, digest=digest
+            uuid=uuid, host=host, folder=folder, addresses=addresses, clients=CLIENTS_ADDRESS
         )
         (folder / "node.toml").write_text(settings)
         run(*self.command(host), "format")

@@ -66,7 +66,7 @@ pub(super) async fn print(places: &[String], key: Option<&Path>, context: &Conte
         context.ui.warn("no second host has confirmed this inventory, so it may be forged");
     }
     context.ui.hint(
-        "read the hosts, folders and users in the new inventory. Then run `paxosctl -i FILE check \
+        "read the hosts and folders in the new inventory. Then run `paxosctl -i FILE check \
          --trust` with this inventory as FILE",
     );
     Ok(())

@@ -165,7 +165,7 @@ impl Host {
         let first = self.deployment(&mut serve, "first");
         serve.ask(SetUp(self.setup()));
         serve.ask(Select(first.clone()));
-        serve.ask(WriteAccess { text: "first password".to_owned(), reloads: false });
+        serve.ask(WriteAccess { text: "first key".to_owned(), reloads: false });
         serve.ask(Format);
         serve.ask(START);
         self.await_node(&mut serve, &first);

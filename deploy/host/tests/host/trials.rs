@@ -182,14 +182,14 @@ fn changed_files_get_no_trial_and_the_node_continues() {
 }
 
 #[test]
-fn failed_trial_brings_no_revoked_password_back() {
+fn failed_trial_brings_no_former_access_settings_back() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
-    serve.ask(WriteAccess { text: "second password".to_owned(), reloads: true });
+    serve.ask(WriteAccess { text: "second key".to_owned(), reloads: true });
     host.begin_trial(&mut serve, "crashes");
     host.await_node(&mut serve, &first);
-    assert_eq!(serve.ask(SURVEY).access.unwrap(), "second password");
-    assert_eq!(host.sh("grep -rl 'first password' disk || true"), "");
+    assert_eq!(serve.ask(SURVEY).access.unwrap(), "second key");
+    assert_eq!(host.sh("grep -rl 'first key' disk || true"), "");
 }
 
 #[test]
@@ -197,7 +197,7 @@ fn refused_reload_restores_the_access_file() {
     let host = Host::plain();
     let (mut serve, _) = host.up();
     serve.refuses(WriteAccess { text: "invalid".to_owned(), reloads: true }, "the file is invalid");
-    assert_eq!(serve.ask(SURVEY).access.unwrap(), "first password");
+    assert_eq!(serve.ask(SURVEY).access.unwrap(), "first key");
     assert_eq!(host.sh("stat -c %a disk/deploy/access.toml"), "600\n");
 }
 

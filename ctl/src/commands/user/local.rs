@@ -1,0 +1,48 @@
+//! Reaches the nodes of `paxosctl run`.
+
+use std::path::PathBuf;
+use std::process::Stdio;
+
+use deploy::protocol::Output;
+use deploy::users::Node;
+use hosts::Host;
+
+use crate::common::file_error;
+use crate::error::Result;
+use crate::local::LocalNode;
+use crate::run_cluster::RunCluster;
+
+pub struct RunNode {
+    node: LocalNode,
+    program: PathBuf,
+}
+
+pub fn nodes(cluster: &RunCluster, hosts: &[&Host]) -> Result<Vec<RunNode>> {
+    cluster.check_running()?;
+    let program = deploy::release::default_program()?;
+    let node = |host: &&Host| RunNode { node: cluster.node(host.id), program: program.clone() };
+    Ok(hosts.iter().map(node).collect())
+}
+
+impl Node for RunNode {
+    fn name(&self) -> &str {
+        &self.node.name
+    }
+
+    /// The folder of `paxosctl run` has only one cluster, so its identity does not matter.
+    async fn cluster_uuid(&self) -> Result<String> {
+        Ok(String::new())
+    }
+
+    async fn run(&self, arguments: Vec<String>) -> Result<Output> {
+        let mut command = tokio::process::Command::new(&self.program);
+        command.arg("--config").arg(self.node.config_path()).args(arguments);
+        command.stdin(Stdio::null()).kill_on_drop(true);
+        let output = command.output().await.map_err(file_error("start", &self.program))?;
+        Ok(Output {
+            status: output.status.code().unwrap_or(1),
+            stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
+            stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+        })
+    }
+}

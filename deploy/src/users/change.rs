@@ -1,0 +1,115 @@
+//! A change of one user: when it is possible, its request, and how a list of users shows it.
+
+use std::fmt;
+
+use monitoring::users::{User, UserList, fingerprint};
+
+use crate::error::{Error, Kind, Result};
+
+/// `digest` is the SHA-256 digest of a new password. `rules` has one space between two rules.
+#[derive(Clone, Debug)]
+pub enum Edit {
+    Add { digest: String, rules: String },
+    SetRules { rules: String },
+    AddPassword { digest: String },
+    DropOldPassword,
+    Remove,
+}
+
+#[derive(Clone, Debug)]
+pub struct Change {
+    pub name: String,
+    pub edit: Edit,
+    /// The user when the change was planned. The change is sent only while the user is like this.
+    pub(super) before: Option<User>,
+}
+
+impl Change {
+    /// Returns an error if the edit does not fit the present users. Only the nodes check rules.
+    pub fn plan(name: &str, edit: Edit, list: &UserList) -> Result<Change> {
+        let before = list.users.iter().find(|user| user.name == name).cloned();
+        let passwords = before.as_ref().map(|user| user.fingerprints.len());
+        let (problem, hint) = match (&edit, passwords) {
+            (Edit::Add { .. }, None)
+            | (Edit::SetRules { .. } | Edit::Remove, Some(_))
+            | (Edit::AddPassword { .. }, Some(..=1))
+            | (Edit::DropOldPassword, Some(2..)) => {
+                return Ok(Change { name: name.to_owned(), edit, before });
+            }
+            (_, None) => ("does not exist", "`paxosctl user list` shows the users".to_owned()),
+            (Edit::Add { .. }, _) => {
+                ("exists already", format!("`paxosctl user rotate {name}` makes a new password"))
+            }
+            (Edit::AddPassword { .. }, _) => (
+                "already has two passwords",
+                format!("`paxosctl user rotate {name} --finish` removes the old password"),
+            ),
+            (Edit::DropOldPassword, _) => (
+                "has only one password, so there is no old password to remove",
+                format!("first add a new password: `paxosctl user rotate {name}`"),
+            ),
+        };
+        Err(Error::usage(format!("user {name} {problem}")).hint(hint))
+    }
+
+    /// Returns the command for the audit log.
+    pub fn command(&self) -> String {
+        let name = &self.name;
+        match &self.edit {
+            Edit::Add { rules, .. } => format!("user add {name} --rules '{rules}'"),
+            Edit::SetRules { rules } => format!("user rules {name} '{rules}'"),
+            Edit::AddPassword { .. } => format!("user rotate {name}"),
+            Edit::DropOldPassword => format!("user rotate {name} --finish"),
+            Edit::Remove => format!("user remove {name}"),
+        }
+    }
+
+    pub fn unknown_outcome(&self) -> Error {
+        Error::new(Kind::Unknown, format!("the request to {self} has an unknown outcome")).hint(
+            "when the cluster works, `paxosctl user list` shows whether the change has taken \
+             effect. If not, run the command again",
+        )
+    }
+
+    /// Returns the arguments of `paxos-node admin user`.
+    pub(super) fn words(&self, revision: u64) -> Vec<String> {
+        let (verb, values) = match self.edit.clone() {
+            Edit::Add { digest, rules } => ("add", vec![digest, rules]),
+            Edit::SetRules { rules } => ("rules", vec![rules]),
+            Edit::AddPassword { digest } => ("add-password", vec![digest]),
+            Edit::DropOldPassword => ("drop-old-password", Vec::new()),
+            Edit::Remove => ("remove", Vec::new()),
+        };
+        [vec![verb.to_owned(), revision.to_string(), self.name.clone()], values].concat()
+    }
+
+    /// Whether the change has taken effect. `user` is `None` if no user has the name now.
+    pub(super) fn is_shown_by(&self, user: Option<&User>) -> bool {
+        let Some(user) = user else { return matches!(self.edit, Edit::Remove) };
+        match &self.edit {
+            Edit::Add { digest, .. } | Edit::AddPassword { digest } => {
+                user.fingerprints.contains(&fingerprint(digest))
+            }
+            Edit::SetRules { rules } => user.rules == *rules,
+            Edit::DropOldPassword => {
+                let old = self.before.as_ref().and_then(|before| before.fingerprints.first());
+                user.fingerprints.first() != old
+            }
+            Edit::Remove => false,
+        }
+    }
+}
+
+/// Describes the change, for example after "cannot".
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let doing = match self.edit {
+            Edit::Add { .. } => "add",
+            Edit::SetRules { .. } => "replace the rules of",
+            Edit::AddPassword { .. } => "add a second password for",
+            Edit::DropOldPassword => "remove the old password of",
+            Edit::Remove => "remove",
+        };
+        write!(f, "{doing} user {}", self.name)
+    }
+}

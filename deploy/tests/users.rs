@@ -1,0 +1,181 @@
+//! Tests changes of users with simulated nodes that hang, lie and lose answers.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use deploy::protocol::Output;
+use deploy::users::{Change, Edit, Node, Nodes};
+use deploy::{Error, Kind, Result};
+use monitoring::users::{User, UserList, fingerprint};
+
+#[derive(Clone, Copy, PartialEq)]
+enum Fault {
+    None,
+    Hangs,
+    Unreachable,
+    NoQuorum,
+    /// The node changes only its own copy of the users.
+    Pretends,
+    RefusesChanges,
+    OfAnotherCluster,
+    /// The next change is lost, as with a leader that dies.
+    LosesRequest,
+    /// The next change takes effect, but the node reports an error.
+    LosesAnswer,
+}
+
+struct FakeNode {
+    name: String,
+    fault: Cell<Fault>,
+    list: Rc<RefCell<UserList>>,
+}
+
+impl Node for FakeNode {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    async fn cluster_uuid(&self) -> Result<String> {
+        match self.fault.get() {
+            Fault::Hangs => std::future::pending().await,
+            Fault::Unreachable => Err(Error::new(Kind::Ssh, "cannot connect")),
+            Fault::OfAnotherCluster => Ok("other".to_owned()),
+            _ => Ok("own".to_owned()),
+        }
+    }
+
+    async fn run(&self, arguments: Vec<String>) -> Result<Output> {
+        // Other nodes may act between two requests to this node.
+        tokio::task::yield_now().await;
+        let words = Vec::from_iter(arguments[2..].iter().map(String::as_str));
+        let mut list = self.list.borrow_mut();
+        let (status, stderr) = match (self.fault.get(), words[0]) {
+            (Fault::NoQuorum, _) => (1, "no leader"),
+            (_, "list") => (0, ""),
+            (Fault::RefusesChanges, _) => (3, "bad rule"),
+            (fault @ (Fault::LosesRequest | Fault::LosesAnswer), _) => {
+                if fault == Fault::LosesAnswer {
+                    apply(&mut list, &words);
+                }
+                self.fault.set(Fault::None);
+                (1, "the leader has changed")
+            }
+            _ if apply(&mut list, &words) => (0, ""),
+            _ => (1, "wrong revision"),
+        };
+        let stdout = serde_json::to_string(&*list).unwrap();
+        Ok(Output { status, stdout, stderr: stderr.to_owned() })
+    }
+}
+
+/// Returns false if the request names another revision.
+fn apply(list: &mut UserList, words: &[&str]) -> bool {
+    if words[1] != list.revision.to_string() {
+        return false;
+    }
+    match *words {
+        ["add", _, name, digest, rules] => list.users.push(User {
+            name: name.to_owned(),
+            rules: rules.to_owned(),
+            fingerprints: vec![fingerprint(digest)],
+        }),
+        ["remove", _, name] => list.users.retain(|user| user.name != name),
+        _ => panic!("unexpected request {words:?}"),
+    }
+    list.revision += 1;
+    true
+}
+
+/// Returns a cluster with the user `app`.
+fn cluster(faults: &[Fault]) -> Nodes<FakeNode> {
+    let mut first = UserList::default();
+    apply(&mut first, &["add", "0", "app", "first", "+@all"]);
+    let replicated = Rc::new(RefCell::new(first.clone()));
+    let mut all = Vec::new();
+    for &fault in faults {
+        let list = match fault {
+            Fault::Pretends | Fault::OfAnotherCluster => Rc::new(RefCell::new(first.clone())),
+            _ => replicated.clone(),
+        };
+        all.push(FakeNode { name: format!("n{}", all.len() + 1), fault: Cell::new(fault), list });
+    }
+    Nodes { all, patience: Duration::from_secs(120) }
+}
+
+fn impatient_cluster(faults: &[Fault]) -> Nodes<FakeNode> {
+    Nodes { patience: Duration::ZERO, ..cluster(faults) }
+}
+
+fn add(digest: &str) -> Edit {
+    Edit::Add { digest: digest.to_owned(), rules: "+@all".to_owned() }
+}
+
+async fn change(nodes: &Nodes<FakeNode>, name: &str, edit: Edit) -> Result<()> {
+    let users = nodes.read().await?;
+    nodes.change(&users, &Change::plan(name, edit, &users.list)?).await
+}
+
+fn names_at(node: &FakeNode) -> Vec<String> {
+    node.list.borrow().users.iter().map(|user| user.name.clone()).collect()
+}
+
+#[tokio::test]
+async fn one_bad_host_cannot_block_a_removal() {
+    for fault in
+        [Fault::Hangs, Fault::Unreachable, Fault::NoQuorum, Fault::Pretends, Fault::RefusesChanges]
+    {
+        let nodes = cluster(&[fault, Fault::None, Fault::None]);
+        change(&nodes, "app", Edit::Remove).await.unwrap();
+        assert!(names_at(&nodes.all[1]).is_empty());
+    }
+}
+
+#[tokio::test]
+async fn one_host_cannot_pretend_a_removal_or_hide_a_user() {
+    let nodes = impatient_cluster(&[Fault::Pretends, Fault::LosesRequest, Fault::Unreachable]);
+    assert_eq!(change(&nodes, "app", Edit::Remove).await.unwrap_err().kind, Kind::Unknown);
+    assert!(names_at(&nodes.all[0]).is_empty());
+    assert!(nodes.read().await.unwrap_err().to_string().contains("one host could lie"));
+    nodes.all[2].fault.set(Fault::None);
+    assert_eq!(nodes.read().await.unwrap().list.users[0].name, "app");
+}
+
+#[tokio::test]
+async fn change_takes_effect_once_if_requests_or_answers_are_lost() {
+    for fault in [Fault::LosesRequest, Fault::LosesAnswer] {
+        for count in [1, 3] {
+            let nodes = cluster(&vec![fault; count]);
+            change(&nodes, "web", add("second")).await.unwrap();
+            assert_eq!(names_at(&nodes.all[0]), ["app", "web"]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn node_of_another_cluster_gets_no_change() {
+    let nodes = cluster(&[Fault::OfAnotherCluster, Fault::LosesRequest, Fault::LosesRequest]);
+    change(&nodes, "web", add("second")).await.unwrap();
+    assert_eq!(names_at(&nodes.all[0]), ["app"]);
+}
+
+#[tokio::test]
+async fn change_of_a_colleague_is_a_conflict_only_for_the_same_user() {
+    let nodes = cluster(&[Fault::None; 3]);
+    let users = nodes.read().await.unwrap();
+    let [web, pay] =
+        ["web", "pay"].map(|name| Change::plan(name, add("own"), &users.list).unwrap());
+    change(&nodes, "web", add("of a colleague")).await.unwrap();
+    assert_eq!(nodes.change(&users, &web).await.unwrap_err().kind, Kind::Outdated);
+    nodes.change(&users, &pay).await.unwrap();
+    assert_eq!(names_at(&nodes.all[0]), ["app", "web", "pay"]);
+}
+
+#[tokio::test]
+async fn error_names_the_cause_at_each_node() {
+    let nodes = impatient_cluster(&[Fault::NoQuorum, Fault::Unreachable, Fault::Unreachable]);
+    let error = nodes.read().await.unwrap_err();
+    assert_eq!(error.kind, Kind::Unavailable);
+    assert_eq!(error.causes[1..], ["n1: no leader", "n2: cannot connect", "n3: cannot connect"]);
+    assert_eq!(cluster(&[Fault::Unreachable; 3]).read().await.unwrap_err().kind, Kind::Ssh);
+}
