@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
 use crate::lab_site::{Said, read_until};
-use crate::local_cluster::free_base_port;
+use crate::make_target::free_base_port;
 use crate::node_program::{node_binary, paxosctl_binary};
 use wait::blocking::eventually;
 

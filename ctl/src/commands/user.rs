@@ -87,7 +87,7 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
         let Some(request) = prepare(action, &users, context)? else { return Ok(()) };
         return request.send(&nodes, &users, None, context).await;
     }
-    let all = HostNode::connect(&inventory, &hosts, common::parallel(context, &inventory));
+    let all = HostNode::all(&inventory, &hosts, common::parallel(context, &inventory));
     let nodes = Nodes { all, patience: PATIENCE };
     let users = read(&nodes, context).await?;
     if nodes.is_open(&users) {

@@ -167,7 +167,7 @@ fn refused_recover_leaves_the_last_node_running(site: &Site, inventory: &Path) {
     n3_runs();
     site.lab.output("n1", "kill $(pidof python3)").unwrap();
     listen("python3 -m http.server 7381");
-    let said = recover().expect(2).says("--accept-data-loss");
+    let said = recover().expect(2).says("--accept-data-loss").says("users come back: app.");
     site.lab.output("n1", "kill $(pidof python3)").unwrap();
     assert!(said.stderr.contains("Without the disks of n1, n2"), "{}", said.stderr);
     assert!(!said.stderr.contains("unknown whether"), "the hosts answer: {}", said.stderr);

@@ -1,10 +1,9 @@
-//! Reaches a node through ssh. The login and each request are tasks of their own. So the connection
-//! to a slow host stays usable when the command stops waiting for its answer.
+//! Reaches a node through ssh. Each request is a task of its own. So the connection to a slow host
+//! stays usable when the command stops waiting for its answer.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, FutureExt, Shared};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hosts::{Host, Inventory};
 use monitoring::status::NodeStatus;
@@ -24,33 +23,53 @@ const AUDIT_GRACE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub struct HostNode {
-    name: String,
     /// The name of the cluster in the inventory.
     cluster: String,
-    login: Shared<BoxFuture<'static, Result<Member>>>,
+    login: Arc<Login>,
     status: OnceCell<Box<NodeStatus>>,
 }
 
+#[derive(Debug)]
+struct Login {
+    host: Arc<Host>,
+    destination: Destination,
+    /// Limits the number of logins at the same time. All hosts share it.
+    permits: Arc<Semaphore>,
+    outcome: OnceCell<Result<Session>>,
+}
+
+impl Login {
+    /// Logs in at the first call.
+    async fn member(&self) -> Result<Member> {
+        let connect = || async {
+            let _permit = self.permits.acquire().await.expect("the semaphore is never closed");
+            Session::connect(&self.destination).await
+        };
+        let session = self.outcome.get_or_init(connect).await.clone()?;
+        Ok(Member { host: self.host.clone(), session })
+    }
+}
+
 impl HostNode {
-    /// Begins to log in to the hosts, at most `parallel` at once.
-    pub fn connect(inventory: &Inventory, hosts: &[&Host], parallel: usize) -> Vec<HostNode> {
+    /// Returns the nodes of these hosts. At most `parallel` logins will be under way at once.
+    pub fn all(inventory: &Inventory, hosts: &[&Host], parallel: usize) -> Vec<HostNode> {
         let permits = Arc::new(Semaphore::new(parallel.max(1)));
-        let mut nodes = Vec::new();
-        for &host in hosts {
-            let destination = Destination::of(inventory, host);
-            let (name, cluster) = (host.name.clone(), inventory.cluster.name.clone());
-            let (host, permits) = (Arc::new(host.clone()), permits.clone());
-            let login = in_task(async move {
-                let _permit = permits.acquire().await.expect("the semaphore is never closed");
-                Ok(Member { host, session: Session::connect(&destination).await? })
-            });
-            nodes.push(HostNode { name, cluster, login: login.shared(), status: OnceCell::new() });
-        }
-        nodes
+        let node = |&host: &&Host| HostNode {
+            cluster: inventory.cluster.name.clone(),
+            login: Arc::new(Login {
+                host: Arc::new(host.clone()),
+                destination: Destination::of(inventory, host),
+                permits: permits.clone(),
+                outcome: OnceCell::new(),
+            }),
+            status: OnceCell::new(),
+        };
+        hosts.iter().map(node).collect()
     }
 
     async fn read_status(&self) -> Result<Box<NodeStatus>> {
-        match in_task(cluster_state::read_one(self.login.clone().await?)).await? {
+        let login = self.login.clone();
+        match in_task(async move { cluster_state::read_one(login.member().await?).await }).await? {
             NodeReport::Running(status) if status.cluster == self.cluster => Ok(status),
             NodeReport::Running(_) => {
                 Err(Error::new(Kind::Guard, "the node belongs to another cluster"))
@@ -68,7 +87,7 @@ impl HostNode {
 
 impl Node for HostNode {
     fn name(&self) -> &str {
-        &self.name
+        &self.login.host.name
     }
 
     async fn cluster_uuid(&self) -> Result<String> {
@@ -76,9 +95,9 @@ impl Node for HostNode {
     }
 
     async fn run(&self, arguments: Vec<String>) -> Result<Output> {
-        let member = self.login.clone().await?;
+        let login = self.login.clone();
         let request = AskNode { arguments, seconds: ANSWER_WITHIN.as_secs() };
-        in_task(async move { member.ask("ask the node", request).await }).await
+        in_task(async move { login.member().await?.ask("ask the node", request).await }).await
     }
 }
 
@@ -92,7 +111,7 @@ impl Nodes<HostNode> {
     /// has written it.
     pub async fn audit(&self, users: &Users, entry: &audit::Entry) -> bool {
         let write =
-            async |node: &HostNode| audit::append_on(&node.login.clone().await?, entry).await;
+            async |node: &HostNode| audit::append_on(&node.login.member().await?, entry).await;
         let answered = self.all.iter().filter(|node| node.status_in(users).is_some());
         let mut writing: FuturesUnordered<_> = answered.map(&write).collect();
         let mut written = 0;
@@ -106,8 +125,6 @@ impl Nodes<HostNode> {
     }
 }
 
-fn in_task<T: Send + 'static>(
-    work: impl Future<Output = T> + Send + 'static,
-) -> BoxFuture<'static, T> {
-    tokio::spawn(work).map(|ended| ended.expect("no request to a host panics")).boxed()
+async fn in_task<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
+    tokio::spawn(work).await.expect("no request to a host panics")
 }
