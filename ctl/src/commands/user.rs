@@ -39,7 +39,7 @@ pub enum Action {
         /// Name of the user.
         #[arg(value_parser = word)]
         name: String,
-        /// ACL rules of Redis in one argument, such as '~* +@read +@connection'.
+        /// ACL rules of Redis in one argument, such as '~* +@read +@connection -@dangerous'.
         #[arg(value_parser = rules, allow_hyphen_values = true)]
         rules: String,
     },
@@ -47,12 +47,11 @@ pub enum Action {
     ///
     /// First run the command without --finish. It adds and prints a second password, and both
     /// passwords work. After all clients use the new password, run the command with --finish.
-    /// Open connections stay. So if a password was stolen, remove the user and add it again.
     Rotate {
         /// Name of the user.
         #[arg(value_parser = word)]
         name: String,
-        /// Remove the old password.
+        /// Remove the old password, and close the connections that have logged in with it.
         #[arg(long)]
         finish: bool,
     },
