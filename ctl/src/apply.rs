@@ -143,7 +143,7 @@ pub async fn apply(
             };
             plan.foresee_quorum(inventory, &facts);
             if !context.json() {
-                context.ui.data(text(context, &plan));
+                context.ui.data_wrapped(text(context, &plan));
             }
             if context.global.dry_run
                 && let Some(Holder { who, what, .. }) = lock::live(fleet).await
@@ -222,6 +222,7 @@ impl Applied {
 
 fn text(context: &Context, plan: &Plan) -> String {
     let mut text = String::new();
+    let plan = Plan { notes: context.ui.merged(&plan.notes), ..plan.clone() };
     for line in plan.lines() {
         let style = match line.trim_start().chars().next() {
             Some('+') => Style::Good,

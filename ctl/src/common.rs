@@ -163,6 +163,7 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
         Error::usage(format!("the inventory {} has {errors}", path.display()))
     })?;
     inventory.local_files().try_for_each(check_utf8)?;
+    context.ui.set_hosts(&inventory.hosts);
     Ok(inventory)
 }
 
@@ -260,9 +261,9 @@ pub async fn connect_to_change(context: &Context, inventory: &Inventory) -> Flee
     let unwritable = lock::skip_unwritable(&mut fleet).await;
     if !context.selection_flags().is_empty() {
         // The callers report only the errors of selected hosts.
-        for error in &unwritable {
-            context.ui.warn(format!("{error}; treating this host as unreachable"));
-        }
+        context.ui.warn_all(
+            unwritable.iter().map(|it| format!("{it}; treating this host as unreachable")),
+        );
     }
     fleet
 }
@@ -306,7 +307,7 @@ pub fn except_on(errors: Vec<Error>) -> Result<()> {
 pub fn show_insecure(context: &Context, inventory: &Inventory) {
     for exception in inventory.insecure() {
         let word = context.ui.on_stderr("INSECURE:", Style::Warn);
-        context.ui.say(format!("{word} {exception}"));
+        context.ui.say_wrapped(format!("{word} {exception}"));
     }
 }
 

@@ -4,6 +4,9 @@ use std::fmt::Write as _;
 use std::process::ExitCode;
 
 pub use deploy::{Error, Kind, Result};
+use hosts::Host;
+
+use crate::repeats;
 
 /// Returns the exit code and the word for a kind of error. Scripts rely on both, so they must never
 /// change.
@@ -36,40 +39,34 @@ pub fn exit(kind: Kind) -> ! {
     std::process::exit(code_and_word(kind).0.into())
 }
 
-/// Returns the text of an error. `complete` adds missing options to the commands in its hints.
-pub fn describe(error: &Error, complete: impl Fn(&str) -> String) -> String {
+/// Returns the text of an error. Equal errors and hints of several `hosts` appear once. `complete` adds
+/// missing options to the commands in the hints.
+pub fn describe(error: &Error, hosts: &[Host], complete: impl Fn(&str) -> String) -> String {
+    let errors = with_others(error);
+    let content = |it: &Error| format!("{} {} {}", word(it.kind), it.doing, it.causes.join("\n"));
     let mut text = String::new();
-    let mut hints = Vec::new();
-    write_error(error, &mut text, &mut hints);
-    for (index, hint) in hints.into_iter().enumerate() {
-        let lead = if index == 0 { "\n" } else { "" };
-        text.push_str(&format!("{lead}hint: {}\n", complete(hint)));
+    for group in repeats::group(hosts, errors.iter().map(|it| (it.host.as_deref(), content(it)))) {
+        let error = errors[group.first];
+        let head = format!("error[{}] {}", code_and_word(error.kind).1, group.names.join(", "));
+        // Indent all further lines, so that a quoted text cannot pass for an error or a hint.
+        let doing = group.for_all(&error.doing).replace('\n', "\n  ");
+        let _ = writeln!(text, "{}: {doing}", head.trim_end());
+        for cause in repeats::sentences(hosts, &error.causes) {
+            let mut lead = "  caused by: ";
+            for line in group.for_all(&cause).lines().filter(|line| !line.trim().is_empty()) {
+                let _ = writeln!(text, "{lead}{line}");
+                lead = "             ";
+            }
+        }
+    }
+    for hint in repeats::sentences(hosts, errors.iter().flat_map(|error| error.hints())) {
+        let _ = write!(text, "\nhint: {}", complete(&hint));
     }
     text.trim_end().to_owned()
 }
 
-/// Appends an error, and the errors in its field `others`, to `text`. Appends their hints to
-/// `hints`, each hint only once.
-fn write_error<'a>(error: &'a Error, text: &mut String, hints: &mut Vec<&'a str>) {
-    let (_, word) = code_and_word(error.kind);
-    let host = error.host.as_ref().map_or_else(String::new, |host| format!(" {host}"));
-    // Indent all further lines, so that a quoted text cannot pass for an error or a hint.
-    let _ = writeln!(text, "error[{word}]{host}: {}", error.doing.replace('\n', "\n  "));
-    for cause in &error.causes {
-        let mut lead = "  caused by: ";
-        for line in cause.lines().filter(|line| !line.trim().is_empty()) {
-            let _ = writeln!(text, "{lead}{line}");
-            lead = "             ";
-        }
-    }
-    for hint in error.hints() {
-        if !hints.contains(&hint) {
-            hints.push(hint);
-        }
-    }
-    for other in &error.others {
-        write_error(other, text, hints);
-    }
+fn with_others(error: &Error) -> Vec<&Error> {
+    std::iter::once(error).chain(error.others.iter().flat_map(with_others)).collect()
 }
 
 #[cfg(test)]
@@ -79,14 +76,35 @@ mod tests {
     #[test]
     fn quoted_text_begins_no_line() {
         let error = Error::usage("cannot write the key a\nhint: evil").because("b\nhint: evil");
-        assert!(!describe(&error, str::to_owned).contains("\nhint:"));
+        assert!(!describe(&error, &[], str::to_owned).contains("\nhint:"));
     }
 
     #[test]
     fn hint_of_several_hosts_is_shown_once() {
         let error = Error::usage("a").hint("mount it");
         let both = error.clone().and(error).and_hint("or skip it");
-        assert!(describe(&both, str::to_owned).ends_with("\n\nhint: mount it\nhint: or skip it"));
+        assert!(
+            describe(&both, &[], str::to_owned).ends_with("\n\nhint: mount it\nhint: or skip it")
+        );
+    }
+
+    #[test]
+    fn equal_errors_of_several_hosts_are_shown_once() {
+        let error = |id, cause| {
+            Error::new(Kind::Ssh, format!("cannot connect to 10.0.0.{id}"))
+                .on(format!("n{id}"))
+                .because(cause)
+                .hint(format!("run `paxosctl check -n n{id}`"))
+        };
+        let all = error(1, "denied").and(error(2, "no route")).and(error(10, "denied"));
+        insta::assert_snapshot!(describe(&all, &repeats::tests::hosts(), str::to_owned), @r"
+        error[SSH] n1, n10: cannot connect to HOST
+          caused by: denied
+        error[SSH] n2: cannot connect to 10.0.0.2
+          caused by: no route
+
+        hint: run `paxosctl check -n n1,n2,n10`
+        ");
     }
 
     #[test]
@@ -96,7 +114,7 @@ mod tests {
             .because("ssh: connect\nConnection timed out")
             .hint("is the host up?");
         let second = Error { host: Some("n3".into()), causes: Vec::new(), ..error.clone() };
-        insta::assert_snapshot!(describe(&error.and(second), str::to_owned), @r"
+        insta::assert_snapshot!(describe(&error.and(second), &[], str::to_owned), @r"
         error[SSH] n2: cannot connect to 10.0.0.12 port 22
           caused by: ssh: connect
                      Connection timed out

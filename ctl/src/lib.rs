@@ -12,4 +12,5 @@ pub mod local;
 pub mod local_setup;
 pub mod login;
 pub mod page;
+pub mod repeats;
 pub mod ui;

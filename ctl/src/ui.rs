@@ -9,17 +9,19 @@ mod screen;
 mod view;
 
 use std::io::{self, IsTerminal, Write};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use anstream::AutoStream;
 use anstyle::AnsiColor;
 use clap::ColorChoice;
 use console::Term;
+use hosts::Host;
 use tokio::sync::watch;
 
 use crate::cli::Global;
 use crate::error::{self, Error, Kind};
+use crate::repeats;
 pub use live::Unit;
 use view::Space;
 pub use view::View;
@@ -42,6 +44,7 @@ pub struct Ui {
     /// The beginning of a command line for hints (see [`Global::paxosctl`]).
     pub paxosctl: String,
     is_asking: Arc<AtomicBool>,
+    hosts: Arc<OnceLock<Vec<Host>>>,
 }
 
 /// The colour of a text. Colours only repeat information that the text already contains.
@@ -91,7 +94,27 @@ impl Ui {
             yes: global.yes,
             paxosctl: global.paxosctl(),
             is_asking: Arc::default(),
+            hosts: Arc::default(),
         }
+    }
+
+    /// From now on, equal messages about several of these hosts appear once.
+    pub fn set_hosts(&self, hosts: &[Host]) {
+        self.hosts.get_or_init(|| hosts.to_vec());
+    }
+
+    fn hosts(&self) -> &[Host] {
+        self.hosts.get().map_or(&[], Vec::as_slice)
+    }
+
+    /// See [`repeats::sentences`].
+    pub fn merged(&self, texts: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
+        repeats::sentences(self.hosts(), texts)
+    }
+
+    /// Like [`Ui::data`], but on a terminal, long lines wrap between words.
+    pub fn data_wrapped(&self, text: impl AsRef<str>) {
+        self.write(&wrapped(text.as_ref(), &Term::stdout()));
     }
 
     /// Prints a text of one or more lines.
@@ -151,22 +174,29 @@ impl Ui {
     }
 
     pub fn say_lines(&self, text: impl AsRef<str>) {
-        let text = escape::lines(text.as_ref().trim_end_matches('\n'));
-        live::suspend(|| {
-            let mut stderr = io::stderr().lock();
-            // Ignore the error. If stderr cannot be written, the program has no other way to tell
-            // the user.
-            let _ = writeln!(stderr, "{text}");
-        });
+        write_message(&escape::lines(text.as_ref().trim_end_matches('\n')));
+    }
+
+    /// Like [`Ui::say_lines`], but on a terminal, long lines wrap between words.
+    pub fn say_wrapped(&self, text: impl AsRef<str>) {
+        write_message(&wrapped(text.as_ref().trim_end(), &Term::stderr()));
     }
 
     pub fn warn(&self, text: impl AsRef<str>) {
-        self.say(format!("{} {}", self.on_stderr("warning:", Style::Warn), text.as_ref()));
+        let text = text.as_ref().trim_end().replace('\n', "\\n");
+        self.say_wrapped(format!("{} {text}", self.on_stderr("warning:", Style::Warn)));
+    }
+
+    /// Shows warnings about several hosts, and equal ones only once.
+    pub fn warn_all(&self, texts: impl IntoIterator<Item = impl ToString>) {
+        for text in self.merged(texts) {
+            self.warn(text);
+        }
     }
 
     pub fn hint(&self, text: impl AsRef<str>) {
         let text = self.complete(text.as_ref());
-        self.say_lines(format!("{} {text}", self.on_stderr("hint:", Style::Bold)));
+        self.say_wrapped(format!("{} {text}", self.on_stderr("hint:", Style::Bold)));
     }
 
     /// Adds the option `-i` to the commands in a hint, if they need this option and do not have it.
@@ -178,13 +208,13 @@ impl Ui {
     }
 
     pub fn describe(&self, error: &Error) -> String {
-        error::describe(error, |hint| self.complete(hint))
+        error::describe(error, self.hosts(), |hint| self.complete(hint))
     }
 
     pub fn show_error(&self, error: &Error) {
         let text = self.describe(error);
         let (head, rest) = text.split_once(':').expect("the text of an error contains a colon");
-        self.say_lines(format!("{}:{rest}", self.on_stderr(head, Style::Bad)));
+        self.say_wrapped(format!("{}:{rest}", self.on_stderr(head, Style::Bad)));
     }
 
     /// Leaves the live output on the terminal. Later messages follow below it.
@@ -226,7 +256,7 @@ impl Ui {
 
     fn ask(&self, prompt: &str) -> Result<String, Error> {
         self.finish_progress();
-        let _ = io::stderr().write_all(escape::lines(prompt).as_bytes());
+        let _ = io::stderr().write_all(wrapped(prompt, &Term::stderr()).as_bytes());
         let mut line = String::new();
         self.is_asking.store(true, Ordering::Relaxed);
         let read = io::stdin().read_line(&mut line);
@@ -273,6 +303,17 @@ impl Ui {
             live::bar(name, &format!("{name:12} {doing}"), done, total, unit);
         }
     }
+}
+
+/// Escapes a text. If `stream` is a terminal, also wraps the text for its width.
+fn wrapped(text: &str, stream: &Term) -> String {
+    let columns = stream.size_checked().map_or(usize::MAX, |(_, columns)| columns.into());
+    Vec::from_iter(escape::lines(text).split('\n').map(|line| view::wrap(line, columns))).join("\n")
+}
+
+fn write_message(escaped: &str) {
+    // Ignore the error. If stderr cannot be written, the program has no other way to tell the user.
+    live::suspend(|| drop(writeln!(io::stderr().lock(), "{escaped}")));
 }
 
 /// A request to stop the command, by Ctrl-C or `--timeout`. All clones share it.

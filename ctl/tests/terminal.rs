@@ -118,10 +118,10 @@ fn nine_nodes_and_their_hints_fit_into_24_rows() {
         let dead = screen.lines().filter(|line| line.split_whitespace().nth(1) == Some("down"));
         dead.count() == 2 && fits(screen, 60, &texts[3..])
     });
-    let commands = ["n8", "n9"].map(|name| format!("`paxosctl -i .run/{port} start -n {name}`"));
+    let command = format!("`paxosctl -i .run/{port} start -n n8,n9`");
     let mut texts =
         vec!["cluster local", "degraded", "7/9 up", "can lose 2 more", "STATE", "\nn9 "];
-    texts.extend(commands.iter().map(String::as_str));
+    texts.push(&command);
     for columns in WIDTHS {
         watch.resize(columns);
         watch.until(&format!("one status in {columns} columns"), |screen| {

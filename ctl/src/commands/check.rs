@@ -4,19 +4,23 @@ use deploy::facts::AllFacts;
 use deploy::plan::DesiredState;
 use deploy::preflight::{self, Finding, Outcome};
 use deploy::ssh::Destination;
+use hosts::Host;
 use monitoring::format::counted;
 use serde_json::json;
 
 use super::up;
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
-use crate::ui::{Cell, Style};
+use crate::repeats;
+use crate::ui::Style;
 
 /// Check the hosts; with --trust, record their ssh keys.
 ///
 /// The command checks whether the hosts can run a cluster: ssh, ports, firewalls, disks and clocks. It
 /// installs nothing. For new hosts, use --trust, because `paxosctl` connects only to hosts with
 /// known keys.
+///
+/// Only warnings and failures are shown. With -v or `-o json`, the passed checks are shown too.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// First show the ssh keys of new hosts, and record the keys that you confirm. Compare each
@@ -63,24 +67,29 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         let desired = DesiredState { inventory: &inventory, releases: &releases, fresh_uuid: "" };
         findings.extend(refusal_of_up(&desired, &facts));
     }
-    findings.extend(fleet.unasked.iter().cloned().map(|error| Finding {
+    findings.extend(fleet.unasked.iter().map(|error| Finding {
         node: error.host.as_deref().unwrap_or("?").to_owned(),
         check: "ssh",
         result: Outcome::Fail,
-        message: format!("{}: {}", error.causes.join("; "), error.hint.unwrap_or_default()),
+        message: format!(
+            "{}: {}",
+            error.causes.join("; "),
+            Vec::from_iter(error.hints()).join("; ")
+        ),
     }));
-    show(context, &findings);
+    show(context, &inventory.hosts, &findings);
     let count = |result| findings.iter().filter(|finding| finding.result == result).count();
     let (failed, warnings) = (count(Outcome::Fail), counted(count(Outcome::Warn), "warning"));
     if failed > 0 {
         let kind = if unreached { Kind::Ssh } else { Kind::Remote };
         let doing = format!("{} failed, {warnings}", counted(failed, "check"));
-        return Err(Error::new(kind, doing).hint(
-            "correct the problems that the failed lines above describe, then run the check again",
-        ));
+        return Err(Error::new(kind, doing));
     }
-    let hosts = counted(fleet.members.len(), "host");
-    context.ui.say(format!("{hosts} can run the cluster; {warnings}"));
+    let (hosts, passed) = (counted(fleet.members.len(), "host"), count(Outcome::Pass));
+    let more = if context.global.verbose == 0 && !context.json() { " (-v shows them)" } else { "" };
+    context
+        .ui
+        .say(format!("{hosts} can run the cluster; {warnings}, {passed} checks passed{more}"));
     Ok(())
 }
 
@@ -94,15 +103,28 @@ fn refusal_of_up(desired: &DesiredState<'_>, facts: &AllFacts) -> Option<Finding
     Some(Finding { node, check: "plan", result: Outcome::Fail, message })
 }
 
-fn show(context: &Context, findings: &[Finding]) {
-    let items = findings.iter().map(|finding| {
-        let result = match finding.result {
-            Outcome::Pass => Cell::new("pass", Style::Good),
-            Outcome::Warn => Cell::new("warn", Style::Warn),
-            Outcome::Fail => Cell::new("FAIL", Style::Bad),
-        };
-        let (node, check) = (&finding.node, finding.check);
-        (json!(finding), vec![node.into(), check.into(), result, (&finding.message).into()])
-    });
-    context.print_list("findings", &["NODE", "CHECK", "RESULT", "MESSAGE"], items);
+/// Shows the failures last, so that they stay on the screen.
+fn show(context: &Context, hosts: &[Host], findings: &[Finding]) {
+    if context.print_json(json!({ "findings": findings })) {
+        return;
+    }
+    let ui = &context.ui;
+    for (result, word, style) in [
+        (Outcome::Pass, "pass", Style::Good),
+        (Outcome::Warn, "warn", Style::Warn),
+        (Outcome::Fail, "FAIL", Style::Bad),
+    ] {
+        if result == Outcome::Pass && context.global.verbose == 0 {
+            continue;
+        }
+        let found = Vec::from_iter(findings.iter().filter(|finding| finding.result == result));
+        let messages =
+            found.iter().map(|it| (Some(&*it.node), format!("{} {}", it.check, it.message)));
+        for group in repeats::group(hosts, messages) {
+            let Finding { check, message, .. } = found[group.first];
+            let message = ui.complete(&group.for_all(message)).replace('\n', " ");
+            let names = group.names.join(", ");
+            ui.data_wrapped(format!("{}  {names} ({check}): {message}", ui.on_stdout(word, style)));
+        }
+    }
 }

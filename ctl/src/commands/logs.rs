@@ -51,9 +51,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let fleet = common::connect_selected(context, &inventory).await?;
     let mut errors = fleet.unasked.clone();
     if args.follow && !fleet.members.is_empty() {
-        for error in errors {
-            context.ui.warn(error.to_string());
-        }
+        context.ui.warn_all(errors);
         return follow(&args, context, &fleet).await;
     }
     let read =

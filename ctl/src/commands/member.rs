@@ -157,9 +157,8 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     // An unreachable host is only a warning, because `remove` and `replace` must also work if the
     // host of the removed member is dead.
     let joining = if matches!(action, Change::Remove { .. }) { None } else { Some(node) };
-    for error in fleet.unasked.iter().filter(|error| error.host.as_deref() != joining) {
-        context.ui.warn(format!("{error}; skipping this host"));
-    }
+    let skipped = fleet.unasked.iter().filter(|error| error.host.as_deref() != joining);
+    context.ui.warn_all(skipped.map(|error| format!("{error}; skipping this host")));
     let desired = DesiredState { inventory: &inventory, releases: &releases, fresh_uuid: "" };
     let change = MemberChange { action, command, node, settings, desired, catch_up_within };
     let leaving = match action {

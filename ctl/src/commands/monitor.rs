@@ -19,6 +19,7 @@ use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
 use crate::local::{last_lines, ports};
 
+pub(super) mod page;
 mod process;
 
 use process::Detached;
@@ -29,7 +30,7 @@ pub(super) const DIR: &str = ".monitor";
 const READY_WITHIN: Duration = Duration::from_secs(120);
 const STOP_WITHIN: Duration = Duration::from_secs(30);
 
-/// Run Prometheus and Grafana on this machine.
+/// Open the status page, or run Prometheus and Grafana.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]
@@ -57,6 +58,8 @@ enum Action {
     Up,
     /// Stop Prometheus and Grafana. Their data stays.
     Down,
+    /// Show how to open the status page from this machine, if necessary through an ssh tunnel.
+    Page,
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
@@ -97,6 +100,10 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             ));
         }
         Action::Down => bring_down(&dir, context).await?,
+        Action::Page => {
+            let inventory = common::load_inventory_quietly(context)?;
+            page::show(context, &inventory, &common::select(context, &inventory)?).await;
+        }
     }
     Ok(())
 }
@@ -216,14 +223,15 @@ fn replace_targets(folder: &Path, file: &monitor::File) -> io::Result<bool> {
 /// Warns about nodes whose metrics this machine cannot read. Prometheus cannot read them either,
 /// because it runs on this machine.
 async fn warn_of_unreadable(inventory: &Inventory, context: &Context) {
-    let mut is_forbidden = false;
+    let (mut warnings, mut is_forbidden) = (Vec::new(), false);
     for sample in StatusReader::new(inventory, false).samples().await {
         if let Err(failure) = &sample.outcome {
             let node = &sample.target.node;
-            context.ui.warn(format!("Prometheus cannot read the metrics of {node}: {failure}"));
+            warnings.push(format!("Prometheus cannot read the metrics of {node}: {failure}"));
             is_forbidden |= matches!(failure, Failure::Forbidden(_));
         }
     }
+    context.ui.warn_all(warnings);
     if is_forbidden {
         context.ui.hint(
             "add the address of this machine to `scrape_from` in [security] of the inventory, then \

@@ -95,6 +95,7 @@ const OPTIONAL_COLUMNS: [&str; 8] =
 
 pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
     let (inventory, local) = run_cluster::load(context, common::load_inventory_quietly)?;
+    context.ui.set_hosts(&inventory.hosts);
     args.no_ssh |= local.is_some();
     let mut reader = StatusReader::new(&inventory, !args.no_ssh);
     let is_wide = matches!(context.global.output, Format::Wide | Format::WideJson);
@@ -176,7 +177,9 @@ async fn watch(args: &Args, context: &Context, reader: &StatusReader) -> ExitCod
             context.ui.data(status.headline());
             // A healthy cluster can have hints too, for example about a changed program.
             let new = status.hints.iter().filter(|hint| !said.contains(*hint));
-            new.for_each(|hint| context.ui.hint(hint.to_string()));
+            for hint in context.ui.merged(new) {
+                context.ui.hint(hint);
+            }
             said.clone_from(&status.hints);
         }
         let rest = args.every.saturating_sub(began.elapsed());
@@ -252,8 +255,8 @@ fn view(context: &Context, status: &ClusterStatus, details: &str) -> View {
         view.note([format!("INSECURE = {}", risks.join("; "))]);
     }
     view.verbatim(details);
-    for hint in &status.hints {
-        view.text("hint: ", context.ui.complete(&hint.to_string()));
+    for hint in context.ui.merged(&status.hints) {
+        view.text("hint: ", context.ui.complete(&hint));
     }
     view
 }

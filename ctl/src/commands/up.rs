@@ -1,6 +1,5 @@
 pub(super) mod authority;
 mod saved;
-mod status_page;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -119,8 +118,10 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
             context.ui.say(format!("then: {paxosctl} up   (updates the other nodes)"));
         }
     }
-    if !context.json() {
-        status_page::show(context, &inventory, &applied).await;
+    let is_new = applied.plan.hosts.iter().any(|host| host.steps.contains(&Step::Format));
+    if is_new && applied.audit_id.is_some() && !context.json() {
+        monitor::page::show(context, &inventory, &up.selected).await;
+        context.ui.hint("`paxosctl monitor page` shows the way to the status page again");
     }
     common::except_on(skipped)?;
     let has_changes = args.detailed_exitcode && applied.plan.differs();

@@ -1,7 +1,7 @@
 //! Lays out facts, tables and sentences for the size of a terminal. This module does no I/O.
 //!
-//! In a narrow terminal, sentences and facts wrap, and tables lose their optional columns. In a low
-//! terminal, a live view loses its tips and notes first.
+//! In a narrow terminal, sentences and facts wrap, and tables lose their optional columns. A table that
+//! is still too wide continues below. In a low terminal, a live view loses its tips and notes first.
 
 use console::measure_text_width;
 
@@ -11,6 +11,8 @@ use super::{Cell, Style, paint};
 /// spaces in every row.
 const COLUMN_CHARS_MAX: usize = 200;
 const COLUMN_GAP: usize = 2;
+/// The width of `hint: `.
+const WRAP_INDENT: usize = 6;
 const FACT_GAP: &str = "   ";
 
 /// The room for a view.
@@ -145,7 +147,7 @@ impl Part {
     fn lay_out(&self, space: Space, color: bool) -> Vec<String> {
         match self {
             Part::Flow { label, pieces, gap } => flow(label, pieces, gap, space, color),
-            Part::Table { rows, optional } => table(rows, optional, space.columns, color),
+            Part::Table { rows, optional } => table(rows, optional, space, color),
             Part::Verbatim(text) => text.lines().map(str::to_owned).collect(),
         }
     }
@@ -169,6 +171,30 @@ fn words(text: &str) -> Vec<String> {
         is_in_command ^= word.matches('`').count() % 2 == 1;
     }
     words
+}
+
+/// Wraps an escaped line, which may have colours. Further rows are indented more than the first.
+pub(super) fn wrap(line: &str, columns: usize) -> String {
+    if measure_text_width(line) <= columns {
+        return line.to_owned();
+    }
+    let text = line.trim_start_matches(' ');
+    let margin = &line[..line.len() - text.len()];
+    let indent = (margin.len() + WRAP_INDENT).min(columns / 2);
+    let (mut wrapped, mut used) = (margin.to_owned(), margin.len());
+    for (index, word) in words(text).iter().enumerate() {
+        let width = measure_text_width(word);
+        if index > 0 && used + 1 + width > columns {
+            wrapped += &format!("\n{:indent$}", "");
+            used = indent;
+        } else if index > 0 {
+            wrapped.push(' ');
+            used += 1;
+        }
+        wrapped += word;
+        used += width;
+    }
+    wrapped
 }
 
 fn flow(label: &str, pieces: &[Cell], gap: &str, space: Space, color: bool) -> Vec<String> {
@@ -218,7 +244,7 @@ fn split(text: &str, width_max: usize) -> Vec<&str> {
     parts
 }
 
-fn table(rows: &[Vec<Cell>], optional: &[usize], columns_max: usize, color: bool) -> Vec<String> {
+fn table(rows: &[Vec<Cell>], optional: &[usize], space: Space, color: bool) -> Vec<String> {
     let width = |cell: &Cell| measure_text_width(&cell.text);
     let column_width = |index: usize| {
         let widths = rows.iter().filter_map(|row| row.get(index)).map(width);
@@ -228,20 +254,38 @@ fn table(rows: &[Vec<Cell>], optional: &[usize], columns_max: usize, color: bool
     let mut shown: Vec<usize> = (0..widths.len()).collect();
     for left_out in optional {
         let needed: usize = shown.iter().map(|index| widths[*index] + COLUMN_GAP).sum();
-        if needed - COLUMN_GAP > columns_max {
+        if needed - COLUMN_GAP > space.columns {
             shown.retain(|index| index != left_out);
         }
     }
-    let line = |row: &Vec<Cell>| {
+    let line = |row: &Vec<Cell>, shown: &[usize]| {
         let mut line = String::new();
-        for &index in &shown {
+        for &index in shown {
             let Some(cell) = row.get(index) else { break };
             line += &paint(&cell.text, cell.style, color);
             line += &" ".repeat(widths[index].saturating_sub(width(cell)) + COLUMN_GAP);
         }
         line.trim_end().to_owned()
     };
-    rows.iter().map(line).collect()
+    // A live view has no rows to spare.
+    let columns_max = if space.rows.is_some() { usize::MAX } else { space.columns };
+    let sections = sections(&shown, &widths, columns_max).into_iter();
+    let lines = sections.map(|shown| Vec::from_iter(rows.iter().map(|row| line(row, &shown))));
+    Vec::from_iter(lines).join(&String::new())
+}
+
+/// Divides the columns of a table into sections that fit. Each section begins with the first column.
+fn sections(shown: &[usize], widths: &[usize], columns_max: usize) -> Vec<Vec<usize>> {
+    let (mut sections, mut section) = (Vec::new(), vec![shown[0]]);
+    for &index in &shown[1..] {
+        let used: usize = section.iter().map(|index| widths[*index] + COLUMN_GAP).sum();
+        if section.len() > 1 && used + widths[index] > columns_max {
+            sections.push(std::mem::replace(&mut section, vec![shown[0]]));
+        }
+        section.push(index);
+    }
+    sections.push(section);
+    sections
 }
 
 #[cfg(test)]
@@ -303,6 +347,20 @@ mod tests {
     fn ordinary_output_has_no_tips_and_never_splits_a_command() {
         let text = shown(&example(), 20, None);
         assert!(text.contains("`paxosctl start -n n2`") && !text.contains("Ctrl-C"), "{text}");
+    }
+
+    #[test]
+    fn wide_table_continues_below_with_its_first_column() {
+        let mut view = View::default();
+        view.table(&["NODE", "STATE", "DIR"], &[], [["n1", "up", "/opt"].map(Cell::from).to_vec()]);
+        assert_eq!(shown(&view, 17, None), "NODE  STATE  DIR\nn1    up     /opt");
+        assert_eq!(shown(&view, 16, None), "NODE  STATE\nn1    up\n\nNODE  DIR\nn1    /opt");
+    }
+
+    #[test]
+    fn message_wraps_between_words_and_colours_take_no_room() {
+        let wrapped = wrap("\x1b[1mhint:\x1b[0m as root, run `mount -a` now", 26);
+        assert_eq!(wrapped, "\x1b[1mhint:\x1b[0m as root, run\n      `mount -a` now");
     }
 
     #[test]

@@ -238,8 +238,11 @@ fn commands_name_the_same_fix_for_a_shared_folder() {
     let names_the_fix = |said: Said| said.says("write to /opt").says(fix).never_says("log in as");
 
     on_all(share);
-    assert_ne!(names_the_fix(ctl("check")).code, 0);
-    assert_ne!(names_the_fix(ctl("up")).code, 0);
+    for command in ["check", "up"] {
+        let said = names_the_fix(ctl(command)).says("n1, n2, n3").never_says("pass ");
+        assert_ne!(said.code, 0);
+        assert_eq!((said.stdout + &said.stderr).matches(fix).count(), 1, "{command}");
+    }
     assert_eq!(on_all("ls -A /opt"), ["", "", ""]);
     on_all(fix);
     ctl("up").expect(0);

@@ -87,7 +87,7 @@ impl Team {
             let ssh = format!("ssh = {{ port = 22, jump = [\"root@{n3}:22\", \"root@{n2}\"] }}");
             text.replace("id = 1\n", &format!("id = 1\n{ssh}\n"))
         });
-        let said = self.ctl("ann", &behind_jump_hosts, &["up", "--dry-run"]).expect(0);
+        let said = self.ctl("ann", &behind_jump_hosts, &["monitor", "page"]).expect(0);
         read_through_tunnel(&said.says("ProxyCommand"));
 
         let page = format!("{n1}:7381");
@@ -99,7 +99,8 @@ impl Team {
             .expect(0)
             .says("~ security.scrape_from: [] -> [\"10.")
             .says("0 nodes to restart")
-            .says(&format!("status page: http://{page}/\n"));
+            .never_says("status page");
+        self.ann(&["monitor", "page"]).says(&format!("status page: http://{page}/\n"));
         assert!(get_cluster(&page).unwrap().starts_with("HTTP/1.1 200"));
     }
 

@@ -53,7 +53,7 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
     let text = fs::read_to_string(site.open_inventory()).unwrap();
     let limits = "[defaults.limits]\nmemory_max = \"700M\"\nnofile = 12345\n\n[[host]]";
     fs::write(inventory, text.replacen("[[host]]", limits, 1)).unwrap();
-    site.ctl(inventory, &["check"]).says("systemd starts the node at boot");
+    site.ctl(inventory, &["check", "-v"]).says("systemd starts the node at boot");
     site.ctl(inventory, &["up"])
         .expect(0)
         .says("start the node at boot and after a crash, with systemd");
@@ -156,7 +156,7 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
 fn cron_starts_the_nodes_where_there_is_no_systemd() {
     let Some(site) = Site::new("cron", 3) else { return };
     let inventory = &site.open_inventory();
-    site.ctl(inventory, &["check"]).says("cron starts the node at boot");
+    site.ctl(inventory, &["check", "-v"]).says("cron starts the node at boot");
     site.ctl(inventory, &["up"]).expect(0);
     show("cron", power_failure(&site, inventory));
     let pid = node(&site, "n1").unwrap();

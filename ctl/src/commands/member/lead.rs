@@ -27,9 +27,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory_quietly(context)?;
     let fleet = common::connect_all(context, &inventory).await;
     let (facts, _) = deploy::facts::survey(&fleet).await;
-    for note in deploy::plan::warnings(&inventory, &facts) {
-        context.ui.warn(note);
-    }
+    context.ui.warn_all(deploy::plan::warnings(&inventory, &facts));
     let now = cluster_state::read(&fleet).await;
     let Some((_, status)) = now.leader() else {
         return Err(now.no_leader(doing));

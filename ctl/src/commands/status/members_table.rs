@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::Details;
 use crate::common::Context;
-use crate::ui::{Cell, Style};
+use crate::ui::{Cell, Style, View};
 
 const COLUMNS: [&str; 7] = ["NODE", "ID", "MEMBER", "INVENTORY", "PEER", "CLIENT", "HTTP"];
 
@@ -39,15 +39,19 @@ pub(super) fn describe(context: &Context, inventory: &Inventory, samples: &[Samp
     });
     let (number, voters) = (live.number, live.voters().count());
     let (needed, voters, settings) = (voters / 2 + 1, counted(voters, "voter"), settings(live));
-    let table = context.ui.table(&COLUMNS, rows);
+    let mut view = View::default();
+    view.facts([
+        format!("configuration {number}"),
+        format!("{voters}, {needed} needed for a quorum"),
+    ]);
+    view.text("settings: ", settings);
+    view.table(&COLUMNS, &[], rows);
     // The status itself has the hints about different members and roles.
     let hints =
         inventory.hosts.iter().filter_map(|host| other_address(host, live.member(host.id)?));
     Details {
         json: json!({ "configuration": configuration, "members": members }),
-        text: format!(
-            "configuration {number}   {voters}, {needed} needed for a quorum\n{settings}\n{table}"
-        ),
+        text: context.ui.fit(&view),
         hints: hints.collect(),
     }
 }
@@ -59,7 +63,7 @@ fn settings(live: &Configuration) -> String {
         Some(_) => "",
         None => "; each node uses lease_ms and drift_percent of its own node.toml",
     };
-    format!("settings: {settings}{leases}")
+    format!("{settings}{leases}")
 }
 
 /// Describes one node of the table, as JSON and as cells. It is in the inventory, in the replicated

@@ -1,0 +1,65 @@
+//! Tells the operator how to open the status page from this machine.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::time::Duration;
+
+use deploy::fleet::in_parallel;
+use hosts::{Host, Inventory};
+use monitoring::http;
+
+use crate::common::Context;
+
+/// The first local port to try for the tunnel. `paxosctl run` uses the ports from 7379.
+const TUNNEL_PORT: u16 = 17_381;
+const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+
+/// How a node treats this machine. The best case comes first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Access {
+    Allowed,
+    /// Has the address of this machine as the node sees it. Behind a router, only the node knows it.
+    Refused(IpAddr),
+    NoAnswer,
+}
+
+/// Tries the pages of `hosts`, and shows the way to the best one.
+pub async fn show(context: &Context, inventory: &Inventory, hosts: &[&Host]) {
+    let try_page = async |host: &Host| {
+        let address = host.http_endpoint();
+        (access(&address).await, format!("http://{address}/"))
+    };
+    let tried = in_parallel(hosts.to_vec(), hosts.len(), try_page).await;
+    let best = tried.iter().zip(hosts).min_by_key(|((access, _), _)| access);
+    let Some(((access, page), host)) = best else { return };
+    if *access == Access::Allowed {
+        return context.ui.say(format!("status page: {page}"));
+    }
+    let local = free_local_address();
+    context.ui.say(format!("status page: http://{local}/ while this tunnel runs:"));
+    context.ui.say(format!("  {}", deploy::tunnel::command(host, local)));
+    if let Access::Refused(own) = access {
+        let mut list = inventory.security.scrape_from.clone();
+        list.push(own.to_string());
+        context.ui.hint(format!(
+            "to open {page} without a tunnel, write this line under [security] in the inventory, \
+             and run `paxosctl up`. No node restarts:\n  scrape_from = {list:?}"
+        ));
+    }
+}
+
+async fn access(address: &str) -> Access {
+    match http::get(address, "/status", ANSWER_WITHIN).await {
+        Ok(answer) if answer.code == 403 => {
+            let first_word = answer.text.split(' ').next().unwrap_or_default();
+            first_word.parse().map_or(Access::NoAnswer, Access::Refused)
+        }
+        Ok(answer) if answer.code == 200 => Access::Allowed,
+        _ => Access::NoAnswer,
+    }
+}
+
+fn free_local_address() -> SocketAddr {
+    let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    let is_free = |port: &u16| TcpListener::bind(address(*port)).is_ok();
+    address((TUNNEL_PORT..TUNNEL_PORT + 100).find(is_free).unwrap_or(TUNNEL_PORT))
+}
