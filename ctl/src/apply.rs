@@ -1,5 +1,6 @@
 //! Runs commands that change the cluster: plans, asks the user, and executes under a lock.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use deploy::cluster_state;
@@ -74,6 +75,22 @@ impl LockWait {
     }
 }
 
+/// Asks the user about the risks of a plan that `--allow` does not name. `--yes` is not sufficient.
+fn confirm_risks(context: &Context, plan: &Plan) -> Result<()> {
+    let open = || plan.risks.iter().filter(|risk| !context.global.allow.contains(&risk.kind));
+    let mut kinds = Vec::from_iter(open().map(|risk| risk.kind.to_string()));
+    kinds.dedup();
+    if kinds.is_empty() {
+        return Ok(());
+    }
+    for remedy in BTreeSet::from_iter(open().map(|risk| &risk.remedy)) {
+        context.ui.hint(remedy);
+    }
+    let effects = Vec::from_iter(open().map(|risk| risk.effect.as_str())).join(". It ");
+    let question = format!("This plan {effects}. Do you want that?");
+    context.ui.confirm_phrase(&question, "allow", &format!("--allow {}", kinds.join(",")))
+}
+
 /// Asks the user before nodes are restarted. With one or two voters, the cluster does not serve
 /// requests during a restart, so scripts need `--yes`.
 pub fn confirm_restarts(ui: &Ui, plan: &Plan) -> Result<()> {
@@ -137,7 +154,7 @@ pub async fn apply(
             }
             lock::await_last_requests(fleet, &progress).await;
             let (facts, errors) = survey(fleet).await;
-            let mut plan = match make_plan(inventory, change, &facts, &errors) {
+            let mut plan = match make_plan(context, inventory, change, &facts, &errors) {
                 Ok(plan) => plan,
                 Err(error) => return Err(lock::explain(error, fleet).await),
             };
@@ -156,11 +173,12 @@ pub async fn apply(
             if plan.is_empty() || context.global.dry_run {
                 return Ok(Applied { plan, errors, audit_id: None });
             }
+            confirm_risks(context, &plan)?;
             change.confirm(context, &plan, &facts)?;
             // The hosts may have changed while the user answered. So make the plan again.
             let execute = async |fleet: &Fleet| {
                 let (facts, errors) = survey(fleet).await;
-                let now = make_plan(inventory, change, &facts, &errors)?;
+                let now = make_plan(context, inventory, change, &facts, &errors)?;
                 if now.exceeds(&plan) {
                     return Err(plan::outdated());
                 }
@@ -185,16 +203,18 @@ pub async fn apply(
 }
 
 fn make_plan(
+    context: &Context,
     inventory: &Inventory,
     change: &impl Change,
     facts: &AllFacts,
     unasked: &[Error],
 ) -> Result<Plan> {
     let plan = change.plan(facts, unasked);
-    let plan =
+    let mut plan =
         plan.map_err(|error| cluster_state::explain(error, &facts::by_node(facts), unasked))?;
     plan.refuse_troubles(inventory, facts)?;
     plan.refuse_half_skipped(facts)?;
+    plan.find_risks(inventory, facts, &context.global.node);
     if facts.is_empty() {
         // Without any answer, an empty plan does not mean that nothing is left to do.
         Error::merge(unasked.to_vec())?;

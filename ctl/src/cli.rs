@@ -7,7 +7,9 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use clap::{Args, ColorChoice, ValueEnum};
+use config::reader::Word;
 pub use config::validate::duration;
+use deploy::plan::RiskKind;
 use deploy::ssh::quote_path;
 
 use crate::error::{self, Kind};
@@ -35,10 +37,12 @@ pub struct Global {
     #[arg(short = 'j', long, global = true, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     pub parallel: Option<u16>,
-    /// Answer yes to all questions, except before data is removed, or the change of another
-    /// operator is undone.
+    /// Answer yes to all questions, except before data is removed, or a plan takes a risk.
     #[arg(short, long, global = true)]
     pub yes: bool,
+    /// Take these risks without a question. A plan names its risks, also with --dry-run.
+    #[arg(long, global = true, value_name = "RISK,…", value_delimiter = ',', value_parser = risk)]
+    pub allow: Vec<RiskKind>,
     /// Show what the command would do, but change nothing.
     #[arg(long, global = true)]
     pub dry_run: bool,
@@ -55,6 +59,12 @@ pub struct Global {
     /// When to use colours. The environment variable NO_COLOR also switches them off.
     #[arg(long, global = true, value_enum, default_value_t = ColorChoice::Auto)]
     pub color: ColorChoice,
+}
+
+fn risk(text: &str) -> Result<RiskKind, String> {
+    let found = RiskKind::WORDS.iter().find(|(word, _)| *word == text);
+    let words = Vec::from_iter(RiskKind::WORDS.iter().map(|(word, _)| *word));
+    found.map(|(_, kind)| *kind).ok_or_else(|| format!("the risks are {}", words.join(", ")))
 }
 
 /// The origin of [`Global::inventory`]. An earlier variant has priority over a later one.

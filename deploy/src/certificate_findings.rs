@@ -30,21 +30,13 @@ pub fn findings(inventory: &Inventory, facts: &AllFacts) -> Vec<Finding> {
     findings
 }
 
-/// Returns the notes for a plan: certificates that it cannot repair, and clients that it locks out.
+/// Returns the notes for a plan: certificates that it cannot repair.
 pub(crate) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
     let mut notes = Vec::new();
     for Finding { node, result, message, .. } in findings(inventory, facts) {
         if result != Outcome::Pass {
             notes.push(format!("the certificate of {node}: {message}"));
         }
-    }
-    let requires_tls = inventory.tls.as_ref().is_some_and(|tls| !tls.allow_plain);
-    if requires_tls && facts.values().any(|found| found.process.is_some() && found.tls.is_none()) {
-        notes.push(
-            "the nodes will close and refuse all connections without TLS. To move running clients \
-             without an outage, first set `allow_plain = true` under `tls` in the inventory"
-                .to_owned(),
-        );
     }
     notes
 }

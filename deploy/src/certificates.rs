@@ -117,6 +117,14 @@ fn verify_file(ca: Option<&Path>, certificate: &Path, host: &Host) -> Result<()>
     verified.map_err(|error| Error { doing, ..error })
 }
 
+/// Returns whether an installed certificate comes from a CA that the inventory does not name.
+pub(crate) fn is_of_another_authority(tls: &Tls, installed: &ClientTls) -> bool {
+    match (Trust::of(tls.certificates.ca()), Chain::parse(&installed.certificate)) {
+        (Ok(trust), Ok(chain)) => trust.lacks_issuer_of(&chain, expiry(&chain).min(*NOW)),
+        _ => false,
+    }
+}
+
 fn expiry(chain: &Chain) -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(chain.expires_ms())
 }

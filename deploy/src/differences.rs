@@ -154,6 +154,11 @@ impl Values {
         keys.iter().all(|key| self.get(key).is_some() && self.get(key) == other.get(key))
     }
 
+    /// Returns the value of a setting such as `security.clients`, without its quotation marks.
+    pub fn setting(&self, name: &str) -> Option<&str> {
+        self.get(&Key::Setting(name.into())).map(|value| value.0.trim_matches('"'))
+    }
+
     pub fn differences_to(&self, wanted: &Values) -> BTreeSet<Difference> {
         let keys = self.0.keys().chain(wanted.0.keys());
         let changed = keys.filter(|key| self.get(key) != wanted.get(key));

@@ -31,6 +31,8 @@ pub struct History {
 struct Change {
     author: Author,
     differences: BTreeSet<Difference>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_rollback: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -59,13 +61,18 @@ impl History {
     }
 
     /// Appends a change, and forgets the oldest changes if there are too many.
-    pub fn record(&mut self, author: Author, differences: &BTreeSet<Difference>) {
+    pub fn record(
+        &mut self,
+        author: Author,
+        differences: &BTreeSet<Difference>,
+        is_rollback: bool,
+    ) {
         if differences.is_empty() {
             return;
         }
         // The repetition of a failed change replaces the first attempt.
         self.changes.pop_if(|last| last.differences == *differences);
-        self.changes.push(Change { author, differences: differences.clone() });
+        self.changes.push(Change { author, differences: differences.clone(), is_rollback });
         while self.has_too_many_changes() {
             self.changes.remove(0);
         }
@@ -88,7 +95,7 @@ impl History {
     /// Returns who has added a password, if this change is still known. Also returns the parts of
     /// this change that have added the password and its user.
     pub fn addition_of(&self, password: &Fingerprint) -> Option<(&Author, Vec<&Difference>)> {
-        for Change { author, differences } in self.changes.iter().rev() {
+        for Change { author, differences, .. } in self.changes.iter().rev() {
             let added = || differences.iter().filter(|it| it.old.is_none());
             for difference in added() {
                 if let Key::Password(user, other) = &difference.key
@@ -115,7 +122,7 @@ impl History {
             |key: &Key| matches!(key, Key::Release | Key::Certificate).then(|| key.clone());
         for group in [None, Some(Key::Release), Some(Key::Certificate)] {
             let mut changes = Vec::new();
-            for Change { author, differences } in &self.changes {
+            for Change { author, differences, .. } in &self.changes {
                 let own = differences.iter().filter(|it| separate(&it.key) == group);
                 changes.push((author, own.collect::<Vec<_>>()));
             }
@@ -124,7 +131,24 @@ impl History {
                 undone.extend(undone_if_missed(&changes[first..], present, wanted));
             }
         }
+        let rolled_back = self.rolled_back();
+        undone.retain(|it| !rolled_back.contains(it));
         undone
+    }
+
+    /// Returns the parts of all rollbacks whose old value no later change has installed again.
+    /// [`History::undone`] leaves them out.
+    pub fn rolled_back(&self) -> Vec<(&Author, &Difference)> {
+        let mut parts: Vec<(&Author, &Difference)> = Vec::new();
+        for Change { author, differences, is_rollback } in &self.changes {
+            for later in differences {
+                parts.retain(|(_, part)| part.key != later.key || part.old != later.new);
+                if *is_rollback {
+                    parts.push((author, later));
+                }
+            }
+        }
+        parts
     }
 }
 

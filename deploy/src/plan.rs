@@ -16,7 +16,9 @@ mod membership;
 mod new_settings;
 mod operators;
 mod preconditions;
+mod reload;
 mod restore;
+mod risks;
 mod schedule;
 mod show;
 mod skip;
@@ -41,6 +43,7 @@ pub use installed::{restart, roll_back, start};
 pub use membership::{Membership, membership_of, newest_configuration};
 pub use operators::{NamedChanges, Transition, Undone};
 pub use restore::{interrupted_restore, read_disks, restore};
+pub use risks::{Risk, RiskKind};
 pub use schedule::Scheduled;
 pub use skip::skip;
 pub use step::{Activation, Step};
@@ -68,6 +71,8 @@ pub struct Plan {
     /// The changes of other operators that this plan undoes, oldest first. See [`Plan::review`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub undone: Vec<Undone>,
+    /// The effects that need the consent of the operator. See [`Plan::find_risks`].
+    pub risks: BTreeSet<Risk>,
     /// Digests of the inventory, the node programs and the state of the hosts, by name. They show
     /// whether a saved plan is outdated.
     pub pins: BTreeMap<String, String>,
@@ -78,7 +83,11 @@ pub struct Plan {
 pub enum Goal {
     /// The hosts match the inventory in everything that this command changes.
     Inventory,
+    /// The hosts match the inventory in the settings that need no restart.
+    Reloaded,
     Stopped,
+    /// Like `Stopped`, for selected nodes. Other commands ask before they start these nodes.
+    Held,
     Started,
     /// Like `Started`, but the plan does not wait until the nodes are healthy.
     Launched,
@@ -221,6 +230,7 @@ impl Plan {
             has_unread_hosts: inventory.hosts.iter().any(|host| !facts.contains_key(&host.id)),
             notes: drift::warnings(inventory, facts),
             undone: Vec::new(),
+            risks: BTreeSet::new(),
             pins: BTreeMap::new(),
         }
     }
@@ -243,6 +253,7 @@ impl Plan {
         };
         self.hosts.iter().any(|host| host.steps.iter().any(|step| !is_known(host, step)))
             || self.changes_more_than(shown)
+            || !self.risks.is_subset(&shown.risks)
     }
 
     /// Removes the steps of all hosts except `hosts`. Keeps the other running nodes in the plan,
@@ -319,7 +330,7 @@ impl HostPlan {
         })
     }
 
-    pub(crate) fn goes_back(&self) -> bool {
+    pub fn goes_back(&self) -> bool {
         self.activation() == Some(Activation::Rollback)
     }
 

@@ -4,12 +4,14 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+use crate::risks::risks_of_up;
 use crate::world::{UUID, World, configure, refused, text};
 use certificate::Chain;
 use deploy::backup::BackupFile;
 use deploy::certificate_findings::{findings, needs_first_authority};
 use deploy::certificates::{Authority, Pair, Trust, hide_private_keys, installed};
 use deploy::history::Author;
+use deploy::plan::RiskKind::{LessSecurity, Lockout};
 use deploy::plan::{self, DesiredState, Plan, Step};
 use deploy::preflight::Outcome;
 use deploy::render;
@@ -81,7 +83,7 @@ impl Site {
         for host in &plan.hosts {
             let mut history = host.history.clone();
             let author = Author { who: who.into(), when: "2026-01-02T03:04:05Z".into() };
-            history.record(author, &host.transition.differences());
+            history.record(author, &host.transition.differences(), host.goes_back());
             self.world.of(host.id).history = history;
             configure(self.world.of(host.id), &host.node_toml);
         }
@@ -110,7 +112,7 @@ fn each_host_gets_a_certificate_for_its_own_address_and_never_the_key_of_the_ca(
     let mut site = Site::plain();
     let plan = site.up("ann");
     assert_eq!(reloaded(&plan), [1, 2, 3]);
-    assert!(text(&plan).contains("first set `allow_plain = true`"), "{}", text(&plan));
+
     let trust = Trust::of(Some(&site.path("ca.pem"))).unwrap();
     let ca_key = fs::read_to_string(site.path("ca.key")).unwrap();
     for host in &plan.hosts {
@@ -190,6 +192,34 @@ fn no_second_ca_is_created_while_a_host_has_a_certificate() {
     refused(&site.world, &["the certificate of the CA is not in"], "git pull");
     site.install(3, None);
     assert!(needs_first_authority(&site.world.inventory, &site.world.facts));
+}
+
+#[test]
+fn each_change_of_tls_that_can_harm_clients_is_a_risk() {
+    let mut site = Site::plain();
+    assert_eq!(risks_of_up(&site.world), [Lockout]);
+    for (allow_plain, expected) in
+        [(true, None), (false, Some(Lockout)), (true, Some(LessSecurity))]
+    {
+        site.world.inventory.tls.as_mut().unwrap().allow_plain = allow_plain;
+        assert_eq!(risks_of_up(&site.world), expected.as_slice());
+        site.up("ann");
+    }
+    site.world.inventory.tls = None;
+    assert_eq!(risks_of_up(&site.world), [Lockout, LessSecurity]);
+}
+
+#[test]
+fn another_ca_is_a_risk_but_a_renewal_is_none() {
+    for age_days in [300, 400] {
+        let (mut site, other) = (Site::encrypted(), Site::plain());
+        for id in 1..=3 {
+            site.install(id, Some(site.issue(id, age_days)));
+        }
+        assert_eq!(risks_of_up(&site.world), []);
+        site.world.inventory.tls.clone_from(&other.world.inventory.tls);
+        assert_eq!(risks_of_up(&site.world), [Lockout]);
+    }
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod operators;
 mod plan;
 mod render;
 mod restore_plan;
+mod risks;
 mod skip_plan;
 mod ssh;
 mod world;

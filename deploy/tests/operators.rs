@@ -22,32 +22,33 @@ fn remove_user(world: &mut World, name: &str) {
     revoked.extend(removed.flat_map(|user| user.password_sha256));
 }
 
-fn allow(world: &mut World, network: &str) {
+pub(crate) fn allow(world: &mut World, network: &str) {
     world.inventory.security.scrape_from = vec![network.to_owned()];
 }
 
-fn use_release(world: &mut World, letter: &str) {
+pub(crate) fn use_release(world: &mut World, letter: &str) {
     world.releases.get_mut("x86_64").unwrap().digest = letter.repeat(64);
 }
 
 fn plan_of(world: &World, who: &str) -> Result<Plan> {
     let mut plan = world.plan()?;
     plan.review(who, &world.inventory, &world.facts);
+    plan.find_risks(&world.inventory, &world.facts, &[]);
     Ok(plan)
 }
 
 /// Simulates the step `Record` on all hosts that have it.
-fn record(world: &mut World, plan: &Plan, who: &str) {
+pub(crate) fn record(world: &mut World, plan: &Plan, who: &str) {
     for host in plan.hosts.iter().filter(|host| host.steps.contains(&Step::Record)) {
         let mut history = host.history.clone();
         let author = Author { who: who.into(), when: "2026-01-02T03:04:05Z".into() };
-        history.record(author, &host.transition.differences());
+        history.record(author, &host.transition.differences(), host.goes_back());
         world.of(host.id).history = History::parse(&history.to_json()).unwrap();
     }
 }
 
 /// Simulates a successful `up`.
-fn up(world: &mut World, who: &str) {
+pub(crate) fn up(world: &mut World, who: &str) {
     let plan = plan_of(world, who).unwrap();
     record(world, &plan, who);
     for host in &plan.hosts {
@@ -196,7 +197,7 @@ fn plan_warns_that_a_member_outside_the_inventory_keeps_a_removed_password() {
 }
 
 #[test]
-fn older_release_and_undone_rollback_are_named() {
+fn older_release_is_named() {
     let mut world = World::running();
     for (who, release) in [("ann", "b"), ("ci", "c")] {
         use_release(&mut world, release);
@@ -208,16 +209,6 @@ fn older_release_and_undone_rollback_are_named() {
     use_release(&mut world, "a");
     let both = [format!("ann: ~ release: {a} -> {b}"), format!("ci: ~ release: {b} -> {c}")];
     assert_eq!(undone(&world, "bob"), both);
-
-    use_release(&mut world, "d");
-    up(&mut world, "ci");
-    let hosts = Vec::from_iter(&world.inventory.hosts);
-    let rollback = plan::roll_back(&world.inventory, &hosts, &world.facts).unwrap();
-    record(&mut world, &rollback, "ann");
-    for found in world.facts.values_mut() {
-        select_release(found, "c");
-    }
-    assert_eq!(undone(&world, "ci"), [format!("ann: ~ release: dddddddddddd -> {c}")]);
 }
 
 #[test]
@@ -306,7 +297,7 @@ fn voter(id: u32) -> Member {
 }
 
 /// Returns the plans of `member add n4` and `member replace n3 n4`.
-fn admit_n4(world: &mut World) -> [Result<Plan>; 2] {
+pub(crate) fn admit_n4(world: &mut World) -> [Result<Plan>; 2] {
     let members = (1..=3).map(voter).collect();
     let configuration = Configuration { number: 1, members, ..Configuration::default() };
     for id in 1..=3 {

@@ -116,15 +116,15 @@ impl Installed<'_> {
         let Some((from, to)) = returned else { return };
         if from == to {
             context.ui.hint(
-                "the next `paxosctl up` replaces the restored settings with those in the \
-                 inventory. To keep the restored settings, write them into the inventory first",
+                "`paxosctl up` asks before it installs the rejected settings again. Write the \
+                 restored settings into your files",
             );
             return;
         }
         // Never suggest a copy from a host: this machine and all other hosts would run it.
         context.ui.hint(format!(
-            "the next `paxosctl up` replaces the restored release {to} with the release of the \
-             inventory. To keep release {to}, use the `paxosctl` that has installed it, or set \
+            "`paxosctl up` asks before it installs the rejected release {from} \
+             again. To keep release {to}, use the `paxosctl` that has installed it, or set \
              `binary` under [cluster] in the inventory to your own file of this release"
         ));
     }

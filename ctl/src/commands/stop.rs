@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use deploy::facts::AllFacts;
 use deploy::guard;
-use deploy::plan::{self, Plan, Quorum};
+use deploy::plan::{self, Goal, Plan, Quorum};
 use deploy::run::Run;
 use hosts::{Host, Inventory};
 
@@ -14,7 +14,7 @@ use crate::error::{Error, Kind, Result};
 ///
 /// Select nodes with -n or -l, or the whole cluster with --all. Selected nodes are stopped only if
 /// the other nodes still form a quorum. A stopped node stays down, also after a reboot, until
-/// `start` or `up` starts it.
+/// `start` or `up` starts it. If you have selected the node, `up` asks first.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Stop the whole cluster.
@@ -91,7 +91,10 @@ impl Change for Stop<'_> {
                 error.and_hint("`--skip-unreachable` stops the other nodes and skips this host")
             })?;
         }
-        let plan = plan::stop(self.inventory, &self.hosts, facts, self.quorum, false)?;
+        let mut plan = plan::stop(self.inventory, &self.hosts, facts, self.quorum, false)?;
+        if !self.args.all {
+            plan.goal = Goal::Held;
+        }
         if self.quorum == Quorum::Keep {
             self.check_quorum(&plan, facts)?;
         }

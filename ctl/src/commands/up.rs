@@ -8,7 +8,6 @@ use std::time::Duration;
 use deploy::audit;
 use deploy::facts::{self, AllFacts};
 use deploy::fleet::Fleet;
-use deploy::history::Author;
 use deploy::plan::{DesiredState, HostPlan, Plan, Step};
 use deploy::run::Run;
 use hosts::Host;
@@ -27,8 +26,9 @@ use saved::Saved;
 ///
 /// To try a change on one node first, select it with -n. Then run `up` again for the others.
 ///
-/// The plan names each change of users and settings. If it would undo the last change of another
-/// operator, the command asks first, even with --yes. It never installs a revoked password.
+/// The plan names each change of settings. The command asks, even with --yes, before it locks
+/// clients out, lowers security, or undoes a `rollback`, a `stop -n` or the last change of another
+/// operator. Scripts answer with --allow.
 ///
 /// With --dry-run, the command only shows its plan. If some hosts cannot be reached or read, this
 /// plan does not contain them, and the exit code is 9.
@@ -47,10 +47,10 @@ pub struct Args {
     /// differences that only a `member` command can resolve.
     #[arg(long)]
     detailed_exitcode: bool,
-    /// Do not ask before the last changes of other operators are undone. First make sure that your
-    /// inventory and your `paxosctl` are not outdated.
-    #[arg(long)]
-    undo_others: bool,
+    /// Only renew certificates and change access settings. Each node keeps its release and its other
+    /// settings, and a stopped node stays down.
+    #[arg(long, conflicts_with_all = ["plan", "out", "new_ca"])]
+    no_restart: bool,
     /// Only create a new CA for TLS, in the two new files that `tls.ca` and `tls.ca_key` name in the
     /// inventory. No host changes. Use this if the key of the CA was lost or stolen.
     #[arg(long, conflicts_with_all = ["plan", "out"])]
@@ -65,7 +65,7 @@ struct Up<'a> {
     saved: Option<Saved>,
     skip_unreachable: bool,
     is_dry_run: bool,
-    undo_others: bool,
+    no_restart: bool,
     healthy_within: Duration,
 }
 
@@ -101,10 +101,11 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         saved,
         skip_unreachable,
         is_dry_run,
-        undo_others: args.undo_others,
+        no_restart: args.no_restart,
         healthy_within: args.options.settle,
     };
-    let command = "up".to_owned() + &context.selection_flags();
+    let verb = if args.no_restart { "up --no-restart" } else { "up" };
+    let command = verb.to_owned() + &context.selection_flags();
     let applied = apply(context, &inventory, &fleet, &args.options.lock, &command, &up).await?;
     monitor::follow_members(&inventory, &fleet, context).await;
     if let Some(path) = &args.out {
@@ -115,7 +116,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         context.say_next(&undo(&applied.plan, &context.selection_flags()));
         if up.selected.len() < inventory.hosts.len() {
             let paxosctl = &context.ui.paxosctl;
-            context.ui.say(format!("then: {paxosctl} up   (updates the other nodes)"));
+            context.ui.say(format!("then: {paxosctl} {verb}   (updates the other nodes)"));
         }
     }
     let is_new = applied.plan.hosts.iter().any(|host| host.steps.contains(&Step::Format));
@@ -141,6 +142,9 @@ impl Up<'_> {
             Error::merge(self.skipped(errors)).err().filter(|_| self.is_dry_run).unwrap_or(error)
         })?;
         plan.limit_to(&self.selected, facts)?;
+        if self.no_restart {
+            plan.limit_to_reloads(facts)?;
+        }
         plan.review(&audit::operator(), self.desired.inventory, facts);
         Ok(plan)
     }
@@ -188,9 +192,6 @@ impl Change for Up<'_> {
                  {names}`"
             ));
         }
-        if !self.undo_others {
-            confirm_undoing(context, plan)?;
-        }
         confirm_restarts(&context.ui, plan)
     }
 
@@ -199,23 +200,6 @@ impl Change for Up<'_> {
         run.execute().await?;
         self.check_result(run.fleet).await
     }
-}
-
-/// Asks the user before the plan undoes changes of other operators. `--yes` is not sufficient.
-fn confirm_undoing(context: &Context, plan: &Plan) -> Result<()> {
-    let Some(last) = plan.undone.last() else { return Ok(()) };
-    let Author { who, when } = &last.author;
-    let mut question = format!("Undo the change that {who} has made at {when}?");
-    if plan.revokes_passwords() {
-        question += " A password that this removes never works again.";
-    }
-    context.ui.confirm_phrase(&question, "undo", "--undo-others").map_err(|error| {
-        error.hint(
-            "your inventory or your `paxosctl` is probably outdated: get the newest one, for example \
-             with `git pull`, and run the command again. To undo the change on purpose, add \
-             `--undo-others`. A removal with `paxosctl user remove` needs no option",
-        )
-    })
 }
 
 /// Returns the command that undoes this run, or an empty text if no single command can do this.

@@ -436,7 +436,9 @@ fn changed_program_is_replaced(site: &Site) {
     site.ctl(inventory, &["stop", "-n", "n1", "--yes"]).expect(0);
     on(&format!("cat /bin/false > {program}"));
     assert!(status_warns());
-    site.ctl(inventory, &["up", "--yes"]).expect(0).says("the node program on n1 was changed");
+    site.ctl(inventory, &["up", "--yes", "--allow=undo-stop"])
+        .expect(0)
+        .says("the node program on n1 was changed");
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
 }
 

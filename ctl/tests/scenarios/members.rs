@@ -280,7 +280,7 @@ async fn three_hosts_are_replaced_by_three_others_under_load() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pitfall_113_member_returns_after_all_others_were_replaced() {
     let Some(cluster) = replaced_while_one_slept("slept") else { return };
-    cluster.ctl(&["up"]).expect(0).says("got the address of");
+    cluster.ctl(&["up", "--allow=undo-stop"]).expect(0).says("got the address of");
     cluster.ctl(&HEALTHY).expect(0).says("can lose 1 more");
     assert_eq!(cluster.ctl(&["call", "GET", "k"]).expect(0).stdout, "v\n");
 }
@@ -291,7 +291,7 @@ async fn pitfall_113_member_returns_after_all_others_were_replaced() {
 async fn pitfall_113_two_members_that_do_not_know_each_other_form_a_quorum() {
     let Some(cluster) = replaced_while_one_slept("strangers") else { return };
     cluster.site.lab.switch_off("n4").unwrap();
-    let said = cluster.ctl(&["up", "--skip-unreachable"]);
+    let said = cluster.ctl(&["up", "--skip-unreachable", "--allow=undo-stop"]);
     said.says("got the address of n5");
     let read = eventually("an answer", || {
         let said = cluster.ctl(&["call", "GET", "k"]);

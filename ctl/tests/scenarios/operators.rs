@@ -114,12 +114,12 @@ impl Team {
             .says("- user web")
             .says("this plan undoes what ann@")
             .says("probably outdated")
-            .says("--undo-others");
+            .says("--allow undo-others");
         let plan = bob(&["up", "--dry-run", "-o", "json"]).expect(0).json();
         assert_eq!(plan["changes"][0]["changes"][0], "- user web");
         assert_eq!(plan["plan"]["undone"][0]["changes"][0], "+ user web (rw)");
         assert_eq!(self.accepts("web", &web), [true; 3]);
-        bob(&["up", "--undo-others"]).expect(0);
+        bob(&["up", "--allow=undo-others"]).expect(0);
         assert_eq!(self.accepts("web", &web), [false; 3]);
 
         // n3 is down while Ann revokes the password of `app`.
@@ -128,13 +128,13 @@ impl Team {
         self.ann(&["user", "remove", "app"]).expect(0);
         self.ann(&["stop", "-n", "n3", "--yes"]).expect(0);
         self.ann(&["up", "-n", "n1,n2"]).expect(0).says("- user app");
-        bob(&["up", "--yes", "--undo-others"]).expect(7).says("revoked password of user app");
+        bob(&["up", "--yes", "--allow=undo-others"]).expect(7).says("revoked password of user app");
         bob(&["start"]).expect(7).says("up -n n3");
 
         // A fresh checkout with an ordinary edit needs no option.
         let of_ci = self.copy("ci.toml", |text| text);
         self.ctl("ci", &of_ci, &["user", "add", "report"]).expect(0);
-        self.ctl("ci", &of_ci, &["up"]).expect(0).never_says("undoes");
+        self.ctl("ci", &of_ci, &["up", "-n", "n1,n2,n3"]).expect(0).never_says("undoes");
         assert_eq!((self.accepts("app", app), self.accepts("pay", &pay)), ([false; 3], [true; 3]));
     }
 }

@@ -114,7 +114,7 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
         (state.stdout == b"running\n").then_some(())
     });
     assert_eq!(node(&site, "n3"), None);
-    site.ctl(inventory, &["up"]).expect(0).says("n3  start the node");
+    site.ctl(inventory, &["up", "--allow=undo-stop"]).expect(0).says("n3  start the node");
 
     let name = site.lab.name();
     site.ctl(inventory, &["destroy", "--yes-destroy", name]).expect(0);

@@ -120,14 +120,21 @@ impl Cluster {
         self.ctl(&["rollback"]).expect(7).says("no former release");
         // The inventory still names the new release, so the next `up` would install it again. To
         // prevent this, the operator needs the old program, but must not get it from a host.
-        self.ctl(&["up", "--dry-run"]).expect(0).says("3 nodes to restart");
+        self.ctl(&["up", "--dry-run"]).expect(0).says("(--allow undo-rollback)");
+        self.edit("scrape_from = [", "scrape_from = [\"192.0.2.0/24\", ");
+        self.ctl(&["up", "--yes"]).expect(2).says("has rolled back").says("up --no-restart");
+        self.ctl(&["up", "--no-restart"]).expect(0).says("192.0.2.0/24");
+        assert_eq!(self.releases(), old);
         said.says("your own file of this release").never_says("ssh ");
         self.releases.build("");
-        self.ctl(&["up"]).expect(0).says("No changes");
+        self.ctl(&["up"]).expect(0).says("0 nodes to restart").never_says("192.0.2.0/24");
     }
 
     fn a_stopped_node_starts_without_a_local_build(&self) {
         self.ctl(&["stop", "-n", "n3", "--yes"]).expect(0).says("start -n n3");
+        self.edit("192.0.2.0/24", "192.0.2.0/25");
+        self.ctl(&["up", "--yes"]).expect(2).says("`-n n1,n2`").says("`--allow undo-stop`");
+        self.ctl(&["up", "-n", "n1,n2"]).expect(0).says("192.0.2.0/25");
         self.edit("binary = \"", "binary = \"missing-");
         self.ctl(&["up"]).expect(2);
         let before = self.pids();
@@ -162,7 +169,7 @@ impl Cluster {
         // sshd already uses port 22, so the node cannot start with it. The node must run with its
         // former port again, and `up` must correct the port in the list of members.
         self.edit("name = \"n1\"", "name = \"n1\"\nclient_port = 22");
-        self.ctl(&["up"]).expect(9).says("went back to release");
+        self.ctl(&["up", "--allow=lockout"]).expect(9).says("went back to release");
         let address = self.releases.site.address("n1");
         self.ctl(&["status", "-o", "wide"]).says(&format!("{address}:6379"));
 
@@ -179,7 +186,7 @@ impl Cluster {
             (now.len() == before.len() && now != before).then_some(())
         });
         self.edit("client_port = 22", "client_port = 7479\npeer_port = 7480");
-        self.ctl(&["up"]).expect(0).says("write the former ports into the log");
+        self.ctl(&["up", "--allow=lockout"]).expect(0).says("write the former ports into the log");
         self.ctl(&["member", "lead", "n1"]).expect(0);
         let (mut client, _) = self.login("n2", "web", web);
         // The reply has five lines. The last one is the port of the leader.

@@ -94,7 +94,7 @@ async fn running_cluster_moves_to_tls_and_renews_certificates_without_a_restart(
     cluster.write(2, Some(OWN));
     cluster.ctl("check -n n2").says("FAIL").says("not valid for name");
     write_files("n2", "n2");
-    cluster.ctl("up").expect(0).says("~ tls: allowed -> required");
+    cluster.ctl("up --allow lockout").expect(0).says("~ tls: allowed -> required");
     cluster.ctl("status").says("the certificate of n2 expires within 20 days");
 
     cluster.ctl("debug bundle bundle.tar").expect(0);
@@ -102,6 +102,11 @@ async fn running_cluster_moves_to_tls_and_renews_certificates_without_a_restart(
     let bundle = Said::of(tar.arg("-xOf").arg(cluster.site.path("bundle.tar")).output().unwrap());
     let key = fs::read_to_string(cluster.file("n1.key")).unwrap();
     bundle.says("BEGIN CERTIFICATE").never_says(key.lines().nth(2).unwrap());
+
+    // The line `tls` is missing, as after `init --from`.
+    cluster.write(2, None);
+    cluster.ctl("up --yes").expect(2).says("turns TLS off").says("`--allow lockout,less-security`");
+    cluster.ctl("up --yes --allow lockout").expect(2).says("`--allow less-security`");
 
     cluster.write(2, Some(ISSUED));
     cluster.ctl("up").expect(0).says("~ certificate: expires");

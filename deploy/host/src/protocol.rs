@@ -16,7 +16,7 @@ pub use requests::*;
 pub use values::*;
 
 /// Raise this number with each change of a message.
-pub const VERSION: u32 = 2;
+pub const VERSION: u32 = 3;
 /// `serve` begins its output with a line of this word and the [`VERSION`].
 pub const GREETING: &str = "paxos-host-serves";
 
@@ -111,6 +111,7 @@ requests! {
     Confirm -> Option<FailedTrial>, needs_lock: true;
     Undo -> Option<FailedTrial>, needs_lock: true;
     Stop -> Stopped, needs_lock: true;
+    Hold -> Stopped, needs_lock: true;
     KeepStopped -> (), needs_lock: true;
     Format -> (), needs_lock: true;
     SkipRequest -> (), needs_lock: true;
@@ -133,9 +134,10 @@ impl AnyRequest {
                 7 * 24 * 3600
             }
             AnyRequest::ReadStatus(_) | AnyRequest::TestLock(_) | AnyRequest::RenewLock(_) => 10,
-            AnyRequest::Start(_) | AnyRequest::Undo(_) | AnyRequest::Stop(_) => {
-                STOP_BOUND.as_secs() + 30
-            }
+            AnyRequest::Start(_)
+            | AnyRequest::Undo(_)
+            | AnyRequest::Stop(_)
+            | AnyRequest::Hold(_) => STOP_BOUND.as_secs() + 30,
             AnyRequest::RunProbe(_) => 60,
             _ => 30,
         };

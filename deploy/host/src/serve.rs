@@ -177,6 +177,7 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
         AnyRequest::Confirm(it) => done(it, |it| service::confirm(site, &it.0)),
         AnyRequest::Undo(it) => done(it, |it| service::undo(site, &it.0)),
         AnyRequest::Stop(it) => done(it, |_| service::stop(site)),
+        AnyRequest::Hold(it) => done(it, |_| service::hold(site)),
         AnyRequest::KeepStopped(it) => done(it, |_| service::keep_stopped(site)),
         AnyRequest::Format(it) => done(it, |_| data::format(site)),
         AnyRequest::SkipRequest(it) => done(it, |it| data::skip_request(site, &it.position)),

@@ -34,6 +34,7 @@ pub(crate) fn start(
     }
     State::change(&site.deploy, |state| {
         state.is_stopped = false;
+        state.is_held = false;
         if trial.is_some() {
             state.allowed_trial.clone_from(&trial);
         }
@@ -170,6 +171,14 @@ pub(crate) fn stop(site: &Site) -> Result<Stopped> {
     Ok(Stopped { was_running, was_killed: began.elapsed() >= STOP_BOUND, is_recorded })
 }
 
+pub(crate) fn hold(site: &Site) -> Result<Stopped> {
+    let mut stopped = stop(site)?;
+    if site.deploy.has(layout::STATE) && stopped.is_recorded {
+        stopped.is_recorded = State::change(&site.deploy, |state| state.is_held = true).is_ok();
+    }
+    Ok(stopped)
+}
+
 pub(crate) fn keep_stopped(site: &Site) -> Result<()> {
     match node::running(site)? {
         Some(node) => fail(format!("the node still runs as process {}", node.pid)),
@@ -185,5 +194,6 @@ pub(crate) fn select(site: &Site, deployment: Deployment) -> Result<()> {
         state.current = Some(deployment);
         state.previous = None;
         state.is_stopped = true;
+        state.is_held = false;
     })
 }

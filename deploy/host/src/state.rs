@@ -22,6 +22,8 @@ pub(crate) struct State {
     pub(crate) allowed_trial: Option<Trial>,
     /// True if an operator has stopped the node.
     pub(crate) is_stopped: bool,
+    /// True from a request `Hold` until the next `Start` or `Select`.
+    pub(crate) is_held: bool,
     pub(crate) installation: Option<Installation>,
 }
 

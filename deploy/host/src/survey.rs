@@ -133,6 +133,7 @@ fn service(
         // The watcher of a stopped node only waits a moment for an order.
         is_watched: report.is_some() && (running.is_some() || !state.is_stopped),
         is_stopped: state.is_stopped,
+        is_held: state.is_held,
         trial: running.and_then(|node| node.trial.clone()),
         ..Service::default()
     };

@@ -35,6 +35,19 @@ impl Trust {
         Ok(Trust(roots))
     }
 
+    /// Returns whether none of these CAs has signed the chain, which must be valid at the time `at`.
+    pub(super) fn lacks_issuer_of(&self, chain: &Chain, at: SystemTime) -> bool {
+        use CertificateError::{BadSignature, UnknownIssuer};
+        let own = ParsedCertificate::try_from(chain.own()).expect("`Chain` has parsed it");
+        let at = UnixTime::since_unix_epoch(at.duration_since(UNIX_EPOCH).unwrap_or_default());
+        let algorithms = default_provider().signature_verification_algorithms.all;
+        let others = chain.intermediates();
+        matches!(
+            verify_server_cert_signed_by_trust_anchor(&own, &self.0, others, at, algorithms),
+            Err(rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature))
+        )
+    }
+
     pub fn client_config(self) -> Arc<ClientConfig> {
         let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()

@@ -51,7 +51,7 @@ impl Transition {
 /// `node.toml` and the release of the inventory.
 pub(super) fn record_update(plan: &mut HostPlan, facts: &AllFacts) -> Result<()> {
     let found = &facts[&plan.id];
-    let release = plan.release.as_ref().map(|release| release.name());
+    let release = plan.release.as_ref().map(|release| release.name()).or(found.runs());
     let wanted = Values::parse(&plan.node_toml).with_release(release);
     record(plan, found.values.clone().with_release(found.runs()), wanted, facts)
 }
@@ -236,13 +236,13 @@ impl Plan {
         groups.into_iter().map(|(hosts, changes)| NamedChanges { hosts, changes }).collect()
     }
 
-    /// Returns whether this plan changes a value, or undoes a change, that `shown` has not named.
+    /// Returns whether this plan changes a value that `shown` has not named.
     pub(super) fn changes_more_than(&self, shown: &Plan) -> bool {
         let is_named = |host: &HostPlan| {
             let known = shown.hosts.iter().find(|known| known.id == host.id);
             let named = known.map(|known| known.transition.differences()).unwrap_or_default();
             host.transition.differences().is_subset(&named)
         };
-        !self.hosts.iter().all(is_named) || !self.undone.iter().all(|it| shown.undone.contains(it))
+        !self.hosts.iter().all(is_named)
     }
 }

@@ -1,8 +1,7 @@
 //! Formats plans as text for the operator.
 
 use super::member::Change;
-use super::{Goal, HostPlan, Plan, Scheduled, Step, Undone};
-use crate::history::Author;
+use super::{Goal, HostPlan, Plan, Risk, Scheduled, Step};
 
 impl Plan {
     pub fn lines(&self) -> Vec<String> {
@@ -26,9 +25,8 @@ impl Plan {
         for note in &self.notes {
             lines.push(format!("! {note}"));
         }
-        for Undone { author: Author { who, when }, changes } in &self.undone {
-            let changes = changes.join(", ");
-            lines.push(format!("! this plan undoes what {who} has changed at {when}: {changes}"));
+        for Risk { kind, effect, .. } in &self.risks {
+            lines.push(format!("! this plan {effect} (--allow {kind})"));
         }
         lines
     }
@@ -39,10 +37,13 @@ impl Plan {
         }
         if self.is_empty() {
             let why = match self.goal {
-                Goal::Stopped => "None of these nodes runs",
+                Goal::Stopped | Goal::Held => "None of these nodes runs",
                 Goal::Started | Goal::Launched => "All these nodes run already",
                 Goal::Restarted => "None of these hosts has a node of the cluster",
-                Goal::Inventory if self.has_unread_hosts => "Some hosts could not be read",
+                Goal::Inventory | Goal::Reloaded if self.has_unread_hosts => {
+                    "Some hosts could not be read"
+                }
+                Goal::Reloaded => "The settings that need no restart match the inventory",
                 Goal::Inventory if self.hosts.iter().any(|host| host.stays_out) => {
                     "The hosts of all members match the inventory"
                 }
@@ -65,7 +66,7 @@ impl Plan {
             let started = count("node", &|host| host.steps.contains(&Step::Start));
             return format!("Plan: start {started} with the installed release and settings.");
         }
-        if self.goal == Goal::Stopped {
+        if matches!(self.goal, Goal::Stopped | Goal::Held) {
             let stopped = count("node", &|host| host.steps.contains(&Step::Stop));
             let wipes = |host: &HostPlan| host.steps.contains(&Step::BeginWipe);
             if !self.hosts.iter().any(wipes) {

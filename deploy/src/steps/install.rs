@@ -31,7 +31,7 @@ pub(crate) async fn record(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     let write = async |member: Member| {
         let plan = planned(&member.host).expect("the plan contains each chosen host");
         let mut history = plan.history.clone();
-        history.record(author.clone(), &plan.transition.differences());
+        history.record(author.clone(), &plan.transition.differences(), plan.goes_back());
         member.write_file(TextFile::History, Some(history.to_json())).await
     };
     run.fleet.all(|host| planned(host).is_some(), write).await.map(drop)

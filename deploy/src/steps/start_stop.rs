@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use paxos_host::protocol::{STOP_BOUND, Start, Started, Stop, Stopped};
+use paxos_host::protocol::{Hold, STOP_BOUND, Start, Started, Stop, Stopped};
 
 use crate::error::{Error, Kind, Result};
 use crate::facts;
 use crate::fleet::Member;
-use crate::plan::HostPlan;
+use crate::plan::{Goal, HostPlan};
 use crate::run::Run;
 
 /// Starts or restarts the node, on trial if the plan says so. The host finishes this even if the ssh
@@ -29,8 +29,10 @@ pub(crate) async fn stop(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
 }
 
 pub(super) async fn stop_node(run: &Run<'_>, member: &Member) -> Result<()> {
-    let Stopped { was_running, was_killed, is_recorded } =
-        member.ask("stop the node", Stop).await?;
+    let Stopped { was_running, was_killed, is_recorded } = match run.plan.goal {
+        Goal::Held => member.ask("stop the node", Hold).await?,
+        _ => member.ask("stop the node", Stop).await?,
+    };
     let how = match (was_running, was_killed) {
         (_, true) => &format!("killed, because it did not stop within {} s", STOP_BOUND.as_secs()),
         (true, _) => "stopped",

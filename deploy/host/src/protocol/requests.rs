@@ -213,6 +213,10 @@ pub struct Undo(pub Trial);
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Stop;
 
+/// Like [`Stop`], and records that an operator wants this very node to stay down.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Hold;
+
 /// Like [`Stop`], but fails if the node runs. After a crash, the host may be about to start it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct KeepStopped;

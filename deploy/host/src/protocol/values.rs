@@ -138,6 +138,8 @@ pub struct Service {
     pub is_watched: bool,
     /// True if an operator has stopped the node, so it stays stopped after a reboot.
     pub is_stopped: bool,
+    /// True if an operator has selected this node and stopped it, for example for a repair.
+    pub is_held: bool,
     pub trial: Option<Trial>,
 }
 

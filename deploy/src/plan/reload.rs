@@ -1,0 +1,29 @@
+//! Plans `up --no-restart`: the nodes get only the settings that they reload, such as certificates.
+
+use super::{Goal, Plan, Step, operators};
+use crate::error::{Error, Result};
+use crate::facts::AllFacts;
+
+impl Plan {
+    /// Removes all steps of a plan for `up` that start a node, or take effect only with a start.
+    pub fn limit_to_reloads(&mut self, facts: &AllFacts) -> Result<()> {
+        self.goal = Goal::Reloaded;
+        for host in self.hosts.iter_mut().filter(|host| !host.steps.is_empty()) {
+            let found = &facts[&host.id];
+            // The new certificate would be valid only for the new address.
+            if !found.has_settings() || host.new_addresses().is_some() {
+                return Err(Error::usage("cannot change only the settings that need no restart")
+                    .on(&*host.name)
+                    .because("the node is not installed, or the inventory changes its addresses")
+                    .hint("leave out `--no-restart`, or select the other nodes with `-n`"));
+            }
+            let writes = host.steps.iter().any(|step| matches!(step, Step::WriteAccess { .. }));
+            let write = Step::WriteAccess { reloads: found.process.is_some() };
+            host.steps = Vec::from_iter(writes.then_some(write));
+            host.node_toml = found.settings.clone() + config::split_node_toml(&host.node_toml).1;
+            host.release = None;
+            operators::record_update(host, facts)?;
+        }
+        Ok(())
+    }
+}

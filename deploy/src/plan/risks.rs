@@ -1,0 +1,240 @@
+//! Finds the *risks* of a plan: effects that the operator has probably not intended. An inventory may
+//! be outdated or incomplete, and it does not record a `rollback` or a `stop`.
+//!
+//! A plan shows its risks, and is executed only after the operator has allowed each kind of them. A
+//! hostile host can add risks, but cannot hide those of other hosts.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use hosts::Inventory;
+use serde::Serialize;
+
+use super::{Goal, HostPlan, Membership, Plan, Step, Undone, membership_of};
+use crate::differences::{Difference, Key, Values};
+use crate::facts::{AllFacts, Facts};
+use crate::history::Author;
+use crate::{certificates, layout};
+
+/// The operator allows each kind separately, so a script that expects one risk takes no other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RiskKind {
+    Lockout,
+    LessSecurity,
+    UndoOthers,
+    UndoRollback,
+    UndoStop,
+}
+
+config::words!(RiskKind {
+    Lockout = "lockout",
+    LessSecurity = "less-security",
+    UndoOthers = "undo-others",
+    UndoRollback = "undo-rollback",
+    UndoStop = "undo-stop"
+});
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct Risk {
+    pub kind: RiskKind,
+    /// Completes the sentence "this plan …".
+    pub effect: String,
+    /// How the operator can avoid the effect.
+    pub remedy: String,
+}
+
+impl RiskKind {
+    fn risk(self, effect: impl Into<String>, remedy: impl Into<String>) -> Risk {
+        Risk { kind: self, effect: effect.into(), remedy: remedy.into() }
+    }
+}
+
+impl Plan {
+    /// Sets [`Plan::risks`]. `named` has the nodes that the operator has selected by their names.
+    pub fn find_risks(&mut self, inventory: &Inventory, facts: &AllFacts, named: &[String]) {
+        let mut risks = Vec::from_iter(self.undone.iter().map(change_of_another_operator));
+        if matches!(self.goal, Goal::Inventory | Goal::Reloaded) {
+            for host in &self.hosts {
+                risks.extend(of_installation(inventory, host, facts));
+            }
+        }
+        // `start` has no other purpose, and a `member` command names its node.
+        if matches!(self.goal, Goal::Inventory | Goal::Restarted) && self.change.is_none() {
+            risks.extend(self.start_of_held_nodes(facts, named));
+        }
+        self.risks = risks.into_iter().collect();
+    }
+
+    fn start_of_held_nodes(&self, facts: &AllFacts, named: &[String]) -> Option<Risk> {
+        let (mut held, mut others) = (Vec::new(), Vec::new());
+        for host in &self.hosts {
+            let starts = host.steps.contains(&Step::Start) && !host.steps.contains(&Step::Format);
+            if starts && facts[&host.id].service.is_held && !named.contains(&host.name) {
+                held.push(host.name.as_str());
+            } else if !host.steps.is_empty() {
+                others.push(host.name.as_str());
+            }
+        }
+        if held.is_empty() {
+            return None;
+        }
+        let (held, others) = (held.join(","), others.join(","));
+        let remedy = match others.is_empty() {
+            true => format!("`paxosctl debug audit` shows who has stopped {held}"),
+            false => format!("to leave {held} stopped, select the other nodes with `-n {others}`"),
+        };
+        let effect = format!("starts {held}, which an operator has stopped");
+        Some(RiskKind::UndoStop.risk(effect, remedy))
+    }
+}
+
+fn change_of_another_operator(Undone { author, changes }: &Undone) -> Risk {
+    let Author { who, when } = author;
+    RiskKind::UndoOthers.risk(
+        format!("undoes what {who} has changed at {when}: {}", changes.join(", ")),
+        "your inventory or your `paxosctl` is probably outdated: get the newest one, for example \
+         with `git pull`",
+    )
+}
+
+/// Returns the risks of the release and the settings that the plan gives to one host.
+fn of_installation(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -> Vec<Risk> {
+    let installs = |step: &Step| matches!(step, Step::Deploy { .. } | Step::WriteAccess { .. });
+    if !host.steps.iter().any(installs) {
+        return Vec::new();
+    }
+    let release = host.release.as_ref().map(|release| release.name());
+    let wanted = Values::parse(&host.node_toml).with_release(release);
+    let own = &facts[&host.id];
+    let mut risks = rejected_by_rollback(own, &wanted, facts);
+    // Clients expect the same of a new node as of the other members.
+    let mut models = Vec::from_iter(facts.keys().filter(|id| has_served(**id, facts)));
+    if has_served(host.id, facts) {
+        models = vec![&host.id];
+        risks.extend(of_client_port(&own.values, &wanted));
+    }
+    for id in models {
+        risks.extend(of_tls(inventory, &facts[id], host));
+        risks.extend(of_security(&facts[id].values, &wanted));
+    }
+    risks
+}
+
+/// Returns whether clients may depend on the settings of this host, even if its node is down now.
+fn has_served(id: u32, facts: &AllFacts) -> bool {
+    facts[&id].has_settings()
+        && facts[&id].files.contains_key(layout::MEMBERS)
+        && membership_of(id, facts) == Membership::Member
+}
+
+/// A rollback on any host counts, because a change is often tried on one node only.
+fn rejected_by_rollback(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<Risk> {
+    let values_of = |found: &Facts| found.values.clone().with_release(found.runs());
+    let changes = values_of(own).differences_to(wanted);
+    let mut rejected = BTreeMap::new();
+    for found in facts.values() {
+        let present = values_of(found);
+        for (author, Difference { key, old, .. }) in found.history.rolled_back() {
+            // A host that still has the value has not completed its rollback.
+            if present.get(key) != old.as_ref() {
+                rejected.insert((key, old), author);
+            }
+        }
+    }
+    let risk = |Difference { key, new, .. }: &Difference| {
+        let Author { who, when } = rejected.get(&(key, new))?;
+        let (what, lasting) = match (key, new) {
+            (Key::Release, Some(name)) => (
+                format!("release {name}"),
+                "use the `paxosctl` of a good release, or name your own file of it as `binary`",
+            ),
+            (Key::Setting(name), Some(value)) => (format!("{name} = {value}"), CORRECT_SETTINGS),
+            (Key::Setting(name), None) => (format!("settings without {name}"), CORRECT_SETTINGS),
+            _ => return None,
+        };
+        Some(RiskKind::UndoRollback.risk(
+            format!("installs {what}, which {who} has rolled back at {when}"),
+            format!(
+                "`paxosctl up --no-restart` only renews certificates and changes access settings. \
+                 For other changes, {lasting}"
+            ),
+        ))
+    };
+    changes.iter().filter_map(risk).collect()
+}
+
+const CORRECT_SETTINGS: &str = "first write the former settings into your files";
+
+fn of_tls(inventory: &Inventory, model: &Facts, host: &HostPlan) -> Vec<Risk> {
+    let mut risks = Vec::new();
+    let served_plain = model.tls.as_ref().is_none_or(|tls| tls.allow_plain);
+    let Some(wanted) = &inventory.tls else {
+        if model.tls.is_some() {
+            let remedy = "to keep TLS, write the line `tls` under [security] in the inventory";
+            risks.push(RiskKind::Lockout.risk("locks out all clients that use TLS", remedy));
+            risks.push(RiskKind::LessSecurity.risk("turns TLS off for clients", remedy));
+        }
+        return risks;
+    };
+    match (served_plain, wanted.allow_plain) {
+        (true, false) => risks.push(RiskKind::Lockout.risk(
+            "locks out all clients without TLS",
+            "set `allow_plain = true` under `tls` until the metric paxos_client_plain_connections \
+             is 0",
+        )),
+        (false, true) => risks.push(RiskKind::LessSecurity.risk(
+            "lets clients connect without TLS",
+            "to require TLS as before, remove `allow_plain` from the inventory",
+        )),
+        _ => {}
+    }
+    if let (Some(old), Some(new)) = (&model.tls, certificates::installed(&host.node_toml))
+        && old.certificate != new.certificate
+        && certificates::is_of_another_authority(wanted, old)
+    {
+        risks.push(RiskKind::Lockout.risk(
+            "locks out all clients that trust only the present CA",
+            "check that `tls.ca` names the CA of this cluster. Give a new CA to all clients first",
+        ));
+    }
+    risks
+}
+
+fn of_security(present: &Values, wanted: &Values) -> Vec<Risk> {
+    let mut risks = Vec::new();
+    let changes = [
+        ("clients", "auth", RiskKind::LessSecurity, "lets clients in without a password"),
+        ("clients", "open", RiskKind::Lockout, "locks out all clients without a password"),
+        ("peers", "tls", RiskKind::LessSecurity, "turns TLS off between the nodes"),
+    ];
+    for (key, old, kind, effect) in changes {
+        let name = format!("security.{key}");
+        if present.setting(&name) == Some(old) && wanted.setting(&name) != Some(old) {
+            let remedy = format!("to keep this setting, write {key} = \"{old}\" under [security]");
+            risks.push(kind.risk(effect, remedy));
+        }
+    }
+    risks
+}
+
+fn of_client_port(present: &Values, wanted: &Values) -> Vec<Risk> {
+    let address = |values: &Values| values.setting("listen.client")?.parse::<SocketAddr>().ok();
+    let (Some(old), Some(new)) = (address(present), address(wanted)) else { return Vec::new() };
+    let mut risks = Vec::new();
+    if old.port() != new.port() {
+        risks.push(RiskKind::Lockout.risk(
+            format!("locks out clients that use port {} instead of {}", old.port(), new.port()),
+            "to keep the port, correct `client_port` in the inventory",
+        ));
+    }
+    let remedy = "to keep the address, correct `listen` in the inventory";
+    if old.ip() != new.ip() && !new.ip().is_unspecified() {
+        let effect = format!("locks out clients that use another address than {}", new.ip());
+        risks.push(RiskKind::Lockout.risk(effect, remedy));
+    }
+    if !old.ip().is_unspecified() && new.ip().is_unspecified() {
+        let effect = format!("opens the ports on all addresses, instead of only {}", old.ip());
+        risks.push(RiskKind::LessSecurity.risk(effect, remedy));
+    }
+    risks
+}

@@ -1,0 +1,149 @@
+//! Tests which plans need the consent of the operator. `certificates.rs` has the risks of TLS.
+
+use crate::operators::{admit_n4, allow, record, up, use_release};
+use crate::world::{UUID, World, configure, select_release, steps_of, text};
+use config::{ClientSecurity, PeerSecurity};
+use deploy::backup::BackupFile;
+use deploy::plan::RiskKind::{LessSecurity, Lockout, UndoRollback, UndoStop};
+use deploy::plan::{self, DesiredState, Plan, RiskKind, Step};
+use deploy::render;
+use hosts::ConfigChoice;
+
+fn reviewed(world: &World, mut plan: Plan) -> Plan {
+    plan.review("ann", &world.inventory, &world.facts);
+    plan.find_risks(&world.inventory, &world.facts, &[]);
+    plan
+}
+
+fn kinds(world: &World, plan: Plan) -> Vec<RiskKind> {
+    let mut kinds = Vec::from_iter(reviewed(world, plan).risks.iter().map(|risk| risk.kind));
+    kinds.dedup();
+    kinds
+}
+
+pub(crate) fn risks_of_up(world: &World) -> Vec<RiskKind> {
+    kinds(world, world.plan().unwrap())
+}
+
+/// Simulates that Ann runs `up` with an edit, and that Bob rolls it back.
+fn rolled_back(edit: impl Fn(&mut World)) -> World {
+    let mut world = World::running();
+    let older = world.inventory.clone();
+    edit(&mut world);
+    up(&mut world, "ann");
+    let rollback = plan::roll_back(&older, &Vec::from_iter(&older.hosts), &world.facts).unwrap();
+    record(&mut world, &rollback, "bob");
+    for host in &older.hosts {
+        configure(world.of(host.id), &render::node_toml(&older, host, UUID).unwrap());
+        select_release(world.of(host.id), "a");
+    }
+    world
+}
+
+#[test]
+fn changes_of_access_are_risks_only_in_a_cluster_that_exists() {
+    type Edit = fn(&mut World);
+    let edits: [(Edit, &[RiskKind]); 9] = [
+        (|it| it.inventory.security.clients = ClientSecurity::Open, &[LessSecurity]),
+        (|it| it.inventory.security.clients = ClientSecurity::Auth, &[Lockout]),
+        (|it| it.inventory.security.peers = PeerSecurity::Plain, &[LessSecurity]),
+        (|it| it.inventory.security.peers = PeerSecurity::Tls, &[]),
+        (|it| it.inventory.hosts[1].client_port = 7000, &[Lockout]),
+        (|it| it.inventory.hosts[1].peer_port = 7001, &[]),
+        (|it| it.inventory.hosts[1].listen = [10, 0, 0, 12].into(), &[Lockout]),
+        (|it| it.inventory.hosts[1].listen = [0, 0, 0, 0].into(), &[LessSecurity]),
+        (|it| use_release(it, "b"), &[]),
+    ];
+    let (mut running, mut new) = (World::running(), World::new());
+    for (step, (edit, expected)) in edits.into_iter().enumerate() {
+        edit(&mut running);
+        assert_eq!(risks_of_up(&running), expected, "step {step}");
+        up(&mut running, "ann");
+        edit(&mut new);
+        assert_eq!(risks_of_up(&new), [], "step {step}");
+    }
+}
+
+#[test]
+fn new_member_is_compared_with_the_other_members() {
+    let mut open = World::running();
+    open.inventory.security.clients = ClientSecurity::Open;
+    let rejected = rolled_back(|world| use_release(world, "b"));
+    let cases =
+        [(World::running(), None), (open, Some(LessSecurity)), (rejected, Some(UndoRollback))];
+    for (mut world, expected) in cases {
+        for plan in admit_n4(&mut world) {
+            assert_eq!(kinds(&world, plan.unwrap()), expected.as_slice());
+        }
+    }
+}
+
+#[test]
+fn restored_cluster_is_compared_with_the_former_one() {
+    let mut world = World::running();
+    for found in world.facts.values_mut() {
+        found.process = None;
+        found.service.is_held = true;
+    }
+    world.inventory.security.clients = ClientSecurity::Open;
+    let World { inventory, releases, facts } = &world;
+    let desired = DesiredState { inventory, releases, fresh_uuid: "ff" };
+    let file = BackupFile { digest: "0".repeat(64), ..BackupFile::default() };
+    assert_eq!(kinds(&world, plan::restore(&desired, facts, &file, true).unwrap()), [LessSecurity]);
+}
+
+#[test]
+fn rolled_back_release_stays_rejected_until_it_is_installed_on_purpose() {
+    let mut world = rolled_back(|world| use_release(world, "b"));
+    let shown = text(&reviewed(&world, world.plan().unwrap()));
+    let line = "! this plan installs release bbbbbbbbbbbb, which bob has rolled back at 2026-";
+    assert_eq!(shown.matches(line).count(), 1, "{shown}");
+    for (release, expected) in [("c", None), ("b", Some(UndoRollback)), ("c", None), ("b", None)] {
+        use_release(&mut world, release);
+        assert_eq!(risks_of_up(&world), expected.as_slice());
+        up(&mut world, "ann");
+    }
+}
+
+#[test]
+fn access_changes_without_the_release_and_settings_that_were_rolled_back() {
+    let edits: [fn(&mut World); 2] = [
+        |world| use_release(world, "b"),
+        |world| world.inventory.cluster.config = ConfigChoice::Preset("wan".to_owned()),
+    ];
+    for edit in edits {
+        let mut world = rolled_back(edit);
+        allow(&mut world, "10.0.1.0/24");
+        world.of(2).process = None;
+        assert_eq!(risks_of_up(&world), [UndoRollback]);
+        let mut plan = world.plan().unwrap();
+        plan.limit_to_reloads(&world.facts).unwrap();
+        assert_eq!(steps_of(&plan, 1), [Step::Record, Step::WriteAccess { reloads: true }]);
+        assert_eq!(steps_of(&plan, 2), [Step::Record, Step::WriteAccess { reloads: false }]);
+        assert_eq!(plan.hosts[0].transition.differences().len(), 1);
+        assert_eq!(kinds(&world, plan), []);
+    }
+    let blank = World::new();
+    assert!(blank.plan().unwrap().limit_to_reloads(&blank.facts).is_err());
+}
+
+#[test]
+fn held_node_starts_unasked_only_if_the_operator_names_it_or_runs_start() {
+    let mut world = World::running();
+    world.of(2).process = None;
+    world.of(2).service.is_stopped = true;
+    allow(&mut world, "10.0.1.0/24");
+    let shown = reviewed(&world, world.plan().unwrap());
+    assert!(shown.risks.is_empty(), "`stop --all` or an interrupted `up` has stopped it");
+
+    world.of(2).service.is_held = true;
+    let World { inventory, facts, .. } = &world;
+    let mut plan = reviewed(&world, world.plan().unwrap());
+    assert!(plan.risks.first().unwrap().remedy.contains("`-n n1,n3`"));
+    assert!(plan.exceeds(&shown));
+    plan.find_risks(inventory, facts, &["n2".to_owned()]);
+    assert!(plan.risks.is_empty());
+    let all = Vec::from_iter(&inventory.hosts);
+    assert_eq!(kinds(&world, plan::restart(inventory, &all, facts).unwrap()), [UndoStop]);
+    assert_eq!(kinds(&world, plan::start(inventory, &all, facts).unwrap()), []);
+}
