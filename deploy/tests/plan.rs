@@ -344,15 +344,6 @@ fn new_addresses_are_found_while_all_nodes_are_down() {
 }
 
 #[test]
-fn a_password_for_clients_that_needed_none_is_announced() {
-    let mut world = World::running();
-    let insecure = vec!["clients=open".to_owned()];
-    world.of(1).status = Some(monitoring::status::NodeStatus { insecure, ..Default::default() });
-    let plan = text(&world.plan().unwrap());
-    assert!(plan.contains("every client must log in"), "{plan}");
-}
-
-#[test]
 fn a_node_that_is_down_needs_folders_that_work() {
     let mut world = World::running();
     world.of(2).troubles = data_trouble("/data", Cause::ReadOnly);

@@ -108,6 +108,7 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
 /// Names the next step if no client can use the cluster, because it has no user.
 pub async fn suggest_first(context: &Context, inventory: &Inventory, fleet: &Fleet) {
     if inventory.needs_login()
+        && !context.json()
         && let Some((_, leader)) = cluster_state::read(fleet).await.leader()
         && leader.lacks_users()
     {

@@ -82,7 +82,7 @@ fn cluster_works_on_unusual_hosts() {
     fs::write(&moved_inventory, closed).unwrap();
     let said = site.ctl(&moved_inventory, &["up", "--dry-run"]).expect(0);
     said.says(&format!("{}:7380 -> {}:7380", site.address("n1"), moved(&site, "n1", 41)));
-    site.ctl(&moved_inventory, &["up"]).expect(0);
+    site.ctl(&moved_inventory, &["up", "--allow=lockout"]).expect(0);
     site.ctl(&moved_inventory, &["up"]).expect(0).says("No changes");
     let status = site.ctl(&moved_inventory, &HEALTHY).expect(0);
     assert!(!status.stdout.contains("clients=open"), "{}", status.stdout);

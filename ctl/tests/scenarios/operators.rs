@@ -74,7 +74,7 @@ impl Team {
             let ssh = format!("ssh = {{ port = 22, jump = [\"root@{n3}:22\", \"root@{n2}\"] }}");
             text.replace("id = 1\n", &format!("id = 1\n{ssh}\n"))
         });
-        let said = self.ctl("ann", &behind_jump_hosts, &["up", "--dry-run"]).expect(0);
+        let said = self.ctl("ann", &behind_jump_hosts, &["monitor", "page"]).expect(0);
         read_through_tunnel(&said.says("ProxyCommand"));
 
         let page = format!("{n1}:7381");
@@ -86,7 +86,8 @@ impl Team {
             .expect(0)
             .says("~ security.scrape_from: [] -> [\"10.")
             .says("0 nodes to restart")
-            .says(&format!("status page: http://{page}/\n"));
+            .never_says("status page");
+        self.ann(&["monitor", "page"]).says(&format!("status page: http://{page}/\n"));
         assert!(get_cluster(&page).unwrap().starts_with("HTTP/1.1 200"));
     }
 
@@ -98,13 +99,13 @@ impl Team {
             .expect(2)
             .says("this plan undoes what ann@")
             .says("probably outdated")
-            .says("--undo-others");
+            .says("--allow undo-others");
         let plan = bob(&["up", "--dry-run", "-o", "json"]).expect(0).json();
         for changes in [&plan["changes"][0], &plan["plan"]["undone"][0]] {
             assert!(changes["changes"][0].as_str().unwrap().contains("scrape_from"), "{plan}");
         }
         assert!(page().starts_with("HTTP/1.1 200"));
-        bob(&["up", "--undo-others"]).expect(0);
+        bob(&["up", "--allow=undo-others"]).expect(0);
         assert!(page().starts_with("HTTP/1.1 403"));
     }
 }

@@ -7,14 +7,13 @@ use monitoring::status::{Configuration, MemberRole};
 
 use super::{Membership, membership_of, newest_configuration};
 use crate::diagnosis;
-use crate::facts::{self, AllFacts};
+use crate::facts::AllFacts;
 
 pub(super) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
     let mut notes = match newest_configuration(facts) {
         Some(live) => notes_by_log(inventory, facts, live),
         None => notes_by_disks(inventory, facts),
     };
-    notes.extend(clients_must_log_in(inventory, facts));
     notes.extend(warnings(inventory, facts));
     notes
 }
@@ -39,15 +38,6 @@ fn notes_by_log(inventory: &Inventory, facts: &AllFacts, live: &Configuration) -
     let others = live.members.iter().filter(|member| inventory.host_by_id(member.id).is_none());
     let notes = inventory.hosts.iter().filter_map(difference);
     notes.chain(others.map(membership::not_in_inventory)).collect()
-}
-
-fn clients_must_log_in(inventory: &Inventory, facts: &AllFacts) -> Option<String> {
-    let is_open = facts::statuses(facts).any(|status| status.is_open());
-    (is_open && inventory.needs_login()).then(|| {
-        "clients need no password now. After this change, every client must log in: first give \
-         each client a password from `paxosctl user add NAME`"
-            .to_owned()
-    })
 }
 
 pub fn difference(host: &Host, live: &Configuration) -> Option<String> {
