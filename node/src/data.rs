@@ -14,6 +14,7 @@
 //! - A command such as `BLPOP` sleeps until a log entry changes its key (`blocking.rs`). Subscribers get
 //!   the messages of each log entry (`messages.rs`).
 //! - Clients that cache replies are told when their keys change (`tracking.rs`).
+//! - Operators change the users through the log (`users.rs`).
 
 mod admission;
 mod apply;
@@ -30,8 +31,10 @@ mod reads;
 mod requests;
 mod tracking;
 pub mod transactions;
+mod users;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use config::Behaviour;
 use paxos::{Now, Slot};
@@ -47,10 +50,11 @@ use self::messages::Messages;
 use self::monitors::Monitors;
 use self::reads::{PendingReads, ReadPath, WaitingRead};
 use self::tracking::Trackers;
+pub use self::users::Deferred;
 use crate::exchange::{Event, Report, Standing, ToConsensus, ToData};
 use crate::os::crash;
-use store::Store;
 use store::resp::ReplyWriter;
+use store::{Store, Users};
 
 /// Time between two ticks while a request waits. A tick checks the time limits.
 const TICK_US: u64 = 5_000;
@@ -122,6 +126,9 @@ pub struct Data {
     /// See [`Effects::sent_away`].
     sent_away: BTreeSet<ClientId>,
     trackers: Trackers,
+    /// The users of the store. They stay while the store is dropped for a snapshot.
+    users: Arc<Users>,
+    deferred: Vec<Deferred>,
     /// When this node has last been able to serve its clients.
     served_us: u64,
     /// See [`Report::has_listeners`].
@@ -156,6 +163,8 @@ impl Data {
             messages: Messages::default(),
             sent_away: BTreeSet::new(),
             trackers: Trackers::default(),
+            users: Arc::default(),
+            deferred: Vec::new(),
             served_us: 0,
             listens_until_us: 0,
             behaviour,
@@ -205,6 +214,7 @@ impl Data {
             || self.clients.holding_count() > 0
             || self.clients.wait_for_tick()
             || self.reads.count() > 0
+            || self.reads.has_waiting()
             || self.turns.has_delays()
             || (self.has_listeners() && !self.standing.service.serves());
         let tick_us = self.last_tick_us + if waits { TICK_US } else { IDLE_TICK_US };
@@ -237,7 +247,7 @@ impl Data {
             self.retry_held();
         }
         effects.long_read = effects.long_read.take().or_else(|| self.begin_long_read());
-        if now.mono_us >= self.last_tick_us + TICK_US {
+        if self.is_tick_due(now) {
             self.tick(now, news.spare_bytes);
         }
         // The tick may have refused a blocking command, whose element another client can get now.
@@ -306,6 +316,7 @@ impl Data {
         crash::note_applied(below.previous().0);
         self.to_consensus.states.push((below.previous(), self.store.state_hash()));
         rule!(SnapshotClosesSubscribers, self.close_listeners(SNAPSHOT));
+        rule!(SnapshotReplacesUsers, self.adopt_users());
         self.look_at_all_keys();
     }
 
@@ -320,6 +331,10 @@ impl Data {
     fn patience_us(&self) -> u64 {
         const PATIENCE_MS_MIN: u64 = 5_000;
         self.behaviour.hold_ms.max(PATIENCE_MS_MIN) * 1_000
+    }
+
+    fn is_tick_due(&self, now: Now) -> bool {
+        now.mono_us >= self.last_tick_us + TICK_US
     }
 
     fn tick(&mut self, now: Now, spare_bytes: Option<u64>) {

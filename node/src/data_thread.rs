@@ -35,7 +35,6 @@ use crate::os::{clock, memory, threads};
 use crate::status::http::latest_status::LatestStatus;
 use crate::status::metrics::raise;
 use store::activity::Activity;
-use store::commands::User;
 
 /// Minimum time between two updates of the metrics that no iteration needs to update.
 const PUBLISH_US: u64 = 100_000;
@@ -44,7 +43,8 @@ const PUBLISH_US: u64 = 100_000;
 pub struct Setup {
     pub data: Data,
     pub behaviour: Behaviour,
-    pub users: Vec<User>,
+    /// Whether a client without a login has all rights.
+    pub is_open: bool,
     pub tls: Option<ClientTls>,
     pub latest_status: Arc<LatestStatus>,
     pub mailboxes: Arc<Mailboxes>,
@@ -57,7 +57,7 @@ pub struct DataThread {
     news: ToData,
     effects: Effects,
     behaviour: Behaviour,
-    users: Vec<User>,
+    is_open: bool,
     tls: Option<ClientTls>,
     connections: Connections,
     latest_status: Arc<LatestStatus>,
@@ -101,7 +101,7 @@ pub fn start(
 
 impl Handle {
     pub fn new(setup: Setup) -> Rc<Handle> {
-        let Setup { mut data, behaviour, users, tls, latest_status, mailboxes } = setup;
+        let Setup { mut data, behaviour, is_open, tls, latest_status, mailboxes } = setup;
         data.clients.metrics = Some(Arc::clone(&latest_status.metrics));
         data.clients.request_counts = Some(latest_status.metrics.request_counts());
         data.clients.activity = Activity::new(clock::mono_us);
@@ -110,7 +110,7 @@ impl Handle {
             news: ToData::default(),
             effects: Effects::default(),
             behaviour,
-            users,
+            is_open,
             tls,
             connections: Connections::default(),
             latest_status,
@@ -135,7 +135,8 @@ pub async fn run(
         tokio::select! {
             biased;
             Some(order) = orders.recv() => match order {
-                Order::ReplaceUsers(users, done) => done(handle.thread.borrow_mut().replace_users(users)),
+                Order::SetOpen(is_open, done) => done(handle.thread.borrow_mut().set_open(is_open)),
+                Order::Users(request, answer) => handle.thread.borrow_mut().data.request_users(&request, answer),
                 Order::ReplaceTls(tls) => handle.thread.borrow_mut().replace_tls(tls),
                 Order::CloseConnections => handle.thread.borrow_mut().begin_stop(clock::now()),
                 Order::Sleep(time) => std::thread::sleep(time),
@@ -182,6 +183,12 @@ impl DataThread {
             mailboxes.has_closed_connections.store(true, Relaxed);
         }
         self.data.turn(now, &mut self.news, &mut self.effects);
+        for deferred in self.data.take_deferred() {
+            if let Some(spec) = self.data.resume(now, &deferred) {
+                self.answer(now, deferred.id, spec, deferred.command.as_command());
+            }
+            self.effects.more = true;
+        }
         if std::mem::take(&mut self.effects.has_dropped_store) {
             memory::take_back_freed();
         }

@@ -18,7 +18,7 @@ use paxos::{NodeId, Slot};
 use crate::log::batch::{Batch, BatchBuilder};
 use crate::log::entry::Head;
 use crate::log::time::LogClock;
-use store::{Store, StoreFigures};
+use store::{Store, StoreFigures, Users, UsersRefusal};
 
 /// A slot, and the hash of a node's state after this slot was applied.
 pub type State = (Slot, u128);
@@ -152,6 +152,28 @@ pub struct Report {
     pub client_bytes: u64,
     /// Whether blocked clients or subscribers have recently waited for the writes of other nodes.
     pub has_listeners: bool,
+}
+
+/// The receiver of the answer to an operator's [`store::UsersRequest`].
+pub struct UsersAnswer(Box<dyn FnOnce(UsersOutcome<'_>) + Send>);
+
+/// The users after the request.
+pub type UsersOutcome<'a> = Result<&'a Users, UsersRefusal>;
+
+impl UsersAnswer {
+    pub fn new(receive: impl FnOnce(UsersOutcome<'_>) + Send + 'static) -> UsersAnswer {
+        UsersAnswer(Box::new(receive))
+    }
+
+    pub fn send(self, outcome: UsersOutcome<'_>) {
+        self.0(outcome);
+    }
+}
+
+impl std::fmt::Debug for UsersAnswer {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("UsersAnswer")
+    }
 }
 
 impl Service {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 
 use crate::client_tls::ClientTls;
-use crate::exchange::{ToConsensus, ToData};
-use store::commands::User;
+use crate::exchange::{ToConsensus, ToData, UsersAnswer};
+use store::UsersRequest;
 
 /// This long after [`Order::CloseConnections`], the node refuses the requests that still have to wait.
 pub const REFUSES_AFTER_US: u64 = 900_000;
@@ -25,10 +25,12 @@ pub struct Mailboxes {
     pub has_closed_connections: AtomicBool,
 }
 
-/// An order for the data thread that has nothing to do with the log.
+/// An order for the data thread that does not come from the log.
 pub enum Order {
-    /// Replaces the users. The function gets the number of connections that were closed.
-    ReplaceUsers(Vec<User>, Box<dyn FnOnce(usize) + Send>),
+    /// Sets whether clients need no login. The function gets the number of closed connections.
+    SetOpen(bool, Box<dyn FnOnce(usize) + Send>),
+    /// Lists or changes the users.
+    Users(UsersRequest, UsersAnswer),
     /// Replaces the TLS settings of the client port. `None` turns TLS off.
     ReplaceTls(Option<ClientTls>),
     /// Answers the requests that have arrived, and closes all connections.

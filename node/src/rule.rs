@@ -53,6 +53,9 @@ rules::names! {
     LostUpdateClosesSubscribers,
     EndedLeaseClosesSubscribers,
     NoMessageAfterEndedLease,
+    RemovedLoginIsClosed,
+    SnapshotReplacesUsers,
+    RefusalWaitsForCurrentUsers,
     OutvotedNodeStops,
     DividedNodesStop,
 }

@@ -1,15 +1,13 @@
 //! Converts `node.toml` and `members.toml` into the settings of the parts of a node.
 
-use anyhow::{Result, bail};
 use config::{Behaviour, ClientSecurity, Election, Members, NodeConfig, Reads};
 use paxos::{
     Configuration, ElectionStrategy, LeaseTerms, Limits, Member, NodeId, Role, Settings, Timing,
 };
 
 use store::STORE_VERSION_NEWEST;
-use store::commands::User;
 
-/// Decodes the hex digits of a key, a digest or a number in a settings file.
+/// Decodes the hex digits of a key or a number in a settings file.
 fn bytes(text: &str) -> Vec<u8> {
     hex::decode(text).expect("the reader of the settings files has checked the digits")
 }
@@ -47,28 +45,9 @@ pub(crate) fn configuration(members: &Members) -> Configuration {
     }
 }
 
-pub(crate) fn users(config: &NodeConfig) -> Vec<User> {
-    let digest = |text: &String| bytes(text).try_into().expect("a SHA-256 digest has 64 digits");
-    let users = config.users.iter().map(|user| User {
-        name: user.name.clone(),
-        role: user.role,
-        password_sha256: user.password_sha256.iter().map(digest).collect(),
-    });
-    users.collect()
-}
-
-/// Returns an error if other machines could connect without a password (DESIGN §7).
-pub(crate) fn refuse_unprotected_ports(config: &NodeConfig) -> Result<()> {
-    let address = config.listen.client;
-    let needs_users = config.security.clients == ClientSecurity::Auth && config.users.is_empty();
-    if needs_users && !address.ip().is_loopback() {
-        bail!(
-            "no users are configured, but clients on other machines could connect to {address}: \
-             add a user with `paxosctl user add`, or allow every client without a password: \
-             clients = \"open\" under [security]"
-        );
-    }
-    Ok(())
+/// Whether a client without a login has all rights. Only this setting opens a node (DESIGN §7).
+pub(crate) fn is_open(config: &NodeConfig) -> bool {
+    config.security.clients == ClientSecurity::Open
 }
 
 fn lease_terms(lease_ms: u64, drift_percent: u32) -> LeaseTerms {

@@ -29,7 +29,7 @@ use crate::mailboxes::Mailboxes;
 use crate::os::memory::{self, MemoryGuard};
 use crate::os::{clock, crash, descriptors, sockets, threads};
 use crate::peers::{self, LinkSettings, Links};
-use crate::settings::{configuration, refuse_unprotected_ports, settings, users};
+use crate::settings::{configuration, is_open, settings};
 use crate::snapshot::{Snapshots, backup};
 use crate::status::http::{self, latest_status::LatestStatus};
 use crate::status::metrics::Metrics;
@@ -78,7 +78,6 @@ fn journal_disk(config: &NodeConfig) -> Result<RealDisk> {
 }
 
 pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
-    refuse_unprotected_ports(&config)?;
     let tls = ClientTls::of(&config)?;
     descriptors::raise_limit()?;
     crate::os::program::find_installation(config_path, &config.data_dir);
@@ -92,7 +91,6 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let members = members(&config, config_path)?;
     let journal_disk = journal_disk(&config)?;
     let process = identity::next_process(&config.data_dir)?;
-    let users = users(&config);
     let client = config.listen.client;
     let cannot_listen = || {
         format!(
@@ -187,7 +185,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let of_data = data_thread::Setup {
         data,
         behaviour: config.behaviour.clone(),
-        users,
+        is_open: is_open(&config),
         tls: tls.clone(),
         latest_status: Arc::clone(&latest_status),
         mailboxes: Arc::clone(&mailboxes),

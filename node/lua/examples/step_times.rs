@@ -31,8 +31,8 @@ impl Host for Stopwatch {
         Ok(Answer { reply, steps: 0 })
     }
 
-    fn allows(&self, _: &[&[u8]]) -> Option<bool> {
-        Some(true)
+    fn allows(&mut self, _: &[&[u8]]) -> Result<(Option<bool>, u64), Stop> {
+        Ok((Some(true), 50))
     }
 }
 

@@ -27,6 +27,6 @@ pub trait Host {
     /// Executes `redis.call`. `command` is not empty. An `Err` ends the script.
     fn call(&mut self, command: &[&[u8]], protocol: Protocol) -> Result<Answer<'_>, Stop>;
 
-    /// Answers `redis.acl_check_cmd`. Returns `None` for an unknown command.
-    fn allows(&self, command: &[&[u8]]) -> Option<bool>;
+    /// Answers `redis.acl_check_cmd`. Returns `None` for an unknown command, and the steps of the check.
+    fn allows(&mut self, command: &[&[u8]]) -> Result<(Option<bool>, u64), Stop>;
 }

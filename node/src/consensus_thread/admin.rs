@@ -163,7 +163,9 @@ async fn execute(line: &str, requests: &mpsc::Sender<AdminRequest>) -> Result<Va
 
 /// Gives a request to the event loop, and waits for its answer.
 pub async fn submit(words: Vec<String>, requests: &mpsc::Sender<AdminRequest>) -> Result<Value> {
-    tracing::info!(?words, "admin request");
+    // A digest can follow `user VERB REVISION NAME`.
+    let shown_max = if words.first().is_some_and(|verb| verb == "user") { 4 } else { usize::MAX };
+    tracing::info!(words = ?&words[..words.len().min(shown_max)], "admin request");
     let (reply, mut replied) = mpsc::unbounded_channel();
     // Ignore an error: the event loop has ended, and the next line returns an error to the client.
     let _ = requests.send(AdminRequest { words, reply }).await;
@@ -196,26 +198,25 @@ impl ConsensusThread {
     }
 
     /// Loads the settings of [`NodeConfig::reloaded_from`] from the file at `path`. The data thread
-    /// answers when it has replaced its users.
+    /// answers when it uses them.
     fn reload(&mut self, path: &Path, reply: Reply) -> Result<()> {
         let (file, running) = (NodeConfig::load(path)?, &self.setup.config);
         if (&file.cluster_uuid, file.id) != (&running.cluster_uuid, running.id) {
             bail!("{} holds the settings of another node", path.display());
         }
         let config = running.reloaded_from(file);
-        settings::refuse_unprotected_ports(&config)?;
         let tls = ClientTls::of(&config)?;
         self.setup.scrape_from.set(&config.security.scrape_from)?;
         self.setup.config = config;
         self.setup.tls.clone_from(&tls);
         self.setup.mailboxes.order(Order::ReplaceTls(tls));
-        let users = settings::users(&self.setup.config);
-        let count = users.len();
         let done = move |closed| {
-            tracing::info!(users = count, closed, "reloaded the settings");
-            let _ = reply.send(Ok(json!({ "users": count, "closed_connections": closed })));
+            tracing::info!(closed, "reloaded the settings");
+            let _ = reply.send(Ok(json!({ "closed_connections": closed })));
         };
-        self.setup.mailboxes.order(Order::ReplaceUsers(users, Box::new(done)));
+        self.setup
+            .mailboxes
+            .order(Order::SetOpen(settings::is_open(&self.setup.config), Box::new(done)));
         Ok(())
     }
 
@@ -243,6 +244,10 @@ impl ConsensusThread {
             }
             ["reload", path] => {
                 return self.reload(path.as_ref(), reply.clone()).map(|()| None);
+            }
+            ["user", ref request @ ..] => {
+                self.setup.mailboxes.order(super::users::order(request, reply.clone())?);
+                return Ok(None);
             }
             ["chaos", ref fault @ ..] => self.inject(now, fault)?,
             ["snapshot", slot] => {

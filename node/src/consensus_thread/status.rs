@@ -92,6 +92,7 @@ impl ConsensusThread {
             disk_free_inodes: disk.as_ref().map_or(0, |disk| disk.f_favail),
             disk_total_inodes: disk.as_ref().map_or(0, |disk| disk.f_files),
             store_bytes: self.consensus.report.store.memory_bytes as u64,
+            users: self.user_count(),
             store_limit_bytes: self.consensus.own_bytes_max().unwrap_or(0),
             sync_p99_us: self.metrics.recent_syncs.p99_us(std::time::Instant::now()),
             state_hashes: self.consensus.divergence.own().map(state_hash).collect(),
@@ -218,15 +219,18 @@ impl ConsensusThread {
         refused.collect()
     }
 
+    fn user_count(&self) -> Option<u32> {
+        let report = &self.consensus.report;
+        let serves = self.consensus.to_data.standing.service.serves() && !report.has_dropped_store;
+        serves.then_some(report.store.users as u32)
+    }
+
     /// Returns the settings that switch off a protection.
     fn insecure(&self) -> Vec<String> {
         let security = &self.setup.config.security;
-        // `clients = "open"` has an effect only if there are no users.
-        let are_clients_open =
-            security.clients == config::ClientSecurity::Open && self.setup.config.users.is_empty();
         let words = [
             (security.peers == config::PeerSecurity::Plain, "peers=plain"),
-            (are_clients_open, "clients=open"),
+            (security.clients == config::ClientSecurity::Open, "clients=open"),
         ];
         words.into_iter().filter(|(is_off, _)| *is_off).map(|(_, word)| word.to_owned()).collect()
     }

@@ -1,7 +1,7 @@
 //! Keeps producers out of the log while memory or disks are full. Consumers pass, so that queues drain.
 
-use store::Limit;
 use store::resp::Command;
+use store::{Limit, Sender};
 
 use super::Data;
 use super::clients::Growth;
@@ -10,7 +10,12 @@ use crate::log::batch::BATCH_BYTES_MAX;
 impl Data {
     /// Decides about a write, which is encoded in `parts`. Returns whether the leader must still refuse
     /// it if disks become full, or the limit that refuses it now.
-    pub(super) fn admit(&self, growth: Growth, db: u8, parts: &[&[u8]]) -> Result<bool, Limit> {
+    pub(super) fn admit(
+        &self,
+        growth: Growth,
+        sender: Sender,
+        parts: &[&[u8]],
+    ) -> Result<bool, Limit> {
         let may_grow = growth.produces || growth.publishes || growth.runs_script;
         let may_consume = growth.consumes || growth.runs_script;
         if may_grow && self.standing.disks_are_full {
@@ -18,7 +23,7 @@ impl Data {
             let is_long = parts.iter().map(|part| part.len()).sum::<usize>() > BATCH_BYTES_MAX;
             let is_producer = !may_consume
                 || is_long
-                || self.store.is_producer((db, Command::decode(&parts.concat())));
+                || self.store.is_producer((sender, Command::decode(&parts.concat())));
             return if is_producer { Err(Limit::Disk) } else { Ok(false) };
         }
         // Apply decides about all other requests.

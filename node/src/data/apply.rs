@@ -16,7 +16,7 @@ use crate::os::crash;
 use store::activity::Caller;
 use store::commands::{SubscriberUpdate, Transaction};
 use store::resp::{Command, Reply};
-use store::{Applying, Joined, Limit, Part, Reading, Recording};
+use store::{Applying, Joined, Limit, Part, Reading, Recording, UsersRequest};
 
 /// The reply to a read that is not executed, because there are too many unread replies.
 const TOO_LONG: &str =
@@ -103,6 +103,11 @@ impl Data {
             let Some(mut logged) = commands.next() else { break };
             let (from, request) = (batch.name.node, requests.next());
             let position = skip::position(applying.slot, batch.name, index);
+            if logged.command.name() == UsersRequest::NAME {
+                let _recorded = crash::Applying::begin(position, wall_ms, UsersRequest::NAME);
+                self.apply_users_request(applying, logged.command, request);
+                continue;
+            }
             let whole;
             if logged.command.name() == Part::NAME {
                 let _recorded = crash::Applying::begin(position, wall_ms, Part::NAME);
@@ -181,7 +186,7 @@ impl Data {
             }
         } else {
             let answered = exec.map_or(&[][..], |queue| &queue.answered);
-            self.store.apply_command(applying, (mode.db, command), answered, &log, reply);
+            self.store.apply_command(applying, (mode.sender(), command), answered, &log, reply);
         }
         let other_node = request.is_none().then_some(from);
         self.note_turn(other_node, (mode.db, command), self.reply.len_bytes());
@@ -226,7 +231,7 @@ impl Data {
         self.store
             .read_command(
                 reading,
-                (mode.db, read.call().command),
+                (mode.sender(), read.call().command),
                 usize::MAX,
                 &log,
                 &mut self.reply,

@@ -7,7 +7,9 @@ use paxos::Now;
 
 use super::Data;
 use super::clients::{ClientId, Exec, OwnedCommand, RequestId};
+use crate::exchange::UsersAnswer;
 use crate::log::batch::{BatchBuilder, Mode};
+use store::UsersRefusal;
 use store::resp::Reply;
 
 /// A batch takes no more requests when applying it needs this many [steps](store::STEP_BYTES), which
@@ -40,6 +42,8 @@ pub(super) enum RequestKind {
     /// A transaction. The batch contains it as one command.
     Exec(Box<Exec>),
     Update(Update),
+    /// An operator's request (`users.rs`).
+    Users(UsersAnswer),
 }
 
 /// A change of this node's numbers of subscribers (`messages.rs`).
@@ -212,8 +216,18 @@ impl Data {
     pub(super) fn close_oldest_batch(&mut self) {
         let sent = self.batches.sent.pop_front().expect("a lost batch of this node was sent");
         for request in sent.requests {
-            self.give_up_update(&request);
+            self.give_up(request.kind);
             self.clients.close_with_unknown_outcome(request.id);
+        }
+    }
+
+    /// Call this for each request of a batch that will not be applied here.
+    fn give_up(&mut self, kind: RequestKind) {
+        const UNKNOWN: &str = "this node got no answer from a leader, so a change may still take effect: list the users again";
+        match kind {
+            RequestKind::Update(update) => self.give_up_update(&update),
+            RequestKind::Users(answer) => answer.send(Err(UsersRefusal::TryAgain(UNKNOWN.into()))),
+            RequestKind::Write | RequestKind::Read(_) | RequestKind::Exec(_) => {}
         }
     }
 
@@ -241,7 +255,7 @@ impl Data {
     fn refuse_batched(&mut self, requests: Vec<BatchedRequest>) {
         let reply = Reply::error(self.why_overdue());
         for request in requests {
-            self.give_up_update(&request);
+            self.give_up(request.kind);
             let id = request.id;
             self.clients.complete(id, &reply);
             for held in self.clients.take_held(id.client_id) {

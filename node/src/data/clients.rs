@@ -8,6 +8,7 @@
 //!   but the modest ones if they take too much memory together (`memory_limit.rs`).
 
 mod call;
+mod logins;
 mod memory_limit;
 mod queue;
 mod relief;
@@ -21,9 +22,10 @@ use paxos::Now;
 use rustc_hash::FxHashMap;
 
 use crate::status::metrics::{Code, Metrics, Op, RequestCounts};
+use store::LoginId;
 use store::activity::{Activity, CallLog};
-use store::commands::{AuthenticatedUser, ConnectionState};
-use store::resp::{Command, Reply, ReplyWriter};
+use store::commands::ConnectionState;
+use store::resp::{Command, CommandBuf, Reply, ReplyWriter};
 
 pub use call::{Call, Growth, OwnedCommand};
 use memory_limit::{ClientMemory, MemoryLimit};
@@ -83,8 +85,10 @@ impl ClientRequest {
 #[derive(Debug, Default)]
 pub struct Client {
     pub connection: ConnectionState,
-    /// Earlier users of this connection. Their requests may still wait, after `AUTH` or `RESET`.
-    pub former_users: Vec<AuthenticatedUser>,
+    /// Earlier logins of this connection. Their requests and subscriptions may outlive an `AUTH`.
+    former_logins: Vec<LoginId>,
+    /// The command that waits for a barrier (`data/users.rs`).
+    deferred: Option<CommandBuf>,
     replies: ReplyQueue,
     /// The commands that the client has sent since `MULTI`. `None` outside a transaction.
     pub queue: Option<Queue>,

@@ -11,6 +11,7 @@ use rustc_hash::FxHashMap;
 
 use super::clients::{ClientId, OwnedCommand};
 use super::transactions::is_watch;
+use super::users::is_barrier;
 use super::{Data, WaitingRead};
 use crate::log::batch::Mode;
 use store::activity::CallLog;
@@ -62,7 +63,7 @@ pub struct ServedRead(Result<(ReplyWriter, CallLog), Unfinished>);
 impl LongRead {
     pub fn run(self) -> ServedRead {
         let mut reply = ReplyWriter::new(self.mode.protocol, self.bytes_max);
-        let read = (self.mode.db, self.command.call().command);
+        let read = (self.mode.sender(), self.command.call().command);
         let steps = self.store.read_command(self.reading, read, usize::MAX, &self.log, &mut reply);
         if !reply.is_complete() {
             self.log.note_refusal(Limit::Reply);
@@ -220,6 +221,17 @@ impl Data {
     /// Answers a read unless it is long. Returns its steps, including those for the reply.
     fn serve_read(&mut self, read: &WaitingRead, mode: Mode) -> Result<usize, Unfinished> {
         let (reading, command) = (self.reading(read.clock_ms), read.command.call().command);
+        if is_barrier(read.command.spec) {
+            self.end_barrier(read.id, None);
+            return Ok(1);
+        }
+        // The store checks the rights only for the commands that it executes.
+        if !read.command.spec.is_read()
+            && let Err(refusal) = self.check_rights(read.id, read.command.call())
+        {
+            self.clients.complete(read.id, &refusal);
+            return Ok(command.len());
+        }
         if is_watch(read.command.spec) {
             let reply = self.watch(read.id.client_id, mode.db, command.words_after(1), reading);
             self.clients.complete(read.id, &reply.map_err(|_| Unfinished::PastDeadline)?);
@@ -237,8 +249,13 @@ impl Data {
         };
         let (log, reply) = (self.call_log_for(read.id), &mut self.reply);
         reply.restart(mode.protocol, bytes_max);
-        let steps =
-            self.store.read_command(reading, (mode.db, command), SHORT_STEPS_MAX, &log, reply)?;
+        let steps = self.store.read_command(
+            reading,
+            (mode.sender(), command),
+            SHORT_STEPS_MAX,
+            &log,
+            reply,
+        )?;
         if !reply.is_complete() {
             return Err(Unfinished::OutOfSteps);
         }

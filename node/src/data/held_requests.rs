@@ -7,6 +7,7 @@ use paxos::Now;
 
 use super::clients::{ClientRequest, HeldRequest, Stage};
 use super::transactions::is_watch;
+use super::users::is_barrier;
 use super::{Data, WaitingRead};
 use crate::exchange::Service;
 use store::resp::Reply;
@@ -87,6 +88,9 @@ impl Data {
             self.sent_away.insert(id.client_id);
         }
         match request {
+            ClientRequest::Command(command) if is_barrier(command.spec) => {
+                return self.end_barrier(*id, Some(reply.clone()));
+            }
             ClientRequest::Command(command) => {
                 if is_watch(command.spec) {
                     self.watch_failed(id.client_id);

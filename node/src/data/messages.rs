@@ -215,6 +215,10 @@ impl Data {
         if update.epoch != self.messages.epoch {
             self.clients.close_with_unknown_outcome(id);
         } else {
+            // The rules may have changed since the command arrived. The log counts it already.
+            if self.check_rights(id, call).is_err() {
+                self.clients.close_now(id.client_id);
+            }
             self.change_subscriptions(id, call, change);
             if self.clients.get(id.client_id).is_none() {
                 self.unsubscribe_all(id.client_id);
@@ -278,9 +282,8 @@ impl Data {
         self.count_subscriptions(id);
     }
 
-    /// Call this for each request of a batch that will not be applied here.
-    pub(super) fn give_up_update(&mut self, request: &BatchedRequest) {
-        let RequestKind::Update(update) = &request.kind else { return };
+    /// Call this for an update that will not be applied here.
+    pub(super) fn give_up_update(&mut self, update: &Update) {
         self.messages.in_flight_count -= 1;
         if rule!(LostUpdateClosesSubscribers, update.epoch == self.messages.epoch) {
             self.close_subscribers("this node could not reach a leader");

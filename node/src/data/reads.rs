@@ -14,6 +14,7 @@ use rules::rule;
 use super::Data;
 use super::clients::{Call, ClientId, OwnedCommand, RequestId, Stage};
 use super::confirmed_reads::ConfirmedReads;
+use super::users::is_barrier;
 use crate::exchange::{Lease, Service};
 
 #[derive(Debug)]
@@ -59,6 +60,10 @@ impl PendingReads {
     /// Returns the number of rounds in progress, plus 1 if confirmed reads wait.
     pub(super) fn count(&self) -> usize {
         self.in_rounds.len() + usize::from(!self.confirmed.is_empty())
+    }
+
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
     }
 
     pub(super) fn last_closed_round(&self) -> u64 {
@@ -117,6 +122,11 @@ impl Data {
     /// leader has chosen a value before they arrived (PITFALLS 29).
     pub(super) fn confirm_reads(&mut self, now: Now, lease: Option<Lease>) -> bool {
         if self.reads.waiting.is_empty() {
+            return false;
+        }
+        // Barriers alone begin only one round in each tick, because strangers can cause them.
+        let are_barriers = self.reads.waiting.iter().all(|read| is_barrier(read.command.spec));
+        if are_barriers && lease.is_none() && !self.is_tick_due(now) {
             return false;
         }
         self.reads.waiting.iter_mut().for_each(|read| read.accepted_us = now.mono_us);

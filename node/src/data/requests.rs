@@ -7,11 +7,12 @@ use super::Data;
 use super::batching::{BatchedRequest, LARGE_BYTES, RequestKind, own_steps};
 use super::blocking::Attempt;
 use super::clients::{
-    Call, ClientId, ClientRequest, Growth, HeldRequest, LONG_REPLY_BYTES, RequestId, Stage,
+    Call, Client, ClientId, ClientRequest, Growth, HeldRequest, LONG_REPLY_BYTES, RequestId, Stage,
     request_bytes,
 };
 use super::messages::change_of;
 use super::transactions::is_watch;
+use super::users::{Deferred, is_barrier};
 use crate::exchange::Service;
 use crate::log::batch::Mode;
 use crate::status::metrics::Op;
@@ -32,22 +33,66 @@ impl Data {
         id: ClientId,
         command: Command<'_>,
     ) -> Option<&'static Spec> {
-        self.clients.set_time(now);
-        let connection = &mut self.clients.get_mut(id)?.connection;
+        self.process(now, id, command, rule!(RefusalWaitsForCurrentUsers, true))
+    }
+
+    /// Like [`Data::command`], for a command that has waited for the current users.
+    pub fn resume(&mut self, now: Now, deferred: &Deferred) -> Option<&'static Spec> {
+        let (id, command) = (deferred.id, deferred.command.as_command());
+        if let Some(failure) = &deferred.failure {
+            self.refuse_command(id, command, failure);
+            return None;
+        }
+        self.process(now, id, command, false)
+    }
+
+    /// Finds the table entry of a command, and checks whether this client may send it. Returns `None` if
+    /// the command is deferred, or its connection is gone.
+    fn check(
+        &mut self,
+        now: Now,
+        id: ClientId,
+        command: Command<'_>,
+        may_defer: bool,
+    ) -> Result<Option<&'static Spec>, Reply> {
+        let Some(Client { connection, .. }) = self.clients.get_mut(id) else { return Ok(None) };
         connection.last_command = "NULL";
-        let allowed = commands::check(command).and_then(|spec| {
-            connection.last_command = spec.name;
-            connection.last_command_ms = now.wall_ms;
-            commands::authorize(connection, spec)?;
-            commands::check_version(spec, command, self.store.version())?;
-            Ok(spec)
-        });
-        let allowed = allowed.and_then(|spec| {
-            commands::check_size(spec, command)
-                .inspect_err(|_| self.clients.count_refusal(store::Limit::Size))?;
-            Ok(spec)
-        });
-        let spec = allowed.inspect_err(|reply| self.refuse_command(id, command, reply)).ok()?;
+        let spec = commands::check(command)?;
+        connection.last_command = spec.name;
+        connection.last_command_ms = now.wall_ms;
+        commands::authorize(connection, spec, &self.users)?;
+        let rights = match &connection.identity {
+            Some(user) => commands::check_rights(&self.users, user.login, spec, command),
+            None => Ok(()),
+        };
+        if may_defer
+            && (rights.is_err() || commands::has_unknown_password(&self.users, spec, command))
+        {
+            self.defer(id, command);
+            return Ok(None);
+        }
+        rights?;
+        commands::check_version(spec, command, self.store.version())?;
+        commands::check_size(spec, command)
+            .inspect_err(|_| self.clients.count_refusal(store::Limit::Size))?;
+        Ok(Some(spec))
+    }
+
+    fn process(
+        &mut self,
+        now: Now,
+        id: ClientId,
+        command: Command<'_>,
+        may_defer: bool,
+    ) -> Option<&'static Spec> {
+        self.clients.set_time(now);
+        let spec = match self.check(now, id, command, may_defer) {
+            Ok(spec) => spec?,
+            Err(refusal) => {
+                self.refuse_command(id, command, &refusal);
+                return None;
+            }
+        };
         let call = Call { spec, command };
         let is_never_queued =
             matches!(spec.connection_effect, ConnectionEffect::Closes | ConnectionEffect::Resets);
@@ -97,7 +142,7 @@ impl Data {
     /// Whether a command of this size certainly has to wait. This check needs no arguments, because
     /// a waiting command may have a million of them, and it is tried again in each iteration.
     pub(super) fn has_to_wait(&self, id: RequestId, spec: &Spec, bytes: usize) -> bool {
-        if self.redirects() && change_of(spec).is_none() {
+        if self.redirects() && !stays_here(spec) {
             return self.standing.redirect_to.is_none();
         }
         let Some(client) = self.clients.get(id.client_id) else { return false };
@@ -117,7 +162,7 @@ impl Data {
     /// Accepts or refuses a command that has passed [`Data::has_to_wait`]. Returns false if it has
     /// to wait nevertheless.
     pub(super) fn take(&mut self, id: RequestId, call: Call<'_>) -> bool {
-        if self.redirects() && change_of(call.spec).is_none() {
+        if self.redirects() && !stays_here(call.spec) {
             if is_watch(call.spec) {
                 self.watch_failed(id.client_id);
             }
@@ -142,14 +187,16 @@ impl Data {
         let once = commands::once_number(call.spec, call.command);
         let carried = call.carried();
         let may_grow =
-            match self.admit(Growth::of(carried.spec), mode.db, &[carried.command.encoded()]) {
+            match self.admit(Growth::of(carried.spec), mode.sender(), &[carried.command.encoded()])
+            {
                 Ok(may_grow) => may_grow,
                 // The retry of a `ONCE` command gets the first reply, because a refusal says "not
                 // executed". So the retry waits if the first attempt is in flight.
                 Err(_) if once.is_some_and(|once| self.batches.has_once(once)) => return false,
                 Err(limit) => {
-                    let settled = once
-                        .and_then(|once| self.store.settled_once(once, (mode.db, carried.command)));
+                    let settled = once.and_then(|once| {
+                        self.store.settled_once(once, (mode.sender(), carried.command))
+                    });
                     let reply = settled.unwrap_or_else(|| Reply::error(self.refusal(limit)));
                     self.clients.complete(id, &reply);
                     return true;
@@ -180,7 +227,7 @@ impl Data {
         {
             return false;
         }
-        let (reading, read) = (Reading { clock_ms: 0, seed: 0 }, (mode.db, call.command));
+        let (reading, read) = (Reading { clock_ms: 0, seed: 0 }, (mode.sender(), call.command));
         self.reply.restart(mode.protocol, LONG_REPLY_BYTES);
         let log = &CallLog::default();
         let trial =
@@ -216,4 +263,9 @@ impl Data {
         self.clients.complete(id, &commands::moved(hash_slot, address));
         true
     }
+}
+
+/// Whether a follower serves this request even with the setting `redirect`.
+fn stays_here(spec: &Spec) -> bool {
+    change_of(spec).is_some() || is_barrier(spec)
 }

@@ -313,7 +313,7 @@ impl Data {
             self.clients.complete(id, &Transaction::discarded(&because));
             return true;
         }
-        let may_grow = match self.admit(exec.queue.growth, mode.db, &parts) {
+        let may_grow = match self.admit(exec.queue.growth, mode.sender(), &parts) {
             Ok(may_grow) => may_grow,
             Err(limit) => {
                 self.clients.complete(id, &Transaction::discarded(&self.refusal(limit)));

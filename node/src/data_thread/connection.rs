@@ -22,7 +22,7 @@ use crate::data::clients::{Client, ClientId};
 use crate::os::clock;
 use crate::os::descriptors;
 use crate::os::sockets;
-use store::commands::{self, CommandContext, ConnectionState};
+use store::commands::{self, CommandContext, ConnectionState, Spec};
 use store::resp::{Command, ProtocolError, Reply, RequestLimits, RequestParser};
 
 /// After the last reply, the node waits this long for the client to close the connection.
@@ -77,7 +77,7 @@ async fn welcome_waiting(
     listener: &TcpListener,
     first: (TcpStream, SocketAddr),
 ) {
-    let is_open = handle.thread.borrow().users.is_empty();
+    let is_open = handle.thread.borrow().is_open;
     let _pass = match is_open {
         true => handle.scheduler.enter().await,
         false => handle.scheduler.enter_as_stranger(&Default::default()).await,
@@ -101,7 +101,7 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
     let keepalive = socket2::TcpKeepalive::new().with_time(Duration::from_secs(60));
     let _ = socket.set_tcp_keepalive(&keepalive);
     let mut thread = handle.thread.borrow_mut();
-    let (open, connections_max) = (thread.users.is_empty(), thread.behaviour.connections_max);
+    let (open, connections_max) = (thread.is_open, thread.behaviour.connections_max);
     if !open && sockets::is_bloated(&stream) {
         return;
     }
@@ -414,25 +414,35 @@ impl DataThread {
     /// Passes a request to the data half, or answers it here if it does not need the store.
     fn command(&mut self, now: Now, id: ClientId, command: Command<'_>) {
         self.connections.commands += 1;
-        let Some(spec) = self.data.command(now, id, command) else { return };
+        if let Some(spec) = self.data.command(now, id, command) {
+            self.answer(now, id, spec, command);
+        }
+    }
+
+    /// Executes a command that needs no store.
+    pub(super) fn answer(
+        &mut self,
+        now: Now,
+        id: ClientId,
+        spec: &'static Spec,
+        command: Command<'_>,
+    ) {
         let Some(client) = self.data.clients.get(id) else { return };
         let mut connection = client.connection.clone();
         let mut activity = std::mem::take(&mut self.data.clients.activity);
         let view = NodeView { thread: self, client_id: id, now };
         let mut context = CommandContext::new(&mut connection, &view, &mut activity);
         let reply: Reply = commands::answer(spec, &mut context, command);
-        let CommandContext { killed, unblocked, .. } = context;
+        let CommandContext { killed, unblocked, has_failed_login, .. } = context;
+        if has_failed_login {
+            self.note_failed_login(id);
+        }
         self.data.clients.activity = activity;
         let mut closes = spec.connection_effect == commands::ConnectionEffect::Closes;
         if let Some(client) = self.data.clients.get_mut(id) {
             let is_stranger = connection.is_stranger();
-            let former = std::mem::replace(&mut client.connection, connection).identity;
-            let was_stranger = former.is_none();
-            if former != client.connection.identity && client.has_pending() {
-                client
-                    .former_users
-                    .extend(former.filter(|user| !client.former_users.contains(user)));
-            }
+            let was_stranger = client.connection.is_stranger();
+            client.replace_connection(connection);
             // The subscriptions of a stranger would miss the messages of the log in silence.
             closes |= was_stranger && !is_stranger && client.connection.is_subscriber();
             if is_stranger != was_stranger {

@@ -59,6 +59,8 @@ pub(super) struct Connections {
     /// The clients that have not logged in. Ids increase, so the oldest client comes first.
     strangers: BTreeMap<ClientId, Rc<ClientSocket>>,
     quiet: LogLimiter,
+    /// Failed logins have their own limit, so that they cannot hide other lines.
+    quiet_logins: LogLimiter,
     refused: Places,
     /// Set to true when the node must stop accepting clients.
     pub(super) stop_accepting: watch::Sender<bool>,
@@ -146,6 +148,14 @@ impl Connections {
     pub(super) fn trace_tls_failure(&mut self, socket: &ClientSocket, why: impl Display) {
         self.quiet.trace("TLS".to_owned(), |more| {
             tracing::warn!(client = %socket.address, "TLS failed: {why}; closing the connection{more}");
+        });
+    }
+
+    /// The line does not have the name of the user, because a client may send its password there.
+    pub(super) fn trace_failed_login(&self, id: ClientId) {
+        let Some(socket) = self.sockets.get(&id) else { return };
+        self.quiet_logins.trace(socket.address.to_string(), |more| {
+            tracing::warn!(client = %socket.address, "a login failed: wrong user or password{more}");
         });
     }
 

@@ -1,27 +1,30 @@
-//! Replaces the users while the node runs.
+//! Opens and closes the node for clients without a login, and reports failed logins.
+
+use monitoring::metrics::FAILED_LOGINS;
+use store::LoginId;
 
 use super::DataThread;
 use crate::data::clients::ClientId;
-use store::commands::{AuthenticatedUser, User};
 
 impl DataThread {
-    /// Closes the connections of users that no longer exist or have another role, and returns their
-    /// number. The first user closes all connections, because none of them has shown a password.
-    /// After a change of the password, connections stay open, as in Redis.
-    pub(super) fn replace_users(&mut self, users: Vec<User>) -> usize {
-        let was_open = std::mem::replace(&mut self.users, users).is_empty();
-        // Without users, every client may run every command, so no connection is closed.
-        let is_gone = |identity: &AuthenticatedUser| {
-            let is_same = |user: &User| user.name == identity.name && user.role == identity.role;
-            !self.users.is_empty() && (was_open || !self.users.iter().any(is_same))
-        };
-        let gone = self.data.clients.iter().filter(|(_, client)| {
-            client.connection.identity.iter().chain(&client.former_users).any(is_gone)
-        });
-        let gone: Vec<ClientId> = gone.map(|(id, _)| id).collect();
-        for id in &gone {
+    /// A node that is no longer open closes the connections without a login. Returns their number.
+    pub(super) fn set_open(&mut self, is_open: bool) -> usize {
+        self.is_open = is_open;
+        if is_open {
+            return 0;
+        }
+        let clients = self.data.clients.iter();
+        let open =
+            clients.filter(|(_, client)| client.logins().any(|login| login == LoginId::OPEN));
+        let ids = Vec::from_iter(open.map(|(id, _)| id));
+        for id in &ids {
             self.kill(*id);
         }
-        gone.len()
+        ids.len()
+    }
+
+    pub(super) fn note_failed_login(&self, id: ClientId) {
+        self.latest_status.metrics.exposition.counter(&FAILED_LOGINS).inc();
+        self.connections.trace_failed_login(id);
     }
 }

@@ -10,8 +10,9 @@ use paxos::Now;
 
 use super::DataThread;
 use crate::data::clients::ClientId;
+use store::Users;
 use store::commands::{
-    ClusterView, ConnectionState, MemberView, ServerFigures, ServerView, User, split_address,
+    ClusterView, ConnectionState, MemberView, ServerFigures, ServerView, split_address,
     switch_master_texts,
 };
 
@@ -71,8 +72,12 @@ impl ServerView for NodeView<'_> {
         self.thread.cluster()
     }
 
-    fn users(&self) -> &[User] {
-        &self.thread.users
+    fn users(&self) -> Arc<Users> {
+        Arc::clone(self.thread.data.users())
+    }
+
+    fn is_open(&self) -> bool {
+        self.thread.is_open
     }
 
     fn connections(&self) -> Vec<ConnectionState> {

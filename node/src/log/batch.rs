@@ -3,7 +3,7 @@
 //!
 //! Layout, with little-endian numbers: the name as node u32, start u64, nonce u64 and number u64;
 //! the length of all commands u32. Each command begins with a u32 that holds its length and the bit
-//! [`MAY_GROW`], and a u8 with its [`Mode`]. Then each argument has its length u32 and its bytes. A
+//! [`MAY_GROW`], and its [`Mode`] as u8 and u32. Then each argument has its length u32 and its bytes. A
 //! command without arguments stands for a command that the leader has refused, because disks are full.
 //! It also stands for a request that an operator has left out (`skip.rs`).
 
@@ -12,6 +12,7 @@ use bytes::{Buf, BufMut, Bytes};
 
 use crate::log::order::BatchName;
 use store::resp::{Command, CommandBuf, Protocol};
+use store::{LoginId, Sender};
 
 /// A batch of this size takes no more requests.
 pub const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -20,24 +21,33 @@ const HEADER_LEN: usize = 4 + 3 * 8 + 4;
 /// this mark. Otherwise the leader could propose an entry that is never accepted.
 const MAY_GROW: u32 = 1 << 31;
 
-/// What a connection had chosen when it sent a request. A later `SELECT` or `HELLO` does not change it.
+/// What a connection had chosen when it sent a request. A later `SELECT` or `AUTH` does not change it.
 /// The log has the protocol too, because `ONCE` stores replies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Mode {
     pub db: u8,
     pub protocol: Protocol,
+    pub login: LoginId,
 }
 
 impl Mode {
     const RESP3: u8 = 1 << 7;
+    const LEN: usize = 1 + 4;
 
-    fn to_byte(self) -> u8 {
-        self.db | if self.protocol == Protocol::Resp3 { Mode::RESP3 } else { 0 }
+    pub fn sender(self) -> Sender {
+        Sender { login: self.login, db: self.db }
     }
 
-    fn from_byte(byte: u8) -> Mode {
+    fn put(self, bytes: &mut Vec<u8>) {
+        bytes.put_u8(self.db | if self.protocol == Protocol::Resp3 { Mode::RESP3 } else { 0 });
+        bytes.put_u32_le(self.login.0);
+    }
+
+    fn take(bytes: &mut &[u8]) -> Option<Mode> {
+        let byte = bytes.try_get_u8().ok()?;
+        let login = LoginId(bytes.try_get_u32_le().ok()?);
         let protocol = if byte & Mode::RESP3 == 0 { Protocol::Resp2 } else { Protocol::Resp3 };
-        Mode { db: (byte & !Mode::RESP3) % store::DATABASES, protocol }
+        Some(Mode { db: (byte & !Mode::RESP3) % store::DATABASES, protocol, login })
     }
 }
 
@@ -74,9 +84,9 @@ impl BatchBuilder {
     /// Adds a command that is [encoded](Command::encoded) in one or more parts.
     pub fn push_encoded(&mut self, mode: Mode, parts: &[&[u8]], may_grow: bool) {
         let len_bytes = parts.iter().map(|part| part.len()).sum();
-        self.bytes.reserve(size_of::<u32>() + 1 + len_bytes);
+        self.bytes.reserve(size_of::<u32>() + Mode::LEN + len_bytes);
         self.bytes.put_u32_le(length(len_bytes) | if may_grow { MAY_GROW } else { 0 });
-        self.bytes.put_u8(mode.to_byte());
+        mode.put(&mut self.bytes);
         parts.iter().for_each(|part| self.bytes.extend_from_slice(part));
     }
 
@@ -114,7 +124,7 @@ impl Batch {
         let mut rest = &self.bytes[HEADER_LEN..];
         std::iter::from_fn(move || {
             let header = rest.try_get_u32_le().ok()?;
-            let mode = Mode::from_byte(rest.try_get_u8().ok()?);
+            let mode = Mode::take(&mut rest)?;
             Some((mode, rest.split_off(..(header & !MAY_GROW) as usize)?, header & MAY_GROW != 0))
         })
     }

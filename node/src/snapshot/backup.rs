@@ -59,7 +59,7 @@ pub fn check(path: &Path) -> Result<CheckedBackup> {
 }
 
 fn facts(disk: &dyn Disk, name: &str) -> Result<BackupFacts> {
-    let (file, _) = file::verify(disk, name)?;
+    let (file, state) = file::read(disk, name, store::Loader::only_checking)?;
     let (_, below, configuration, (head, _)) = file::open(disk, name)?;
     Ok(BackupFacts {
         bytes: file.bytes,
@@ -68,6 +68,7 @@ fn facts(disk: &dyn Disk, name: &str) -> Result<BackupFacts> {
         state_hash: format!("{:032x}", head.state_hash),
         store_version: configuration.store_version.max(1),
         time_ms: head.time_ms.saturating_add_signed(head.behind_ms),
+        users: state.store.users().iter().map(|user| user.name.clone()).collect(),
     })
 }
 

@@ -23,7 +23,7 @@ use crate::wire::{FileId, Versions, WireError};
 use store::{Loader, SnapshotHead};
 
 /// The version of the whole format, including the head and the pieces of the store's `snapshot.rs`.
-const VERSION: u8 = 5;
+const VERSION: u8 = 6;
 const HEAD: u8 = b'H';
 const CHUNK: u8 = b'C';
 const END: u8 = b'E';
@@ -142,7 +142,7 @@ pub(super) fn verify(
     read(disk, name, Loader::only_checking).map(|(file, state)| (file, state.configuration))
 }
 
-fn read(
+pub(super) fn read(
     disk: &dyn Disk,
     name: &str,
     loader: fn(SnapshotHead, u32) -> Loader,

@@ -7,6 +7,7 @@
 //! because apply must not rely on earlier checks.
 
 mod access;
+mod acl;
 mod bitmap;
 mod blocking;
 mod client;
@@ -52,7 +53,8 @@ mod transaction;
 
 use std::sync::LazyLock;
 
-pub use access::{authenticate, authorize};
+pub use access::{authorize, has_unknown_password};
+pub use acl::{check_rights, check_rules};
 pub use blocking::{Awaited, BlockingCall, Readiness};
 pub use cluster::{moved, split_address};
 pub use entry_points::Cost;
@@ -67,13 +69,14 @@ use crate::spec::{Access, shown, wrong_number_of_arguments};
 pub use crate::spec::{
     AuthenticatedUser, ClusterView, CommandContext, ConnectionEffect, ConnectionState, Handler,
     MemberView, ServerFigures, ServerView, Spec, SubscriptionChange, Tracking, TrackingFigures,
-    TrackingMode, TransactionStep, User, database,
+    TrackingMode, TransactionStep, database,
 };
 use crate::state::Stop;
 
 /// All commands with the properties that they have in Redis 7.0, sorted by name.
 pub static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
     let mut all = [
+        acl::COMMANDS,
         bitmap::COMMANDS,
         client::COMMANDS,
         cluster::COMMANDS,

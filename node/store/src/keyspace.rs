@@ -51,11 +51,13 @@ pub(crate) const FUNCTIONS: u8 = DATABASES + 2;
 pub(crate) const SUBSCRIBERS: u8 = DATABASES + 3;
 /// A hidden database for the sessions of `ONCE`. It has its own limits, and does not count as data.
 pub(crate) const SESSIONS: u8 = DATABASES + 4;
+/// One such database for the users. It is the last one.
+pub(crate) const USERS: u8 = DATABASES + 5;
 
 #[derive(Clone, Default)]
 pub(crate) struct Keyspace {
     pub(crate) secret: Secret,
-    databases: Box<[Database; SESSIONS as usize + 1]>,
+    databases: Box<[Database; USERS as usize + 1]>,
     /// Has a bit for each database that was ever changed. Each command looks at all of these, and most
     /// clusters use only one.
     used: u32,

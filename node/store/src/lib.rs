@@ -4,6 +4,7 @@
 //! - [`resp`]: requests, the cursor over their arguments, and the writer for replies.
 //! - `budget`: the work and the memory of one request.
 //! - `keyspace`: how keys and collections lie in memory, and how a change is undone.
+//! - `rights`: the ACL rules of a user.
 //! - `state`: the [`Store`] with its time, limits and snapshots, and its two faces for commands.
 //! - `spec`: what an entry of the command table holds.
 //! - [`activity`]: what a node has executed, for `INFO`, `SLOWLOG` and `MONITOR`.
@@ -15,6 +16,7 @@ pub mod commands;
 mod glob;
 mod keyspace;
 pub mod resp;
+mod rights;
 #[cfg(feature = "mutants")]
 mod rule;
 mod spec;
@@ -23,13 +25,16 @@ mod state;
 mod tests;
 
 pub use budget::{Limit, STEP_BYTES};
+pub use commands::check_rules;
 pub use keyspace::{
     DATABASES, HASH_SLOTS, KeyId, KeyList, Publication, Recording, Topic, hash_slot,
 };
+pub use rights::Categories;
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules};
 pub use state::{
-    Applying, DatabaseFigures, EventFlags, Joined, Limits, LoadError, Loader, Part, PastDeadline,
-    Reading, STORE_VERSION_FIRST, STORE_VERSION_NEWEST, ScriptCounts, SnapshotHead, Store,
-    StoreFigures, Unfinished,
+    Applying, DatabaseFigures, Digest, EventFlags, Joined, Limits, LoadError, Loader, LoginId,
+    Part, PastDeadline, Reading, STORE_VERSION_FIRST, STORE_VERSION_NEWEST, ScriptCounts, Sender,
+    SnapshotHead, Store, StoreFigures, Unfinished, User, UserChange, Users, UsersRefusal,
+    UsersRequest,
 };

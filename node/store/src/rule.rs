@@ -15,4 +15,5 @@ rules::names! {
     ReadWaitsForTimeMark,
     EndlessRequestsShareSteps,
     LimitStopsWholeRequest,
+    RightsAreCheckedAtExecution,
 }

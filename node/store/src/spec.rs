@@ -12,13 +12,14 @@ pub use arguments::database;
 pub(crate) use arguments::{has_option, keyword, shown, syntax_error, wrong_number_of_arguments};
 pub use context::{
     AuthenticatedUser, ClusterView, CommandContext, ConnectionState, MemberView, ServerFigures,
-    ServerView, Tracking, TrackingFigures, TrackingMode, User,
+    ServerView, Tracking, TrackingFigures, TrackingMode,
 };
 pub(crate) use keys::{Begin, Find, Keys, key, keys};
 
 use crate::activity::Label;
 use crate::keyspace::{Kind, Topic};
 use crate::resp::{Args, Command, Reply, ReplyWriter};
+use crate::rights::Categories;
 use crate::state::{Consumption, Db, Outcome, STORE_VERSION_FIRST, View};
 
 /// The cursor begins behind the name of the command.
@@ -26,6 +27,8 @@ type Write = fn(Args<'_>, Access<Db<'_>>, &mut ReplyWriter) -> Outcome;
 type Read = fn(Args<'_>, Access<View<'_>>, &mut ReplyWriter) -> Outcome;
 /// The second parameter holds the name of the command and its arguments.
 type Answer = fn(&mut CommandContext<'_>, &[&[u8]]) -> Result<Reply, Reply>;
+/// Returns the name and the password in the arguments of a command.
+type Credentials = fn(Args<'_>) -> Option<[&[u8]; 2]>;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Handler {
@@ -106,6 +109,7 @@ pub struct Spec {
     /// Flags for `COMMAND INFO`, in the order of Redis. Words such as `@string` are ACL categories.
     /// Categories such as `@write`, which follow from the flags, are not listed.
     pub flags: &'static str,
+    pub categories: Categories,
     pub tips: &'static str,
     pub keys: &'static [Keys],
     pub handler: Handler,
@@ -115,8 +119,10 @@ pub struct Spec {
     pub serves_strangers: bool,
     /// False if the command has the flag `noscript`.
     pub serves_scripts: bool,
-    /// Whether a read-only user may not run the command, because it affects other clients.
-    pub needs_writer: bool,
+    /// Whether each user may run the command, whatever its rules say.
+    pub needs_no_rights: bool,
+    /// Set for a command with which a client can log in.
+    pub(crate) credentials: Option<Credentials>,
     /// Whether the arguments can hold a password, so that no log may show them.
     pub has_secrets: bool,
     pub connection_effect: ConnectionEffect,
@@ -249,13 +255,15 @@ impl Spec {
             arity,
             since: STORE_VERSION_FIRST,
             flags,
+            categories: Categories::of(flags),
             tips: "",
             keys: &[],
             handler,
             subcommands: &[],
             serves_strangers: false,
             serves_scripts: !contains(flags, "noscript"),
-            needs_writer: false,
+            needs_no_rights: contains(flags, "no_auth") || contains(flags, "only_sentinel"),
+            credentials: None,
             has_secrets: false,
             connection_effect: ConnectionEffect::None,
             may_grow: contains(flags, "denyoom"),
@@ -312,8 +320,8 @@ impl Spec {
         Spec { variant: Some(Variant { spec, argument }), ..self }
     }
 
-    pub(crate) const fn for_writers(self) -> Spec {
-        Spec { needs_writer: true, ..self }
+    pub(crate) const fn logging_in(self, credentials: Credentials) -> Spec {
+        Spec { credentials: Some(credentials), ..self }
     }
 
     pub(crate) const fn with_secrets(self) -> Spec {

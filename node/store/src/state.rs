@@ -26,6 +26,7 @@ mod once_sessions;
 mod read;
 mod snapshot;
 pub(crate) mod subscribers;
+mod users;
 mod write;
 
 pub(crate) use events::Class;
@@ -35,7 +36,10 @@ pub use limits::Limits;
 pub use long_writes::{Joined, Part};
 pub(crate) use read::View;
 pub use snapshot::{LoadError, Loader, SnapshotHead};
+pub use users::{Digest, LoginId, User, UserChange, Users, UsersRefusal, UsersRequest};
 pub(crate) use write::Db;
+
+use std::sync::Arc;
 
 use rules::rule;
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
@@ -44,7 +48,7 @@ use self::events::Events;
 use self::long_writes::LongWrites;
 use crate::keyspace::{
     DATABASES, Database, ENTRY_BYTES, ExpiresAt, KeyId, KeyList, Keyspace, Publication, Recording,
-    SESSIONS, Secret,
+    SESSIONS, Secret, USERS,
 };
 use crate::resp::Command;
 
@@ -74,6 +78,18 @@ pub struct Reading {
     pub seed: u64,
 }
 
+/// Who has sent a request, and to which database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sender {
+    pub login: LoginId,
+    pub db: u8,
+}
+
+impl Sender {
+    /// For tests and tools: a client with all rights, in database 0.
+    pub const OPEN: Sender = Sender { login: LoginId::OPEN, db: 0 };
+}
+
 /// A key has expired by the leader's clock, but not by log time. The leader must propose a time
 /// mark (an entry without commands). Read again when log time has passed the deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,6 +109,7 @@ pub struct StoreFigures {
     /// Number of keys, including expired keys that are still in memory.
     pub keys: usize,
     pub expiring: usize,
+    pub users: usize,
     pub memory_bytes: usize,
     /// The part of `memory_bytes` that the nodes of the trees take.
     tree_bytes: u64,
@@ -149,6 +166,7 @@ pub struct Store {
     expired_count: u64,
     events: Events,
     long_writes: LongWrites,
+    users: Arc<Users>,
 }
 
 impl Store {
@@ -170,6 +188,7 @@ impl Store {
         StoreFigures {
             keys,
             expiring,
+            users: self.users.iter().len(),
             memory_bytes,
             tree_bytes,
             change_count,
@@ -298,7 +317,7 @@ impl Store {
         let sum = |db: usize| keyspace.database(db as u8).table.totals().state_hash;
         let data: [u128; SESSIONS as usize] = std::array::from_fn(sum);
         let sessions = rule!(SnapshotContainsOnceSessions, sum(SESSIONS.into()));
-        let sums = (data, keyspace.key_versions.sum(), sessions);
+        let sums = (data, keyspace.key_versions.sum(), sessions, sum(USERS.into()));
         let numbers = (keyspace.secret.0, self.last_session_id, self.time_ms, self.behind_ms);
         xxh3_128(&borsh::to_vec(&(sums, numbers, self.version())).expect("these are only numbers"))
             ^ self.long_writes.state_hash()

@@ -97,8 +97,10 @@ fn command<'a>(lua: Lua<'a>) -> Result<&'a [&'a [u8]], Value<'a>> {
 /// `redis.acl_check_cmd(command, argument, ...)`
 fn acl_check_cmd(lua: Lua) -> usize {
     let command = command(lua).unwrap_or_else(|error| lua.raise(error));
-    lua.spend(50);
-    match lua.with_host(|host| host.allows(command)) {
+    let answer = lua.with_host(|host| host.allows(command));
+    let (verdict, steps) = answer.unwrap_or_else(|reason| lua.stop(reason));
+    lua.spend(steps as usize);
+    match verdict {
         Some(is_allowed) => lua.give(Value::Boolean(is_allowed)),
         None => raise(lua, "ERR Invalid command passed to redis.acl_check_cmd()"),
     }

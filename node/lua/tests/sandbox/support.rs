@@ -21,8 +21,8 @@ impl Host for Echo {
         Ok(Answer { reply: &self.0, steps: 100 })
     }
 
-    fn allows(&self, _: &[&[u8]]) -> Option<bool> {
-        Some(true)
+    fn allows(&mut self, _: &[&[u8]]) -> Result<(Option<bool>, u64), Stop> {
+        Ok((Some(true), 50))
     }
 }
 

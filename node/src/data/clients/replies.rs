@@ -121,7 +121,11 @@ impl Client {
             op,
             arrived_us,
             request_bytes: u32::try_from(bytes).expect("a request is smaller than 4 GiB"),
-            mode: Mode { db: self.connection.db, protocol: self.connection.protocol },
+            mode: Mode {
+                db: self.connection.db,
+                protocol: self.connection.protocol,
+                login: self.connection.login(),
+            },
             wants_reply: self.connection.wants_next_reply(),
             may_cache_reply: self.connection.may_cache_next_reply(self.queue.is_some()),
             stage: Stage::Waiting,

@@ -19,9 +19,7 @@ const SUBCOMMANDS: &[Spec] = &[
     answer("client|getredir", 2, FLAGS, tracking::getredir),
     answer("client|id", 2, FLAGS, |context, _| Ok(Reply::Integer(context.connection.id as i64))),
     answer("client|info", 2, FLAGS, info).tips("nondeterministic_output"),
-    answer("client|kill", -3, ADMIN_FLAGS, kill)
-        .for_writers()
-        .with_effect(ConnectionEffect::Changes),
+    answer("client|kill", -3, ADMIN_FLAGS, kill).with_effect(ConnectionEffect::Changes),
     answer("client|list", -2, ADMIN_FLAGS, list).tips("nondeterministic_output"),
     answer("client|no-evict", 3, ADMIN_FLAGS, no_evict).with_effect(ConnectionEffect::Changes),
     answer("client|pause", -3, ADMIN_FLAGS, |_, _| {
@@ -38,9 +36,7 @@ const SUBCOMMANDS: &[Spec] = &[
         .with_effect(ConnectionEffect::Changes),
     answer("client|tracking", -3, FLAGS, tracking::tracking).with_effect(ConnectionEffect::Changes),
     answer("client|trackinginfo", 2, FLAGS, tracking::info),
-    answer("client|unblock", -3, ADMIN_FLAGS, unblock)
-        .for_writers()
-        .with_effect(ConnectionEffect::Changes),
+    answer("client|unblock", -3, ADMIN_FLAGS, unblock).with_effect(ConnectionEffect::Changes),
     answer("client|unpause", 2, ADMIN_FLAGS, |_, _| Ok(Reply::OK)),
     help("client|help", "loading stale @connection"),
 ];
@@ -168,11 +164,10 @@ fn kill(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
             (b"laddr", _) => connections.retain(|it| it.local_address.as_bytes() == value),
             (b"type", _) => connections.retain(has_type(value)?),
             (b"user", _) => {
-                let users = context.server.users();
-                if value != b"default" && users.iter().all(|it| it.name.as_bytes() != value) {
+                if value != b"default" && context.server.users().named(value).is_none() {
                     return Err(Reply::error(format!("ERR No such user '{}'", shown(value))));
                 }
-                connections.retain(|it| user_name(it).as_bytes() == value);
+                connections.retain(|it| it.user_name().as_bytes() == value);
             }
             (b"skipme", b"yes") => skips_caller = true,
             (b"skipme", b"no") => skips_caller = false,
@@ -200,14 +195,10 @@ fn reply(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
     Ok(Reply::OK)
 }
 
-fn user_name(connection: &ConnectionState) -> &str {
-    connection.identity.as_ref().map_or("default", |identity| &identity.name)
-}
-
 fn line(connection: &ConnectionState, now_ms: u64) -> String {
     let age = now_ms.saturating_sub(connection.opened_ms) / 1000;
     let idle = now_ms.saturating_sub(connection.last_command_ms) / 1000;
-    let user = user_name(connection);
+    let user = connection.user_name();
     let tracking = connection.tracking.as_ref();
     let redir = tracking::shown_redirect(tracking);
     let flags = [

@@ -2,23 +2,24 @@
 
 use super::{access, client};
 use crate::resp::number::parse_i64;
-use crate::resp::{Protocol, Reply};
+use crate::resp::{Args, Protocol, Reply};
 use crate::spec::{
-    AuthenticatedUser, CommandContext, ConnectionEffect, Spec, answer, container, database, help,
-    keyword, shown, syntax_error, wrong_number_of_arguments,
+    AuthenticatedUser, CommandContext, ConnectionEffect, Spec, answer, database, keyword, shown,
+    syntax_error, wrong_number_of_arguments,
 };
 
 const FAST: &str = "loading stale fast @connection";
 const NO_AUTH: &str = "noscript loading stale fast no_auth allow_busy @connection";
 
 pub(super) const COMMANDS: &[Spec] = &[
-    container("acl", ACL),
     answer("auth", -2, NO_AUTH, auth)
+        .logging_in(credentials_of_auth)
         .for_strangers()
         .with_secrets()
         .with_effect(ConnectionEffect::Changes),
     answer("echo", 2, FAST, |_, argv| Ok(Reply::bulk(argv[1]))),
     answer("hello", -1, NO_AUTH, hello)
+        .logging_in(credentials_of_hello)
         .for_strangers()
         .with_secrets()
         .with_effect(ConnectionEffect::Changes),
@@ -35,13 +36,6 @@ pub(super) const COMMANDS: &[Spec] = &[
         .for_strangers()
         .with_effect(ConnectionEffect::Resets),
     answer("select", 2, FAST, select).with_effect(ConnectionEffect::Selects),
-];
-
-const ACL: &[Spec] = &[
-    answer("acl|cat", -2, "noscript loading stale", super::introspect::acl_cat),
-    help("acl|help", "loading stale"),
-    answer("acl|users", 2, "admin noscript loading stale", users).for_writers(),
-    answer("acl|whoami", 2, "noscript loading stale", whoami),
 ];
 
 /// The Redis version that this node reports to clients.
@@ -66,7 +60,7 @@ fn select(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Rep
 
 fn reset(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let connection = &mut *context.connection;
-    connection.identity = context.server.users().is_empty().then(AuthenticatedUser::default_user);
+    connection.identity = context.server.is_open().then(AuthenticatedUser::default_user);
     connection.protocol = Protocol::Resp2;
     connection.no_evict = false;
     connection.is_monitor = false;
@@ -94,8 +88,7 @@ fn hello(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
     while let [option, rest @ ..] = options {
         options = match (&keyword(option)[..], rest) {
             (b"auth", [user, password, rest @ ..]) => {
-                let identity = access::authenticate(context.server.users(), user, password)?;
-                context.connection.identity = Some(identity);
+                access::log_in(context, user, password)?;
                 rest
             }
             (b"setname", [name, rest @ ..]) => {
@@ -122,29 +115,26 @@ fn hello(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
 
 /// `AUTH password`, or `AUTH user password`. Without a user, the name is `default`.
 fn auth(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
-    let users = context.server.users();
-    let identity = match argv {
-        [_, _] if users.is_empty() => Err(Reply::error(
+    match argv {
+        [_, _] if access::needs_no_password(context.server) => Err(Reply::error(
             "ERR AUTH <password> called without any password configured for the default user. Are \
              you sure your configuration is correct?",
         )),
-        [_, password] => access::authenticate(users, b"default", password),
-        [_, user, password] => access::authenticate(users, user, password),
+        [_, password] => access::log_in(context, b"default", password),
+        [_, user, password] => access::log_in(context, user, password),
         _ => Err(syntax_error()),
-    };
-    context.connection.identity = Some(identity?);
+    }?;
     Ok(Reply::OK)
 }
 
-/// `ACL USERS`
-fn users(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
-    Ok(Reply::Array(match context.server.users() {
-        [] => vec![Reply::bulk("default")],
-        users => Reply::bulks(users.iter().map(|user| &user.name)),
-    }))
+fn credentials_of_auth(mut args: Args<'_>) -> Option<[&[u8]; 2]> {
+    if args.len() == 1 { Some([b"default", args.next()?]) } else { args.words().ok() }
 }
 
-fn whoami(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
-    let name = context.connection.identity.as_ref().map_or("default", |identity| &identity.name);
-    Ok(Reply::bulk(name))
+fn credentials_of_hello(mut args: Args<'_>) -> Option<[&[u8]; 2]> {
+    let _version = args.next();
+    while args.flag("setname") {
+        args.next();
+    }
+    if args.flag("auth") { args.words().ok() } else { None }
 }

@@ -8,7 +8,6 @@ use crate::spec::{CommandContext, ConnectionEffect, Spec, answer, container, hel
 pub(super) const COMMANDS: &[Spec] = &[
     container("latency", LATENCY),
     answer("monitor", 1, "admin noscript loading stale", monitor)
-        .for_writers()
         .with_effect(ConnectionEffect::Changes),
     container("slowlog", SLOWLOG),
 ];
@@ -21,8 +20,7 @@ const SLOWLOG: &[Spec] = &[
     answer("slowlog|len", 2, FLAGS, len)
         .tips("request_policy:all_nodes response_policy:agg_sum nondeterministic_output"),
     answer("slowlog|reset", 2, FLAGS, reset)
-        .tips("request_policy:all_nodes response_policy:all_succeeded")
-        .for_writers(),
+        .tips("request_policy:all_nodes response_policy:all_succeeded"),
 ];
 
 const LATENCY_FLAGS: &str = "admin noscript loading stale";

@@ -6,8 +6,8 @@ use crate::activity::CallLog;
 use crate::budget::{Budget, Limit};
 use crate::resp::{Args, Command, CommandBuf, Protocol, Reply, ReplyWriter};
 use crate::state::{
-    Applying, Consumption, Execution, Outcome, PastDeadline, Reading, Request, Stop, Store,
-    Unfinished, View,
+    Applying, Consumption, Execution, LoginId, Outcome, PastDeadline, Reading, Request, Sender,
+    Stop, Store, Unfinished, View,
 };
 
 /// What the budget of a request has counted.
@@ -23,14 +23,14 @@ impl Store {
     pub fn apply_command(
         &mut self,
         applying: Applying,
-        (db, command): (u8, Command<'_>),
+        (Sender { login, db }, command): (Sender, Command<'_>),
         answered: &[Answered],
         log: &CallLog,
         reply: &mut ReplyWriter,
     ) -> Cost {
         let seed = self.begin_command(applying);
         let figures = self.figures_if_expired();
-        let request = Request::new(self.budget_for_write(), log);
+        let request = Request::new(self.budget_for_write(), login, log);
         let execution = Execution::new(db, self.time_ms(), seed, &request);
         let (steps_max, bytes_before) = (request.budget.steps_left(), self.bytes_without_scripts());
         let start = reply.len_bytes();
@@ -87,10 +87,10 @@ impl Store {
     /// Tries a script or a transaction on a copy of the store. Returns true if it would add data without
     /// consuming any, or if it would take long. A node asks this while disks are full, because even a
     /// request that apply refuses takes space in the journal.
-    pub fn is_producer(&self, (db, command): (u8, Command<'_>)) -> bool {
+    pub fn is_producer(&self, (Sender { login, db }, command): (Sender, Command<'_>)) -> bool {
         const TRIAL_STEPS: usize = 1 << 22;
         let log = CallLog::default();
-        let request = Request::new(self.budget_for_read(TRIAL_STEPS), &log);
+        let request = Request::new(self.budget_for_read(TRIAL_STEPS), login, &log);
         let execution = Execution::new(db, self.time_ms(), 0, &request);
         let reply = &mut ReplyWriter::default();
         let outcome = self.clone().atomically(|copy| copy.execute(&execution, command, &[], reply));
@@ -103,12 +103,12 @@ impl Store {
     pub fn read_command(
         &self,
         reading: Reading,
-        (db, command): (u8, Command<'_>),
+        (Sender { login, db }, command): (Sender, Command<'_>),
         steps_max: usize,
         log: &CallLog,
         reply: &mut ReplyWriter,
     ) -> Result<usize, Unfinished> {
-        let request = Request::new(self.budget_for_read(steps_max), log);
+        let request = Request::new(self.budget_for_read(steps_max), login, log);
         let (steps_max, start) = (request.budget.steps_left(), reply.len_bytes());
         let view = View { store: self, execution: &self.begin_read(reading, db, &request) };
         let spec = execute::find(self, command).map_err(Stop::from);
@@ -138,7 +138,7 @@ impl Store {
         mut keys: Args<'_>,
     ) -> Result<(), PastDeadline> {
         let log = CallLog::default();
-        let request = Request::new(Budget::unlimited(), &log);
+        let request = Request::new(Budget::unlimited(), LoginId::NOBODY, &log);
         let execution = self.begin_read(reading, db, &request);
         let view = View { store: self, execution: &execution };
         if keys.all(|key| view.find(key).is_ok()) { Ok(()) } else { Err(PastDeadline) }
@@ -153,7 +153,7 @@ impl Store {
         let mut reply = ReplyWriter::new(Protocol::Resp2, usize::MAX);
         self.apply_command(
             applying,
-            (0, CommandBuf::of(words).as_command()),
+            (Sender::OPEN, CommandBuf::of(words).as_command()),
             &[],
             &CallLog::default(),
             &mut reply,
@@ -167,7 +167,7 @@ impl Store {
             (CommandBuf::of(words), ReplyWriter::new(Protocol::Resp2, usize::MAX));
         let read = self.read_command(
             reading,
-            (0, command.as_command()),
+            (Sender::OPEN, command.as_command()),
             usize::MAX,
             &CallLog::default(),
             &mut reply,

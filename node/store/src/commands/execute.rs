@@ -1,5 +1,6 @@
-//! Executes one command on data: finds its table entry, and calls its function.
+//! Executes one command on data: finds its table entry, checks the rights, and calls its function.
 
+use super::acl::permit;
 use super::{check, check_version};
 use crate::budget::Limit;
 use crate::resp::{Command, Reply, ReplyWriter};
@@ -24,6 +25,7 @@ pub(super) fn run(
     let Handler::Write(write) = spec.handler else {
         return read(View { store, execution }, spec, command, reply);
     };
+    permit(View { store, execution }, spec, command)?;
     let start = reply.len_bytes();
     let (budget, count_before) = (execution.budget(), store.keyspace.recorded_count());
     let outcome = execution.log().observe(spec.label(), (execution.db.get(), command), || {
@@ -47,13 +49,14 @@ pub(super) fn run(
 /// Like [`run`], but returns an error for a write.
 pub(super) fn read(
     view: View<'_>,
-    spec: &Spec,
+    spec: &'static Spec,
     command: Command<'_>,
     reply: &mut ReplyWriter,
 ) -> Outcome {
     let Handler::Read(read) = spec.handler else {
         return Err(error(format!("ERR '{}' cannot be executed here", spec.name)));
     };
+    permit(view, spec, command)?;
     let (start, execution) = (reply.len_bytes(), view.execution);
     let outcome = execution.log().observe(spec.label(), (execution.db.get(), command), || {
         view.budget().for_command(|| read(spec.arguments(command), Access::to(view), reply))

@@ -10,6 +10,7 @@ use self::position::Position;
 use self::text::{parse_position, parse_unit, write_distance, write_position};
 use super::prelude::*;
 use super::scores::{AddOptions, add_members, score_of};
+use crate::resp::Command;
 use crate::spec::{Begin, Find};
 
 const READS: &str = "readonly @geo";
@@ -22,23 +23,48 @@ pub(super) const COMMANDS: &[Spec] = &[
     read("geodist", -4, READS, geodist).keys_at(READ),
     read("geohash", -2, READS, geohash).keys_at(READ),
     read("geopos", -2, READS, geopos).keys_at(READ),
-    write("georadius", -6, MAY_STORE, search::georadius).keys_at(&radius_keys(6)),
+    write("georadius", -6, MAY_STORE, search::georadius).keys_at(&radius_keys::<6>()),
     read("georadius_ro", -6, READS, search::georadius_ro).keys_at(READ),
-    write("georadiusbymember", -5, MAY_STORE, search::georadiusbymember).keys_at(&radius_keys(5)),
+    write("georadiusbymember", -5, MAY_STORE, search::georadiusbymember)
+        .keys_at(&radius_keys::<5>()),
     read("georadiusbymember_ro", -5, READS, search::georadiusbymember_ro).keys_at(READ),
     read("geosearch", -7, READS, search::geosearch).keys_at(READ),
     write("geosearchstore", -8, GROWS, search::geosearchstore)
         .keys_at(&[key(1, "OW update"), key(2, "RO access")]),
 ];
 
-/// Returns the keys of a form of `GEORADIUS` whose options begin at the position `from`.
-const fn radius_keys(from: usize) -> [Keys; 3] {
+/// Returns the keys of a form of `GEORADIUS` whose options begin at the position `FROM`.
+const fn radius_keys<const FROM: usize>() -> [Keys; 3] {
     let one = Find::Range { last: 0, step: 1 };
+    let store = Begin::After {
+        keyword: "STORE",
+        from: FROM,
+        position: |command| destination_position(command, FROM, b"store"),
+    };
+    let storedist = Begin::After {
+        keyword: "STOREDIST",
+        from: FROM,
+        position: |command| destination_position(command, FROM, b"storedist"),
+    };
     [
         key(1, "RO access"),
-        Keys::new(Begin::After { keyword: "STORE", from }, one, "OW update"),
-        Keys::new(Begin::After { keyword: "STOREDIST", from }, one, "OW update"),
+        Keys::new(store, one, "OW update"),
+        Keys::new(storedist, one, "OW update"),
     ]
+}
+
+/// Returns the position of the argument of the last option `wanted`.
+fn destination_position(command: Command<'_>, from: usize, wanted: &[u8]) -> Option<usize> {
+    let (mut args, mut position) = (command.words_after(from), None);
+    while let Some(option) = args.keyword() {
+        if &option[..] == wanted {
+            position = Some(command.len() - args.len());
+        }
+        if matches!(&option[..], b"store" | b"storedist") {
+            args.next();
+        }
+    }
+    position
 }
 
 /// `GEOADD key [NX | XX] [CH] longitude latitude member [longitude latitude member …]`

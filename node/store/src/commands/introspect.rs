@@ -5,6 +5,7 @@
 use super::{PATTERN_STEPS, carried, find};
 use crate::glob;
 use crate::resp::{Command, CommandBuf, Reply};
+use crate::rights::Categories;
 use crate::spec::{Begin, CommandContext, Find, Keys, Spec, answer, help, shown, syntax_error};
 
 const FLAGS: &str = "loading stale @connection";
@@ -40,7 +41,9 @@ fn list(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
         let is_wanted = match words[..] {
             [] => true,
             [b"filterby", b"module", _] => false,
-            [b"filterby", b"aclcat", name] => categories(spec).any(|own| own.as_bytes() == name),
+            [b"filterby", b"aclcat", name] => {
+                spec.categories.names().any(|own| own.as_bytes() == name)
+            }
             [b"filterby", b"pattern", pattern] => {
                 glob::matches(pattern, spec.name.as_bytes(), &mut steps)?
             }
@@ -60,9 +63,8 @@ fn getkeys(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, R
 fn getkeysandflags(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let command = CommandBuf::of(&argv[2..]);
     let (spec, command) = keys_of(command.as_command())?;
-    let access = |keys: &Keys| keys.access_of.map_or(keys.access, |access_of| access_of(command));
     let keys = spec.keys.iter().flat_map(|keys| {
-        let access = Reply::Set(Reply::statuses(access(keys).split(' ')));
+        let access = Reply::Set(Reply::statuses(keys.flags(command)));
         keys.of(command).map(move |key| Reply::Array(vec![Reply::bulk(key), access.clone()]))
     });
     Ok(Reply::Array(keys.collect()))
@@ -81,7 +83,7 @@ fn keys_of(command: Command<'_>) -> Result<(&'static Spec, Command<'_>), Reply> 
 }
 
 /// Finds a command or subcommand by its full name, such as `get` or `client|id`.
-fn named(name: &[u8]) -> Option<&'static Spec> {
+pub(super) fn named(name: &[u8]) -> Option<&'static Spec> {
     let words = CommandBuf::of(name.splitn(2, |byte| *byte == b'|'));
     find(words.as_command()).ok().filter(|spec| name.eq_ignore_ascii_case(spec.name.as_bytes()))
 }
@@ -96,7 +98,9 @@ fn info_of(spec: &Spec) -> Reply {
         Reply::Integer(first),
         Reply::Integer(last),
         Reply::Integer(step),
-        Reply::Set(categories(spec).map(|name| Reply::Simple(format!("@{name}").into())).collect()),
+        Reply::Set(
+            spec.categories.names().map(|name| Reply::Simple(format!("@{name}").into())).collect(),
+        ),
         Reply::Set(Reply::bulks(words(spec.tips))),
         Reply::Set(spec.keys.iter().map(key_specification).collect()),
         if subcommands.is_empty() { Reply::Set(subcommands) } else { Reply::Array(subcommands) },
@@ -112,7 +116,7 @@ fn key_specification(keys: &Keys) -> Reply {
     let number = |name, number: i64| (name, Reply::Integer(number));
     let (kind, begin) = match keys.begin {
         Begin::At(index) => ("index", vec![number("index", index as i64)]),
-        Begin::After { keyword, from } => {
+        Begin::After { keyword, from, .. } => {
             ("keyword", vec![("keyword", Reply::bulk(keyword)), number("startfrom", from as i64)])
         }
         Begin::Unknown => ("unknown", Vec::new()),
@@ -134,35 +138,18 @@ fn key_specification(keys: &Keys) -> Reply {
     Reply::map(fields)
 }
 
-/// The ACL categories, in the order of Redis.
-const CATEGORIES: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo \
-    stream pubsub admin fast slow blocking dangerous connection transaction scripting";
-
 /// `ACL CAT [category]`
 pub(super) fn acl_cat(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let name = match argv[2..] {
-        [] => return Ok(Reply::Array(Reply::bulks(words(CATEGORIES)))),
+        [] => return Ok(Reply::Array(Reply::bulks(Categories::ALL.names()))),
         [name] => name,
         _ => return Err(syntax_error()),
     };
-    let category = words(CATEGORIES).find(|known| name.eq_ignore_ascii_case(known.as_bytes()));
-    let category =
-        category.ok_or_else(|| Reply::error(format!("ERR Unknown category '{}'", shown(name))))?;
+    let category = Categories::named(name)
+        .ok_or_else(|| Reply::error(format!("ERR Unknown category '{}'", shown(name))))?;
     let all = super::COMMANDS.iter().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
-    let members = all.filter(|spec| categories(spec).any(|own| own == category));
+    let members = all.filter(|spec| spec.categories.overlap(category));
     Ok(Reply::Array(Reply::bulks(members.map(|spec| spec.name))))
-}
-
-/// Returns all ACL categories of a command.
-fn categories(spec: &Spec) -> impl Iterator<Item = &'static str> {
-    let has_flag = |flag| spec.label().has_flag(flag);
-    words(CATEGORIES).filter(move |name| match *name {
-        "read" => has_flag("readonly") && !has_flag("@scripting"),
-        "write" | "fast" | "blocking" => has_flag(name),
-        "slow" => !has_flag("fast"),
-        "admin" | "dangerous" if has_flag("admin") => true,
-        _ => words(spec.flags).any(|flag| flag.strip_prefix('@') == Some(name)),
-    })
 }
 
 fn words(text: &'static str) -> impl Iterator<Item = &'static str> {

@@ -4,6 +4,7 @@ use super::execute;
 use super::prelude::*;
 use crate::resp::Command;
 use crate::resp::number::parse_u64;
+use crate::state::Sender;
 
 pub(super) const COMMANDS: &[Spec] =
     &[Spec { carries_command: true, ..write("once", -2, "write noscript movablekeys", once) }];
@@ -11,7 +12,8 @@ pub(super) const COMMANDS: &[Spec] =
 /// `ONCE OPEN`, or `ONCE session number command [argument …]`.
 fn once(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     if args.len() == 1 && args.flag("open") {
-        reply.integer(db.open()?.store.open_session()? as i64);
+        let Db { store, execution } = db.open()?;
+        reply.integer(store.open_session(execution.request.login)? as i64);
         return Ok(());
     }
     if args.len() < 3 {
@@ -25,7 +27,8 @@ fn once(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outc
     let command = args.rest();
     check_carried(command)?;
     let Db { store, execution } = db.open()?;
-    store.once((session, number), (execution.db.get(), command), reply, |store, reply| {
+    let sender = Sender { login: execution.request.login, db: execution.db.get() };
+    store.once((session, number), (sender, command), reply, |store, reply| {
         execute::write_error(execute::run(store, execution, command, reply), reply)
     })
 }

@@ -34,7 +34,7 @@ const SET_EVENTS: Spec = write("config|set", 4, "admin noscript loading stale", 
 const CONFIG: &[Spec] = &[
     answer("config|get", -3, "admin noscript loading stale", config_get)
         .with_variant(EVENTS, &GET_EVENTS),
-    answer("config|resetstat", 2, "admin noscript loading stale", config_resetstat).for_writers(),
+    answer("config|resetstat", 2, "admin noscript loading stale", config_resetstat),
     answer("config|rewrite", 2, "admin noscript loading stale", |_, _| {
         Err(Reply::error(
             "ERR CONFIG REWRITE is not supported: change the settings, and run `paxosctl up`",
@@ -43,8 +43,7 @@ const CONFIG: &[Spec] = &[
     answer("config|set", -4, "admin noscript loading stale", config_set)
         .tips("request_policy:all_nodes response_policy:all_succeeded")
         .with_variant(EVENTS, &SET_EVENTS)
-        .with_secrets()
-        .for_writers(),
+        .with_secrets(),
     help("config|help", "loading stale"),
 ];
 

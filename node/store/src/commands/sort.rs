@@ -100,6 +100,8 @@ struct Sort<'a> {
     is_descending: bool,
     is_alpha: bool,
     destination: Option<&'a [u8]>,
+    /// The first option that can read other keys.
+    reading_option: Option<&'static str>,
 }
 
 /// An item with the values by which it is sorted: first the number, then the text.
@@ -121,6 +123,7 @@ impl<'a> Sort<'a> {
             is_descending: false,
             is_alpha: false,
             destination: None,
+            reading_option: None,
         };
         while let Some(option) = args.keyword() {
             match &option[..] {
@@ -134,9 +137,15 @@ impl<'a> Sort<'a> {
                 }
                 b"by" => {
                     sort.by = Pattern::parse(args.word()?);
-                    sort.keeps_order |= !matches!(sort.by, Pattern::Key { .. });
+                    match sort.by {
+                        Pattern::Key { .. } => _ = sort.reading_option.get_or_insert("BY"),
+                        Pattern::Item | Pattern::Constant => sort.keeps_order = true,
+                    }
                 }
-                b"get" => sort.gets.push(Pattern::parse(args.word()?)),
+                b"get" => {
+                    sort.gets.push(Pattern::parse(args.word()?));
+                    sort.reading_option.get_or_insert("GET");
+                }
                 b"store" if may_store => sort.destination = Some(args.word()?),
                 _ => return Err(syntax_error()),
             }
@@ -151,6 +160,13 @@ impl<'a> Sort<'a> {
 
     /// Returns the selected items in their final order.
     fn items<'v>(&self, view: View<'v>) -> Outcome<Vec<&'v [u8]>> {
+        if let Some(option) = self.reading_option
+            && !view.rights().may_read_all_keys()
+        {
+            return Err(error(format!(
+                "ERR {option} option of SORT denied due to insufficient ACL permissions."
+            )));
+        }
         let source = match view.find(self.key)?.map(Record::value) {
             None => return Ok(Vec::new()),
             Some(Value::Collection(source)) => source,

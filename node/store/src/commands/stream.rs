@@ -13,6 +13,7 @@ mod pending;
 pub(super) mod reading;
 
 use super::prelude::*;
+use crate::resp::Command;
 use crate::spec::{Begin, Blocks, Find, container, help};
 
 const GROWS: &str = "write denyoom fast @stream";
@@ -73,5 +74,21 @@ const XINFO: &[Spec] = &[
 ];
 
 const fn keys_after_streams(from: usize) -> Keys {
-    Keys::new(Begin::After { keyword: "STREAMS", from }, Find::Half, "RO access")
+    Keys::new(
+        Begin::After { keyword: "STREAMS", from, position: streams_position },
+        Find::Half,
+        "RO access",
+    )
+}
+
+/// Returns the position of the first key. A group or a consumer may have the name `streams`.
+fn streams_position(command: Command<'_>) -> Option<usize> {
+    let mut args = command.words_after(1);
+    loop {
+        match &args.keyword()?[..] {
+            b"streams" => return Some(command.len() - args.len()),
+            b"group" => _ = args.nth(1),
+            _ => {}
+        }
+    }
 }

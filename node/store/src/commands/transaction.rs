@@ -10,13 +10,14 @@
 
 use rules::rule;
 
+use super::acl::permit;
 use super::execute::{check_reply, find, run, write_error};
 use super::{ConnectionEffect, Handler, Spec, TransactionStep as Step};
 use crate::activity::CallLog;
 use crate::resp::number::parse_u64;
 use crate::resp::{Command, CommandBuf, Reply, ReplyWriter};
 use crate::spec::{database, keys};
-use crate::state::{Execution, Outcome, Stop, Store};
+use crate::state::{Execution, Outcome, Stop, Store, View};
 
 const FLAGS: &str = "noscript loading stale fast allow_busy @transaction";
 const EXEC_FLAGS: &str = "noscript loading stale skip_slowlog @transaction";
@@ -118,6 +119,13 @@ pub(super) fn execute(
         reply.error("ERR the log contains a transaction that cannot be read");
         return Ok(());
     };
+    match permit_all(View { store, execution }, &commands) {
+        Err(Stop::Error(Reply::Error(because))) => {
+            Transaction::discarded(&because).write(reply);
+            return Ok(());
+        }
+        outcome => outcome?,
+    }
     for Watch { db, key, slot } in watches {
         let touched = store.was_changed_after(db, key, slot);
         if rule!(TouchedKeyAbortsTransaction, touched) {
@@ -154,6 +162,18 @@ pub(super) fn execute(
     }
     for later in answered {
         later.reply.write(reply);
+    }
+    Ok(())
+}
+
+/// The rules may have changed since the commands were queued. This must not tear a transaction apart.
+fn permit_all(view: View<'_>, commands: &[Command<'_>]) -> Outcome {
+    if view.rights().are_all() {
+        return Ok(());
+    }
+    permit(view, &EXEC, Command::default())?;
+    for command in commands {
+        permit(view, find(view.store, *command)?, *command)?;
     }
     Ok(())
 }

@@ -3,31 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::{Behaviour, UserRole};
+use config::Behaviour;
 
 use crate::activity::{Activity, Caller};
 use crate::resp::{Protocol, Reply};
-use crate::state::{DatabaseFigures, EventFlags, ScriptCounts, StoreFigures};
-
-/// A user from `node.toml`.
-#[derive(Clone, Debug)]
-pub struct User {
-    pub name: String,
-    pub role: UserRole,
-    /// SHA-256 digests of the valid passwords. There are two while the password is being changed.
-    pub password_sha256: Vec<[u8; 32]>,
-}
+use crate::state::{DatabaseFigures, EventFlags, LoginId, ScriptCounts, StoreFigures, Users};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthenticatedUser {
     pub name: String,
-    pub role: UserRole,
+    pub login: LoginId,
 }
 
 impl AuthenticatedUser {
-    /// The user of every connection if the settings have no users (`clients = "open"`).
+    /// The user of a connection without a login, at a node with `clients = "open"`.
     pub fn default_user() -> AuthenticatedUser {
-        AuthenticatedUser { name: "default".to_owned(), role: UserRole::Rw }
+        AuthenticatedUser { name: "default".to_owned(), login: LoginId::OPEN }
     }
 }
 
@@ -93,7 +84,7 @@ pub enum TrackingMode {
 }
 
 impl ConnectionState {
-    /// If `open` is true, the settings have no users, and the client counts as logged in.
+    /// If `open` is true, the client counts as logged in.
     pub fn new(id: u64, address: String, local_address: String, open: bool, now_ms: u64) -> Self {
         ConnectionState {
             id,
@@ -109,11 +100,24 @@ impl ConnectionState {
 
     /// Whether this client has not logged in. Such a client is called a *stranger*.
     /// It gets only a small share of the node's memory, time and connections, because anybody who
-    /// reaches the port can be a stranger. If the settings have no users (`clients = "open"`),
+    /// reaches the port can be a stranger. With the setting `clients = "open"`,
     /// there are no strangers: everybody may read and write all data, so a limit for connections
     /// without login would protect nothing.
     pub fn is_stranger(&self) -> bool {
         self.identity.is_none()
+    }
+
+    pub fn login(&self) -> LoginId {
+        self.identity.as_ref().map_or(LoginId::NOBODY, |identity| identity.login)
+    }
+
+    pub fn user_name(&self) -> &str {
+        self.identity.as_ref().map_or("default", |identity| &identity.name)
+    }
+
+    /// Whether the client gets data without a request.
+    pub fn is_listener(&self) -> bool {
+        self.is_subscriber() || self.is_monitor || self.tracking.is_some()
     }
 
     pub fn is_subscriber(&self) -> bool {
@@ -234,8 +238,10 @@ pub struct TrackingFigures {
 /// The information about the node and the cluster that commands need for their replies.
 pub trait ServerView {
     fn cluster(&self) -> ClusterView;
-    /// The configured users. If there are none, every client may run every command.
-    fn users(&self) -> &[User];
+    /// The users, as far as this node has applied the log.
+    fn users(&self) -> Arc<Users>;
+    /// Whether a client without a login has all rights.
+    fn is_open(&self) -> bool;
     /// All client connections, in the order of their ids.
     fn connections(&self) -> Vec<ConnectionState>;
     /// Time since 1970, which is only shown to clients.
@@ -253,6 +259,7 @@ pub struct CommandContext<'a> {
     pub killed: Vec<u64>,
     /// The id of a blocked connection whose waiting the caller must end, and the reply for it.
     pub unblocked: Option<(u64, Reply)>,
+    pub has_failed_login: bool,
 }
 
 impl<'a> CommandContext<'a> {
@@ -261,6 +268,13 @@ impl<'a> CommandContext<'a> {
         server: &'a dyn ServerView,
         activity: &'a mut Activity,
     ) -> CommandContext<'a> {
-        CommandContext { connection, server, activity, killed: Vec::new(), unblocked: None }
+        CommandContext {
+            connection,
+            server,
+            activity,
+            killed: Vec::new(),
+            unblocked: None,
+            has_failed_login: false,
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::resp::Command;
 use crate::resp::number::parse_u64;
+use crate::rights::KeyAccess;
 
 /// Returns the flags of a key specification for a call with these arguments.
 type AccessOf = fn(Command<'_>) -> &'static str;
@@ -22,10 +23,13 @@ pub struct Keys {
 #[derive(Clone, Copy, Debug)]
 pub enum Begin {
     At(usize),
-    /// Behind the first `keyword` from the position `from` on, such as `STREAMS`.
+    /// Behind an option such as `STREAMS`. Clients search `keyword` from the position `from` on. The node
+    /// calls `position`, which reads the options as the command does. Otherwise a repeated option, or a
+    /// name that looks like one, could hide a key from the rules of a user.
     After {
         keyword: &'static str,
         from: usize,
+        position: fn(Command<'_>) -> Option<usize>,
     },
     /// Only the command itself can find these keys, as for the patterns of `SORT`.
     Unknown,
@@ -50,14 +54,30 @@ impl Keys {
         Keys { begin, find, access, access_of: None, notes: "" }
     }
 
+    pub(crate) fn flags(&self, command: Command<'_>) -> impl Iterator<Item = &'static str> + use<> {
+        self.access_of.map_or(self.access, |access_of| access_of(command)).split_ascii_whitespace()
+    }
+
+    /// Returns what the rules of a user must allow for these keys, or `None` if they are channels.
+    pub(crate) fn needed_access(&self, command: Command<'_>) -> Option<KeyAccess> {
+        let mut needed = KeyAccess { reads: false, writes: false };
+        for flag in self.flags(command) {
+            match flag {
+                "access" => needed.reads = true,
+                "insert" | "update" | "delete" => needed.writes = true,
+                "not_key" => return None,
+                _ => {}
+            }
+        }
+        Some(needed)
+    }
+
     pub fn of<'a>(&self, command: Command<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let mut words = command.words_after(match self.begin {
-            Begin::At(position) | Begin::After { from: position, .. } => position,
+            Begin::At(position) => position,
+            Begin::After { position, .. } => position(command).unwrap_or(command.len()),
             Begin::Unknown => command.len(),
         });
-        if let Begin::After { keyword, .. } = self.begin {
-            words.find(|word| word.eq_ignore_ascii_case(keyword.as_bytes()));
-        }
         let (count, step) = match self.find {
             Find::Range { last: last @ 0.., step } => (last as usize + 1, step),
             Find::Range { last, step } => {

@@ -4,6 +4,7 @@ use std::cell::Cell;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::users::LoginId;
 use crate::activity::CallLog;
 use crate::budget::{Budget, Limit};
 use crate::keyspace::WrongType;
@@ -22,6 +23,7 @@ pub(crate) enum Consumption {
 /// What all commands of a transaction or a script share. A single command is a request too.
 pub(crate) struct Request<'a> {
     pub(crate) budget: Budget,
+    pub(crate) login: LoginId,
     log: &'a CallLog,
     /// Whether a command that may add data has changed something.
     pub(crate) has_added: Cell<bool>,
@@ -35,6 +37,7 @@ pub(crate) struct Execution<'a> {
     /// For a write, the log time. For a read, the time by the leader's clock.
     pub(crate) now_ms: u64,
     seed: Cell<u64>,
+    pub(crate) is_in_script: bool,
     pub(crate) request: &'a Request<'a>,
 }
 
@@ -53,19 +56,28 @@ pub enum Stop {
 }
 
 impl<'a> Request<'a> {
-    pub(crate) fn new(budget: Budget, log: &'a CallLog) -> Self {
-        Request { budget, log, has_added: false.into(), consumption: Consumption::None.into() }
+    pub(crate) fn new(budget: Budget, login: LoginId, log: &'a CallLog) -> Self {
+        Request {
+            budget,
+            login,
+            log,
+            has_added: false.into(),
+            consumption: Consumption::None.into(),
+        }
     }
 }
 
 impl<'a> Execution<'a> {
     pub(crate) fn new(db: u8, now_ms: u64, seed: u64, request: &'a Request<'a>) -> Self {
-        Execution { db: db.into(), now_ms, seed: seed.into(), request }
+        Execution { db: db.into(), now_ms, seed: seed.into(), is_in_script: false, request }
     }
 
     /// Returns the execution of a command inside this script. It has its own selected database.
     pub(crate) fn inner(&self, db: u8) -> Execution<'a> {
-        Execution::new(db, self.now_ms, self.random(), self.request)
+        Execution {
+            is_in_script: true,
+            ..Execution::new(db, self.now_ms, self.random(), self.request)
+        }
     }
 
     pub(crate) fn budget(&self) -> &'a Budget {

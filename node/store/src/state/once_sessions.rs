@@ -8,7 +8,8 @@
 //! time. If all sessions were used within the last minute, the new one is refused.
 //!
 //! The sessions are the records of a hidden database, so they are hashed, copied and removed in the
-//! same way as keys. The key of such a record is the id, and its value is a [`Session`].
+//! same way as keys. The key of such a record has the ids of the session and of its user. So no other
+//! user can read its replies or use its numbers. The value is a [`Session`].
 
 use std::collections::VecDeque;
 
@@ -16,8 +17,8 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use rules::{required, rule};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use super::Store;
 use super::execution::{Outcome, error};
+use super::{LoginId, Sender, Store};
 use crate::keyspace::{ExpiresAt, Record, SESSIONS, natural};
 use crate::resp::{Command, Reply, ReplyWriter};
 
@@ -49,7 +50,7 @@ struct KeptReply {
 
 impl Store {
     /// The id of a new session is the slot of the log entry, or `last_id + 1` if that is higher.
-    pub(crate) fn open_session(&mut self) -> Outcome<u64> {
+    pub(crate) fn open_session(&mut self, login: LoginId) -> Outcome<u64> {
         let is_full = |store: &Store| store.keyspace.database(SESSIONS).table.len() >= SESSIONS_MAX;
         if is_full(self) {
             // The session with the first deadline was not used for the longest time.
@@ -62,15 +63,23 @@ impl Store {
             )));
         }
         self.last_session_id = self.keyspace.key_versions.slot.max(self.last_session_id + 1);
-        self.save_session(self.last_session_id, &Session::default());
+        self.save_session(login, self.last_session_id, &Session::default());
         Ok(self.last_session_id)
     }
 
     /// Returns the reply to the retry of a `ONCE` command that was executed. A node can send it
     /// without a log entry, even if its store lags behind. Returns `None` if the command may still
     /// be executed.
-    pub fn settled_once(&self, (id, number): (u64, u64), call: (u8, Command<'_>)) -> Option<Reply> {
-        self.session(id).filter(|session| number <= session.last)?.judge(id, number, digest(call))
+    pub fn settled_once(
+        &self,
+        (id, number): (u64, u64),
+        (Sender { login, db }, command): (Sender, Command<'_>),
+    ) -> Option<Reply> {
+        self.session(login, id).filter(|session| number <= session.last)?.judge(
+            id,
+            number,
+            digest((db, command)),
+        )
     }
 
     /// Calls `execute` for a command in a session if it has the next number. For a retry, returns
@@ -79,11 +88,11 @@ impl Store {
     pub(crate) fn once(
         &mut self,
         (id, number): (u64, u64),
-        call: (u8, Command<'_>),
+        (Sender { login, db }, command): (Sender, Command<'_>),
         reply: &mut ReplyWriter,
         execute: impl FnOnce(&mut Store, &mut ReplyWriter) -> Outcome,
     ) -> Outcome {
-        let Some(mut session) = self.session(id) else {
+        let Some(mut session) = self.session(login, id) else {
             let expired = error(format!(
                 "ONCEEXPIRED session {id} does not exist or has expired: it is unknown whether \
                  this command was executed before"
@@ -94,7 +103,7 @@ impl Store {
                 instead_of = execute(self, reply)
             );
         };
-        let command = digest(call);
+        let command = digest((db, command));
         if let Some(known) = session.judge(id, number, command) {
             known.write(reply);
         } else {
@@ -106,7 +115,7 @@ impl Store {
             session.keep(number, command, kept);
             reply.append(own);
         }
-        self.save_session(id, &session);
+        self.save_session(login, id, &session);
         Ok(())
     }
 
@@ -119,14 +128,19 @@ impl Store {
     }
 
     /// Returns `None` if the session does not exist or has expired.
-    fn session(&self, id: u64) -> Option<Session> {
-        let saved = self.keyspace.find(SESSIONS, &id.to_le_bytes())?.string().ok()?;
+    fn session(&self, login: LoginId, id: u64) -> Option<Session> {
+        let saved = self.keyspace.find(SESSIONS, &self.session_key(login, id))?.string().ok()?;
         borsh::from_slice(saved.value).ok().filter(|_| !self.has_expired(saved.expires))
     }
 
+    fn session_key(&self, login: LoginId, id: u64) -> Vec<u8> {
+        [&id.to_le_bytes()[..], &self.users.id_of(login).to_le_bytes()].concat()
+    }
+
     /// Stores a session that was used just now.
-    fn save_session(&mut self, id: u64, session: &Session) {
-        let (key, value) = (id.to_le_bytes(), borsh::to_vec(session).expect("a session is short"));
+    fn save_session(&mut self, login: LoginId, id: u64, session: &Session) {
+        let (key, value) =
+            (self.session_key(login, id), borsh::to_vec(session).expect("a session is short"));
         let expires = ExpiresAt::at_log_ms(self.time_ms + IDLE_MS_MAX);
         let record = Record::new(natural(&key, &value, expires));
         self.keyspace.put(SESSIONS, &key, record);

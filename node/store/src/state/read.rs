@@ -8,6 +8,7 @@ use super::Store;
 use super::execution::{Execution, Outcome, Stop};
 use crate::budget::{Budget, STEP_BYTES};
 use crate::keyspace::{Collection, Database, Kind, Place, Record};
+use crate::rights::Rights;
 
 /// The selected database during one command.
 #[derive(Clone, Copy)]
@@ -17,6 +18,11 @@ pub struct View<'a> {
 }
 
 impl<'a> View<'a> {
+    /// The current rights of the request's user.
+    pub(crate) fn rights(self) -> &'a Rights {
+        self.store.users.rights(self.execution.request.login)
+    }
+
     /// The time of this command, in log time.
     pub(crate) fn now_ms(self) -> u64 {
         self.execution.now_ms

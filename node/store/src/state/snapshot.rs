@@ -13,7 +13,7 @@ use rules::{required, rule};
 use super::Store;
 use crate::keyspace::{
     Collection, DATABASES, ExpiresAt, Form, IncompleteRecord, Parts, Record, SESSIONS, Secret,
-    natural,
+    USERS, natural,
 };
 
 /// A chunk ends after the piece with which it reaches this length.
@@ -113,6 +113,8 @@ pub enum LoadError {
     Records { found: u64, promised: u64 },
     #[error("the snapshot has state hash {found:032x}, but its header says {promised:032x}")]
     StateHash { found: u128, promised: u128 },
+    #[error("the snapshot has an invalid record of a user")]
+    Users,
 }
 
 pub struct Loader {
@@ -137,7 +139,7 @@ impl Loader {
     }
 
     /// Creates a loader that checks a snapshot, but does not keep the records. So its
-    /// [`Loader::finish`] returns an empty store.
+    /// [`Loader::finish`] returns a store that has only its [`Store::users`].
     pub fn only_checking(head: SnapshotHead, version: u32) -> Loader {
         Loader { only_checks: true, ..Loader::new(head, version) }
     }
@@ -165,7 +167,7 @@ impl Loader {
         }
         let Store { keyspace, last_session_id, long_writes, .. } = &mut self.store;
         match (kind, key, value, expires) {
-            (DATABASE, b"", &[db @ ..=SESSIONS], ExpiresAt::NEVER) => self.db = Some(db),
+            (DATABASE, b"", &[db @ ..=USERS], ExpiresAt::NEVER) => self.db = Some(db),
             (NUMBERS, b"", _, ExpiresAt::NEVER) => {
                 let key_versions;
                 (key_versions, *last_session_id) = borsh::from_slice(value).ok()?;
@@ -196,7 +198,7 @@ impl Loader {
     fn add_record(&mut self, record: Record) {
         let db = self.db.expect("a record before the first database is refused");
         self.record_count += u64::from(db < DATABASES);
-        match self.only_checks {
+        match self.only_checks && db != USERS {
             true => self.store.keyspace.load_sums(db, &record),
             false => self.store.keyspace.load(db, record),
         }
@@ -206,13 +208,16 @@ impl Loader {
     pub fn finish(mut self) -> Result<Store, LoadError> {
         self.complete_collection();
         self.store.load_event_flags();
+        self.store.users = self.store.read_users().ok_or(LoadError::Users)?;
         let Loader { head, store, record_count, only_checks, .. } = self;
         if record_count != head.records {
             return Err(LoadError::Records { found: record_count, promised: head.records });
         }
         let (found, promised) = (store.state_hash(), head.state_hash);
         match required!(StateHashIsVerified, found == promised) {
-            true => Ok(if only_checks { Store::new() } else { store }),
+            true => {
+                Ok(if only_checks { Store { users: store.users, ..Store::new() } } else { store })
+            }
             false => Err(LoadError::StateHash { found, promised }),
         }
     }

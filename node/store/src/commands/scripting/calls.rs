@@ -1,7 +1,7 @@
 //! Executes the commands of `redis.call` with the budget of the script's request.
 
 use crate::budget::Limit;
-use crate::commands::{self, execute};
+use crate::commands::{self, acl, execute};
 use crate::keyspace::Compaction;
 use crate::resp::{Command, CommandBuf, Protocol, Reply, ReplyWriter};
 use crate::spec::{Blocks, ConnectionEffect, Spec, database, wrong_number_of_arguments};
@@ -84,6 +84,9 @@ impl<'a> Calls<'a> {
             return Err(error("ERR Wrong number of args calling Redis command from script"));
         }
         if !spec.is_data() || !spec.serves_scripts {
+            if spec.serves_scripts {
+                self.permit(spec, command)?;
+            }
             let log = self.outer.log();
             return log
                 .observe(spec.label(), (self.db, command), || self.answer(spec, command, reply));
@@ -91,6 +94,7 @@ impl<'a> Calls<'a> {
         if matches!(spec.blocks, Some(Blocks::Streams))
             && commands::BlockingCall::timeout_ms(spec, command).is_some()
         {
+            self.permit(spec, command)?;
             let name = spec.name;
             return Err(error(format!(
                 "ERR {name} command is not allowed with BLOCK option from scripts"
@@ -107,6 +111,7 @@ impl<'a> Calls<'a> {
             );
         }
         let Target::Writable(store) = &mut self.target else {
+            self.permit(spec, command)?;
             return Err(error("ERR Write commands are not allowed from read-only scripts."));
         };
         if spec.keys.is_empty() && !spec.publishes {
@@ -117,8 +122,37 @@ impl<'a> Calls<'a> {
         Ok(())
     }
 
-    /// Executes a command, and leaves its reply or its error in `self.reply`.
-    fn call_and_pay(&mut self, words: &[&[u8]], protocol: Protocol) -> Outcome {
+    /// Checks the rights for a command that does not reach `execute.rs`.
+    fn permit(&self, spec: &'static Spec, command: Command<'_>) -> Outcome {
+        let execution = &self.outer.inner(self.db);
+        acl::permit(View { store: self.target.store(), execution }, spec, command)
+    }
+
+    /// Answers `redis.acl_check_cmd`.
+    fn check_and_pay(&self, words: &[&[u8]]) -> Outcome<Option<bool>> {
+        self.pay_for_copy(words)?;
+        let words = CommandBuf::of(words);
+        let Some(spec) = self.find(words.as_command()) else { return Ok(None) };
+        let view = View { store: self.target.store(), execution: self.outer };
+        Ok(Some(acl::denial(view.rights(), spec, words.as_command(), view.budget())?.is_none()))
+    }
+
+    /// Returns the result of `work`, and its price in steps of Lua. An error ends the script.
+    fn priced<T>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Outcome<T>,
+    ) -> Result<(T, u64), lua::Stop> {
+        let budget = self.outer.budget();
+        let steps_before = budget.steps_left();
+        let result = budget.for_command(|| work(self)).map_err(|stop| {
+            self.failure = Some(stop);
+            lua::Stop::OutOfSteps
+        })?;
+        Ok((result, ((steps_before - budget.steps_left()) * LUA_STEPS_PER_STEP) as u64))
+    }
+
+    /// Returns the length of the encoded command.
+    fn pay_for_copy(&self, words: &[&[u8]]) -> Outcome<usize> {
         let budget = self.outer.budget();
         // Many words can refer to the same long string, so their sum can exceed the memory of Lua.
         let bytes: usize = words.iter().map(|word| size_of::<u32>() + word.len()).sum();
@@ -127,6 +161,12 @@ impl<'a> Calls<'a> {
         }
         budget.hold(bytes)?;
         budget.spend(CALL_STEPS + WORD_STEPS * words.len() + bytes / BYTES_PER_STEP)?;
+        Ok(bytes)
+    }
+
+    /// Executes a command, and leaves its reply or its error in `self.reply`.
+    fn call_and_pay(&mut self, words: &[&[u8]], protocol: Protocol) -> Outcome {
+        let (budget, bytes) = (self.outer.budget(), self.pay_for_copy(words)?);
         for word in words {
             self.target.store().check_length(word.len())?;
         }
@@ -187,18 +227,11 @@ impl lua::Host for Calls<'_> {
             lua::Protocol::Resp2 => Protocol::Resp2,
             lua::Protocol::Resp3 => Protocol::Resp3,
         };
-        let budget = self.outer.budget();
-        let steps_before = budget.steps_left();
-        if let Err(stop) = budget.for_command(|| self.call_and_pay(words, protocol)) {
-            self.failure = Some(stop);
-            return Err(lua::Stop::OutOfSteps);
-        }
-        let steps = (steps_before - budget.steps_left()) * LUA_STEPS_PER_STEP;
-        Ok(lua::Answer { reply: self.reply.in_one_piece(), steps: steps as u64 })
+        let ((), steps) = self.priced(|calls| calls.call_and_pay(words, protocol))?;
+        Ok(lua::Answer { reply: self.reply.in_one_piece(), steps })
     }
 
-    fn allows(&self, words: &[&[u8]]) -> Option<bool> {
-        let spec = self.find(CommandBuf::of(words.iter().take(2)).as_command())?;
-        Some(!spec.is_write() || matches!(self.target, Target::Writable(_)))
+    fn allows(&mut self, words: &[&[u8]]) -> Result<(Option<bool>, u64), lua::Stop> {
+        self.priced(|calls| calls.check_and_pay(words))
     }
 }

@@ -1,0 +1,57 @@
+//! The logins of a connection, and its barrier (`data/users.rs`).
+
+use store::LoginId;
+use store::commands::ConnectionState;
+use store::resp::{Command, CommandBuf};
+
+use super::{Client, ClientId, Clients, RequestId, request_bytes};
+use crate::status::metrics::Op;
+
+impl Client {
+    /// Returns all logins on which this connection may still depend.
+    pub fn logins(&self) -> impl Iterator<Item = LoginId> {
+        self.former_logins.iter().copied().chain([self.connection.login()])
+    }
+
+    /// Call this after a command that may have changed the connection, such as `AUTH`.
+    pub fn replace_connection(&mut self, connection: ConnectionState) {
+        let former = std::mem::replace(&mut self.connection, connection).login();
+        if !self.has_pending() && !self.connection.is_listener() {
+            self.former_logins.clear();
+        } else if self.logins().all(|login| login != former) {
+            self.former_logins.push(former);
+        }
+    }
+}
+
+impl Clients {
+    /// Adds a request without a reply, behind which `command` waits.
+    pub(in crate::data) fn add_barrier(
+        &mut self,
+        client_id: ClientId,
+        command: Command<'_>,
+    ) -> Option<RequestId> {
+        // The barrier must not use up a `CLIENT REPLY SKIP` or a `CLIENT CACHING`.
+        let connection = self.get(client_id)?.connection.clone();
+        let id = self.add_request(client_id, Op::Local, request_bytes(command))?;
+        let client = self.get_mut(client_id)?;
+        client.connection = connection;
+        client.deferred = Some(command.to_buf());
+        self.await_alone(id);
+        Some(id)
+    }
+
+    /// Returns the command behind the barrier, unless its connection was closed meanwhile.
+    pub(in crate::data) fn end_barrier(&mut self, id: RequestId) -> Option<CommandBuf> {
+        self.change(id.client_id, |client| {
+            client.complete(id.sequence, b"");
+            client.alone = None;
+            client.deferred.take().filter(|_| !client.closing)
+        })?
+    }
+
+    /// See [`Client::close_now`].
+    pub(in crate::data) fn close_now(&mut self, id: ClientId) {
+        self.change(id, Client::close_now);
+    }
+}

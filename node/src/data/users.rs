@@ -1,0 +1,111 @@
+//! The users at one node. The store checks the rights of each request when it executes it, so a lagging
+//! node can never allow too much. This file does the rest:
+//!
+//! - An operator's request joins a batch, and gets its answer at apply.
+//! - A change of the users closes the connections that have lost their login. New rules close only
+//!   connections that get data without a request, such as subscribers.
+//! - The node checks logins and rights when a command arrives, but its users may be old. So it *defers* a
+//!   command that it would refuse. A *barrier* is confirmed like a read, and then the node decides again.
+
+use std::sync::Arc;
+
+use rules::rule;
+use store::commands::{self, Handler, Spec};
+use store::resp::{Command, CommandBuf, Reply};
+use store::{Applying, LoginId, Users, UsersRefusal, UsersRequest};
+
+use super::Data;
+use super::batching::{BatchedRequest, RequestKind, own_steps};
+use super::clients::{Call, Client, ClientId, NOBODY, RequestId};
+use crate::exchange::UsersAnswer;
+use crate::log::batch::Mode;
+
+/// A command whose barrier has ended. Pass it to [`Data::resume`] before its connection is read again.
+pub struct Deferred {
+    pub id: ClientId,
+    pub command: CommandBuf,
+    /// The error for the client if the barrier was not confirmed.
+    pub(super) failure: Option<Reply>,
+}
+
+/// Whether a request that waits for the store is a barrier. No other such request has this handler.
+pub(super) fn is_barrier(spec: &Spec) -> bool {
+    matches!(spec.handler, Handler::Answer(_))
+}
+
+impl Data {
+    pub fn users(&self) -> &Arc<Users> {
+        &self.users
+    }
+
+    /// Adds an operator's request to the open batch. It does not count as growth, so it also works
+    /// with full disks.
+    pub fn request_users(&mut self, request: &UsersRequest, answer: UsersAnswer) {
+        if let Some(why) = self.standing.service.why_not() {
+            return answer.send(Err(UsersRefusal::TryAgain(why.to_lowercase())));
+        }
+        let command = request.command();
+        let encoded = command.as_command().encoded();
+        self.batches.add_command(Mode::default(), &[encoded], false);
+        let request = BatchedRequest { id: NOBODY, kind: RequestKind::Users(answer) };
+        self.batches.add_request(request, own_steps(0, encoded.len()));
+    }
+
+    /// `request` is `None` if this process has not sent the command.
+    pub(super) fn apply_users_request(
+        &mut self,
+        applying: Applying,
+        command: Command<'_>,
+        request: Option<BatchedRequest>,
+    ) {
+        let outcome = self.store.apply_users_request(applying, command);
+        self.adopt_users();
+        if let Some(BatchedRequest { kind: RequestKind::Users(answer), .. }) = request {
+            answer.send(outcome.map(|()| &*self.users));
+        }
+    }
+
+    /// Call this when the users of the store may have changed.
+    pub(super) fn adopt_users(&mut self) {
+        let former = std::mem::replace(&mut self.users, Arc::clone(self.store.users()));
+        let must_close =
+            |client: &Client, login: LoginId| match (former.of(login), self.users.of(login)) {
+                (Some(_), None) => rule!(RemovedLoginIsClosed, true),
+                (Some(old), Some(new)) => client.connection.is_listener() && old.rules != new.rules,
+                (None, _) => false,
+            };
+        let affected =
+            self.clients.iter().filter(|(_, it)| it.logins().any(|login| must_close(it, login)));
+        let ids = Vec::from_iter(affected.map(|(id, _)| id));
+        if !ids.is_empty() {
+            tracing::info!(count = ids.len(), "the users have changed; closing their connections");
+        }
+        for id in ids {
+            self.clients.close_now(id);
+        }
+    }
+
+    /// Checks the rights for a waiting request that the store does not execute, such as `WATCH`.
+    pub(super) fn check_rights(&self, id: RequestId, call: Call<'_>) -> Result<(), Reply> {
+        let Some(client) = self.clients.get(id.client_id) else { return Ok(()) };
+        commands::check_rights(&self.users, client.mode(id.sequence).login, call.spec, call.command)
+    }
+
+    /// Keeps a command until this node has all changes of the users that were answered before now.
+    pub(super) fn defer(&mut self, client_id: ClientId, command: Command<'_>) {
+        let Some(id) = self.clients.add_barrier(client_id, command) else { return };
+        let barrier = CommandBuf::of(["PING"]);
+        self.take_or_hold(id, Call::of(barrier.as_command()).expect("PING is a command"));
+    }
+
+    pub(super) fn end_barrier(&mut self, id: RequestId, failure: Option<Reply>) {
+        if let Some(command) = self.clients.end_barrier(id) {
+            self.deferred.push(Deferred { id: id.client_id, command, failure });
+        }
+    }
+
+    /// Call this after each [`Data::turn`].
+    pub fn take_deferred(&mut self) -> Vec<Deferred> {
+        std::mem::take(&mut self.deferred)
+    }
+}

@@ -1,0 +1,273 @@
+//! Decides whether the rights of a user allow a command ([`denial`]), and has the command `ACL`.
+
+use std::collections::BTreeSet;
+
+use rules::required;
+
+use super::{carried, find, introspect};
+use crate::budget::{Budget, Limit};
+use crate::keyspace::Topic;
+use crate::resp::{Command, CommandBuf, Reply};
+use crate::rights::{ALL_RIGHTS, Rights};
+use crate::spec::{
+    CommandContext, Handler, Spec, SubscriptionChange, answer, container, help, shown,
+    wrong_number_of_arguments,
+};
+use crate::state::{LoginId, Outcome, Users, View, error};
+
+const FLAGS: &str = "noscript loading stale";
+const ADMIN_FLAGS: &str = "admin noscript loading stale";
+
+pub(super) const COMMANDS: &[Spec] = &[container("acl", SUBCOMMANDS)];
+
+const SUBCOMMANDS: &[Spec] = &[
+    answer("acl|cat", -2, FLAGS, introspect::acl_cat),
+    answer("acl|deluser", -3, ADMIN_FLAGS, refuse_change),
+    answer("acl|dryrun", -4, ADMIN_FLAGS, dryrun),
+    answer("acl|getuser", 3, ADMIN_FLAGS, getuser),
+    help("acl|help", "loading stale"),
+    answer("acl|list", 2, ADMIN_FLAGS, list),
+    answer("acl|setuser", -3, ADMIN_FLAGS, refuse_change).with_secrets(),
+    answer("acl|users", 2, ADMIN_FLAGS, users),
+    answer("acl|whoami", 2, FLAGS, |context, _| Ok(Reply::bulk(context.connection.user_name()))),
+];
+
+/// The first part of a command that the rights do not allow.
+#[derive(Clone, Copy)]
+pub(super) enum Denial<'a> {
+    Command(&'static str),
+    Key(&'a [u8]),
+    Channel(&'a [u8]),
+}
+
+/// Returns `None` if `rights` allow the command. All checks of rights use this function.
+pub(super) fn denial<'a>(
+    rights: &Rights,
+    spec: &'static Spec,
+    command: Command<'a>,
+    budget: &Budget,
+) -> Result<Option<Denial<'a>>, Limit> {
+    if rights.are_all() || spec.needs_no_rights {
+        return Ok(None);
+    }
+    if spec.carries_command && !rights.allow_command(spec.name, spec.categories, budget)? {
+        return Ok(Some(Denial::Command(spec.name)));
+    }
+    let (spec, command) = carried(spec, command);
+    if !rights.allow_command(spec.name, spec.categories, budget)? {
+        return Ok(Some(Denial::Command(spec.name)));
+    }
+    if let Some(key) = denied_key(rights, spec, command, budget)? {
+        return Ok(Some(Denial::Key(key)));
+    }
+    Ok(denied_channel(rights, spec, command, budget)?.map(Denial::Channel))
+}
+
+fn denied_key<'a>(
+    rights: &Rights,
+    spec: &Spec,
+    command: Command<'a>,
+    budget: &Budget,
+) -> Result<Option<&'a [u8]>, Limit> {
+    if rights.has_all_keys() {
+        return Ok(None);
+    }
+    for keys in spec.keys {
+        let Some(needed) = keys.needed_access(command) else { continue };
+        for key in keys.of(command) {
+            if !rights.allow_key(key, needed, budget)? {
+                return Ok(Some(key));
+            }
+        }
+    }
+    Ok(None)
+}
+
+fn denied_channel<'a>(
+    rights: &Rights,
+    spec: &Spec,
+    command: Command<'a>,
+    budget: &Budget,
+) -> Result<Option<&'a [u8]>, Limit> {
+    let (topic, count) = match spec.handler {
+        Handler::Subscription(SubscriptionChange { topic, subscribes: true }) => {
+            (topic, usize::MAX)
+        }
+        _ if spec.publishes => (Topic::Channel, 1),
+        _ => return Ok(None),
+    };
+    for name in spec.arguments(command).take(count) {
+        let is_allowed = match topic {
+            Topic::Pattern => rights.allow_channel_pattern(name, budget)?,
+            Topic::Channel | Topic::ShardChannel => rights.allow_channel(name, budget)?,
+        };
+        if !is_allowed {
+            return Ok(Some(name));
+        }
+    }
+    Ok(None)
+}
+
+/// Call this before the store executes a command.
+pub(super) fn permit(view: View<'_>, spec: &'static Spec, command: Command<'_>) -> Outcome {
+    if required!(RightsAreCheckedAtExecution, view.rights().are_all()) {
+        return Ok(());
+    }
+    match denial(view.rights(), spec, command, view.budget())? {
+        None => Ok(()),
+        Some(denial) if view.execution.is_in_script => Err(error(denial.text_for_script())),
+        Some(denial) => Err(error(denial.text())),
+    }
+}
+
+/// Checks a command outside the store, for example when it arrives.
+pub fn check_rights(
+    users: &Users,
+    login: LoginId,
+    spec: &'static Spec,
+    command: Command<'_>,
+) -> Result<(), Reply> {
+    match denial_at_node(users.rights(login), spec, command)? {
+        None => Ok(()),
+        Some(denial) => Err(Reply::error(denial.text())),
+    }
+}
+
+fn denial_at_node<'a>(
+    rights: &Rights,
+    spec: &'static Spec,
+    command: Command<'a>,
+) -> Result<Option<Denial<'a>>, Reply> {
+    const TOO_LONG: &str =
+        "ERR the check of the user's rules takes too long: use fewer or shorter keys";
+    let budget = Budget::new(config::STEPS_MAX_DEFAULT as usize, 0);
+    denial(rights, spec, command, &budget).map_err(|_| Reply::error(TOO_LONG))
+}
+
+/// Checks the rules of an operator, and returns them with single spaces. Apply does not check the names
+/// of commands, because releases know different commands.
+pub fn check_rules(rules: &str) -> Result<String, String> {
+    let rules = Vec::from_iter(rules.split_ascii_whitespace()).join(" ");
+    let rights = Rights::parse(&rules)?;
+    match rights.command_names().find(|name| introspect::named(name.as_bytes()).is_none()) {
+        Some(name) => Err(format!(
+            "invalid rule: {name:?} is no command or subcommand; COMMAND LIST shows them all"
+        )),
+        None => Ok(rules),
+    }
+}
+
+/// The texts are those of Redis.
+impl Denial<'_> {
+    fn text(self) -> String {
+        let action = match self {
+            Denial::Command(name) => &format!("run the '{name}' command"),
+            Denial::Key(_) => "access one of the keys used as arguments",
+            Denial::Channel(_) => "access one of the channels used as arguments",
+        };
+        format!("NOPERM this user has no permissions to {action}")
+    }
+
+    fn text_for_script(self) -> String {
+        let action = match self {
+            Denial::Command(_) => "run this command or subcommand",
+            Denial::Key(_) => "access at least one of the keys mentioned in the command arguments",
+            Denial::Channel(_) => "publish to the channel mentioned in the command",
+        };
+        format!("ERR The user executing the script can't {action}")
+    }
+
+    fn text_for_dryrun(self) -> String {
+        let action = match self {
+            Denial::Command(name) => format!("run the '{name}' command"),
+            Denial::Key(key) => format!("access the '{}' key", shown(key)),
+            Denial::Channel(channel) => format!("access the '{}' channel", shown(channel)),
+        };
+        format!("This user has no permissions to {action}")
+    }
+}
+
+/// A user as `ACL` shows it: without its digests.
+struct Shown<'a> {
+    flags: &'static [&'static str],
+    rights: &'a Rights,
+}
+
+/// At an open node, the clients without a login appear as the user `default`.
+fn shown_user<'a>(users: &'a Users, is_open: bool, name: &[u8]) -> Option<Shown<'a>> {
+    match users.named(name) {
+        Some((_, rights)) => Some(Shown { flags: &["on"], rights }),
+        None if is_open && name == b"default" => {
+            Some(Shown { flags: &["on", "nopass"], rights: &ALL_RIGHTS })
+        }
+        None => None,
+    }
+}
+
+fn shown_users(users: &Users, is_open: bool) -> impl Iterator<Item = (&str, Shown<'_>)> {
+    let names = BTreeSet::from_iter(users.iter().map(|user| user.name.as_str()).chain(["default"]));
+    names
+        .into_iter()
+        .filter_map(move |name| Some((name, shown_user(users, is_open, name.as_bytes())?)))
+}
+
+/// `ACL USERS`
+fn users(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+    let users = context.server.users();
+    let names = shown_users(&users, context.server.is_open()).map(|(name, _)| name);
+    Ok(Reply::Array(Reply::bulks(names)))
+}
+
+/// `ACL LIST`
+fn list(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+    let mut lines = Vec::new();
+    for (name, Shown { flags, rights }) in
+        shown_users(&context.server.users(), context.server.is_open())
+    {
+        let mut parts = vec![
+            flags.join(" "),
+            rights.key_rules(),
+            rights.channel_rules(),
+            rights.command_rules(),
+        ];
+        parts.retain(|part| !part.is_empty());
+        lines.push(Reply::bulk(format!("user {name} {}", parts.join(" "))));
+    }
+    Ok(Reply::Array(lines))
+}
+
+/// `ACL GETUSER name`
+fn getuser(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+    let users = context.server.users();
+    let Some(Shown { flags, rights }) = shown_user(&users, context.server.is_open(), argv[2])
+    else {
+        return Ok(Reply::Null);
+    };
+    Ok(Reply::map([
+        ("flags", Reply::Set(Reply::bulks(flags))),
+        ("passwords", Reply::Array(Vec::new())),
+        ("commands", Reply::bulk(rights.command_rules())),
+        ("keys", Reply::bulk(rights.key_rules())),
+        ("channels", Reply::bulk(rights.channel_rules())),
+        ("selectors", Reply::Array(Vec::new())),
+    ]))
+}
+
+/// `ACL DRYRUN name command [argument …]`
+fn dryrun(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+    let not_found = |what, name| Reply::error(format!("ERR {what} '{}' not found", shown(name)));
+    let (users, words) = (context.server.users(), CommandBuf::of(&argv[3..]));
+    let user = shown_user(&users, context.server.is_open(), argv[2])
+        .ok_or_else(|| not_found("User", argv[2]))?;
+    let command = words.as_command();
+    let spec = find(command).map_err(|_| not_found("Command", argv[3]))?;
+    if !spec.accepts(command.len()) {
+        return Err(wrong_number_of_arguments(spec.name));
+    }
+    let denial = denial_at_node(user.rights, spec, command)?;
+    Ok(denial.map_or(Reply::OK, |denial| Reply::bulk(denial.text_for_dryrun())))
+}
+
+fn refuse_change(_: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+    Err(Reply::error("ERR clients cannot change users: run `paxosctl user`"))
+}

@@ -1,0 +1,237 @@
+//! The users of the cluster. They are the records of a hidden database, so snapshots and the state hash
+//! include them. The key of a record is the name of its user. The empty key has the revision.
+//!
+//! The store also keeps the parsed [`Users`], and builds them again after each change.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use borsh::{BorshDeserialize, BorshSerialize};
+
+use super::{Applying, Store};
+use crate::keyspace::{ExpiresAt, Record, USERS, natural};
+use crate::resp::{Command, CommandBuf};
+use crate::rights::{ALL_RIGHTS, NO_RIGHTS, Rights};
+
+/// Users do not count as data, so they need their own limit.
+const USERS_MAX: usize = 1_000;
+const REVISION_KEY: &[u8] = b"";
+
+/// Names a user and one of its passwords. It is the revision that has added this password, so it is
+/// never used again. Each request in the log has one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(BorshSerialize, BorshDeserialize)]
+pub struct LoginId(pub u32);
+
+impl LoginId {
+    /// A client without a login, at a node with `clients = "open"`. It has all rights.
+    pub const OPEN: LoginId = LoginId(0);
+    /// Has no rights.
+    pub const NOBODY: LoginId = LoginId(u32::MAX);
+}
+
+/// The SHA-256 digest of a password.
+pub type Digest = [u8; 32];
+
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+pub struct User {
+    /// The revision that has added this user.
+    id: u32,
+    pub name: String,
+    pub rules: String,
+    /// There are two during a rotation, and the old one is first.
+    pub passwords: Vec<(LoginId, Digest)>,
+}
+
+#[derive(Debug, Default)]
+pub struct Users {
+    revision: u32,
+    /// Sorted by name.
+    users: Vec<(User, Rights)>,
+    /// The index in `users` for each password.
+    logins: BTreeMap<LoginId, usize>,
+}
+
+/// The log command with which an operator lists or changes the users.
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+pub enum UsersRequest {
+    List,
+    /// Has no effect unless the users still have this `revision`.
+    Change {
+        revision: u32,
+        name: String,
+        change: UserChange,
+    },
+}
+
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+pub enum UserChange {
+    Add { digest: Digest, rules: String },
+    SetRules(String),
+    AddPassword(Digest),
+    DropOldPassword,
+    Remove,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum UsersRefusal {
+    /// The operator should list the users, and decide again.
+    TryAgain(String),
+    Invalid(String),
+}
+
+impl UsersRequest {
+    /// The command table does not have this name, so no client can send it.
+    pub const NAME: &[u8] = b"USERS";
+
+    pub fn command(&self) -> CommandBuf {
+        CommandBuf::of([Self::NAME, &borsh::to_vec(self).expect("a request is short")])
+    }
+}
+
+impl Users {
+    /// The number of changes so far.
+    pub fn revision(&self) -> u32 {
+        self.revision
+    }
+
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &User> {
+        self.users.iter().map(|(user, _)| user)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.users.is_empty()
+    }
+
+    pub(crate) fn named(&self, name: &[u8]) -> Option<&(User, Rights)> {
+        let index = self.users.binary_search_by_key(&name, |(user, _)| user.name.as_bytes());
+        index.ok().map(|index| &self.users[index])
+    }
+
+    /// Returns `None` for [`LoginId::OPEN`], and after the removal of the user or the password.
+    pub fn of(&self, login: LoginId) -> Option<&User> {
+        self.logins.get(&login).map(|index| &self.users[*index].0)
+    }
+
+    /// Returns a number that is equal for both passwords of a user, and 0 without a user.
+    pub(super) fn id_of(&self, login: LoginId) -> u32 {
+        self.of(login).map_or(0, |user| user.id)
+    }
+
+    pub(crate) fn rights(&self, login: LoginId) -> &Rights {
+        if login == LoginId::OPEN {
+            return &ALL_RIGHTS;
+        }
+        self.logins.get(&login).map_or(&NO_RIGHTS, |index| &self.users[*index].1)
+    }
+
+    /// Returns the user after a change, or `None` after its removal.
+    fn changed(&self, name: &str, change: UserChange) -> Result<Option<User>, String> {
+        let known = self.named(name.as_bytes()).map(|(user, _)| user.clone());
+        let mut user = match (known, &change) {
+            (Some(_), UserChange::Add { .. }) => {
+                return Err(format!("the user {name} exists already"));
+            }
+            (Some(user), _) => user,
+            (None, UserChange::Add { .. }) => self.new_user(name)?,
+            (None, _) => return Err(format!("there is no user {name}")),
+        };
+        match change {
+            UserChange::Add { digest, rules } => {
+                user.rules = rules;
+                user.passwords.push(self.new_password(digest)?);
+            }
+            UserChange::SetRules(rules) => user.rules = rules,
+            UserChange::AddPassword(_) if user.passwords.len() > 1 => {
+                return Err(format!("the user {name} has two passwords: drop the old one first"));
+            }
+            UserChange::AddPassword(digest) => user.passwords.push(self.new_password(digest)?),
+            UserChange::DropOldPassword if user.passwords.len() < 2 => {
+                return Err(format!("the user {name} has only one password: add a new one first"));
+            }
+            UserChange::DropOldPassword => _ = user.passwords.remove(0),
+            UserChange::Remove => return Ok(None),
+        }
+        Rights::parse(&user.rules)?;
+        Ok(Some(user))
+    }
+
+    fn new_user(&self, name: &str) -> Result<User, String> {
+        if name.as_bytes() == REVISION_KEY {
+            return Err("a user needs a name".to_owned());
+        }
+        if self.users.len() >= USERS_MAX {
+            return Err(format!("a cluster can have at most {USERS_MAX} users: remove one first"));
+        }
+        Ok(User {
+            id: self.revision + 1,
+            name: name.to_owned(),
+            rules: String::new(),
+            passwords: Vec::new(),
+        })
+    }
+
+    /// Each password has only one user, because a client can log in without a name.
+    fn new_password(&self, digest: Digest) -> Result<(LoginId, Digest), String> {
+        if self.iter().flat_map(|user| &user.passwords).any(|(_, known)| *known == digest) {
+            return Err("this password is in use already: generate a new one".to_owned());
+        }
+        Ok((LoginId(self.revision + 1), digest))
+    }
+}
+
+impl Store {
+    pub fn users(&self) -> &Arc<Users> {
+        &self.users
+    }
+
+    /// Applies a [`UsersRequest::command`]. The limits for data do not refuse it.
+    pub fn apply_users_request(
+        &mut self,
+        applying: Applying,
+        command: Command<'_>,
+    ) -> Result<(), UsersRefusal> {
+        self.begin_command(applying);
+        let request = borsh::from_slice(command.words().nth(1).unwrap_or_default())
+            .map_err(|_| UsersRefusal::Invalid("the request cannot be read".to_owned()))?;
+        let UsersRequest::Change { revision, name, change } = request else { return Ok(()) };
+        if revision != self.users.revision {
+            return Err(UsersRefusal::TryAgain(format!(
+                "the users have revision {}, not {revision}: list them again",
+                self.users.revision
+            )));
+        }
+        match self.users.changed(&name, change).map_err(UsersRefusal::Invalid)? {
+            Some(user) => self.put_users_record(name.as_bytes(), user),
+            None => _ = self.keyspace.remove(USERS, name.as_bytes()),
+        }
+        self.put_users_record(REVISION_KEY, revision + 1);
+        self.users = self.read_users().expect("each record of a user was checked");
+        Ok(())
+    }
+
+    fn put_users_record(&mut self, key: &[u8], value: impl BorshSerialize) {
+        let value = borsh::to_vec(&value).expect("a user is short");
+        self.keyspace.put(USERS, key, Record::new(natural(key, &value, ExpiresAt::NEVER)));
+    }
+
+    /// Parses the records. Returns `None` if one of them is invalid.
+    pub(super) fn read_users(&self) -> Option<Arc<Users>> {
+        let mut all = Users::default();
+        for (_, record) in self.keyspace.database(USERS).table.iter_from(0) {
+            let value = record.string().ok()?.value;
+            if record.key() == REVISION_KEY {
+                all.revision = borsh::from_slice(value).ok()?;
+            } else {
+                let user: User = borsh::from_slice(value).ok()?;
+                let rights = Rights::parse(&user.rules).ok()?;
+                all.users.push((user, rights));
+            }
+        }
+        all.users.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
+        for (index, (user, _)) in all.users.iter().enumerate() {
+            all.logins.extend(user.passwords.iter().map(|(login, _)| (*login, index)));
+        }
+        Some(Arc::new(all))
+    }
+}
