@@ -22,7 +22,7 @@ impl Plan {
             host.steps = Vec::from_iter(writes.then_some(write));
             host.node_toml = found.settings.clone() + config::split_node_toml(&host.node_toml).1;
             host.release = None;
-            operators::record_update(host, facts)?;
+            operators::record_update(host, facts);
         }
         Ok(())
     }
