@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::local_cluster::{
-    APP, PASSWORD, SOON, TestCluster, call, copy_dir, current_leader, resident_bytes, start,
+    APP, PASSWORD, SOON, TestCluster, User, call, copy_dir, current_leader, resident_bytes, start,
     start_with_users, status_of,
 };
 use crate::node_program::node_binary;
@@ -229,7 +229,9 @@ async fn value_above_the_limit_is_refused_and_never_retried() {
 
 #[tokio::test]
 async fn commands_before_authentication_are_refused() {
-    let mut cluster = start_with_users(3, &[APP, ("reader", "~* +@read")]).await;
+    let password = "c0ffee00c0ffee00c0ffee00c0ffee00c0ffee00c0ffee00c0ffee00c0ffee00";
+    let mut cluster =
+        start_with_users(3, &[APP, User { name: "reader", password, rules: "~* +@read" }]).await;
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let address = cluster.node(leader).listen.client;
 
@@ -248,7 +250,7 @@ async fn commands_before_authentication_are_refused() {
     target.credentials = Some(("app".into(), PASSWORD.into()));
     let mut app = Client::new(target.clone(), 0);
     assert_eq!(call(&mut app, &[b"SET", b"k", b"v"]).await, Reply::Simple("OK".into()));
-    target.credentials = Some(("reader".into(), PASSWORD.into()));
+    target.credentials = Some(("reader".into(), password.into()));
     let mut reader = Client::new(target, leader as usize - 1);
     assert_eq!(call(&mut reader, &[b"GET", b"k"]).await, Reply::Bulk("v".into()));
     let refused = proof::client::CommandResult::Refused("NOPERM".into());

@@ -119,17 +119,22 @@ pub(crate) async fn start(servers: u32, change: impl FnOnce(&mut Spec)) -> TestC
     cluster
 }
 
-/// The password of all users of [`start_with_users`].
 pub(crate) const PASSWORD: &str =
     "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
-/// A user who may do everything.
-pub(crate) const APP: (&str, &str) = ("app", monitoring::users::ALL_RIGHTS);
+pub(crate) const APP: User =
+    User { name: "app", password: PASSWORD, rules: monitoring::users::ALL_RIGHTS };
 
-/// Starts a cluster whose clients must log in. `users` has the name and the rules of each user.
-pub(crate) async fn start_with_users(servers: u32, users: &[(&str, &str)]) -> TestCluster {
+pub(crate) struct User {
+    pub(crate) name: &'static str,
+    pub(crate) password: &'static str,
+    pub(crate) rules: &'static str,
+}
+
+/// Starts a cluster whose clients must log in.
+pub(crate) async fn start_with_users(servers: u32, users: &[User]) -> TestCluster {
     let mut cluster = start(servers, |spec| spec.clients = ClientSecurity::Auth).await;
-    let digest = deploy::digest::of_bytes(PASSWORD.as_bytes());
-    for (revision, (name, rules)) in users.iter().enumerate() {
+    for (revision, User { name, password, rules }) in users.iter().enumerate() {
+        let digest = deploy::digest::of_bytes(password.as_bytes());
         let mut add = Command::new(node_binary());
         add.arg("--config").arg(cluster.node(1).config_path());
         add.args(["admin", "user", "add", &revision.to_string(), name, &digest, rules]);
