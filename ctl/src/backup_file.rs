@@ -16,17 +16,28 @@ use crate::common::{self, internal};
 use crate::error::{Error, Kind, Result};
 
 const ENDING: &str = ".paxos";
-/// Number of characters of the time in the name of a backup, for example 20261221T140211Z.
-const STAMP_LEN: usize = 16;
+/// Number of characters of a [`stamp`].
+const STAMP_LEN: usize = "20261221T140211.042Z".len();
 /// Maximum memory for the check of a backup. The check keeps no keys, so only a forged file needs
 /// more.
 const CHECK_BYTES_MAX: u64 = 1536 << 20;
 
-/// Returns a new file name. It contains the time, so backups that are sorted by name are in the
-/// order of their age.
-pub fn name(cluster: &str) -> String {
-    let stamp = rfc3339(SystemTime::now()).replace(['-', ':'], "");
-    format!("{cluster}-{stamp}{ENDING}")
+/// Returns the present time for a file name, so that sorted names are in the order of their age.
+pub fn stamp() -> String {
+    let now = SystemTime::now();
+    let millis = now.duration_since(UNIX_EPOCH).unwrap_or_default().subsec_millis();
+    format!("{}.{millis:03}Z", rfc3339(now).replace(['-', ':', 'Z'], ""))
+}
+
+/// Returns the *series* of a cluster: the beginning of the file names of its backups. It contains the
+/// identity, because another cluster may have the same name.
+pub fn series(cluster: &str, identity: &str) -> String {
+    format!("{cluster}-{identity:.8}")
+}
+
+/// Returns a new file name in a [`series`].
+pub fn name(series: &str) -> String {
+    format!("{series}-{}{ENDING}", stamp())
 }
 
 /// Returns the path of an empty file beside the backup that `recover` has written. It exists from the
@@ -37,15 +48,15 @@ pub fn unfinished_mark(backup: &Path) -> PathBuf {
     path.into()
 }
 
-/// Returns the backups of this cluster in a folder, oldest first. They have names like [`name`].
-pub fn list(folder: &Path, cluster: &str) -> Result<Vec<PathBuf>> {
+/// Returns the backups of a [`series`] in a folder, oldest first. They have names like [`name`].
+pub fn list(folder: &Path, series: &str) -> Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(folder).map_err(common::file_error("list", folder))?;
     let is_backup = |path: &PathBuf| {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let stamp = name.strip_prefix(cluster).and_then(|rest| rest.strip_prefix('-'));
+        let stamp = name.strip_prefix(series).and_then(|rest| rest.strip_prefix('-'));
         stamp.and_then(|rest| rest.strip_suffix(ENDING)).is_some_and(|stamp| {
             stamp.len() == STAMP_LEN
-                && stamp.bytes().all(|b| b.is_ascii_digit() || b"TZ".contains(&b))
+                && stamp.bytes().all(|b| b.is_ascii_digit() || b"T.Z".contains(&b))
         })
     };
     let files = entries.flatten().filter(|entry| entry.file_type().is_ok_and(|it| it.is_file()));
@@ -54,11 +65,24 @@ pub fn list(folder: &Path, cluster: &str) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
+/// Deletes the [`surplus`] of a series, and returns the number of these files.
+pub fn prune(new: &Path, series: &str, keep: usize) -> Result<usize> {
+    // Without the lock, two commands could delete each other's new backup. Some network file
+    // systems cannot lock a folder.
+    let folder = std::fs::File::open(local_file::folder_of(new));
+    let _ = folder.as_ref().map(std::fs::File::lock);
+    let old = surplus(new, series, keep)?;
+    for path in &old {
+        std::fs::remove_file(path).map_err(common::file_error("delete", path))?;
+    }
+    Ok(old.len())
+}
+
 /// Returns the oldest backups in the folder of the backup `new`. After the caller has deleted them,
 /// `keep` backups are left. Never returns `new` itself, even if its name is older than the others,
 /// because the clock of this machine may have been set back.
-pub fn surplus(new: &Path, cluster: &str, keep: usize) -> Result<Vec<PathBuf>> {
-    let mut old = list(local_file::folder_of(new), cluster)?;
+fn surplus(new: &Path, series: &str, keep: usize) -> Result<Vec<PathBuf>> {
+    let mut old = list(local_file::folder_of(new), series)?;
     let count = old.len().saturating_sub(keep);
     old.retain(|path| path.file_name() != new.file_name());
     old.truncate(count);
@@ -91,11 +115,11 @@ pub async fn finish(
 pub async fn check_for_restore(
     releases: &BTreeMap<String, Release>,
     path: &Path,
-) -> Result<Option<BackupFacts>> {
+) -> Result<Option<CheckedBackup>> {
     let Some(found) = check(releases, path).await? else { return Ok(None) };
     let needed = found.facts.store_version;
     match found.store_version_newest.filter(|newest| *newest < needed) {
-        None => Ok(Some(found.facts)),
+        None => Ok(Some(found)),
         Some(newest) => Err(Error::usage(format!("cannot restore the backup {}", path.display()))
             .because(format!(
                 "it needs store version {needed}, but the node program supports only up to {newest}"
@@ -151,10 +175,10 @@ mod tests {
     fn only_backups_of_this_cluster_are_listed() {
         let folder = tempfile::tempdir().unwrap();
         let names = [
-            "demo-20260102T030405Z.paxos",
-            "demo-20260101T030405Z.paxos",
-            "demo-eu-20260101T030405Z.paxos",
-            "demo-20260101T030405Z.paxos.a1B2c3.paxosctl-part",
+            "demo-20260102T030405.000Z.paxos",
+            "demo-20260101T030405.000Z.paxos",
+            "demo-eu-20260101T030405.000Z.paxos",
+            "demo-20260101T030405.000Z.paxos.a1B2c3.paxosctl-part",
             "demo-before-upgrade.paxos",
         ];
         for name in names {
@@ -183,7 +207,7 @@ mod tests {
     fn new_backup_with_the_oldest_name_is_kept() {
         let folder = tempfile::tempdir().unwrap();
         let paths = ["01", "02", "03"]
-            .map(|day| folder.path().join(format!("demo-202601{day}T030405Z.paxos")));
+            .map(|day| folder.path().join(format!("demo-202601{day}T030405.000Z.paxos")));
         for path in &paths {
             std::fs::write(path, "").unwrap();
         }

@@ -26,4 +26,5 @@ mod skip;
 mod ssh_logins;
 mod status;
 mod thin_link;
+mod two_clusters;
 mod verbs;

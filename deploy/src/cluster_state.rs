@@ -42,6 +42,14 @@ pub struct ClusterState {
     pub unasked: Vec<Error>,
 }
 
+/// Returns the identity of the cluster. More than half of the nodes that have answered must name it,
+/// because a hostile host could name that of another cluster.
+pub fn cluster_uuid<'a>(statuses: impl Iterator<Item = &'a NodeStatus>) -> Option<String> {
+    let all = Vec::from_iter(statuses.map(|status| status.cluster_uuid.as_str()));
+    let has_majority = |uuid: &&&str| 2 * all.iter().filter(|it| it == uuid).count() > all.len();
+    config::validate::hex(32)(all.iter().find(has_majority)?).ok()
+}
+
 pub async fn read(fleet: &Fleet) -> ClusterState {
     let mut state = read_some(fleet, |_| true).await;
     state.unasked.extend(fleet.unasked.clone());

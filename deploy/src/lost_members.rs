@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hosts::{Host, Inventory};
+use monitoring::backup::SurveyedMember;
 use monitoring::status::NodeStatus;
 use paxos_host::protocol::{Connect, Connection, Target};
 
@@ -51,6 +52,8 @@ pub struct FormerCluster {
     disks: BTreeSet<(String, u32)>,
     /// The peer addresses of the hosts in the inventory.
     peers: BTreeSet<String>,
+    /// The id and the peer address of each member in a backup. A backup contains no cluster uuid.
+    in_backup: BTreeSet<(u32, String)>,
 }
 
 impl FormerCluster {
@@ -59,6 +62,7 @@ impl FormerCluster {
         FormerCluster {
             disks: disks.map(|disk| (disk.cluster_uuid.clone(), disk.id)).collect(),
             peers: inventory.hosts.iter().map(Host::peer_endpoint).collect(),
+            in_backup: BTreeSet::new(),
         }
     }
 
@@ -70,7 +74,12 @@ impl FormerCluster {
         // addresses too: a node that lists a host of the inventory as another member belongs to the
         // former cluster.
         let mut others = status.configuration.members.iter().filter(|other| other.id != status.id);
-        !is_inside && (has_same_uuid || others.any(|other| self.peers.contains(&other.peer)))
+        let own = status.configuration.member(status.id);
+        let is_in_backup = own.is_some_and(|it| self.in_backup.contains(&(it.id, it.peer.clone())));
+        !is_inside
+            && (has_same_uuid
+                || is_in_backup
+                || others.any(|other| self.peers.contains(&other.peer)))
     }
 
     fn recognise(&self, answer: &str) -> Program {
@@ -200,6 +209,34 @@ pub async fn refuse_living(
     })
 }
 
+/// Like [`refuse_living`], for the `members` that a backup names. Blank hosts know no other members.
+/// Skips those in `stopped`, because a node of another cluster may have their id and address now.
+pub async fn refuse_living_source(
+    fleet: &Fleet,
+    members: &[SurveyedMember],
+    former: &FormerCluster,
+    stopped: &[String],
+) -> Result<Vec<String>> {
+    let (mut lost, mut former) = (Vec::new(), former.clone());
+    for SurveyedMember { id, name, peer, client, http, .. } in members {
+        if !former.peers.contains(peer) && !stopped.contains(name) {
+            lost.push(LostMember::new(name, http, [peer, client]));
+            former.in_backup.insert((*id, peer.clone()));
+        }
+    }
+    let doing = "cannot restore a backup of a cluster that still seems to run";
+    let hint = "if another cluster has these addresses now, name the members with `--stopped`";
+    refuse_living(fleet, &lost, &former, stopped, doing, hint).await.map_err(|error| {
+        match error.kind {
+        Kind::Guard => error.and_hint(
+            "to replace the cluster of the backup, stop it first. To start a copy beside it, add \
+             `--drill`",
+        ),
+        _ => error,
+    }
+    })
+}
+
 /// Returns the names of the members that may still run, or the report that shows a running member
 /// or an unknown program. `machines` is the number of machines that have tried to connect.
 ///
@@ -273,7 +310,7 @@ mod tests {
 
     fn former() -> FormerCluster {
         let disks = [("c0".to_owned(), 4), ("c0".to_owned(), 5)].into();
-        FormerCluster { disks, peers: ["10.0.0.4:7380".to_owned()].into() }
+        FormerCluster { disks, peers: ["10.0.0.4:7380".to_owned()].into(), ..Default::default() }
     }
 
     fn status(uuid: &str, id: u32) -> NodeStatus {

@@ -163,6 +163,7 @@ pub fn stop(
         let all: Vec<&Host> = inventory.hosts.iter().collect();
         preconditions::readable_data(&all, facts)?;
         preconditions::one_cluster(&all, facts)?;
+        preconditions::same_name(inventory, facts)?;
         preconditions::data_is_not_elsewhere(&all, facts).map_err(|error| {
             Error { doing: "cannot remove all data".to_owned(), ..error }
                 .hint("write the former data_dir into the inventory, then run the command again")

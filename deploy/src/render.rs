@@ -9,15 +9,22 @@ use std::net::SocketAddr;
 use config::{Behaviour, Listen, MemberConfig, Members, NodeConfig, Trace};
 use paxos_host::protocol::{Identity, Setup};
 
+use crate::digest;
 use crate::error::{Error, Kind, Result};
 
 /// The name of the unit includes the cluster, because one machine may run nodes of several clusters.
+/// Two of them may have the same name, but never the same data folder.
 pub fn setup(inventory: &hosts::Inventory, host: &hosts::Host) -> Setup {
     let (cluster, name) = (&inventory.cluster.name, &host.name);
+    let data_dir = host.data_dir.display().to_string();
+    let suffix = match data_dir.as_str() {
+        "/var/lib/paxos" => String::new(),
+        other => format!("-{:.8}", digest::of_bytes(other.as_bytes())),
+    };
     Setup {
-        unit: format!("paxos-{cluster}-{name}.service"),
+        unit: format!("paxos-{cluster}-{name}{suffix}.service"),
         description: format!("Paxos node {name} (id {}) of cluster {cluster}", host.id),
-        data_dir: host.data_dir.display().to_string(),
+        data_dir,
         allows_systemd: host.supervisor != hosts::Supervisor::Process,
         nofile: host.limits.nofile,
         memory_max: host.limits.memory_max,

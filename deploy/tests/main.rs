@@ -1,6 +1,7 @@
 //! The tests of `deploy`. They are one program, because each program takes time to build.
 
 mod certificates;
+mod identity;
 mod installed_plan;
 mod member_plan;
 mod operators;

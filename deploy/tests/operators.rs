@@ -53,7 +53,10 @@ pub(crate) fn up(world: &mut World, who: &str) {
     record(world, &plan, who);
     for host in &plan.hosts {
         let Some(release) = &host.release else { continue };
+        let setup =
+            deploy::render::setup(&world.inventory, world.inventory.host_by_id(host.id).unwrap());
         let found = world.of(host.id);
+        found.service.setup = Some(setup);
         let deployment = found.current.clone().unwrap();
         found.former = Some(Former { deployment, text: found.settings.clone() });
         configure(found, &host.node_toml);

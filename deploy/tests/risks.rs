@@ -43,7 +43,8 @@ fn rolled_back(edit: impl Fn(&mut World)) -> World {
 #[test]
 fn changes_of_access_are_risks_only_in_a_cluster_that_exists() {
     type Edit = fn(&mut World);
-    let edits: [(Edit, &[RiskKind]); 9] = [
+    let edits: [(Edit, &[RiskKind]); 10] = [
+        (|it| it.inventory.cluster.name = "other".to_owned(), &[Lockout]),
         (|it| it.inventory.security.clients = ClientSecurity::Open, &[LessSecurity]),
         (|it| it.inventory.security.clients = ClientSecurity::Auth, &[Lockout]),
         (|it| it.inventory.security.peers = PeerSecurity::Plain, &[LessSecurity]),

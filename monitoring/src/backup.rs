@@ -24,6 +24,8 @@ pub struct CheckedBackup {
     pub facts: BackupFacts,
     /// The newest store version that the checking program can run. Older releases do not report it.
     pub store_version_newest: Option<u32>,
+    /// The members of the cluster at the time of the backup.
+    pub members: Vec<SurveyedMember>,
 }
 
 /// The part of the log that is on the disk of a stopped node.

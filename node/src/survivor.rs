@@ -19,9 +19,9 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail};
 use config::{Behaviour, NodeConfig};
 use journal::{Disk, Entry, RealDisk};
-use monitoring::backup::{Merged, Survey, SurveyedMember};
+use monitoring::backup::{Merged, Survey};
 use monitoring::crash::Position;
-use paxos::{Ballot, BatchId, NodeId, OnDisk, Record, Role, Slot, Value};
+use paxos::{Ballot, BatchId, NodeId, OnDisk, Record, Slot, Value};
 use serde_json::json;
 
 use crate::consensus::RestoredState;
@@ -295,21 +295,13 @@ pub fn survey(config: &NodeConfig, path: &Path) -> Result<Survey> {
     });
     let newest = later.max_by_key(|configuration| configuration.number);
     let configuration = newest.unwrap_or(&loaded.configuration);
-    let member = |(id, member): (&NodeId, &paxos::Member)| SurveyedMember {
-        id: id.0,
-        name: member.name.clone(),
-        votes: member.role == Role::Voter,
-        peer: member.peer_address.clone(),
-        client: member.client_address.clone(),
-        http: member.http_address.clone(),
-    };
     Ok(Survey {
         snapshot_below: loaded.below.0,
         last_slot: last_slot.max(configuration.slot).max(loaded.below.previous()).0,
         time_ms: time_ms
             .unwrap_or(loaded.store.time_ms().saturating_add_signed(loaded.store.behind_ms())),
         configuration: configuration.number,
-        members: configuration.members.iter().map(member).collect(),
+        members: backup::members(configuration),
         damage: damage.or(unreadable).or(lost_snapshot),
     })
 }

@@ -4,7 +4,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use deploy::backup::{Copied, take};
-use deploy::local_file;
+use deploy::{cluster_state, local_file};
 use serde_json::json;
 
 use crate::backup_file;
@@ -23,6 +23,7 @@ pub struct Args {
     /// stdout [default: the current folder].
     file: Option<PathBuf>,
     /// After the backup, delete the oldest backups of this cluster in the folder until N are left.
+    /// Backups of other clusters stay, and so do those from before a `restore`.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     keep: Option<u16>,
     /// Make no backup now. Print a systemd timer and a cron line that make a backup into the folder
@@ -61,7 +62,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         say_copied(context, "stdout", &copied);
         return Ok(());
     }
-    let name = backup_file::name(&inventory.cluster.name);
+    let uuid = cluster_state::cluster_uuid(cluster_state::read(&fleet).await.statuses());
+    let series = backup_file::series(&inventory.cluster.name, uuid.as_deref().unwrap_or("unknown"));
+    let name = backup_file::name(&series);
     let path = if given.is_dir() { given.join(name) } else { given };
     if path.exists() {
         return Err(Error::usage(format!(
@@ -78,13 +81,14 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         Err(error) => (Default::default(), error.to_string()),
     };
     let is_checked = backup_file::finish(partial, file, &path, &copied.facts, &releases).await?;
-    let mut old = Vec::new();
-    if let Some(keep) = args.keep {
-        old = backup_file::surplus(&path, &inventory.cluster.name, keep.into())?;
-    }
-    for path in &old {
-        std::fs::remove_file(path).map_err(common::file_error("delete", path))?;
-    }
+    let deleted = match args.keep {
+        Some(keep) if uuid.is_some() => backup_file::prune(&path, &series, keep.into())?,
+        Some(_) => {
+            context.ui.warn("no backup was deleted, because the nodes name different clusters");
+            0
+        }
+        None => 0,
+    };
     if context.print_result(json!({
         "file": path,
         "node": copied.node,
@@ -96,7 +100,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         "state_hash": copied.facts.state_hash,
         "sha256": copied.digest,
         "checked": is_checked,
-        "deleted": old.len(),
+        "deleted": deleted,
     })) {
         return Ok(());
     }

@@ -3,7 +3,7 @@ use std::path::{Path, PathBuf};
 
 use hosts::SshAddress;
 
-use crate::common::{Context, file_error, ssh_address};
+use crate::common::{Context, file_error, random, ssh_address};
 use crate::error::{Error, Result};
 
 mod saved;
@@ -22,9 +22,9 @@ pub struct Args {
     /// `[USER@]HOST[:PORT][/DEPLOY_DIR]`. Name at least two hosts, so that one cannot forge it.
     #[arg(long, num_args = 1.., value_name = "HOST", conflicts_with_all = ["hosts", "name"])]
     from: Vec<String>,
-    /// Name of the cluster.
-    #[arg(long, value_name = "NAME", default_value = "demo")]
-    name: String,
+    /// Name of the cluster [default: a new one, such as cluster-3f9a1c07].
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
     /// File with the private ssh key for the login [default: ssh-agent and ~/.ssh/config].
     #[arg(long, value_name = "FILE")]
     identity_file: Option<PathBuf>,
@@ -70,8 +70,11 @@ fn render(args: &Args) -> Result<String> {
         let nth = seen.entry(host.address).and_modify(|count| *count += 1).or_insert(0);
         hosts += &describe(id, &host, *nth);
     }
+    let random = random(4)?;
+    let name = args.name.clone().unwrap_or_else(|| format!("cluster-{random}"));
     Ok(TEMPLATE
-        .replace("NAME", &args.name)
+        .replace("RANDOM", &random)
+        .replace("NAME", &name)
         .replace("# IDENTITY_FILE\n", &identity_file)
         .replace("# HOSTS\n", &hosts))
 }
@@ -107,8 +110,7 @@ mod tests {
 
     fn written(hosts: &[&str]) -> String {
         let hosts = hosts.iter().map(|host| (*host).to_owned()).collect();
-        render(&Args { hosts, from: Vec::new(), name: "demo".to_owned(), identity_file: None })
-            .unwrap()
+        render(&Args { hosts, from: Vec::new(), name: None, identity_file: None }).unwrap()
     }
 
     fn read(text: &str) -> hosts::Inventory {
@@ -125,6 +127,14 @@ mod tests {
         assert_eq!(inventory.hosts[1].ssh.user.as_deref(), Some("ops"));
         assert_eq!(inventory.hosts[2].ssh.port, Some(8022));
         assert_eq!(inventory.hosts[2].id, 3);
+    }
+
+    #[test]
+    fn two_clusters_share_neither_their_name_nor_their_ca() {
+        let [a, b] = ["h1", "h1"].map(|host| read(&written(&[host]).replace("# tls =", "tls =")));
+        assert_ne!(a.cluster.name, b.cluster.name);
+        let [a, b] = [&a, &b].map(|it| it.tls.as_ref().unwrap().certificates.authority().unwrap());
+        assert!(a.0 != b.0 && a.1 != b.1, "{a:?}");
     }
 
     #[test]

@@ -12,16 +12,18 @@ use hosts::Inventory;
 use monitoring::http;
 use monitoring::monitor::{self, CommandLine, ScrapeTarget, Settings};
 use monitoring::sample::Failure;
-use monitoring::status::{self, Configuration};
+use monitoring::status::{self, Configuration, NodeStatus};
 
 use crate::commands::status::StatusReader;
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
 use crate::local::{last_lines, ports};
 
+mod owner;
 pub(super) mod page;
 mod process;
 
+use owner::Owner;
 use process::Detached;
 
 pub(super) const DIR: &str = ".monitor";
@@ -151,10 +153,14 @@ async fn render(
     };
     let samples = StatusReader::new(&inventory, true).samples().await;
     let statuses = samples.iter().filter_map(|sample| sample.outcome.as_ref().ok());
-    let members = status::newest_configuration(statuses.map(|reading| &reading.status));
+    let statuses = statuses.map(|reading| &reading.status);
+    let owner = owner(&inventory, statuses.clone());
+    owner.refuse_foreign_list(dir)?;
+    let mut files = Vec::from_iter(owner.uuid_file());
+    let members = status::newest_configuration(statuses);
     let targets = targets(&inventory, members);
     inventory.hosts.retain(|host| members.is_none_or(|members| members.member(host.id).is_some()));
-    let files = monitor::render(dir, &settings, &inventory.cluster.name, &targets);
+    files.extend(monitor::render(dir, &settings, &inventory.cluster.name, &targets));
     let doing = format!("write the files of Prometheus to {}", dir.display());
     monitor::write(dir, &files)
         .map_err(common::internal(&doing))
@@ -166,6 +172,11 @@ async fn render(
     }
     context.ui.say(format!("wrote {} files to {}", files.len(), dir.display()));
     Ok((settings, inventory))
+}
+
+fn owner<'a>(inventory: &Inventory, statuses: impl Iterator<Item = &'a NodeStatus>) -> Owner<'_> {
+    let uuid = cluster_state::cluster_uuid(statuses);
+    Owner { name: &inventory.cluster.name, uuid, hosts: targets(inventory, None) }
 }
 
 /// Returns the hosts of the inventory that are members, or all of them if `members` is `None`. Other
@@ -196,8 +207,10 @@ pub(super) async fn follow_members(inventory: &Inventory, fleet: &Fleet, context
     let Some(members) = now.configuration() else { return };
     let targets = targets(inventory, Some(members));
     let file = monitor::targets_file(&inventory.cluster.name, &targets);
-    for folder in folders.iter().filter(|folder| folder.join(&path).exists()) {
-        match replace_targets(folder, &file) {
+    let owner = owner(inventory, now.statuses());
+    for folder in folders.iter().filter(|folder| owner.has_list_in(folder)) {
+        let marked = owner.uuid_file().map_or(Ok(false), |uuid| replace_file(folder, &uuid));
+        match marked.and_then(|_| replace_file(folder, &file)) {
             Ok(false) => {}
             Ok(true) => {
                 let names: Vec<&str> = targets.iter().map(|target| target.node.as_str()).collect();
@@ -212,9 +225,9 @@ pub(super) async fn follow_members(inventory: &Inventory, fleet: &Fleet, context
     }
 }
 
-/// Replaces a list of nodes. Returns false if the list was up to date.
-fn replace_targets(folder: &Path, file: &monitor::File) -> io::Result<bool> {
-    if std::fs::read_to_string(folder.join(&file.path))? == file.text {
+/// Creates or replaces a file. Returns false if it was up to date.
+fn replace_file(folder: &Path, file: &monitor::File) -> io::Result<bool> {
+    if std::fs::read_to_string(folder.join(&file.path)).is_ok_and(|text| text == file.text) {
         return Ok(false);
     }
     monitor::write(folder, std::slice::from_ref(file)).map(|()| true)
@@ -342,8 +355,8 @@ mod tests {
         let list = folder.path().join(&file.path);
         fs::create_dir_all(list.parent().unwrap()).unwrap();
         fs::write(&list, "old").unwrap();
-        assert!(replace_targets(folder.path(), &file).unwrap());
-        assert!(!replace_targets(folder.path(), &file).unwrap());
+        assert!(replace_file(folder.path(), &file).unwrap());
+        assert!(!replace_file(folder.path(), &file).unwrap());
         assert_eq!(fs::read_to_string(&list).unwrap(), file.text);
     }
 }

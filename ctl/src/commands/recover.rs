@@ -12,7 +12,7 @@ use deploy::survivors;
 use hosts::Inventory;
 use monitoring::backup::{Merged, Survey};
 
-use super::restore::{self, Restore, Start};
+use super::restore::{self, Restore, Source, Start};
 use crate::backup_file;
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
@@ -57,7 +57,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             "--accept-data-loss names the cluster `{other}`, but this is the cluster `{name}`"
         )));
     }
-    let new_name = PathBuf::from(backup_file::name(&format!("{name}-recovered")));
+    let series = series(&inventory);
+    let new_name = PathBuf::from(backup_file::name(&series));
     let releases = deploy::release::find(&inventory.cluster.binary)?;
     let fleet = common::connect_all(context, &inventory).await;
     Error::merge(fleet.unasked.clone()).map_err(|error| {
@@ -75,14 +76,14 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             None => context.ui.confirm_phrase(&question, &phrase, &flag),
         }
     };
-    if let Some(file) = saved_earlier(name, args.out.as_deref(), &facts)? {
+    if let Some(file) = saved_earlier(&series, args.out.as_deref(), &facts)? {
         context.ui.say(format!(
             "An earlier run was interrupted after it had saved the data in {0}. This run continues \
              like `{paxosctl} restore --set-aside {0}`.",
             file.display()
         ));
         confirm(format!("Replace the data of {name} by {}?", file.display()))?;
-        let args = restore::Args { file, set_aside: true, start: args.start };
+        let args = restore::Args { file, set_aside: true, drill: false, start: args.start };
         return Box::pin(restore::run(args, context)).await;
     }
     deploy::crashes::refuse_before_skip(DOING, &inventory, &facts)?;
@@ -143,6 +144,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         },
         lost,
         former: recover.former,
+        source: Source::Stopped(Vec::new()),
         still_runs: STILL_RUNS,
     };
     restore.run(context, &fleet).await.map_err(|error| match error.kind {
@@ -156,13 +158,21 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     })
 }
 
+/// The addresses of the hosts tell clusters apart here, because the uuid changes during a recovery.
+fn series(inventory: &Inventory) -> String {
+    let address = |host: &hosts::Host| format!("{} {}\n", host.address, host.peer_endpoint());
+    let addresses: String = inventory.hosts.iter().map(address).collect();
+    let name = format!("{}-recovered", inventory.cluster.name);
+    backup_file::series(&name, &deploy::digest::of_bytes(addresses.as_bytes()))
+}
+
 /// If an earlier `recover` was interrupted after it had moved old data away, returns the path of
 /// its backup. The hosts only confirm the file, because one of them could name a much older backup.
-fn saved_earlier(cluster: &str, out: Option<&Path>, facts: &AllFacts) -> Result<Option<PathBuf>> {
+fn saved_earlier(series: &str, out: Option<&Path>, facts: &AllFacts) -> Result<Option<PathBuf>> {
     let Some(name) = plan::interrupted_restore(facts) else { return Ok(None) };
     let path = match out {
         Some(out) => Some(out.to_owned()),
-        None => backup_file::list(Path::new("."), &format!("{cluster}-recovered"))?.pop(),
+        None => backup_file::list(Path::new("."), series)?.pop(),
     };
     let is_unfinished =
         |path: &PathBuf| path.exists() && backup_file::unfinished_mark(path).exists();
@@ -349,6 +359,16 @@ mod tests {
         assert!(said.contains("all data of n3, up to slot 499."), "{said}");
         let lost = "after slot 499 (at least 500 slots), and the writes in 3 earlier slots.";
         assert!(said.contains(lost), "{said}");
+    }
+
+    #[test]
+    fn clusters_of_one_name_do_not_find_the_files_of_each_other() {
+        let [a, b] = ["10.0.0.1", "10.0.0.2"].map(|address| {
+            let host = format!("[[host]]\nname = \"n1\"\nid = 1\naddress = \"{address}\"");
+            let text = format!("schema = 1\ncluster.name = \"demo\"\n{host}");
+            series(&hosts::parse(&text, "demo.toml", Path::new("/")).unwrap())
+        });
+        assert_ne!(a, b);
     }
 
     #[test]

@@ -1,13 +1,16 @@
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use deploy::backup::BackupFile;
 use deploy::facts::{AllFacts, survey_all};
 use deploy::fleet::Fleet;
-use deploy::lost_members::{self, FormerCluster, LostMember, refuse_living};
+use deploy::lost_members::{self, FormerCluster, LostMember, refuse_living, refuse_living_source};
 use deploy::plan::{self, DesiredState, Plan};
 use deploy::run::Run;
 use deploy::ssh::quote_path;
+use monitoring::backup::{CheckedBackup, SurveyedMember};
+use monitoring::format::harmless_text;
 use serde_json::json;
 
 use crate::apply::{Change, LockWait, apply};
@@ -23,7 +26,8 @@ use crate::error::{Error, Result};
 ///
 /// The new cluster has a new identity, so nodes of the former cluster cannot join it. If a host
 /// already holds data, the command refuses to start, unless `--set-aside` moves this data into a
-/// folder of its own.
+/// folder of its own. It also refuses if the cluster of the backup still runs, unless this is a
+/// `--drill`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The file that `backup` or `recover` has written.
@@ -32,6 +36,9 @@ pub struct Args {
     /// until you remove it, or run `destroy`.
     #[arg(long)]
     pub set_aside: bool,
+    /// Start a copy beside the cluster of the backup, which may keep running.
+    #[arg(long)]
+    pub drill: bool,
     #[command(flatten)]
     pub start: Start,
 }
@@ -66,8 +73,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let hint = "if this host is lost, remove it from the inventory, or put a new host in its place";
     Error::merge(fleet.unasked.clone()).map_err(|error| error.and_hint(hint))?;
     let facts = survey_all(&fleet).await?;
-    let content =
-        found.as_ref().map_or_else(|| "content unknown".to_owned(), backup_file::describe);
+    let content = found.as_ref().map_or_else(|| "content unknown".to_owned(), describe);
     let question =
         format!("Start cluster {} from this backup ({content})?", inventory.cluster.name);
     let desired = DesiredState {
@@ -84,6 +90,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         confirm: &|| context.ui.confirm(&question),
         lost: lost_members::outside(&inventory, &facts),
         former: FormerCluster::of(&inventory, &facts),
+        source: Source::of(args.drill, found.as_ref(), context),
         still_runs: STILL_RUNS,
     };
     let unknown = restore.refuse_living(&fleet).await?;
@@ -97,6 +104,36 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     restore.run(context, &fleet).await
 }
 
+/// Names the members too, because the file may come from another cluster than the user thinks.
+fn describe(backup: &CheckedBackup) -> String {
+    let members = Vec::from_iter(backup.members.iter().map(|member| harmless_text(&member.client)));
+    format!("{}, from {}", backup_file::describe(&backup.facts), members.join(", "))
+}
+
+/// What a restore expects of the cluster that has made the backup.
+pub enum Source {
+    /// None of these members runs.
+    Stopped(Vec<SurveyedMember>),
+    /// The restore is a drill.
+    MayRun,
+}
+
+impl Source {
+    fn of(is_drill: bool, backup: Option<&CheckedBackup>, context: &Context) -> Source {
+        match backup {
+            _ if is_drill => Source::MayRun,
+            Some(backup) => Source::Stopped(backup.members.clone()),
+            None => {
+                context.ui.warn(
+                    "the backup cannot be read, because `binary` names no program for this machine. \
+                     Make sure that the cluster of the backup does not run",
+                );
+                Source::Stopped(Vec::new())
+            }
+        }
+    }
+}
+
 /// Starts a new cluster from a backup, for `restore` and `recover`.
 pub struct Restore<'a> {
     pub command: &'static str,
@@ -108,6 +145,7 @@ pub struct Restore<'a> {
     /// Members of the former cluster that must not run when the new cluster starts.
     pub lost: Vec<LostMember>,
     pub former: FormerCluster,
+    pub source: Source,
     /// Hint if one of the `lost` members still runs.
     pub still_runs: &'static str,
 }
@@ -132,13 +170,19 @@ impl Restore<'_> {
     fn as_typed(&self) -> String {
         let path = std::path::absolute(&self.file.path).unwrap_or_else(|_| self.file.path.clone());
         let option = if self.set_aside { " --set-aside" } else { "" };
-        format!("restore{option} {}", quote_path(&path))
+        let drill = if matches!(self.source, Source::MayRun) { " --drill" } else { "" };
+        format!("restore{option}{drill} {}", quote_path(&path))
     }
 
     async fn refuse_living(&self, fleet: &Fleet) -> Result<Vec<String>> {
         let doing = "cannot start a new cluster from a backup";
         let (lost, stopped) = (&self.lost, &self.start.stopped);
-        refuse_living(fleet, lost, &self.former, stopped, doing, self.still_runs).await
+        let unknown = refuse_living(fleet, lost, &self.former, stopped, doing, self.still_runs);
+        let mut unknown = BTreeSet::from_iter(unknown.await?);
+        if let Source::Stopped(members) = &self.source {
+            unknown.extend(refuse_living_source(fleet, members, &self.former, stopped).await?);
+        }
+        Ok(Vec::from_iter(unknown))
     }
 }
 
@@ -197,6 +241,7 @@ mod tests {
                 others: vec![member.local_addr().unwrap().to_string()],
             }],
             former: FormerCluster::default(),
+            source: Source::MayRun,
             still_runs: STILL_RUNS,
         };
         let fleet = Fleet::default();

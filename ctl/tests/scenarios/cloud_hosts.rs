@@ -21,7 +21,7 @@ fn init(purpose: &str, logins: &[&str]) -> Option<(Site, PathBuf)> {
     let hosts = site.lab.host_names();
     let address = |(login, host): (&&str, &String)| format!("{login}@{}", site.address(host));
     let addresses: Vec<String> = logins.iter().zip(&hosts).map(address).collect();
-    let mut init = vec!["init", "--identity-file", key.to_str().unwrap()];
+    let mut init = vec!["init", "--name=demo", "--identity-file", key.to_str().unwrap()];
     init.extend(addresses.iter().map(String::as_str));
     fs::write(&inventory, site.ctl(&inventory, &init).expect(0).stdout).unwrap();
     fs::copy(site.lab.known_hosts(), site.path("known_hosts")).unwrap();

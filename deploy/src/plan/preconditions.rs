@@ -251,6 +251,25 @@ pub(super) fn one_cluster(hosts: &[&Host], facts: &AllFacts) -> Result<Option<St
     )))
 }
 
+/// Returns an error if a host knows its cluster under another name. The operator confirms a `destroy`
+/// with the name in the inventory, but a copied inventory may still list the hosts of its original.
+pub(super) fn same_name(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
+    let name = &inventory.cluster.name;
+    for host in &inventory.hosts {
+        let found = facts.get(&host.id).and_then(|found| found.values.setting("cluster"));
+        if let Some(other) = found.filter(|other| other != name) {
+            return Err(Error::new(
+                Kind::Guard,
+                format!("cannot remove the data of cluster {name}"),
+            )
+            .on(&*host.name)
+            .because(format!("the node on this host belongs to cluster {other}"))
+            .hint("nothing was changed; correct the hosts or the name in the inventory"));
+        }
+    }
+    Ok(())
+}
+
 /// Returns an error if the data of a node is still in its former `data_dir`. A copy in the new
 /// folder does not help, because it may lack the last promises of the node.
 pub(super) fn data_is_not_elsewhere(members: &[&Host], facts: &AllFacts) -> Result<()> {

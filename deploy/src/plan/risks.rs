@@ -115,6 +115,7 @@ fn of_installation(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -> 
     }
     for id in models {
         risks.extend(of_tls(inventory, &facts[id], host));
+        risks.extend(of_name(&facts[id].values, &inventory.cluster.name));
         risks.extend(of_security(&facts[id].values, &wanted));
     }
     risks
@@ -198,6 +199,14 @@ fn of_tls(inventory: &Inventory, model: &Facts, host: &HostPlan) -> Vec<Risk> {
         ));
     }
     risks
+}
+
+fn of_name(present: &Values, new: &str) -> Option<Risk> {
+    let old = present.setting("cluster").filter(|old| *old != new)?;
+    Some(RiskKind::Lockout.risk(
+        format!("renames cluster {old} to {new}, and locks out Sentinel clients with the old name"),
+        "a second cluster needs other hosts, or its own ports and folders",
+    ))
 }
 
 fn of_security(present: &Values, wanted: &Values) -> Vec<Risk> {

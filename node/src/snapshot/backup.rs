@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail};
 use journal::{Disk, RealDisk};
-use monitoring::backup::{BackupFacts, CheckedBackup};
-use paxos::{Configuration, Slot};
+use monitoring::backup::{BackupFacts, CheckedBackup, SurveyedMember};
+use paxos::{Configuration, NodeId, Role, Slot};
 use ring::digest::{Context as Digest, SHA256};
 use rustix::fs::{FlockOperation, flock};
 use serde::Serialize;
@@ -55,7 +55,21 @@ pub fn check(path: &Path) -> Result<CheckedBackup> {
     let folder = path.parent().filter(|folder| *folder != Path::new(""));
     let disk = RealDisk::open_to_read(folder.unwrap_or(Path::new(".")))?;
     let store_version_newest = Some(store_version_newest());
-    Ok(CheckedBackup { facts: facts(&disk, name)?, store_version_newest })
+    let facts = facts(&disk, name)?;
+    let (_, _, configuration, _) = file::open(&disk, name)?;
+    Ok(CheckedBackup { facts, store_version_newest, members: members(&configuration) })
+}
+
+pub(crate) fn members(configuration: &Configuration) -> Vec<SurveyedMember> {
+    let member = |(id, member): (&NodeId, &paxos::Member)| SurveyedMember {
+        id: id.0,
+        name: member.name.clone(),
+        votes: member.role == Role::Voter,
+        peer: member.peer_address.clone(),
+        client: member.client_address.clone(),
+        http: member.http_address.clone(),
+    };
+    configuration.members.iter().map(member).collect()
 }
 
 fn facts(disk: &dyn Disk, name: &str) -> Result<BackupFacts> {
@@ -184,7 +198,7 @@ pub fn install(
 mod tests {
     use faulty_disk::FaultyDisk;
     use journal::{Group, Journal};
-    use paxos::{Member, NodeId};
+    use paxos::Member;
 
     use super::*;
     use crate::snapshot::{SnapshotError, load_newest};

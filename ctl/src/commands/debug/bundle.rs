@@ -6,9 +6,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use deploy::bundle::{self, Item};
 use hosts::Host;
-use monitoring::date::rfc3339;
 use serde_json::json;
 
+use crate::backup_file;
 use crate::common::{self, Context};
 use crate::error::Result;
 
@@ -27,7 +27,7 @@ const PAGE_WITHIN: Duration = Duration::from_secs(3);
 pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory(context)?;
     let hosts = common::select(context, &inventory)?;
-    let stamp = rfc3339(SystemTime::now()).replace(['-', ':'], "");
+    let stamp = backup_file::stamp();
     let folder = format!("{}-debug-{stamp}", inventory.cluster.name);
     let path = file.unwrap_or_else(|| PathBuf::from(format!("{folder}.tar")));
     let fleet = common::connect_selected(context, &inventory).await?;

@@ -57,9 +57,11 @@ pub fn create(context: &Context, inventory: &Inventory) -> Result<()> {
 
 fn files(inventory: &Inventory) -> Result<(&Path, &Path)> {
     inventory.tls.as_ref().and_then(|tls| tls.certificates.authority()).ok_or_else(|| {
-        Error::usage("the inventory names no files for a CA").hint(
-            "write tls = { ca = \"ca.pem\", ca_key = \"~/.config/paxos/ca.key\" } under [security]",
-        )
+        let name = &inventory.cluster.name;
+        Error::usage("the inventory names no files for a CA").hint(format!(
+            "write tls = {{ ca = \"{name}.pem\", ca_key = \"~/.config/paxos/{name}.key\" }} under \
+             [security]"
+        ))
     })
 }
 

@@ -1,0 +1,80 @@
+//! Finds out to which cluster a list of nodes belongs. The file of the list and the label `cluster`
+//! have only the name of the cluster, so one folder cannot serve two clusters of the same name.
+
+use std::fs;
+use std::path::Path;
+
+use monitoring::monitor::{self, File, ScrapeTarget};
+use serde::Deserialize;
+
+use crate::error::{Error, Kind, Result};
+
+/// A cluster that wants to write its list of nodes.
+pub(super) struct Owner<'a> {
+    pub(super) name: &'a str,
+    /// `None` if the nodes cannot be read.
+    pub(super) uuid: Option<String>,
+    /// All hosts of the inventory.
+    pub(super) hosts: Vec<ScrapeTarget>,
+}
+
+impl Owner<'_> {
+    /// Returns whether the folder has a list of this cluster. Either the uuid or an address shows this,
+    /// because a `restore` changes the uuid, and a move changes the addresses.
+    pub(super) fn has_list_in(&self, folder: &Path) -> bool {
+        #[derive(Deserialize)]
+        struct Group {
+            targets: Vec<String>,
+        }
+        let read = |path: &str| fs::read_to_string(folder.join(path)).ok();
+        let Some(list) = read(&self.list_path()) else { return false };
+        let groups: Vec<Group> = serde_json::from_str(&list).unwrap_or_default();
+        let is_listed =
+            |host: &ScrapeTarget| groups.iter().any(|it| it.targets.contains(&host.address));
+        self.hosts.iter().any(is_listed)
+            || self.uuid_file().is_some_and(|file| read(&file.path) == Some(file.text))
+    }
+
+    pub(super) fn refuse_foreign_list(&self, folder: &Path) -> Result<()> {
+        let list = folder.join(self.list_path());
+        if !list.exists() || self.has_list_in(folder) {
+            return Ok(());
+        }
+        Err(Error::new(Kind::Guard, format!("cannot use the folder {}", folder.display()))
+            .because(format!("it monitors another cluster with the name {}", self.name))
+            .hint(format!(
+                "choose another folder with `--dir`. If the other cluster is gone, delete {}",
+                list.display()
+            )))
+    }
+
+    /// Returns the file that lies beside the list, and names its owner. Prometheus ignores it.
+    pub(super) fn uuid_file(&self) -> Option<File> {
+        Some(File { path: self.list_path() + ".uuid", text: self.uuid.clone()? })
+    }
+
+    fn list_path(&self) -> String {
+        monitor::targets_file(self.name, &[]).path
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn owner(uuid: Option<&str>, address: &str) -> Owner<'static> {
+        let [node, host, zone, address] = ["n1", "", "", address].map(str::to_owned);
+        let hosts = vec![ScrapeTarget { node, host, zone, address }];
+        Owner { name: "demo", uuid: uuid.map(str::to_owned), hosts }
+    }
+
+    #[test]
+    fn list_stays_with_its_cluster_after_a_restore_or_a_move() {
+        let (folder, first) = (tempfile::tempdir().unwrap(), owner(Some("aa"), "a:1"));
+        let files = [monitor::targets_file("demo", &first.hosts), first.uuid_file().unwrap()];
+        monitor::write(folder.path(), &files).unwrap();
+        let owns = |uuid, address| owner(uuid, address).has_list_in(folder.path());
+        assert!(owns(Some("bb"), "a:1") && owns(None, "a:1") && owns(Some("aa"), "b:1"));
+        assert!(!owns(Some("bb"), "b:1") && !owns(None, "b:1"));
+    }
+}

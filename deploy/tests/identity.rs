@@ -1,0 +1,40 @@
+//! Tests that one cluster is not taken for another.
+
+use crate::world::{UUID, World};
+use deploy::cluster_state::cluster_uuid;
+use deploy::plan::{self, Quorum};
+use deploy::render;
+use monitoring::status::NodeStatus;
+
+#[test]
+fn one_host_cannot_choose_the_identity_of_the_cluster() {
+    let named = |uuids: &[&str]| {
+        let status =
+            |uuid: &&str| NodeStatus { cluster_uuid: (*uuid).into(), ..Default::default() };
+        cluster_uuid(Vec::from_iter(uuids.iter().map(status)).iter())
+    };
+    let other = &"f".repeat(32);
+    assert_eq!(named(&[other, UUID, UUID]).as_deref(), Some(UUID));
+    assert_eq!(named(&[other, UUID]), None);
+    assert_eq!(named(&["../../etc"]), None);
+}
+
+#[test]
+fn clusters_of_one_name_have_their_own_units_on_a_shared_host() {
+    let mut inventory = World::new().inventory;
+    let [a, b, c] = ["/var/lib/paxos", "/srv/a", "/srv/b"].map(|data_dir| {
+        inventory.hosts[0].data_dir = data_dir.into();
+        render::setup(&inventory, &inventory.hosts[0]).unit
+    });
+    assert_eq!(a, "paxos-demo-n1.service");
+    assert!(a != b && b != c, "{b}");
+}
+
+#[test]
+fn renamed_copy_of_an_inventory_does_not_destroy_the_original_cluster() {
+    let World { mut inventory, facts, .. } = World::running();
+    inventory.cluster.name = "staging".to_owned();
+    let hosts = Vec::from_iter(&inventory.hosts);
+    let error = plan::stop(&inventory, &hosts, &facts, Quorum::MayBeLost, true).unwrap_err();
+    assert!(error.to_string().contains("belongs to cluster demo"), "{error}");
+}
