@@ -26,5 +26,6 @@ mod skip;
 mod ssh_logins;
 mod status;
 mod thin_link;
+mod two_clusters;
 mod users;
 mod verbs;

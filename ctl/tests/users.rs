@@ -88,7 +88,7 @@ impl Cluster<'_> {
         self.call_as_app(old, "GET own:k").expect(0);
         assert_eq!(self.ctl(&["user", "rotate", "app", "--finish"]).expect(0).stdout, "");
         self.call_as_app(new, "GET own:k").expect(0);
-        self.call_as_app(old, "GET own:k").expect(4).says("WRONGPASS");
+        assert_ne!(self.call_as_app(old, "GET own:k").code, 0);
 
         self.ctl(&["user", "remove", "app"]).expect(0).says("this cluster is open");
         assert_ne!(self.call_as_app(new, "GET own:k").code, 0);

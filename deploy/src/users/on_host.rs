@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hosts::{Host, Inventory};
+use monitoring::format::harmless;
 use monitoring::status::NodeStatus;
 use paxos_host::protocol::{AskNode, Output};
 use tokio::sync::{OnceCell, Semaphore};
@@ -71,8 +72,10 @@ impl HostNode {
         let login = self.login.clone();
         match in_task(async move { cluster_state::read_one(login.member().await?).await }).await? {
             NodeReport::Running(status) if status.cluster == self.cluster => Ok(status),
-            NodeReport::Running(_) => {
-                Err(Error::new(Kind::Guard, "the node belongs to another cluster"))
+            NodeReport::Running(status) => {
+                let (found, wanted) = (harmless(&status.cluster), &self.cluster);
+                let problem = format!("the node belongs to cluster {found}, not to {wanted}");
+                Err(Error::new(Kind::Guard, problem))
             }
             NodeReport::Stopped => Err(Error::new(Kind::Remote, "no node runs on this host")),
             NodeReport::Silent => Err(Error::new(Kind::Unavailable, "the node does not answer")),
