@@ -77,7 +77,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         "Start cluster {} with the data and the users of this backup ({content})?",
         inventory.cluster.name
     );
-    context.ui.say(backup_file::returning_users(found.as_ref()));
+    context.ui.say(backup_file::returning_users(found.as_ref().map(|found| &found.facts)));
     let desired = DesiredState {
         inventory: &inventory,
         releases: &releases,
