@@ -90,6 +90,7 @@ pub struct Counts {
     /// Reads that this node served as a follower.
     pub reads_followed: u64,
     pub held_refused: u64,
+    pub failed_logins: u64,
     pub messages_delivered: u64,
     /// Subscribers that were closed because they could miss messages.
     pub subscribers_closed: u64,

@@ -240,6 +240,7 @@ impl DataThread {
         raise(&e.counter_with(&table::READS, &["follower"]), counts.reads_followed);
         raise(&e.counter_with(&table::PROPOSALS, &["refused"]), counts.held_refused);
         raise(&e.counter(&table::MESSAGES_DELIVERED), counts.messages_delivered);
+        raise(&e.counter(&table::FAILED_LOGINS), counts.failed_logins);
         let closed = |reason| e.counter_with(&table::SUBSCRIBERS_CLOSED, &[reason]);
         raise(&closed("gap"), counts.subscribers_closed);
         raise(&closed("memory"), clients.subscriber_evictions());

@@ -13,7 +13,7 @@ mod caught;
 use crate::exactly_once::tracking::caches;
 #[cfg(feature = "mutants")]
 use crate::exactly_once::{
-    self, delivery, forwarding, full, held, order, pace, time, tracking, waiting,
+    self, delivery, forwarding, full, held, order, pace, time, tracking, users, waiting,
 };
 #[cfg(feature = "mutants")]
 use crate::{follower_reads, rules};
@@ -84,6 +84,9 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     EndedLeaseClosesSubscribers:
         delivery::subscriber_of_a_paused_node_is_closed_when_its_lease_has_ended,
     NoMessageAfterEndedLease: delivery::subscriber_of_a_paused_node_gets_no_message_after_a_gap,
+    RemovedLoginIsClosed: users::removed_user_can_do_nothing_at_a_lagging_node,
+    SnapshotReplacesUsers: users::removed_user_can_do_nothing_at_a_node_that_installs_a_snapshot,
+    RefusalWaitsForCurrentUsers: users::new_user_and_wider_rules_work_at_once_at_a_lagging_node,
     OutvotedNodeStops: exactly_once::node_with_a_different_state_is_outvoted,
     DividedNodesStop: exactly_once::two_nodes_with_different_states_stop_without_a_majority,
 });
@@ -106,6 +109,8 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
     ReadWaitsForTimeMark: time::read_of_an_expired_key_waits_for_the_time_mark,
     EndlessRequestsShareSteps: exactly_once::long_write_behind_endless_scripts_is_stopped,
     LimitStopsWholeRequest: exactly_once::read_beyond_a_limit_stops_its_transaction_at_all_nodes,
+    RightsAreCheckedAtExecution: users::removed_user_can_do_nothing_at_a_lagging_node,
+    RightsAreCheckedAtExecution: users::narrower_rules_hold_at_once_at_a_lagging_node,
 });
 
 #[cfg(feature = "mutants")]

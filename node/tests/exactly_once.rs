@@ -1,6 +1,7 @@
 //! Writes, transactions, `ONCE` and key expiry across changes of the leader, restarts and
 //! snapshots. The nodes have no sockets, so each test is one exact sequence of events.
 
+mod answering;
 pub(crate) mod cluster;
 pub(crate) mod delivery;
 mod events;
@@ -13,6 +14,7 @@ pub(crate) mod order;
 pub(crate) mod pace;
 pub(crate) mod time;
 pub(crate) mod tracking;
+pub(crate) mod users;
 pub(crate) mod waiting;
 
 use cluster::Cluster;

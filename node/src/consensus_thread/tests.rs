@@ -108,7 +108,7 @@ impl Alone {
         let handle = Handle::new(data_thread::Setup {
             data,
             behaviour: config.behaviour.clone(),
-            users: Vec::new(),
+            is_open: true,
             tls: None,
             latest_status: Arc::clone(&latest_status),
             mailboxes: Arc::clone(&mailboxes),
@@ -125,7 +125,7 @@ impl Alone {
         (alone, tokio::task::spawn_local(run(thread, events, requests)))
     }
 
-    async fn administer(&self, verb: &str, args: &[&str]) -> Result<Value> {
+    pub(crate) async fn administer(&self, verb: &str, args: &[&str]) -> Result<Value> {
         let words = [verb].into_iter().chain(args.iter().copied()).map(str::to_owned);
         admin::submit(words.collect(), &self.admin).await
     }

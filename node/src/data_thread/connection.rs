@@ -435,7 +435,8 @@ impl DataThread {
         let reply: Reply = commands::answer(spec, &mut context, command);
         let CommandContext { killed, unblocked, has_failed_login, .. } = context;
         if has_failed_login {
-            self.note_failed_login(id);
+            self.data.counts.failed_logins += 1;
+            self.connections.trace_failed_login(id);
         }
         self.data.clients.activity = activity;
         let mut closes = spec.connection_effect == commands::ConnectionEffect::Closes;

@@ -51,7 +51,7 @@ fn busy_event_loop_reads_requests_between_two_iterations() {
         (0..20).for_each(|_| alone.handle.mailboxes.order(Order::Sleep(Duration::from_millis(1))));
         let (send, has_reply) = tokio::sync::oneshot::channel();
         let look = move |_| send.send(client.read(&mut [0; 64]).is_ok()).expect("the test waits");
-        alone.handle.mailboxes.order(Order::ReplaceUsers(Vec::new(), Box::new(look)));
+        alone.handle.mailboxes.order(Order::SetOpen(true, Box::new(look)));
         assert_eq!(has_reply.await, Ok(true));
     });
 }

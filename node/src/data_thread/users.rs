@@ -1,10 +1,8 @@
-//! Opens and closes the node for clients without a login, and reports failed logins.
+//! Opens and closes the node for clients without a login.
 
-use monitoring::metrics::FAILED_LOGINS;
 use store::LoginId;
 
 use super::DataThread;
-use crate::data::clients::ClientId;
 
 impl DataThread {
     /// A node that is no longer open closes the connections without a login. Returns their number.
@@ -21,10 +19,5 @@ impl DataThread {
             self.kill(*id);
         }
         ids.len()
-    }
-
-    pub(super) fn note_failed_login(&self, id: ClientId) {
-        self.latest_status.metrics.exposition.counter(&FAILED_LOGINS).inc();
-        self.connections.trace_failed_login(id);
     }
 }

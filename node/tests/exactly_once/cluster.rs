@@ -11,8 +11,8 @@ use node::disk::log_writer::DiskFullPolicy;
 use node::disk::log_writer::{Settled, SyncState};
 use node::engine::Engine;
 use node::log::order::ProcessId;
-use store::commands::{ConnectionState, Spec};
-use store::resp::Reply;
+use store::commands::ConnectionState;
+use store::resp::CommandBuf;
 
 use journal::Leeway;
 use node::settings;
@@ -20,6 +20,8 @@ use paxos::{
     Configuration, Envelope, Member, Message, NodeId, Now, OnDisk, Output, Record, Replica,
 };
 use store::{Loader, STORE_VERSION_NEWEST};
+
+use super::answering;
 
 const STEP_US: u64 = 5_000;
 /// Maximum number of steps to wait for a leader or a reply. No election takes longer.
@@ -338,6 +340,7 @@ impl Cluster {
         let written = effects.records.len();
         turn(&mut self.nodes[place], &mut effects);
         self.write(place, &effects.records[written..]);
+        answering::resume_deferred(&mut self.nodes[place].data, now);
         self.nodes[place].check_invariants();
         self.is_busy |= effects.more || !effects.records.is_empty();
         self.records[place].extend(effects.records);
@@ -428,21 +431,12 @@ impl Cluster {
         opened.trim_start_matches(':').parse().expect("a number")
     }
 
-    /// Sends commands as one pipeline. `lines` holds data commands or transactions. A semicolon and
-    /// a space separate them.
+    /// Sends commands as one pipeline. A semicolon and a space separate them.
     pub(crate) fn send(&mut self, place: usize, client: ClientId, lines: &str) {
         let now = self.now(place);
         for line in lines.split("; ") {
-            let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-            let spec: Option<&'static Spec> = self.nodes[place].data.command(
-                now,
-                client,
-                store::resp::CommandBuf::of(&argv).as_command(),
-            );
-            if let Some(spec) = spec {
-                assert_eq!(spec.name, "ping", "this is not a data command");
-                self.nodes[place].data.answered(now, client, spec, Reply::status("PONG"));
-            }
+            let command = CommandBuf::of(line.split(' '));
+            answering::send(&mut self.nodes[place].data, now, client, command.as_command());
         }
     }
 

@@ -2,66 +2,20 @@
 
 pub(crate) mod caches;
 
-use std::time::Duration;
-
-use config::{Behaviour, UserRole};
+use config::Behaviour;
 use node::data::clients::ClientId;
 use node::data::{Effects, LongRead};
-use store::activity::Activity;
-use store::commands::{
-    self, AuthenticatedUser, ClusterView, CommandContext, ConnectionState, ServerFigures,
-    ServerView, User,
-};
-use store::resp::CommandBuf;
+use store::LoginId;
+use store::commands::AuthenticatedUser;
 
 use super::cluster::Cluster;
 
 /// A script that reads the key in its first argument. It is too long for the data thread.
 const LONG_GET: &str = "EVAL_RO for\ti=1,2e4\tdo\tend\treturn(redis.call('get',ARGV[1])) 0";
 
-/// A server of which commands see only the connections.
-struct Connections(Vec<ConnectionState>);
-
-impl ServerView for Connections {
-    fn cluster(&self) -> ClusterView {
-        ClusterView::default()
-    }
-    fn users(&self) -> &[User] {
-        &[]
-    }
-    fn connections(&self) -> Vec<ConnectionState> {
-        self.0.clone()
-    }
-    fn wall_clock(&self) -> Duration {
-        Duration::ZERO
-    }
-    fn figures(&self) -> ServerFigures {
-        ServerFigures::default()
-    }
-    fn followers_with_last_write(&self) -> usize {
-        0
-    }
-}
-
-/// Like [`Cluster::send`], but also for commands that need no store.
-fn send(cluster: &mut Cluster, place: usize, id: ClientId, lines: &str) {
-    let now = cluster.now(place);
-    let data = &mut cluster.nodes[place].data;
-    for line in lines.split("; ") {
-        let command = CommandBuf::of(line.split(' '));
-        let Some(spec) = data.command(now, id, command.as_command()) else { continue };
-        let view = Connections(data.clients.iter().map(|(_, it)| it.connection.clone()).collect());
-        let connection = &mut data.clients.get_mut(id).expect("it is open").connection;
-        let mut activity = Activity::default();
-        let mut context = CommandContext::new(connection, &view, &mut activity);
-        let reply = commands::answer(spec, &mut context, command.as_command());
-        data.answered(now, id, spec, reply);
-    }
-}
-
 /// Sends commands, lets their effects reach all nodes, and returns what the client has got.
 fn ask(cluster: &mut Cluster, place: usize, id: ClientId, lines: &str) -> String {
-    send(cluster, place, id, lines);
+    cluster.send(place, id, lines);
     cluster.wait(50);
     cluster.replies(place, id)
 }
@@ -108,7 +62,7 @@ pub(crate) fn invalidation_follows_the_replies_that_wait_behind_a_write() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let client = tracker(&mut cluster, follower, "PING");
     cluster.lose_forwards();
-    send(&mut cluster, follower, client, "INCR n; CLIENT TRACKING ON BCAST PREFIX k");
+    cluster.send(follower, client, "INCR n; CLIENT TRACKING ON BCAST PREFIX k");
     tell(&mut cluster, leader, "SET k 1");
     assert_eq!(cluster.replies(follower, client), "");
     cluster.lose(|_| false);
@@ -130,7 +84,7 @@ fn old_value_of_a_long_read_is_invalidated_behind_its_reply() {
         let (mut cluster, leader, follower) = Cluster::with_follower();
         tell(&mut cluster, follower, "SET k old");
         let client = tracker(&mut cluster, leader, &format!("CLIENT TRACKING {options}"));
-        send(&mut cluster, leader, client, &format!("{LONG_GET} k"));
+        cluster.send(leader, client, &format!("{LONG_GET} k"));
         let read = begin_long_read(&mut cluster, leader).expect("the lease confirms the read");
         tell(&mut cluster, follower, "SET k new");
         assert_eq!(cluster.replies(leader, client), early);
@@ -233,8 +187,8 @@ fn isolated_node_closes_its_trackers_and_their_targets() {
 fn redirect_to_another_user_is_refused() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
     let target = cluster.client(leader);
-    let viewer = AuthenticatedUser { name: "viewer".to_owned(), role: UserRole::Ro };
-    cluster.nodes[leader].data.clients.get_mut(client).unwrap().connection.identity = Some(viewer);
+    let viewer = AuthenticatedUser { name: "viewer".to_owned(), login: LoginId(1) };
+    cluster.nodes[leader].data.clients.get_mut(target).unwrap().connection.identity = Some(viewer);
     let on = format!("CLIENT TRACKING ON REDIRECT {}", target.0);
     assert!(ask(&mut cluster, leader, client, &on).ends_with("of the same user"));
 }
@@ -256,7 +210,7 @@ fn tracker_of_an_isolated_node_gets_the_reply_to_its_write_before_it_is_closed()
     let (mut cluster, _, follower) = Cluster::with_follower();
     let client = tracker(&mut cluster, follower, "CLIENT TRACKING ON");
     cluster.cut_off(follower);
-    send(&mut cluster, follower, client, "INCR n");
+    cluster.send(follower, client, "INCR n");
     cluster.wait(7_000);
     assert_eq!(cluster.replies(follower, client), ">2 $invalidate _");
     assert!(!cluster.is_closing(follower, client));

@@ -22,7 +22,7 @@ use paxos::{Ballot, Configuration, NodeId, Position, Record, Slot, Value};
 use store::{Applying, Store};
 
 use super::golden;
-use super::samples::{a_configuration, ballot, one_of_each_record, without_terms};
+use super::samples::{a_configuration, ballot, one_of_each_record, user_changes, without_terms};
 
 fn encode(record: &Record) -> Vec<u8> {
     wire::encode_records(std::slice::from_ref(record), &[]).to_vec()
@@ -171,7 +171,7 @@ fn an_order() -> Order {
 }
 
 /// Returns a store with every kind of content: a plain key, a key with a time to live, a hash, a session
-/// with a stored reply, and the slots in which keys were last changed (needed for `WATCH`).
+/// with a stored reply, a user, and the slots in which keys were last changed (needed for `WATCH`).
 fn a_store() -> Store {
     let mut store = Store::new();
     let commands: [&[&[u8]]; 5] = [
@@ -187,6 +187,8 @@ fn a_store() -> Store {
         let reply = store.apply(applying, argv);
         assert!(!reply.is_error(), "{reply:?}");
     }
+    let applying = Applying { slot: 5, time_ms: 1_000, seed: 0 };
+    store.apply_users_request(applying, user_changes()[0].as_command()).unwrap();
     store
 }
 
@@ -235,7 +237,7 @@ fn snapshot_files_keep_their_format() {
 fn older_journal_and_snapshot_are_refused_and_not_changed() {
     for (journal, snapshots, words) in [
         (golden::read_files("older-journal.hex"), vec![], "format version 1, but"),
-        (vec![], golden::read_files("older-snapshot.hex"), "file version 1 is older than 5"),
+        (vec![], golden::read_files("older-snapshot.hex"), "file version 1 is older than 6"),
     ] {
         let disks = [disk_with(&journal), disk_with(&snapshots)];
         let origin = Origin {
@@ -426,7 +428,7 @@ fn settings_files_keep_their_format() {
     assert_eq!((node.schema, node.id, &node.name[..]), (1, 2, "n2"));
     assert_eq!(node.data_dir, Path::new("/var/lib/paxos/n2"));
     assert_eq!(node.listen.peer, "10.0.0.2:7380".parse().unwrap());
-    assert_eq!(node.users[0].name, "app");
+    assert_eq!(node.security.clients, config::ClientSecurity::Auth);
     assert_eq!(node.behaviour.heartbeat_ms, 20);
     let newer = text.replace("schema = 1", "schema = 2");
     let refused = |error: String, file: &str| {

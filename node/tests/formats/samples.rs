@@ -7,6 +7,8 @@ use paxos::{
     Accepted, Ballot, BatchId, Configuration, Heartbeat, LeaseTerms, Member, Message, NodeId,
     PromisedEntry, Record, Role, Slot, Value,
 };
+use store::resp::CommandBuf;
+use store::{UserChange, UsersRequest};
 
 pub(crate) fn ballot(round: u64) -> Ballot {
     Ballot { configuration: 1, round, node: NodeId(2) }
@@ -138,4 +140,18 @@ pub(crate) fn one_of_each_record(configuration: Configuration) -> Vec<(&'static 
         ("chosen_range", Record::ChosenRange { from: Slot(2), below: Slot(4) }),
         ("trimmed_below", Record::TrimmedBelow(Slot(4))),
     ]
+}
+
+/// Returns one log command for each kind of change.
+pub(super) fn user_changes() -> [CommandBuf; 5] {
+    let changes = [
+        UserChange::Add { digest: [0xab; 32], rules: "~a* +@read".to_owned() },
+        UserChange::SetRules("+get".to_owned()),
+        UserChange::AddPassword([0xcd; 32]),
+        UserChange::DropOldPassword,
+        UserChange::Remove,
+    ];
+    changes.map(|change| {
+        UsersRequest::Change { revision: 0, name: "app".to_owned(), change }.command()
+    })
 }

@@ -10,6 +10,7 @@
 
 use std::fmt::Write;
 
+use store::commands::COMMANDS;
 use store::{Applying, STORE_VERSION_FIRST, STORE_VERSION_NEWEST, Store};
 
 use super::golden;
@@ -45,6 +46,20 @@ fn every_build_computes_the_same_states() {
         }
         golden::check(&name, place, &today);
     }
+}
+
+/// The categories of a command and the flags of its keys decide whether apply refuses it for a user.
+#[test]
+fn commands_need_the_same_rights_in_every_release() {
+    let mut today = String::new();
+    let all = COMMANDS.iter().flat_map(|spec| [spec].into_iter().chain(spec.subcommands));
+    for spec in all.filter(|spec| spec.since <= STORE_VERSION_NEWEST) {
+        let categories = Vec::from_iter(spec.categories.names()).join(" @");
+        let keys = Vec::from_iter(spec.keys.iter().map(|keys| keys.access));
+        writeln!(today, "{} @{categories} {keys:?}", spec.name).unwrap();
+    }
+    let place = "STORE_VERSION_NEWEST in node/store/src/state.rs";
+    golden::check(&format!("rights-{STORE_VERSION_NEWEST}.txt"), place, &today);
 }
 
 fn bytes_of(word: &str) -> Vec<u8> {

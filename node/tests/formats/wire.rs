@@ -2,7 +2,7 @@
 //! batches of commands. Log entries are also stored in journals.
 
 use bytes::Bytes;
-use node::log::batch::BatchBuilder;
+use node::log::batch::{BatchBuilder, Mode};
 use node::log::entry::{Entry, Head};
 use node::log::order::BatchName;
 use node::log::order::ProcessId;
@@ -14,7 +14,7 @@ use paxos::{NodeId, Slot};
 use store::Limits;
 
 use super::golden;
-use super::samples::{ballot, one_of_each, without_terms};
+use super::samples::{ballot, one_of_each, user_changes, without_terms};
 
 pub(crate) fn hello() -> Hello {
     Hello {
@@ -133,7 +133,13 @@ fn log_entries_keep_their_format() {
         builder.finish(BatchName { node: NodeId(node), process, number: 12 })
     };
     let commands = [["SET", "key", "value"], ["DEL", "a", ""]];
-    let batches = [batch(2, &commands), batch(3, &commands[1..])];
+    let mut of_users = BatchBuilder::default();
+    let mode = Mode { db: 3, login: store::LoginId(0x0a0b), ..Mode::default() };
+    for change in user_changes() {
+        of_users.push_encoded(mode, &[change.as_command().encoded()], false);
+    }
+    let batches =
+        [batch(2, &commands), batch(3, &commands[1..]), of_users.finish(BatchName::default())];
     let payload = Entry::encode(head, &batches);
     let version = payload[0];
     let name = format!("entry-{version}.hex");

@@ -1,6 +1,7 @@
 //! Our side of the comparison: the parser, and a single node, which leads its cluster. There is no
 //! socket and no disk. The records of the node need no sync.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use node::consensus::Effects;
@@ -9,9 +10,9 @@ use node::data::clients::ClientId;
 use node::engine::Engine;
 use node::log::order::ProcessId;
 use paxos::{Configuration, Member, NodeId, Now, OnDisk, Output, Replica, Settings};
-use store::commands::{self, CommandContext, ConnectionState, ServerFigures, ServerView, User};
+use store::commands::{self, CommandContext, ConnectionState, ServerFigures, ServerView};
 use store::resp::{Command, RequestLimits, RequestParser};
-use store::{Loader, STORE_VERSION_NEWEST};
+use store::{Loader, STORE_VERSION_NEWEST, Users};
 
 /// Describes the server to the code that executes commands: a cluster of one node, to which every
 /// client has access.
@@ -24,8 +25,11 @@ impl ServerView for Alone {
             commands::MemberView { id: 1, host, port: 6379, peer_port: 7380, reachable: true };
         commands::ClusterView { own_id: 1, members: vec![own], ..Default::default() }
     }
-    fn users(&self) -> &[User] {
-        &[]
+    fn users(&self) -> Arc<Users> {
+        Arc::default()
+    }
+    fn is_open(&self) -> bool {
+        true
     }
     fn connections(&self) -> Vec<ConnectionState> {
         Vec::new()

@@ -3,7 +3,6 @@
 
 use std::net::SocketAddr;
 
-use config::UserRole;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -12,12 +11,13 @@ use crate::data::clients::Client;
 
 const PASSWORD: &str = "5f0c8a7e2b914d36a1c07f5be8d2943610fb6c7d58e94a23b7160c9df2a8e354";
 
-/// Adds a user to the node, and returns the address of a new port.
+/// Closes the node, adds a user, and returns the address of a new port.
 async fn listen_with_user(alone: &Alone) -> SocketAddr {
-    let digest = ring::digest::digest(&ring::digest::SHA256, PASSWORD.as_bytes());
-    let password_sha256 = vec![digest.as_ref().try_into().expect("32 bytes")];
-    let user = User { name: "app".to_owned(), role: UserRole::Rw, password_sha256 };
-    alone.handle.thread.borrow_mut().users = vec![user];
+    let digest = hex::encode(ring::digest::digest(&ring::digest::SHA256, PASSWORD.as_bytes()));
+    until(&alone.handle, |thread| thread.data.standing.service.serves()).await;
+    let words = ["add", "0", "app", &digest, monitoring::users::ALL_RIGHTS];
+    alone.administer("user", &words).await.expect("a valid user");
+    alone.handle.thread.borrow_mut().set_open(false);
     alone.listen().await
 }
 
@@ -104,16 +104,23 @@ fn kernel_keeps_few_bytes_of_a_stranger() {
     });
 }
 
-/// Before the first user, every connection acts as the user `default`, but without a password.
 #[test]
-fn first_user_closes_open_connections_even_if_its_name_is_default() {
+fn only_the_setting_opens_a_node() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
-        let mut old = connect(alone.listen().await).await;
-        assert_eq!(ask(&mut old, "PING\r\n").await, "+PONG\r\n");
-        let name = "default".to_owned();
-        let users = vec![User { name, role: UserRole::Rw, password_sha256: vec![[0; 32]] }];
-        assert_eq!(alone.handle.thread.borrow_mut().replace_users(users), 1);
-        assert!(is_closed(&mut old).await);
+        let address = listen_with_user(alone).await;
+        alone.handle.thread.borrow_mut().set_open(true);
+        let (mut open, mut user) = (connect(address).await, log_in(address).await);
+        assert_eq!(ask(&mut open, "DEL k\r\n").await, ":0\r\n");
+        assert_eq!(alone.handle.thread.borrow_mut().set_open(false), 1);
+        assert!(is_closed(&mut open).await);
+        assert_eq!(ask(&mut user, "DEL k\r\n").await, ":0\r\n");
+        alone.administer("user", &["remove", "1", "app"]).await.expect("it exists");
+        assert!(is_closed(&mut user).await);
+        let mut late = connect(address).await;
+        let login = format!("AUTH default {PASSWORD}\r\n");
+        assert!(ask(&mut late, &login).await.starts_with("-WRONGPASS"));
+        assert!(ask(&mut late, "DEL k\r\n").await.contains("`paxosctl user add`"));
+        assert_eq!(alone.handle.thread.borrow().data.counts.failed_logins, 1);
     });
 }
 
@@ -135,11 +142,10 @@ fn remove_user_with_waiting_requests(last_request: &str) {
         removed.write_all(requests.as_bytes()).await.expect("it is open");
         let is_stuck = |client: &Client| client.has_held() && !client.takes_replies();
         until(&alone.handle, |thread| thread.data.clients.iter().any(|(_, it)| is_stuck(it))).await;
-        let mut users = alone.handle.thread.borrow().users.clone();
-        users[0].role = UserRole::Ro;
-        alone.handle.thread.borrow_mut().replace_users(users);
+        alone.administer("user", &["remove", "1", "app"]).await.expect("it exists");
         let _ = removed.read_to_end(&mut Vec::new()).await;
-        assert_eq!(ask(&mut log_in(address).await, "EXISTS planted\r\n").await, ":0\r\n");
+        alone.handle.thread.borrow_mut().set_open(true);
+        assert_eq!(ask(&mut connect(address).await, "EXISTS planted\r\n").await, ":0\r\n");
     });
 }
 

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use std::thread;
 
 use store::resp::{CommandBuf, Protocol, ReplyWriter};
-use store::{Applying, Limits, Store};
+use store::{Applying, Limits, Sender, Store};
 
 const APPLYING: Applying = Applying { slot: 1, time_ms: 1_700_000_000_000, seed: 1 };
 /// The steps are enough for the deepest recursion in C, and for a `FLUSHALL`.
@@ -53,7 +53,7 @@ fn run(text: &[u8]) -> Vec<(String, u128)> {
         // A collection costs some thousand steps of Lua.
         let factor = if words[1] == collecting { 5 } else { 1 };
         store.set_limits(Limits { steps_max: factor * LIMITS.steps_max, ..LIMITS });
-        store.apply_command(APPLYING, (0, CommandBuf::of(words).as_command()), &[], &Default::default(), &mut reply);
+        store.apply_command(APPLYING, (Sender::OPEN, CommandBuf::of(words).as_command()), &[], &Default::default(), &mut reply);
         results.push((reply.into_bytes().escape_ascii().to_string(), store.state_hash()));
     }
     results

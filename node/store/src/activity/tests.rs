@@ -16,7 +16,13 @@ fn execute(store: &mut Store, activity: &mut Activity, words: &[&str]) {
     let (log, command) = (activity.call_log(), CommandBuf::of(words));
     let applying = Applying { slot: 1, time_ms: 1, seed: 1 };
     let reply = &mut ReplyWriter::new(Protocol::Resp2, usize::MAX);
-    store.apply_command(applying, (3, command.as_command()), &[], &log, reply);
+    store.apply_command(
+        applying,
+        (crate::Sender { db: 3, ..crate::Sender::OPEN }, command.as_command()),
+        &[],
+        &log,
+        reply,
+    );
     activity.add(log, CLIENT);
 }
 

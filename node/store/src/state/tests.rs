@@ -7,6 +7,7 @@ mod limits;
 mod listing;
 mod lists;
 mod snapshots;
+mod users;
 
 use super::*;
 use crate::resp::Reply;

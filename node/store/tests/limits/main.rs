@@ -11,7 +11,7 @@ mod whole;
 use store::activity::CallLog;
 use store::commands::{Cost, Transaction, Watch};
 use store::resp::{CommandBuf, Protocol, Reply, ReplyWriter};
-use store::{Applying, Limit, Limits, Loader, STORE_VERSION_NEWEST, Store};
+use store::{Applying, Limit, Limits, Loader, STORE_VERSION_NEWEST, Sender, Store};
 
 /// A store that applies all requests in one log entry, until a test changes `slot`.
 #[derive(Clone)]
@@ -46,7 +46,7 @@ impl Node {
         let (log, mut reply) = (CallLog::default(), ReplyWriter::new(Protocol::Resp2, kept_bytes));
         let cost = self.store.apply_command(
             self.applying(),
-            (0, request.as_command()),
+            (Sender::OPEN, request.as_command()),
             &[],
             &log,
             &mut reply,

@@ -3,7 +3,7 @@ use store::resp::Protocol;
 use crate::compare::{Grammar, Pair, compare};
 use crate::real::Real;
 
-const BITMAPS: Grammar = Grammar {
+pub(crate) const BITMAPS: Grammar = Grammar {
     lines: &[
         "SETBIT $key $offset $bit",
         "GETBIT $key $offset",

@@ -1,5 +1,7 @@
 //! Draws commands from a grammar, and executes them on both sides.
 
+use std::sync::Arc;
+
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -8,7 +10,7 @@ use store::commands::{
     self, CommandContext, ConnectionState, Handler, SubscriberUpdate, SubscriptionChange,
 };
 use store::resp::{CommandBuf, Protocol, Reply, ReplyWriter};
-use store::{Applying, Reading, Store, Topic};
+use store::{Applying, LoginId, Reading, Sender, Store, Topic, UserChange, Users, UsersRequest};
 
 use crate::real::{Connection, Real};
 use crate::repeat::RepeatHint;
@@ -76,7 +78,7 @@ fn with_sorted_subcommands(_words: &[String], mut reply: Reply) -> Reply {
 }
 
 impl Grammar {
-    fn draw(&self, random: &mut SmallRng) -> Vec<String> {
+    pub(crate) fn draw(&self, random: &mut SmallRng) -> Vec<String> {
         let lines = if random.random_ratio(1, 25) { GENERIC_LINES } else { self.lines };
         let mut words = Vec::new();
         self.expand(lines.choose(random).unwrap(), random, &mut words);
@@ -88,7 +90,7 @@ impl Grammar {
         words
     }
 
-    fn expand(&self, line: &str, random: &mut SmallRng, words: &mut Vec<String>) {
+    pub(crate) fn expand(&self, line: &str, random: &mut SmallRng, words: &mut Vec<String>) {
         for word in line.split_whitespace() {
             let own = self.choices.iter().find(|(name, _)| *name == word).map(|it| it.1);
             if let Some(choices) = own.or((word == "$key").then_some(KEYS)) {
@@ -105,6 +107,7 @@ impl Grammar {
 /// An empty store and an empty Redis.
 pub(crate) struct Pair {
     store: Store,
+    sender: Sender,
     redis: Connection,
     /// Gets all messages of Redis, if events are switched on.
     subscriber: Option<Connection>,
@@ -116,6 +119,7 @@ impl Pair {
     pub(crate) fn new(real: &Real, protocol: Protocol) -> Pair {
         let mut pair = Pair {
             store: Store::new(),
+            sender: Sender::OPEN,
             redis: real.connect(),
             subscriber: None,
             protocol,
@@ -138,6 +142,21 @@ impl Pair {
         let applying = Applying { slot: 1, time_ms: NOW_MS, seed: 1 };
         assert!(pair.store.update_subscribers(applying, 1, update.as_command()));
         pair
+    }
+
+    /// Both sides get the user `u`.
+    pub(crate) fn add_user(&mut self, rules: &str) {
+        let line = format!("ACL SETUSER u resetkeys resetchannels -@all on >password {rules}");
+        assert_eq!(self.theirs(&Vec::from_iter(line.split(' '))), b"+OK\r\n", "{rules}");
+        let change = UserChange::Add { digest: [7; 32], rules: store::check_rules(rules).unwrap() };
+        let request = UsersRequest::Change { revision: 0, name: "u".to_owned(), change };
+        let applying = Applying { slot: 1, time_ms: NOW_MS, seed: 1 };
+        self.store.apply_users_request(applying, request.command().as_command()).unwrap();
+    }
+
+    pub(crate) fn log_in(&mut self) {
+        assert_eq!(self.theirs(&["AUTH", "u", "password"]), b"+OK\r\n");
+        self.sender.login = LoginId(1);
     }
 
     /// Requires that both sides have published the same messages since the last call.
@@ -207,13 +226,19 @@ impl Pair {
             Ok(spec) => spec,
             Err(error) => return error.to_bytes(self.protocol),
         };
-        match (commands::validate(spec, command), spec.handler) {
+        let mut checked = commands::validate(spec, command);
+        // The store must check the rights for its own commands.
+        if checked.is_err() || !spec.is_data() {
+            checked = commands::check_rights(self.store.users(), self.sender.login, spec, command)
+                .and(checked);
+        }
+        match (checked, spec.handler) {
             (Err(error), _) => error.write(&mut reply),
             (_, Handler::Write(_)) => {
                 let applying = Applying { slot, time_ms: NOW_MS, seed: slot };
                 self.store.apply_command(
                     applying,
-                    (0, command),
+                    (self.sender, command),
                     &[],
                     &CallLog::default(),
                     &mut reply,
@@ -224,7 +249,7 @@ impl Pair {
                 self.store
                     .read_command(
                         reading,
-                        (0, command),
+                        (self.sender, command),
                         usize::MAX,
                         &CallLog::default(),
                         &mut reply,
@@ -234,7 +259,8 @@ impl Pair {
             _ => {
                 let connection = &mut ConnectionState::default();
                 let activity = &mut store::activity::Activity::default();
-                let context = &mut CommandContext::new(connection, &NoServer, activity);
+                let server = OnlyUsers(Arc::clone(self.store.users()));
+                let context = &mut CommandContext::new(connection, &server, activity);
                 commands::answer(spec, context, command).write(&mut reply);
             }
         }
@@ -264,14 +290,17 @@ pub(crate) fn shape(reply: Reply) -> Reply {
     }
 }
 
-struct NoServer;
+struct OnlyUsers(Arc<Users>);
 
-impl commands::ServerView for NoServer {
+impl commands::ServerView for OnlyUsers {
     fn cluster(&self) -> commands::ClusterView {
         commands::ClusterView::default()
     }
-    fn users(&self) -> &[commands::User] {
-        &[]
+    fn users(&self) -> Arc<Users> {
+        Arc::clone(&self.0)
+    }
+    fn is_open(&self) -> bool {
+        true
     }
     fn connections(&self) -> Vec<ConnectionState> {
         Vec::new()

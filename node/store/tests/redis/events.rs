@@ -8,7 +8,7 @@ use store::{Applying, Limits, Store, Topic};
 use crate::compare::{Grammar, Pair, compare};
 use crate::real::Real;
 
-const KEYS_AND_STRINGS: Grammar = Grammar {
+pub(crate) const KEYS_AND_STRINGS: Grammar = Grammar {
     lines: &[
         "SET $key $value $condition $time",
         "SETNX $key $value",

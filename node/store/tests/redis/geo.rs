@@ -2,7 +2,7 @@ use store::resp::Reply;
 
 use crate::compare::{Grammar, any_order, compare, shape};
 
-const POSITIONS: Grammar = Grammar {
+pub(crate) const POSITIONS: Grammar = Grammar {
     lines: &[
         "GEOADD $key $add $add $position $member",
         "GEOADD world $spread $spread",

@@ -2,7 +2,7 @@ use store::resp::Reply;
 
 use crate::compare::{Grammar, any_order, compare, shape};
 
-const HASHES: Grammar = Grammar {
+pub(crate) const HASHES: Grammar = Grammar {
     lines: &[
         "HSET $key $field $value $pairs",
         "HSETNX $key $field $value",

@@ -5,7 +5,7 @@ use store::resp::Protocol;
 use crate::compare::{Grammar, Pair, compare};
 use crate::real::Real;
 
-const HYPERLOGLOGS: Grammar = Grammar {
+pub(crate) const HYPERLOGLOGS: Grammar = Grammar {
     lines: &[
         "PFADD $key $elements",
         "PFADD $key $element $elements",

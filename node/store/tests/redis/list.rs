@@ -3,7 +3,7 @@ use store::resp::Protocol;
 use crate::compare::{Grammar, Pair, compare};
 use crate::real::Real;
 
-const LISTS: Grammar = Grammar {
+pub(crate) const LISTS: Grammar = Grammar {
     lines: &[
         "LPUSH $key $item $items",
         "RPUSH $key $item $items",

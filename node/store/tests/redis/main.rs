@@ -14,6 +14,7 @@ mod real;
 #[path = "../../../tests/repeat.rs"]
 mod repeat;
 
+mod acl;
 mod bitmap;
 mod differences;
 mod dump;

@@ -3,7 +3,7 @@
 use store::activity::CallLog;
 use store::commands::Transaction;
 use store::resp::{CommandBuf, Protocol, Reply, ReplyWriter};
-use store::{Applying, Limits, PastDeadline, Reading, Store, Unfinished};
+use store::{Applying, Limits, PastDeadline, Reading, Sender, Store, Unfinished};
 
 use crate::compare::Pair;
 use crate::real::Real;
@@ -176,7 +176,13 @@ fn nodes_agree_whatever_their_caches_and_clients_are() {
     let node = move |protocol, bytes_max| {
         let (mut store, command) = (Store::new(), CommandBuf::of(["EVAL", text, "0"]));
         let reply = &mut ReplyWriter::new(protocol, bytes_max);
-        store.apply_command(APPLYING, (0, command.as_command()), &[], &CallLog::default(), reply);
+        store.apply_command(
+            APPLYING,
+            (Sender::OPEN, command.as_command()),
+            &[],
+            &CallLog::default(),
+            reply,
+        );
         assert_eq!(store.peek(b"a"), b"5 250000");
         store.state_hash()
     };
@@ -196,7 +202,13 @@ fn read_only_script_asks_for_more_steps_or_a_time_mark() {
     let command = CommandBuf::of(["EVAL_RO", "for i = 1, 100000 do end", "0"]);
     let reply = &mut ReplyWriter::new(Protocol::Resp2, usize::MAX);
     let mut read = |steps| {
-        store.read_command(reading, (0, command.as_command()), steps, &CallLog::default(), reply)
+        store.read_command(
+            reading,
+            (Sender::OPEN, command.as_command()),
+            steps,
+            &CallLog::default(),
+            reply,
+        )
     };
     assert_eq!(read(1000), Err(Unfinished::OutOfSteps));
     assert!(read(usize::MAX).unwrap() > 1000);

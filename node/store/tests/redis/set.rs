@@ -3,7 +3,7 @@ use store::resp::{Protocol, Reply};
 use crate::compare::{Grammar, Pair, any_order, compare, shape};
 use crate::real::Real;
 
-const SETS: Grammar = Grammar {
+pub(crate) const SETS: Grammar = Grammar {
     lines: &[
         "SADD $key $member $members",
         "SADD $key $member $members",

@@ -4,7 +4,7 @@ use crate::compare::{Grammar, Pair, compare};
 use crate::real::Real;
 
 /// Redis does not define the order of equal weights with `ALPHA`, so no line has `ALPHA` and `BY w*`.
-const SORTS: Grammar = Grammar {
+pub(crate) const SORTS: Grammar = Grammar {
     lines: &[
         "RPUSH $list #20 #20 $number",
         "LTRIM $list -150 -1",

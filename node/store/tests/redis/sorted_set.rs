@@ -3,7 +3,7 @@ use store::resp::{Protocol, Reply};
 use crate::compare::{Grammar, Pair, compare, shape};
 use crate::real::Real;
 
-const BY_SCORE: Grammar = Grammar {
+pub(crate) const BY_SCORE: Grammar = Grammar {
     lines: &[
         "ZADD $key $score $member $pairs",
         "ZADD $key $add $add $score $member",

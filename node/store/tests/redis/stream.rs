@@ -2,14 +2,14 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use store::activity::CallLog;
 use store::resp::{CommandBuf, Protocol, Reply, ReplyWriter};
-use store::{Applying, Limits, Store};
+use store::{Applying, Limits, Sender, Store};
 
 use crate::compare::{Grammar, Pair, compare};
 use crate::real::Real;
 
 /// The IDs `0-*` are consecutive, so that random numbers often hit entries. The clocks differ, so
 /// idle times are either about zero or longer than an hour.
-const STREAMS: Grammar = Grammar {
+pub(crate) const STREAMS: Grammar = Grammar {
     lines: &[
         "XADD $key 0-* $fields",
         "XADD $key 0-* $fields",
@@ -178,7 +178,13 @@ fn apply(store: &mut Store, time_ms: u64, line: &str) -> String {
     let command = CommandBuf::of(line.split(' '));
     let mut reply = ReplyWriter::new(Protocol::Resp2, usize::MAX);
     let applying = Applying { slot: time_ms, time_ms, seed: 0 };
-    store.apply_command(applying, (0, command.as_command()), &[], &CallLog::default(), &mut reply);
+    store.apply_command(
+        applying,
+        (Sender::OPEN, command.as_command()),
+        &[],
+        &CallLog::default(),
+        &mut reply,
+    );
     String::from_utf8(reply.into_bytes()).unwrap().trim_end().replace("\r\n", " ")
 }
 

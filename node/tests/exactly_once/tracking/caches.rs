@@ -9,7 +9,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use store::resp::Reply;
 
-use super::{LONG_GET, ask, begin_long_read, send, tracker};
+use super::{LONG_GET, ask, begin_long_read, tracker};
 use crate::exactly_once::cluster::{Cluster, id_of};
 
 const STREAM: &str = "k:stream";
@@ -83,7 +83,7 @@ impl CachingClient {
     }
 
     fn request(&mut self, cluster: &mut Cluster, command: &str, reply_use: Use) {
-        send(cluster, self.place, self.id, command);
+        cluster.send(self.place, self.id, command);
         self.uses.push_back(reply_use);
     }
 
@@ -176,11 +176,11 @@ impl CachingClient {
     fn check(&self, cluster: &mut Cluster, leader: usize) -> usize {
         assert!(self.uses.is_empty(), "a request has no reply");
         let probe = cluster.client(leader);
-        send(cluster, leader, probe, if self.target.is_some() { "HELLO 2" } else { "HELLO 3" });
+        cluster.send(leader, probe, if self.target.is_some() { "HELLO 2" } else { "HELLO 3" });
         for key in self.cache.keys() {
             let read =
                 if key == STREAM { format!("XREAD STREAMS {key} 0") } else { format!("GET {key}") };
-            send(cluster, leader, probe, &read);
+            cluster.send(leader, probe, &read);
         }
         cluster.wait(10);
         let replies = receive(cluster, leader, probe).into_iter().skip(1).map(|(_, reply)| reply);
@@ -228,7 +228,7 @@ fn work(cluster: &mut Cluster, clients: &mut [CachingClient], random: &mut Small
         }
         let place = random.random_range(0..3);
         if has_room(cluster, place, writers[place]) {
-            send(cluster, place, writers[place], &random_write(random));
+            cluster.send(place, writers[place], &random_write(random));
         }
         for client in clients.iter_mut() {
             client.receive(cluster);

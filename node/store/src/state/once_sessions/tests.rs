@@ -126,7 +126,7 @@ fn sessions_and_replies_are_bounded() {
     at(&mut store, 5_003, later_ms, &format!("SET k {long}"));
     for number in 1..=10 {
         at(&mut store, 5_004, later_ms, &format!("ONCE 9 {number} SET k {long} GET"));
-        assert!(store.session(9).expect("it is open").bytes() <= REPLY_BYTES_MAX);
+        assert!(store.session(LoginId::OPEN, 9).expect("it is open").bytes() <= REPLY_BYTES_MAX);
     }
     assert_eq!(
         at(&mut store, 5_004, later_ms, &format!("ONCE 9 10 SET k {long} GET")),

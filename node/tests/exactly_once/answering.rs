@@ -1,0 +1,67 @@
+//! Answers the commands that need no store, as the data thread does.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use node::data::Data;
+use node::data::clients::ClientId;
+use paxos::Now;
+use store::Users;
+use store::activity::Activity;
+use store::commands::{
+    self, ClusterView, CommandContext, ConnectionState, ServerFigures, ServerView, Spec,
+};
+use store::resp::Command;
+
+/// A server of which commands see only the connections and the users.
+struct Server<'a>(&'a Data);
+
+impl ServerView for Server<'_> {
+    fn cluster(&self) -> ClusterView {
+        ClusterView::default()
+    }
+    fn users(&self) -> Arc<Users> {
+        Arc::clone(self.0.users())
+    }
+    fn is_open(&self) -> bool {
+        true
+    }
+    fn connections(&self) -> Vec<ConnectionState> {
+        self.0.clients.iter().map(|(_, client)| client.connection.clone()).collect()
+    }
+    fn wall_clock(&self) -> Duration {
+        Duration::ZERO
+    }
+    fn figures(&self) -> ServerFigures {
+        ServerFigures::default()
+    }
+    fn followers_with_last_write(&self) -> usize {
+        0
+    }
+}
+
+pub(super) fn send(data: &mut Data, now: Now, id: ClientId, command: Command<'_>) {
+    if let Some(spec) = data.command(now, id, command) {
+        answer(data, now, id, spec, command);
+    }
+}
+
+pub(super) fn resume_deferred(data: &mut Data, now: Now) {
+    for deferred in data.take_deferred() {
+        if let Some(spec) = data.resume(now, &deferred) {
+            answer(data, now, deferred.id, spec, deferred.command.as_command());
+        }
+    }
+}
+
+fn answer(data: &mut Data, now: Now, id: ClientId, spec: &'static Spec, command: Command<'_>) {
+    let mut connection = data.clients.get(id).expect("it is open").connection.clone();
+    let (server, mut activity) = (Server(data), Activity::default());
+    let reply = commands::answer(
+        spec,
+        &mut CommandContext::new(&mut connection, &server, &mut activity),
+        command,
+    );
+    data.clients.get_mut(id).expect("it is open").replace_connection(connection);
+    data.answered(now, id, spec, reply);
+}
