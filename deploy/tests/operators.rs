@@ -6,7 +6,7 @@ use crate::world::{UUID, World, configure, select_release, text};
 use deploy::Result;
 use deploy::facts::{Facts, Former};
 use deploy::history::{Author, History};
-use deploy::plan::{self, DesiredState, Plan, Step, member};
+use deploy::plan::{DesiredState, Plan, Step, member};
 use hosts::{ClientSecurity, Inventory};
 use monitoring::status::{Configuration, Member, MemberRole, NodeStatus, Role};
 
