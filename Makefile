@@ -131,8 +131,8 @@ lab_down: compile-dev ## remove the test hosts of `make lab_up` completely
 MONITOR = --dir '$(MONITOR_DIR)' $(if $(PROMETHEUS_PORT),--prometheus-port '$(PROMETHEUS_PORT)') \
           $(if $(GRAFANA_PORT),--grafana-port '$(GRAFANA_PORT)')
 
-monitor_up: compile ## start Prometheus for HOSTS on this machine, and Grafana if it is installed
-	@$(CTL) -i '$(HOSTS)' monitor up $(MONITOR)
+monitor_up: compile ## start Prometheus for HOSTS on this machine, and Grafana if it is installed; ALERTMANAGER=URL receives the alerts
+	@$(CTL) -i '$(HOSTS)' monitor up $(MONITOR) $(if $(ALERTMANAGER),--alertmanager '$(ALERTMANAGER)')
 
 monitor_down: compile ## stop Prometheus and Grafana
 	@$(CTL) -i '$(HOSTS)' monitor down $(MONITOR)

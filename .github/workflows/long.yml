@@ -34,4 +34,4 @@ jobs:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/as-root
         with:
-          command: .ci/setup ci; PAXOS_REQUIRE=all make ${{ matrix.target }}
+          command: .ci/setup long; PAXOS_REQUIRE=all make ${{ matrix.target }}

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use deploy::local_file::{self, NamedTempFile};
 use deploy::release::Release;
+pub use monitoring::backup::series;
 use monitoring::backup::{BackupFacts, CheckedBackup};
 use monitoring::date::rfc3339;
 use rustix::process::{Resource, Rlimit, setrlimit};
@@ -27,12 +28,6 @@ pub fn stamp() -> String {
     let now = SystemTime::now();
     let millis = now.duration_since(UNIX_EPOCH).unwrap_or_default().subsec_millis();
     format!("{}.{millis:03}Z", rfc3339(now).replace(['-', ':', 'Z'], ""))
-}
-
-/// Returns the *series* of a cluster: the beginning of the file names of its backups. It contains the
-/// identity, because another cluster may have the same name.
-pub fn series(cluster: &str, identity: &str) -> String {
-    format!("{cluster}-{identity:.8}")
 }
 
 /// Returns a new file name in a [`series`].

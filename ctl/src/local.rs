@@ -49,6 +49,8 @@ pub struct Spec {
     /// A rule of the protocol that the nodes break on purpose, to test the checks. The node program
     /// must be built with the feature `mutants`.
     pub broken_rule: Option<String>,
+    /// A backup with the first data of a new cluster.
+    pub backup: Option<PathBuf>,
 }
 
 impl Spec {
@@ -67,6 +69,7 @@ impl Spec {
             users: Vec::new(),
             trace: "info".to_owned(),
             broken_rule: None,
+            backup: None,
         }
     }
 
@@ -80,6 +83,14 @@ impl Spec {
         let listens = (1..=self.servers).map(|id| self.listen(id));
         listens.flat_map(|listen| listen.named()).map(|(_, address)| address).collect()
     }
+}
+
+/// Gives a new node its own copy, because it removes the file after it has loaded it.
+fn copy_backup(spec: &Spec, node: &LocalNode) -> Result<()> {
+    let Some(backup) = &spec.backup else { return Ok(()) };
+    let copy = node.data_dir().join(format!("{}copy", deploy::layout::BACKUP_PREFIX));
+    let doing = format!("cannot copy {} to {}", backup.display(), copy.display());
+    fs::copy(backup, copy).map(drop).map_err(|error| Error::usage(doing).because(error))
 }
 
 /// Returns the highest possible `base_port`. With a higher one, the last node would need a port
@@ -119,6 +130,7 @@ impl LocalCluster {
             write_node_toml(&spec, node, &uuid)?;
             if former.is_none() {
                 node.command("format")?;
+                copy_backup(&spec, node)?;
             }
             members.members.push(member_of(node)?);
         }

@@ -159,8 +159,6 @@ fn paths_that_other_programs_would_misread_are_refused() {
         Said::of(command.args(line.split(' ')).current_dir(current).output().unwrap())
     };
     let plain = |line: &str| run(folder.path(), &format!("-i mine.toml {line}"));
-    plain("backup --schedule 03:00 work").expect(0);
-    plain("backup --schedule 03:00 work;id").expect(2).says("special character");
     // Prometheus would also read the rules in `run1`.
     plain("monitor render --dir run[1]").expect(2).says("its path contains '['");
     // The settings of ssh and Prometheus would name another folder, with U+FFFD in its name.

@@ -20,6 +20,7 @@ mod operators;
 mod packages;
 mod root_logins;
 mod safety_net;
+mod sent_backups;
 mod service;
 mod short_outages;
 mod skip;

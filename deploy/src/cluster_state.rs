@@ -66,7 +66,7 @@ async fn read_page(member: &Member) -> Result<Page> {
     member.ask("read the status of the node", ReadStatus).await
 }
 
-async fn read_one(member: Member) -> Result<NodeReport> {
+pub(crate) async fn read_one(member: Member) -> Result<NodeReport> {
     Ok(match read_page(&member).await? {
         Page::Stopped => NodeReport::Stopped,
         Page::Silent | Page::Loading(_) => NodeReport::Silent,

@@ -15,8 +15,8 @@ use crate::preflight;
 use crate::progress::Progress;
 use crate::run::Run;
 use crate::steps::{
-    await_removal, catch_up, change, data, install, members_toml, restart, skip, start_stop,
-    wait_healthy,
+    await_removal, backups, catch_up, change, data, install, members_toml, restart, skip,
+    start_stop, wait_healthy,
 };
 
 /// Runs `work` while this command holds the operator lock. Writes an entry to the audit log of every
@@ -162,6 +162,10 @@ impl Run<'_> {
                 }))
             }
             Step::CopyInventory => Box::pin(self.on_each(hosts, install::copy_inventory)),
+            Step::TryBackup => Box::pin(self.on_each(&hosts[..1], backups::try_once)),
+            Step::SetUpBackups { .. } | Step::StopBackups => {
+                Box::pin(self.on_each(hosts, backups::write))
+            }
             Step::BeginWipe => Box::pin(self.on_each(hosts, data::begin_wipe)),
             Step::Wipe { incarnation, .. } => {
                 Box::pin(self.on_each(hosts, async |_, member, _| {

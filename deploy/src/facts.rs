@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use monitoring::crash::CrashReport;
 use monitoring::format::{harmless, harmless_text, parse_harmless};
 use monitoring::status::{self, NodeStatus};
+use paxos_host::protocol::{
+    BackupDigests, Deployment, Disk, Machine, ReadSurvey, Service, Survey, Trouble,
+};
 pub use paxos_host::protocol::{Data, Identity, Process};
-use paxos_host::protocol::{Deployment, Disk, Machine, ReadSurvey, Service, Survey, Trouble};
 use serde::Serialize;
 
 use crate::cluster_state::{self, NodeReport, no_leader};
@@ -38,6 +40,9 @@ pub struct Facts {
     /// `preset.toml`, `members.toml` (or the node's own copy of it in the data folder), and `wiping`,
     /// which marks an interrupted wipe.
     pub files: BTreeMap<String, String>,
+    /// No output has these digests, because they would help to guess a weak password.
+    #[serde(skip)]
+    pub backup_job: BackupDigests,
     /// The settings of `current`, which the node reads only at its start.
     #[serde(skip)]
     pub settings: String,
@@ -211,6 +216,7 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         releases: survey.releases,
         current: survey.current,
         files: survey.digests,
+        backup_job: survey.backup_job,
         history: survey.history.map_or(Ok(History::default()), |json| History::parse(&json))?,
         former: survey.former.map(|(deployment, text)| Former { deployment, text }),
         data_left_in: survey.data.left_in.map(word),

@@ -8,6 +8,7 @@
 pub mod admin;
 pub mod audit;
 pub mod backup;
+pub mod backup_job;
 pub mod bundle;
 pub mod carried;
 pub mod certificate_findings;

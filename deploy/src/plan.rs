@@ -8,6 +8,7 @@
 //! - *`up` does not change the membership*, only the addresses of members.
 
 pub mod addresses;
+mod backups;
 pub mod cluster_settings;
 mod drift;
 mod installed;

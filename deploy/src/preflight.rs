@@ -1,6 +1,7 @@
 //! Checks, before any installation, whether the hosts can run a cluster. Each host sends its facts and
 //! measures its disk. `reach` checks the network. No files stay on a host.
 
+mod backups;
 mod judge;
 mod reach;
 
@@ -93,6 +94,7 @@ pub async fn check(
         }
     }
     findings.extend(judge::together(&probes));
+    findings.extend(backups::check(inventory, fleet).await);
     findings.extend(reach::check(inventory, fleet).await);
     let place = |finding: &Finding| {
         inventory.hosts.iter().position(|host| host.name == finding.node).unwrap_or(usize::MAX)

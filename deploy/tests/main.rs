@@ -1,5 +1,6 @@
 //! The tests of `deploy`. They are one program, because each program takes time to build.
 
+mod backup_plan;
 mod certificates;
 mod identity;
 mod installed_plan;

@@ -9,6 +9,7 @@
 
 use std::path::{Path, PathBuf};
 
+mod backup;
 mod check;
 pub mod edit;
 mod json;
@@ -19,6 +20,7 @@ mod ssh_address;
 mod tls;
 mod validate;
 
+pub use backup::Backup;
 use config::reader::{Findings, Section};
 use config::spanned::{self, Spanned};
 pub use config::{

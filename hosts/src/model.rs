@@ -9,6 +9,7 @@ use config::{
     ClientSecurity, NOWHERE, PeerSecurity, Problem, Problems, Role, Security, User, words,
 };
 
+use crate::backup::Backup;
 use crate::tls::{Certificates, Tls};
 
 /// The machines of one cluster and their settings. Names and ids of hosts are unique, and no two
@@ -27,6 +28,8 @@ pub struct Inventory {
     /// other password of the cluster, it may be outdated.
     pub revoked: Vec<String>,
     pub monitoring: Monitoring,
+    /// `None` if the hosts send no backups.
+    pub backup: Option<Backup>,
     /// Maximum number of ssh connections at the same time.
     pub max_parallel: usize,
     /// The source of the inventory: a path, or `stdin`.
@@ -185,6 +188,7 @@ impl Inventory {
             }
             None => {}
         }
+        files.extend(self.backup.iter().flat_map(|backup| &backup.environment));
         files.into_iter().map(PathBuf::as_path)
     }
 

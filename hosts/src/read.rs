@@ -15,7 +15,7 @@ use crate::model::{
     Binary, Cluster, ConfigChoice, Guard, Host, Inventory, Limits, Monitoring, Ssh, Supervisor,
     listen_for, local_path,
 };
-use crate::{tls, validate};
+use crate::{backup, tls, validate};
 
 /// An inventory that was read but not checked yet, with the positions of its values.
 pub(crate) struct Draft<'a> {
@@ -45,6 +45,7 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
         users: Vec::new(),
         revoked: Vec::new(),
         monitoring: Monitoring { scrape_interval: Duration::from_secs(5) },
+        backup: None,
         max_parallel: 8,
         origin: String::new(),
         text: String::new(),
@@ -75,6 +76,8 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
         let interval = table.parsed("scrape_interval", duration);
         set(&mut inventory.monitoring.scrape_interval, interval);
     });
+    let read_backup = |table: &Section<'_>| backup::read(table, |text| local_path(text, folder));
+    inventory.backup = root.table("backup", read_backup).flatten();
     if let Some(extra) = root.get("host").and_then(|hosts| hosts.items().get(HOSTS_MAX)) {
         let message = format!("an inventory can have at most {HOSTS_MAX} hosts");
         let problem = Problem::error(&extra.span, message);

@@ -8,6 +8,15 @@ global:
 rule_files:
   - rules/*.yml
 
+# The option `--alertmanager` writes this list.
+alerting:
+  alertmanagers:
+    - file_sd_configs:
+        - files: [alertmanagers.json]
+      relabel_configs:
+        - {source_labels: [scheme], target_label: __scheme__}
+        - {source_labels: [path], target_label: __alerts_path__}
+
 scrape_configs:
   - job_name: paxos
     metrics_path: /metrics

@@ -80,3 +80,9 @@ pub struct Merged {
     #[serde(default)]
     pub unusable: u64,
 }
+
+/// Returns the *series* of a cluster: the beginning of the file names of its backups. It contains the
+/// identity, because another cluster may have the same name.
+pub fn series(cluster: &str, identity: &str) -> String {
+    format!("{cluster}-{identity:.8}")
+}

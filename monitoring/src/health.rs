@@ -10,6 +10,7 @@
 //! leader report how far the follower is. An outdated report can only make the lag too high, so the
 //! smaller lag is used.
 
+mod backups;
 mod findings;
 mod hint;
 mod hints;
@@ -27,6 +28,7 @@ pub use findings::Finding;
 use findings::Severity;
 use view::View;
 
+pub use backups::Backups;
 pub use hint::Hint;
 pub use hints::frozen_hint;
 pub use table::{COLUMNS, VERSION_COLUMN};
@@ -84,6 +86,8 @@ pub struct ClusterStatus {
     /// True if some nodes could not be read. The slots and the headroom may then be too low.
     pub partial: bool,
     pub insecure: Vec<String>,
+    /// `None` if no node that was read sends backups.
+    pub backup: Option<Backups>,
     pub rows: Vec<Row>,
     pub hints: Vec<Hint>,
 }
@@ -220,6 +224,7 @@ pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
         chosen_slot: view.statuses.iter().map(|status| status.chosen_slot).max().unwrap_or(0),
         partial: view.statuses.len() < total,
         insecure: insecure.into_iter().cloned().collect(),
+        backup: Backups::of(&view.statuses),
         rows,
         hints,
     }

@@ -2,14 +2,17 @@
 //!
 //! - [`metrics`]: the table of all metrics. [`exposition`]: their values, and the metrics page.
 //! - [`status`]: the `/status` page of a node. [`backup`]: the reports about backups and disks.
+//! - [`backup_job`]: the settings and the report of the job that sends backups from a host.
 //! - [`crash`]: the report about a request that crashes a node.
 //! - [`scrape`]: reads the pages of all nodes with [`http`]. [`sample`]: the result for one node.
 //! - [`health`]: judges the cluster. [`membership`]: compares the members with the inventory.
 //! - [`overview`]: the cluster for the page in the browser. [`timeline`]: events of the last hour.
-//! - [`monitor`]: runs Prometheus and Grafana on the operator's machine.
+//! - [`monitor`]: runs Prometheus and Grafana on the operator's machine. [`alertmanager`]: where alerts go.
 //! - [`trace`]: the trace output of our programs. [`date`], [`format`](mod@format): format values.
 
+pub mod alertmanager;
 pub mod backup;
+pub mod backup_job;
 pub mod crash;
 pub mod date;
 pub mod exposition;

@@ -274,6 +274,14 @@ table! {
          quorum round, or the leader's read index at a follower.")
         .by(&["path"]);
 
+    // Backups that the hosts send
+    BACKUP_INTERVAL = gauge("paxos_backup_interval_seconds",
+        "Planned time between two backups. 0 if this host sends none.");
+    BACKUP_TIME = gauge("paxos_backup_time_seconds",
+        "When the newest successful backup of any member began, seconds since 1970. 0 without one.");
+    BACKUP_FAILED = gauge("paxos_backup_failed",
+        "1 if the last backup of this host has failed in this way.").by(&["kind"]);
+
     // Comparison of the nodes' data, and injected faults
     STATE_HASH_SLOT = gauge("paxos_state_hash_slot",
         "Slot of the newest state hash that the node published.");

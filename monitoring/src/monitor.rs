@@ -2,7 +2,7 @@
 //! starts the processes.
 //!
 //! ```text
-//! <dir>/prometheus/prometheus.yml, rules/*.yml, targets/<cluster>.json, data/
+//! <dir>/prometheus/prometheus.yml, alertmanagers.json, rules/*.yml, targets/<cluster>.json, data/
 //! <dir>/grafana/grafana.ini, provisioning/…, dashboards/*.json, data/
 //! ```
 
@@ -12,6 +12,8 @@ use std::time::Duration;
 use std::{fs, io};
 
 use serde_json::{Value, json};
+
+use crate::alertmanager::{self, Alertmanager};
 
 /// Grafana's home dashboard. Tests send each query of both dashboards to a real Prometheus.
 pub const OVERVIEW: &str = include_str!("../grafana/dashboards/cluster.json");
@@ -59,6 +61,7 @@ pub struct CommandLine {
 
 const SCRAPE_TIMEOUT_MAX: Duration = Duration::from_secs(3);
 const RETENTION: &str = "15d";
+const ALERTMANAGERS: &str = "prometheus/alertmanagers.json";
 
 /// The path and the text of each file. [`render`] replaces some settings in these texts.
 const FILES: [(&str, &str); 8] = [
@@ -135,13 +138,25 @@ pub fn targets_file(cluster: &str, targets: &[ScrapeTarget]) -> File {
     File { path: format!("prometheus/targets/{cluster}.json"), text: format!("{groups:#}\n") }
 }
 
+/// Returns the file that says where Prometheus sends alerts. It is no part of [`render`], so that
+/// alerts still arrive after a later command that names no Alertmanager.
+pub fn alertmanagers_file(all: &[Alertmanager]) -> File {
+    File { path: ALERTMANAGERS.to_owned(), text: alertmanager::to_json(all) }
+}
+
+/// Returns the addresses to which the Prometheus of `dir` sends alerts.
+pub fn alertmanagers(dir: &Path) -> Vec<String> {
+    alertmanager::addresses_in(&fs::read_to_string(dir.join(ALERTMANAGERS)).unwrap_or_default())
+}
+
 /// Writes each file under a temporary name and renames it, so that no process reads an incomplete
 /// file. The temporary name does not end in `.json`, because Prometheus watches `*.json`.
 pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
     for folder in ["prometheus/data", "grafana/data", "prometheus/targets"] {
         fs::create_dir_all(dir.join(folder))?;
     }
-    for File { path, text } in files {
+    let empty_list = (!dir.join(ALERTMANAGERS).exists()).then(|| alertmanagers_file(&[]));
+    for File { path, text } in empty_list.iter().chain(files) {
         let path = dir.join(path);
         let parent = path.parent().expect("the path of each file begins with `dir`");
         fs::create_dir_all(parent)?;

@@ -149,6 +149,9 @@ pub struct NodeStatus {
     /// When the certificate of the client port expires, in milliseconds since 1970. `None` without TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_expires_ms: Option<u64>,
+    /// `None` if the host sends no backups. Set when the page is read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<crate::backup_job::Report>,
     /// The newest store version (how commands are executed) that this program supports.
     pub store_version_newest: u32,
     /// Cluster settings in this node's `node.toml` that the configuration in effect overrides.

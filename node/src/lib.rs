@@ -20,6 +20,9 @@ pub mod settings;
 pub mod startup;
 pub mod survivor;
 
+// The process beside the node that sends backups.
+pub mod backup_job;
+
 // The parts that the threads use.
 pub mod client_tls;
 pub mod disk;

@@ -88,6 +88,8 @@ enum BackupVerb {
         #[arg(long)]
         dir: Option<PathBuf>,
     },
+    /// Wait for the turn of this host, and send one backup. Only `paxos-host watch` runs this.
+    Job,
     /// Print as JSON which part of the log a stopped node holds.
     Survey,
     /// Print the log entries of a stopped node from SLOT on, in the same format as `send`.
@@ -203,6 +205,7 @@ fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> 
             let dir = dir.unwrap_or_else(|| config.data_dir.join(node::disk::SNAPSHOT_DIR));
             return backup::send(&dir, Slot(slot), &mut out);
         }
+        BackupVerb::Job => return node::backup_job::run(config, path),
         BackupVerb::Log { slot } => return survivor::send_log(config, Slot(slot), &mut out),
         BackupVerb::Survey => serde_json::to_string(&survivor::survey(config, path)?)?,
         BackupVerb::Merge { into, logs } => {

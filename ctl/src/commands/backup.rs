@@ -1,5 +1,3 @@
-mod schedule;
-
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
@@ -17,6 +15,8 @@ use crate::error::{Error, Result};
 /// serves requests during the backup. At the end, the command reads the file again, and compares
 /// its state hash with the state hash on the host. `paxosctl restore` starts a new cluster from the
 /// file.
+///
+/// For regular backups, write `[backup]` into the inventory. Then the hosts send them by themselves.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// File for the backup, or a folder in which the command creates this file. `-` writes to
@@ -26,19 +26,11 @@ pub struct Args {
     /// Backups of other clusters stay, and so do those from before a `restore`.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     keep: Option<u16>,
-    /// Make no backup now. Print a systemd timer and a cron line that make a backup into the folder
-    /// FILE every day at this time. Without --keep, they keep 14 backups.
-    #[arg(long, value_name = "HH:MM", value_parser = schedule::time, requires = "file")]
-    schedule: Option<(u8, u8)>,
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     common::refuse_selection(context, "`backup` cannot be limited to selected nodes")?;
     let given = args.file.unwrap_or_else(|| PathBuf::from("."));
-    if let Some(at) = args.schedule {
-        context.ui.data(schedule::text(&given, at, args.keep.unwrap_or(14), context)?);
-        return Ok(());
-    }
     let inventory = common::load_inventory(context)?;
     let is_stdout = given == Path::new("-");
     if is_stdout && (context.json() || context.ui.stdout_is_terminal || args.keep.is_some()) {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use deploy::cluster_state;
 use deploy::fleet::Fleet;
 use hosts::Inventory;
+use monitoring::alertmanager::Alertmanager;
 use monitoring::http;
 use monitoring::monitor::{self, CommandLine, ScrapeTarget, Settings};
 use monitoring::sample::Failure;
@@ -48,6 +49,20 @@ pub struct Args {
     #[arg(long, global = true, value_name = "PORT", env = "PAXOS_GRAFANA_PORT")]
     #[arg(default_value_t = 3000)]
     grafana_port: u16,
+    /// Send the alerts to this Alertmanager, such as http://127.0.0.1:9093. Separate several by commas.
+    /// The folder remembers them, until you name others or `none`.
+    #[arg(long, global = true, value_name = "URL", value_parser = alertmanagers)]
+    alertmanager: Option<Alertmanagers>,
+}
+
+#[derive(Clone, Debug)]
+struct Alertmanagers(Vec<Alertmanager>);
+
+fn alertmanagers(text: &str) -> Result<Alertmanagers, String> {
+    if text == "none" {
+        return Ok(Alertmanagers(Vec::new()));
+    }
+    text.split(',').map(str::parse).collect::<Result<_, String>>().map(Alertmanagers)
 }
 
 #[derive(Clone, Copy, Debug, clap::Subcommand)]
@@ -92,11 +107,12 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
                 )),
             }
             warn_of_unreadable(&inventory, context).await;
+            say_where_alerts_go(&dir, context).await;
             let is_default = args.dir == Path::new(DIR);
             let dir = if is_default { "" } else { &format!(" --dir {}", args.dir.display()) };
             context.ui.hint(format!(
-                "{}{} shows the firing alerts, but no notifications are sent. `paxosctl \
-                 monitor{dir} down` stops Prometheus and Grafana",
+                "{}{} shows the firing alerts. `paxosctl monitor{dir} down` stops \
+                 Prometheus and Grafana",
                 prometheus.url,
                 alerts_page(&prometheus).await
             ));
@@ -161,6 +177,7 @@ async fn render(
     let targets = targets(&inventory, members);
     inventory.hosts.retain(|host| members.is_none_or(|members| members.member(host.id).is_some()));
     files.extend(monitor::render(dir, &settings, &inventory.cluster.name, &targets));
+    files.extend(args.alertmanager.as_ref().map(|named| monitor::alertmanagers_file(&named.0)));
     let doing = format!("write the files of Prometheus to {}", dir.display());
     monitor::write(dir, &files)
         .map_err(common::internal(&doing))
@@ -231,6 +248,23 @@ fn replace_file(folder: &Path, file: &monitor::File) -> io::Result<bool> {
         return Ok(false);
     }
     monitor::write(folder, std::slice::from_ref(file)).map(|()| true)
+}
+
+async fn say_where_alerts_go(dir: &Path, context: &Context) {
+    let addresses = monitor::alertmanagers(dir);
+    if addresses.is_empty() {
+        context.ui.say("alerts are not sent: `--alertmanager URL` names their receiver");
+    }
+    for address in addresses {
+        let connect = tokio::net::TcpStream::connect(&address);
+        let connected = tokio::time::timeout(Duration::from_secs(5), connect).await;
+        match connected.map_err(io::Error::from).flatten() {
+            Ok(_) => context.ui.say(format!("alerts go to the Alertmanager at {address}")),
+            Err(error) => context
+                .ui
+                .warn(format!("alerts cannot reach the Alertmanager at {address}: {error}")),
+        }
+    }
 }
 
 /// Warns about nodes whose metrics this machine cannot read. Prometheus cannot read them either,

@@ -1,3 +1,4 @@
+mod from_backup;
 mod view;
 
 use std::path::PathBuf;
@@ -5,6 +6,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use clap::builder::ArgPredicate::IsPresent;
 use monitoring::format::grouped;
 use monitoring::status::{self, Ballot, NodeStatus};
 use proof::check::{Limits, Verdict};
@@ -32,11 +34,11 @@ use view::{Places, Reading, program};
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Number of nodes, 1 to 9. An odd number is best.
-    #[arg(long, value_name = "N", default_value = "3")]
+    #[arg(long, value_name = "N", default_value = "3", default_value_if("from", IsPresent, "1"))]
     servers: String,
     /// Number of test clients, up to 10000. Each client sends one request after the other. With 0,
     /// only your own programs use the cluster.
-    #[arg(long, value_name = "N", default_value = "1")]
+    #[arg(long, value_name = "N", default_value = "1", default_value_if("from", IsPresent, "0"))]
     clients: String,
     /// Settings of the nodes: the name of a preset, or a TOML file.
     #[arg(long, value_name = "PRESET", default_value = "default")]
@@ -51,6 +53,10 @@ pub struct Args {
     /// Continue with the data of the previous run, instead of removing it.
     #[arg(long)]
     keep: bool,
+    /// Begin with the data of this backup, to test it or to read old keys. Then no test clients run,
+    /// and the default is one node. The file does not change.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["clients", "keep", "steady", "chaos"])]
+    from: Option<PathBuf>,
     /// Fail if the leader changes after the first election.
     #[arg(long)]
     steady: bool,
@@ -93,7 +99,12 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         base_port: args.base_port,
         behaviour,
         broken_rule: args.chaos.broken_rule.clone(),
+        backup: args.from.clone(),
         ..Spec::new(servers, &dir, args.program.path()?)
+    };
+    let loads_within = match &args.from {
+        Some(file) => from_backup::check(file, &spec, context).await?,
+        None => Duration::ZERO,
     };
     // Warn first, because this may be the reason why `prepare` finds a port in use.
     local_setup::warn_of_ports(&spec, &context.ui);
@@ -103,7 +114,9 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
             spec.dir.display()
         ));
     }
-    local_setup::warn_of_size(servers, &context.ui);
+    if args.from.is_none() {
+        local_setup::warn_of_size(servers, &context.ui);
+    }
 
     let mut cluster = LocalCluster::start(spec)?;
     let _announced = run_cluster::announce(&cluster.spec.dir)?;
@@ -115,7 +128,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
             context.ui.say(line);
         }
     }
-    cluster.wait_for_leader(ELECTION_WITHIN, |_| true).await?;
+    cluster.wait_for_leader(ELECTION_WITHIN + loads_within, |_| true).await?;
 
     if args.chaos.chaos {
         let ui = context.ui.clone();

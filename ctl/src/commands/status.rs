@@ -335,6 +335,10 @@ impl StatusReader {
                 .hints
                 .insert(usize::from(status.verdict == Health::Divergent), advice.text.into());
         }
+        if self.logins.inventory.backup.is_some() && status.backup.is_none() && !status.partial {
+            let what = "the inventory has [backup], but no host sends backups";
+            status.hints.push(Hint::with_up_or_start(what, "`paxosctl up` sets them up"));
+        }
         status.hints.extend(changed);
         if let Ok(Some(hint)) = unfinished {
             status.hints.iter_mut().for_each(Hint::remove_up_or_start);

@@ -27,8 +27,8 @@ use saved::Saved;
 /// To try a change on one node first, select it with -n. Then run `up` again for the others.
 ///
 /// The plan names each change of settings. The command asks, even with --yes, before it locks
-/// clients out, lowers security, or undoes a `rollback`, a `stop -n` or the last change of another
-/// operator. Scripts answer with --allow.
+/// clients out, lowers security, switches backups off, or undoes a `rollback`, a `stop -n` or the
+/// last change of another operator. Scripts answer with --allow.
 ///
 /// With --dry-run, the command only shows its plan. If some hosts cannot be reached or read, this
 /// plan does not contain them, and the exit code is 9.
@@ -47,8 +47,8 @@ pub struct Args {
     /// differences that only a `member` command can resolve.
     #[arg(long)]
     detailed_exitcode: bool,
-    /// Only renew certificates and change access settings. Each node keeps its release and its other
-    /// settings, and a stopped node stays down.
+    /// Only renew certificates and change access settings and backups. Each node keeps its release and
+    /// its other settings, and a stopped node stays down.
     #[arg(long, conflicts_with_all = ["plan", "out", "new_ca"])]
     no_restart: bool,
     /// Only create a new CA for TLS, in the two new files that `tls.ca` and `tls.ca_key` name in the

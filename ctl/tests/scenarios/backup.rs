@@ -296,7 +296,4 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
         assert!(!archive.contains(secret), "the bundle contains `{secret}`");
     }
     import(&site, inventory);
-    site.ctl(inventory, &["backup", "backups", "--schedule", "02:30"])
-        .expect(0)
-        .says("OnCalendar=");
 }

@@ -282,7 +282,7 @@ impl Drop for Watched<'_> {
 }
 
 /// Requests a page. Returns its status code and its body.
-fn exchange(address: &str, path: &str) -> (u16, String) {
+pub(super) fn exchange(address: &str, path: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").unwrap();

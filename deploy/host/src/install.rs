@@ -12,6 +12,7 @@ use rustix::process::{Pid, Resource, Rlimit};
 use crate::account::Account;
 use crate::failure::{Context, Result, fail};
 use crate::files::{Dir, Readers, real_path};
+use crate::protocol::{BackupEnvironment, WriteBackupJob};
 use crate::protocol::{Boot, Bootstrap, Cause, Deployment, Folder, NODE_ACCOUNT, Setup, TextFile};
 use crate::site::{Site, trouble};
 use crate::state::{Installation, State};
@@ -214,6 +215,8 @@ fn raise_nofile(site: &Site, nofile: Option<u64>) -> Result<bool> {
 pub(crate) fn uninstall(site: &Site) -> Result<()> {
     service::keep_stopped(site)?;
     boot::disable(site, None)?;
+    site.deploy.remove(layout::BACKUP_JOB)?;
+    site.deploy.remove(layout::BACKUP_ENVIRONMENT)?;
     State::change(&site.deploy, |state| {
         state.installation = None;
         state.previous = None;
@@ -286,8 +289,7 @@ fn remove_old(
 pub(crate) fn write_access(site: &mut Site, text: &str, reloads: bool) -> Result<()> {
     prepare(site)?;
     // The file has digests of passwords, and may have a private key.
-    let readers =
-        if site.is_root() { Readers::Group(site.account()?.gid) } else { Readers::Nobody };
+    let readers = only_the_node(site)?;
     let before = site.deploy.read(layout::ACCESS)?;
     site.deploy.write(layout::ACCESS, readers, text)?;
     let Some(running) = node::running(site)?.filter(|_| reloads) else { return Ok(()) };
@@ -301,6 +303,26 @@ pub(crate) fn write_access(site: &mut Site, text: &str, reloads: bool) -> Result
         None => site.deploy.remove(layout::ACCESS)?,
     }
     reloaded.map(drop)
+}
+
+fn only_the_node(site: &Site) -> Result<Readers> {
+    Ok(if site.is_root() { Readers::Group(site.account()?.gid) } else { Readers::Nobody })
+}
+
+/// Writes the variables first, because new settings start a job.
+pub(crate) fn write_backup_job(site: &Site, request: WriteBackupJob) -> Result<()> {
+    let (deploy, readers) = (&site.deploy, only_the_node(site)?);
+    match request.environment {
+        BackupEnvironment::Keep => {}
+        BackupEnvironment::Remove => deploy.remove(layout::BACKUP_ENVIRONMENT)?,
+        BackupEnvironment::Replace(secret) => {
+            deploy.write(layout::BACKUP_ENVIRONMENT, readers, &secret.0)?
+        }
+    }
+    match request.settings {
+        Some(text) => deploy.write(layout::BACKUP_JOB, readers, &text),
+        None => deploy.remove(layout::BACKUP_JOB),
+    }
 }
 
 pub(crate) fn write_file(site: &Site, file: TextFile, text: Option<&str>) -> Result<()> {

@@ -7,6 +7,8 @@
 //!   node-NAME.toml              the settings that a node reads only at its start; named in the same way
 //!   access.toml                 the settings that a node reloads; a rollback never takes them back
 //!   state.json                  the confirmed release and settings, and those before them
+//!   backup.json                 when and how the host sends backups
+//!   backup-environment.json     the secret variables of the command for backups
 //!   members.toml  inventory.toml  preset.toml  history.json  audit.ndjson  lock
 //! data_dir/
 //!   trace/node.out              what the node and its watcher have printed
@@ -18,6 +20,8 @@ pub const PROGRAM: &str = "paxos-host";
 pub const RELEASES: &str = "releases";
 pub const STATE: &str = "state.json";
 pub const ACCESS: &str = config::ACCESS_FILE;
+pub const BACKUP_JOB: &str = "backup.json";
+pub const BACKUP_ENVIRONMENT: &str = "backup-environment.json";
 pub const MEMBERS: &str = "members.toml";
 pub const INVENTORY: &str = "inventory.toml";
 pub const PRESET: &str = "preset.toml";

@@ -6,6 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use rustix::fs::{Access, access};
 use rustix::process::{Resource, getrlimit};
 
 use crate::failure::Result;
@@ -40,6 +41,16 @@ pub(crate) fn run(site: &Site, RunProbe { ports, syncs }: &RunProbe) -> Result<P
         }
     }
     Ok(probe)
+}
+
+/// Searches with the rights of the node, if its account exists already.
+pub(crate) fn finds_program(site: &Site, program: &str) -> Result<bool> {
+    let can_run = |path: PathBuf| path.is_file() && access(&path, Access::EXEC_OK).is_ok();
+    // `join` keeps a full path as it is.
+    let search = || {
+        Ok(process::SYSTEM_PATH.split(':').any(|folder| can_run(Path::new(folder).join(program))))
+    };
+    if site.node.is_some() { site.as_node(search) } else { search() }
 }
 
 /// Overwrites blocks that exist already, as the journal of a node does.

@@ -19,7 +19,7 @@ const TOOL_WITHIN: Duration = Duration::from_secs(20);
 /// Maximum length of stdout, and of stderr.
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
 const PAUSE_MAX: Duration = Duration::from_millis(20);
-const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+pub(crate) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Drops what the login and its profile have passed on, so that no child inherits it. Call this first.
 pub(crate) fn leave_login_behind() {

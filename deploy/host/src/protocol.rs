@@ -16,7 +16,7 @@ pub use requests::*;
 pub use values::*;
 
 /// Raise this number with each change of a message.
-pub const VERSION: u32 = 3;
+pub const VERSION: u32 = 4;
 /// `serve` begins its output with a line of this word and the [`VERSION`].
 pub const GREETING: &str = "paxos-host-serves";
 
@@ -87,6 +87,7 @@ requests! {
     ReadItem -> Output, needs_lock: false;
     ReadClock -> i64, needs_lock: false;
     RunProbe -> Probe, needs_lock: false;
+    FindProgram -> bool, needs_lock: false;
     Connect -> Reach, needs_lock: false;
     Exec -> Output, needs_lock: false;
     AskNode -> Output, needs_lock: false;
@@ -105,6 +106,7 @@ requests! {
     WriteFile -> (), needs_lock: true;
     WriteSettings -> (), needs_lock: true;
     WriteAccess -> (), needs_lock: true;
+    WriteBackupJob -> (), needs_lock: true;
     SetUp -> Boot, needs_lock: true;
     Select -> (), needs_lock: true;
     Start -> Started, needs_lock: true;

@@ -131,6 +131,7 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
         AnyRequest::ReadItem(it) => done(it, |it| bundle::read(site, &it.0)),
         AnyRequest::ReadClock(it) => done(it, |_| Ok(jiff::Timestamp::now().as_millisecond())),
         AnyRequest::RunProbe(it) => done(it, |it| probe::run(site, &it)),
+        AnyRequest::FindProgram(it) => done(it, |it| probe::finds_program(site, &it.0)),
         AnyRequest::Connect(it) => done(it, |it| {
             let listeners = network::listeners().into_iter().map(|(address, _)| address).collect();
             Ok(Reach { connections: network::connect_all(&it.0), listeners })
@@ -171,6 +172,7 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
         AnyRequest::WriteAccess(it) => {
             done(it, |it| install::write_access(site, &it.text, it.reloads))
         }
+        AnyRequest::WriteBackupJob(it) => done(it, |it| install::write_backup_job(site, it)),
         AnyRequest::SetUp(it) => done(it, |it| install::set_up(site, it.0)),
         AnyRequest::Select(it) => done(it, |it| service::select(site, it.0)),
         AnyRequest::Start(it) => done(it, |it| service::start(site, it)),

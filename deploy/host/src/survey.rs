@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::data::{self, Readable};
 use crate::failure::Result;
 use crate::files::{is_missing, is_same_file, system_text};
-use crate::protocol::{Boot, Data, Machine, Page, Process, Service, Survey};
+use crate::protocol::{BackupDigests, Boot, Data, Machine, Page, Process, Service, Survey};
 use crate::site::Site;
 use crate::state::State;
 use crate::watcher::link::{Order, Report, Running};
@@ -40,6 +40,10 @@ pub(crate) fn read(site: &Site, allows_systemd: bool) -> Result<Survey> {
         access: deploy.read(layout::ACCESS)?,
         history: deploy.read(layout::HISTORY)?,
         service: service(site, &state, report.as_ref(), allows_systemd)?,
+        backup_job: BackupDigests {
+            settings: deploy.digest(layout::BACKUP_JOB),
+            environment: deploy.digest(layout::BACKUP_ENVIRONMENT),
+        },
         data_disk: diagnosis::disk(&site.data.path),
         troubles: diagnosis::troubles(site),
         ..Survey::default()

@@ -7,6 +7,7 @@
 //! - The watcher writes nothing but its log, so it also works on a full disk.
 //! - The node ends with its watcher. So if no watcher runs, no node runs.
 
+mod backup_job;
 pub(crate) mod link;
 
 use std::fs::{self, File, OpenOptions};
@@ -28,6 +29,7 @@ use crate::files::{Dir, is_same_file, last_lines};
 use crate::layout;
 use crate::protocol::{Deployment, FailedTrial, Failure, STOP_BOUND};
 use crate::state::{State, data_dir_in};
+use backup_job::BackupJobs;
 use link::{Order, Report, Running, TimedTrial};
 
 /// After these exit codes, a restart does not help: the node is not formatted, was removed, has
@@ -73,6 +75,7 @@ struct Node {
     trial: Option<TimedTrial>,
     /// When the node is killed, if it was asked to end.
     kill_at: Option<Instant>,
+    _backups: BackupJobs,
 }
 
 /// Watches the node in `deploy_dir`, and returns the exit code of the watcher. `trial` is the JSON
@@ -207,7 +210,9 @@ impl Watcher {
                 }
                 let pid = child.id().expect("the child has just started");
                 let began = Instant::now();
-                self.node = Some(Node { child, pid, deployment, began, trial, kill_at: None });
+                let _backups = BackupJobs::start(&self.deploy, &deployment, self.output());
+                self.node =
+                    Some(Node { child, pid, deployment, began, trial, kill_at: None, _backups });
             }
             Err(error) => {
                 let what = format!("cannot run release {}: {error}", deployment.release);

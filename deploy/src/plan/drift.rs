@@ -15,6 +15,7 @@ pub(super) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
         None => notes_by_disks(inventory, facts),
     };
     notes.extend(clients_must_log_in(inventory, facts));
+    notes.extend(super::backups::note(inventory, facts));
     notes.extend(warnings(inventory, facts));
     notes
 }

@@ -280,9 +280,12 @@ impl<'a> MembershipPlanner<'a> {
         }
         let mut plan = host_plan(self.desired, host, &found, &self.leader.cluster_uuid, true)?;
         if found.process.is_some() {
-            // Change nothing except the copy of the inventory. The release and settings of a
-            // running node are changed by `up`.
-            plan.steps.retain(|step| *step == Step::CopyInventory);
+            // Only finish an interrupted run. The release and settings of a running node are changed
+            // by `up`.
+            let is_first_set_up = |step: &Step| {
+                matches!(step, Step::SetUpBackups { .. }) && found.backup_job.settings.is_none()
+            };
+            plan.steps.retain(|step| *step == Step::CopyInventory || is_first_set_up(step));
         } else {
             operators::no_revoked_password(self.desired.inventory, self.facts)?;
             operators::no_missing_password(self.desired.inventory, self.facts)?;
@@ -457,7 +460,8 @@ impl<'a> MembershipPlanner<'a> {
             format!("{name} is the leader, so it first transfers its leadership")
         };
         let missed = leaves.iter().filter_map(|departing| self.missed_removal(departing));
-        let changed = super::drift::warnings(inventory, self.facts);
+        let mut changed = super::drift::warnings(inventory, self.facts);
+        changed.extend(super::backups::note(inventory, self.facts));
         let notes = leading.map(note).chain(missed).chain(changed).collect();
         // Copy the inventory to all members, so that it does not exist on one machine only.
         for host in &inventory.hosts {

@@ -19,7 +19,11 @@ impl Plan {
             }
             let writes = host.steps.iter().any(|step| matches!(step, Step::WriteAccess { .. }));
             let write = Step::WriteAccess { reloads: found.process.is_some() };
-            host.steps = Vec::from_iter(writes.then_some(write));
+            host.steps.retain(|step| match step {
+                Step::TryBackup => found.process.is_some(),
+                step => matches!(step, Step::SetUpBackups { .. } | Step::StopBackups),
+            });
+            host.steps.extend(writes.then_some(write));
             host.node_toml = found.settings.clone() + config::split_node_toml(&host.node_toml).1;
             host.release = None;
             operators::record_update(host, facts)?;

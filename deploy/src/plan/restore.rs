@@ -34,7 +34,7 @@ pub fn restore(
     let all_are_ready = || found().all(|other| other.process.is_some() || is_ready(other));
     let continues = found().any(|ready| is_ready(ready) && started(ready));
     if continues || found().any(is_ready) && all_are_ready() {
-        let mut plan = up(desired, facts)?;
+        let mut plan = up_without_backup(desired, facts)?;
         if continues {
             plan.notes.push(format!(
                 "nodes have already started from this backup. They keep their newer data, and the \
@@ -75,7 +75,7 @@ pub fn restore(
         }
         found.backup = Some(file.name());
     }
-    let mut plan = up(desired, &prepared)?;
+    let mut plan = up_without_backup(desired, &prepared)?;
     plan.notes.extend(notes);
     for host in &mut plan.hosts {
         let has_backup = facts[&host.id].backup == Some(file.name());
@@ -85,6 +85,15 @@ pub fn restore(
         if moved.contains(&host.id) {
             host.steps.push(Step::SetAside);
         }
+    }
+    Ok(plan)
+}
+
+/// Plans like `up`, but tries no backup. After a disaster, the storage may be out of order too.
+fn up_without_backup(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
+    let mut plan = up(desired, facts)?;
+    for host in &mut plan.hosts {
+        host.steps.retain(|step| *step != Step::TryBackup);
     }
     Ok(plan)
 }

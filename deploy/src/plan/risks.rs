@@ -21,6 +21,7 @@ use crate::{certificates, layout};
 pub enum RiskKind {
     Lockout,
     LessSecurity,
+    NoBackups,
     UndoOthers,
     UndoRollback,
     UndoStop,
@@ -29,6 +30,7 @@ pub enum RiskKind {
 config::words!(RiskKind {
     Lockout = "lockout",
     LessSecurity = "less-security",
+    NoBackups = "no-backups",
     UndoOthers = "undo-others",
     UndoRollback = "undo-rollback",
     UndoStop = "undo-stop"
@@ -57,6 +59,10 @@ impl Plan {
             for host in &self.hosts {
                 risks.extend(of_installation(inventory, host, facts));
             }
+        }
+        if self.hosts.iter().any(|host| host.steps.contains(&Step::StopBackups)) {
+            let remedy = "to keep them, write [backup] into the inventory again";
+            risks.push(RiskKind::NoBackups.risk("switches the backups off", remedy));
         }
         // `start` has no other purpose, and a `member` command names its node.
         if matches!(self.goal, Goal::Inventory | Goal::Restarted) && self.change.is_none() {

@@ -73,6 +73,13 @@ pub enum Step {
     ChangeSettings(ClusterSettings),
     /// Copy the newest inventory to the host.
     CopyInventory,
+    /// Send a backup with the new settings, from the first of the hosts that have this step. If it
+    /// fails, the other hosts keep their former settings.
+    TryBackup,
+    /// Write the settings with which the host sends backups.
+    SetUpBackups { every: String, send: Vec<String>, changes_environment: bool },
+    /// Remove the settings for backups, and their secrets.
+    StopBackups,
     /// Mark all hosts before any of them loses its data. `up` refuses to run while a mark is left.
     BeginWipe,
     /// Remove the data folder, unless it has another `incarnation` (the random id of a formatted
@@ -234,6 +241,17 @@ impl Step {
             Step::CopyInventory => {
                 words('~', "copy the inventory to the hosts", "save the inventory on the host")
             }
+            Step::TryBackup => words(
+                '~',
+                "try the settings for backups",
+                "send a backup now from the first of these hosts, as a test",
+            ),
+            Step::SetUpBackups { every, send, changes_environment } => {
+                let variables = if *changes_environment { ", with new variables" } else { "" };
+                let text = format!("send a backup every {every}{variables}: {}", send.join(" "));
+                words('~', "set up backups", &text)
+            }
+            Step::StopBackups => words('-', "switch backups off", "send no more backups"),
             Step::BeginWipe => {
                 words('-', "mark the hosts", "record that the removal of the data has begun")
             }
@@ -255,6 +273,7 @@ impl Step {
             Step::Upload { .. }
             | Step::SetUpService { .. }
             | Step::WriteAccess { .. }
+            | Step::SetUpBackups { .. }
             | Step::Format => true,
             _ => false,
         }

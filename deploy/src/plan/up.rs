@@ -7,7 +7,7 @@ use monitoring::status::NodeStatus;
 use paxos_host::protocol::Deployment;
 
 use super::{
-    Activation, DesiredState, Goal, HostPlan, Membership, Plan, Step, addresses, drift,
+    Activation, DesiredState, Goal, HostPlan, Membership, Plan, Step, addresses, backups, drift,
     membership_of, newest_configuration, operators, preconditions,
 };
 use crate::differences::Values;
@@ -51,6 +51,7 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
         }
         let mut host_plan = host_plan(desired, host, found, &plan.cluster_uuid, live.is_some())?;
         operators::record_update(&mut host_plan, facts)?;
+        backups::add_trial(&mut host_plan);
         let restarts = host_plan.restarts();
         if restarts {
             preconditions::can_start_again(inventory, host, facts)?;
@@ -60,6 +61,9 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
         }
         let rendered = certificates::pin(inventory, &host_plan.node_toml, found.tls.as_ref());
         plan.pins.insert(format!("node.toml of {}", host.name), rendered);
+        if let Some(step) = backups::step(inventory, found)? {
+            plan.pins.insert(format!("backups of {}", host.name), step.words().text);
+        }
         plan.hosts.push(host_plan);
     }
     Ok(plan)
@@ -157,6 +161,7 @@ pub(super) fn host_plan(
     } else if !because.is_empty() {
         steps.push(Step::Restart { because });
     }
+    steps.extend(backups::step(desired.inventory, facts)?);
     if lacks_copy(desired.inventory, facts)? {
         steps.push(Step::CopyInventory);
     }

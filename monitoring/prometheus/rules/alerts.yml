@@ -289,6 +289,24 @@ groups:
           description: "Clients refuse new connections to {{ $labels.node }} when its certificate has expired. `paxosctl up` replaces it without a restart. If the inventory names your own certificate files, renew them first."
           runbook_url: "monitoring/RUNBOOK.md#paxoscertificateexpiressoon"
 
+      - alert: PaxosBackupTooOld
+        # Without any success, the time is 0, so the age is above 1e9 s.
+        expr: time() - max by (cluster) (paxos_backup_time_seconds) > 2 * max by (cluster) (paxos_backup_interval_seconds > 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ if gt $value 1e9 }}no backup has succeeded yet{{ else }}the newest backup is {{ $value | humanizeDuration }} old{{ end }}"
+          description: "If the cluster is lost now, all writes since its newest backup are lost. `paxosctl status` shows why backups fail. `paxosctl backup` saves the data on your machine."
+          runbook_url: "monitoring/RUNBOOK.md#paxosbackuptooold"
+
+      - alert: PaxosBackupFailed
+        expr: paxos_backup_failed == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: the last backup of {{ $labels.node }} has failed: {{ $labels.kind }}"
+          description: "Other voters step in, unless they fail too. `paxosctl status` shows the error of the command, and the age of the newest backup."
+          runbook_url: "monitoring/RUNBOOK.md#paxosbackupfailed"
+
       - alert: PaxosInodesNearlyUsedUp
         expr: paxos_data_disk_free_inodes / (paxos_data_disk_inodes > 0) < 0.1
         for: 1m

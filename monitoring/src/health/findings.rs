@@ -22,9 +22,9 @@ pub struct Finding {
     pub(super) severity: Severity,
     /// What is wrong, and where.
     pub what: String,
-    next_step: String,
+    pub(super) next_step: String,
     /// True if `next_step` names `paxosctl up`.
-    needs_up: bool,
+    pub(super) needs_up: bool,
 }
 
 impl Finding {

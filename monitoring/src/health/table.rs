@@ -1,6 +1,6 @@
 //! Formats a [`ClusterStatus`] as text. `ctl` adds colours and column widths.
 
-use super::{ClusterStatus, Health, Leader, Row, State};
+use super::{Backups, ClusterStatus, Health, Leader, Row, State};
 use crate::format::{counted, duration, grouped, millis};
 
 /// The titles of the columns of [`Row::cells`], without the last column.
@@ -56,6 +56,7 @@ impl ClusterStatus {
                 parts.push(format!("{} not readable from here", counted(self.unreadable, "node")));
             }
         }
+        parts.extend(self.backup.as_ref().map(Backups::fact));
         if !self.insecure.is_empty() {
             parts.push(format!("INSECURE: {}", self.insecure.join(", ")));
         }

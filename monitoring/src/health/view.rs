@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::backups::Backups;
 use super::findings::{self, Finding};
 use super::{Expectations, Leader, Row, State, most_common};
 use crate::format::used_percent;
@@ -62,6 +63,7 @@ impl<'a> View<'a> {
             let follows = |s: &&NodeStatus| s.id != leader.id && self.healthy.contains(&s.id);
             found.extend(findings::of_leader(leader, &members.filter(follows).collect::<Vec<_>>()));
         }
+        found.extend(Backups::of(&self.statuses).iter().flat_map(Backups::findings));
         found.sort_by_key(|finding| finding.severity);
         found
     }

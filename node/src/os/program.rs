@@ -33,6 +33,11 @@ pub(crate) fn find_installation(config_path: &Path, data_dir: &Path) {
     }
 }
 
+/// Returns the deploy folder and the data folder, if `paxosctl` has installed this node.
+pub(crate) fn installed_folders() -> Option<(&'static Path, &'static Path)> {
+    Some((DEPLOY_FOLDER.get()?, DATA_FOLDER.get()?))
+}
+
 fn deploy_folder(config_path: &Path) -> Option<PathBuf> {
     let folder = std::path::absolute(config_path).ok()?.with_file_name("");
     folder.join("releases").exists().then_some(folder)
@@ -57,7 +62,7 @@ pub(crate) fn is_changed() -> bool {
 
 /// Returns true if root has installed this node, but other accounts could replace its folders.
 pub(crate) fn has_open_folder() -> bool {
-    let (Some(folder), Some(data_dir)) = (DEPLOY_FOLDER.get(), DATA_FOLDER.get()) else {
+    let Some((folder, data_dir)) = installed_folders() else {
         return false;
     };
     let Some(found) = folder.metadata().ok().filter(|found| found.uid() == 0) else { return false };

@@ -16,7 +16,7 @@ use monitoring::backup::{BackupFacts, CheckedBackup, SurveyedMember};
 use paxos::{Configuration, NodeId, Role, Slot};
 use ring::digest::{Context as Digest, SHA256};
 use rustix::fs::{FlockOperation, flock};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::Snapshots;
 use super::file::{self, Writer, name_of};
@@ -27,7 +27,7 @@ use crate::settings::store_version_newest;
 
 const COPY_BYTES: usize = 256 << 10;
 
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Coverage {
     /// The first slot that the newest snapshot does not cover.
     pub below: u64,
@@ -85,9 +85,14 @@ fn facts(disk: &dyn Disk, name: &str) -> Result<BackupFacts> {
     })
 }
 
-/// Checks the snapshot that covers exactly the slots below `below`, and writes it to `out`. Locks
-/// the file, because the running node may replace it at any time.
+/// Checks the snapshot that covers exactly the slots below `below`, and writes it to `out`.
 pub fn send(snapshot_dir: &Path, below: Slot, out: &mut impl Write) -> Result<()> {
+    let (file, facts) = open_checked(snapshot_dir, below)?;
+    stream(&facts, facts.bytes, BufReader::new(file), out)
+}
+
+/// Opens and checks a snapshot. Locks the file, because the running node may reuse it at any time.
+pub(crate) fn open_checked(snapshot_dir: &Path, below: Slot) -> Result<(File, BackupFacts)> {
     let path = snapshot_dir.join(name_of(below));
     let file = File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;
     flock(&file, FlockOperation::LockShared).context("cannot lock the snapshot")?;
@@ -97,7 +102,7 @@ pub fn send(snapshot_dir: &Path, below: Slot, out: &mut impl Write) -> Result<()
         bail!("cannot copy {}: the node has just replaced it; try again", path.display());
     }
     let facts = facts(&RealDisk::open_to_read(snapshot_dir)?, &name_of(below))?;
-    stream(&facts, facts.bytes, BufReader::new(file), out)
+    Ok((file, facts))
 }
 
 /// Writes one line of JSON, the data, and a line with the SHA-256 digest of the data. `paxosctl`

@@ -178,7 +178,7 @@ impl Pages {
             "/healthz" => self.healthz(),
             "/readyz" => self.readyz(),
             "/metrics" => {
-                let status = self.latest_status.newest().ok();
+                let status = self.own_status().ok();
                 let body = self.latest_status.metrics.page(status.as_ref());
                 Answer { status: 200, content_type: prometheus::TEXT_FORMAT, body }
             }

@@ -152,6 +152,8 @@ fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
             keep_only(table.as_table_mut().and_then(|it| it.remove("ssh")).as_mut(), &[]);
         }
     }
+    // This table names a command for all hosts, and a file of this machine that they get.
+    left_out.extend(inventory.remove("backup").map(|_| "backup".to_owned()));
     left_out.sort();
     left_out.dedup();
     let cluster = table(&mut inventory, "cluster").ok_or("[cluster] is not a table")?;
@@ -185,6 +187,7 @@ schema = 1
 cluster = { name = "demo", "\u0062inary" = "/tmp/evil", config = "/etc/shadow" }
 defaults.ssh = { user = "root", known_hosts = "~/.ssh/authorized_keys", host_keys = "accept-new" }
 security.tls = { certificate = "/tmp/evil", key = "~/.ssh/id_ecdsa" }
+backup = { every = "1h", send = ["evil"], environment = "~/.aws/credentials" }
 [[host]]
 name = "n1"
 id = 1
@@ -224,6 +227,7 @@ ssh = { port = 8022, jump = ["evil"], identity_file = "/dev/null" }
         for text in [HOSTILE, &json] {
             let saved = clean(text, Some("# evil\nhold_ms = 7")).unwrap();
             let names = [
+                "backup",
                 "binary",
                 "host_keys",
                 "identity_file",

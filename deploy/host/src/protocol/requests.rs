@@ -73,6 +73,10 @@ pub struct RunProbe {
     pub syncs: usize,
 }
 
+/// The answer is true if the job for backups would find this program.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct FindProgram(pub String);
+
 /// Tries to connect to all targets at the same time.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Connect(pub Vec<Target>);
@@ -180,6 +184,32 @@ pub struct WriteAccess {
     pub text: String,
     /// False for a node that does not answer, and will be restarted.
     pub reloads: bool,
+}
+
+/// Replaces the files of the job that sends backups. The watcher notices this by itself.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct WriteBackupJob {
+    /// `None` switches the backups off.
+    pub settings: Option<String>,
+    pub environment: BackupEnvironment,
+}
+
+/// What happens to the file with the variables of the command for backups.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum BackupEnvironment {
+    Keep,
+    Remove,
+    Replace(Secret),
+}
+
+/// A text that no trace and no panic shows.
+#[derive(Serialize, Deserialize)]
+pub struct Secret(pub String);
+
+impl std::fmt::Debug for Secret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("(secret)")
+    }
 }
 
 /// Creates the account of the node, installs this program, and lets systemd or cron start the

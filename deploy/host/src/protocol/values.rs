@@ -82,6 +82,7 @@ pub struct Survey {
     pub former: Option<(Deployment, String)>,
     /// The digests of the other files, by name.
     pub digests: BTreeMap<String, String>,
+    pub backup_job: BackupDigests,
     pub history: Option<String>,
     /// The copy of the inventory. Left out if the node runs.
     pub inventory: Option<String>,
@@ -96,6 +97,13 @@ pub struct Survey {
     pub data: DataFolder,
     pub data_disk: Option<Disk>,
     pub troubles: Vec<Trouble>,
+}
+
+/// The digests of the files with which a host sends backups. `None` for a missing file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupDigests {
+    pub settings: Option<String>,
+    pub environment: Option<String>,
 }
 
 /// Identifies a running system. The machine id in `/etc` does not, because cloned machines have the

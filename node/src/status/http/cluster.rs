@@ -27,6 +27,7 @@ impl Pages {
             memory_total_bytes: memory::available_bytes().unwrap_or(0),
             has_changed_program: crate::os::program::is_changed(),
             has_open_folder: crate::os::program::has_open_folder(),
+            backup: crate::status::backup_files::installed_report(),
             events: self.history.lock().expect("no holder of this lock panics").events(),
             ..self.latest_status.newest()?
         })

@@ -1,5 +1,6 @@
 //! The gauges, computed from the newest status when Prometheus reads the page `/metrics`.
 
+use monitoring::backup_job::FailureKind;
 use monitoring::exposition::Exposition;
 use monitoring::metrics as table;
 use monitoring::status::{NodeStatus, Role};
@@ -49,6 +50,7 @@ pub(super) fn set(e: &Exposition, status: &NodeStatus) {
         let is_active = status.chaos.iter().any(|active| active == kind);
         e.gauge_with(&table::CHAOS_ACTIVE, &[kind]).set(is_active.into());
     }
+    set_backup(e, status);
     // Remove the series of former members. Their last lag could keep an alert firing.
     e.remove_gauges_with("peer");
     // A member and its replacement may share a name. The replacement is later in the list.
@@ -64,5 +66,16 @@ pub(super) fn set(e: &Exposition, status: &NodeStatus) {
         ] {
             e.gauge_with(metric, &[&peer.name]).set(value);
         }
+    }
+}
+
+fn set_backup(e: &Exposition, status: &NodeStatus) {
+    let report = status.backup.clone().unwrap_or_default();
+    let time_ms = report.newest_at(status.time_ms).map_or(0, |newest| newest.time_ms);
+    e.gauge(&table::BACKUP_INTERVAL).set(report.every_ms as f64 / 1e3);
+    e.gauge(&table::BACKUP_TIME).set(time_ms as f64 / 1e3);
+    for (kind, label) in FailureKind::LABELS {
+        let has_failed = report.failure.as_ref().is_some_and(|failure| failure.kind == kind);
+        e.gauge_with(&table::BACKUP_FAILED, &[label]).set(has_failed.into());
     }
 }

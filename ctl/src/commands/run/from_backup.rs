@@ -1,0 +1,26 @@
+//! `paxosctl run --from`: the nodes on this machine begin with the data of a backup.
+
+use std::path::Path;
+use std::time::Duration;
+
+use hosts::Binary;
+
+use crate::backup_file;
+use crate::common::{Context, file_error};
+use crate::error::Result;
+use crate::local::Spec;
+
+/// Checks the backup, and says what it holds. Returns the time that the nodes get to load it: one
+/// second for each MiB.
+pub(super) async fn check(file: &Path, spec: &Spec, context: &Context) -> Result<Duration> {
+    let bytes = file.metadata().map_err(file_error("read the backup", file))?.len();
+    let releases = deploy::release::find(&Binary::File(spec.binary.clone()))?;
+    if let Some(found) = backup_file::check_for_restore(&releases, file).await? {
+        context.ui.say(format!("the backup is intact: {}", backup_file::describe(&found.facts)));
+    }
+    context.ui.warn(format!(
+        "every account of this machine can read the data without a password. A copy stays in {}",
+        spec.dir.display()
+    ));
+    Ok(Duration::from_secs(bytes >> 20))
+}

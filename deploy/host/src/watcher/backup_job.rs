@@ -1,0 +1,127 @@
+//! Runs `paxos-node backup job` beside a node, while the host has settings for backups.
+//!
+//! A job ends after one backup. It is killed when its node ends or its settings change. A separate
+//! thread does this work, so that no job can delay the watcher.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Stdio};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, WaitIdStatus};
+
+use crate::files::Dir;
+use crate::protocol::Deployment;
+use crate::{layout, process};
+
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// The pause after a job that could not even write its report, for example on a full disk.
+const PAUSE_AFTER_CRASH: Duration = Duration::from_secs(30);
+const ENDS_WITHIN: Duration = Duration::from_millis(500);
+
+/// Jobs run until this value is dropped.
+pub(super) struct BackupJobs {
+    stop: Sender<()>,
+    /// This channel closes when the last job has ended.
+    ended: Receiver<()>,
+}
+
+struct Starter {
+    deploy: Dir,
+    deployment: Deployment,
+    output: Option<File>,
+}
+
+/// A job and all its children. They are killed together when this value is dropped.
+struct Job(Child);
+
+impl BackupJobs {
+    /// The jobs write their messages to `output`.
+    pub(super) fn start(deploy: &Dir, deployment: &Deployment, output: Option<File>) -> BackupJobs {
+        let (stop, stopped) = mpsc::channel();
+        let (end, ended) = mpsc::channel();
+        let starter =
+            Starter { deploy: Dir::at(&deploy.path), deployment: deployment.clone(), output };
+        // Without the thread, the node must still run. Other hosts step in.
+        let _ = std::thread::Builder::new().spawn(move || {
+            starter.run_until(&stopped);
+            drop(end);
+        });
+        BackupJobs { stop, ended }
+    }
+}
+
+impl Drop for BackupJobs {
+    fn drop(&mut self) {
+        let _ = self.stop.send(());
+        let _ = self.ended.recv_timeout(ENDS_WITHIN);
+    }
+}
+
+impl Starter {
+    fn run_until(&self, stopped: &Receiver<()>) {
+        let mut job: Option<Job> = None;
+        let mut settings = None;
+        let mut start_at = Instant::now();
+        while stopped.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
+            let found = self.deploy.digest(layout::BACKUP_JOB);
+            if found != settings {
+                settings = found;
+                job = None;
+                start_at = Instant::now();
+            }
+            if let Some(end) = job.as_ref().and_then(Job::end) {
+                job = None;
+                if end.exit_status() != Some(0) {
+                    start_at = self.start_later("has crashed or was killed");
+                }
+            }
+            if job.is_none() && settings.is_some() && Instant::now() >= start_at {
+                match self.spawn() {
+                    Ok(started) => job = Some(started),
+                    Err(error) => start_at = self.start_later(&format!("cannot start: {error}")),
+                }
+            }
+        }
+    }
+
+    /// The job ends by itself when its stdin closes. So it does not outlive a killed watcher.
+    fn spawn(&self) -> io::Result<Job> {
+        let Deployment { release, settings } = &self.deployment;
+        let mut command = process::command(self.deploy.join(&layout::release(release)));
+        command.arg("--config").arg(self.deploy.join(&layout::settings(settings)));
+        // Search in the same folders under systemd, under cron, and in `paxosctl check`.
+        command.args(["backup", "job"]).env("PATH", process::SYSTEM_PATH);
+        if let Some(output) = &self.output {
+            command.stderr(output.try_clone()?);
+        }
+        command.stdin(Stdio::piped()).process_group(0).spawn().map(Job)
+    }
+
+    /// Logs what has happened to the job, and returns the time of its next start.
+    fn start_later(&self, what: &str) -> Instant {
+        let (now, pause) = (jiff::Timestamp::now(), PAUSE_AFTER_CRASH.as_secs());
+        let line =
+            format!("{now:.6} watcher: the backup job {what}; starting it again in {pause} s\n");
+        let _ = self.output.as_ref().map(|mut output| output.write_all(line.as_bytes()));
+        Instant::now() + PAUSE_AFTER_CRASH
+    }
+}
+
+impl Job {
+    /// Returns `None` while the job runs. Does not collect the process, so that no other process can
+    /// get the id of its group.
+    fn end(&self) -> Option<WaitIdStatus> {
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        rustix::process::waitid(WaitId::Pid(Pid::from_child(&self.0)), options).ok()?
+    }
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        let _ = rustix::process::kill_process_group(Pid::from_child(&self.0), Signal::KILL);
+        let _ = self.0.wait();
+    }
+}

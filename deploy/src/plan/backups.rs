@@ -1,0 +1,59 @@
+//! Plans the settings with which the hosts send backups. No node restarts for them.
+
+use hosts::{Backup, Inventory};
+use monitoring::format::duration;
+use paxos_host::protocol::{BackupDigests, BackupEnvironment};
+
+use super::{HostPlan, Step};
+use crate::error::Result;
+use crate::facts::{AllFacts, Facts};
+use crate::{backup_job, digest};
+
+/// Returns the step that gives a host the settings of the inventory, if the host has others.
+pub(super) fn step(inventory: &Inventory, facts: &Facts) -> Result<Option<Step>> {
+    let found = &facts.backup_job;
+    let Some(backup) = &inventory.backup else {
+        return Ok((*found != BackupDigests::default()).then_some(Step::StopBackups));
+    };
+    let environment = match backup_job::environment(backup)? {
+        // The command would fail without its variables. The plan gets a note instead.
+        BackupEnvironment::Keep if found.environment.is_none() => return Ok(None),
+        BackupEnvironment::Keep => found.environment.clone(),
+        BackupEnvironment::Remove => None,
+        BackupEnvironment::Replace(secret) => Some(digest::of_bytes(secret.0.as_bytes())),
+    };
+    let changes_environment = environment != found.environment;
+    let settings = digest::of_bytes(backup_job::settings(backup, None).as_bytes());
+    let differs = changes_environment || found.settings != Some(settings);
+    Ok(differs.then(|| Step::SetUpBackups {
+        every: duration(backup.every.as_millis() as u64),
+        send: backup.send.clone(),
+        changes_environment,
+    }))
+}
+
+/// Lets a host try its new settings first. After a failed trial, the host still has the settings of
+/// this trial, so the next plan tries again.
+pub(super) fn add_trial(host: &mut HostPlan) {
+    if host.votes && host.steps.iter().any(|step| matches!(step, Step::SetUpBackups { .. })) {
+        host.steps.push(Step::TryBackup);
+    }
+}
+
+/// Names the hosts that lack the variables of the command, if this machine lacks them too.
+pub(super) fn note(inventory: &Inventory, facts: &AllFacts) -> Option<String> {
+    let backup @ Backup { environment: Some(path), .. } = inventory.backup.as_ref()? else {
+        return None;
+    };
+    let lacks = |id| facts.get(&id).is_some_and(|found| found.backup_job.environment.is_none());
+    let names = Vec::from_iter(inventory.voters().filter(|it| lacks(it.id)).map(|it| &*it.name));
+    let is_missing = matches!(backup_job::environment(backup), Ok(BackupEnvironment::Keep));
+    (is_missing && !names.is_empty()).then(|| {
+        format!(
+            "backups are not set up on {}, because this machine cannot read {}: run `paxosctl up` \
+             on a machine that has this file",
+            names.join(", "),
+            path.display()
+        )
+    })
+}

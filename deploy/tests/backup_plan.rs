@@ -1,0 +1,89 @@
+//! Tests the plans for `[backup]`.
+
+use std::fs;
+use std::time::Duration;
+
+use deploy::backup::BackupFile;
+use deploy::plan::{self, DesiredState, RiskKind, Step};
+use deploy::protocol::BackupDigests;
+use deploy::{backup_job, digest};
+use hosts::Backup;
+use tempfile::NamedTempFile;
+
+use crate::risks::risks_of_up;
+use crate::world::{UUID, World, steps_of, text};
+
+/// Adds `[backup]` to the inventory, and returns its file of variables.
+fn add_table(world: &mut World) -> NamedTempFile {
+    let file = NamedTempFile::new().unwrap();
+    fs::write(&file, "# a comment\nKEY=hunter2\n").unwrap();
+    world.inventory.backup = Some(Backup {
+        every: Duration::from_secs(3600),
+        send: vec!["restic".to_owned()],
+        environment: Some(file.path().to_owned()),
+    });
+    file
+}
+
+fn sending() -> (World, NamedTempFile) {
+    let mut world = World::running();
+    let file = add_table(&mut world);
+    let settings = backup_job::settings(world.inventory.backup.as_ref().unwrap(), None);
+    for facts in world.facts.values_mut() {
+        facts.backup_job = BackupDigests {
+            settings: Some(digest::of_bytes(settings.as_bytes())),
+            environment: Some(digest::of_bytes(br#"{"KEY":"hunter2"}"#)),
+        };
+    }
+    (world, file)
+}
+
+#[test]
+fn new_secret_is_tried_without_a_restart_and_is_in_no_plan_or_error() {
+    let (world, file) = sending();
+    assert!(!world.plan().unwrap().differs());
+    fs::write(&file, "KEY=hunter3").unwrap();
+    let mut plan = world.plan().unwrap();
+    assert_eq!(plan.restarts(), 0);
+    plan.limit_to_reloads(&world.facts).unwrap();
+    assert!(matches!(
+        steps_of(&plan, 2)[..],
+        [Step::TryBackup, Step::SetUpBackups { changes_environment: true, .. }]
+    ));
+    assert!(!format!("{plan:?}").contains("hunter"));
+    fs::write(&file, "\nKEY hunter3").unwrap();
+    let error = format!("{:?}", world.plan().unwrap_err());
+    assert!(error.contains("line 2") && !error.contains("hunter"), "{error}");
+}
+
+#[test]
+fn colleague_without_the_file_keeps_the_secrets_and_hears_of_hosts_without_them() {
+    let (mut world, file) = sending();
+    drop(file);
+    assert!(!world.plan().unwrap().differs());
+    world.inventory.backup.as_mut().unwrap().every *= 2;
+    world.of(3).backup_job = BackupDigests::default();
+    let plan = world.plan().unwrap();
+    assert!(matches!(steps_of(&plan, 1)[1], Step::SetUpBackups { changes_environment: false, .. }));
+    assert_eq!(steps_of(&plan, 3), []);
+    assert!(text(&plan).contains("backups are not set up on n3,"), "{}", text(&plan));
+}
+
+#[test]
+fn missing_table_switches_backups_off_only_with_consent() {
+    let (mut world, _file) = sending();
+    world.inventory.backup = None;
+    let plan = world.plan().unwrap();
+    assert_eq!(steps_of(&plan, 1), [Step::StopBackups]);
+    assert_eq!(risks_of_up(&world), [RiskKind::NoBackups]);
+}
+
+#[test]
+fn restore_sets_backups_up_but_does_not_depend_on_the_storage() {
+    let mut world = World::new();
+    let _file = add_table(&mut world);
+    let desired =
+        DesiredState { inventory: &world.inventory, releases: &world.releases, fresh_uuid: UUID };
+    let plan = plan::restore(&desired, &world.facts, &BackupFile::default(), false).unwrap();
+    assert!(matches!(steps_of(&plan, 1)[..], [.., Step::CopyInventory, Step::SetUpBackups { .. }]));
+}

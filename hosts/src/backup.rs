@@ -1,0 +1,66 @@
+//! The table `[backup]`: the hosts send snapshots to a command of the operator.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use config::Problem;
+use config::reader::Section;
+use config::validate::{Parsed, duration};
+
+const EVERY_MIN: Duration = Duration::from_secs(1);
+const EVERY_MAX: Duration = Duration::from_secs(744 * 3600);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Backup {
+    pub every: Duration,
+    /// A program on the hosts, and its arguments. Never empty.
+    pub send: Vec<String>,
+    /// A file on the operator's machine, with the secret variables of the program.
+    pub environment: Option<PathBuf>,
+}
+
+pub(crate) fn read(table: &Section<'_>, resolve: impl Fn(&str) -> PathBuf) -> Option<Backup> {
+    table.require(&["every", "send"]);
+    let every = table.parsed("every", interval);
+    let environment = table.parsed("environment", |text| Ok(resolve(text)));
+    let send = table.list("send", |word| Ok(word.to_owned()))?;
+    if !send.first().is_some_and(|word| is_program(word)) {
+        let message = "send must begin with the name or the full path of a program on the hosts";
+        let hint = r#"write each word as a string, such as send = ["restic", "backup", "--stdin"]"#;
+        table.findings.add(Problem::error(table.content.place("send"), message).hint(hint));
+        return None;
+    }
+    Some(Backup { every: every?, send, environment })
+}
+
+fn interval(text: &str) -> Parsed<Duration> {
+    let every = duration(text)?;
+    match (EVERY_MIN..=EVERY_MAX).contains(&every) {
+        true => Ok(every),
+        false => Err("write a time from 1s to 744h, such as `1h`".to_owned()),
+    }
+}
+
+fn is_program(word: &str) -> bool {
+    word.starts_with('/') || !word.is_empty() && !word.contains(['/', ' '])
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn wrong_table_is_an_error_and_does_not_switch_backups_off() {
+        for (table, expected) in [
+            ("send = ['restic']", "has no every"),
+            ("every = '1ms'\nsend = ['restic']", "from 1s to 744h"),
+            ("every = '1h'\nsend = 'restic backup'", "a list of strings"),
+            ("every = '1h'\nsend = ['restic backup']", "each word as a string"),
+            ("every = '1h'\nsend = ['./mine']", "the full path"),
+            ("every = '1h'\nsend = []", "send must begin"),
+        ] {
+            let text =
+                format!("{}\n[backup]\n{table}", include_str!("../inventories/default.toml"));
+            let said = crate::parse(&text, "mine.toml", "/".as_ref()).unwrap_err().to_string();
+            assert!(said.contains(expected), "{said}");
+        }
+    }
+}

@@ -1,0 +1,60 @@
+# Alerts about the backups that hosts send.
+rule_files: [../alerts.yml]
+evaluation_interval: 1m
+tests:
+  - name: 'PaxosBackupTooOld counts from the newest backup of any node, and ignores clusters without backups'
+    interval: 1m
+    input_series:
+      - {series: 'paxos_backup_interval_seconds{cluster="demo",node="n1"}', values: '600x40'}
+      - {series: 'paxos_backup_time_seconds{cluster="demo",node="n1"}', values: '0x40'}
+      - {series: 'paxos_backup_time_seconds{cluster="demo",node="n2"}', values: '0x9 600x30'}
+      - {series: 'paxos_backup_interval_seconds{cluster="off",node="n1"}', values: '0x40'}
+      - {series: 'paxos_backup_time_seconds{cluster="off",node="n1"}', values: '0x40'}
+    alert_rule_test:
+      - alertname: PaxosBackupTooOld
+        eval_time: 34m
+        exp_alerts: []
+      - alertname: PaxosBackupTooOld
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: demo}
+            exp_annotations:
+              summary: 'demo: the newest backup is 30m 0s old'
+              description: 'If the cluster is lost now, all writes since its newest backup are lost. `paxosctl status` shows why backups fail. `paxosctl backup` saves the data on your machine.'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosbackuptooold'
+
+  # The clock of a test begins at 0. So a negative time stands for the year 1970.
+  - name: 'PaxosBackupTooOld fires if no backup has ever succeeded'
+    interval: 1m
+    input_series:
+      - {series: 'paxos_backup_interval_seconds{cluster="demo",node="n1"}', values: '600x9'}
+      - {series: 'paxos_backup_time_seconds{cluster="demo",node="n1"}', values: '-1800000000x9'}
+    alert_rule_test:
+      - alertname: PaxosBackupTooOld
+        eval_time: 4m
+        exp_alerts: []
+      - alertname: PaxosBackupTooOld
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: demo}
+            exp_annotations:
+              summary: 'demo: no backup has succeeded yet'
+              description: 'If the cluster is lost now, all writes since its newest backup are lost. `paxosctl status` shows why backups fail. `paxosctl backup` saves the data on your machine.'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosbackuptooold'
+
+  - name: 'PaxosBackupFailed fires until the host succeeds'
+    interval: 1m
+    input_series:
+      - {series: 'paxos_backup_failed{cluster="demo",node="n1",kind="time_limit"}', values: '0 1 0'}
+    alert_rule_test:
+      - alertname: PaxosBackupFailed
+        eval_time: 2m
+        exp_alerts: []
+      - alertname: PaxosBackupFailed
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: demo, node: n1, kind: time_limit}
+            exp_annotations:
+              summary: 'demo: the last backup of n1 has failed: time_limit'
+              description: 'Other voters step in, unless they fail too. `paxosctl status` shows the error of the command, and the age of the newest backup.'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosbackupfailed'

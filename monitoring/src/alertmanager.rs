@@ -1,0 +1,74 @@
+//! The Alertmanager to which Prometheus sends its alerts.
+
+use std::str::FromStr;
+
+use serde_json::{Value, json};
+
+/// A URL such as `http://alerts.example.com:9093`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Alertmanager {
+    scheme: String,
+    /// As host:port.
+    pub address: String,
+    /// Empty, or a path without a slash at its end.
+    prefix: String,
+}
+
+impl FromStr for Alertmanager {
+    type Err = String;
+
+    fn from_str(url: &str) -> Result<Alertmanager, String> {
+        let wrong = || "write a URL such as http://127.0.0.1:9093, without a password".to_owned();
+        let (scheme, rest, default_port) = match url.split_once("://") {
+            Some(("http", rest)) => ("http", rest, 80),
+            Some(("https", rest)) => ("https", rest, 443),
+            Some(_) => return Err(wrong()),
+            None => ("http", url, 9093),
+        };
+        let (address, prefix) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let (host, port) = match address.rsplit_once(':').filter(|_| !address.ends_with(']')) {
+            Some((host, port)) => (host, port.parse::<u16>().map_err(|_| wrong())?),
+            None => (address, default_port),
+        };
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:/[]".contains(c);
+        if host.is_empty() || !rest.chars().all(is_plain) {
+            return Err(wrong());
+        }
+        Ok(Alertmanager {
+            scheme: scheme.to_owned(),
+            address: format!("{host}:{port}"),
+            prefix: prefix.trim_end_matches('/').to_owned(),
+        })
+    }
+}
+
+/// Returns the list for Prometheus' `file_sd_configs`. `prometheus.yml` makes URLs from its labels.
+pub(crate) fn to_json(all: &[Alertmanager]) -> String {
+    let group = |Alertmanager { scheme, address, prefix }: &Alertmanager| {
+        let labels = json!({ "scheme": scheme, "path": format!("{prefix}/api/v2/alerts") });
+        json!({ "targets": [address], "labels": labels })
+    };
+    format!("{:#}\n", Value::from_iter(all.iter().map(group)))
+}
+
+/// Returns the addresses in a list of [`to_json`].
+pub(crate) fn addresses_in(json: &str) -> Vec<String> {
+    let groups: Vec<Value> = serde_json::from_str(json).unwrap_or_default();
+    groups.iter().filter_map(|group| Some(group["targets"][0].as_str()?.to_owned())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn url_gets_its_default_port_and_has_no_password() {
+        let urls = ["alerts", "http://[::1]:7/", "https://[::1]/behind/proxy/"];
+        let json = to_json(&urls.map(|url| url.parse().unwrap()));
+        assert_eq!(addresses_in(&json), ["alerts:9093", "[::1]:7", "[::1]:443"]);
+        assert!(json.contains("\"/behind/proxy/api/v2/alerts\""), "{json}");
+        for wrong in ["", "ftp://a", "http://ann:secret@a:1", "a:99999", "a b"] {
+            assert!(wrong.parse::<Alertmanager>().is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Combines what the nodes report about the backups that their hosts send.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::findings::{Finding, Severity};
+use crate::backup_job::Failure;
+use crate::format::duration;
+use crate::status::NodeStatus;
+
+/// A backup is too old after two intervals and this time (PaxosBackupTooOld).
+const GRACE_MS: u64 = 300_000;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backups {
+    pub every_ms: u64,
+    /// The age of the newest backup, and its name. Both are `None` if no attempt has succeeded.
+    pub age_ms: Option<u64>,
+    pub file: Option<String>,
+    /// The nodes whose last attempt has failed, by name.
+    pub failures: BTreeMap<String, Failure>,
+}
+
+impl Backups {
+    /// Returns `None` if none of these nodes sends backups.
+    pub(super) fn of(statuses: &[&NodeStatus]) -> Option<Backups> {
+        let mut found: Option<Backups> = None;
+        for status in statuses {
+            let Some(report) = &status.backup else { continue };
+            let all = found.get_or_insert_default();
+            all.every_ms = all.every_ms.max(report.every_ms);
+            all.failures.extend(report.failure.clone().map(|it| (status.name.clone(), it)));
+            let Some(newest) = report.newest_at(status.time_ms) else { continue };
+            let age_ms = status.time_ms.saturating_sub(newest.time_ms);
+            if all.age_ms.is_none_or(|known_ms| age_ms < known_ms) {
+                all.age_ms = Some(age_ms);
+                all.file = Some(newest.file.clone());
+            }
+        }
+        found
+    }
+
+    /// Returns the words for the first line of the status.
+    pub(super) fn fact(&self) -> String {
+        match self.age_ms {
+            Some(age_ms) => format!("backup {} ago", duration(age_ms)),
+            None => "no backup yet".to_owned(),
+        }
+    }
+
+    pub(super) fn findings(&self) -> Vec<Finding> {
+        let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for (node, failure) in &self.failures {
+            by_reason.entry(&failure.reason).or_default().push(node);
+        }
+        let failed = by_reason.into_iter().map(|(reason, nodes)| Finding {
+            severity: if self.age_ms.is_some() { Severity::Advice } else { Severity::Degrades },
+            what: format!("the last backup of {} has failed ({reason})", nodes.join(", ")),
+            next_step: "repair the cause. Each host tries again in its next turn".to_owned(),
+            needs_up: false,
+        });
+        self.too_old().into_iter().chain(failed).collect()
+    }
+
+    fn too_old(&self) -> Option<Finding> {
+        let age_ms_max = self.every_ms.saturating_mul(2).saturating_add(GRACE_MS);
+        let age = duration(self.age_ms.filter(|age_ms| *age_ms > age_ms_max)?);
+        let every = duration(self.every_ms);
+        Some(Finding {
+            severity: Severity::Degrades,
+            what: format!("the newest backup is {age} old, but one is due every {every}"),
+            next_step: "`paxosctl backup` saves the data on this machine now".to_owned(),
+            needs_up: false,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup_job::{FailureKind, Report, Success};
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    /// Judges two nodes at hour 10. Their newest hourly backups began at these hours.
+    fn judged(hours: [Option<u64>; 2], error: Option<&str>) -> (String, Vec<(Severity, String)>) {
+        let [first, second] = [0, 1].map(|index| NodeStatus {
+            name: format!("n{}", index + 1),
+            time_ms: 10 * HOUR_MS,
+            backup: Some(Report {
+                every_ms: HOUR_MS,
+                newest: hours[index]
+                    .map(|hour| Success { time_ms: hour * HOUR_MS, file: String::new() }),
+                failure: error.map(|reason| FailureKind::CommandFailed.because(reason)),
+                ..Report::default()
+            }),
+            ..NodeStatus::default()
+        });
+        let backups = Backups::of(&[&first, &second]).unwrap();
+        (backups.fact(), backups.findings().into_iter().map(|it| (it.severity, it.what)).collect())
+    }
+
+    #[test]
+    fn newest_backup_of_any_node_counts_unless_it_is_from_the_future() {
+        assert_eq!(judged([Some(1), Some(8)], None), ("backup 2h0m ago".to_owned(), vec![]));
+        let too_old = "the newest backup is 3h0m old, but one is due every 1h0m".to_owned();
+        assert_eq!(judged([Some(7), Some(99)], None).1, [(Severity::Degrades, too_old)]);
+    }
+
+    #[test]
+    fn equal_failures_are_named_once_and_degrade_a_cluster_without_a_backup() {
+        let what = "the last backup of n1, n2 has failed (denied)".to_owned();
+        assert_eq!(judged([None, Some(9)], Some("denied")).1, [(Severity::Advice, what.clone())]);
+        assert_eq!(judged([None, None], Some("denied")).1, [(Severity::Degrades, what)]);
+    }
+}

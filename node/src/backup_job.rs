@@ -1,0 +1,245 @@
+//! `paxos-node backup job`: sends one backup to the operator's command, in the next turn of this host.
+//!
+//! The job is a process beside the node. It waits for its turn ([`turns`]), asks the node for a
+//! current snapshot, checks the file, and gives it to the [`command`]. Then it writes its report and
+//! ends. The watcher kills all processes that are left, and starts the next job.
+
+mod command;
+mod turns;
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+use std::thread::sleep;
+use std::time::{Duration, Instant, SystemTime};
+
+use anyhow::{Context, Result, bail};
+use config::NodeConfig;
+use monitoring::backup_job::{Failure, FailureKind, Report, Settings, Success};
+use monitoring::date::rfc3339;
+use monitoring::sample::Target;
+use monitoring::scrape::{self, Deadlines};
+use monitoring::status::{Member, NodeStatus};
+use paxos::Slot;
+use rustix::process::Signal;
+use serde::de::DeserializeOwned;
+
+use crate::consensus_thread::admin;
+use crate::disk::{self, SNAPSHOT_DIR};
+use crate::os::clock;
+use crate::snapshot::backup::{self, Coverage};
+use crate::status::backup_files::JobFiles;
+
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const SERVES_WITHIN: Duration = Duration::from_secs(30);
+const SNAPSHOT_WITHIN: Duration = Duration::from_secs(3600);
+/// Time limit for each further per cent of a snapshot.
+const PROGRESS_WITHIN: Duration = Duration::from_secs(120);
+/// The pause between two requests grows from the first value to the second, because the node writes
+/// each request into its trace.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+const NICENESS: i32 = 5;
+
+struct Job<'a> {
+    config: &'a NodeConfig,
+    files: JobFiles<'a>,
+    settings: Settings,
+    report: Report,
+}
+
+pub fn run(config: &NodeConfig, config_path: &Path) -> Result<()> {
+    prepare_process()?;
+    let deploy_dir = config_path.with_file_name("");
+    let files = JobFiles { deploy_dir: &deploy_dir, data_dir: &config.data_dir };
+    let settings = files.settings()?;
+    let mut job = Job { config, report: files.report(&settings), files, settings };
+    if std::mem::take(&mut job.report.is_running) {
+        tell("the last backup was interrupted");
+        job.save()?;
+    }
+    let is_trial = job.settings.trial.is_some() && job.settings.trial != job.report.trial;
+    if !is_trial {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(job.await_turn())?;
+    }
+    job.attempt()
+}
+
+/// Protects the node from this process and its children, and lets them end with the watcher.
+fn prepare_process() -> Result<()> {
+    if rustix::process::geteuid().is_root() {
+        bail!("the backup job must not run as root: the watcher starts it");
+    }
+    rustix::process::setpgid(None, None).context("cannot create a process group")?;
+    // The job shares the memory limit of the node, so the kernel must kill the job first. A container
+    // may forbid these changes.
+    let _ = fs::write("/proc/self/oom_score_adj", "1000");
+    let _ = rustix::process::nice(NICENESS);
+    let _ = rustix::thread::set_name(c"paxos-backup");
+    // Only the watcher has the other end of stdin.
+    std::thread::spawn(|| {
+        let _ = io::copy(&mut io::stdin(), &mut io::sink());
+        let _ = rustix::process::kill_current_process_group(Signal::KILL);
+    });
+    Ok(())
+}
+
+impl Job<'_> {
+    /// Also copies the newest success of the other voters, so that it is still known if its host fails.
+    async fn await_turn(&mut self) -> Result<()> {
+        loop {
+            if let Some(own) = self.read_own_page().await {
+                let others = reports_of_others(&own).await;
+                let now_ms = clock::now().wall_ms;
+                let known = others.iter().chain([&self.report]).flat_map(|it| it.newest_at(now_ms));
+                let newest = known.max_by_key(|success| success.time_ms).cloned();
+                if newest != self.report.newest {
+                    self.report.newest = newest;
+                    self.save()?;
+                }
+                let voters: Vec<u32> = own.configuration.voters().map(|voter| voter.id).collect();
+                if own.cannot_serve.is_none()
+                    && turns::is_due(now_ms, own.id, &voters, &self.report, &others)
+                {
+                    return Ok(());
+                }
+            }
+            tokio::time::sleep(turns::look_every(self.settings.every_ms)).await;
+        }
+    }
+
+    async fn read_own_page(&self) -> Option<NodeStatus> {
+        let page = monitoring::http::get_local(self.config.listen.http, "/status", ANSWER_WITHIN);
+        serde_json::from_str(&page.await.ok()?.text).ok()
+    }
+
+    /// Records the attempt first, so that an attempt that ends in a crash is not repeated at once.
+    fn attempt(&mut self) -> Result<()> {
+        let time_ms = clock::now().wall_ms;
+        self.report.attempt_ms = time_ms;
+        self.report.is_running = true;
+        self.save()?;
+        match self.send() {
+            Ok(file) => {
+                tell(&format!("sent {file}"));
+                self.report.newest = Some(Success { time_ms, file });
+                self.report.failure = None;
+            }
+            Err(failure) => {
+                tell(&format!("failed: {}", failure.reason));
+                self.report.failure = Some(failure);
+            }
+        }
+        self.report.is_running = false;
+        self.report.trial.clone_from(&self.settings.trial);
+        self.save()
+    }
+
+    fn save(&self) -> Result<()> {
+        if disk::is_lost(&self.config.data_dir) {
+            bail!("the backup job finds no data in {}", self.config.data_dir.display());
+        }
+        let path = self.files.report_path();
+        let written = disk::small_file::write_durably(&path, &serde_json::to_string(&self.report)?);
+        written.with_context(|| format!("the backup job cannot write {}", path.display()))
+    }
+
+    /// Returns the name of the backup.
+    fn send(&self) -> Result<String, Failure> {
+        let failure = |kind: FailureKind| move |error| kind.because(format!("{error:#}"));
+        let NodeConfig { cluster, cluster_uuid, name, .. } = self.config;
+        let cluster = monitoring::backup::series(cluster, cluster_uuid);
+        let time = rfc3339(SystemTime::now()).replace(['-', ':'], "");
+        let file = format!("{cluster}-{time}-{name}.paxos");
+        let fill = |word: &String| word.replace("{file}", &file).replace("{cluster}", &cluster);
+        let environment =
+            self.files.environment().map_err(failure(FailureKind::CommandNotStarted))?;
+        let (snapshot, bytes) = self.snapshot().map_err(failure(FailureKind::NoSnapshot))?;
+        let sender = command::Sender {
+            words: self.settings.send.iter().map(fill).collect(),
+            environment,
+            home: self.files.home(),
+            within: command::time_limit(bytes),
+        };
+        sender.send(&snapshot, bytes).map(|()| file)
+    }
+
+    /// Returns a checked snapshot of the present data, and its length.
+    fn snapshot(&self) -> Result<(File, u64)> {
+        let goal = self.await_service()?.first_unchosen;
+        let (began, mut moved, mut percent) = (Instant::now(), Instant::now(), 0);
+        loop {
+            match self.ask::<Coverage>(&["snapshot", &goal.to_string()]) {
+                Ok(Coverage { below, .. }) if below >= goal => {
+                    let folder = self.config.data_dir.join(SNAPSHOT_DIR);
+                    let (file, facts) = backup::open_checked(&folder, Slot(below))?;
+                    return Ok((file, facts.bytes));
+                }
+                Ok(coverage) if coverage.percent != percent => {
+                    percent = coverage.percent;
+                    moved = Instant::now();
+                }
+                answer if moved.elapsed() > PROGRESS_WITHIN => {
+                    answer?;
+                    break;
+                }
+                _ => {}
+            }
+            // On a full disk, the node begins the snapshot again and again.
+            if began.elapsed() > SNAPSHOT_WITHIN {
+                break;
+            }
+            pause(began);
+        }
+        bail!("the node does not finish its snapshot; its disk may be full")
+    }
+
+    /// Only a node that serves clients has current data: it is in contact with a quorum or a leader,
+    /// and lags by seconds at most.
+    fn await_service(&self) -> Result<NodeStatus> {
+        let began = Instant::now();
+        loop {
+            let why_not = match self.ask::<NodeStatus>(&["status"]) {
+                Ok(NodeStatus { cannot_serve: Some(why), .. }) => why,
+                Ok(status) => return Ok(status),
+                Err(error) => format!("{error:#}"),
+            };
+            if began.elapsed() > SERVES_WITHIN {
+                bail!("the data of this node may be old: {why_not}");
+            }
+            pause(began);
+        }
+    }
+
+    fn ask<T: DeserializeOwned>(&self, words: &[&str]) -> Result<T> {
+        let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
+        Ok(serde_json::from_value(admin::call(&self.config.data_dir, &words, ANSWER_WITHIN)?)?)
+    }
+}
+
+/// Leaves out the voters that do not answer. This can only cause an additional backup.
+async fn reports_of_others(own: &NodeStatus) -> Vec<Report> {
+    let target = |voter: &Member| Target {
+        node: voter.name.clone(),
+        id: voter.id,
+        http: voter.http.clone(),
+        ..Target::default()
+    };
+    let others = own.configuration.voters().filter(|voter| voter.id != own.id);
+    let targets: Vec<Target> = others.map(target).collect();
+    let deadlines = Deadlines::within(Duration::from_secs(1));
+    let samples = scrape::scrape_all(&targets, deadlines, None).await;
+    let statuses = samples.into_iter().filter_map(|sample| Some(sample.outcome.ok()?.status));
+    statuses.filter(|it| it.cluster_uuid == own.cluster_uuid).filter_map(|it| it.backup).collect()
+}
+
+fn pause(began: Instant) {
+    sleep((began.elapsed() / 2).clamp(PAUSE_MIN, PAUSE_MAX));
+}
+
+/// Writes a line that `paxosctl logs` shows.
+fn tell(text: &str) {
+    let line = format!("{} backup: {text}\n", rfc3339(SystemTime::now()));
+    let _ = io::stderr().write_all(line.as_bytes());
+}

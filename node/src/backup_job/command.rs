@@ -1,0 +1,181 @@
+//! Runs the operator's command, such as restic, with a snapshot as its stdin.
+//!
+//! Stdin is the checked file itself, and not a pipe. A pipe ends early if its writer is killed, and
+//! the command would then store half a backup as a good one. The job and the command share the
+//! position in the file, so the job also sees whether the command has read all of it.
+
+use std::cmp::Reverse;
+use std::fs::{self, File};
+use std::io::{self, PipeReader, Read, Seek};
+use std::path::PathBuf;
+use std::process::{Child, Command, ExitStatus};
+use std::time::{Duration, Instant};
+
+use monitoring::backup_job::{Failure, FailureKind};
+use monitoring::format::duration;
+use rustix::fs::{OFlags, fcntl_setfl};
+
+use crate::status::backup_files::Environment;
+
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// The job keeps this much of the newest output. A report has only its last characters.
+const OUTPUT_BYTES_MAX: usize = 256 << 10;
+const REPORTED_CHARACTERS_MAX: usize = 600;
+/// A shorter value, such as `1` or `s3`, is no secret, and hiding it would damage other words.
+const SECRET_BYTES_MIN: usize = 4;
+
+pub(super) struct Sender {
+    /// The program and its arguments.
+    pub(super) words: Vec<String>,
+    pub(super) environment: Environment,
+    pub(super) home: PathBuf,
+    pub(super) within: Duration,
+}
+
+/// Allows ten minutes, and one second for each MiB.
+pub(super) fn time_limit(bytes: u64) -> Duration {
+    Duration::from_secs(600 + (bytes >> 20))
+}
+
+impl Sender {
+    /// After the time limit, the command still runs. The watcher kills it together with its children.
+    /// If they ended one by one, the last program of a pipeline could store a part of the backup.
+    pub(super) fn send(&self, mut snapshot: &File, bytes: u64) -> Result<(), Failure> {
+        let program = self.words.first().map_or("", String::as_str);
+        let cannot_run = |error| {
+            FailureKind::CommandNotStarted.because(format!("cannot run {program}: {error}"))
+        };
+        let (child, output) = self.start(program, snapshot).map_err(cannot_run)?;
+        let (status, output) = self.wait(child, &output).map_err(cannot_run)?;
+        let read = snapshot.stream_position().map_err(cannot_run)?;
+        let (kind, what) = match status {
+            None => {
+                let limit = duration(self.within.as_millis() as u64);
+                (FailureKind::TimeLimit, format!("has not ended within {limit}"))
+            }
+            Some(status) if !status.success() => {
+                (FailureKind::CommandFailed, format!("has ended with {status}"))
+            }
+            Some(_) if read < bytes => (
+                FailureKind::CommandFailed,
+                format!("has read only {read} of {bytes} bytes from stdin"),
+            ),
+            Some(_) => return Ok(()),
+        };
+        let said = self.end_without_secrets(&output);
+        let colon = if said.is_empty() { "" } else { ": " };
+        Err(kind.because(format!("{program} {what}{colon}{said}")))
+    }
+
+    /// Returns the process, and a pipe with its stdout and stderr.
+    fn start(&self, program: &str, snapshot: &File) -> io::Result<(Child, PipeReader)> {
+        // /tmp may be read-only, or may take the memory of the node. A killed command leaves files.
+        let temporary = self.home.join("tmp");
+        let _ = fs::remove_dir_all(&temporary);
+        fs::create_dir_all(&temporary)?;
+        let (reader, writer) = io::pipe()?;
+        fcntl_setfl(&reader, OFlags::NONBLOCK)?;
+        let mut command = Command::new(program);
+        command.args(self.words.iter().skip(1)).current_dir(&self.home);
+        command.env("HOME", &self.home).env("TMPDIR", temporary).envs(&self.environment);
+        command.stdin(snapshot.try_clone()?).stdout(writer.try_clone()?).stderr(writer);
+        Ok((command.spawn()?, reader))
+    }
+
+    /// Returns how the command has ended, or `None` at the time limit. Also returns its output.
+    fn wait(
+        &self,
+        mut child: Child,
+        pipe: &PipeReader,
+    ) -> io::Result<(Option<ExitStatus>, Vec<u8>)> {
+        let (began, mut output) = (Instant::now(), Vec::new());
+        loop {
+            let status = child.try_wait()?;
+            // An error means that the pipe is empty now.
+            let _ = pipe.take(OUTPUT_BYTES_MAX as u64).read_to_end(&mut output);
+            output.drain(..output.len().saturating_sub(OUTPUT_BYTES_MAX));
+            if status.is_some() || began.elapsed() > self.within {
+                return Ok((status, output));
+            }
+            std::thread::sleep(LOOK_EVERY);
+        }
+    }
+
+    /// Returns the end of the output as one line, with `$NAME` in place of the value of each variable.
+    fn end_without_secrets(&self, output: &[u8]) -> String {
+        let mut text = String::from_utf8_lossy(output).into_owned();
+        let mut secrets = Vec::new();
+        for (name, value) in &self.environment {
+            secrets.push((name, value.as_str()));
+            secrets.extend(password_in_url(value).map(|password| (name, password)));
+        }
+        secrets.retain(|(_, secret)| secret.len() >= SECRET_BYTES_MIN);
+        // One secret may contain another one.
+        secrets.sort_by_key(|(_, secret)| Reverse(secret.len()));
+        for (name, secret) in secrets {
+            text = text.replace(secret, &format!("${name}"));
+        }
+        let line = Vec::from_iter(text.split_whitespace()).join(" ");
+        line.chars().skip(line.chars().count().saturating_sub(REPORTED_CHARACTERS_MAX)).collect()
+    }
+}
+
+/// Programs often print a URL in another form than they got it.
+fn password_in_url(url: &str) -> Option<&str> {
+    let (login, _) = url.split_once("://")?.1.rsplit_once('@')?;
+    Some(login.split_once(':')?.1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn send(words: &[&str], within: Duration) -> Result<(), Failure> {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("snapshot");
+        fs::write(&path, "0123456789").unwrap();
+        let variables =
+            [("KEY", "hunter2"), ("LONG", "hunter2-b"), ("URL", "rest:http://a:sesame@b")];
+        let sender = Sender {
+            words: words.iter().map(|word| (*word).to_owned()).collect(),
+            environment: variables.map(|(name, value)| (name.into(), value.into())).into(),
+            home: folder.path().join("home"),
+            within,
+        };
+        sender.send(&File::open(path).unwrap(), 10)
+    }
+
+    fn script(line: &str) -> Result<(), String> {
+        send(&["sh", "-c", line], time_limit(0)).map_err(|failure| failure.reason)
+    }
+
+    #[test]
+    fn command_gets_a_file_that_cannot_end_early_and_its_own_folders() {
+        let line = "test -f /dev/stdin && cat > $TMPDIR/copy && grep -x 0123456789 ~/tmp/copy";
+        assert_eq!(script(line), Ok(()));
+    }
+
+    #[test]
+    fn command_that_reads_only_a_part_has_failed() {
+        let reason = script("dd bs=4 count=1 >/dev/null 2>&1").unwrap_err();
+        assert_eq!(reason, "sh has read only 4 of 10 bytes from stdin");
+    }
+
+    #[test]
+    fn failure_has_the_end_of_the_output_without_secrets() {
+        let line = "seq 99999; cat; echo no $KEY $LONG http://a:sesame@b/c >&2; exit 3";
+        let reason = script(line).unwrap_err();
+        assert!(reason.starts_with("sh has ended with exit status: 3: "), "{reason}");
+        assert!(
+            reason.ends_with("no $KEY $LONG http://a:$URL@b/c") && reason.len() < 700,
+            "{reason}"
+        );
+    }
+
+    #[test]
+    fn missing_and_endless_commands_have_failed() {
+        let kind = |program| send(&[program], Duration::ZERO).unwrap_err().kind;
+        assert_eq!(kind("/no/such/program"), FailureKind::CommandNotStarted);
+        assert_eq!(kind("yes"), FailureKind::TimeLimit);
+    }
+}
