@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use config::{ClientSecurity, PeerSecurity, Problems, Role, Security, words};
 
+use crate::backup::Backup;
 use crate::tls::{Certificates, Tls};
 
 /// The machines of one cluster and their settings. Names and ids of hosts are unique, and no two
@@ -21,6 +22,8 @@ pub struct Inventory {
     /// `None` if the client ports have no TLS.
     pub tls: Option<Tls>,
     pub monitoring: Monitoring,
+    /// `None` if the hosts send no backups.
+    pub backup: Option<Backup>,
     /// Maximum number of ssh connections at the same time.
     pub max_parallel: usize,
     /// The source of the inventory: a path, or `stdin`.
@@ -179,6 +182,7 @@ impl Inventory {
             }
             None => {}
         }
+        files.extend(self.backup.iter().flat_map(|backup| &backup.environment));
         files.into_iter().map(PathBuf::as_path)
     }
 

@@ -14,6 +14,7 @@ pub(super) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
         Some(live) => notes_by_log(inventory, facts, live),
         None => notes_by_disks(inventory, facts),
     };
+    notes.extend(super::backups::note(inventory, facts));
     notes.extend(warnings(inventory, facts));
     notes
 }
