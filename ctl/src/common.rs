@@ -334,6 +334,7 @@ pub fn progress(context: &Context) -> Progress {
             ui.say(format!("==> {title}"));
         }
         Event::Step { host, text } => ui.step(&host, &text),
+        Event::Warnings { texts } => ui.warn_all(texts),
         Event::Tick { host, text } => ui.tick(&host, &text),
         Event::Transfer { host, doing, done_bytes, total_bytes } => {
             ui.bar(&host, doing, done_bytes, total_bytes, Unit::Bytes);

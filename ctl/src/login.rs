@@ -1,9 +1,14 @@
 //! How a command logs in to a node as a Redis client.
 
 use std::io::Read;
+use std::time::Duration;
 
-use deploy::certificates::Trust;
-use hosts::Inventory;
+use deploy::certificates::{Trust, explain_io};
+use deploy::route::{Port, Routes};
+use hosts::{Host, Inventory};
+use monitoring::format::harmless_text;
+use proof::client::Target;
+use proof::connection::Lost;
 use proof::stream::Tls;
 
 use crate::error::{Error, Kind, Result};
@@ -23,6 +28,24 @@ pub struct Login {
 }
 
 impl Login {
+    /// Returns how a client on this machine reaches the `selected` nodes. It follows redirects only to
+    /// hosts of the inventory.
+    pub async fn target(
+        &self,
+        inventory: &Inventory,
+        selected: &[&Host],
+        patience: Duration,
+    ) -> Result<Target> {
+        Ok(Target {
+            nodes: selected.iter().map(|host| host.client_endpoint()).collect(),
+            redirects: Some(inventory.hosts.iter().map(Host::client_endpoint).collect()),
+            credentials: self.credentials()?,
+            tls: tls(inventory)?,
+            routes: Routes::find(inventory, Port::Client).await.public().clone(),
+            patience,
+        })
+    }
+
     /// Returns the name and the password of the user, or `None` without a user.
     pub fn credentials(&self) -> Result<Option<(String, String)>> {
         let password = if self.password_stdin {
@@ -49,9 +72,18 @@ impl Login {
 
 /// Returns the TLS settings for the client ports, or `None` if the inventory has no TLS. A command never
 /// falls back to a plain connection, because an attacker could then get the password.
-pub fn tls(inventory: &Inventory) -> Result<Option<Tls>> {
+fn tls(inventory: &Inventory) -> Result<Option<Tls>> {
     let Some(tls) = &inventory.tls else { return Ok(None) };
     Ok(Some(Trust::of(tls.certificates.ca())?.client_config()))
+}
+
+/// Says in plain words why a connection has failed.
+pub fn explain(lost: &Lost) -> String {
+    harmless_text(&match lost {
+        Lost::Handshake(error) => format!("the TLS handshake failed: {}", explain_io(error)),
+        Lost::Broken(error) => explain_io(error),
+        other => other.to_string(),
+    })
 }
 
 /// Returns the error for a command that the node has answered with the error reply `said`. Such a

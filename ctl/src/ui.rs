@@ -391,7 +391,7 @@ impl Write for EscapedStderr {
 }
 
 /// Asks for a password without showing it. Returns `None` without a terminal.
-pub fn ask_sudo_password(login: &str) -> Option<String> {
+pub fn ask_sudo_password(question: &str) -> Option<String> {
     use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex};
     const CTRL_C: u8 = 3;
     if !io::stderr().is_terminal() {
@@ -404,7 +404,7 @@ pub fn ask_sudo_password(login: &str) -> Option<String> {
     hidden.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
     hidden.special_codes[SpecialCodeIndex::VEOL] = CTRL_C;
     termios::tcsetattr(io::stdin(), OptionalActions::Now, &hidden).ok()?;
-    let _ = write!(io::stderr(), "sudo password for {login} (and the other hosts): ");
+    let _ = write!(io::stderr(), "{question}: ");
     let mut typed = [0; 1024];
     let length = rustix::io::read(io::stdin(), &mut typed).unwrap_or(0);
     let _ = termios::tcsetattr(io::stdin(), OptionalActions::Now, &before);

@@ -18,6 +18,7 @@ mod odd_hosts;
 mod operations;
 mod operators;
 mod packages;
+mod public_addresses;
 mod root_logins;
 mod safety_net;
 mod sent_backups;

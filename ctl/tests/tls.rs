@@ -25,7 +25,7 @@ const PASSWORD: &str = "0123456789abcdef0123456789abcdef0123456789abcdef01234567
 fn issue(folder: &Path, address: &str, age_days: u64) -> Pair {
     let authority = Authority::load(&folder.join("ca.pem"), &folder.join("ca.key")).unwrap();
     let made = SystemTime::now() - Duration::from_secs(age_days * 24 * 60 * 60);
-    authority.issue(address, made).unwrap()
+    authority.issue(&[address], made).unwrap()
 }
 
 /// A cluster with one user, and a CA in its folder.

@@ -70,14 +70,13 @@ pub async fn take(
 ) -> Result<Copied> {
     let doing = "copy a snapshot of the cluster";
     let (found, _) = facts::survey(fleet).await;
+    let mut warnings = Vec::new();
     for member in &fleet.members {
         for trouble in found.get(&member.host.id).iter().flat_map(|facts| &facts.troubles) {
-            progress.step(
-                &member.host.name,
-                format!("warning: {}", diagnosis::of(&member.host, trouble)),
-            );
+            warnings.push(diagnosis::of(&member.host, trouble).to_string());
         }
     }
+    progress.warn(warnings);
     let now = cluster_state::read(fleet).await;
     let Some((leader, status)) = now.leader() else {
         let error = now.no_leader(doing);

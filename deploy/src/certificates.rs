@@ -16,12 +16,15 @@ use certificate::{Chain, Invalid, Key};
 use config::ClientTls;
 use hosts::{Certificates, Host, Inventory, Tls};
 use monitoring::date::rfc3339;
+use monitoring::format::harmless;
 use monitoring::status::CERTIFICATE_WARNING_DAYS;
+use rustls::pki_types::ServerName;
 use serde::Deserialize;
 
 use crate::digest;
 use crate::error::{Error, Result};
 pub use authority::Authority;
+pub use certificate::explain_io;
 pub use config::hide_private_keys;
 pub use trust::Trust;
 
@@ -68,16 +71,22 @@ pub fn table(inventory: &Inventory, host: &Host, installed: Option<&ClientTls>) 
 fn choose(tls: &Tls, host: &Host, installed: Option<&ClientTls>) -> Result<Pair> {
     let installed = installed.and_then(|installed| Pair::parse(installed).ok());
     let chosen = match &tls.certificates {
-        Certificates::Issued { ca, ca_key } => keep_or_issue(ca, ca_key, host, installed),
+        Certificates::Issued { ca, ca_key } => keep_or_issue(ca, ca_key, tls, host, installed),
         Certificates::Files { ca, certificate, key } => {
             let (certificate, key) = (host.own_file(certificate), host.own_file(key));
-            from_files(ca.as_deref(), &certificate, &key, host, installed)
+            from_files(ca.as_deref(), &certificate, &key, &needed_names(tls, host), installed)
         }
     };
     chosen.map_err(|error| error.on(&*host.name))
 }
 
-fn keep_or_issue(ca: &Path, ca_key: &Path, host: &Host, installed: Option<Pair>) -> Result<Pair> {
+fn keep_or_issue(
+    ca: &Path,
+    ca_key: &Path,
+    tls: &Tls,
+    host: &Host,
+    installed: Option<Pair>,
+) -> Result<Pair> {
     if !ca.exists() {
         return Err(Error::usage(format!("the certificate of the CA is not in {}", ca.display()))
             .hint(
@@ -86,20 +95,42 @@ fn keep_or_issue(ca: &Path, ca_key: &Path, host: &Host, installed: Option<Pair>)
             ));
     }
     let trust = Trust::of(Some(ca))?;
-    let valid = installed.filter(|pair| trust.verify(&pair.chain, &host.advertise, *NOW).is_ok());
-    if let Some(pair) = valid
-        && (!expires_within(&pair.chain, RENEW_DAYS) || !ca_key.exists())
-    {
-        return Ok(pair);
+    let names = issued_names(tls, host);
+    let may_stay = |Pair { chain, .. }: &Pair| {
+        if !ca_key.exists() {
+            return trust.verify(chain, &needed_names(tls, host), *NOW).is_ok();
+        }
+        trust.verify(chain, &names, *NOW).is_ok()
+            && trust::names_in(chain).len() == names.len()
+            && !expires_within(chain, RENEW_DAYS)
+    };
+    match installed.filter(may_stay) {
+        Some(pair) => Ok(pair),
+        None => Authority::load(ca, ca_key)?.issue(&names, *NOW),
     }
-    Authority::load(ca, ca_key)?.issue(&host.advertise, *NOW)
+}
+
+/// Returns the names that every certificate of the host must have.
+fn needed_names<'a>(tls: &'a Tls, host: &'a Host) -> Vec<&'a str> {
+    std::iter::once(&host.advertise).chain(&tls.names).map(String::as_str).collect()
+}
+
+/// Returns the names in a certificate from `paxosctl`. They do not depend on the ssh configuration of
+/// this machine, because all operators must get the same plan.
+fn issued_names<'a>(tls: &'a Tls, host: &'a Host) -> Vec<&'a str> {
+    let (mut names, address) = (needed_names(tls, host), host.address.as_str());
+    let is_usable = !hosts::is_loopback(address) && ServerName::try_from(address).is_ok();
+    if is_usable && !names.contains(&address) {
+        names.push(address);
+    }
+    names
 }
 
 fn from_files(
     ca: Option<&Path>,
     certificate: &Path,
     key: &Path,
-    host: &Host,
+    names: &[&str],
     installed: Option<Pair>,
 ) -> Result<Pair> {
     let chain = files::chain(certificate)?;
@@ -107,12 +138,12 @@ fn from_files(
     if let Some(pair) = installed.filter(|pair| pair.chain == chain) {
         return Ok(pair);
     }
-    verify_file(ca, certificate, host)?;
+    verify_file(ca, certificate, names)?;
     Ok(Pair { key: files::key_of(&chain, key)?, chain })
 }
 
-fn verify_file(ca: Option<&Path>, certificate: &Path, host: &Host) -> Result<()> {
-    let verified = Trust::of(ca)?.verify(&files::chain(certificate)?, &host.advertise, *NOW);
+fn verify_file(ca: Option<&Path>, certificate: &Path, names: &[&str]) -> Result<()> {
+    let verified = Trust::of(ca)?.verify(&files::chain(certificate)?, names, *NOW);
     let doing = format!("clients would refuse the certificate {}", certificate.display());
     verified.map_err(|error| Error { doing, ..error })
 }
@@ -122,6 +153,19 @@ pub(crate) fn is_of_another_authority(tls: &Tls, installed: &ClientTls) -> bool 
     match (Trust::of(tls.certificates.ca()), Chain::parse(&installed.certificate)) {
         (Ok(trust), Ok(chain)) => trust.lacks_issuer_of(&chain, expiry(&chain).min(*NOW)),
         _ => false,
+    }
+}
+
+/// Returns the names that only the `old` certificate has. Returns none if it is for another `advertise`,
+/// because the host has then moved.
+pub(crate) fn lost_names(host: &Host, old: &ClientTls, new: &ClientTls) -> Vec<String> {
+    let names =
+        |tls: &ClientTls| Chain::parse(&tls.certificate).map(|chain| trust::names_in(&chain));
+    match (names(old), names(new)) {
+        (Ok(old), Ok(new)) if old.contains(&host.advertise) => {
+            old.iter().filter(|name| !new.contains(name)).map(|name| harmless(name)).collect()
+        }
+        _ => Vec::new(),
     }
 }
 
@@ -177,7 +221,7 @@ pub(crate) fn check(tls: &Tls, host: &Host, installed: Option<&ClientTls>) -> Re
         }
         Certificates::Files { ca, certificate, key } => {
             let (certificate, key) = (host.own_file(certificate), host.own_file(key));
-            verify_file(ca.as_deref(), &certificate, host)?;
+            verify_file(ca.as_deref(), &certificate, &needed_names(tls, host))?;
             if key.exists() {
                 files::key_of(&chain, &key)?;
             }
@@ -185,6 +229,8 @@ pub(crate) fn check(tls: &Tls, host: &Host, installed: Option<&ClientTls>) -> Re
             (CERTIFICATE_WARNING_DAYS, remedy)
         }
     };
-    let description = format!("for {}, expires {}", host.advertise, rfc3339(expiry(&chain)));
+    let (trust, mut names) = (Trust::of(tls.certificates.ca())?, issued_names(tls, host));
+    names.retain(|name| trust.verify(&chain, &[name], *NOW).is_ok());
+    let description = format!("for {}, expires {}", names.join(" and "), rfc3339(expiry(&chain)));
     Ok(Checked { description, warning: expires_within(&chain, days).then_some(remedy) })
 }

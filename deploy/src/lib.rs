@@ -32,6 +32,7 @@ pub mod preflight;
 pub mod progress;
 pub mod release;
 pub mod render;
+pub mod route;
 pub mod run;
 pub mod ssh;
 mod steps;

@@ -14,7 +14,7 @@ use crate::error::Result;
 use crate::facts::{self, AllFacts, Facts};
 use crate::fleet::{Fleet, Member};
 
-pub use reach::are_client_ports_blocked;
+pub use reach::are_blocked;
 pub(crate) use reach::{blocked_peer_ports, connect_from_here};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

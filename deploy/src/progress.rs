@@ -17,6 +17,8 @@ pub enum Event {
     Step { host: String, text: String },
     /// The progress of the present step on a host. It changes many times a second.
     Tick { host: String, text: String },
+    /// Problems that do not stop the command. Each text names its host.
+    Warnings { texts: Vec<String> },
     /// A file is copied to or from a host. The last event of a complete copy has all bytes.
     Transfer { host: String, doing: &'static str, done_bytes: u64, total_bytes: u64 },
 }
@@ -54,6 +56,12 @@ impl Progress {
 
     pub fn step(&self, host: &str, text: impl Into<String>) {
         (self.tell)(Event::Step { host: host.to_owned(), text: text.into() });
+    }
+
+    pub(crate) fn warn(&self, texts: Vec<String>) {
+        if !texts.is_empty() {
+            (self.tell)(Event::Warnings { texts });
+        }
     }
 
     pub fn tick(&self, host: &str, text: impl Into<String>) {

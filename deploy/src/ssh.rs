@@ -20,6 +20,7 @@ mod session;
 pub mod sudo;
 mod text;
 
+pub(crate) use configuration::direct_address;
 pub use destination::Destination;
 pub use hosts::{HostKeys, Ssh};
 pub use paxos_host::site::Rights;

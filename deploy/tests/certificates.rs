@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use crate::risks::risks_of_up;
@@ -31,7 +32,8 @@ impl Site {
         let (ca, ca_key) = (site.path("ca.pem"), site.path("ca.key"));
         Authority::create(&ca, &ca_key, days_ago(1_000)).unwrap();
         let certificates = Certificates::Issued { ca, ca_key };
-        site.world.inventory.tls = Some(Tls { certificates, allow_plain: false });
+        site.world.inventory.tls =
+            Some(Tls { certificates, allow_plain: false, names: Vec::new() });
         site
     }
 
@@ -61,7 +63,7 @@ impl Site {
 
     fn issue(&self, id: u32, age_days: u64) -> Pair {
         let authority = Authority::load(&self.path("ca.pem"), &self.path("ca.key")).unwrap();
-        authority.issue(&format!("10.0.0.1{id}"), days_ago(age_days)).unwrap()
+        authority.issue(&[&format!("10.0.0.1{id}")], days_ago(age_days)).unwrap()
     }
 
     fn write_files(&self, id: u32, pair: &Pair) {
@@ -119,7 +121,7 @@ fn each_host_gets_a_certificate_for_its_own_address_and_never_the_key_of_the_ca(
         let tls = config::NodeConfig::parse(&host.node_toml, "node.toml").unwrap().tls.unwrap();
         let chain = Chain::parse(&tls.certificate).unwrap();
         for id in 1..=3 {
-            let verified = trust.verify(&chain, &format!("10.0.0.1{id}"), SystemTime::now());
+            let verified = trust.verify(&chain, &[&format!("10.0.0.1{id}")], SystemTime::now());
             assert_eq!(verified.is_ok(), id == host.id);
         }
         assert!(!host.node_toml.contains(ca_key.lines().nth(2).unwrap()));
@@ -265,12 +267,12 @@ fn own_files_are_installed_and_their_keys_are_needed_only_for_that() {
 fn check_and_up_find_a_wrong_name_key_ca_or_date() {
     let site = Site::with_own_files();
     for (pair, words) in [
-        (site.issue(2, 0), "not valid for name \"10.0.0.11\""),
+        (site.issue(2, 0), "not valid for 10.0.0.11"),
         (
             Pair { key: site.issue(1, 0).key, ..site.issue(1, 0) },
             "does not belong to the certificate",
         ),
-        (Site::plain().issue(1, 0), "UnknownIssuer"),
+        (Site::plain().issue(1, 0), "not signed by a trusted CA"),
         (site.issue(1, 400), "expired"),
     ] {
         site.write_files(1, &pair);
@@ -281,4 +283,48 @@ fn check_and_up_find_a_wrong_name_key_ca_or_date() {
     let site = Site::encrypted();
     fs::copy(Site::plain().path("ca.key"), site.path("ca.key")).unwrap();
     assert_eq!(site.finding_of_n1().0, Outcome::Fail);
+}
+
+#[test]
+fn certificate_has_both_addresses_and_exactly_the_names_of_the_inventory() {
+    let mut site = Site::encrypted();
+    let trust = Trust::of(Some(&site.path("ca.pem"))).unwrap();
+    let has = |plan: &Plan, index: usize, names: &[&str]| {
+        let chain = Chain::parse(&installed(&plan.hosts[index].node_toml).unwrap().certificate);
+        trust.verify(&chain.unwrap(), names, SystemTime::now()).is_ok()
+    };
+    site.world.inventory.hosts[0].address = "192.0.2.1".to_owned();
+    // This alias of ssh is no valid name in a certificate.
+    site.world.inventory.hosts[1].address = "web.2".to_owned();
+    assert_eq!(reloaded(&site.up("ann")), [1]);
+    site.world.inventory.tls.as_mut().unwrap().names.push("db.example.com".to_owned());
+    let plan = site.up("ann");
+    assert!(has(&plan, 0, &["10.0.0.11", "192.0.2.1", "db.example.com"]));
+    assert!(has(&plan, 1, &["db.example.com"]) && !has(&plan, 1, &["192.0.2.1"]));
+    site.world.inventory.tls.as_mut().unwrap().names.clear();
+    assert_eq!(risks_of_up(&site.world), [Lockout]);
+    assert!(!has(&site.up("ann"), 0, &["db.example.com"]));
+
+    let mut site = Site::with_own_files();
+    site.world.inventory.tls.as_mut().unwrap().names.push("db.example.com".to_owned());
+    refused(&site.world, &["not valid for db.example.com"], "IP:10.0.0.11,DNS:db.example.com");
+}
+
+#[test]
+fn certificate_of_plain_openssl_is_explained_and_the_remedy_works() {
+    let site = Site::with_own_files();
+    let make = |options: &str| {
+        let line = format!(
+            "openssl req -x509 -newkey ed25519 -days 99 -nodes -subj /CN=n1 -keyout n1.key \
+             -out n1.pem {options} && cp n1.pem ca.pem"
+        );
+        let made =
+            Command::new("sh").args(["-c", &line]).current_dir(&site.folder).output().unwrap();
+        assert!(made.status.success(), "{made:?}");
+        site.finding_of_n1()
+    };
+    let (outcome, message) = make("");
+    assert!(outcome == Outcome::Fail && message.contains("is marked as a CA"), "{message}");
+    let options = Vec::from_iter(message.split('`').filter(|part| part.starts_with("-addext")));
+    assert_eq!(make(&options.join(" ")).0, Outcome::Pass);
 }

@@ -29,7 +29,7 @@ pub use config::{
 use config::{NOWHERE, Problem};
 pub use model::{
     Binary, Cluster, ConfigChoice, Guard, Host, HostKeys, Inventory, Limits, Monitoring, Ssh,
-    Supervisor,
+    Supervisor, endpoint, is_loopback,
 };
 pub use select::{Selection, SelectionError};
 pub use ssh_address::SshAddress;

@@ -290,7 +290,8 @@ impl Host {
     }
 }
 
-pub(crate) fn endpoint(host: &str, port: u16) -> String {
+/// Returns `host:port`, with brackets around an IPv6 address.
+pub fn endpoint(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
@@ -300,7 +301,7 @@ pub(crate) fn is_same_address(one: &str, other: &str) -> bool {
     one == other || (ip(one).is_some() && ip(one) == ip(other))
 }
 
-pub(crate) fn is_loopback(address: &str) -> bool {
+pub fn is_loopback(address: &str) -> bool {
     address == "localhost" || address.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 

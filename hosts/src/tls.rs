@@ -10,6 +10,8 @@ pub struct Tls {
     pub certificates: Certificates,
     /// Whether the client ports also serve clients without TLS.
     pub allow_plain: bool,
+    /// Further names or addresses in the certificates of all nodes, such as that of a load balancer.
+    pub names: Vec<String>,
 }
 
 /// All paths name PEM files on the operator's machine.
@@ -42,6 +44,7 @@ impl Certificates {
 
 pub(crate) fn read(table: &Section<'_>, resolve: impl Fn(&str) -> PathBuf) -> Option<Tls> {
     let allow_plain = table.boolean("allow_plain").unwrap_or(false);
+    let names = table.list("names", crate::validate::address).unwrap_or_default();
     let path = |key| table.parsed(key, |text| Ok(resolve(text)));
     let certificates = match (path("ca"), path("ca_key"), path("certificate"), path("key")) {
         (Some(ca), Some(ca_key), None, None) if ca != ca_key => Certificates::Issued { ca, ca_key },
@@ -55,5 +58,5 @@ pub(crate) fn read(table: &Section<'_>, resolve: impl Fn(&str) -> PathBuf) -> Op
             return None;
         }
     };
-    Some(Tls { certificates, allow_plain })
+    Some(Tls { certificates, allow_plain, names })
 }

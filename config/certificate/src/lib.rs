@@ -1,6 +1,8 @@
 //! Reads the certificates and keys of the client port from PEM text. The node and `paxosctl` both use
 //! this crate, so that a node accepts each certificate that `paxosctl` has accepted.
 
+mod errors;
+
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -11,6 +13,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, RootCertStore};
+
+pub use errors::{explain, explain_io, is_marked_as_ca};
 
 /// No message quotes the text, because the text may contain a private key.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

@@ -6,6 +6,7 @@
 //! `redirect` may answer `-MOVED`. It did not execute the command, so the client sends it to the
 //! node that the reply names.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use crate::connection::Command;
@@ -34,6 +35,8 @@ pub struct Target {
     pub nodes: Vec<String>,
     /// The only addresses to which the client follows a redirect. `None` allows all addresses.
     pub redirects: Option<Vec<String>>,
+    /// For each address of a node that this machine cannot reach: the address that it uses instead.
+    pub routes: BTreeMap<String, String>,
     /// User name and password.
     pub credentials: Option<(String, String)>,
     /// `None` for plain connections.
@@ -49,10 +52,23 @@ impl Target {
         Target {
             nodes,
             redirects: None,
+            routes: BTreeMap::new(),
             credentials: None,
             tls: None,
             patience: Duration::from_secs(6),
         }
+    }
+
+    /// Returns the address at which this machine reaches the node with `address`.
+    pub fn route<'a>(&'a self, address: &'a str) -> &'a str {
+        self.routes.get(address).map_or(address, String::as_str)
+    }
+
+    /// Opens a connection to the node with `address`, and does not log in.
+    pub async fn connect(&self, address: &str, within: Duration) -> Result<Connection, Lost> {
+        let opened =
+            Connection::open_through(self.route(address), address, self.tls.as_ref(), within);
+        Ok(opened.await?.with_patience(self.patience))
     }
 }
 
@@ -187,9 +203,7 @@ impl Client {
 
     async fn open(&self) -> Result<Connection, String> {
         let word = |lost: Lost| lost.word().to_owned();
-        let opened =
-            Connection::open_with(&self.address, self.target.tls.as_ref(), self.target.patience)
-                .await;
+        let opened = self.target.connect(&self.address, self.target.patience).await;
         let mut connection = opened.map_err(word)?.with_replies_up_to(self.reply_bytes_max);
         if let Some((user, password)) = &self.target.credentials {
             let words: [&[u8]; 3] = [b"AUTH", user.as_bytes(), password.as_bytes()];

@@ -78,8 +78,18 @@ impl Connection {
         tls: Option<&Tls>,
         patience: Duration,
     ) -> Result<Connection, Lost> {
-        let refused = |source| Lost::Connect { address: address.to_owned(), source };
-        let stream = match timeout(patience, TcpStream::connect(address)).await {
+        Connection::open_through(address, address, tls, patience).await
+    }
+
+    /// Connects to `route`, which leads to the node at `address`. Its certificate must be for `address`.
+    pub(crate) async fn open_through(
+        route: &str,
+        address: &str,
+        tls: Option<&Tls>,
+        patience: Duration,
+    ) -> Result<Connection, Lost> {
+        let refused = |source| Lost::Connect { address: route.to_owned(), source };
+        let stream = match timeout(patience, TcpStream::connect(route)).await {
             Ok(connected) => connected.map_err(refused)?,
             Err(_) => return Err(refused(io::ErrorKind::TimedOut.into())),
         };

@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 
 use super::call::Cluster;
 use crate::cli::duration;
-use crate::common::{self, Context};
+use crate::common::Context;
 use crate::error::{Error, Kind, Result};
-use crate::login::Login;
+use crate::login::{Login, explain};
 use crate::ui::Cell;
 
 /// Measure the speed of the cluster with test clients.
@@ -67,7 +67,6 @@ const REMOVAL_ATTEMPTS: usize = 2;
 const PIPELINE_BYTES_MAX: usize = 4 << 20;
 /// The limit for the pipelines of all clients, which are in the memory of this machine.
 const ALL_PIPELINES_BYTES_MAX: usize = 1 << 30;
-const PATIENCE: Duration = Duration::from_secs(15);
 
 impl Args {
     fn key_bytes(&self) -> u64 {
@@ -117,19 +116,14 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             .because("one client may send 4 MiB at once, and all clients together 1 GiB")
             .hint("lower --pipeline, --value-bytes or --clients"));
     }
-    let cluster = Cluster::load(&args.login, context)?;
+    let cluster = Cluster::load(&args.login, context).await?;
     let all: Vec<String> = cluster.inventory.hosts.iter().map(|it| it.client_endpoint()).collect();
     // This also shows that the login works, and that the user may remove keys.
-    cluster.execute(&["DEL".to_owned(), KEY_PREFIX.to_owned()], context).await?;
-    let nodes = if context.selection_flags().is_empty() {
-        vec![leader(&cluster, &all, context).await?]
-    } else {
-        let hosts = common::select(context, &cluster.inventory)?;
-        hosts.iter().map(|host| host.client_endpoint()).collect()
-    };
-    let Cluster { login: credentials, tls, .. } = cluster;
-    let target =
-        Target { nodes, redirects: Some(all.clone()), credentials, tls, patience: PATIENCE };
+    cluster.execute(&["DEL".to_owned(), KEY_PREFIX.to_owned()]).await?;
+    let mut target = cluster.target.clone();
+    if context.selection_flags().is_empty() {
+        target.nodes = vec![leader(&cluster, &all).await?];
+    }
     let server = Server { target, key_prefix: KEY_PREFIX, replicas: 0 };
     if args.clean {
         let count = remove_keys(&server, all, keys).await?;
@@ -138,7 +132,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     }
     context.ui.confirm(&format!(
         "Put load on {} for {:?}, with up to {} of data? Other clients get slower meanwhile.",
-        server.target.nodes.join(", "),
+        Vec::from_iter(server.target.nodes.iter().map(|node| server.target.route(node))).join(", "),
         args.duration.saturating_mul(workloads.len() as u32),
         mebibytes(u64::from(keys) * args.key_bytes()),
     ))?;
@@ -172,8 +166,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 }
 
 /// Returns the client address of the leader. It is one of `known`, because it gets the password.
-async fn leader(cluster: &Cluster, known: &[String], context: &Context) -> Result<String> {
-    let reply = cluster.execute(&["CLUSTER".to_owned(), "SLOTS".to_owned()], context).await?;
+async fn leader(cluster: &Cluster, known: &[String]) -> Result<String> {
+    let reply = cluster.execute(&["CLUSTER".to_owned(), "SLOTS".to_owned()]).await?;
     let leader = first_node(&reply).and_then(|address| find_redirect(known, &address));
     leader.cloned().ok_or_else(|| {
         Error::new(Kind::Unavailable, "the cluster names no leader that is in the inventory")
@@ -207,7 +201,7 @@ async fn measure(
     });
     tokio::select! {
         measured = &mut clients => measured.expect("no measurement panics").map_err(|cause| {
-            let cause = harmless_text(&cause.to_string());
+            let cause = cause.downcast_ref().map_or_else(|| harmless_text(&cause.to_string()), explain);
             let hint = match cause.starts_with("MOVED") {
                 true => "with the setting `redirect`, only the leader serves clients: leave out --node and --label",
                 false => "`paxosctl status` shows the state of the cluster",

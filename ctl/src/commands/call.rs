@@ -4,14 +4,13 @@
 use std::time::Duration;
 
 use monitoring::format::harmless_text;
-use proof::client::{REDIRECTS_MAX, find_redirect, is_cut_off, word_of};
+use proof::client::{REDIRECTS_MAX, Target, find_redirect, is_cut_off, word_of};
 use proof::connection::{Connection, Lost};
 use proof::resp::Reply;
-use proof::stream::Tls;
 
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
-use crate::login::{self, Login, refused};
+use crate::login::{Login, explain, refused};
 use crate::run_cluster;
 
 /// Send one Redis command to the cluster; print the reply.
@@ -41,7 +40,7 @@ pub(super) const TLS_HINT: &str =
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     refuse_password(&args.command)?;
-    let reply = Cluster::load(&args.login, context)?.execute(&args.command, context).await?;
+    let reply = Cluster::load(&args.login, context).await?.execute(&args.command).await?;
     if !context.print_json(serde_json::json!({ "reply": json(&reply) })) {
         context.ui.value(&text(&reply));
     }
@@ -51,31 +50,28 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 /// What a Redis client needs to know about the cluster.
 pub(super) struct Cluster {
     pub(super) inventory: hosts::Inventory,
-    pub(super) login: Option<(String, String)>,
-    pub(super) tls: Option<Tls>,
+    pub(super) target: Target,
 }
 
 impl Cluster {
-    pub(super) fn load(login: &Login, context: &Context) -> Result<Cluster> {
+    pub(super) async fn load(login: &Login, context: &Context) -> Result<Cluster> {
         let (inventory, local) = run_cluster::load(context, common::load_inventory_quietly)?;
-        let login = login.credentials()?;
-        let tls = login::tls(&inventory)?;
-        if login.is_some() && local.is_some() {
+        let target =
+            login.target(&inventory, &common::select(context, &inventory)?, REPLY_WITHIN).await?;
+        if target.credentials.is_some() && local.is_some() {
             // Every account can take the port of a node that is down, and would get the password.
             return Err(Error::usage("cannot log in to a cluster of `paxosctl run`")
                 .because("it has no users, so the password must belong to another cluster")
                 .hint("name the inventory with -i, or leave out --user and PAXOS_USER"));
         }
-        Ok(Cluster { inventory, login, tls })
+        Ok(Cluster { inventory, target })
     }
 
     /// Sends a command to the first selected node that can execute it. An error reply is an error.
-    pub(super) async fn execute(&self, command: &[String], context: &Context) -> Result<Reply> {
-        let Cluster { inventory, login, tls } = self;
-        let hosts = common::select(context, inventory)?;
+    pub(super) async fn execute(&self, command: &[String]) -> Result<Reply> {
+        let Cluster { inventory, target } = self;
         // The addresses that were not tried yet, in reverse order.
-        let mut addresses: Vec<String> =
-            hosts.iter().rev().map(|host| host.client_endpoint()).collect();
+        let mut addresses: Vec<String> = target.nodes.iter().rev().cloned().collect();
         let mut error = Error::new(Kind::Unavailable, "no node can execute the command");
         let known: Vec<String> =
             inventory.hosts.iter().map(|host| host.client_endpoint()).collect();
@@ -83,24 +79,29 @@ impl Cluster {
         let mut has_connected = false;
         let mut has_tls_failed = false;
         while let Some(address) = addresses.pop() {
-            let connection = match connect(&address, tls.as_ref()).await {
-                Ok(connection) => connection,
+            let connection = match target.connect(&address, CONNECT_WITHIN).await {
+                Ok(connection) => connection.with_replies_up_to(REPLY_BYTES_MAX),
                 Err(cause) => {
                     has_tls_failed |= matches!(cause, Lost::Handshake(_));
-                    error =
-                        error.because(format!("{address}: {}", harmless_text(&cause.to_string())));
+                    let host =
+                        inventory.hosts.iter().find(|host| host.client_endpoint() == address);
+                    let name = host.map_or(&address, |host| &host.name);
+                    error = error.because(format!("{name}: {}", explain(&cause)));
                     continue;
                 }
             };
             has_connected = true;
-            let reply = match ask(connection, &address, command, login.as_ref()).await {
-                Ok(reply) => reply,
-                Err(cause) if cause.kind == Kind::Unavailable => {
-                    error = error.because(cause);
-                    continue;
-                }
-                Err(cause) => return Err(cause),
-            };
+            let reply =
+                match ask(connection, target.route(&address), command, target.credentials.as_ref())
+                    .await
+                {
+                    Ok(reply) => reply,
+                    Err(cause) if cause.kind == Kind::Unavailable => {
+                        error = error.because(cause);
+                        continue;
+                    }
+                    Err(cause) => return Err(cause),
+                };
             match (&reply, reply.moved_to()) {
                 (_, Some(leader)) if redirects < REDIRECTS_MAX => {
                     redirects += 1;
@@ -122,19 +123,21 @@ impl Cluster {
         if has_tls_failed {
             return Err(error.and_hint(TLS_HINT));
         }
-        Err(if has_connected { error } else { unless_blocked(error, &hosts).await })
+        Err(if has_connected { error } else { unless_blocked(error, target).await })
     }
 }
 
 /// Corrects the error "unavailable" after failed connections. If this machine does not reach the client
-/// ports of `hosts`, no node was asked, and the cluster may be healthy.
-pub(super) async fn unless_blocked(error: Error, hosts: &[&hosts::Host]) -> Error {
-    if !deploy::preflight::are_client_ports_blocked(hosts).await {
+/// ports of `target`, no node was asked, and the cluster may be healthy.
+pub(super) async fn unless_blocked(error: Error, target: &Target) -> Error {
+    let addresses = target.nodes.iter().map(|address| target.route(address).to_owned());
+    if !deploy::preflight::are_blocked(addresses.collect()).await {
         return error;
     }
     Error { kind: Kind::Unknown, ..error }
         .because("this machine reaches no client port, so the cluster may be healthy")
-        .and_hint("`paxosctl check` shows whether a firewall blocks the client ports")
+        .and_hint("`paxosctl check` shows whether a firewall blocks the client ports. This command connects \
+             directly, never through ssh or a jump host")
 }
 
 /// Returns an error if the command contains a login, because its password would be an argument.
@@ -169,11 +172,6 @@ fn json(reply: &Reply) -> serde_json::Value {
     }
 }
 
-async fn connect(address: &str, tls: Option<&Tls>) -> Result<Connection, Lost> {
-    let connection = Connection::open_with(address, tls, CONNECT_WITHIN).await?;
-    Ok(connection.with_patience(REPLY_WITHIN).with_replies_up_to(REPLY_BYTES_MAX))
-}
-
 /// Sends a command to one node. If the error has the kind `Unavailable`, the node has not executed
 /// the command.
 async fn ask(
@@ -192,7 +190,7 @@ async fn ask(
     };
     if let Some((user, password)) = login {
         let reply = connection.call(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await;
-        let reply = reply.map_err(|lost| unavailable(lost.to_string()))?;
+        let reply = reply.map_err(|lost| unavailable(explain(&lost)))?;
         if let Reply::Error(said) = executed(reply)? {
             let doing = format!("cannot log in to {address} as {user}");
             return Err(Error::new(Kind::Remote, doing).because(said));
@@ -201,7 +199,7 @@ async fn ask(
     let words: Vec<&[u8]> = command.iter().map(|word| word.as_bytes()).collect();
     executed(connection.call(&words).await.map_err(|lost| {
         let doing = format!("{address} did not reply to the command {}", command[0].to_uppercase());
-        Error::new(Kind::Unknown, doing).because(lost).hint(
+        Error::new(Kind::Unknown, doing).because(explain(&lost)).hint(
             "the outcome is unknown: the node may have executed the command. Read the data before \
              you send the command again",
         )

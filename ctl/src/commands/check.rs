@@ -120,6 +120,8 @@ fn show(context: &Context, hosts: &[Host], findings: &[Finding]) {
         let found = Vec::from_iter(findings.iter().filter(|finding| finding.result == result));
         let messages =
             found.iter().map(|it| (Some(&*it.node), format!("{} {}", it.check, it.message)));
+        // Passed checks keep the addresses of their hosts, because -v asks for details.
+        let hosts = if result == Outcome::Pass { &[] } else { hosts };
         for group in repeats::group(hosts, messages) {
             let Finding { check, message, .. } = found[group.first];
             let message = ui.complete(&group.for_all(message)).replace('\n', " ");

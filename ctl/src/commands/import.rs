@@ -17,7 +17,7 @@ use self::source::{Database, REPLY_WITHIN, Source, ask, cannot_read};
 use super::call::{TLS_HINT, unless_blocked};
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
-use crate::login::{self, Login, login_refused};
+use crate::login::{Login, login_refused};
 use crate::ui::Unit;
 
 /// Copy the data of a Redis server into the cluster.
@@ -95,15 +95,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         .map_err(|why| Error::usage("cannot use the URL of the Redis server").because(why))?;
     let inventory = common::load_inventory(context)?;
     let hosts = common::select(context, &inventory)?;
-    let target = Target {
-        nodes: hosts.iter().map(|host| host.client_endpoint()).collect(),
-        redirects: Some(inventory.hosts.iter().map(|host| host.client_endpoint()).collect()),
-        credentials: args.login.credentials()?,
-        tls: login::tls(&inventory)?,
-        patience: REPLY_WITHIN,
-    };
-    let mut cluster = Client::new(target, 0).with_replies_up_to(CLUSTER_REPLY_BYTES_MAX);
-    refuse_keys(&mut cluster, &hosts, args.replace).await?;
+    let target = args.login.target(&inventory, &hosts, REPLY_WITHIN).await?;
+    let mut cluster = Client::new(target.clone(), 0).with_replies_up_to(CLUSTER_REPLY_BYTES_MAX);
+    refuse_keys(&mut cluster, &target, args.replace).await?;
     let mut connection = source.open(args.source_ca.as_deref()).await?;
     let databases = source.databases(&mut connection).await?;
     let bytes_max = value_bytes_max(&mut cluster).await;
@@ -112,7 +106,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let mut survey = Survey::default();
     for &database in &databases {
         select(&mut connection, &mut cluster, database).await?;
-        refuse_keys(&mut cluster, &hosts, args.replace).await?;
+        refuse_keys(&mut cluster, &target, args.replace).await?;
         survey.add_database(&mut connection, database, bytes_max).await?;
     }
     if !args.skip_unsupported {
@@ -180,12 +174,12 @@ async fn value_bytes_max(cluster: &mut Client) -> usize {
     setting.unwrap_or(DEFAULT_BYTES)
 }
 
-async fn refuse_keys(cluster: &mut Client, hosts: &[&hosts::Host], replace: bool) -> Result<()> {
+async fn refuse_keys(cluster: &mut Client, target: &Target, replace: bool) -> Result<()> {
     let doing = "cannot read the number of keys in the cluster";
     let mut size = cluster.call(&[b"DBSIZE"]).await;
     // If a node is unreachable or has no quorum, the client sends its next request to another node.
     // A retry is safe, because `DBSIZE` only reads.
-    for _ in 1..hosts.len() {
+    for _ in 1..target.nodes.len() {
         if !matches!(size, CommandResult::Done(_)) {
             size = cluster.call(&[b"DBSIZE"]).await;
         }
@@ -198,7 +192,7 @@ async fn refuse_keys(cluster: &mut Client, hosts: &[&hosts::Host], replace: bool
         }
         CommandResult::Done(_) => Ok(()),
         CommandResult::Refused(word) if word == "CONNECT" => {
-            Err(unless_blocked(failed(doing, &word), hosts).await)
+            Err(unless_blocked(failed(doing, &word), target).await)
         }
         CommandResult::Refused(word) => Err(failed(doing, &word)),
         CommandResult::Unknown(why) => Err(failed(doing, why)),

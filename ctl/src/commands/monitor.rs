@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use deploy::cluster_state;
 use deploy::fleet::Fleet;
+use deploy::route::{Port, Routes};
 use hosts::Inventory;
 use monitoring::alertmanager::Alertmanager;
 use monitoring::http;
@@ -28,6 +29,8 @@ use owner::Owner;
 use process::Detached;
 
 pub(super) const DIR: &str = ".monitor";
+/// `render --private` leaves this empty file, so that later changes of the members keep the choice.
+const PRIVATE_MARK: &str = "private-addresses";
 /// Maximum time until Prometheus or Grafana is ready. Usually two seconds are enough, but
 /// Prometheus may have to read the data of many days.
 const READY_WITHIN: Duration = Duration::from_secs(120);
@@ -70,7 +73,12 @@ enum Action {
     /// Write the files of Prometheus and Grafana: list of nodes, alert rules and dashboards.
     ///
     /// If Prometheus and Grafana are running, they read the new files.
-    Render,
+    Render {
+        /// Name the nodes by `advertise`, for a Prometheus in the private network of the hosts [default:
+        /// the addresses at which this machine reaches them].
+        #[arg(long)]
+        private: bool,
+    },
     /// Write the files, and start Prometheus and Grafana unless they are running already.
     Up,
     /// Stop Prometheus and Grafana. Their data stays.
@@ -83,7 +91,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let dir =
         std::path::absolute(&args.dir).map_err(common::file_error("find the folder", &args.dir))?;
     match args.action {
-        Action::Render => {
+        Action::Render { .. } => {
             let inventory = common::load_inventory(context)?;
             let _lock = lock_folder(&dir).await?;
             render(inventory, &args, &dir, context).await?;
@@ -167,14 +175,15 @@ async fn render(
         grafana: ([127, 0, 0, 1], args.grafana_port).into(),
         scrape_interval: inventory.monitoring.scrape_interval,
     };
-    let samples = StatusReader::new(&inventory, true).samples().await;
+    let samples = StatusReader::new(&inventory, true).await.samples().await;
     let statuses = samples.iter().filter_map(|sample| sample.outcome.as_ref().ok());
     let statuses = statuses.map(|reading| &reading.status);
     let owner = owner(&inventory, statuses.clone());
     owner.refuse_foreign_list(dir)?;
     let mut files = Vec::from_iter(owner.uuid_file());
     let members = status::newest_configuration(statuses);
-    let targets = targets(&inventory, members);
+    mark_private(dir, matches!(args.action, Action::Render { private: true }))?;
+    let targets = targets(&inventory, members, &routes_for(dir, &inventory).await);
     inventory.hosts.retain(|host| members.is_none_or(|members| members.member(host.id).is_some()));
     files.extend(monitor::render(dir, &settings, &inventory.cluster.name, &targets));
     files.extend(args.alertmanager.as_ref().map(|named| monitor::alertmanagers_file(&named.0)));
@@ -193,17 +202,42 @@ async fn render(
 
 fn owner<'a>(inventory: &Inventory, statuses: impl Iterator<Item = &'a NodeStatus>) -> Owner<'_> {
     let uuid = cluster_state::cluster_uuid(statuses);
-    Owner { name: &inventory.cluster.name, uuid, hosts: targets(inventory, None) }
+    Owner {
+        name: &inventory.cluster.name,
+        uuid,
+        hosts: targets(inventory, None, &Routes::advertised(Port::Http)),
+    }
+}
+
+fn mark_private(dir: &Path, is_private: bool) -> Result<()> {
+    let mark = dir.join(PRIVATE_MARK);
+    match (is_private, mark.exists()) {
+        (true, false) => common::write_atomically(&mark, ""),
+        (false, true) => std::fs::remove_file(&mark).map_err(common::file_error("remove", &mark)),
+        _ => Ok(()),
+    }
+}
+
+/// Returns how the Prometheus that reads the files in `dir` reaches the nodes.
+async fn routes_for(dir: &Path, inventory: &Inventory) -> Routes {
+    match dir.join(PRIVATE_MARK).exists() {
+        true => Routes::advertised(Port::Http),
+        false => Routes::find(inventory, Port::Http).await,
+    }
 }
 
 /// Returns the hosts of the inventory that are members, or all of them if `members` is `None`. Other
 /// members are left out, because a host must not choose the addresses that this machine connects to.
-fn targets(inventory: &Inventory, members: Option<&Configuration>) -> Vec<ScrapeTarget> {
+fn targets(
+    inventory: &Inventory,
+    members: Option<&Configuration>,
+    routes: &Routes,
+) -> Vec<ScrapeTarget> {
     let of_host = |host: &hosts::Host| ScrapeTarget {
         node: host.name.clone(),
         host: host.address.clone(),
         zone: host.labels.get("zone").cloned().unwrap_or_default(),
-        address: host.http_endpoint(),
+        address: routes.to(host),
     };
     let is_member = |host: &&hosts::Host| members.is_none_or(|it| it.member(host.id).is_some());
     inventory.hosts.iter().filter(is_member).map(of_host).collect()
@@ -222,10 +256,10 @@ pub(super) async fn follow_members(inventory: &Inventory, fleet: &Fleet, context
     }
     let now = cluster_state::read(fleet).await;
     let Some(members) = now.configuration() else { return };
-    let targets = targets(inventory, Some(members));
-    let file = monitor::targets_file(&inventory.cluster.name, &targets);
     let owner = owner(inventory, now.statuses());
     for folder in folders.iter().filter(|folder| owner.has_list_in(folder)) {
+        let targets = targets(inventory, Some(members), &routes_for(folder, inventory).await);
+        let file = monitor::targets_file(&inventory.cluster.name, &targets);
         let marked = owner.uuid_file().map_or(Ok(false), |uuid| replace_file(folder, &uuid));
         match marked.and_then(|_| replace_file(folder, &file)) {
             Ok(false) => {}
@@ -271,7 +305,7 @@ async fn say_where_alerts_go(dir: &Path, context: &Context) {
 /// because it runs on this machine.
 async fn warn_of_unreadable(inventory: &Inventory, context: &Context) {
     let (mut warnings, mut is_forbidden) = (Vec::new(), false);
-    for sample in StatusReader::new(inventory, false).samples().await {
+    for sample in StatusReader::new(inventory, false).await.samples().await {
         if let Err(failure) = &sample.outcome {
             let node = &sample.target.node;
             warnings.push(format!("Prometheus cannot read the metrics of {node}: {failure}"));
@@ -378,7 +412,7 @@ mod tests {
             http: "127.0.0.1:22".to_owned(),
         };
         let members = Configuration { members: vec![member(1), member(2)], ..Default::default() };
-        let targets = targets(&inventory, Some(&members));
+        let targets = targets(&inventory, Some(&members), &Routes::advertised(Port::Http));
         assert_eq!(targets.iter().map(|it| &*it.address).collect::<Vec<_>>(), ["10.0.0.1:7381"]);
     }
 

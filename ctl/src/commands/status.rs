@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use clap::ValueEnum;
 use deploy::facts::AllFacts;
 use deploy::fleet::Member;
+use deploy::route::{Port, Routes};
 use deploy::ssh::{Destination, Session, sudo};
 use deploy::{cluster_state, diagnosis, facts, unfinished};
 use hosts::{Host, Inventory};
@@ -97,7 +98,7 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
     let (inventory, local) = run_cluster::load(context, common::load_inventory_quietly)?;
     context.ui.set_hosts(&inventory.hosts);
     args.no_ssh |= local.is_some();
-    let mut reader = StatusReader::new(&inventory, !args.no_ssh);
+    let mut reader = StatusReader::new(&inventory, !args.no_ssh).await;
     let is_wide = matches!(context.global.output, Format::Wide | Format::WideJson);
     if args.watch && is_wide {
         return Err(Error::usage("--watch cannot show the wide output")
@@ -112,7 +113,7 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
     };
     // The user cannot type the password within the time limit of a reading, so read again.
     if args.wait.is_none() && sudo::was_typed().await {
-        reader = StatusReader::new(&inventory, true);
+        reader = StatusReader::new(&inventory, true).await;
         status = reader.once(READ_WITHIN).await;
     }
     let mut details = Details::default();
@@ -295,12 +296,13 @@ pub struct StatusReader {
 }
 
 impl StatusReader {
-    pub fn new(inventory: &Inventory, with_ssh: bool) -> StatusReader {
+    pub async fn new(inventory: &Inventory, with_ssh: bool) -> StatusReader {
+        let routes = Routes::find(inventory, Port::Http).await;
         let target = |host: &Host| Target {
             node: host.name.clone(),
             id: host.id,
             host: host.address.clone(),
-            http: host.http_endpoint(),
+            http: routes.to(host),
         };
         let logins = Arc::new(Logins { inventory: inventory.clone(), members: Mutex::default() });
         StatusReader {
@@ -472,8 +474,10 @@ impl Logins {
         if ssh.jump.is_empty() {
             ssh.connect_timeout = ssh.connect_timeout.min(CONNECT_WITHIN);
         }
-        let connected = Session::connect(&destination)
+        // The login outlives the time limit of a reading, because the user may be typing a password.
+        let connected = tokio::spawn(async move { Session::connect(&destination).await })
             .await
+            .map_err(|ended| Failure::Silent(ended.to_string()))?
             .map(|session| Member { host: Arc::new(host.clone()), session })
             .map_err(|error| (Instant::now(), cluster_state::failed_login(&error)));
         self.members.lock().await.insert(id, connected.clone());

@@ -10,6 +10,13 @@ use crate::node_program::paxosctl_binary;
 use crate::skipped;
 use crate::terminal::tmux::Tmux;
 
+/// Lets `faillock` record each failure of sudo, and keep it after a success.
+const PAM: &str = "auth sufficient pam_unix.so nodelay
+auth requisite pam_faillock.so authfail nodelay dir=/run/lock
+auth required pam_deny.so
+account required pam_permit.so
+session required pam_permit.so";
+
 /// Creates a lab, and an inventory with these logins, as the lines in README do.
 fn init(purpose: &str, logins: &[&str]) -> Option<(Site, PathBuf)> {
     if !Path::new("/usr/bin/sudo").exists() {
@@ -39,6 +46,12 @@ fn owners(site: &Site, host: &str) -> String {
 #[test]
 fn login_with_sudo_gives_the_same_result_as_root() {
     let Some((site, inventory)) = init("cloud", &["ubuntu", "ubuntu", "root"]) else { return };
+    let configure =
+        |line: &str| site.lab.output("n1", &format!("echo '{line}' >> /etc/sudoers")).unwrap();
+    configure("Defaults requiretty");
+    let remedy = "Defaults:ubuntu !requiretty";
+    site.ctl(&inventory, &["check", "-n", "n1"]).expect(4).says(remedy).never_says("NOPASSWD");
+    configure(remedy);
     site.ctl(&inventory, &["check"]).expect(0);
     assert_eq!(site.lab.output("n1", "ls -A /opt").unwrap(), "", "`check` leaves nothing");
     site.ctl(&inventory, &["up"]).expect(0);
@@ -54,6 +67,9 @@ fn login_with_sudo_gives_the_same_result_as_root() {
 #[test]
 fn password_of_sudo_is_asked_once_and_only_on_a_terminal() {
     let Some((site, inventory)) = init("asked", &["admin"; 3]) else { return };
+    let on_all =
+        |script: &str| ["n1", "n2", "n3"].map(|host| site.lab.output(host, script).unwrap());
+    on_all(&format!("echo '{PAM}' > /run/pam && mount --bind /run/pam /etc/pam.d/sudo"));
     for command in ["check", "up"] {
         let said = site.ctl(&inventory, &[command]).says("sudo").says("password").says("terminal");
         assert_ne!(said.code, 0);
@@ -62,10 +78,14 @@ fn password_of_sudo_is_asked_once_and_only_on_a_terminal() {
     let is_question = |line: &str| line.contains("sudo") && line.trim_end().ends_with(':');
     terminal.enter(&format!("{} -i mine.toml up --yes", paxosctl_binary()));
     terminal.until("the question", |screen| screen.lines().any(is_question));
+    terminal.answer("mistyped");
+    terminal.until("the second question", |screen| screen.contains("wrong password"));
     terminal.answer(SUDO_PASSWORD);
     terminal.until_exit(0);
     let shown = terminal.history();
-    assert_eq!(shown.lines().filter(|line| is_question(line)).count(), 1, "{shown}");
+    assert_eq!(shown.lines().filter(|line| is_question(line)).count(), 2, "{shown}");
+    let failures = on_all("faillock --dir /run/lock --user admin").concat();
+    assert_eq!(failures.lines().filter(|line| line.ends_with(" V")).count(), 1, "{failures}");
     assert!(!shown.contains(SUDO_PASSWORD), "{shown}");
     assert!(owners(&site, "n1").starts_with("paxos:paxos"));
     let search = format!("! grep -rlsF {SUDO_PASSWORD} /opt /var/lib /var/log /tmp /home");

@@ -84,13 +84,16 @@ impl Cluster {
     fn firewalls_are_named_on_new_hosts(&self) {
         self.firewall(&["n2"], "tcp dport { 6379, 7381 } drop");
         let said = self.ctl("check").expect(0);
-        let said = said.says("the client port 6379 cannot be reached from n1, n3, this machine");
-        let said = said.says("the HTTP port 7381 cannot be reached from n1, n3, this machine");
+        let said = said
+            .says("the client port 6379 cannot be reached from the other hosts and this machine");
+        let said =
+            said.says("the HTTP port 7381 cannot be reached from the other hosts and this machine");
         assert_eq!(said.stdout.matches("cannot be reached").count(), 2, "{said:?}");
 
         self.firewall(&VOTERS, "tcp dport 7380 drop");
         let said = self.ctl("up --settle 1s").expect(9);
-        said.says("n2: the peer port 7380 cannot be reached from n1, n3: open it in the firewall");
+        said.says("n1: the peer port 7380 cannot be reached from the other hosts: open it")
+            .says("(the same for n2, n3)");
         self.firewall(&VOTERS, "accept");
         self.ctl("up").expect(0);
         self.site.ctl(&self.three, &HEALTHY).expect(0);
@@ -100,8 +103,9 @@ impl Cluster {
         // The connections between the nodes exist already, so the cluster stays healthy.
         self.firewall(&["n3"], "tcp flags syn tcp dport { 6379, 7380 } reject with tcp reset");
         let said = self.ctl("check").expect(4);
-        let said = said.says("the client port 6379 cannot be reached from n1, n2, this machine");
-        let said = said.says("the peer port 7380 cannot be reached from n1, n2");
+        let said = said
+            .says("the client port 6379 cannot be reached from the other hosts and this machine");
+        let said = said.says("the peer port 7380 cannot be reached from the other hosts");
         assert_eq!(said.stdout.matches("cannot be reached").count(), 2, "{said:?}");
 
         self.firewall(&VOTERS, "tcp dport 6379 reject with icmpx type admin-prohibited");
@@ -196,7 +200,7 @@ impl Cluster {
     fn firewall_of_a_new_member_is_named(&self) {
         self.firewall(&["n4"], "tcp dport 7380 drop; tcp sport 7380 drop");
         let said = self.ctl_with(&self.inventory(4, &[]), "member add n4 --yes --catch-up 1s");
-        said.expect(9).says("n4: the peer port 7380 cannot be reached from n1, n2, n3");
+        said.expect(9).says("n4: the peer port 7380 cannot be reached from the other hosts");
     }
 
     fn destroy_removes_old_data(&self) {

@@ -62,7 +62,7 @@ async fn call_and_import_verify_the_certificates() {
     let other = "tls = { ca = \"other.pem\", ca_key = \"other.key\", allow_plain = true }";
     ctl(&site, other, &["up", "--new-ca"]).expect(0).says("created a CA");
     ctl(&site, other, &["up", "--new-ca"]).expect(7).says("other.pem exists");
-    ctl(&site, other, &["call", "PING"]).expect(5).says("UnknownIssuer");
+    ctl(&site, other, &["call", "PING"]).expect(5).says("not signed by a trusted CA");
 
     if !has_redis_cli() || Command::new("redis-server").arg("--version").output().is_err() {
         return crate::skipped("import, because there is no redis-server");
@@ -83,7 +83,7 @@ async fn call_and_import_verify_the_certificates() {
     cli.arg("--cacert").arg(&site.ca).args(["-u", &url, "SET", "city", "Gouda"]);
     Said::of(cli.output().unwrap()).says("OK");
 
-    ctl(&site, tls, &["import", &url]).says("UnknownIssuer").says("--source-ca");
+    ctl(&site, tls, &["import", &url]).says("not signed by a trusted CA").says("--source-ca");
     let import = ["import", &url, "--source-ca", "ca.pem"];
     ctl(&site, other, &import).says("the TLS handshake with the cluster failed");
     ctl(&site, tls, &import).expect(0).says("imported 1 keys");

@@ -92,7 +92,7 @@ async fn running_cluster_moves_to_tls_and_renews_certificates_without_a_restart(
     write_files("n1", "n1");
     write_files("n2", "n1");
     cluster.write(2, Some(OWN));
-    cluster.ctl("check -n n2").says("FAIL").says("not valid for name");
+    cluster.ctl("check -n n2").says("FAIL").says("is not valid for 10.");
     write_files("n2", "n2");
     cluster.ctl("up --allow lockout").expect(0).says("~ tls: allowed -> required");
     cluster.ctl("status").says("the certificate of n2 expires within 20 days");

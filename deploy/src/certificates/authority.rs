@@ -59,10 +59,11 @@ impl Authority {
         Ok(Authority { issuer, trust: Trust::of(Some(ca))? })
     }
 
-    /// Makes a new key, and a certificate that is valid only for `address`.
-    pub fn issue(&self, address: &str, now: SystemTime) -> Result<Pair> {
+    /// Makes a new key, and a certificate that is valid only for `names`.
+    pub fn issue(&self, names: &[&str], now: SystemTime) -> Result<Pair> {
         let key = KeyPair::generate().map_err(cannot_make)?;
-        let mut params = CertificateParams::new([address.to_owned()]).map_err(cannot_make)?;
+        let owned = Vec::from_iter(names.iter().map(|name| (*name).to_owned()));
+        let mut params = CertificateParams::new(owned).map_err(cannot_make)?;
         params.distinguished_name.push(DnType::CommonName, "paxos node");
         params.not_before = (now - BACKDATED).into();
         params.not_after = (now + DAY * CERTIFICATE_DAYS).into();
@@ -73,7 +74,7 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         let signed = params.signed_by(&key, &self.issuer).map_err(cannot_make)?;
         let chain = Chain::parse(&pem("CERTIFICATE", signed.der())).map_err(cannot_make)?;
-        self.trust.verify(&chain, address, now).map_err(|error| {
+        self.trust.verify(&chain, names, now).map_err(|error| {
             error.hint(
                 "`tls.ca_key` works only with a CA that `paxosctl` has created. For another CA, name \
                  your own files with `tls.certificate` and `tls.key`",

@@ -1,10 +1,11 @@
 //! Verifies certificates as a client does.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use certificate::Chain;
+use certificate::{Chain, explain, is_marked_as_ca};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
@@ -55,34 +56,62 @@ impl Trust {
         Arc::new(builder.with_root_certificates(self.0).with_no_client_auth())
     }
 
-    /// Returns an error if a client that connects to `address` would refuse the chain.
-    pub fn verify(&self, chain: &Chain, address: &str, now: SystemTime) -> Result<()> {
-        let error = Error::usage("clients would refuse the certificate");
-        let name = ServerName::try_from(address).map_err(|cause| error.clone().because(cause))?;
+    /// Returns an error if a client that connects to any of `names` would refuse the chain.
+    pub fn verify(&self, chain: &Chain, names: &[&str], now: SystemTime) -> Result<()> {
+        let error = || Error::usage("clients would refuse the certificate");
+        let refusal = |cause| error().because(explain(&cause)).hint(remedy(&cause, names));
         let own = ParsedCertificate::try_from(chain.own()).expect("`Chain` has parsed it");
-        verify_server_name(&own, &name).map_err(|cause| {
-            error.clone().because(cause).hint(format!(
-                "nodes send Sentinel and Cluster clients to {address}. Get a certificate with this \
-                 subject alternative name, or set `advertise` of the host to a name in the certificate"
-            ))
-        })?;
         let now = UnixTime::since_unix_epoch(now.duration_since(UNIX_EPOCH).unwrap_or_default());
         let algorithms = default_provider().signature_verification_algorithms.all;
         let others = chain.intermediates();
-        verify_server_cert_signed_by_trust_anchor(&own, &self.0, others, now, algorithms).map_err(
-            |cause| {
-                let hint = match cause {
-                    rustls::Error::InvalidCertificate(
-                        CertificateError::ExpiredContext { .. }
-                        | CertificateError::NotValidYetContext { .. },
-                    ) => "get a new certificate, or correct the clock of this machine",
-                    _ => {
-                        "name the certificate of its CA with `tls.ca` in the inventory, and append \
-                         those of intermediate CAs to the file. The certificate of a node must not be a CA"
-                    }
-                };
-                error.because(cause).hint(hint)
-            },
-        )
+        verify_server_cert_signed_by_trust_anchor(&own, &self.0, others, now, algorithms)
+            .map_err(refusal)?;
+        for name in names {
+            let invalid = |_| error().because(format!("no certificate can have the name {name}"));
+            verify_server_name(&own, &ServerName::try_from(*name).map_err(invalid)?)
+                .map_err(refusal)?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the names in a certificate. rustls lists them only in the error for another name, as
+/// `DnsName("db")` or `IpAddress(10.0.0.1)`.
+pub(super) fn names_in(chain: &Chain) -> Vec<String> {
+    use CertificateError::NotValidForNameContext;
+    let own = ParsedCertificate::try_from(chain.own()).expect("`Chain` has parsed it");
+    let other = ServerName::try_from("name.invalid").expect("this is a DNS name");
+    let Err(rustls::Error::InvalidCertificate(NotValidForNameContext { presented, .. })) =
+        verify_server_name(&own, &other)
+    else {
+        return Vec::new();
+    };
+    let name = |text: &String| Some(text.split_once('(')?.1.trim_matches(['"', ')']).to_owned());
+    presented.iter().filter_map(name).collect()
+}
+
+fn remedy(cause: &rustls::Error, names: &[&str]) -> String {
+    use CertificateError::{BadSignature, ExpiredContext, NotValidYetContext, UnknownIssuer};
+    use rustls::Error::InvalidCertificate;
+    let kind = |name: &str| if name.parse::<IpAddr>().is_ok() { "IP" } else { "DNS" };
+    let names = Vec::from_iter(names.iter().map(|name| format!("{}:{name}", kind(name)))).join(",");
+    match cause {
+        InvalidCertificate(ExpiredContext { .. } | NotValidYetContext { .. }) => {
+            "get a new certificate, or correct the clock of this machine".to_owned()
+        }
+        InvalidCertificate(UnknownIssuer | BadSignature) => {
+            "name the certificate of its CA with `tls.ca` in the inventory, and append those of \
+             intermediate CAs to the file"
+                .to_owned()
+        }
+        InvalidCertificate(cause) if is_marked_as_ca(cause) => format!(
+            "run `openssl req -x509` with `-addext basicConstraints=critical,CA:FALSE` and `-addext \
+             subjectAltName={names}`, and put the certificate into the file `tls.ca` too. Or let \
+             paxosctl make the certificates, with `tls.ca` and `tls.ca_key`"
+        ),
+        _ => format!(
+            "get a certificate for servers with `subjectAltName={names}`. Clients need `advertise` \
+             of the host, and `tls.names`"
+        ),
     }
 }

@@ -195,10 +195,17 @@ fn of_tls(inventory: &Inventory, model: &Facts, host: &HostPlan) -> Vec<Risk> {
         )),
         _ => {}
     }
-    if let (Some(old), Some(new)) = (&model.tls, certificates::installed(&host.node_toml))
-        && old.certificate != new.certificate
-        && certificates::is_of_another_authority(wanted, old)
-    {
+    let (Some(old), Some(new)) = (&model.tls, certificates::installed(&host.node_toml)) else {
+        return risks;
+    };
+    let lost = inventory.host_by_id(host.id).map(|host| certificates::lost_names(host, old, &new));
+    if let Some(names) = lost.filter(|names| !names.is_empty()) {
+        risks.push(RiskKind::Lockout.risk(
+            format!("locks out TLS clients that connect to {}", names.join(" or ")),
+            "to keep a name in the certificates, list it in `tls.names` in the inventory",
+        ));
+    }
+    if old.certificate != new.certificate && certificates::is_of_another_authority(wanted, old) {
         risks.push(RiskKind::Lockout.risk(
             "locks out all clients that trust only the present CA",
             "check that `tls.ca` names the CA of this cluster. Give a new CA to all clients first",

@@ -72,6 +72,14 @@ fn includes(defaults: &Options) -> String {
     format!("Include \"{of_user}/config\"\nInclude \"{of_system}/ssh_config\"")
 }
 
+/// Returns the name or address to which ssh connects, which differs from an alias. Returns `None` if ssh
+/// goes through a jump host or a proxy.
+pub(crate) async fn direct_address(destination: &Destination) -> Option<String> {
+    let options = Options::of(destination).await.ok()?;
+    let is_direct = options.get("proxyjump").or(options.get("proxycommand")).is_none();
+    options.get("hostname").filter(|_| is_direct).map(str::to_owned)
+}
+
 /// The options that plain `ssh` would use for one host: the output of `ssh -G`.
 pub(super) struct Options(String);
 

@@ -16,7 +16,7 @@ use tokio::io::{AsyncBufRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::destination::Destination;
-use super::sudo;
+use super::sudo::{Refusal, Turn};
 use super::text::{last_lines, quote, quote_path, read_line};
 use crate::error::{Error, Kind, Result};
 use crate::release;
@@ -29,8 +29,8 @@ const LINES_FOR_PROFILE: usize = 8;
 /// Time for a host to answer. Some hosts need seconds to start a shell.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 const LINE_BYTES_MAX: u64 = 256 << 10;
-/// An honest host asks for root, for the password, and for the program once for each temporary folder.
-const ANSWERS_MAX: usize = 8;
+/// An honest host asks for root, for a few passwords, and for the program once for each temporary folder.
+const ANSWERS_MAX: usize = 14;
 
 /// Returns the command that ssh passes to the login shell. It runs the first line of stdin that begins
 /// with `mark`, and never reads again: if `paxos-host` is killed, the rest of stdin is data. Some profiles remove the system folders from `PATH`, or name startup files for each shell.
@@ -55,6 +55,8 @@ pub(super) struct Loader<'a, To, From> {
     said: String,
     has_answered: bool,
     uses_sudo: bool,
+    /// Held while sudo checks passwords.
+    turn: Option<Turn<'a>>,
 }
 
 impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From> {
@@ -72,6 +74,7 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
             said: String::new(),
             has_answered: false,
             uses_sudo: false,
+            turn: None,
         }
     }
 
@@ -85,25 +88,26 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         };
         let lines = "\n".repeat(LINES_FOR_PROFILE) + &self.command(sudo);
         self.send(lines.as_bytes()).await?;
-        let (mut program, mut has_sent_password) = (None, false);
+        let mut program = None;
         for _ in 0..ANSWERS_MAX {
             let answer = self.next_answer().await?;
             match Vec::from_iter(answer.split_whitespace())[..] {
                 ["needs-root"] if sudo != "never" => self.uses_sudo = true,
-                ["password"] if !self.uses_sudo => break,
-                ["password"] if has_sent_password => {
-                    return Err(self.no_sudo("sudo refuses the password"));
+                ["sudo-refuses"] if self.uses_sudo && self.turn.is_none() => {
+                    self.take_turn().await?
                 }
                 ["password"] => {
-                    let Some(password) = sudo::password(&self.destination.login()).await else {
-                        let cause = "sudo needs a password, but there is no terminal to ask for it";
-                        return Err(self.no_sudo(cause));
-                    };
-                    has_sent_password = true;
+                    let Some(turn) = &mut self.turn else { break };
+                    let password =
+                        turn.answer().await.map_err(|it| it.explain(self.destination))?;
+                    self.said.clear();
                     self.send(format!("{password}\n").as_bytes()).await?;
                 }
                 ["found", arch, ref digest @ ..] => {
                     self.uses_sudo = false;
+                    if let Some(turn) = self.turn.take() {
+                        turn.record_success();
+                    }
                     let own = release::host_program(&self.destination.binary, arch);
                     let own = own.map_err(|error| error.on(&*self.destination.name))?;
                     let line = match digest.first() {
@@ -122,7 +126,7 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
             }
         }
         Err(match self.uses_sudo {
-            true => self.no_sudo(&self.said),
+            true => self.no_sudo(),
             false => self.error(Kind::Remote).because(&self.said).hint(
                 "the program needs sha256sum, and one folder of /tmp, /var/tmp, /dev/shm and the home \
                  folder that has free space and allows programs",
@@ -130,8 +134,18 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         })
     }
 
+    /// Lets the shell start sudo again, if it only lacks a password and the user has typed one.
+    async fn take_turn(&mut self) -> Result<()> {
+        let turn = match Refusal::of(&std::mem::take(&mut self.said)) {
+            Refusal::NeedsPassword => Turn::take(self.destination).await,
+            refusal => Err(refusal),
+        };
+        self.turn = Some(turn.map_err(|refusal| refusal.explain(self.destination))?);
+        self.send(b"\n").await
+    }
+
     /// Returns the line that runs the script, again with sudo if necessary, and then says that it has
-    /// ended.
+    /// ended. If sudo does not work without a question, the shell first waits for an empty line.
     fn command(&self, sudo: &str) -> String {
         let Destination { rights, deploy_dir, data_dir, .. } = self.destination;
         let lines = SCRIPT.lines().filter(|line| !line.starts_with('#'));
@@ -142,9 +156,12 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         let run =
             |sudo| format!("/bin/sh -c \"$s\" paxosctl {mark} {sudo} {rights} {folders} 2>&1");
         let prompt = format!("\"$(printf '\\n{mark} password\\n ')\"");
+        let wait = format!(
+            "sudo -n /bin/sh -c : </dev/null 2>&1 || {{ echo {mark} sudo-refuses; read -r m; }}"
+        );
         format!(
-            "{mark} echo; s=$(printf %b {script}); {}; [ $? != {NEEDS_ROOT} ] || sudo -S -p {prompt} {}; \
-             echo; echo {mark} ended\n",
+            "{mark} echo; s=$(printf %b {script}); {}; [ $? != {NEEDS_ROOT} ] || \
+             {{ {wait} && sudo -S -p {prompt} {}; }}; echo; echo {mark} ended\n",
             run(sudo),
             run("never")
         )
@@ -209,21 +226,12 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         )
     }
 
-    fn no_sudo(&self, cause: &str) -> Error {
-        let Destination { name, deploy_dir, data_dir, ssh, .. } = self.destination;
-        let login = ssh.user.as_deref().unwrap_or("the login");
-        let need = match ssh.sudo {
-            Some(_) => format!("{login} is not root, and must use sudo"),
-            None => format!(
-                "{login} may not write to {} and {}, so paxosctl needs sudo",
-                deploy_dir.display(),
-                data_dir.display()
-            ),
-        };
-        Error::new(Kind::Remote, "cannot use sudo").on(&**name).because(need).because(cause).hint(format!(
-            "type the password on a terminal, or allow sudo without a password (NOPASSWD). For a login \
-             without sudo, prepare the host once with `paxosctl bootstrap -n {name} --as root`"
-        ))
+    fn no_sudo(&mut self) -> Error {
+        let refusal = Refusal::of(&self.said);
+        if let (Refusal::WrongPassword, Some(turn)) = (&refusal, &mut self.turn) {
+            turn.record_refusal();
+        }
+        refusal.explain(self.destination)
     }
 
     fn other_protocol(&self, version: &str) -> Error {

@@ -171,7 +171,8 @@ impl Session {
     fn decrypt(&mut self, mut received: &[u8]) -> io::Result<()> {
         while !received.is_empty() && !self.has_ended {
             let count = self.tls.read_tls(&mut received)?;
-            let state = self.tls.process_new_packets().map_err(invalid)?;
+            let state =
+                self.tls.process_new_packets().map_err(|it| invalid(certificate::explain(&it)))?;
             self.has_ended = state.peer_has_closed();
             if self.tls.is_handshaking() {
                 self.handshake_bytes += count;

@@ -4,7 +4,7 @@ use std::io;
 use std::pin::Pin;
 use std::time::Duration;
 
-use rustls::{AlertDescription, CertificateError};
+use rustls::AlertDescription;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, Join, Take};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -141,9 +141,6 @@ fn read_error(source: io::Error) -> LinkError {
             let text = "this node's key belongs to no member that the peer knows";
             LinkError::RefusedByPeer(Refusal::new(RefusalCode::WrongKey, text))
         }
-        Some(rustls::Error::InvalidCertificate(CertificateError::Other(other))) => {
-            LinkError::Tls(other.0.to_string())
-        }
-        Some(error) => LinkError::Tls(error.to_string()),
+        Some(error) => LinkError::Tls(certificate::explain(error)),
     }
 }

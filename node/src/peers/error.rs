@@ -7,10 +7,10 @@ use crate::wire::{Refusal, RefusalCode, WireError};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LinkError {
-    #[error("cannot {doing}: {source}")]
+    #[error("cannot {doing}: {}", certificate::explain_io(source))]
     Io { doing: &'static str, source: io::Error },
     /// The socket of an established connection has failed.
-    #[error(transparent)]
+    #[error("{}", certificate::explain_io(.0))]
     Socket(#[from] io::Error),
     #[error("the TLS handshake failed: {0}")]
     Tls(String),

@@ -199,14 +199,14 @@ impl Pages {
                 "{from} may not read this page: only the node's own machine, the members, and the \
                  networks in `scrape_from` may. To allow this address, write scrape_from = \
                  [\"{from}\"] under [security] in the inventory, and run `paxosctl up`. No node \
-                 restarts. To look now, use the ssh tunnel that `paxosctl up --dry-run` prints. \
+                 restarts. To look now, use the ssh tunnel that `paxosctl monitor page` prints. \
                  Every address may read /healthz and /readyz.\n"
             ));
         }
         let unknown = request.hosts.iter().find(|host| !self.is_known(host))?;
         Some(format!(
             "this node does not show this page under the name `{unknown}`, because the name may \
-             belong to a foreign web site. Use the IP address of the node, or its address in the \
+             belong to a foreign web site. Use the IP address of the node, or its `advertise` in the \
              inventory.\n"
         ))
     }

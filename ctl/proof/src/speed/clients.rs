@@ -69,9 +69,9 @@ impl Server {
 
     /// Opens the connection of the client with this number, and logs in.
     pub async fn connect(&self, number: usize) -> Result<Connection> {
-        let Target { nodes, credentials, tls, patience, .. } = &self.target;
+        let Target { nodes, credentials, patience, .. } = &self.target;
         let address = &nodes[number % nodes.len()];
-        let mut connection = Connection::open_with(address, tls.as_ref(), *patience).await?;
+        let mut connection = self.target.connect(address, *patience).await?;
         if let Some((user, password)) = credentials {
             succeeded(connection.call(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await?)?;
         }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use deploy::bundle::{self, Item};
+use deploy::route::{Port, Routes};
 use hosts::Host;
 use serde_json::json;
 
@@ -33,8 +34,9 @@ pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
     let fleet = common::connect_selected(context, &inventory).await?;
     let mut items = bundle::collect(&fleet).await;
     let missing = hosts.iter().filter(|host| fleet.member(host.id).is_none());
+    let routes = Routes::find(&inventory, Port::Http).await;
     for host in missing {
-        items.extend(pages(host).await);
+        items.extend(pages(host, &routes).await);
     }
     let mut problems: Vec<String> =
         fleet.unasked.iter().map(|error| context.ui.describe(error)).collect();
@@ -64,10 +66,10 @@ pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
 }
 
 /// Reads the status and the metrics of a node over HTTP. Used for hosts that ssh cannot reach.
-async fn pages(host: &Host) -> Vec<Item> {
+async fn pages(host: &Host, routes: &Routes) -> Vec<Item> {
     let mut items = Vec::new();
     for (name, page) in [("status.json", "/status"), ("metrics.txt", "/metrics")] {
-        let answer = monitoring::http::get(&host.http_endpoint(), page, PAGE_WITHIN).await;
+        let answer = monitoring::http::get(&routes.to(host), page, PAGE_WITHIN).await;
         let (text, problem) = match answer {
             Ok(answer) if answer.code == 200 => (answer.text, None),
             Ok(answer) => {

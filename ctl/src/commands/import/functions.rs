@@ -5,6 +5,7 @@ use proof::resp::Reply;
 
 use super::source::cannot_read;
 use crate::error::Result;
+use crate::login::explain;
 
 /// A payload without libraries has only its version and its checksum.
 const EMPTY_PAYLOAD_BYTES: usize = 10;
@@ -21,7 +22,7 @@ pub(super) enum Functions {
 impl Functions {
     pub(super) async fn read(source: &mut Connection, bytes_max: usize) -> Result<Functions> {
         let dump = [command(&[b"FUNCTION", b"DUMP"])];
-        let reply = source.call_all(&dump).await.map_err(cannot_read)?.pop();
+        let reply = source.call_all(&dump).await.map_err(|lost| cannot_read(explain(&lost)))?.pop();
         Ok(Functions::of(reply, bytes_max))
     }
 

@@ -6,11 +6,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use deploy::certificates::Trust;
-use monitoring::format::harmless_text;
 use proof::connection::{Command, Connection, Lost, command};
 use proof::resp::Reply;
 
 use crate::error::{Error, Kind, Result};
+use crate::login::explain;
 
 pub(super) const REPLY_WITHIN: Duration = Duration::from_secs(30);
 /// The number of databases in the cluster.
@@ -33,7 +33,7 @@ pub(super) struct Database {
 }
 
 pub(super) async fn ask(source: &mut Connection, commands: &[Command]) -> Result<Vec<Reply>> {
-    let replies = source.call_all(commands).await.map_err(cannot_read)?;
+    let replies = source.call_all(commands).await.map_err(|lost| cannot_read(explain(&lost)))?;
     match replies.iter().find(|reply| matches!(reply, Reply::Error(_))) {
         Some(Reply::Error(said)) => Err(cannot_read(said)),
         _ => Ok(replies),
@@ -93,7 +93,7 @@ impl Source {
         let opened = Connection::open_with(&self.address, tls.as_ref(), REPLY_WITHIN).await;
         let mut connection = opened.map_err(|lost| {
             let doing = format!("cannot connect to the Redis server {}", self.address);
-            let error = Error::new(Kind::Remote, doing).because(harmless_text(&lost.to_string()));
+            let error = Error::new(Kind::Remote, doing).because(explain(&lost));
             match lost {
                 Lost::Handshake(_) => error.hint(
                     "use the host name that is in the server's certificate. For a private CA, add \

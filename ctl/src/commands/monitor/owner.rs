@@ -1,6 +1,7 @@
 //! Finds out to which cluster a list of nodes belongs. The file of the list and the label `cluster`
 //! have only the name of the cluster, so one folder cannot serve two clusters of the same name.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
@@ -25,12 +26,17 @@ impl Owner<'_> {
         #[derive(Deserialize)]
         struct Group {
             targets: Vec<String>,
+            labels: BTreeMap<String, String>,
         }
         let read = |path: &str| fs::read_to_string(folder.join(path)).ok();
         let Some(list) = read(&self.list_path()) else { return false };
         let groups: Vec<Group> = serde_json::from_str(&list).unwrap_or_default();
-        let is_listed =
-            |host: &ScrapeTarget| groups.iter().any(|it| it.targets.contains(&host.address));
+        // The address of a target depends on the route, so compare the address for ssh, and the port.
+        let is_listed = |host: &ScrapeTarget| {
+            let of_host = groups.iter().filter(|it| it.labels.get("host") == Some(&host.host));
+            let port = host.address.rsplit(':').next();
+            of_host.flat_map(|it| &it.targets).any(|target| target.rsplit(':').next() == port)
+        };
         self.hosts.iter().any(is_listed)
             || self.uuid_file().is_some_and(|file| read(&file.path) == Some(file.text))
     }
@@ -63,7 +69,7 @@ mod tests {
     use super::*;
 
     fn owner(uuid: Option<&str>, address: &str) -> Owner<'static> {
-        let [node, host, zone, address] = ["n1", "", "", address].map(str::to_owned);
+        let [node, host, zone, address] = ["n1", &address[..1], "", address].map(str::to_owned);
         let hosts = vec![ScrapeTarget { node, host, zone, address }];
         Owner { name: "demo", uuid: uuid.map(str::to_owned), hosts }
     }
@@ -75,6 +81,7 @@ mod tests {
         monitor::write(folder.path(), &files).unwrap();
         let owns = |uuid, address| owner(uuid, address).has_list_in(folder.path());
         assert!(owns(Some("bb"), "a:1") && owns(None, "a:1") && owns(Some("aa"), "b:1"));
+        assert!(owns(None, "a.public:1") && !owns(None, "a:2"));
         assert!(!owns(Some("bb"), "b:1") && !owns(None, "b:1"));
     }
 }

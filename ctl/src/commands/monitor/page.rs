@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
 use deploy::fleet::in_parallel;
+use deploy::route::{Port, Routes};
 use hosts::{Host, Inventory};
 use monitoring::http;
 
@@ -24,8 +25,9 @@ enum Access {
 
 /// Tries the pages of `hosts`, and shows the way to the best one.
 pub async fn show(context: &Context, inventory: &Inventory, hosts: &[&Host]) {
+    let routes = Routes::find(inventory, Port::Http).await;
     let try_page = async |host: &Host| {
-        let address = host.http_endpoint();
+        let address = routes.to(host);
         (access(&address).await, format!("http://{address}/"))
     };
     let tried = in_parallel(hosts.to_vec(), hosts.len(), try_page).await;

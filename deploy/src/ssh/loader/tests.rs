@@ -9,6 +9,7 @@ use tokio::io::{AsyncReadExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use super::*;
+use crate::ssh::sudo;
 
 const MARK: &str = "paxosctl-0123";
 
@@ -18,11 +19,18 @@ const PROFILE: &str = "echo welcome; echo to stderr >&2; read answer; cd /; umas
     alias sh=false; LANG=de_DE.UTF-8; LC_ALL=tr_TR.UTF-8; PATH=/nonexistent\n\
     CDPATH=/usr; export LANG LC_ALL PATH CDPATH; set -u; trap 'echo bye' EXIT; printf 'no end'\n";
 
-/// Asks for the password in the file `password`, if this file exists.
+/// Asks for the password in the file `password`, if this file exists. Like PAM, it counts wrong and
+/// missing answers, in the file `failures`.
 const SUDO: &str = r#"#!/bin/sh
+if [ "$1" = -n ]; then
+  [ ! -e "$HOME/password" ] || { echo "sudo: a password is required" >&2; exit 1; }
+  exit 0
+fi
 while [ -e "$HOME/password" ]; do
-  printf %s "$3" >&2; read -r typed || exit 1
+  printf %s "$3" >&2; read -r typed
   [ "$typed" != "$(cat "$HOME/password")" ] || break
+  printf x >> "$HOME/failures"
+  [ "$(cat "$HOME/failures")" != xxx ] || { echo "sudo: 3 incorrect password attempts" >&2; exit 1; }
   echo "Sorry, try again." >&2
 done
 [ ! -e "$HOME/forbidden" ] || { echo "ops is not in the sudoers file" >&2; exit 1; }
@@ -261,13 +269,24 @@ async fn sudo_gets_the_password_once_and_its_refusal_is_explained() {
     let host = Host::with_sudo();
     let refusal = async || host.log_in(&["sh"]).await.unwrap_err().to_string();
     host.write("password", b"it's $ecret");
-    assert!(refusal().await.contains("there is no terminal"));
+    assert!(refusal().await.contains("none was typed on a terminal"));
     sudo::ask_with(|_| Some("it's $ecret".to_owned()));
     assert!(!host.log_in(&["sh"]).await.unwrap().program().await.contains("ecret"));
     host.write("forbidden", b"");
     assert!(refusal().await.contains("not in the sudoers file"));
     host.write("password", b"another");
-    assert!(refusal().await.contains("sudo refuses the password"));
+    assert!(!host.path("failures").exists());
+    for _ in 0..2 {
+        assert!(refusal().await.contains("sudo refuses the password"));
+        assert_eq!(fs::read(host.path("failures")).unwrap(), b"xxx");
+    }
+}
+
+#[test]
+fn messages_of_sudo_rs_are_understood() {
+    assert_eq!(Refusal::of("sudo: interactive authentication is required"), Refusal::NeedsPassword);
+    let said = "sudo: maximum 3 incorrect authentication attempts";
+    assert_eq!(Refusal::of(said), Refusal::WrongPassword);
 }
 
 #[tokio::test]

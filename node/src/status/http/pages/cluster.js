@@ -186,7 +186,7 @@ function showRefusal(text) {
   showVerdict("refused", "no access", text);
   write(at("live"), "");
   const { hostname, port } = location;
-  write(at("tunnel"), `ssh -N -L 17381:${hostname}:${port || 80} USER@${hostname.replace(/[[\]]/g, "")}`);
+  write(at("tunnel"), `ssh -N -L 17381:localhost:${port || 80} USER@${hostname.replace(/[[\]]/g, "")}`);
   at("tunnelled").href = "http://localhost:17381/";
   write(at("tunnelled"), "http://localhost:17381/");
   at("access").hidden = false;
