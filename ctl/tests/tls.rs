@@ -23,7 +23,7 @@ use wait::until;
 fn issue(folder: &Path, address: &str, age_days: u64) -> Pair {
     let authority = Authority::load(&folder.join("ca.pem"), &folder.join("ca.key")).unwrap();
     let made = SystemTime::now() - Duration::from_secs(age_days * 24 * 60 * 60);
-    authority.issue(address, made).unwrap()
+    authority.issue(&[address], made).unwrap()
 }
 
 /// A cluster with one user, and a CA in its folder.

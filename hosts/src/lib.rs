@@ -27,7 +27,7 @@ pub use config::{ClientSecurity, PeerSecurity, Problems, Role, Security, Severit
 use config::{NOWHERE, Problem};
 pub use model::{
     Binary, Cluster, ConfigChoice, Guard, Host, HostKeys, Inventory, Limits, Monitoring, Ssh,
-    Supervisor,
+    Supervisor, endpoint, is_loopback,
 };
 pub use select::{Selection, SelectionError};
 pub use ssh_address::SshAddress;
