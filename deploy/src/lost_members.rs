@@ -230,7 +230,7 @@ pub async fn refuse_living_source(
         match error.kind {
         Kind::Guard => error.and_hint(
             "to replace the cluster of the backup, stop it first. To start a copy beside it, add \
-             `--drill`",
+                 `--drill`",
         ),
         _ => error,
     }

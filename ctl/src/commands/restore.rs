@@ -36,7 +36,8 @@ pub struct Args {
     /// until you remove it, or run `destroy`.
     #[arg(long)]
     pub set_aside: bool,
-    /// Start a copy beside the cluster of the backup, which may keep running.
+    /// Start a copy beside the cluster of the backup, which may keep running. The inventory must
+    /// have no `[backup]`.
     #[arg(long)]
     pub drill: bool,
     #[command(flatten)]
@@ -65,6 +66,15 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory(context)?;
     common::show_insecure(context, &inventory);
     common::refuse_selection(context, "`restore` starts a whole cluster, not selected nodes")?;
+    if args.drill && inventory.backup.is_some() {
+        return Err(Error::usage("cannot start a drill whose hosts would send backups")
+            .because("they could be mistaken for the backups of the real cluster")
+            .hint(format!(
+                "remove [backup] from {}. If the copy needs backups, give it its own storage \
+                 afterwards, with `paxosctl up`",
+                inventory.origin
+            )));
+    }
     let releases = deploy::release::find(&inventory.cluster.binary)?;
     let found = backup_file::check_for_restore(&releases, &args.file).await?;
     let file = BackupFile::open(&args.file)?;

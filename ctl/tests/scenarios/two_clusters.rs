@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use crate::lab_site::{Said, Site};
+use crate::node_program::paxosctl_binary;
 
 /// A cluster with the name `demo`.
 struct Cluster<'a> {
@@ -106,4 +108,16 @@ fn restore_is_refused(production: &Cluster<'_>, blank: &Cluster<'_>, backup: &st
     fs::write(&production.inventory, text).unwrap();
     production.ctl("up").expect(0);
     restore().says("this member is not lost");
+}
+
+#[test]
+fn drill_sends_no_backups_to_the_storage_of_the_real_cluster() {
+    let inventory = tempfile::NamedTempFile::new().unwrap();
+    let text = "schema = 1\ncluster.name = \"demo\"\nsecurity.clients = \"open\"\n\
+                [backup]\nevery = \"1h\"\nsend = [\"restic\"]\n\
+                [[host]]\nname = \"n1\"\nid = 1\naddress = \"127.0.0.1\"\n";
+    fs::write(&inventory, text).unwrap();
+    let mut restore = Command::new(paxosctl_binary());
+    restore.args(["restore", "demo.paxos", "--drill", "-i"]).arg(inventory.path());
+    Said::of(restore.output().unwrap()).expect(2).says("remove [backup]");
 }
