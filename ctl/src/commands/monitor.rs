@@ -52,7 +52,7 @@ pub struct Args {
     #[arg(long, global = true, value_name = "PORT", env = "PAXOS_GRAFANA_PORT")]
     #[arg(default_value_t = 3000)]
     grafana_port: u16,
-    /// Send the alerts to this Alertmanager, such as http://127.0.0.1:9093. Separate several by commas.
+    /// Send the alerts to this Alertmanager, such as `http://127.0.0.1:9093`. Commas separate several.
     /// The folder remembers them, until you name others or `none`.
     #[arg(long, global = true, value_name = "URL", value_parser = alertmanagers)]
     alertmanager: Option<Alertmanagers>,
