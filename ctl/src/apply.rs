@@ -100,15 +100,16 @@ pub fn confirm_restarts(ui: &Ui, plan: &Plan) -> Result<()> {
 
 /// Returns the question before the restarts of a plan, or `None` if it restarts no node.
 pub fn restart_question(plan: &Plan) -> Option<String> {
-    let restarts = plan.hosts.iter().filter(|host| host.restarts());
+    let verb = if plan.hosts.iter().any(|host| host.reboots()) { "Reboot" } else { "Restart" };
+    let restarts = plan.hosts.iter().filter(|host| host.restarts() || host.reboots());
     let names: Vec<&str> = restarts.map(|host| host.name.as_str()).collect();
     Some(match names.as_slice() {
         [] => return None,
         _ if plan.voters <= 2 => {
             "The cluster does not serve requests while a node restarts. Continue?".to_owned()
         }
-        [name] => format!("Restart {name}?"),
-        names => format!("Restart {}, one after the other?", names.join(", ")),
+        [name] => format!("{verb} {name}?"),
+        names => format!("{verb} {}, one after the other?", names.join(", ")),
     })
 }
 

@@ -97,7 +97,7 @@ pub enum Run {
     ///
     /// Each node keeps its release and settings, and the cluster keeps its quorum. Selected
     /// nodes that are down are started. The command asks first; scripts need --yes.
-    Restart(start::Options),
+    Restart(start::Restart),
     /// Return to the former release and settings.
     ///
     /// The command restarts the nodes one after the other, the leader last. If only some nodes have
@@ -160,7 +160,7 @@ impl Verb {
                 Run::Here(args) =>        Job::new(Refused, ByItself, run::run(args, context)),
                 Run::Start(args) =>       Job::new(Accepted, AfterStep, start::run("start", args, context)),
                 Run::Stop(args) =>        Job::new(Accepted, AfterStep, stop::run(args, context)),
-                Run::Restart(args) =>     Job::new(Accepted, AfterStep, start::run("restart", args, context)),
+                Run::Restart(args) =>     Job::new(Accepted, AfterStep, start::restart(args, context)),
                 Run::Rollback(args) =>    Job::new(Accepted, AfterStep, start::run("rollback", args, context)),
                 Run::Exec(args) =>        Job::new(Refused, AtOnce, exec::run(args, context)),
                 Run::Destroy(args) =>     Job::new(Accepted, AfterStep, destroy::run(args, context)),

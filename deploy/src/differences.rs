@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use monitoring::format::harmless_text;
+use paxos_host::protocol::Deployment;
 use serde::{Deserialize, Serialize};
 
 use crate::certificates;
@@ -23,6 +24,8 @@ pub enum Key {
     /// The value says when the certificate of the client port expires. Its key is no value.
     Certificate,
     Release,
+    /// The value is the name of the `paxos-host` that runs the node.
+    Watcher,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -90,6 +93,11 @@ impl Values {
         self
     }
 
+    pub fn with_watcher_of(mut self, deployment: Option<&Deployment>) -> Values {
+        self.0.extend(deployment.map(|it| (Key::Watcher, it.watcher.as_str().into())));
+        self
+    }
+
     pub fn get(&self, key: &Key) -> Option<&Text> {
         self.0.get(key)
     }
@@ -123,6 +131,7 @@ impl fmt::Display for Difference {
         match &self.key {
             Key::Setting(name) => write!(f, "~ {name}: {change}"),
             Key::Certificate => write!(f, "~ certificate: {change}"),
+            Key::Watcher => write!(f, "~ paxos-host: {change}"),
             Key::Release => write!(f, "~ release: {change}"),
         }
     }

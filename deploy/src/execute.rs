@@ -7,13 +7,13 @@ use crate::audit;
 use crate::error::{Error, Kind, Result};
 use crate::fleet::Fleet;
 use crate::lock::{self, Holder};
-use crate::plan::{Activation, Scheduled, Step};
+use crate::plan::{Activation, HostPlan, Scheduled, Step};
 use crate::preflight;
 use crate::progress::Progress;
 use crate::run::Run;
 use crate::steps::{
-    await_removal, backups, catch_up, change, data, install, members_toml, restart, skip,
-    start_stop, wait_healthy,
+    await_removal, backups, catch_up, change, data, install, members_toml, reboot, restart, skip,
+    start_stop,
 };
 
 /// Runs `work` while this command holds the operator lock. Writes an entry to the audit log of every
@@ -123,9 +123,10 @@ impl Run<'_> {
                     change::change_addresses(run, plan, now).await
                 }))
             }
-            Step::WaitHealthy => Box::pin(wait_healthy::after_starts(self)),
+            Step::WaitHealthy => Box::pin(restart::await_started(self)),
             Step::Confirm => Box::pin(self.on_each(hosts, restart::confirm_trial)),
             Step::Restart { .. } => Box::pin(self.on_each(hosts, restart::restart)),
+            Step::Reboot { .. } => Box::pin(reboot::run(self, hosts)),
             Step::CatchUp => Box::pin(self.one_by_one(hosts, catch_up::run)),
             Step::Promote => Box::pin(self.one_by_one(hosts, change::promote)),
             Step::ReplaceVoter { old, old_name } => {
@@ -181,6 +182,9 @@ impl Run<'_> {
         // The hint of the failed step may ask for a second run already. So do not ask again.
         let resume = &self.resume;
         let next = match error.hint {
+            _ if self.plan.hosts.iter().any(HostPlan::reboots) => {
+                format!("{resume} begins again with the first host")
+            }
             Some(_) => format!("{resume} continues after them"),
             None => format!("run {resume} again to continue"),
         };

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use monitoring::crash::CrashReport;
 use monitoring::format::{harmless, harmless_text, parse_harmless};
+use monitoring::health::Finding;
 use monitoring::status::{self, NodeStatus};
 use paxos_host::protocol::{
     BackupDigests, Deployment, Disk, Machine, ReadSurvey, Service, Survey, Trouble,
@@ -31,6 +32,8 @@ pub struct Facts {
     pub user: String,
     /// Name of the host's first process (PID 1), for example systemd.
     pub init: String,
+    /// Name of the `paxos-host` that comes with this `paxosctl`.
+    pub offered_watcher: String,
     /// Names of the releases on the host, oldest first. A release whose program was changed later is
     /// left out.
     pub releases: Vec<String>,
@@ -59,6 +62,8 @@ pub struct Facts {
     /// The former data folder, if the inventory names a new one and the data was not moved yet.
     pub data_left_in: Option<String>,
     pub process: Option<Process>,
+    /// True if the node's program cannot load its settings, so a start would fail.
+    pub refuses_settings: bool,
     pub service: Service,
     pub data: Data,
     /// Name of the backup in the data folder. The node loads and removes it at its first start.
@@ -144,9 +149,26 @@ impl Facts {
             Some("program")
         } else if self.service.is_changed {
             Some("watcher")
+        } else if self.has_changed_settings() {
+            Some("settings file")
+        } else if self.refuses_settings {
+            Some(if self.files.contains_key(SETTINGS) {
+                "file access.toml"
+            } else {
+                "settings file"
+            })
         } else {
-            self.has_changed_settings().then_some("settings file")
+            // A new host gets its state before this file.
+            let was_installed =
+                self.files.contains_key(layout::ACCESS) && self.identity().is_some();
+            (self.current.is_none() && was_installed).then_some("file state.json")
         }
+    }
+
+    /// Returns the warning about a part that the next start or the next boot needs.
+    pub fn damage(&self, host_name: &str) -> Option<Finding> {
+        let boot_entry = self.service.has_lost_boot_entry.then_some("boot entry (unit or crontab)");
+        Some(Finding::changed(host_name, self.changed_part().or(boot_entry)?))
     }
 
     pub fn report(&self) -> NodeReport {
@@ -164,7 +186,8 @@ impl Facts {
         let Facts { arch, releases, current, files, service, data, backup, is_removed, .. } = self;
         let text = format!(
             "{arch} {releases:?} {current:?} {files:?} {process:?} {service:?} {data:?} {backup:?} \
-             {is_removed}"
+             {is_removed} {}",
+            self.offered_watcher
         );
         digest::of_bytes(text.as_bytes())
     }
@@ -213,6 +236,8 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         machine: survey.machine,
         user: word(survey.user),
         init: word(survey.init),
+        offered_watcher: word(survey.offered_watcher),
+        refuses_settings: survey.refuses_settings,
         releases: survey.releases,
         current: survey.current,
         files: survey.digests,
@@ -261,7 +286,9 @@ mod tests {
 
     /// Returns the facts of a host that sends `value` at the place `pointer` of its survey.
     fn with(pointer: &str, value: Value) -> Result<Facts, String> {
-        let deployment = json!({ "release": "0123456789ab", "settings": "ba9876543210" });
+        let name = "0123456789ab";
+        let deployment =
+            json!({ "release": name, "settings": name, "watcher": name, "setup": name });
         let identity =
             json!({ "id": 1, "cluster_uuid": "c0", "incarnation": "1f", "public_key": "ab" });
         let mut survey = json!(Survey::default());
@@ -275,9 +302,13 @@ mod tests {
 
     #[test]
     fn name_of_a_release_leads_to_no_other_folder() {
-        for place in
-            ["/current/release", "/current/settings", "/former/0/release", "/process/release"]
-        {
+        for place in [
+            "/current/release",
+            "/current/settings",
+            "/current/watcher",
+            "/former/0/release",
+            "/process/release",
+        ] {
             assert!(with(place, json!("aaaaaaaaaaaa")).is_ok(), "{place}");
             assert!(with(place, json!("/../../.bashrc")).is_err(), "{place}");
         }

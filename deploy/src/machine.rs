@@ -10,6 +10,19 @@ pub(crate) fn is_same(one: &Machine, other: &Machine) -> bool {
     !one.mounts.is_empty() && one == other
 }
 
+/// Returns whether a reboot of `rebooted` ends the processes of `other`, which may be a container on it.
+pub(crate) fn goes_down_with(other: &Machine, rebooted: &Machine) -> bool {
+    /// Linux gives this number to the pid namespace that contains all others.
+    const OUTERMOST: &str = "pid:[4026531836]";
+    other.boot_id == rebooted.boot_id
+        && [&*other.processes, OUTERMOST].contains(&&*rebooted.processes)
+}
+
+/// A container keeps the boot id of its machine, but gets a new first process.
+pub(crate) fn has_booted(before: &Machine, now: &Machine) -> bool {
+    before.boot_id != now.boot_id || before.init_started != now.init_started
+}
+
 /// Returns the port or folder that both nodes would use. Returns `None` if they can run side by side.
 fn conflict(
     (own, machine): (&Host, &Machine),
@@ -71,7 +84,7 @@ mod tests {
         let machines = machines.map(|text| {
             let mut words = text.split(' ').map(str::to_owned);
             let [boot_id, network, mounts] = [(); 3].map(|()| words.next().unwrap_or_default());
-            Machine { boot_id, network, mounts }
+            Machine { boot_id, network, mounts, ..Machine::default() }
         });
         let found = find_conflict(&[(&hosts[0], &machines[0]), (&hosts[1], &machines[1])]);
         match (&found, expect) {

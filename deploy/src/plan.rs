@@ -17,6 +17,7 @@ mod membership;
 mod new_settings;
 mod operators;
 mod preconditions;
+mod reboot;
 mod reload;
 mod restore;
 mod risks;
@@ -43,6 +44,7 @@ pub use drift::{difference, warnings};
 pub use installed::{restart, roll_back, start};
 pub use membership::{Membership, membership_of, newest_configuration};
 pub use operators::{NamedChanges, Transition, Undone};
+pub use reboot::reboot;
 pub use restore::{interrupted_restore, read_disks, restore};
 pub use risks::{Risk, RiskKind};
 pub use schedule::Scheduled;
@@ -112,7 +114,7 @@ pub struct HostPlan {
     pub id: u32,
     pub votes: bool,
     pub is_leader: bool,
-    /// True if the node is not a member. It then has no steps, and the health checks ignore it.
+    /// True if the health checks ignore the node: it is not a member, or stays stopped in a reboot.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stays_out: bool,
     /// True if the node is down, but its host will start it (after a crash, or when its disk is
@@ -370,6 +372,10 @@ impl HostPlan {
             trial: facts.service.trial.clone(),
             ..HostPlan::default()
         }
+    }
+
+    pub fn reboots(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, Step::Reboot { .. }))
     }
 
     pub fn restarts(&self) -> bool {

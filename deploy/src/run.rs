@@ -23,6 +23,8 @@ pub struct Run<'a> {
     /// Maximum time until all nodes are healthy. It includes the replay of their journals.
     pub healthy_within: Duration,
     pub catch_up_within: Duration,
+    /// Maximum time from the order to reboot until the host has started its node.
+    pub boots_within: Duration,
     /// Names the command that continues an interrupted run, for the hint of the error.
     pub resume: String,
     done: AtomicUsize,
@@ -42,6 +44,7 @@ impl<'a> Run<'a> {
             progress,
             healthy_within: Duration::from_secs(60),
             catch_up_within: Duration::from_secs(600),
+            boots_within: Duration::from_secs(600),
             resume: "the same command".to_owned(),
             done: AtomicUsize::new(0),
         }

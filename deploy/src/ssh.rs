@@ -24,6 +24,7 @@ pub(crate) use configuration::direct_address;
 pub use destination::Destination;
 pub use hosts::{HostKeys, Ssh};
 pub use paxos_host::site::Rights;
+pub(crate) use session::Absence;
 pub use session::{OnProgress, Session};
 pub(crate) use text::last_lines;
 pub use text::{quote, quote_path};

@@ -9,6 +9,7 @@ mod connect_members;
 pub(crate) mod data;
 pub(crate) mod install;
 pub(crate) mod members_toml;
+pub(crate) mod reboot;
 pub(crate) mod restart;
 pub(crate) mod skip;
 pub(crate) mod start_stop;

@@ -2,12 +2,11 @@
 //! No real host is used.
 
 use crate::world::{
-    World, configure, data_trouble, deployment, leave_on_trial, refused, select_release, steps_of,
-    text,
+    World, configure, data_trouble, leave_on_trial, refused, select_release, steps_of, text,
 };
 use deploy::facts::{Data, Facts, Former};
 use deploy::plan::{self, Plan, Step};
-use deploy::protocol::{Boot, Cause};
+use deploy::protocol::{Boot, Cause, Deployment};
 
 const SETTINGS: &str = "data_dir = \"/var/lib/paxos\"\n[listen]\nclient = \"0.0.0.0:6379\"\n\
                         [behaviour]\nlease_ms = 100\n";
@@ -23,7 +22,9 @@ fn changed(releases: [&str; 3]) -> World {
         select_release(facts, present);
         configure(facts, SETTINGS);
         let text = SETTINGS.to_owned();
-        facts.former = Some(Former { deployment: deployment(former, SETTINGS), text });
+        let deployment =
+            Deployment { release: former.repeat(12), ..facts.current.clone().unwrap() };
+        facts.former = Some(Former { deployment, text });
         facts.service.boot = Boot::System;
     }
     world
@@ -61,6 +62,11 @@ fn rollback_restarts_only_updated_nodes() {
     // A rollback was interrupted after n1 and n2. Only n3 must still be restarted.
     let mut world = changed(["aa", "aa", "ba"]);
     world.of(1).former = None;
+    assert_eq!(going_back(&world), ["n3"]);
+    // Only n3 has a new paxos-host. The last change of the others was an older one.
+    let mut world = changed(["aa", "aa", "aa"]);
+    world.of(1).former.as_mut().unwrap().deployment.watcher = "older".to_owned();
+    world.of(3).current.as_mut().unwrap().watcher = "new".to_owned();
     assert_eq!(going_back(&world), ["n3"]);
     // All nodes run the same release, but n2 has new settings.
     let mut world = changed(["ac", "aa", "ac"]);

@@ -7,6 +7,7 @@ mod installed_plan;
 mod member_plan;
 mod operators;
 mod plan;
+mod reboot_plan;
 mod render;
 mod restore_plan;
 mod risks;

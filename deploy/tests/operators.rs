@@ -58,6 +58,7 @@ pub(crate) fn up(world: &mut World, who: &str) {
         found.service.setup = Some(setup);
         let deployment = found.current.clone().unwrap();
         found.former = Some(Former { deployment, text: found.settings.clone() });
+        found.current.clone_from(&host.deployment);
         configure(found, &host.node_toml);
         select_release(found, &release.name()[..1]);
     }

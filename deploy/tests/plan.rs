@@ -9,7 +9,6 @@ use deploy::digest;
 use deploy::facts::{Data, Facts, Identity};
 use deploy::plan::{self, Activation, Quorum, Step};
 use deploy::protocol::{Boot, Cause, Service};
-use monitoring::status::NodeStatus;
 
 #[test]
 fn a_first_up_formats_each_node_once() {
@@ -472,18 +471,15 @@ fn same_facts_same_plan() {
 }
 
 #[test]
-fn lowered_memory_max_must_leave_room_for_the_data() {
-    let limited = |limit_mib: u64, former_mib: Option<u64>| {
-        let mut world = World::running();
-        world.inventory.hosts[0].limits.memory_max = Some(limit_mib << 20);
-        let facts = world.of(1);
-        facts.service.limits_memory = true;
-        facts.service.setup.as_mut().unwrap().memory_max = former_mib.map(|mib| mib << 20);
-        facts.status = Some(NodeStatus { id: 1, store_bytes: 100 << 20, ..NodeStatus::default() });
-        world
-    };
-    for former_mib in [None, Some(700)] {
-        refused(&limited(300, former_mib), &["needs about 460"], "raise memory_max");
+fn new_watcher_and_new_limits_are_on_trial() {
+    let mut world = World::running();
+    world.inventory.hosts[0].limits.memory_max = Some(300 << 20);
+    world.of(1).service.limits_memory = true;
+    world.of(2).offered_watcher = "b".repeat(12);
+    let plan = world.plan().unwrap();
+    for (host, why) in plan.hosts.iter().zip(["its service changed", "a new paxos-host"]) {
+        assert_eq!(host.activation(), Some(deploy::plan::Activation::OnTrial));
+        assert!(host.steps.contains(&Step::Restart { because: vec![why.to_owned()] }), "{host:?}");
     }
-    assert!(limited(500, None).plan().is_ok() && limited(300, Some(300)).plan().is_ok());
+    assert_eq!(plan.restarts(), 2);
 }

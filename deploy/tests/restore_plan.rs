@@ -247,6 +247,7 @@ fn recover_installs_the_program_that_reads_a_disk() {
     + n3  copy release aaaaaaaaaaaa (1.0 MiB)
     ~ n3  start the node again after a crash (nothing can start it at boot: see `paxosctl check`)
     + n3  select release aaaaaaaaaaaa, and write its settings
+    ! the node file state.json on n3 was changed or deleted after its installation
     ");
 }
 

@@ -47,7 +47,13 @@ pub(crate) fn identity(id: u32) -> Identity {
 /// Returns a deployment of the release whose name repeats `letter`.
 pub(crate) fn deployment(letter: &str, node_toml: &str) -> Deployment {
     let settings = digest::of_bytes(config::split_node_toml(node_toml).0.as_bytes());
-    Deployment { release: letter.repeat(12), settings: digest::name(&settings).to_owned() }
+    let settings = digest::name(&settings).to_owned();
+    Deployment {
+        release: letter.repeat(12),
+        settings,
+        watcher: String::new(),
+        setup: String::new(),
+    }
 }
 
 pub(crate) fn process(pid: u32, deployment: Deployment) -> Process {
@@ -119,8 +125,10 @@ impl World {
             let node_toml = render::node_toml(&world.inventory, host, UUID).unwrap();
             let facts = world.facts.get_mut(&host.id).unwrap();
             facts.releases = vec!["a".repeat(12)];
-            facts.current = Some(deployment("a", &node_toml));
-            facts.process = Some(process(100 + host.id, deployment("a", &node_toml)));
+            let setup = render::setup(&world.inventory, host).name();
+            let current = Deployment { setup, ..deployment("a", &node_toml) };
+            facts.current = Some(current.clone());
+            facts.process = Some(process(100 + host.id, current));
             facts.data = Data::Identity(identity(host.id));
             facts.service.setup = Some(render::setup(&world.inventory, host));
             facts.service.is_watched = true;

@@ -38,10 +38,10 @@ pub struct NodeStatus {
     /// Set when the page is read.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_changed_program: bool,
-    /// True if other accounts could replace the folders of the node. `paxosctl` then asks the host for
-    /// the details. Set when the page is read.
+    /// True if other accounts could replace the folders of the node, or if a file for its next boot is
+    /// damaged. `paxosctl` then asks the host for the details. Set when the page is read.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub has_open_folder: bool,
+    pub needs_host_check: bool,
     /// The processor architecture of the program, as `uname -m` names it. Empty in older releases.
     pub arch: String,
     pub role: Role,

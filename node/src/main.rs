@@ -111,6 +111,8 @@ const EXIT_NO_NODE: u8 = 4;
 /// Exit code if the data on disk is damaged, is a copy, or differs from other nodes. A restart
 /// would not help.
 const EXIT_DATA: u8 = 74;
+/// Exit code if a file with settings is missing or invalid.
+const EXIT_SETTINGS: u8 = 78;
 
 /// Time limit for the answer to an admin request.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
@@ -131,6 +133,9 @@ fn exit_code(error: &anyhow::Error) -> u8 {
     for cause in error.chain() {
         if matches!(cause.downcast_ref(), Some(Refusal::Final(_))) {
             return EXIT_REFUSED;
+        }
+        if cause.is::<config::Problems>() {
+            return EXIT_SETTINGS;
         }
         if cause.is::<Unformatted>() || matches!(cause.downcast_ref(), Some(Removed { .. })) {
             return EXIT_NO_NODE;

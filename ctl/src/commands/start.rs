@@ -5,8 +5,11 @@ mod local;
 
 use std::time::Duration;
 
+use deploy::differences::Key;
 use deploy::facts::AllFacts;
+use deploy::fleet::Member;
 use deploy::plan::{self, Plan, Step};
+use deploy::protocol::{Machine, TestReboot};
 use deploy::run::Run;
 use hosts::{Host, Inventory};
 
@@ -29,6 +32,19 @@ pub struct Options {
     pub lock: LockWait,
 }
 
+#[derive(Debug, clap::Args)]
+pub struct Restart {
+    /// Reboot the hosts, for example after patches of the operating system. A node that an operator
+    /// has stopped stays stopped.
+    #[arg(long)]
+    reboot: bool,
+    /// With --reboot, the maximum time until a host is back and has started its node.
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = cli::duration, requires = "reboot")]
+    boot_within: Duration,
+    #[command(flatten)]
+    options: Options,
+}
+
 struct Installed<'a> {
     verb: &'static str,
     /// The verb with the options that select nodes.
@@ -37,9 +53,24 @@ struct Installed<'a> {
     selected: Vec<&'a Host>,
     skip_unreachable: bool,
     healthy_within: Duration,
+    /// `Some` if the hosts reboot.
+    boots_within: Option<Duration>,
 }
 
 pub async fn run(verb: &'static str, args: Options, context: &Context) -> Result<()> {
+    change(verb, args, None, context).await
+}
+
+pub async fn restart(args: Restart, context: &Context) -> Result<()> {
+    change("restart", args.options, args.reboot.then_some(args.boot_within), context).await
+}
+
+async fn change(
+    verb: &'static str,
+    args: Options,
+    boots_within: Option<Duration>,
+    context: &Context,
+) -> Result<()> {
     let (inventory, local) = match verb {
         "start" => run_cluster::load(context, common::load_inventory)?,
         _ => (common::load_inventory(context)?, None),
@@ -49,7 +80,14 @@ pub async fn run(verb: &'static str, args: Options, context: &Context) -> Result
         return local::run(&cluster, &selected, args.settle, context).await;
     }
     let fleet = common::connect_to_change(context, &inventory).await;
-    let command = verb.to_owned() + &context.selection_flags();
+    let mut command = verb.to_owned();
+    if boots_within.is_some() {
+        command += " --reboot";
+        let test = async |member: Member| member.ask("reboot the host", TestReboot).await;
+        let tested = fleet.all(|host| selected.iter().any(|it| it.id == host.id), test).await;
+        tested.map_err(|error| error.and_hint("no host was rebooted"))?;
+    }
+    command += &context.selection_flags();
     let installed = Installed {
         verb,
         command: &command,
@@ -57,6 +95,7 @@ pub async fn run(verb: &'static str, args: Options, context: &Context) -> Result
         selected,
         skip_unreachable: args.skip_unreachable,
         healthy_within: args.settle,
+        boots_within,
     };
     let applied = apply(context, &inventory, &fleet, &args.lock, &command, &installed).await?;
     let skipped = common::of_selected(&installed.selected, applied.errors.clone());
@@ -69,6 +108,9 @@ pub async fn run(verb: &'static str, args: Options, context: &Context) -> Result
 impl Change for Installed<'_> {
     fn plan(&self, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         common::refuse_skipped(&self.selected, errors, self.skip_unreachable)?;
+        if self.boots_within.is_some() {
+            return plan::reboot(self.inventory, &self.selected, facts, &Machine::own());
+        }
         let plan = match self.verb {
             "start" => plan::start,
             "restart" => plan::restart,
@@ -83,6 +125,7 @@ impl Change for Installed<'_> {
 
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
         run.healthy_within = self.healthy_within;
+        run.boots_within = self.boots_within.unwrap_or_default();
         run.resume = format!("`paxosctl {}`", self.command);
         let outcome = run.execute().await;
         let was_asked_to_stop = run.progress.stopped_because().is_some();
@@ -114,6 +157,13 @@ impl Installed<'_> {
             })
         });
         let Some((from, to)) = returned else { return };
+        let mut changes = plan.hosts.iter().flat_map(|host| host.transition.differences());
+        if from == to && changes.any(|change| change.key == Key::Watcher) {
+            context
+                .ui
+                .hint("to keep the restored paxos-host, use the `paxosctl` that has installed it");
+            return;
+        }
         if from == to {
             context.ui.hint(
                 "`paxosctl up` asks before it installs the rejected settings again. Write the \

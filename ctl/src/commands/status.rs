@@ -15,7 +15,7 @@ use deploy::ssh::{Destination, Session, sudo};
 use deploy::{cluster_state, diagnosis, facts, unfinished};
 use hosts::{Host, Inventory};
 use monitoring::health::{
-    self, COLUMNS, ClusterStatus, Expectations, Finding, Health, Hint, Row, State, VERSION_COLUMN,
+    self, COLUMNS, ClusterStatus, Expectations, Health, Hint, Row, State, VERSION_COLUMN,
 };
 use monitoring::sample::{Failure, Sample, Target};
 use monitoring::scrape::{self, Deadlines, Fallback};
@@ -349,7 +349,7 @@ impl StatusReader {
         status
     }
 
-    /// Asks the hosts what is wrong with their installations: those whose node has an open folder, or
+    /// Asks the hosts what is wrong with their installations: those whose node asks for this, or
     /// gives no status because it is down or frozen. Other nodes report a changed program themselves.
     /// This depends only on the sample of the host. Its row also depends on other hosts, which may lie.
     /// In an unavailable cluster, running nodes are asked too, because they may be between two crashes.
@@ -362,9 +362,12 @@ impl StatusReader {
         use Failure::{NoLogin, Silent, Unreachable};
         let mut reads = JoinSet::new();
         for (host, sample) in self.hosts.iter().zip(samples).filter(|_| self.fallback.is_some()) {
-            let has_status = match &sample.outcome {
-                Ok(reading) if reading.status.has_open_folder => true,
-                Ok(_) if verdict == Health::Unavailable => true,
+            let is_named = match &sample.outcome {
+                Ok(reading)
+                    if reading.status.needs_host_check || verdict == Health::Unavailable =>
+                {
+                    reading.status.has_changed_program
+                }
                 // After these failures, ssh has not worked just now.
                 Ok(_) | Err(Silent(_) | Unreachable(_) | NoLogin(_)) => continue,
                 Err(_) => false,
@@ -378,8 +381,8 @@ impl StatusReader {
             let check = async move {
                 let member = logins.member(id).await.ok()?;
                 let found = facts::read(&member).await.ok()?;
-                let part = found.changed_part().filter(|_| !has_status);
-                let changed = part.map(|part| Finding::changed(&member.host.name, part).hint());
+                let changed =
+                    found.damage(&member.host.name).filter(|_| !is_named).map(|it| it.hint());
                 let hint = |trouble| Hint::from(diagnosis::of(&member.host, trouble).to_string());
                 let hints = Vec::from_iter(found.troubles.iter().map(hint).chain(changed));
                 Some((hints, Some((id, found))))
@@ -392,6 +395,15 @@ impl StatusReader {
         for (of_host, found) in reads.join_all().await.into_iter().flatten() {
             hints.extend(of_host);
             facts.extend(found);
+        }
+        for sample in samples.iter().filter(|sample| !facts.contains_key(&sample.target.id)) {
+            if sample.outcome.as_ref().is_ok_and(|reading| reading.status.needs_host_check) {
+                let name = &sample.target.node;
+                let text = format!(
+                    "the files of {name} are damaged or unsafe: `paxosctl check -n {name}` says why"
+                );
+                hints.push(text.into());
+            }
         }
         hints.sort_by_key(Hint::to_string);
         (hints, facts)

@@ -6,7 +6,9 @@
 //! other kinds of hosts.
 
 mod bad_releases;
+mod bad_watchers;
 mod mixed_hosts;
+mod reboots;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

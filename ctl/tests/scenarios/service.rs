@@ -92,6 +92,11 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
     let before = pids();
     site.lab.output("n1", &format!("rm /etc/systemd/system/{unit}")).unwrap();
     site.lab.output("n2", "rm /opt/paxos/paxos-host").unwrap();
+    site.lab.output("n3", "echo '[' > /opt/paxos/access.toml").unwrap();
+    for verb in ["status", "check"] {
+        let said = site.ctl(inventory, &[verb]).says("(unit or crontab) on n1 was changed");
+        said.says("watcher on n2 was changed").says("access.toml on n3 was changed");
+    }
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &["up"]).expect(0).says("No changes");
     assert_eq!(pids(), before);
@@ -162,6 +167,15 @@ fn cron_starts_the_nodes_where_there_is_no_systemd() {
     let pid = node(&site, "n1").unwrap();
     assert_eq!(site.lab.kill_processes("n1", "paxos-node").unwrap(), 1);
     eventually("it runs again", || node(&site, "n1").filter(|new| *new != pid));
+
+    site.ctl(inventory, &HEALTHY).expect(0);
+    site.lab.output("n2", "truncate -s 40 /opt/paxos/state.json").unwrap();
+    for verb in ["status", "check"] {
+        site.ctl(inventory, &[verb]).says("state.json on n2 was changed");
+    }
+    site.ctl(inventory, &["status", "--no-ssh"]).says("the files of n2 are damaged");
+    site.ctl(inventory, &["up", "--yes"]).expect(0);
+    site.ctl(inventory, &["status", "--no-ssh"]).never_says("are damaged");
 
     // This host has no systemd, so it cannot enforce a memory limit. The plan must be refused.
     let limited = &site.lab.dir().join("limited.toml");

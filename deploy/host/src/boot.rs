@@ -1,7 +1,7 @@
 //! Lets systemd or cron start the watcher at boot, and starts it now in the same way.
 
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use crate::failure::{Context, Result};
@@ -56,31 +56,31 @@ pub(crate) fn limits_memory(site: &Site, boot: Boot) -> bool {
     }
 }
 
-/// Returns whether the watcher is really started at boot, as the installation says.
-pub(crate) fn is_enabled(site: &Site, Installation { setup, boot, .. }: &Installation) -> bool {
-    match boot {
-        Boot::System => units(site, *boot).has(&format!("multi-user.target.wants/{}", setup.unit)),
-        Boot::User => units(site, *boot).has(&format!("default.target.wants/{}", setup.unit)),
-        Boot::Cron => crontab(site).lines().any(|line| line == cron_line(site)),
-        Boot::None => false,
+/// Returns the link that lets systemd start the unit at boot. `None` without systemd.
+pub(crate) fn link(site: &Site, setup: &Setup, boot: Boot) -> Option<PathBuf> {
+    let folder = match boot {
+        Boot::System => "multi-user.target.wants",
+        Boot::User => "default.target.wants",
+        Boot::Cron | Boot::None => return None,
+    };
+    Some(units(site, boot).join(folder).join(&setup.unit))
+}
+
+/// Returns whether the unit or the line in the crontab is as [`enable`] has written it.
+pub(crate) fn is_intact(site: &Site, installation: &Installation, boot: Boot) -> bool {
+    match link(site, &installation.setup, boot) {
+        Some(link) => link.is_file() && system_text(link) == installation.unit,
+        None => boot == Boot::None || crontab(site).lines().any(|line| line == cron_line(site)),
     }
 }
 
-/// Returns whether the installed unit has the text that [`enable`] would write.
-pub(crate) fn is_unit_current(
-    site: &Site,
-    Installation { setup, boot, .. }: &Installation,
-) -> bool {
-    !matches!(boot, Boot::System | Boot::User)
-        || units(site, *boot).read(&setup.unit) == Ok(Some(unit(&site.deploy.path, setup, *boot)))
-}
-
-pub(crate) fn enable(site: &Site, setup: &Setup, boot: Boot) -> Result<()> {
+pub(crate) fn enable(site: &Site, installation: &Installation, boot: Boot) -> Result<()> {
+    let Installation { setup, unit, .. } = installation;
     match boot {
         Boot::System | Boot::User => {
             let units = units(site, boot);
             units.create("", 0o755)?;
-            units.write(&setup.unit, Readers::All, &unit(&site.deploy.path, setup, boot))?;
+            units.write(&setup.unit, Readers::All, unit)?;
             // `enable` also lets systemd read its units again.
             systemctl(site, boot, &["enable", &setup.unit]).map(drop)
         }
@@ -95,7 +95,7 @@ pub(crate) fn disable(site: &Site, kept: Option<(Boot, &str)>) -> Result<()> {
     if !matches!(kept, Some((Boot::Cron, _))) && crontab(site).contains(&watch_command(site)) {
         change_crontab(site, false)?;
     }
-    let boot = if site.is_root() { Boot::System } else { Boot::User };
+    let boot = systemd_of(site);
     let (units, own_line) = (units(site, boot), format!("ExecStart={}", watch_command(site)));
     for name in units.list("").unwrap_or_default() {
         let is_own = |text: String| text.lines().any(|line| line == own_line);
@@ -112,13 +112,70 @@ pub(crate) fn disable(site: &Site, kept: Option<(Boot, &str)>) -> Result<()> {
     Ok(())
 }
 
-/// Starts the watcher. It is no error if one runs already.
-pub(crate) fn launch(site: &Site, Installation { setup, boot, .. }: &Installation) -> Result<()> {
-    if let Boot::System | Boot::User = boot {
-        return systemctl(site, *boot, &["start", "--", &setup.unit]).map(drop);
+/// Starts the confirmed watcher. It is no error if one runs already.
+pub(crate) fn launch(site: &Site, setup: &Setup, boot: Boot) -> Result<()> {
+    match boot {
+        Boot::System | Boot::User => systemctl(site, boot, &["start", "--", &setup.unit]).map(drop),
+        Boot::Cron | Boot::None => spawn(site, layout::PROGRAM, None),
     }
-    let mut command = site.account()?.command(site.deploy.path.join(layout::PROGRAM));
-    command.arg("watch").arg(&site.deploy.path);
+}
+
+/// Waits until systemd has noticed the end of a watcher, and keeps it from starting another one.
+pub(crate) fn stop_unit(site: &Site, unit: &str, boot: Boot) {
+    if let Boot::System | Boot::User = boot {
+        // The unit may be lost.
+        let _ = systemctl(site, boot, &["stop", "--", unit]);
+    }
+}
+
+/// Starts a watcher once, with its own unit. The files for the next boot stay as they are.
+pub(crate) fn launch_on_trial(site: &Site, tried: &Installation, trial_id: &str) -> Result<()> {
+    let boot = offered(site, tried.setup.allows_systemd);
+    if let Boot::Cron | Boot::None = boot {
+        return spawn(site, &tried.program_file(), Some(trial_id));
+    }
+    let deploy_dir = site.deploy.path.display();
+    let command = format!("{deploy_dir}/{} watch {deploy_dir} {trial_id}", tried.program_file());
+    let text = tried.unit.replace(&watch_command(site), &command) + "\n[Service]\nRestart=no\n";
+    let units = trial_units(site);
+    units.create("", 0o755)?;
+    units.write(&tried.setup.unit, Readers::All, &text)?;
+    systemctl(site, boot, &["daemon-reload"])?;
+    launch(site, &tried.setup, boot)
+}
+
+/// Removes the unit of a trial, if there is one. systemd reads its units again only after
+/// `meanwhile`, because it would apply the former limits to a running node.
+pub(crate) fn remove_trial_unit(
+    site: &Site,
+    unit: &str,
+    meanwhile: impl FnOnce() -> Result<()>,
+) -> Result<()> {
+    let units = trial_units(site);
+    if !units.has(unit) {
+        return meanwhile();
+    }
+    units.remove(unit)?;
+    meanwhile()?;
+    systemctl(site, systemd_of(site), &["daemon-reload"]).map(drop)
+}
+
+/// A unit in this folder hides the installed unit of the same name. A reboot empties the folder.
+fn trial_units(site: &Site) -> Dir {
+    match site.owner.uid {
+        0 => Dir::at(Path::new("/run/systemd/system.control")),
+        uid => Dir::at(Path::new(&format!("/run/user/{uid}/systemd/user.control"))),
+    }
+}
+
+/// Returns which systemd this account would use.
+pub(crate) fn systemd_of(site: &Site) -> Boot {
+    if site.is_root() { Boot::System } else { Boot::User }
+}
+
+fn spawn(site: &Site, program: &str, trial_id: Option<&str>) -> Result<()> {
+    let mut command = site.account()?.command(site.deploy.path.join(program));
+    command.arg("watch").arg(&site.deploy.path).args(trial_id);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     process::detach(&mut command);
     site.as_node(|| command.spawn().map(drop).cannot("start the watcher of the node"))
@@ -160,7 +217,7 @@ fn change_crontab(site: &Site, has_line: bool) -> Result<()> {
     node.tool(&["crontab", "-"], &lines.map(|line| line + "\n").collect::<String>()).map(drop)
 }
 
-fn unit(deploy_dir: &Path, setup: &Setup, boot: Boot) -> String {
+pub(crate) fn unit(deploy_dir: &Path, setup: &Setup, boot: Boot) -> String {
     let folders = [deploy_dir, Path::new(&setup.data_dir)];
     // ProtectHome hides /home, and PrivateTmp hides /tmp. Switch them off if the node has folders there.
     let unless_below = |roots: &[&str]| {

@@ -147,9 +147,8 @@ pub(crate) fn format(site: &Site) -> Result<()> {
     node::demand(site, &["format"], CHANGE_WITHIN).map(drop)
 }
 
-/// Returns `None` if the node's program gives no report.
-pub(crate) fn crashes(site: &Site) -> Option<String> {
-    node::demand(site, &["crashes"], IDENTITY_WITHIN).ok()
+pub(crate) fn crashes(site: &Site) -> Result<Output> {
+    node::ask(site, &["crashes"], IDENTITY_WITHIN)
 }
 
 pub(crate) fn skip_request(site: &Site, position: &str) -> Result<()> {

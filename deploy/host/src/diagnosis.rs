@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use config::owners::{Obstacle, is_open, obstacle};
 use rustix::fs::{Access, access, statvfs};
@@ -95,10 +95,8 @@ fn of_owners_for_root(site: &Site, folder: Folder) -> Option<Trouble> {
         Some((place, _)) if !is_data_dir(&place) => return at(folder, &place, Cause::Foreign),
         _ => {}
     }
-    let is_closed = |above: &&Path| above.metadata().is_ok_and(|it| it.mode() & 0o011 == 0);
-    if let Some(place) = path.ancestors().skip(usize::from(folder == Folder::Data)).find(is_closed)
-    {
-        return at(folder, place, Cause::Closed);
+    if let Some(place) = closed_to_node(site, folder) {
+        return at(folder, &place, Cause::Closed);
     }
     let found = path.metadata().ok()?;
     let is_of_node = site.node.as_ref().is_some_and(|node| node.uid == found.uid());
@@ -109,6 +107,24 @@ fn of_owners_for_root(site: &Site, folder: Folder) -> Option<Trouble> {
         }
         _ => None,
     }
+}
+
+/// Returns the first folder on the way that the account of the node may not enter. The data folder
+/// itself does not count, because the account gets it.
+fn closed_to_node(site: &Site, folder: Folder) -> Option<PathBuf> {
+    let path = site.path_of(folder);
+    // A link may lead through other folders.
+    let mut way = Vec::new();
+    for path in [path, &real_path(path)] {
+        let above = path.ancestors().skip(usize::from(folder == Folder::Data));
+        way.extend(above.filter(|above| above.is_dir()).map(Path::to_owned));
+    }
+    let mut way = way.into_iter().rev();
+    if site.node.is_none() {
+        // A new account has no group and no entry in an ACL that could let it in.
+        return way.find(|place| place.metadata().is_ok_and(|found| found.mode() & 0o001 == 0));
+    }
+    site.as_node(|| Ok(way.find(|place| access(place, Access::EXEC_OK).is_err()))).ok()?
 }
 
 /// Returns whether the data folder is empty and belongs to root, as on a new disk.

@@ -1,13 +1,13 @@
 //! Creates the account and the folders of a node, and writes the files of the deploy folder.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, OpenOptions, Permissions};
 use std::io::{Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown, lchown};
 use std::path::Path;
 use std::time::Duration;
 
 use config::owners::{Obstacle, is_of_root, is_open, obstacle};
-use rustix::process::{Pid, Resource, Rlimit};
+use rustix::process::Resource;
 
 use crate::account::Account;
 use crate::failure::{Context, Result, fail};
@@ -15,18 +15,12 @@ use crate::files::{Dir, Readers, real_path};
 use crate::protocol::{BackupEnvironment, WriteBackupJob};
 use crate::protocol::{Boot, Bootstrap, Cause, Deployment, Folder, NODE_ACCOUNT, Setup, TextFile};
 use crate::site::{Site, trouble};
-use crate::state::{Installation, State};
-use crate::watcher::link::Order;
-use crate::{boot, diagnosis, digest, layout, node, process, service};
+use crate::state::State;
+use crate::{boot, diagnosis, digest, installation, layout, node, process, service};
 
-/// Besides those in use, this many old releases and settings files stay on the host.
+/// Besides those in use, this many old releases, watchers and settings files stay on the host.
 const OLD_FILES_KEPT: usize = 2;
 const NODE_ANSWERS_WITHIN: Duration = Duration::from_secs(15);
-const OWN_PROGRAM: &str = "/proc/self/exe";
-
-pub(crate) fn own_digest() -> Result<String> {
-    digest::of_file(Path::new(OWN_PROGRAM)).cannot("read this program")
-}
 
 /// Creates a folder of the node, unless it exists. In a folder like /tmp, another account may come
 /// first. So the owners are checked before and after.
@@ -178,37 +172,18 @@ pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
             site.account()?.name
         ));
     }
-    let program = own_digest()?;
-    if site.deploy.digest(layout::PROGRAM).as_ref() != Some(&program) {
-        let mut own = File::open(OWN_PROGRAM).cannot("read this program")?;
-        site.deploy.receive(layout::PROGRAM, Readers::AllAsProgram, &mut own, &program)?;
-    }
-    boot::enable(site, &setup, boot)?;
-    boot::disable(site, Some((boot, &setup.unit)))?;
-    let is_running = raise_nofile(site, setup.nofile)?;
-    State::change(&site.deploy, |state| {
-        state.installation = Some(Installation { setup, boot, program });
-        // An interrupted `stop` can leave a running node marked as stopped.
-        state.is_stopped &= !is_running;
-    })?;
+    let names = site.deploy.list(layout::WATCHERS)?.into_iter().filter(|it| digest::is_name(it));
+    let folder = |name: &str| format!("{}/{name}", layout::WATCHERS);
+    remove_old(site, names.collect(), folder, |deployment| &deployment.watcher)?;
+    let own = installation::store_own(site, setup)?;
+    // This program needs a trial, unless the host has no watcher to which it could return.
+    let current = State::read(&site.deploy)?.current;
+    let confirmed = current.and_then(|current| installation::stored(site, &current).ok());
+    installation::install(site, &confirmed.unwrap_or(own))?;
+    // An interrupted `stop` can leave a running node marked as stopped.
+    let is_running = node::running(site)?.is_some();
+    State::change(&site.deploy, |state| state.is_stopped &= !is_running)?;
     Ok(boot)
-}
-
-/// Gives a running node and its watcher the limit of open files. Returns whether the node runs.
-fn raise_nofile(site: &Site, nofile: Option<u64>) -> Result<bool> {
-    let Some(answer) = node::order(site, &Order::Report)? else { return Ok(false) };
-    let Some(node) = answer.report.node else { return Ok(false) };
-    let uid = site.account()?.uid;
-    for pid in [answer.watcher_pid, node.pid].into_iter().filter(|_| nofile.is_some()) {
-        // The account of the node can forge the report, and name any process.
-        let is_own = fs::metadata(format!("/proc/{pid}")).is_ok_and(|it| it.uid() == uid);
-        if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw).filter(|_| is_own) {
-            let limit = Rlimit { current: nofile, maximum: nofile };
-            // If this fails, the limit applies after the next start of the watcher.
-            let _ = rustix::process::prlimit(Some(pid), Resource::Nofile, limit);
-        }
-    }
-    Ok(true)
 }
 
 /// Removes the settings of a stopped node, and everything that would start it.
@@ -221,6 +196,7 @@ pub(crate) fn uninstall(site: &Site) -> Result<()> {
         state.installation = None;
         state.previous = None;
     })?;
+    site.deploy.remove(layout::WATCHERS)?;
     site.deploy.remove(layout::PROGRAM)
 }
 
@@ -263,11 +239,11 @@ pub(crate) fn write_settings(site: &mut Site, text: &str) -> Result<()> {
 }
 
 fn settings_names(site: &Site) -> Result<Vec<String>> {
-    let name = |file: &String| Some(file.strip_prefix("node-")?.strip_suffix(".toml")?.to_owned());
-    Ok(site.deploy.list("")?.iter().filter_map(name).filter(|it| digest::is_name(it)).collect())
+    let files = site.deploy.list("")?;
+    Ok(files.iter().filter_map(|file| layout::name_of_settings(file)).map(str::to_owned).collect())
 }
 
-/// Removes the oldest of the releases or settings files `names`, unless a deployment uses them.
+/// Removes the oldest of the files or folders `names`, unless a deployment uses them.
 fn remove_old(
     site: &Site,
     mut names: Vec<String>,

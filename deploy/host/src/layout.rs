@@ -2,13 +2,16 @@
 //!
 //! ```text
 //! deploy_dir/
-//!   paxos-host                  this program
+//!   paxos-host                  a copy of the confirmed watcher, for the boot and for operators
 //!   releases/NAME/paxos-node    NAME is the beginning of the digest, so the file never changes
 //!   node-NAME.toml              the settings that a node reads only at its start; named in the same way
+//!   watchers/NAME/paxos-host    this program; named in the same way
+//!   watchers/NAME/NAME.json     a setup of the inventory, and the unit that this program has made of it
+//!   watchers/trial              the last trial of a watcher
 //!   access.toml                 the settings that a node reloads; a rollback never takes them back
-//!   state.json                  the confirmed release and settings, and those before them
 //!   backup.json                 when and how the host sends backups
 //!   backup-environment.json     the secret variables of the command for backups
+//!   state.json                  the confirmed deployment, and the one before it
 //!   members.toml  inventory.toml  preset.toml  history.json  audit.ndjson  lock
 //! data_dir/
 //!   trace/node.out              what the node and its watcher have printed
@@ -18,6 +21,8 @@ use crate::digest;
 
 pub const PROGRAM: &str = "paxos-host";
 pub const RELEASES: &str = "releases";
+pub const WATCHERS: &str = "watchers";
+pub const WATCHER_TRIAL: &str = "watchers/trial";
 pub const STATE: &str = "state.json";
 pub const ACCESS: &str = config::ACCESS_FILE;
 pub const BACKUP_JOB: &str = "backup.json";
@@ -59,6 +64,19 @@ pub fn release(name: &str) -> String {
 
 pub fn settings(name: &str) -> String {
     format!("node-{name}.toml")
+}
+
+/// Returns NAME if the file is `node-NAME.toml`.
+pub fn name_of_settings(file: &str) -> Option<&str> {
+    file.strip_prefix("node-")?.strip_suffix(".toml").filter(|name| digest::is_name(name))
+}
+
+pub fn watcher(name: &str) -> String {
+    format!("{WATCHERS}/{name}/{PROGRAM}")
+}
+
+pub fn setup(watcher: &str, name: &str) -> String {
+    format!("{WATCHERS}/{watcher}/{name}.json")
 }
 
 /// Returns the name that a backup with this digest gets in the data folder.

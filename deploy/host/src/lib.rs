@@ -4,6 +4,7 @@
 //!   nothing: the planner of `paxosctl` does.
 //! - `paxos-host watch` runs the node as its child, and undoes a change that nobody confirms
 //!   ([`watcher`]).
+//! - `paxos-host guard` runs while the watcher itself is on trial ([`guard`]).
 //!
 //! The program is not part of `paxos-node`, because a broken release must not run its own rollback.
 //! [`layout`] lists the files on a host. [`site`] explains which account does the work.
@@ -16,7 +17,9 @@ mod diagnosis;
 pub mod digest;
 mod failure;
 mod files;
+pub mod guard;
 mod install;
+mod installation;
 pub mod layout;
 mod lock;
 mod logs;
@@ -25,6 +28,7 @@ pub mod node;
 mod probe;
 mod process;
 pub mod protocol;
+mod reboot;
 pub mod serve;
 mod service;
 pub mod site;

@@ -1,11 +1,12 @@
-//! The command line of `paxos-host`. Only `paxosctl`, systemd and cron use `serve` and `watch`.
+//! The command line of `paxos-host`. Only `paxosctl`, systemd and cron use `serve`, `watch` and
+//! `guard`.
 
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
 use paxos_host::site::Rights;
-use paxos_host::{node, protocol, serve, watcher};
+use paxos_host::{guard, node, protocol, serve, watcher};
 
 const USAGE: &str = "usage:
   paxos-host node ARGUMENTS…    run the node's program with its settings, such as: node admin members
@@ -19,8 +20,9 @@ fn main() -> ExitCode {
     let outcome = match arguments[..] {
         ["serve", "owner", deploy, data] => serve::run(Rights::Owner, deploy.into(), data.into()),
         ["serve", "login", deploy, data] => serve::run(Rights::Login, deploy.into(), data.into()),
-        ["watch", deploy] => watcher::run(Path::new(deploy), None),
-        ["watch", deploy, trial] => watcher::run(Path::new(deploy), Some(trial)),
+        ["watch", deploy] => watcher::run(Path::new(deploy), false),
+        ["watch", deploy, _trial_id] => watcher::run(Path::new(deploy), true),
+        ["guard", deploy, data, trial_id] => guard::run(deploy.into(), data.into(), trial_id),
         ["node", ref rest @ ..] => node::run_for_operator(rest),
         ["--version"] => {
             let (version, protocol) = (env!("CARGO_PKG_VERSION"), protocol::VERSION);

@@ -19,7 +19,7 @@ use crate::state::State;
 use crate::watcher::link::{self, Answer, Order, Report, Running};
 
 pub(crate) const ASK_EVERY: Duration = Duration::from_millis(5);
-/// A watcher does not answer for a moment while it changes to a newly installed program.
+/// A process may need this time to appear after its start, or to disappear after its end.
 pub(crate) const ABSENT_MAX: Duration = Duration::from_secs(2);
 const PAGE_WITHIN: Duration = Duration::from_secs(2);
 const LINE_BYTES_MAX: u64 = 64 << 10;

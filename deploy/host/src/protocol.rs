@@ -16,7 +16,7 @@ pub use requests::*;
 pub use values::*;
 
 /// Raise this number with each change of a message.
-pub const VERSION: u32 = 4;
+pub const VERSION: u32 = 5;
 /// `serve` begins its output with a line of this word and the [`VERSION`].
 pub const GREETING: &str = "paxos-host-serves";
 
@@ -93,6 +93,7 @@ requests! {
     AskNode -> Output, needs_lock: false;
     Download -> Downloaded, needs_lock: false;
     Bootstrap -> (), needs_lock: false;
+    TestReboot -> (), needs_lock: false;
     AppendAudit -> (), needs_lock: false;
 
     ShowLock -> Option<Held>, needs_lock: false;
@@ -115,6 +116,7 @@ requests! {
     Stop -> Stopped, needs_lock: true;
     Hold -> Stopped, needs_lock: true;
     KeepStopped -> (), needs_lock: true;
+    Reboot -> (), needs_lock: true;
     Format -> (), needs_lock: true;
     SkipRequest -> (), needs_lock: true;
     Retire -> bool, needs_lock: true;
@@ -136,10 +138,13 @@ impl AnyRequest {
                 7 * 24 * 3600
             }
             AnyRequest::ReadStatus(_) | AnyRequest::TestLock(_) | AnyRequest::RenewLock(_) => 10,
+            // Each of these requests may wait for the end of two nodes, if a watcher fails its trial.
             AnyRequest::Start(_)
+            | AnyRequest::Confirm(_)
             | AnyRequest::Undo(_)
-            | AnyRequest::Stop(_)
-            | AnyRequest::Hold(_) => STOP_BOUND.as_secs() + 30,
+            | AnyRequest::Hold(_)
+            | AnyRequest::Stop(_) => 2 * STOP_BOUND.as_secs() + 30,
+            AnyRequest::Reboot(it) => it.seconds.saturating_add(STOP_BOUND.as_secs() + 40),
             AnyRequest::RunProbe(_) => 60,
             _ => 30,
         };

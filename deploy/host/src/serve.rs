@@ -21,7 +21,7 @@ use crate::protocol::{
 };
 use crate::site::{Rights, Site};
 use crate::{bundle, data, diagnosis, install, layout, logs, network, node, probe, process};
-use crate::{service, survey};
+use crate::{reboot, service, survey};
 
 /// The process outlives the time limit of a request by this time, so that `paxosctl` reports it first.
 const GRACE: Duration = Duration::from_secs(10);
@@ -142,6 +142,7 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
         }
         AnyRequest::Download(it) => done(it, |it| node::download(site, &it.arguments, send)),
         AnyRequest::Bootstrap(it) => done(it, |it| install::bootstrap(site, &it)),
+        AnyRequest::TestReboot(it) => done(it, |_| reboot::test(site)),
         AnyRequest::AppendAudit(it) => done(it, |it| install::append_audit(site, &it.0)),
 
         AnyRequest::ShowLock(it) => done(it, |_| lock::show(&site.deploy)),
@@ -181,6 +182,7 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
         AnyRequest::Stop(it) => done(it, |_| service::stop(site)),
         AnyRequest::Hold(it) => done(it, |_| service::hold(site)),
         AnyRequest::KeepStopped(it) => done(it, |_| service::keep_stopped(site)),
+        AnyRequest::Reboot(it) => done(it, |it| reboot::run(site, Duration::from_secs(it.seconds))),
         AnyRequest::Format(it) => done(it, |_| data::format(site)),
         AnyRequest::SkipRequest(it) => done(it, |it| data::skip_request(site, &it.position)),
         AnyRequest::Retire(it) => done(it, |it| data::retire(site, &it)),

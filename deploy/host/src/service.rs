@@ -2,36 +2,27 @@
 //! it orders, and writes the state file.
 
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::failure::{Result, fail};
-use crate::files::last_lines;
-use crate::node::{ABSENT_MAX, ASK_EVERY, report};
+use crate::guard::Turn;
+use crate::installation::{self, STARTS_WITHIN, ends_at_once};
+use crate::node::{ASK_EVERY, report};
 use crate::protocol::{Deployment, FailedTrial, STOP_BOUND, Start, Started, Stopped, Trial};
 use crate::site::Site;
-use crate::state::State;
+use crate::state::{Installation, State};
 use crate::watcher::link::{Order, Report, Running, TimedTrial};
-use crate::{boot, layout, node};
-
-/// Time for a watcher to answer after its launch, and to start the node.
-const STARTS_WITHIN: Duration = Duration::from_secs(10);
-/// systemd ignores a start while the former watcher is still ending. So the launch is repeated.
-const LAUNCH_EVERY: Duration = Duration::from_millis(500);
+use crate::{layout, node};
 
 pub(crate) fn start(
     site: &Site,
     Start { restarts, trial, trial_seconds }: Start,
 ) -> Result<Started> {
-    State::read(&site.deploy)?.deployment()?;
-    if let Some(trial) = &trial {
-        refuse_damaged(site, &trial.deployment)?;
-    }
-    let before = report(site, &Order::Report)?;
-    if before.is_none() {
-        // A new watcher would start the confirmed deployment at once, unless the node is stopped.
-        State::change(&site.deploy, |state| state.is_stopped = trial.is_some())?;
-        launch(site)?;
-    }
+    let mut turn = Turn::take(site);
+    let state = State::read(&site.deploy)?;
+    state.deployment()?;
+    let tried = trial.as_ref().map(|trial| refuse_damaged(site, &trial.deployment)).transpose()?;
+    let old_pid = report(site, &Order::Report)?.and_then(|it| it.node).map(|node| node.pid);
     State::change(&site.deploy, |state| {
         state.is_stopped = false;
         state.is_held = false;
@@ -39,15 +30,28 @@ pub(crate) fn start(
             state.allowed_trial.clone_from(&trial);
         }
     })?;
-    let old_pid = before.and_then(|report| report.node).map(|node| node.pid);
-    let restarts = restarts && old_pid.is_some();
-    let trial = trial.map(|trial| TimedTrial { trial, seconds: trial_seconds });
-    let pid = await_node(site, &Order::Start { restarts, trial })?.pid;
-    Ok(Started { pid, is_new: Some(pid) != old_pid })
+    if restarts || trial.is_some() || old_pid.is_none() {
+        turn.abandon()?;
+    }
+    let has_watcher = report(site, &Order::Report)?.is_some();
+    let timed = trial.map(|trial| TimedTrial { trial, seconds: trial_seconds });
+    let restarts = restarts && has_watcher && old_pid.is_some();
+    let order = Order::Start { restarts, trial: timed.clone() };
+    let needs_new_watcher = !has_watcher || tried != state.installation;
+    let launched = match timed.zip(tried) {
+        Some((timed, tried)) if needs_new_watcher => turn.begin(&timed, &tried),
+        _ if has_watcher => Ok(()),
+        _ => installation::launch(site),
+    };
+    match launched.and_then(|()| await_node(site, &order)) {
+        Ok(Running { pid, .. }) => Ok(Started { pid, is_new: Some(pid) != old_pid }),
+        Err(failure) => turn.go_back(&failure.to_string()).and(Err(failure)),
+    }
 }
 
-/// Returns an error unless both files of the deployment have the digests of their names.
-fn refuse_damaged(site: &Site, Deployment { release, settings }: &Deployment) -> Result<()> {
+/// Returns the watcher of the deployment, or an error if one of its files is damaged.
+fn refuse_damaged(site: &Site, deployment: &Deployment) -> Result<Installation> {
+    let Deployment { release, settings, .. } = deployment;
     for (file, name) in
         [(layout::release(release), release), (layout::settings(settings), settings)]
     {
@@ -58,32 +62,14 @@ fn refuse_damaged(site: &Site, Deployment { release, settings }: &Deployment) ->
             ));
         }
     }
-    Ok(())
-}
-
-fn launch(site: &Site) -> Result<()> {
-    let Some(installation) = State::read(&site.deploy)?.installation else {
-        return fail("the watcher of the node is not installed: run `paxosctl up`");
-    };
-    let began = Instant::now();
-    while began.elapsed() < STARTS_WITHIN {
-        boot::launch(site, &installation)?;
-        let launched = Instant::now();
-        while launched.elapsed() < LAUNCH_EVERY {
-            if report(site, &Order::Report)?.is_some() {
-                return Ok(());
-            }
-            sleep(ASK_EVERY);
-        }
-    }
-    ends_at_once(site)
+    installation::stored(site, deployment)
 }
 
 /// Sends an order that starts a node, and waits until this node has a process.
 fn await_node(site: &Site, order: &Order) -> Result<Running> {
     let mut now = report(site, order)?;
     // `progress` is the last time at which the former node was still ending.
-    let (mut progress, mut answered) = (Instant::now(), Instant::now());
+    let mut progress = Instant::now();
     loop {
         match now {
             Some(Report { node: Some(node), .. }) if !node.is_ending => return Ok(node),
@@ -93,13 +79,11 @@ fn await_node(site: &Site, order: &Order) -> Result<Running> {
                      node: mount the disk, then run this command again"
                 ));
             }
-            Some(Report { node: Some(_), .. }) => {
-                (progress, answered) = (Instant::now(), Instant::now())
-            }
-            Some(_) => answered = Instant::now(),
-            None => {}
+            Some(Report { node: Some(_), .. }) => progress = Instant::now(),
+            Some(_) => {}
+            None => return ends_at_once(site),
         }
-        if progress.elapsed() > STARTS_WITHIN || answered.elapsed() > ABSENT_MAX {
+        if progress.elapsed() > STARTS_WITHIN {
             return ends_at_once(site);
         }
         sleep(ASK_EVERY);
@@ -107,16 +91,9 @@ fn await_node(site: &Site, order: &Order) -> Result<Running> {
     }
 }
 
-fn ends_at_once<T>(site: &Site) -> Result<T> {
-    let output =
-        site.as_node(|| Ok(site.data.read_end(layout::OUTPUT, 4096).unwrap_or_default()))?;
-    fail(format!(
-        "the node ends right after its start; its last output:\n{}",
-        last_lines(&output, 6)
-    ))
-}
-
 pub(crate) fn confirm(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>> {
+    let mut turn = Turn::take(site);
+    turn.go_back_if_failed()?;
     // While `answer` exists, the watcher starts nothing. So it cannot return to the old deployment
     // between this check and the write.
     let answer = node::order(site, &Order::AwaitConfirmation)?;
@@ -124,10 +101,13 @@ pub(crate) fn confirm(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>>
     let node = report.and_then(|report| report.node.as_ref());
     let is_allowed = State::read(&site.deploy)?.allowed_trial.as_ref() == Some(trial);
     if is_allowed && node.is_some_and(|node| node.trial.as_ref() == Some(trial)) {
-        return State::change(&site.deploy, |state| state.confirm(trial)).map(|()| None);
+        State::change(&site.deploy, |state| state.confirm(trial))?;
+        drop(answer);
+        return turn.keep().map(|()| None);
     }
     forbid(site, trial);
-    if let Some(failed) = report.and_then(|it| it.failed.clone()).filter(|it| it.trial == *trial) {
+    let reported = report.and_then(|it| it.failed.clone()).filter(|it| it.trial == *trial);
+    if let Some(failed) = turn.failure_of(trial).or(reported) {
         return Ok(Some(failed));
     }
     let returned_to = State::read(&site.deploy)?.deployment()?.clone();
@@ -140,8 +120,16 @@ pub(crate) fn confirm(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>>
 }
 
 pub(crate) fn undo(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>> {
-    let failed = report(site, &Order::Undo(trial.clone()))?.and_then(|report| report.failed);
-    let failed = failed.filter(|failed| failed.trial == *trial);
+    let mut turn = Turn::take(site);
+    let answer = report(site, &Order::Undo(trial.clone()));
+    if turn.is_open(trial) {
+        turn.go_back_if_failed()?;
+        turn.go_back("the new watcher (paxos-host) did not end its trial")?;
+    }
+    let failed = match turn.failure_of(trial) {
+        None => answer?.and_then(|report| report.failed).filter(|it| it.trial == *trial),
+        failed => failed,
+    };
     if failed.is_some() {
         forbid(site, trial);
         await_node(site, &Order::Report)?;
@@ -156,18 +144,13 @@ fn forbid(site: &Site, trial: &Trial) {
 }
 
 pub(crate) fn stop(site: &Site) -> Result<Stopped> {
+    let mut turn = Turn::take(site);
     // Stop the node even on a full disk.
     let is_recorded = !site.deploy.has(layout::STATE)
         || State::change(&site.deploy, |state| state.is_stopped = true).is_ok();
     let began = Instant::now();
-    let mut was_running = false;
-    while let Some(report) = report(site, &Order::Stop)? {
-        was_running |= report.node.is_some();
-        if began.elapsed() > STOP_BOUND + STARTS_WITHIN {
-            return fail("the node does not end, even by SIGKILL: its disk may hang");
-        }
-        sleep(ASK_EVERY);
-    }
+    let was_on_trial = turn.abandon()?;
+    let was_running = installation::end_watcher(site)? || was_on_trial;
     Ok(Stopped { was_running, was_killed: began.elapsed() >= STOP_BOUND, is_recorded })
 }
 
@@ -187,7 +170,7 @@ pub(crate) fn keep_stopped(site: &Site) -> Result<()> {
 }
 
 pub(crate) fn select(site: &Site, deployment: Deployment) -> Result<()> {
-    refuse_damaged(site, &deployment)?;
+    let watcher = refuse_damaged(site, &deployment)?;
     // The watcher may be about to start a crashed node, or may wait for the disk of a former one.
     stop(site)?;
     State::change(&site.deploy, |state| {
@@ -195,5 +178,6 @@ pub(crate) fn select(site: &Site, deployment: Deployment) -> Result<()> {
         state.previous = None;
         state.is_stopped = true;
         state.is_held = false;
-    })
+    })?;
+    installation::install(site, &watcher)
 }

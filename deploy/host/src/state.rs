@@ -3,12 +3,15 @@
 //! Only the memory of the watcher says whether a trial runs. So a failed trial needs no write, even
 //! on a full disk, and a power cut ends it by itself.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
 use serde::{Deserialize, Serialize};
 
 use crate::failure::{Result, fail};
 use crate::files::{Dir, Readers};
-use crate::layout;
 use crate::protocol::{Boot, Deployment, Setup, Trial};
+use crate::{digest, layout};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -24,16 +27,35 @@ pub(crate) struct State {
     pub(crate) is_stopped: bool,
     /// True from a request `Hold` until the next `Start` or `Select`.
     pub(crate) is_held: bool,
+    /// The watcher that starts at boot.
     pub(crate) installation: Option<Installation>,
+    pub(crate) boot: Boot,
+    /// The files of `installation`, with the names of their digests. The node compares them, so that
+    /// `paxosctl status` learns of a damage without a login.
+    pub(crate) boot_files: BTreeMap<PathBuf, String>,
 }
 
-/// What the last request `SetUp` has done.
+/// The watcher of a deployment, and how it is started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Installation {
-    pub(crate) setup: Setup,
-    pub(crate) boot: Boot,
-    /// The digest of the installed `paxos-host`.
+    /// The digest of its `paxos-host`.
     pub(crate) program: String,
+    pub(crate) setup: Setup,
+    /// The text of the unit. A rollback needs it, because a newer program may write another text.
+    pub(crate) unit: String,
+}
+
+impl Installation {
+    /// Returns `None` if the file is missing or damaged.
+    pub(crate) fn read(deploy: &Dir, deployment: &Deployment) -> Option<Installation> {
+        let text = deploy.read(&layout::setup(&deployment.watcher, &deployment.setup)).ok()??;
+        serde_json::from_str(&text).ok()
+    }
+
+    /// Returns the path of its program in the deploy folder.
+    pub(crate) fn program_file(&self) -> String {
+        layout::watcher(digest::name(&self.program))
+    }
 }
 
 impl State {
@@ -51,7 +73,11 @@ impl State {
         if state == before {
             return Ok(());
         }
-        let text = serde_json::to_string_pretty(&state).expect("all keys are strings");
+        state.write(deploy)
+    }
+
+    pub(crate) fn write(&self, deploy: &Dir) -> Result<()> {
+        let text = serde_json::to_string_pretty(self).expect("all keys are strings");
         deploy.write(layout::STATE, Readers::All, &(text + "\n"))
     }
 
@@ -71,6 +97,14 @@ impl State {
             None => fail("no node is installed on this host: run `paxosctl up`"),
         }
     }
+}
+
+/// Returns the data folder that the newest settings file names. This needs no state.
+pub(crate) fn last_data_dir(deploy: &Dir) -> Option<String> {
+    let mut files = deploy.list("").ok()?;
+    files.retain(|file| layout::name_of_settings(file).is_some());
+    let newest = files.iter().max_by_key(|file| deploy.modified(file))?;
+    data_dir_in(&deploy.read(newest).ok()??)
 }
 
 /// Returns the data folder that the text of a settings file names.

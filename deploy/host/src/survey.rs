@@ -7,14 +7,18 @@ use std::path::Path;
 use crate::data::{self, Readable};
 use crate::failure::Result;
 use crate::files::{is_missing, is_same_file, system_text};
-use crate::protocol::{BackupDigests, Boot, Data, Machine, Page, Process, Service, Survey};
+use crate::protocol::{
+    BackupDigests, Boot, Data, Deployment, Machine, Output, Page, Process, Service, Survey,
+};
 use crate::site::Site;
 use crate::state::State;
 use crate::watcher::link::{Order, Report, Running};
-use crate::{boot, diagnosis, digest, install, layout, node};
+use crate::{boot, diagnosis, digest, installation, layout, node};
 
 /// The name of a running program that cannot be read. No release has it.
 const NO_RELEASE: &str = "000000000000";
+/// The exit code of the node's program if it cannot load its settings.
+const BAD_SETTINGS: i32 = 78;
 
 pub(crate) fn read(site: &Site, allows_systemd: bool) -> Result<Survey> {
     let deploy = &site.deploy;
@@ -30,24 +34,27 @@ pub(crate) fn read(site: &Site, allows_systemd: bool) -> Result<Survey> {
         _ => (state.current.as_ref(), &state.previous),
     };
     let read_settings = |name: &str| deploy.read(&layout::settings(name));
+    let own_digest = installation::own_digest()?;
     let mut survey = Survey {
         arch: std::env::consts::ARCH.to_owned(),
-        machine: machine(),
+        machine: Machine::own(),
+        offered_watcher: digest::name(&own_digest).to_owned(),
         user: site.owner.name.clone(),
         init: system_text("/proc/1/comm").trim().to_owned(),
         releases: intact_releases(site)?,
         current: current.cloned(),
         access: deploy.read(layout::ACCESS)?,
         history: deploy.read(layout::HISTORY)?,
-        service: service(site, &state, report.as_ref(), allows_systemd)?,
         backup_job: BackupDigests {
             settings: deploy.digest(layout::BACKUP_JOB),
             environment: deploy.digest(layout::BACKUP_ENVIRONMENT),
         },
+        service: service(site, &state, report.as_ref(), allows_systemd),
         data_disk: diagnosis::disk(&site.data.path),
         troubles: diagnosis::troubles(site),
         ..Survey::default()
     };
+    describe_watcher(site, &state, current, &own_digest, &mut survey.service);
     if let Some(current) = current {
         survey.settings = read_settings(&current.settings)?;
     }
@@ -72,17 +79,32 @@ pub(crate) fn read(site: &Site, allows_systemd: bool) -> Result<Survey> {
     survey.data = data::examine(site, &readable(&survey))?;
     let is_intact = current.is_some_and(|current| survey.releases.contains(&current.release));
     if is_intact && matches!(survey.data.content, Data::Identity(_)) {
-        survey.crashes = data::crashes(site);
+        // The program first loads its settings, as it does at a start.
+        match data::crashes(site) {
+            Ok(Output { status: 0, stdout, .. }) => survey.crashes = Some(stdout),
+            Ok(Output { status: BAD_SETTINGS, .. }) => survey.refuses_settings = true,
+            _ => {}
+        }
     }
     Ok(survey)
 }
 
-fn machine() -> Machine {
-    let namespace = |kind| fs::read_link(format!("/proc/self/ns/{kind}")).unwrap_or_default();
-    Machine {
-        boot_id: system_text("/proc/sys/kernel/random/boot_id").trim().to_owned(),
-        network: namespace("net").display().to_string(),
-        mounts: namespace("mnt").display().to_string(),
+impl Machine {
+    /// Returns the machine of this process.
+    pub fn own() -> Machine {
+        let namespace = |kind| {
+            fs::read_link(format!("/proc/self/ns/{kind}")).unwrap_or_default().display().to_string()
+        };
+        // The start is the 20th field after the name of the program.
+        let init = system_text("/proc/1/stat");
+        let started = init.rsplit(')').next().and_then(|fields| fields.split_whitespace().nth(19));
+        Machine {
+            boot_id: system_text("/proc/sys/kernel/random/boot_id").trim().to_owned(),
+            network: namespace("net"),
+            mounts: namespace("mnt"),
+            processes: namespace("pid"),
+            init_started: started.unwrap_or_default().to_owned(),
+        }
     }
 }
 
@@ -123,38 +145,37 @@ fn process(site: &Site, node: &Running, intact: &[String]) -> Option<Process> {
     Some(Process { pid, uptime_seconds, release, deployment })
 }
 
-fn service(
-    site: &Site,
-    state: &State,
-    report: Option<&Report>,
-    allows_systemd: bool,
-) -> Result<Service> {
+fn service(site: &Site, state: &State, report: Option<&Report>, allows_systemd: bool) -> Service {
     let offered = boot::offered(site, allows_systemd);
     let running = report.and_then(|report| report.node.as_ref());
-    let mut service = Service {
+    Service {
         offered,
         limits_memory: boot::limits_memory(site, offered),
-        // The watcher of a stopped node only waits a moment for an order.
-        is_watched: report.is_some() && (running.is_some() || !state.is_stopped),
+        is_watched: report.is_some(),
         is_stopped: state.is_stopped,
         is_held: state.is_held,
         trial: running.and_then(|node| node.trial.clone()),
         ..Service::default()
-    };
-    if let Some(installation) = &state.installation {
-        service.setup = Some(installation.setup.clone());
-        service.is_changed =
-            site.deploy.digest(layout::PROGRAM).as_ref() != Some(&installation.program);
-        let is_own_program =
-            match is_same_file(&site.deploy.join(layout::PROGRAM), "/proc/self/exe".as_ref()) {
-                true => !service.is_changed,
-                false => installation.program == install::own_digest()?,
-            };
-        service.is_outdated = !is_own_program || !boot::is_unit_current(site, installation);
-        service.boot =
-            if boot::is_enabled(site, installation) { installation.boot } else { Boot::None };
     }
-    Ok(service)
+}
+
+/// `current` is the deployment on trial, or else the confirmed one.
+fn describe_watcher(
+    site: &Site,
+    state: &State,
+    current: Option<&Deployment>,
+    own_digest: &str,
+    service: &mut Service,
+) {
+    let Some(installed) = &state.installation else { return };
+    let stored = current.and_then(|current| installation::stored(site, current).ok());
+    service.setup = Some(stored.as_ref().unwrap_or(installed).setup.clone());
+    // A power cut may have come between a confirmation and the installation of its watcher.
+    let is_installed = service.trial.is_some() || stored.as_ref() == Some(installed);
+    service.is_outdated = !is_installed || stored.is_none_or(|it| it.program != own_digest);
+    service.is_changed = !installation::can_run(site, installed);
+    service.has_lost_boot_entry = !boot::is_intact(site, installed, state.boot);
+    service.boot = if service.has_lost_boot_entry { Boot::None } else { state.boot };
 }
 
 /// Puts the running release first, because it can certainly read its own data.

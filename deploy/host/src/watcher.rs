@@ -12,7 +12,7 @@ pub(crate) mod link;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -25,10 +25,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::account::own_uid;
 use crate::failure::{Context, fail};
-use crate::files::{Dir, is_same_file, last_lines};
+use crate::files::{Dir, last_lines};
 use crate::layout;
 use crate::protocol::{Deployment, FailedTrial, Failure, STOP_BOUND};
-use crate::state::{State, data_dir_in};
+use crate::state::{Installation, State, data_dir_in, last_data_dir};
 use backup_job::BackupJobs;
 use link::{Order, Report, Running, TimedTrial};
 
@@ -42,7 +42,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// At boot, cron and `systemd --user` may start the watcher before the data disk is mounted.
 const DISK_WITHIN: Duration = Duration::from_secs(600);
 const DISK_EVERY: Duration = Duration::from_millis(500);
-/// The watcher of a stopped node waits this long for an order, because a trial may follow.
+/// A watcher on trial waits this long for its first order. Then it starts the confirmed deployment.
+const FIRST_ORDER_WITHIN: Duration = Duration::from_secs(30);
 const ORDER_WITHIN: Duration = Duration::from_secs(5);
 const CONFIRMATION_WITHIN: Duration = Duration::from_secs(10);
 
@@ -53,13 +54,10 @@ struct Watcher {
     /// The data folder of the last start.
     data: Option<Dir>,
     node: Option<Node>,
-    began: Instant,
     /// When the next node starts, if none runs.
     start_at: Instant,
     /// The trial for the next start.
     next_trial: Option<TimedTrial>,
-    /// True if an order has asked for the next start.
-    is_start_ordered: bool,
     failed: Option<FailedTrial>,
     pause: Duration,
     waits_for_disk_since: Option<Instant>,
@@ -78,9 +76,8 @@ struct Node {
     _backups: BackupJobs,
 }
 
-/// Watches the node in `deploy_dir`, and returns the exit code of the watcher. `trial` is the JSON
-/// of a trial that the former program of this process has passed on.
-pub fn run(deploy_dir: &Path, trial: Option<&str>) -> Result<u8, Failure> {
+/// Watches the node in `deploy_dir`, and returns the exit code of the watcher.
+pub fn run(deploy_dir: &Path, is_on_trial: bool) -> Result<u8, Failure> {
     if own_uid() == 0 {
         return fail("a node must not run as root: `paxosctl start` starts it under its account");
     }
@@ -100,10 +97,8 @@ pub fn run(deploy_dir: &Path, trial: Option<&str>) -> Result<u8, Failure> {
         state: State::default(),
         data: None,
         node: None,
-        began: Instant::now(),
-        start_at: Instant::now(),
-        next_trial: trial.map(serde_json::from_str).transpose().cannot("read the trial")?,
-        is_start_ordered: false,
+        start_at: Instant::now() + if is_on_trial { FIRST_ORDER_WITHIN } else { Duration::ZERO },
+        next_trial: None,
         failed: None,
         pause: PAUSE_MIN,
         waits_for_disk_since: None,
@@ -175,25 +170,26 @@ impl Watcher {
     fn start(&mut self) {
         self.read_state();
         let Some(confirmed) = self.state.current.clone() else {
-            self.tell("no node is installed; `paxosctl up` installs it");
+            self.data = last_data_dir(&self.deploy).map(|path| Dir::at(Path::new(&path)));
+            self.tell(&format!(
+                "cannot start the node: {} is missing or damaged; `paxosctl up` writes it again",
+                self.deploy.join(layout::STATE).display()
+            ));
             self.exit = Some(0);
             return;
         };
         if self.state.is_stopped && self.next_trial.is_none() {
-            self.start_at = self.began + ORDER_WITHIN;
-            if Instant::now() >= self.start_at {
-                self.tell("an operator has stopped the node; `paxosctl start` starts it");
-                self.exit = Some(0);
-            }
+            self.tell("an operator has stopped the node; `paxosctl start` starts it");
+            self.exit = Some(0);
             return;
-        }
-        if std::mem::take(&mut self.is_start_ordered) {
-            self.continue_in_new_program();
         }
         let trial = self.next_trial.take();
         let deployment = trial.as_ref().map_or(confirmed, |timed| timed.trial.deployment.clone());
         let settings = self.deploy.read(&layout::settings(&deployment.settings));
         let data_dir = settings.ok().flatten().and_then(|text| data_dir_in(&text));
+        // If the settings are lost, the error of the node must still reach its log.
+        let data_dir =
+            data_dir.or_else(|| Some(self.state.installation.as_ref()?.setup.data_dir.clone()));
         self.data = data_dir.map(|path| Dir::at(Path::new(&path)));
         if trial.is_none() && self.must_wait_for_disk() {
             self.start_at = Instant::now() + DISK_EVERY;
@@ -224,26 +220,6 @@ impl Watcher {
         }
     }
 
-    /// If `up` has installed another `paxos-host`, replaces this process by it. This is possible only
-    /// while no node runs.
-    fn continue_in_new_program(&self) {
-        let installed = self.deploy.join(layout::PROGRAM);
-        if !installed.exists() || is_same_file(&installed, Path::new("/proc/self/exe")) {
-            return;
-        }
-        let json = |trial| serde_json::to_string(trial).expect("all keys are strings");
-        let mut command = std::process::Command::new(installed);
-        let error = command
-            .arg("watch")
-            .arg(&self.deploy.path)
-            .args(self.next_trial.iter().map(json))
-            .exec();
-        self.tell(&format!(
-            "cannot run the new {}: {error}; the old one continues",
-            layout::PROGRAM
-        ));
-    }
-
     /// Without its identity, the node would end with the exit code for a folder that was never
     /// formatted, and would not be started again.
     fn must_wait_for_disk(&mut self) -> bool {
@@ -268,7 +244,7 @@ impl Watcher {
         if let Some(output) = self.output() {
             command.stdout(output.try_clone()?).stderr(output);
         }
-        let nofile = self.state.installation.as_ref().and_then(|it| it.setup.nofile);
+        let nofile = Installation::read(&self.deploy, deployment).and_then(|it| it.setup.nofile);
         let watcher = rustix::process::getpid();
         let prepare = move || {
             rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
@@ -397,7 +373,6 @@ impl Watcher {
             Order::Start { restarts: false, trial: None } if self.node.is_some() => {}
             Order::Start { trial, .. } => {
                 self.next_trial.clone_from(trial);
-                self.is_start_ordered = true;
                 self.failed = None;
                 self.pause = PAUSE_MIN;
                 self.start_at = Instant::now();

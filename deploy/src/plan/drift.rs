@@ -1,7 +1,6 @@
 //! Notes about differences between the membership and the inventory. Each note says what to do.
 
 use hosts::{Host, Inventory};
-use monitoring::health::Finding;
 use monitoring::membership;
 use monitoring::status::{Configuration, MemberRole};
 
@@ -25,7 +24,7 @@ pub fn warnings(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
     let mut notes = Vec::new();
     for host in &inventory.hosts {
         let Some(found) = facts.get(&host.id) else { continue };
-        notes.extend(found.changed_part().map(|part| Finding::changed(&host.name, part).what));
+        notes.extend(found.damage(&host.name).map(|damage| damage.what));
         notes.extend(found.troubles.iter().map(|trouble| diagnosis::of(host, trouble).to_string()));
     }
     notes

@@ -77,6 +77,9 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
         let (from, to) = (facts.runs().map(str::to_owned), former.deployment.release.clone());
         let deploy = Step::Deploy { from, to, activation: Activation::Rollback };
         Ok(match facts.process {
+            Some(ref node) if node.deployment.watcher != former.deployment.watcher => {
+                vec![deploy, Step::Restart { because: vec!["the former paxos-host".to_owned()] }]
+            }
             Some(_) => vec![deploy, Step::Restart { because: Vec::new() }],
             None => vec![deploy, Step::Start, Step::Confirm],
         })
@@ -125,7 +128,7 @@ fn same_version<'a>(
                 .on(&*host.name)
                 .because(format!(
                     "the nodes would have different releases or settings: {} on {}, {} on {}",
-                    first.0, other.name, after.0, host.name
+                    first.release, other.name, after.release, host.name
                 ))
                 .hint(
                     "select the nodes to roll back with `-n`. To install another release on the \
@@ -141,18 +144,26 @@ fn is_under_way(facts: &Facts) -> bool {
     facts.service.trial.as_ref().is_some_and(|trial| trial.is_rollback)
 }
 
-/// Returns the present [`version`] of a node.
-fn present(facts: &Facts) -> Option<(String, String)> {
-    Some(version(facts.runs()?, &facts.settings))
+/// Returns the present [`Version`] of a node.
+fn present(facts: &Facts) -> Option<Version> {
+    Some(version(facts.runs()?, &facts.current.as_ref()?.watcher, &facts.settings))
 }
 
-fn version_of(former: &Former) -> (String, String) {
-    version(&former.deployment.release, &former.text)
+fn version_of(former: &Former) -> Version {
+    version(&former.deployment.release, &former.deployment.watcher, &former.text)
 }
 
-/// Returns the name of the release, and the settings that must be the same on all nodes.
-fn version(release: &str, settings: &str) -> (String, String) {
-    (release.to_owned(), split_settings(settings).1)
+/// The parts of a deployment that must be the same on all nodes.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Version {
+    release: String,
+    watcher: String,
+    settings: String,
+}
+
+fn version(release: &str, watcher: &str, settings: &str) -> Version {
+    let (_, settings) = split_settings(settings);
+    Version { release: release.to_owned(), watcher: watcher.to_owned(), settings }
 }
 
 /// Splits `node.toml` into the settings of this node, such as its ports, and the settings that all

@@ -57,6 +57,9 @@ pub(super) fn record_rollback(plan: &mut HostPlan, facts: &AllFacts) {
 }
 
 fn record(plan: &mut HostPlan, present: Values, wanted: Values, facts: &AllFacts) {
+    let current = facts[&plan.id].current.as_ref();
+    let present = present.with_watcher_of(current);
+    let wanted = wanted.with_watcher_of(plan.deployment.as_ref().or(current));
     // A new node changes nothing, even if the files of a former node are on its host.
     if present.is_same_node(&wanted) {
         plan.transition = Transition { present, wanted };
@@ -94,7 +97,8 @@ impl Plan {
         let mut hosts_of: BTreeMap<Difference, Vec<String>> = BTreeMap::new();
         for host in &self.hosts {
             let all = host.transition.differences();
-            for difference in all.iter().filter(|it| it.key != Key::Release) {
+            for difference in all.iter().filter(|it| !matches!(it.key, Key::Release | Key::Watcher))
+            {
                 hosts_of.entry(difference.clone()).or_default().push(host.name.clone());
             }
         }

@@ -1,7 +1,6 @@
 //! Conditions that must hold before a plan can be made. Each error says how to fix the problem.
 
 use hosts::{Host, Inventory};
-use monitoring::format::mebibytes;
 use monitoring::status::NodeStatus;
 use paxos_host::layout::UNFINISHED_BACKUP;
 use paxos_host::protocol::Boot;
@@ -12,9 +11,6 @@ use crate::facts::{self, AllFacts, Data, Facts, Identity};
 use crate::machine;
 use crate::render;
 use crate::{diagnosis, layout};
-
-/// Memory for the program, its clients and its buffers.
-const MEMORY_WITHOUT_DATA_BYTES: u64 = 160 << 20;
 
 /// Returns an error if two nodes on the same machine would use the same port or folder.
 pub(super) fn separate_machines(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
@@ -374,25 +370,6 @@ pub(super) fn free_id(inventory: &Inventory, facts: &AllFacts) -> u32 {
     used.max().unwrap_or(0).saturating_add(1)
 }
 
-/// Returns an error if a lowered `memory_max` is too small for the data of a running node. systemd
-/// applies it at once and on all hosts, so no trial protects the cluster.
-fn data_fits_memory_max(host: &Host, facts: &Facts) -> Result<()> {
-    let (Some(limit), Some(status)) = (host.limits.memory_max, &facts.status) else {
-        return Ok(());
-    };
-    let former = facts.service.setup.as_ref().and_then(|setup| setup.memory_max);
-    // A node gives about a third of its memory to the data (node/DESIGN.md §8).
-    let needed = status.store_bytes.saturating_mul(3).saturating_add(MEMORY_WITHOUT_DATA_BYTES);
-    if limit >= needed || former.is_some_and(|former| former <= limit) {
-        return Ok(());
-    }
-    let [limit, needed, data] = [limit, needed, status.store_bytes].map(mebibytes);
-    Err(Error::new(Kind::Guard, "the new memory_max could end the node, or make it refuse writes")
-        .on(&*host.name)
-        .because(format!("the limit is {limit}, but a node with {data} of data needs about {needed}"))
-        .hint("raise memory_max in the inventory. To try this limit anyway, stop one node and run `up` for it"))
-}
-
 /// Returns whether the service that starts the node must be installed. Returns an error if the host
 /// does not support the settings of the inventory.
 pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> Result<bool> {
@@ -431,10 +408,10 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
                 .to_owned(),
         );
     }
-    data_fits_memory_max(host, facts)?;
     let is_current = service.setup == Some(render::setup(inventory, host))
         && !service.is_outdated
-        && !service.is_changed;
+        && !service.is_changed
+        && !service.has_lost_boot_entry;
     // After an interrupted `stop`, a running node can be marked as stopped. Its host would not
     // start this node again after a crash, so the service must be installed again.
     let is_watched = !service.is_stopped || facts.process.is_none();

@@ -26,6 +26,7 @@ impl Plan {
             host.steps.extend(writes.then_some(write));
             host.node_toml = found.settings.clone() + config::split_node_toml(&host.node_toml).1;
             host.release = None;
+            host.deployment = None;
             operators::record_update(host, facts);
         }
         Ok(())

@@ -110,7 +110,9 @@ fn of_installation(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -> 
         return Vec::new();
     }
     let release = host.release.as_ref().map(|release| release.name());
-    let wanted = Values::parse(&host.node_toml).with_release(release);
+    let wanted = Values::parse(&host.node_toml)
+        .with_release(release)
+        .with_watcher_of(host.deployment.as_ref());
     let own = &facts[&host.id];
     let mut risks = rejected_by_rollback(own, &wanted, facts);
     // Clients expect the same of a new node as of the other members.
@@ -136,7 +138,9 @@ fn has_served(id: u32, facts: &AllFacts) -> bool {
 
 /// A rollback on any host counts, because a change is often tried on one node only.
 fn rejected_by_rollback(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<Risk> {
-    let values_of = |found: &Facts| found.values.clone().with_release(found.runs());
+    let values_of = |found: &Facts| {
+        found.values.clone().with_release(found.runs()).with_watcher_of(found.current.as_ref())
+    };
     let changes = values_of(own).differences_to(wanted);
     let mut rejected = BTreeMap::new();
     for found in facts.values() {
@@ -155,6 +159,9 @@ fn rejected_by_rollback(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<R
                 format!("release {name}"),
                 "use the `paxosctl` of a good release, or name your own file of it as `binary`",
             ),
+            (Key::Watcher, Some(name)) => {
+                (format!("paxos-host {name}"), "use the `paxosctl` of a good release")
+            }
             (Key::Setting(name), Some(value)) => (format!("{name} = {value}"), CORRECT_SETTINGS),
             (Key::Setting(name), None) => (format!("settings without {name}"), CORRECT_SETTINGS),
             _ => return None,

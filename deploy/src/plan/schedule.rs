@@ -44,14 +44,20 @@ impl Plan {
                 restarts_at = schedule.len();
                 restarts
                     .extend(hosts.into_iter().map(|host| Scheduled { step, hosts: vec![host] }));
+            } else if let Step::Reboot { .. } = step {
+                restarts_at = schedule.len();
+                restarts.push(Scheduled { step, hosts });
             } else {
                 schedule.push(Scheduled { step, hosts });
             }
         }
         // The leader comes last. Nodes on trial come first, because otherwise a trial could end while
-        // another node restarts.
-        restarts
-            .sort_by_key(|it| (it.hosts[0].trial.is_none(), it.hosts[0].is_leader, it.hosts[0].id));
+        // another node restarts. The host of a stopped node can reboot at any time.
+        restarts.sort_by_key(|it| {
+            let is_on_trial = it.hosts.iter().any(|host| host.restarts() && host.trial.is_some());
+            let is_stopped = it.hosts.iter().all(|host| host.stays_out);
+            (!is_on_trial, !is_stopped, it.hosts.iter().any(|host| host.is_leader), it.hosts[0].id)
+        });
         schedule.splice(restarts_at..restarts_at, restarts);
         schedule
     }
@@ -71,9 +77,12 @@ impl Plan {
         let mut voters = guard::voters_in_facts(inventory, facts);
         let mut risk = None;
         for Scheduled { step, hosts } in self.schedule() {
-            let ids: BTreeSet<u32> = hosts.iter().map(|host| host.id).collect();
+            let ids: BTreeSet<u32> =
+                hosts.iter().filter(|host| !host.stays_out).map(|host| host.id).collect();
             match step {
-                Step::Restart { .. } => risk = risk.or(guard::may_stop(&voters, &ids).err()),
+                Step::Restart { .. } | Step::Reboot { .. } => {
+                    risk = risk.or(guard::may_stop(&voters, &ids).err())
+                }
                 Step::Start | Step::Confirm => {}
                 _ => continue,
             }

@@ -75,15 +75,20 @@ impl Plan {
             let wiped = count("node", &wipes);
             return format!("Plan: stop {stopped}, and remove the data of {wiped} permanently.");
         }
-        let quorum = match (self.restarts(), self.voters) {
+        let reboots = self.hosts.iter().filter(|host| host.reboots()).count();
+        let quorum = match (self.restarts() + reboots, self.voters) {
             (0, _) => String::new(),
             (_, 1) => " The only voter restarts, so the cluster does not serve requests during the restart.".to_owned(),
             (_, 2) => " There are only two voters, so the cluster does not serve requests while one of them restarts.".to_owned(),
             (_, voters) => match &self.quorum_risk {
                 Some(why) => format!(" This is not possible now: {why}. The command stops before a restart that would cost the quorum."),
+                None if reboots > 0 => " The quorum is kept at every step.".to_owned(),
                 None => format!(" The quorum is kept at every step (at least {} of {voters} voters run).", voters - 1),
             },
         };
+        if reboots > 0 {
+            return format!("Plan: {} to reboot.{quorum}", count("host", &HostPlan::reboots));
+        }
         let has_sign = |sign| move |host: &HostPlan| !host.steps.is_empty() && host.sign() == sign;
         let moves_leader =
             |host: &HostPlan| host.is_leader && host.restarts() && self.hosts.len() > 1;

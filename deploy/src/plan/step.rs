@@ -30,7 +30,7 @@ pub enum Step {
     CheckNotApplied { position: Position, unchecked: Vec<String> },
     /// Let the stopped node leave out a request of its log.
     SkipRequest { position: Position },
-    /// Install the watcher that starts the node after a crash. `boot` starts it at boot.
+    /// Store the watcher and its unit for [`Step::Deploy`]. `boot` starts the confirmed one at boot.
     SetUpService { boot: Boot },
     /// Give the node the release `to` with the settings of the plan.
     Deploy { from: Option<String>, to: String, activation: Activation },
@@ -59,6 +59,8 @@ pub enum Step {
     Confirm,
     /// Stop a running node and start it again, for these reasons. This step confirms its own trial.
     Restart { because: Vec<String> },
+    /// Reboot a machine, and wait until its nodes have caught up. `machine` is the id of its first host.
+    Reboot { machine: u32 },
     /// Wait until the new node has caught up.
     CatchUp,
     /// Make the learner a voter.
@@ -212,6 +214,7 @@ impl Step {
                     &format!("restart the node{colon}{}", because.join(", ")),
                 )
             }
+            Step::Reboot { .. } => words('~', "reboot hosts one by one", "reboot the host"),
             Step::CatchUp => words(
                 '~',
                 "wait until the new node has caught up",

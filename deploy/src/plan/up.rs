@@ -96,7 +96,12 @@ pub(super) fn host_plan(
     let (settings, access) = config::split_node_toml(&node_toml);
     let name = release.name();
     let settings = digest::name(&digest::of_bytes(settings.as_bytes())).to_owned();
-    let deployment = Deployment { release: name.to_owned(), settings };
+    let deployment = Deployment {
+        release: name.to_owned(),
+        settings,
+        watcher: facts.offered_watcher.clone(),
+        setup: render::setup(desired.inventory, host).name(),
+    };
     let mut steps = Vec::new();
     if !facts.releases.iter().any(|there| there == name) {
         steps.push(Step::Upload { release: name.to_owned(), bytes: release.bytes });
@@ -141,11 +146,19 @@ pub(super) fn host_plan(
         if process.deployment.settings != deployment.settings || facts.has_changed_settings() {
             because.push("its settings changed".to_owned());
         }
+        if process.deployment.watcher != deployment.watcher {
+            because.push("a new paxos-host".to_owned());
+        }
+        if process.deployment.setup != deployment.setup {
+            because.push("its service changed".to_owned());
+        }
         if !is_deployed && because.is_empty() {
             because.push("its host would start another release or other settings".to_owned());
         }
     }
-    if facts.files.get(layout::ACCESS) != Some(&digest::of_bytes(access.as_bytes())) {
+    if facts.refuses_settings
+        || facts.files.get(layout::ACCESS) != Some(&digest::of_bytes(access.as_bytes()))
+    {
         // A node that does not answer cannot reload, but reads the file at its restart.
         let reloads = running.is_some() && (facts.status.is_some() || because.is_empty());
         steps.push(Step::WriteAccess { reloads });

@@ -87,7 +87,7 @@ fn nofile(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
     }
     let (limit, running) = (probe.nofile, probe.nofile_of_node.unwrap_or(u64::MAX));
     if limit >= wanted {
-        // `paxosctl up` raises the limit of the running node to `nofile`.
+        // `paxosctl up` restarts the node with the limit `nofile`.
         if running >= wanted || host.limits.nofile.is_some() {
             return pass(limit.to_string());
         }
@@ -139,7 +139,11 @@ fn folders(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
     troubles
 }
 
-fn boot(host: &Host, Facts { service, init, .. }: &Facts) -> Judgement {
+fn boot(host: &Host, facts: &Facts) -> Judgement {
+    if let Some(damage) = facts.damage(&host.name) {
+        return warn(damage.hint().to_string());
+    }
+    let Facts { service, init, .. } = facts;
     if service.offered != Boot::None {
         return pass(format!("{} starts the node at boot and after a crash", service.offered));
     }
@@ -328,6 +332,7 @@ mod tests {
         check(|it| it.probe.nofile_of_node = Some(1 << 20), &[]);
         check(|it| it.probe.nofile_of_node = Some(4096), &[("nofile", Warn, "open only 4096")]);
         check(|it| it.facts.service.offered = Boot::None, &[("boot", Warn, "install cron")]);
+        check(|it| it.facts.service.has_lost_boot_entry = true, &[("boot", Warn, "up -n n1")]);
         check(|it| it.probe.syncs_us.fill(20_000), &[("fsync", Warn, "p99 20.00 ms")]);
         check(|it| it.probe.syncs_us.fill(500_000), &[("fsync", Fail, "faster disk")]);
         // Half of the syncs are slow, as on a busy machine. The other half is fast, so the check
@@ -356,7 +361,7 @@ mod tests {
             let probe = |(machine, machine_id, offset): (&str, &str, i64)| {
                 let mut examined = Examined { clock_offset_ms: offset, ..sound() };
                 let [boot_id, network, mounts] = [machine, "net", "mnt"].map(str::to_owned);
-                examined.facts.machine = Machine { boot_id, network, mounts };
+                examined.facts.machine = Machine { boot_id, network, mounts, ..Machine::default() };
                 examined.probe.machine_id = machine_id.to_owned();
                 examined
             };

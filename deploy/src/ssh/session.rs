@@ -13,7 +13,7 @@ use paxos_host::protocol::{
 };
 use ring::digest::{Context, SHA256};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 
 use super::channel::{Channel, LONG_BYTES_MAX, Payload, Receiver};
 use super::configuration::Options;
@@ -35,11 +35,37 @@ pub type OnProgress<'a> = &'a (dyn Fn(u64, u64) + Send + Sync);
 pub struct Session(Arc<Shared>);
 
 struct Shared {
+    link: Mutex<Link>,
+    destination: Destination,
+}
+
+struct Link {
     /// `None` after a request has broken off. The next request starts another `paxos-host`, which
     /// does not hold the operator lock.
-    channel: Mutex<Option<Channel>>,
+    channel: Option<Channel>,
     connection: Connection,
-    destination: Destination,
+}
+
+/// A session whose host reboots. All other requests wait, so they do not notice the lost connection.
+pub(crate) struct Absence<'a> {
+    session: &'a Session,
+    link: MutexGuard<'a, Link>,
+}
+
+impl Absence<'_> {
+    pub(crate) async fn ask<R: Request>(&mut self, doing: &str, request: R) -> Result<R::Answer> {
+        self.session.exchange_on(&mut self.link, doing, request, None, &mut Collector::new(0)).await
+    }
+
+    /// Opens another session with the same host.
+    pub(crate) async fn connect(&self) -> Result<Session> {
+        Session::connect(&self.session.0.destination).await
+    }
+
+    /// Lets the session continue on the connection of `new`.
+    pub(crate) async fn end(mut self, new: Session) {
+        std::mem::swap(&mut *self.link, &mut *new.0.link.lock().await);
+    }
 }
 
 impl std::fmt::Debug for Session {
@@ -66,8 +92,13 @@ impl Session {
             }
             outcome => outcome?,
         };
-        let channel = Mutex::new(Some(Channel::open(&connection, destination).await?));
-        Ok(Session(Arc::new(Shared { channel, connection, destination: destination.clone() })))
+        let channel = Some(Channel::open(&connection, destination).await?);
+        let link = Mutex::new(Link { channel, connection });
+        Ok(Session(Arc::new(Shared { link, destination: destination.clone() })))
+    }
+
+    pub(crate) async fn absence(&self) -> Absence<'_> {
+        Absence { session: self, link: self.0.link.lock().await }
     }
 
     pub fn name(&self) -> &str {
@@ -76,7 +107,7 @@ impl Session {
 
     /// Returns whether a request is under way.
     pub(crate) fn is_busy(&self) -> bool {
-        self.0.channel.try_lock().is_err()
+        self.0.link.try_lock().is_err()
     }
 
     /// Sends a request and returns its answer. `doing` describes the action in errors.
@@ -153,13 +184,23 @@ impl Session {
         payload: Option<Payload<'_>>,
         receiver: &mut impl Receiver,
     ) -> Result<R::Answer> {
+        self.exchange_on(&mut *self.0.link.lock().await, doing, request, payload, receiver).await
+    }
+
+    async fn exchange_on<R: Request>(
+        &self,
+        link: &mut Link,
+        doing: &str,
+        request: R,
+        payload: Option<Payload<'_>>,
+        receiver: &mut impl Receiver,
+    ) -> Result<R::Answer> {
         tracing::info!(host = self.name(), "{doing}");
-        let (request, shared): (AnyRequest, _) = (request.into(), &*self.0);
-        let mut slot = shared.channel.lock().await;
+        let request: AnyRequest = request.into();
         // If this future is dropped, the channel goes with it, and with it the rest of its answer.
-        let mut channel = match slot.take() {
+        let mut channel = match link.channel.take() {
             Some(channel) => channel,
-            None => Box::pin(Channel::open(&shared.connection, &shared.destination)).await?,
+            None => Box::pin(Channel::open(&link.connection, &self.0.destination)).await?,
         };
         let within = request.within();
         let exchanged =
@@ -170,7 +211,7 @@ impl Session {
             let error = self.error(Kind::Ssh, doing).because(cause);
             error.hint("check the host and the network, then run the command again")
         })?;
-        *slot = Some(channel);
+        link.channel = Some(channel);
         answer.map_err(|failure| self.explain(doing, failure))
     }
 

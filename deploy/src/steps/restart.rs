@@ -166,11 +166,36 @@ async fn end_trial(
     Err(error)
 }
 
+/// The step [`Step::WaitHealthy`]. If it fails, says what has become of each trial.
+pub(crate) async fn await_started(run: &Run<'_>) -> Result<()> {
+    let on_trial =
+        Vec::from_iter(run.plan.hosts.iter().filter(|it| it.steps.contains(&Step::Confirm)));
+    let steady_for = if on_trial.is_empty() { Duration::ZERO } else { TRIAL_WATCHED_FOR };
+    let Err(mut error) = wait_healthy::wait_for_all(run, steady_for).await else { return Ok(()) };
+    for plan in on_trial {
+        // Such an error means that the node has ended, or that its watcher hangs.
+        let is_own = |it: &Error| it.kind == Kind::Remote && it.host.as_deref() == Some(&plan.name);
+        if (is_own(&error) || error.others.iter().any(is_own))
+            && let Some(member) = run.fleet.member(plan.id)
+            && let Ok(Some(failed)) = undo(member, trial_to_confirm(plan)).await
+        {
+            error = error.and(returned(run, plan, &failed));
+        } else {
+            error = error.because(wait_healthy::open_trial(run, plan));
+        }
+    }
+    Err(error)
+}
+
+fn trial_to_confirm(plan: &HostPlan) -> Trial {
+    let trial = plan.new_trial().or_else(|| plan.trial.clone());
+    trial.expect("a plan with the step Confirm has a trial")
+}
+
 /// Confirms a trial that the start of a stopped node has begun, or that an interrupted run has left.
 /// All nodes are healthy now.
 pub(crate) async fn confirm_trial(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
-    let trial = plan.new_trial().or_else(|| plan.trial.clone());
-    let trial = trial.expect("a plan with the step Confirm has a trial");
+    let trial = trial_to_confirm(plan);
     // It is not known whether the node was full before its trial, so the other nodes stand in for it.
     let is_on_trial =
         |id| run.plan.hosts.iter().any(|it| it.id == id && it.steps.contains(&Step::Confirm));

@@ -22,16 +22,6 @@ const CONNECT_EVERY: Duration = Duration::from_secs(2);
 const SAY_EVERY: Duration = Duration::from_millis(500);
 const LAST_LINES: usize = 12;
 
-/// The step [`Step::WaitHealthy`].
-pub(crate) async fn after_starts(run: &Run<'_>) -> Result<()> {
-    let on_trial = run.plan.hosts.iter().filter(|host| host.steps.contains(&Step::Confirm));
-    let steady_for =
-        if on_trial.clone().next().is_some() { TRIAL_WATCHED_FOR } else { Duration::ZERO };
-    let explain =
-        |error: Error| on_trial.fold(error, |error, host| error.because(open_trial(run, host)));
-    wait_for_all(run, steady_for).await.map(drop).map_err(explain)
-}
-
 /// Says what happens to a trial that this run leaves behind.
 pub(crate) fn open_trial(run: &Run<'_>, plan: &HostPlan) -> String {
     let (name, seconds) = (&plan.name, run.trial_seconds());

@@ -44,19 +44,25 @@ impl Cluster {
             .upload("copy", &path("node"), Place::Release, &release, &|_, _| ())
             .await
             .unwrap();
+        let setup = render::setup(&inventory, &n1.host);
+        let program = digest::of_file(&host_program()).unwrap();
         let deploy = async |name: &str| {
             let text = format!("data_dir = {:?}\n[behaviour]\n# {name}\n", path("n1-data"));
             let settings = digest::name(&digest::of_bytes(text.as_bytes())).to_owned();
             n1.session.ask("write", WriteSettings(text)).await.unwrap();
-            Deployment { release: digest::name(&release).to_owned(), settings }
+            let [release, watcher] = [&release, &program].map(|it| digest::name(it).to_owned());
+            Deployment { release, settings, watcher, setup: setup.name() }
         };
         let (old, new) = (deploy("old").await, deploy("new").await);
 
         // The request `SetUp` could write to a crontab of this machine, so install the watcher here.
         fs::copy(host_program(), path("n1/paxos-host")).unwrap();
-        let setup = render::setup(&inventory, &n1.host);
-        let program = digest::of_file(&host_program()).unwrap();
-        let installation = json!({ "setup": setup, "boot": "none", "program": program });
+        let installation = json!({ "setup": setup, "unit": "", "program": program });
+        let stored = path("n1").join(layout::watcher(&new.watcher));
+        fs::create_dir_all(stored.parent().unwrap()).unwrap();
+        fs::copy(host_program(), stored).unwrap();
+        let file = path("n1").join(layout::setup(&new.watcher, &new.setup));
+        fs::write(file, installation.to_string()).unwrap();
         let state = json!({ "current": new, "previous": old, "installation": installation });
         fs::write(path("n1/state.json"), state.to_string()).unwrap();
         fs::write(path("n1/access.toml"), "").unwrap();

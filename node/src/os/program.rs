@@ -1,14 +1,17 @@
 //! Identifies this program, and notices if its installation was changed on the host. `paxosctl` installs
 //! a program in the folder `releases/DIGEST`.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex, OnceLock};
 
+use config::NodeConfig;
 use config::owners::{Obstacle, is_open, obstacle};
 use ring::digest::{Context, SHA256};
+use serde::Deserialize;
 
 /// The name of a release is this many bytes of its digest, as hex digits.
 const NAME_BYTES: usize = 6;
@@ -22,11 +25,13 @@ pub static BUILD: LazyLock<String> = LazyLock::new(|| {
 
 /// The folder into which `paxosctl` has installed this node. Not set for other nodes.
 static DEPLOY_FOLDER: OnceLock<PathBuf> = OnceLock::new();
+static SETTINGS_FILE: OnceLock<PathBuf> = OnceLock::new();
 static DATA_FOLDER: OnceLock<PathBuf> = OnceLock::new();
 
 /// Finds out whether `paxosctl` has installed this node. Call this before the first use of [`BUILD`].
 /// The place of the settings decides, because a changed program can run from any folder.
 pub(crate) fn find_installation(config_path: &Path, data_dir: &Path) {
+    SETTINGS_FILE.get_or_init(|| config_path.to_owned());
     DATA_FOLDER.get_or_init(|| data_dir.to_owned());
     if let Some(folder) = deploy_folder(config_path) {
         DEPLOY_FOLDER.get_or_init(|| folder);
@@ -60,11 +65,32 @@ pub(crate) fn is_changed() -> bool {
     })
 }
 
-/// Returns true if root has installed this node, but other accounts could replace its folders.
-pub(crate) fn has_open_folder() -> bool {
-    let Some((folder, data_dir)) = installed_folders() else {
+/// Returns true if the installation is unsafe, or if a boot may not start this node.
+pub(crate) fn needs_host_check() -> bool {
+    let (Some((folder, data_dir)), Some(settings)) = (installed_folders(), SETTINGS_FILE.get())
+    else {
         return false;
     };
+    has_open_folder(folder, data_dir)
+        || !data_dir.exists()
+        || !has_boot_files(folder)
+        || NodeConfig::load(settings).is_err()
+}
+
+/// Returns whether `state.json` of `paxos-host` is readable, and the files that it lists are unchanged.
+fn has_boot_files(folder: &Path) -> bool {
+    #[derive(Deserialize)]
+    struct State {
+        boot_files: BTreeMap<PathBuf, String>,
+    }
+    let json = std::fs::read(folder.join("state.json")).unwrap_or_default();
+    let Ok(State { boot_files }) = serde_json::from_slice(&json) else { return false };
+    !boot_files.is_empty()
+        && boot_files.into_iter().all(|(file, name)| name_of_installed(&file) == Some(name))
+}
+
+/// Returns true if root has installed this node, but other accounts could replace its folders.
+fn has_open_folder(folder: &Path, data_dir: &Path) -> bool {
     let Some(found) = folder.metadata().ok().filter(|found| found.uid() == 0) else { return false };
     is_open(&found)
         || obstacle(folder).is_some()
@@ -75,14 +101,14 @@ pub(crate) fn has_open_folder() -> bool {
 /// only if its inode or the time of its last change is new.
 fn name_of_installed(program: &Path) -> Option<String> {
     type FileVersion = (u64, i64, i64);
-    static LAST_READ: Mutex<Option<(FileVersion, String)>> = Mutex::new(None);
+    static LAST_READ: Mutex<BTreeMap<PathBuf, (FileVersion, String)>> = Mutex::new(BTreeMap::new());
     let file = program.metadata().ok().filter(|file| file.is_file())?;
     let version = (file.ino(), file.ctime(), file.ctime_nsec());
     let mut last_read = LAST_READ.lock().expect("no holder of this lock panics");
-    if last_read.as_ref().is_none_or(|(known, _)| *known != version) {
-        *last_read = Some((version, release_name(program)?));
+    if last_read.get(program).is_none_or(|(known, _)| *known != version) {
+        last_read.insert(program.to_owned(), (version, release_name(program)?));
     }
-    last_read.as_ref().map(|(_, name)| name.clone())
+    last_read.get(program).map(|(_, name)| name.clone())
 }
 
 #[cfg(test)]

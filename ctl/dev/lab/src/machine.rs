@@ -11,6 +11,8 @@ use crate::tools::{Attempt, LabError, call, find, processes_in, tool};
 use crate::{Lab, Machine, TIMEOUT, network};
 
 const BOOT: &str = include_str!("../host/boot.sh");
+const POWER: &str = include_str!("../host/power.sh");
+const REBOOT: &str = include_str!("../host/reboot");
 const SYSTEMD: &str = include_str!("../host/systemd.sh");
 const SSHD_CONFIG: &str = include_str!("../host/sshd_config");
 const SSHD_UNIT: &str = include_str!("../host/sshd.service");
@@ -102,7 +104,7 @@ impl Machine {
         }
         make_folder(&self.folder.join("bin"), 0o755)?;
         make_folder(&self.folder.join("cron"), 0o1777)?;
-        for (name, text) in [("cron", CRON), ("crontab", CRONTAB)] {
+        for (name, text) in [("cron", CRON), ("crontab", CRONTAB), ("reboot", REBOOT)] {
             let path = self.folder.join("bin").join(name);
             write(&path, text)?;
             let mode = fs::Permissions::from_mode(0o755);
@@ -111,6 +113,7 @@ impl Machine {
         if lab.systemd {
             make_systemd(&self.folder)?;
         }
+        write(&self.folder.join("power.sh"), POWER)?;
         write(&self.folder.join("boot.sh"), BOOT)
     }
 
@@ -127,7 +130,8 @@ impl Machine {
         let errors = log.try_clone().attempt(|| format!("open {}", trace.display()))?;
         let sshd = find("sshd").expect("an earlier check has found sshd");
         let status = tool("setsid")
-            .args(["--fork", "ip", "netns", "exec", namespace])
+            .args(["--fork", "ip", "netns", "exec", namespace, "/bin/sh"])
+            .args([&self.folder.join("power.sh"), &self.folder])
             .args(["unshare", "--mount", "--uts", "--pid", "--fork", "--kill-child", "/bin/sh"])
             .arg(self.folder.join("boot.sh"))
             .arg(&self.folder)

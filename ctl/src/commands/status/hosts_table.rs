@@ -47,7 +47,9 @@ pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Det
     });
     let diagnoses = |host: &&Host| {
         let troubles = facts.get(&host.id).into_iter().flat_map(|facts| &facts.troubles);
-        Vec::from_iter(troubles.map(|trouble| deploy::diagnosis::of(host, trouble).to_string()))
+        let troubles = troubles.map(|trouble| deploy::diagnosis::of(host, trouble).to_string());
+        let damage = facts.get(&host.id).and_then(|facts| facts.damage(&host.name));
+        Vec::from_iter(troubles.chain(damage.map(|it| it.hint().to_string())))
     };
     Ok(Details {
         json: json!({ "hosts": hosts.iter().map(json).collect::<Vec<Value>>() }),

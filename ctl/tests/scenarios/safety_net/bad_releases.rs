@@ -101,29 +101,13 @@ impl Trials {
     fn begin_trial(&self, host: &str, settle: &str) {
         let MixedHosts { releases, .. } = self.hosts();
         let new = releases.build("a release that nobody confirms");
-        self.refuse_new_peers(host);
+        self.hosts().refuse_new_peers(host);
         let up = ["up", "--yes", "-n", host, "--settle", settle];
         let ended =
             releases.site.kill_at(&releases.inventory, &up, |line| line.contains(" started "));
         assert!(ended.is_none(), "{ended:?}");
-        self.accept_new_peers(host);
+        self.hosts().accept_new_peers(host);
         assert_eq!(self.hosts().release_of(host), new);
-    }
-
-    /// The running node keeps its connections. After a restart, the node reaches no other node.
-    fn refuse_new_peers(&self, host: &str) {
-        let chain = |way: &str| {
-            format!(
-                "chain {way} {{ type filter hook {way} priority 0; \
-                 tcp flags syn tcp dport 7380 reject with tcp reset; }};"
-            )
-        };
-        self.hosts()
-            .on(host, &format!("nft 'table ip new {{ {} {} }}'", chain("input"), chain("output")));
-    }
-
-    fn accept_new_peers(&self, host: &str) {
-        self.hosts().on(host, "nft delete table ip new");
     }
 
     fn release_crashes_at_once(&self, host: &str) {
@@ -143,9 +127,9 @@ impl Trials {
 
     fn release_never_becomes_healthy(&self, host: &str) {
         self.hosts().releases.build("a release that reaches no other node");
-        self.refuse_new_peers(host);
+        self.hosts().refuse_new_peers(host);
         self.update_fails(host, "2s");
-        self.accept_new_peers(host);
+        self.hosts().accept_new_peers(host);
     }
 
     fn stopped_node_gets_a_bad_release(&self, host: &str) {

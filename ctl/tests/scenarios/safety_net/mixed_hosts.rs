@@ -176,6 +176,21 @@ impl MixedHosts {
         self.on(host, "mount --bind /usr/bin/busybox /bin/sh");
     }
 
+    /// The running node keeps its connections. After a restart, the node reaches no other node.
+    pub(super) fn refuse_new_peers(&self, host: &str) {
+        let chain = |way: &str| {
+            format!(
+                "chain {way} {{ type filter hook {way} priority 0; \
+                 tcp flags syn tcp dport 7380 reject with tcp reset; }};"
+            )
+        };
+        self.on(host, &format!("nft 'table ip new {{ {} {} }}'", chain("input"), chain("output")));
+    }
+
+    pub(super) fn accept_new_peers(&self, host: &str) {
+        self.on(host, "nft delete table ip new");
+    }
+
     pub(super) fn cut_power(&self, host: &str) {
         self.site().lab.switch_off(host).unwrap();
         self.site().lab.switch_on(host).unwrap();

@@ -212,8 +212,8 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// Creates the account of the node, installs this program, and lets systemd or cron start the
-/// watcher at boot. A running node continues.
+/// Creates the account of the node, and stores this program and its unit for a [`Deployment`]. Lets
+/// systemd or cron start the confirmed watcher at boot. A running node continues.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SetUp(pub Setup);
 
@@ -250,6 +250,17 @@ pub struct Hold;
 /// Like [`Stop`], but fails if the node runs. After a crash, the host may be about to start it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct KeepStopped;
+
+/// Fails if the login may not reboot the host.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct TestReboot;
+
+/// Ends the node, and reboots the host. A success has no answer, because the connection ends.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Reboot {
+    /// If the host still runs after this time, it starts its node again.
+    pub seconds: u64,
+}
 
 /// Creates an identity and a key in a blank data folder. The key never leaves the host.
 #[derive(Debug, Serialize, Deserialize)]

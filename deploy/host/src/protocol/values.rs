@@ -9,13 +9,19 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::digest;
 
-/// A node program with the settings that it reads at its start. Both are named by their digests.
+/// Everything that only a start of the node puts to the test. Each part is named by its digest.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Deployment {
     #[serde(deserialize_with = "read_name")]
     pub release: String,
     #[serde(deserialize_with = "read_name")]
     pub settings: String,
+    /// The `paxos-host` that runs the node.
+    #[serde(deserialize_with = "read_name")]
+    pub watcher: String,
+    /// The [`Setup`], of which this `paxos-host` has made its unit.
+    #[serde(deserialize_with = "read_name")]
+    pub setup: String,
 }
 
 /// A deployment that runs until the node ends, unless `paxosctl` confirms it.
@@ -49,6 +55,13 @@ pub struct Setup {
     pub memory_max: Option<u64>,
 }
 
+impl Setup {
+    pub fn name(&self) -> String {
+        let json = serde_json::to_vec(self).expect("all keys are strings");
+        digest::name(&digest::of_bytes(&json)).to_owned()
+    }
+}
+
 /// What starts a node when its host boots: the systemd of the machine, `systemd --user` for the
 /// account of the node, or a line `@reboot` in the crontab of this account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -71,6 +84,8 @@ pub struct Survey {
     pub user: String,
     /// The name of the first process, for example systemd.
     pub init: String,
+    /// The name of the `paxos-host` that answers. It is the watcher that `up` would install.
+    pub offered_watcher: String,
     /// The releases whose programs have the digest of their name, oldest first.
     pub releases: Vec<String>,
     /// The deployment on trial, or else the confirmed one.
@@ -93,6 +108,8 @@ pub struct Survey {
     pub status: Option<String>,
     /// The output of `paxos-node crashes`.
     pub crashes: Option<String>,
+    /// True if the node's program cannot load its settings.
+    pub refuses_settings: bool,
     pub service: Service,
     pub data: DataFolder,
     pub data_disk: Option<Disk>,
@@ -115,6 +132,10 @@ pub struct Machine {
     pub network: String,
     /// The mount namespace. Nodes in the same namespace see the same folders.
     pub mounts: String,
+    /// The pid namespace. A reboot ends all processes in it.
+    pub processes: String,
+    /// When the first process has started, in clock ticks. It shows the reboot of a container.
+    pub init_started: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,13 +151,15 @@ pub struct Process {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Service {
-    /// What the last `up` has set up. `None` on a new host.
+    /// The setup of the deployment on trial, or else of the confirmed one. `None` on a new host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub setup: Option<Setup>,
-    /// True if the installed `paxos-host` or its unit is not the one that `up` would install now.
+    /// True if `up` would store another `paxos-host`, or must finish the installation of this one.
     pub is_outdated: bool,
     /// True if the installed `paxos-host` was changed or deleted after its installation.
     pub is_changed: bool,
+    /// True if the unit or the line in the crontab was changed, disabled or deleted.
+    pub has_lost_boot_entry: bool,
     pub boot: Boot,
     /// The best way to start the node at boot that this host and this account allow.
     pub offered: Boot,
@@ -403,7 +426,7 @@ fn read_name<'a, D: Deserializer<'a>>(from: D) -> Result<String, D::Error> {
     let name = String::deserialize(from)?;
     match digest::is_name(&name) {
         true => Ok(name),
-        false => Err(D::Error::custom("a release or its settings must be named by 12 hex digits")),
+        false => Err(D::Error::custom("each part of a deployment must be named by 12 hex digits")),
     }
 }
 

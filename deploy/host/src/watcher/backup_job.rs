@@ -89,7 +89,7 @@ impl Starter {
 
     /// The job ends by itself when its stdin closes. So it does not outlive a killed watcher.
     fn spawn(&self) -> io::Result<Job> {
-        let Deployment { release, settings } = &self.deployment;
+        let Deployment { release, settings, .. } = &self.deployment;
         let mut command = process::command(self.deploy.join(&layout::release(release)));
         command.arg("--config").arg(self.deploy.join(&layout::settings(settings)));
         // Search in the same folders under systemd, under cron, and in `paxosctl check`.

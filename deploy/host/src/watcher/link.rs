@@ -69,7 +69,6 @@ pub(crate) struct Running {
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) report: Report,
-    pub(crate) watcher_pid: u32,
     _stream: UnixStream,
 }
 
@@ -116,7 +115,7 @@ pub(crate) fn send(deploy_dir: &Path, uid: u32, order: &Order) -> Result<Option<
         Ok(0) | Err(_) => Ok(None),
         Ok(_) => {
             let report = serde_json::from_str(&line).cannot("read the answer of the watcher")?;
-            Ok(Some(Answer { report, watcher_pid, _stream: stream }))
+            Ok(Some(Answer { report, _stream: stream }))
         }
     }
 }

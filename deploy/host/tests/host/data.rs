@@ -2,7 +2,7 @@
 
 use paxos_host::layout;
 use paxos_host::protocol::{
-    Data, Download, Failure, Format, Place, Retire, Select, SetAside, Stop, Wipe,
+    Data, Download, Failure, Format, Place, Retire, Select, SetAside, SetUp, Stop, Wipe,
 };
 
 use crate::host::{Host, START, SURVEY, name};
@@ -73,6 +73,7 @@ fn backup_counts_only_if_it_is_complete_and_the_node_can_read_it() {
     let host = Host::plain();
     let mut serve = host.locked();
     let first = host.deployment(&mut serve, "first");
+    serve.ask(SetUp(host.setup()));
     serve.ask(Select(first));
     assert!(matches!(serve.put(Place::Backup, b"damaged"), Err(Failure::BadBackup(_))));
     assert_eq!(serve.ask(SURVEY).data.backup.unwrap(), layout::UNFINISHED_BACKUP);

@@ -93,7 +93,7 @@ impl Host {
         // The pause lets a second writer read the old table, unless it waits for a lock.
         let crontab = format!("[ $1 = -l ] && exec cat {table}; sleep 0.1; cat > {table}");
         host.add_tool("crontab", &crontab);
-        for tool in ["useradd", "systemctl", "loginctl"] {
+        for tool in ["useradd", "systemctl", "loginctl", "reboot", "sudo"] {
             host.add_tool(tool, "exit 1");
         }
         host
@@ -154,7 +154,12 @@ impl Host {
     pub(crate) fn deployment(&self, serve: &mut Serve, word: &str) -> Deployment {
         let (program, text) = (program(word), format!("data_dir = {:?}\n# {word}\n", self.data));
         serve.put(Place::Release, &program).unwrap();
-        let deployment = Deployment { release: name(&program), settings: name(text.as_bytes()) };
+        let deployment = Deployment {
+            release: name(&program),
+            settings: name(text.as_bytes()),
+            watcher: name(&fs::read(self.path("bin/paxos-host")).unwrap()),
+            setup: self.setup().name(),
+        };
         serve.ask(WriteSettings(text));
         deployment
     }
@@ -204,12 +209,23 @@ impl Host {
 
     /// Returns the process ids of the watchers of this host.
     pub(crate) fn watchers(&self) -> Vec<u32> {
-        let own = format!("\0watch\0{}/", self.folder.path().display());
+        self.processes("watch")
+    }
+
+    pub(crate) fn processes(&self, verb: &str) -> Vec<u32> {
+        let own = format!("\0{verb}\0{}/", self.folder.path().display());
         let is_own = |pid: &u32| {
             fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|it| it.contains(&own))
         };
         let entries = fs::read_dir("/proc").unwrap().flatten();
         entries.filter_map(|it| it.file_name().to_str()?.parse().ok()).filter(is_own).collect()
+    }
+
+    pub(crate) fn cut_power(&self) {
+        for pid in self.processes("guard") {
+            kill(pid);
+        }
+        self.kill_watcher();
     }
 
     pub(crate) fn kill_watcher(&self) {
@@ -221,7 +237,7 @@ impl Host {
 
 impl Drop for Host {
     fn drop(&mut self) {
-        self.kill_watcher();
+        self.cut_power();
         for place in self.mounts.iter().rev() {
             let _ = Command::new("umount").arg("-l").arg(place).status();
         }

@@ -5,6 +5,8 @@ mod data;
 mod files;
 mod host;
 mod lock;
+mod new_watcher;
+mod reboot;
 mod root;
 mod serve;
 mod trials;

@@ -12,7 +12,7 @@ use config::owners::is_of_root;
 use paxos_host::digest;
 use paxos_host::protocol::{
     AskNode, Bootstrap, Cause, ClearRecovery, Confirm, Failure, Folder, Format, Place, ReadLogs,
-    Retire, SetAside, SetUp, Setup, Stop, Trial, Trouble, Wipe,
+    Retire, SetAside, Stop, Trial, Trouble, Wipe,
 };
 use rustix::process::Uid;
 use serde_json::{Value, json};
@@ -123,12 +123,8 @@ fn forged_report_of_the_watcher_reaches_no_process_of_root() {
     serve.ask(Stop);
     // The process ends with its input.
     let mut of_root = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
-    let limits = || fs::read_to_string(format!("/proc/{}/limits", of_root.id())).unwrap();
-    let before = limits();
     let node = json!({ "pid": of_root.id(), "deployment": first, "uptime_seconds": 1, "is_ending": false });
     pose_as_watcher(&host, PAXOS, json!({ "node": node }));
-    serve.ask(SetUp(Setup { nofile: Some(99), ..host.setup() }));
-    assert_eq!(limits(), before);
     // The installed program answers, and not the one of the named process.
     let arguments = ["get", "/status"].map(str::to_owned).to_vec();
     assert_eq!(serve.ask(AskNode { arguments, seconds: 60 }).stderr, "");
@@ -230,6 +226,7 @@ fn root_uses_no_deploy_folder_that_another_account_can_replace() {
         ("chmod 775 disk", "disk", Cause::Open),
         ("mkdir -m 1777 disk/deploy", "disk/deploy", Cause::Open),
         ("chmod 700 disk", "disk", Cause::Closed),
+        ("chmod 750 disk", "disk", Cause::Closed),
         ("chown 61999 disk", "disk", Cause::Foreign),
         // In a folder like /tmp, another account has come first.
         (
@@ -342,4 +339,21 @@ fn bootstrap_follows_no_link_of_the_account() {
         bootstrap(&host, "ops").unwrap_err();
         assert_eq!(snapshot(&host, "vault"), before, "{prepare}");
     }
+}
+
+#[test]
+fn data_folder_below_a_closed_folder_is_a_trouble_unless_the_node_may_enter() {
+    let Some(mut host) = Host::with_root() else { return };
+    host.sh("mkdir -p srv/inner && chmod 750 srv && ln -s ../srv/inner disk/link");
+    let place = host.path("srv").display().to_string();
+    let closed = [Trouble { folder: Folder::Data, place, cause: Cause::Closed }];
+    for data in ["srv/inner/data", "disk/link/data"] {
+        host.data = host.path(data);
+        assert_eq!(host.connect().ask(SURVEY).troubles, closed, "{data}");
+    }
+    host.sh(&format!("chgrp {PAXOS} srv"));
+    assert_eq!(host.connect().ask(SURVEY).troubles, []);
+    // Before the first `up`, the account does not exist.
+    host.sh("chgrp 0 srv; grep -v ^paxos: passwd > others; cat others > passwd");
+    assert_eq!(host.connect().ask(SURVEY).troubles, closed);
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::{Command, Stdio};
 
 use paxos_host::protocol::{
-    Boot, Confirm, Format, KeepStopped, Page, ReadStatus, Select, SetUp, Stop, Wipe,
+    Boot, Format, KeepStopped, Page, ReadStatus, Select, SetUp, Stop, Wipe,
 };
 use rustix::process::Signal;
 
@@ -77,22 +77,12 @@ fn watcher_that_waits_for_a_lost_disk_does_not_start_a_new_node() {
 }
 
 #[test]
-fn new_watcher_takes_over_during_a_restart_and_keeps_the_trial() {
+fn damaged_state_is_named_in_the_log_after_a_reboot() {
     let host = Host::plain();
-    let (mut serve, first) = host.up();
-    let node = host.await_node(&mut serve, &first);
-    let watcher = format!("/proc/{}/exe", host.watchers()[0]);
-    serve.await_end();
-    host.sh("cp bin/paxos-host new && echo >> new && mv new bin/paxos-host");
-    let mut serve = host.locked();
-    assert!(serve.ask(SURVEY).service.is_outdated);
-    serve.ask(SetUp(host.setup()));
-    let survey = serve.ask(SURVEY);
-    assert!(!survey.service.is_outdated && !survey.service.is_changed);
-    assert_eq!(survey.process.unwrap().pid, node.pid, "the installation must not end the node");
-    let trial = host.begin_trial(&mut serve, "second");
-    assert_eq!(fs::read_link(watcher).unwrap(), host.deploy.join("paxos-host"));
-    assert_eq!(serve.ask(Confirm(trial)), None);
+    host.up().0.as_node("echo '{' > state.json");
+    host.cut_power();
+    host.boot().wait().unwrap();
+    assert!(host.read("disk/data/trace/node.out").contains("state.json is missing or damaged"));
 }
 
 #[test]
@@ -149,6 +139,9 @@ fn two_clusters_of_one_account_change_the_crontab_at_once() {
         assert_eq!(host.read("crontab").lines().count(), 3, "{}", host.read("crontab"));
     }
     assert_eq!(one.ask(SURVEY).service.boot, Boot::Cron);
+    host.sh("sed 's/^@reboot/#&/' crontab > off; cp crontab on; cat off > crontab");
+    assert!(one.ask(SURVEY).service.has_lost_boot_entry);
+    host.sh("cat on > crontab");
     one.ask(Wipe { incarnation: None });
     let deploy = host.deploy.display();
     let kept = format!("@daily tidy\n@reboot {deploy}/paxos-host watch {deploy} >/dev/null 2>&1\n");

@@ -26,8 +26,8 @@ impl Pages {
             memory_free_bytes: memory::left_bytes().unwrap_or(0),
             memory_total_bytes: memory::available_bytes().unwrap_or(0),
             has_changed_program: crate::os::program::is_changed(),
-            has_open_folder: crate::os::program::has_open_folder(),
             backup: crate::status::backup_files::installed_report(),
+            needs_host_check: crate::os::program::needs_host_check(),
             events: self.history.lock().expect("no holder of this lock panics").events(),
             ..self.latest_status.newest()?
         })

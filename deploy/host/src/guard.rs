@@ -1,0 +1,229 @@
+//! The trial of a deployment that needs a new watcher. This watcher cannot end its own trial, because
+//! it may crash or hang, and its unit may keep it from starting.
+//!
+//! So the process `paxos-host guard` runs beside it, outside the unit and with the rights of `serve`.
+//! If the trial fails, it starts the confirmed watcher again. So does a boot, because only a
+//! confirmation changes the files for the boot.
+//!
+//! The guard and the requests of `paxosctl` take turns: both lock the file that records the trial.
+
+use std::fs::{File, OpenOptions};
+use std::io::Write;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde::{Deserialize, Serialize};
+
+use crate::failure::{Context, Result, fail};
+use crate::files::system_text;
+use crate::installation::{self, OWN_PROGRAM, STARTS_WITHIN};
+use crate::node::{self, ABSENT_MAX};
+use crate::protocol::{FailedTrial, Failure, Trial};
+use crate::site::{Rights, Site};
+use crate::state::{Installation, State};
+use crate::watcher::link::{Order, TimedTrial};
+use crate::{boot, digest, layout, process};
+
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+const LOOK_AT_START_EVERY: Duration = Duration::from_millis(20);
+const HAS_ENDED: &str = "the new watcher (paxos-host) has ended during its trial";
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+enum Record {
+    #[default]
+    None,
+    Open(OpenTrial),
+    Failed(FailedTrial),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct OpenTrial {
+    /// A random text. It is the last argument of the new watcher, so that a hung one can be found.
+    id: String,
+    timed: TimedTrial,
+    /// The file name of the unit.
+    unit: String,
+}
+
+/// While this value exists, no other process begins or ends the trial of a watcher.
+pub(crate) struct Turn<'a> {
+    site: &'a Site,
+    /// An error counts only when a trial begins, because a node must also stop on a full disk.
+    file: Result<File>,
+    record: Record,
+}
+
+/// `paxos-host guard`: returns when the trial with this id is over.
+pub fn run(deploy_dir: PathBuf, data_dir: PathBuf, id: &str) -> std::result::Result<u8, Failure> {
+    process::leave_login_behind();
+    let mut site = Site::enter(Rights::Owner, deploy_dir, data_dir)?;
+    site.pin()?;
+    let mut began = None;
+    loop {
+        let mut turn = Turn::take(&site);
+        let Some(open) = turn.open().filter(|open| open.id == id) else { return Ok(0) };
+        let seconds = open.timed.seconds;
+        if began.get_or_insert_with(Instant::now).elapsed().as_secs() > seconds {
+            turn.go_back(&format!("paxosctl did not confirm the change within {seconds} s"))?;
+        }
+        turn.go_back_if_failed()?;
+        drop(turn);
+        sleep(LOOK_EVERY);
+    }
+}
+
+impl Turn<'_> {
+    pub(crate) fn take(site: &Site) -> Turn<'_> {
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).create(true).mode(0o600);
+        let file = site.deploy.open_with(layout::WATCHER_TRIAL, &mut options);
+        let file = file.and_then(|file| file.lock().map(|()| file));
+        let text = site.deploy.read(layout::WATCHER_TRIAL).ok().flatten().unwrap_or_default();
+        Turn {
+            site,
+            file: file.cannot(site.deploy.doing("write", layout::WATCHER_TRIAL)),
+            record: serde_json::from_str(&text).unwrap_or_default(),
+        }
+    }
+
+    fn open(&self) -> Option<OpenTrial> {
+        match &self.record {
+            Record::Open(open) => Some(open.clone()),
+            Record::None | Record::Failed(_) => None,
+        }
+    }
+
+    pub(crate) fn is_open(&self, trial: &Trial) -> bool {
+        self.open().is_some_and(|open| open.timed.trial == *trial)
+    }
+
+    pub(crate) fn failure_of(&self, trial: &Trial) -> Option<FailedTrial> {
+        match &self.record {
+            Record::Failed(failed) if failed.trial == *trial => Some(failed.clone()),
+            _ => None,
+        }
+    }
+
+    /// On a full disk, the file is empty afterwards. This also ends the guard.
+    fn write(&mut self, record: Record) -> Result<()> {
+        let json = serde_json::to_vec(&record).expect("all keys are strings");
+        self.record = record;
+        let file = self.file.as_ref().map_err(Failure::clone)?;
+        let written = file.set_len(0).and_then(|()| file.write_all_at(&json, 0));
+        written.cannot(self.site.deploy.doing("write", layout::WATCHER_TRIAL))
+    }
+
+    /// Replaces the running watcher by `tried`, which then waits for the order to start its node.
+    /// Call [`Turn::go_back`] after an error.
+    pub(crate) fn begin(&mut self, timed: &TimedTrial, tried: &Installation) -> Result<()> {
+        let (site, id) = (self.site, digest::random(8).cannot("name the trial")?);
+        let unit = tried.setup.unit.clone();
+        self.write(Record::Open(OpenTrial { id: id.clone(), timed: timed.clone(), unit }))?;
+        let mut guard = site.owner.command(OWN_PROGRAM);
+        guard
+            .arg0(layout::PROGRAM)
+            .arg("guard")
+            .args([&site.deploy.path, &site.data.path])
+            .arg(&id);
+        guard.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        process::detach(&mut guard);
+        guard.spawn().cannot("start the guard of the trial")?;
+
+        installation::end_watcher(site)?;
+        if let State { installation: Some(installed), boot, .. } = State::read(&site.deploy)? {
+            boot::stop_unit(site, &installed.setup.unit, boot);
+        }
+        boot::launch_on_trial(site, tried, &id)?;
+        let began = Instant::now();
+        while node::order(site, &Order::Report)?.is_none() {
+            if began.elapsed() > ABSENT_MAX && processes_of(site, &id).is_empty() {
+                return fail(HAS_ENDED);
+            }
+            if began.elapsed() > STARTS_WITHIN {
+                return fail("the new watcher (paxos-host) does not answer");
+            }
+            sleep(LOOK_AT_START_EVERY);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn go_back_if_failed(&mut self) -> Result<()> {
+        let Some(open) = self.open() else { return Ok(()) };
+        let report = match node::order(self.site, &Order::Report) {
+            Ok(Some(answer)) => answer.report,
+            Ok(None) => return self.go_back(HAS_ENDED),
+            Err(failure) => return self.go_back(&failure.to_string()),
+        };
+        if report.node.is_some_and(|node| node.trial == Some(open.timed.trial)) {
+            return Ok(());
+        }
+        self.go_back(report.failed.as_ref().map_or(HAS_ENDED, |failed| &failed.why))
+    }
+
+    /// If a trial is open, ends it, and starts the confirmed watcher.
+    pub(crate) fn go_back(&mut self, why: &str) -> Result<()> {
+        let Some(open) = self.open() else { return Ok(()) };
+        let site = self.site;
+        let ended = end(site, &open);
+        tell(site, &format!("returning to the confirmed watcher: {why}"));
+        let launched = installation::launch(site);
+        let returned_to = State::read(&site.deploy)?.deployment()?.clone();
+        let failed = FailedTrial { trial: open.timed.trial, why: why.to_owned(), returned_to };
+        let _ = self.write(Record::Failed(failed));
+        ended.and(launched)
+    }
+
+    /// Forgets the last trial. If it is open, ends its watcher, and returns whether its node was running.
+    pub(crate) fn abandon(&mut self) -> Result<bool> {
+        let was_running = self.open().map_or(Ok(false), |open| end(self.site, &open))?;
+        let _ = self.write(Record::None);
+        Ok(was_running)
+    }
+
+    /// If a trial is open, installs its watcher for the next boot. The watcher continues.
+    pub(crate) fn keep(&mut self) -> Result<()> {
+        let Some(open) = self.open() else { return Ok(()) };
+        let tried = installation::stored(self.site, &open.timed.trial.deployment)?;
+        boot::remove_trial_unit(self.site, &open.unit, || {
+            installation::install(self.site, &tried)
+        })?;
+        let _ = self.write(Record::None);
+        Ok(())
+    }
+}
+
+/// Ends the watcher of a trial, by force if it does not obey. Returns whether its node was running.
+fn end(site: &Site, open: &OpenTrial) -> Result<bool> {
+    let was_running = installation::end_watcher(site).unwrap_or(true);
+    // Every process can have these arguments, so do not use the rights of root.
+    site.as_node(|| {
+        for pid in processes_of(site, &open.id) {
+            let _ = kill_process(pid, Signal::KILL);
+        }
+        Ok(())
+    })?;
+    boot::remove_trial_unit(site, &open.unit, || Ok(()))?;
+    Ok(was_running)
+}
+
+fn processes_of(site: &Site, trial_id: &str) -> Vec<Pid> {
+    let arguments = format!("\0watch\0{}\0{trial_id}\0", site.deploy.path.display());
+    let has_arguments =
+        |pid: &u32| system_text(format!("/proc/{pid}/cmdline")).ends_with(&arguments);
+    let found = process::all_pids().filter(has_arguments);
+    found.filter_map(|pid| Pid::from_raw(pid.try_into().ok()?)).collect()
+}
+
+/// Appends to the file that `paxosctl logs` shows.
+fn tell(site: &Site, text: &str) {
+    let _ = site.as_node(|| {
+        let file = site.data.open_with(layout::OUTPUT, OpenOptions::new().append(true));
+        let now = jiff::Timestamp::now();
+        file.and_then(|mut file| writeln!(file, "{now:.6} guard: {text}")).cannot("write the log")
+    });
+}

@@ -1,0 +1,138 @@
+//! Stores the watchers of deployments, and installs the confirmed one for the next boot. Also starts
+//! and ends this watcher.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use crate::failure::{Context, Result, fail};
+use crate::files::{Readers, last_lines};
+use crate::node::{ASK_EVERY, report};
+use crate::protocol::{Deployment, STOP_BOUND, Setup};
+use crate::site::Site;
+use crate::state::{Installation, State};
+use crate::watcher::link::Order;
+use crate::{boot, digest, layout};
+
+pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
+/// Time for a watcher to answer after its launch, and to start the node.
+pub(crate) const STARTS_WITHIN: Duration = Duration::from_secs(10);
+/// systemd ignores a start while the former watcher is still ending. So the launch is repeated.
+const LAUNCH_EVERY: Duration = Duration::from_millis(500);
+
+pub(crate) fn own_digest() -> Result<String> {
+    digest::of_file(Path::new(OWN_PROGRAM)).cannot("read this program")
+}
+
+/// Stores this program with its unit for `setup`. Nothing uses them yet.
+pub(crate) fn store_own(site: &Site, setup: Setup) -> Result<Installation> {
+    let unit = boot::unit(&site.deploy.path, &setup, boot::systemd_of(site));
+    let own = Installation { program: own_digest()?, setup, unit };
+    let (name, file) = (digest::name(&own.program), own.program_file());
+    if !has_program(site, &file, &own) {
+        site.deploy.create(&format!("{}/{name}", layout::WATCHERS), 0o755)?;
+        let mut source = File::open(OWN_PROGRAM).cannot("read this program")?;
+        site.deploy.receive(&file, Readers::AllAsProgram, &mut source, &own.program)?;
+        site.deploy.sync(layout::WATCHERS)?;
+    }
+    let json = serde_json::to_string(&own).expect("all keys are strings");
+    site.deploy.write(&layout::setup(name, &own.setup.name()), Readers::All, &json)?;
+    Ok(own)
+}
+
+/// Returns the stored watcher of a deployment, unless it is damaged.
+pub(crate) fn stored(site: &Site, deployment: &Deployment) -> Result<Installation> {
+    let file = layout::watcher(&deployment.watcher);
+    match Installation::read(&site.deploy, deployment) {
+        Some(found) if has_program(site, &file, &found) => Ok(found),
+        _ => fail(format!(
+            "{} or its setup is missing or was changed",
+            site.deploy.path.join(file).display()
+        )),
+    }
+}
+
+/// Returns whether the account of the node can run the installed watcher, and read its state.
+pub(crate) fn can_run(site: &Site, installed: &Installation) -> bool {
+    has_program(site, layout::PROGRAM, installed) && allows_node(site, layout::STATE, 0o444)
+}
+
+fn has_program(site: &Site, file: &str, installation: &Installation) -> bool {
+    allows_node(site, file, 0o111)
+        && site.deploy.digest(file).as_ref() == Some(&installation.program)
+}
+
+/// `right` has the bit of one permission for the owner, the group and the others.
+fn allows_node(site: &Site, file: &str, right: u32) -> bool {
+    let of_node = if site.is_root() { 0o007 } else { 0o700 };
+    site.deploy.join(file).metadata().is_ok_and(|found| found.mode() & right & of_node != 0)
+}
+
+/// Lets this watcher start at boot. A running watcher continues.
+pub(crate) fn install(site: &Site, wanted: &Installation) -> Result<()> {
+    let mut state = State::read(&site.deploy)?;
+    let boot = boot::offered(site, wanted.setup.allows_systemd);
+    let is_recorded = state.installation.as_ref() == Some(wanted) && state.boot == boot;
+    if is_recorded && can_run(site, wanted) && boot::is_intact(site, wanted, boot) {
+        return Ok(());
+    }
+    let file = wanted.program_file();
+    let mut source = site.deploy.open(&file).cannot(site.deploy.doing("read", &file))?;
+    site.deploy.receive(layout::PROGRAM, Readers::AllAsProgram, &mut source, &wanted.program)?;
+    boot::enable(site, wanted, boot)?;
+    boot::disable(site, Some((boot, &wanted.setup.unit)))?;
+    let name = |digest: &str| digest::name(digest).to_owned();
+    state.boot_files =
+        BTreeMap::from([(site.deploy.path.join(layout::PROGRAM), name(&wanted.program))]);
+    if let Some(link) = boot::link(site, &wanted.setup, boot) {
+        state.boot_files.insert(link, name(&digest::of_bytes(wanted.unit.as_bytes())));
+    }
+    state.installation = Some(wanted.clone());
+    state.boot = boot;
+    state.write(&site.deploy)
+}
+
+/// Starts the installed watcher, and waits until it answers.
+pub(crate) fn launch(site: &Site) -> Result<()> {
+    let State { installation: Some(installed), boot, .. } = State::read(&site.deploy)? else {
+        return fail("the watcher of the node is not installed: run `paxosctl up`");
+    };
+    let began = Instant::now();
+    while began.elapsed() < STARTS_WITHIN {
+        boot::launch(site, &installed.setup, boot)?;
+        let launched = Instant::now();
+        while launched.elapsed() < LAUNCH_EVERY {
+            if report(site, &Order::Report)?.is_some() {
+                return Ok(());
+            }
+            sleep(ASK_EVERY);
+        }
+    }
+    ends_at_once(site)
+}
+
+/// Ends the node and its watcher until the next launch or boot. Returns whether the node was running.
+pub(crate) fn end_watcher(site: &Site) -> Result<bool> {
+    let began = Instant::now();
+    let mut was_running = false;
+    while let Some(report) = report(site, &Order::Stop)? {
+        was_running |= report.node.is_some();
+        if began.elapsed() > STOP_BOUND + STARTS_WITHIN {
+            return fail("the node does not end, even by SIGKILL: its disk may hang");
+        }
+        sleep(ASK_EVERY);
+    }
+    Ok(was_running)
+}
+
+pub(crate) fn ends_at_once<T>(site: &Site) -> Result<T> {
+    let output =
+        site.as_node(|| Ok(site.data.read_end(layout::OUTPUT, 4096).unwrap_or_default()))?;
+    fail(format!(
+        "the node ends right after its start; its last output:\n{}",
+        last_lines(&output, 6)
+    ))
+}

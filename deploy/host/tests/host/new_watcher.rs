@@ -1,0 +1,113 @@
+//! A new `paxos-host` is on trial, like a new release.
+
+use std::fs;
+
+use paxos_host::protocol::{Confirm, Deployment, SetUp, Stop, Trial, Undo};
+use paxos_host::{digest, layout};
+use rustix::process::Signal;
+
+use crate::host::{Host, START, SURVEY, former, name, on_trial, signal};
+use crate::serve::Serve;
+use wait::blocking::eventually;
+
+/// Returns a host that runs its first deployment, and has stored the watcher of the trial.
+fn prepared() -> (Host, Serve, Deployment, Trial) {
+    let host = Host::plain();
+    let (mut serve, first) = host.up();
+    serve.await_end();
+    host.sh("cp bin/paxos-host new && echo >> new && mv new bin/paxos-host");
+    let mut serve = host.locked();
+    assert!(serve.ask(SURVEY).service.is_outdated);
+    serve.ask(SetUp(host.setup()));
+    let trial = Trial { deployment: host.deployment(&mut serve, "first"), is_rollback: false };
+    (host, serve, first, trial)
+}
+
+fn installed(host: &Host) -> String {
+    name(&fs::read(host.deploy.join(layout::PROGRAM)).unwrap())
+}
+
+/// Waits until only the watcher of `deployment` runs, and then until its node runs.
+#[track_caller]
+fn await_confirmed(host: &Host, deployment: &Deployment) {
+    eventually("the confirmed watcher", || {
+        let [pid] = host.watchers()[..] else { return None };
+        let running = name(&fs::read(format!("/proc/{pid}/exe")).ok()?);
+        (running == deployment.watcher && host.processes("guard").is_empty()).then_some(())
+    });
+    host.await_node(&mut host.connect(), deployment);
+    assert_eq!(installed(host), deployment.watcher);
+}
+
+#[test]
+fn new_watcher_is_installed_by_its_confirmation_and_taken_back_by_a_rollback() {
+    let (host, mut serve, first, trial) = prepared();
+    let pid = serve.ask(on_trial(&trial, 600)).pid;
+    assert_eq!(installed(&host), first.watcher);
+    assert_eq!(serve.ask(Confirm(trial.clone())), None);
+    await_confirmed(&host, &trial.deployment);
+    let survey = serve.ask(SURVEY);
+    assert!(!survey.service.is_outdated && !survey.service.is_changed);
+    assert_eq!(survey.process.as_ref().unwrap().pid, pid);
+
+    host.kill_watcher();
+    let rollback = Trial { deployment: former(survey).unwrap(), is_rollback: true };
+    serve.ask(on_trial(&rollback, 600));
+    assert_eq!(serve.ask(Confirm(rollback)), None);
+    await_confirmed(&host, &first);
+}
+
+#[test]
+fn host_returns_without_paxosctl_from_a_watcher_that_crashes_hangs_or_is_not_confirmed() {
+    let (host, mut serve, first, trial) = prepared();
+    for (fault, seconds, says) in [
+        (Some(Signal::KILL), 600, "has ended"),
+        (Some(Signal::STOP), 600, "does not answer"),
+        (None, 1, "did not confirm"),
+    ] {
+        serve.ask(on_trial(&trial, seconds));
+        serve.await_end();
+        if let Some(fault) = fault {
+            signal(host.watchers()[0], fault);
+        }
+        await_confirmed(&host, &first);
+        assert!(host.read("disk/data/trace/node.out.1").contains(says));
+        serve = host.locked();
+        let failed = serve.ask(Confirm(trial.clone())).unwrap();
+        assert!(failed.why.contains(says), "{failed:?}");
+    }
+}
+
+#[test]
+fn watcher_that_never_answers_is_killed() {
+    let (host, mut serve, first, trial) = prepared();
+    let Deployment { watcher, setup, .. } = &trial.deployment;
+    let [program, setup] =
+        [layout::watcher(watcher), layout::setup(watcher, setup)].map(|it| host.deploy.join(it));
+    let hangs = b"#!/bin/sh\nkill -STOP $$\n";
+    let digests = (digest::of_file(&program).unwrap(), digest::of_bytes(hangs));
+    fs::write(&setup, fs::read_to_string(&setup).unwrap().replace(&digests.0, &digests.1)).unwrap();
+    fs::write(program, hangs).unwrap();
+    serve.as_node(&format!("mv watchers/{watcher} watchers/{}", name(hangs)));
+    let deployment = Deployment { watcher: name(hangs), ..first.clone() };
+    serve.refuses(on_trial(&Trial { deployment, is_rollback: false }, 600), "does not answer");
+    await_confirmed(&host, &first);
+}
+
+#[test]
+fn undo_stop_and_power_cut_end_the_trial_of_a_watcher() {
+    let (host, mut serve, first, trial) = prepared();
+    serve.ask(on_trial(&trial, 600));
+    assert!(serve.ask(Undo(trial.clone())).unwrap().why.contains("not healthy"));
+    await_confirmed(&host, &first);
+
+    serve.ask(on_trial(&trial, 600));
+    assert!(serve.ask(Stop).was_running);
+    eventually("the end of the guard", || host.processes("guard").is_empty().then_some(()));
+    assert!(!serve.ask(SURVEY).service.is_watched);
+
+    serve.ask(on_trial(&trial, 600));
+    host.cut_power();
+    serve.ask(START);
+    await_confirmed(&host, &first);
+}

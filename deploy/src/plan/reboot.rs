@@ -1,0 +1,92 @@
+//! Plans `restart --reboot`. It refuses before the first reboot if any node would not come back.
+
+use hosts::{Host, Inventory};
+use paxos_host::protocol::{Boot, Machine};
+
+use super::installed::{self, is_installed};
+use super::{Goal, Plan, Step, preconditions};
+use crate::diagnosis;
+use crate::error::{Error, Kind, Result};
+use crate::facts::{AllFacts, Facts};
+use crate::machine::goes_down_with;
+
+/// Returns the plan that reboots the machines of `hosts`. `paxosctl` runs on the machine `own`.
+pub fn reboot(
+    inventory: &Inventory,
+    hosts: &[&Host],
+    facts: &AllFacts,
+    own: &Machine,
+) -> Result<Plan> {
+    let mut plan = installed::plan(inventory, hosts, facts, Goal::Restarted, |host, found| {
+        if goes_down_with(own, &found.machine) {
+            return Err(refusal(host, "paxosctl runs on this machine")
+                .hint("run the command on another machine, or select the other hosts with `-n`"));
+        }
+        let reboot = Step::Reboot { machine: machine_of(host, inventory, hosts, facts)? };
+        if stays_stopped(found) {
+            return Ok(vec![reboot]);
+        }
+        preconditions::can_start_again(inventory, host, facts)?;
+        starts_at_boot(host, found)?;
+        Ok(match (&found.process, &found.service.trial) {
+            (None, _) => vec![Step::Start, reboot],
+            (_, Some(_)) => vec![Step::Confirm, reboot],
+            (_, None) => vec![reboot],
+        })
+    })?;
+    for host in plan.hosts.iter_mut().filter(|host| stays_stopped(&facts[&host.id])) {
+        host.stays_out = true;
+        plan.notes.push(format!("an operator has stopped {}, so it stays stopped", host.name));
+    }
+    plan.confirm_trials_of_others(hosts, facts);
+    Ok(plan)
+}
+
+fn stays_stopped(found: &Facts) -> bool {
+    found.process.is_none() && found.service.is_stopped
+}
+
+/// Returns the lowest id of the hosts on the machine of `host`. All of them must be selected.
+fn machine_of(
+    host: &Host,
+    inventory: &Inventory,
+    selected: &[&Host],
+    facts: &AllFacts,
+) -> Result<u32> {
+    let (machine, mut lowest) = (&facts[&host.id].machine, host.id);
+    for other in &inventory.hosts {
+        let found = facts.get(&other.id).filter(|found| goes_down_with(&found.machine, machine));
+        let Some(found) = found else { continue };
+        if !goes_down_with(machine, &found.machine) {
+            return Err(refusal(host, &format!("{} runs in a container on this host", other.name))
+                .hint("stop both nodes with `paxosctl stop`, and reboot this host by hand"));
+        }
+        if selected.iter().all(|it| it.id != other.id) {
+            return Err(refusal(host, &format!("{} is on the same machine", other.name))
+                .hint(format!("select both: `-n {},{}`", host.name, other.name)));
+        }
+        lowest = lowest.min(other.id);
+    }
+    Ok(lowest)
+}
+
+fn starts_at_boot(host: &Host, found: &Facts) -> Result<()> {
+    if let Some(trouble) = found.troubles.iter().find(|it| diagnosis::prevents_start(it)) {
+        return Err(diagnosis::of(host, trouble).refusal());
+    }
+    is_installed(host, found)?;
+    let (name, service) = (&host.name, &found.service);
+    let error = refusal(host, "nothing would start the node after the boot");
+    if service.offered == Boot::None {
+        return Err(error.hint(format!("`paxosctl check -n {name}` says what the host needs")));
+    }
+    // An interrupted `stop` can leave a running node marked as stopped.
+    if service.boot != service.offered || service.is_stopped {
+        return Err(error.hint(format!("`paxosctl up -n {name}` repairs this")));
+    }
+    Ok(())
+}
+
+fn refusal(host: &Host, cause: &str) -> Error {
+    Error::new(Kind::Guard, "cannot reboot the host").on(&*host.name).because(cause)
+}
