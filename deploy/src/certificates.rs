@@ -143,7 +143,7 @@ fn from_files(
 }
 
 fn verify_file(ca: Option<&Path>, certificate: &Path, names: &[&str]) -> Result<()> {
-    let verified = Trust::of(ca)?.verify(&files::chain(certificate)?, names, *NOW);
+    let verified = Trust::of(ca)?.verify(&files::chain(certificate)?, names, SystemTime::now());
     let doing = format!("clients would refuse the certificate {}", certificate.display());
     verified.map_err(|error| Error { doing, ..error })
 }

@@ -226,15 +226,12 @@ pub async fn refuse_living_source(
     }
     let doing = "cannot restore a backup of a cluster that still seems to run";
     let hint = "if another cluster has these addresses now, name the members with `--stopped`";
-    refuse_living(fleet, &lost, &former, stopped, doing, hint).await.map_err(|error| {
-        match error.kind {
-        Kind::Guard => error.and_hint(
-            "to replace the cluster of the backup, stop it first. To start a copy beside it, add \
-                 `--drill`",
-        ),
-        _ => error,
+    let ways_out = "to replace the cluster of the backup, stop it first. To start a copy beside it, \
+                    add `--drill`";
+    match refuse_living(fleet, &lost, &former, stopped, doing, hint).await {
+        Err(error) if error.kind == Kind::Guard => Err(error.and_hint(ways_out)),
+        outcome => outcome,
     }
-    })
 }
 
 /// Returns the names of the members that may still run, or the report that shows a running member

@@ -25,6 +25,8 @@ use crate::error::{Error, Kind, Result};
 const OPENED_WITHIN: Duration = Duration::from_secs(30);
 /// Parsed TOML can take several hundred times its length.
 const PARSED_BYTES_MAX: u64 = 384 << 10;
+/// For the JSON of a node. The longest one lists 1 000 users with 4 KiB of rules each.
+const NODE_BYTES_MAX: u64 = 5 << 20;
 /// For answers that are only shown or saved, and for all data of a request that collects it.
 pub(super) const LONG_BYTES_MAX: u64 = 16 << 20;
 /// Before the first byte of a download, the host reads and checks the whole file.
@@ -145,7 +147,11 @@ impl Channel {
         request: &AnyRequest,
     ) -> io::Result<(Frame<T>, Vec<u8>)> {
         let is_passed_on = matches!(request, AnyRequest::Exec(_) | AnyRequest::ReadItem(_));
-        let bytes_max = if is_passed_on { LONG_BYTES_MAX } else { PARSED_BYTES_MAX };
+        let bytes_max = match request {
+            _ if is_passed_on => LONG_BYTES_MAX,
+            AnyRequest::AskNode(_) => NODE_BYTES_MAX,
+            _ => PARSED_BYTES_MAX,
+        };
         let lost = || io::Error::other("the ssh connection was lost before the host had answered");
         let line = read_line(&mut self.from, bytes_max).await?.ok_or_else(lost)?;
         if !line.starts_with('{') {
@@ -235,6 +241,14 @@ mod tests {
             let said = answer(text).await.unwrap_err().to_string();
             assert!(said.contains(says) && !said.contains(['\x1b', '`']), "{said}");
         }
+    }
+
+    #[tokio::test]
+    async fn longest_list_of_users_is_accepted() {
+        let list = "u".repeat(1_000 * 4_400);
+        let line = io::Cursor::new(format!("{{\"done\":\"{list}\"}}\n"));
+        let request = paxos_host::protocol::AskNode { arguments: Vec::new(), seconds: 60 };
+        assert_eq!(exchange(request, line).await.unwrap().unwrap().len(), list.len());
     }
 
     #[tokio::test]
