@@ -211,6 +211,7 @@ test-setup:
 
 # Takes hours. Each part can also run alone. .github/workflows/long.yml runs them every night.
 test-long: ## run all tests, also those that take hours: the optimised build, 100 000 new seeds, all models and mutants, 10 minutes of faults, soak, all measurements
+	@.ci/setup long
 	$(MAKE) test SUITE=all FROM=$$(date +%s)00000
 	$(MAKE) test-dist
 	$(MAKE) sim SEEDS=100000 PROFILE=sim FROM=$$(date +%s)00000

@@ -95,7 +95,10 @@ pub fn refused(command: &str, said: &str) -> Error {
         "TRYAGAIN" => Error::new(Kind::Unavailable, doing)
             .because(said)
             .hint("the command was not executed; `paxosctl status` shows the state of the cluster"),
-        "NOAUTH" | "WRONGPASS" | "NOPERM" => login_refused(&doing, said),
+        "NOAUTH" | "WRONGPASS" => login_refused(&doing, said),
+        "NOPERM" => Error::new(Kind::Remote, doing).because(said).hint(
+            "`paxosctl user list` shows the rules of the users; choose another one with `--user`",
+        ),
         _ => Error::new(Kind::Remote, doing).because(said),
     }
 }

@@ -107,10 +107,9 @@ impl<'a> Run<'a> {
         let wait = "run the command again when the other nodes have caught up; `paxosctl status` \
                     shows their state";
         let hint = if is_up && nodes.len() > 1 {
-            // `up` stops several nodes at once only if they have lost their settings. Such nodes never
-            // count as caught up, so do not tell the user to wait.
-            "these hosts have lost files of their nodes. First run `paxosctl stop --all` to stop the whole \
-             cluster, then `paxosctl up` to repair and start it"
+            // `up` stops several nodes at once only if they have lost their files. Waiting does not help.
+            "these hosts have lost files of their nodes. Repair one after the other with `paxosctl up -n \
+             NODE`. Only if that is refused too, run `paxosctl stop --all`, then `paxosctl up`"
                 .to_owned()
         } else if is_up {
             format!("{wait}. If all nodes crash after each start, run `paxosctl stop --all` first")

@@ -2,6 +2,7 @@
 
 use crate::world::{UUID, World};
 use deploy::cluster_state::cluster_uuid;
+use deploy::facts::Data;
 use deploy::plan::{self, Quorum};
 use deploy::render;
 use monitoring::status::NodeStatus;
@@ -37,4 +38,21 @@ fn renamed_copy_of_an_inventory_does_not_destroy_the_original_cluster() {
     let hosts = Vec::from_iter(&inventory.hosts);
     let error = plan::stop(&inventory, &hosts, &facts, Quorum::MayBeLost, true).unwrap_err();
     assert!(error.to_string().contains("belongs to cluster demo"), "{error}");
+}
+
+#[test]
+fn stop_asks_before_it_acts_on_a_node_of_another_cluster() {
+    let risks_of_stop = |World { inventory, facts, .. }: &World| {
+        let hosts = Vec::from_iter(&inventory.hosts);
+        let mut plan = plan::stop(inventory, &hosts, facts, Quorum::MayBeLost, false).unwrap();
+        plan.find_risks(inventory, facts, &[]);
+        Vec::from_iter(plan.risks.into_iter().map(|risk| risk.effect))
+    };
+    let mut world = World::running();
+    assert!(risks_of_stop(&world).is_empty());
+    let Data::Identity(identity) = &mut world.of(2).data else { panic!("n2 has no identity") };
+    identity.cluster_uuid = "f00d".to_owned();
+    assert_eq!(risks_of_stop(&world), ["acts on n2, whose node belongs to cluster f00d"]);
+    world.inventory.cluster.name = "staging".to_owned();
+    assert_eq!(risks_of_stop(&world).len(), 3);
 }

@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand};
-use config::NodeConfig;
+use config::{Members, NodeConfig};
 use journal::Error::{Corrupt, Missing};
 use monitoring::crash::Position;
 use node::consensus_thread::admin::{self, Refusal};
 use node::disk::identity::{self, Unformatted};
 use node::disk::retired::RetiredError::{Outvoted, Removed, RunsTwice};
+use node::disk::{longest_lease, skipped};
 use node::snapshot::{SnapshotError, backup};
 use node::{skipping, startup, survivor};
 use paxos::Slot;
@@ -44,7 +45,7 @@ enum Verb {
     /// once for each node.
     Format,
     /// Print the public part of the node's identity as JSON. The exit code is 4 if the data
-    /// directory has no identity.
+    /// directory has no identity. Also fails if a small file that the next start needs is damaged.
     Identity,
     /// Send a request to the running node. The exit code is 3 if the node would refuse the same
     /// request again.
@@ -165,7 +166,11 @@ fn run(cli: Cli) -> Result<ExitCode> {
             live(&config, startup::run(config.clone(), &path))?;
         }
         Some(Verb::Format) => say(&serde_json::to_string(&startup::format(&config)?)?),
-        Some(Verb::Identity) => say(&serde_json::to_string(&identity::load(&config)?.public())?),
+        Some(Verb::Identity) => {
+            let identity = identity::load(&config)?;
+            check_small_files(&config.data_dir)?;
+            say(&serde_json::to_string(&identity.public())?);
+        }
         Some(Verb::Admin { verb, args }) => {
             let mut words = [vec![verb], args].concat();
             if words == ["reload"] {
@@ -190,6 +195,17 @@ fn run(cli: Cli) -> Result<ExitCode> {
 }
 
 /// `paxosctl` reads pages in this way if ssh does not allow port forwarding.
+/// Reads the files that only a start reads. `paxosctl` then finds their damage while the node still runs.
+fn check_small_files(data_dir: &Path) -> Result<()> {
+    let members = data_dir.join("members.toml");
+    if members.exists() {
+        Members::load(&members).context("cannot load the list of members")?;
+    }
+    // No stored length is below 0, so this writes nothing.
+    longest_lease::longest_lease_us(data_dir, 0)?;
+    skipped::read(data_dir).map(drop)
+}
+
 fn get(config: &NodeConfig, page: &str) -> Result<monitoring::http::Answer> {
     if !page.starts_with('/') || page.contains(char::is_whitespace) {
         bail!("unknown page `{page}`; use /metrics, /status, /healthz or /readyz");

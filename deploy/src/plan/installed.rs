@@ -69,9 +69,9 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
         if split_settings(&former.text).0 != split_settings(&facts.settings).0 {
             return Err(Error::new(Kind::Guard, "cannot return to the former settings")
                 .on(&*host.name)
-                .because("the former settings have other ports or folders for this node")
+                .because("the former settings have other ports or folders for this node, or another name for the cluster")
                 .hint(
-                    "write the former ports and folders into the inventory, then run `paxosctl up`",
+                    "write the former values into the inventory, then run `paxosctl up`",
                 ));
         }
         let (from, to) = (facts.runs().map(str::to_owned), former.deployment.release.clone());

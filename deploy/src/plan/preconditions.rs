@@ -332,10 +332,13 @@ pub(super) fn no_lost_disk(
     }))
 }
 
-/// Returns an error if the data folder of a running node is gone, because the node could not start
-/// again.
+/// Returns an error if the data folder of a running node is gone or damaged, because the node could
+/// not start again.
 pub(super) fn can_start_again(inventory: &Inventory, host: &Host, facts: &AllFacts) -> Result<()> {
     let Some(found) = facts.get(&host.id) else { return Ok(()) };
+    if let Data::Broken { .. } = found.data {
+        return readable_data(&[host], facts);
+    }
     let is_blank = found.data == Data::Blank && found.data_left_in.is_none();
     // The node also notices a lost journal, but a frozen node reports nothing.
     if !is_blank && !found.status.as_ref().is_some_and(|status| status.has_lost_data) {

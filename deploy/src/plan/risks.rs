@@ -22,6 +22,7 @@ pub enum RiskKind {
     Lockout,
     LessSecurity,
     NoBackups,
+    OtherCluster,
     UndoOthers,
     UndoRollback,
     UndoStop,
@@ -31,6 +32,7 @@ config::words!(RiskKind {
     Lockout = "lockout",
     LessSecurity = "less-security",
     NoBackups = "no-backups",
+    OtherCluster = "other-cluster",
     UndoOthers = "undo-others",
     UndoRollback = "undo-rollback",
     UndoStop = "undo-stop"
@@ -59,6 +61,9 @@ impl Plan {
             for host in &self.hosts {
                 risks.extend(of_installation(inventory, host, facts));
             }
+        } else {
+            let changed = self.hosts.iter().filter(|host| !host.steps.is_empty());
+            risks.extend(changed.filter_map(|host| of_foreign_node(inventory, host, facts)));
         }
         if self.hosts.iter().any(|host| host.steps.contains(&Step::StopBackups)) {
             let remedy = "to keep them, write [backup] into the inventory again";
@@ -101,6 +106,22 @@ fn change_of_another_operator(Undone { author, changes }: &Undone) -> Risk {
         "your inventory or your `paxosctl` is probably outdated: get the newest one, for example \
          with `git pull`",
     )
+}
+
+/// A copied inventory may still list a host of its original. This is only a question, because a hostile
+/// host must not be able to prevent a `stop`.
+fn of_foreign_node(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -> Option<Risk> {
+    let own = facts.get(&host.id).filter(|own| own.process.is_some())?;
+    let running = facts.values().filter(|found| found.process.is_some());
+    let uuids = Vec::from_iter(running.filter_map(|found| Some(&found.identity()?.cluster_uuid)));
+    let is_rare = |uuid: &&String| 2 * uuids.iter().filter(|it| *it == uuid).count() <= uuids.len();
+    let other_uuid = own.identity().map(|it| &it.cluster_uuid).filter(is_rare);
+    let other_name = own.values.setting("cluster").filter(|name| *name != inventory.cluster.name);
+    let other = other_name.or(other_uuid.map(String::as_str))?;
+    Some(RiskKind::OtherCluster.risk(
+        format!("acts on {}, whose node belongs to cluster {other}", host.name),
+        "check the name of the cluster and the addresses of the hosts in the inventory",
+    ))
 }
 
 /// Returns the risks of the release and the settings that the plan gives to one host.

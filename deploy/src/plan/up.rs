@@ -49,6 +49,12 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
             continue;
         }
         let mut host_plan = host_plan(desired, host, found, &plan.cluster_uuid, live.is_some())?;
+        if found.process.is_some() && !found.has_settings() {
+            plan.notes.push(format!(
+                "{} has lost files, so it gets no trial: repair it with the release that it runs now",
+                host.name
+            ));
+        }
         operators::record_update(&mut host_plan, facts);
         backups::add_trial(&mut host_plan);
         let restarts = host_plan.restarts();
