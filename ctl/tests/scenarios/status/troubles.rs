@@ -195,7 +195,9 @@ fn leader_without_a_processor_is_slow(cluster: &Cluster) {
 fn full_disks_are_read_only(cluster: &Cluster, fill: &str, state: &str, df: &str) {
     cluster.ctl(&["call", "MSET", "kept", "precious", "gone", "v"]).expect(0);
     cluster.on_all(&format!("cd /var/lib/paxos; {fill}; true"));
-    cluster.degraded(&format!("the disk of n3 {state}")).says(&format!(" exec -n n3 -- {df}`"));
+    // The hint for n1 also stands for the other hosts whose disks are full by then.
+    let said = cluster.degraded(&format!("the disk of n1 {state}"));
+    said.says(" exec -n n1").says(&format!(" -- {df}`"));
     let said = eventually("the cluster is read-only", || {
         cluster.write_until_refused(100_000);
         cluster.degraded_now("read-only: disks are full")
