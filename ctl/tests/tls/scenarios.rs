@@ -95,7 +95,7 @@ async fn running_cluster_moves_to_tls_and_renews_certificates_without_a_restart(
     cluster.ctl("check -n n2").says("FAIL").says("is not valid for 10.");
     write_files("n2", "n2");
     cluster.ctl("up --allow lockout").expect(0).says("~ tls: allowed -> required");
-    cluster.ctl("status").says("the certificate of n2 expires within 20 days");
+    cluster.ctl("status").says("of n1 expires within 20 days").says("the same for n2");
 
     cluster.ctl("debug bundle bundle.tar").expect(0);
     let mut tar = Command::new("tar");
