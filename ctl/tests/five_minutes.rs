@@ -144,11 +144,12 @@ fn new_operator_has_a_cluster_within_five_minutes() {
         rows.as_array().unwrap().iter().all(caught_up).then_some(())
     });
 
-    // Two commands have changed the cluster so far, so the audit log has two entries.
+    // Three commands have changed the cluster so far. `user add` waits for only two hosts.
     let audit = site.ctl(inventory, &["debug", "audit", "-o", "json"]).expect(0).json();
     let entries = audit["entries"].as_array().unwrap();
-    assert_eq!(entries.len(), 2, "two runs changed something: {audit}");
-    assert!(entries.iter().all(|entry| entry["hosts"].as_array().unwrap().len() == 3));
+    assert_eq!(entries.len(), 3, "three runs changed something: {audit}");
+    let mut planned = entries.iter().filter(|it| !it["entry"]["what"].to_string().contains("user"));
+    assert!(planned.all(|entry| entry["hosts"].as_array().unwrap().len() == 3));
 
     // `paxosctl stop --all` asks for a confirmation, then stops all processes.
     site.ctl(inventory, &["stop", "--yes"]).expect(2).says("no node is selected").says("--all");

@@ -223,7 +223,8 @@ fn nightly_workflow_runs_each_part_of_test_long() {
     let read = |path| std::fs::read_to_string(checkout().join(path)).expect(path);
     let (makefile, workflow) = (read("Makefile"), read(".github/workflows/long.yml"));
     let (_, rule) = makefile.split_once("\ntest-long:").expect("a rule for test-long");
-    let parts = rule.lines().skip(1).map_while(|line| line.strip_prefix("\t$(MAKE) "));
+    let recipe = rule.lines().skip(1).map_while(|line| line.strip_prefix('\t'));
+    let parts = recipe.filter_map(|line| line.strip_prefix("$(MAKE) "));
     let (_, matrix) = workflow.split_once("target:\n").expect("a list of targets");
     let jobs = matrix.lines().map_while(|line| line.trim().strip_prefix("- "));
     assert_eq!(Vec::from_iter(parts.map(|part| part.replace("$$", "$"))), Vec::from_iter(jobs));

@@ -133,12 +133,17 @@ pub(crate) struct User {
 /// Starts a cluster whose clients must log in.
 pub(crate) async fn start_with_users(servers: u32, users: &[User]) -> TestCluster {
     let mut cluster = start(servers, |spec| spec.clients = ClientSecurity::Auth).await;
+    let config_path = cluster.node(1).config_path();
+    let ask = |words: &[&str]| {
+        let mut node = Command::new(node_binary());
+        node.arg("--config").arg(&config_path).args(["admin", "user"]);
+        node.args(words).output().unwrap()
+    };
+    // A node knows its leader a moment before it serves requests.
+    wait::blocking::eventually("n1 serves", || ask(&["list"]).status.success().then_some(()));
     for (revision, User { name, password, rules }) in users.iter().enumerate() {
         let digest = deploy::digest::of_bytes(password.as_bytes());
-        let mut add = Command::new(node_binary());
-        add.arg("--config").arg(cluster.node(1).config_path());
-        add.args(["admin", "user", "add", &revision.to_string(), name, &digest, rules]);
-        let output = add.output().unwrap();
+        let output = ask(&["add", &revision.to_string(), name, &digest, rules]);
         assert!(output.status.success(), "{output:?}");
     }
     cluster.wait_until_caught_up(SOON).await.unwrap();
