@@ -4,6 +4,7 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use monitoring::backup_job::FailureKind;
 use monitoring::exposition::Exposition;
 use monitoring::metrics as table;
 use monitoring::status::NodeStatus;
@@ -97,6 +98,9 @@ impl Metrics {
         e.gauge_with(&table::BUILD_INFO, &[version, build, std::env::consts::ARCH]).set(1.0);
         for kind in table::CHAOS_KINDS {
             e.gauge_with(&table::CHAOS_ACTIVE, &[kind]);
+        }
+        for (_, kind) in FailureKind::LABELS {
+            e.gauge_with(&table::BACKUP_FAILED, &[kind]);
         }
         for (metric, values) in [
             (&table::ELECTIONS, table::ELECTION_RESULTS),

@@ -132,7 +132,7 @@ fn full_disk_takes_only_messages_that_add_no_data() {
 /// data. But it must not use the disk space that is reserved for deletions.
 #[test]
 fn needed_node_with_a_full_disk_accepts_values_in_flight() {
-    let value = write(1, &["SET", "key", "a value"]);
+    let value = write(1, &["SET", "key", "job"]);
     assert_eq!(value.len_bytes(), 152, "the sizes below depend on this one");
     let (ballot, slot) = (Ballot::ZERO, Slot::FIRST);
     let messages = [
