@@ -202,7 +202,13 @@ fn check_small_files(data_dir: &Path) -> Result<()> {
         Members::load(&members).context("cannot load the list of members")?;
     }
     // No stored length is below 0, so this writes nothing.
-    longest_lease::longest_lease_us(data_dir, 0)?;
+    if longest_lease::longest_lease_us(data_dir, 0).is_err() {
+        bail!(
+            "cannot read {}/longest_lease_us, but this file holds no data. Stop the node, wait a \
+             minute until its leases have ended, and delete the file",
+            data_dir.display()
+        );
+    }
     skipped::read(data_dir).map(drop)
 }
 
