@@ -13,7 +13,6 @@ mod metrics;
 pub mod shutdown;
 mod status;
 mod status_tracker;
-mod users;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -20,10 +20,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use config::NodeConfig;
+use hex::FromHex;
+use monitoring::users::{User, UserList, fingerprint};
 use paxos::{Now, Slot};
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use store::{Digest, UserChange, Users, UsersRefusal, UsersRequest, check_rules};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
@@ -31,6 +34,7 @@ use tokio::sync::mpsc;
 use super::ConsensusThread;
 use crate::client_tls::ClientTls;
 use crate::disk::ADMIN_SOCKET;
+use crate::exchange::UsersAnswer;
 use crate::mailboxes::Order;
 use crate::os::{clock, sockets};
 use crate::settings;
@@ -246,7 +250,7 @@ impl ConsensusThread {
                 return self.reload(path.as_ref(), reply.clone()).map(|()| None);
             }
             ["user", ref request @ ..] => {
-                self.setup.mailboxes.order(super::users::order(request, reply.clone())?);
+                self.setup.mailboxes.order(users_order(request, reply.clone())?);
                 return Ok(None);
             }
             ["chaos", ref fault @ ..] => self.inject(now, fault)?,
@@ -268,6 +272,59 @@ impl ConsensusThread {
             _ => return Err(invalid(words.first().unwrap_or(&""))),
         }))
     }
+}
+
+/// Returns the order for the `words` after the verb `user`. The data thread sends it through the log,
+/// and answers it.
+fn users_order(words: &[&str], reply: Reply) -> Result<Order> {
+    let answer = UsersAnswer::new(move |outcome| {
+        // Ignore an error, because it only means that the administrator has disconnected.
+        let _ = reply.send(match outcome {
+            Ok(users) => Ok(json!(user_list(users))),
+            Err(UsersRefusal::TryAgain(why)) => Err(try_again(why)),
+            Err(UsersRefusal::Invalid(why)) => Err(anyhow!(why)),
+        });
+    });
+    Ok(Order::Users(users_request(words)?, answer))
+}
+
+fn users_request(words: &[&str]) -> Result<UsersRequest> {
+    if words == ["list"] {
+        return Ok(UsersRequest::List);
+    }
+    let [verb, revision, name, rest @ ..] = words else { return Err(invalid("user")) };
+    let change = match (*verb, rest) {
+        ("add", [hex, text]) => UserChange::Add { digest: digest(hex)?, rules: rules(text)? },
+        ("rules", [text]) => UserChange::SetRules(rules(text)?),
+        ("add-password", [hex]) => UserChange::AddPassword(digest(hex)?),
+        ("drop-old-password", []) => UserChange::DropOldPassword,
+        ("remove", []) => UserChange::Remove,
+        _ => return Err(invalid("user")),
+    };
+    let revision = number("REVISION", revision, 0..=u32::MAX.into())?.try_into()?;
+    let name = config::validate::word(name).map_err(|why| anyhow!("invalid NAME: {why}"))?;
+    Ok(UsersRequest::Change { revision, name, change })
+}
+
+fn digest(hex: &str) -> Result<Digest> {
+    Digest::from_hex(hex).map_err(|_| anyhow!("invalid DIGEST: write 64 hex digits"))
+}
+
+fn rules(text: &str) -> Result<String> {
+    check_rules(text).map_err(|why| anyhow!(why))
+}
+
+fn user_list(users: &Users) -> UserList {
+    let listed = users.iter().map(|user| User {
+        name: user.name.clone(),
+        rules: user.rules.clone(),
+        fingerprints: user
+            .passwords
+            .iter()
+            .map(|(_, digest)| fingerprint(&hex::encode(digest)))
+            .collect(),
+    });
+    UserList { revision: users.revision().into(), users: listed.collect() }
 }
 
 #[cfg(test)]
