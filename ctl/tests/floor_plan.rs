@@ -5,8 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-const CRATES: [(&str, &str, &[&str]); 19] = [
-    ("ctl", "ctl", &["deploy", "monitoring", "hosts", "config", "proof"]),
+const CRATES: [(&str, &str, &[&str]); 22] = [
+    ("ctl", "ctl", &["deploy", "gateway", "monitoring", "hosts", "config", "proof"]),
+    ("ctl/gateway", "gateway", &["gateway-core", "monitoring"]),
+    ("ctl/gateway/core", "gateway-core", &["resp", "rules"]),
     ("ctl/proof", "proof", &[]),
     (
         "ctl/dev",
@@ -23,7 +25,8 @@ const CRATES: [(&str, &str, &[&str]); 19] = [
         "node",
         &["paxos", "journal", "store", "rules", "config", "certificate", "monitoring"],
     ),
-    ("node/store", "store", &["lua", "rules", "config"]),
+    ("node/store", "store", &["lua", "resp", "rules", "config"]),
+    ("node/resp", "resp", &[]),
     ("node/lua", "lua", &[]),
     ("node/paxos", "paxos", &["rules"]),
     ("node/journal", "journal", &["rules"]),

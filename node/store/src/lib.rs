@@ -15,7 +15,6 @@ mod budget;
 pub mod commands;
 mod glob;
 mod keyspace;
-pub mod resp;
 mod rights;
 #[cfg(feature = "mutants")]
 mod rule;
@@ -29,6 +28,7 @@ pub use commands::check_rules;
 pub use keyspace::{
     DATABASES, HASH_SLOTS, KeyId, KeyList, Publication, Recording, Topic, hash_slot,
 };
+pub use resp;
 pub use rights::Categories;
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules};

@@ -88,7 +88,7 @@ impl ReplyWriter {
     }
 
     /// Joins the buffers, and returns the reply.
-    pub(crate) fn in_one_piece(&mut self) -> &[u8] {
+    pub fn in_one_piece(&mut self) -> &[u8] {
         if !self.full.is_empty() {
             self.close_piece();
             self.last.reserve_exact(self.full_bytes);
@@ -264,7 +264,7 @@ impl ReplyWriter {
     }
 
     /// Appends a reply that is already encoded in the protocol of this writer.
-    pub(crate) fn encoded(&mut self, reply: &[u8]) {
+    pub fn encoded(&mut self, reply: &[u8]) {
         self.put(reply);
     }
 

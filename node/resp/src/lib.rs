@@ -2,7 +2,8 @@
 
 mod command;
 mod double;
-pub(crate) mod inline;
+pub mod gateway;
+pub mod inline;
 pub mod number;
 mod reply;
 mod request;

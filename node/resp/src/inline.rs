@@ -5,7 +5,7 @@ use std::ops::Range;
 
 /// Appends the words of `line` to `scratch`, and returns their positions. Returns `None` if a quote
 /// is not closed, or if text follows directly after a closing quote.
-pub(crate) fn split(line: &[u8], scratch: &mut Vec<u8>) -> Option<Vec<Range<usize>>> {
+pub fn split(line: &[u8], scratch: &mut Vec<u8>) -> Option<Vec<Range<usize>>> {
     let mut words = Vec::new();
     let mut rest = line;
     while let Some(first) = rest.iter().position(|byte| !is_space(byte)) {

@@ -30,11 +30,13 @@ pub struct Args<'a> {
     rest: Command<'a>,
 }
 
+#[inline]
 pub fn put_word(out: &mut Vec<u8>, word: &[u8]) {
     out.put_u32_le(word.len().try_into().expect("the parser refuses an argument of 4 GiB"));
     out.extend_from_slice(word);
 }
 
+#[inline]
 fn take_word<'a>(encoded: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = encoded.try_get_u32_le().ok()? as usize;
     encoded.split_off(..length)
@@ -61,11 +63,13 @@ impl<'a> Command<'a> {
     }
 
     /// Returns the first word. It is empty if the command has no words.
+    #[inline]
     pub fn name(self) -> &'a [u8] {
         take_word(&mut { self.encoded }).unwrap_or_default()
     }
 
     /// Returns a cursor that begins at the name.
+    #[inline]
     pub fn words(self) -> Args<'a> {
         Args { name: self.name(), rest: self }
     }
@@ -109,7 +113,7 @@ impl CommandBuf {
     }
 
     /// Makes room for this many more encoded bytes.
-    pub(crate) fn reserve(&mut self, bytes: usize) {
+    pub fn reserve(&mut self, bytes: usize) {
         self.encoded.reserve(bytes);
     }
 
@@ -142,6 +146,7 @@ impl<'a> Args<'a> {
     }
 
     /// Returns the next argument, or a syntax error.
+    #[inline]
     pub fn word(&mut self) -> Result<&'a [u8], Reply> {
         self.next().ok_or(Reply::SYNTAX_ERROR)
     }
@@ -208,6 +213,7 @@ impl<'a> Args<'a> {
 impl<'a> Iterator for Args<'a> {
     type Item = &'a [u8];
 
+    #[inline]
     fn next(&mut self) -> Option<&'a [u8]> {
         self.rest.word_count = self.rest.word_count.checked_sub(1)?;
         take_word(&mut self.rest.encoded)

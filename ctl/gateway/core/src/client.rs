@@ -1,0 +1,516 @@
+//! One client and its link. [`Client::advance`] decides what to send, and [`Client::on_frame`] handles the
+//! answers. `lib.rs` lists the rules.
+
+use std::collections::VecDeque;
+
+use resp::Command;
+use resp::gateway::{
+    Chunk, ChunkId, FURTHER_BYTES_MAX, FURTHER_COUNT_MAX, Frame, Request, SessionId, put_command,
+};
+use rules::{required, rule};
+
+use crate::events::{Event, Reason};
+use crate::nodes::{NodeKey, Nodes};
+use crate::requests::Requests;
+use crate::sessions::Sessions;
+use crate::sockets::{Socket, Sockets};
+use crate::state::{Effect, State, is_error};
+
+/// With this many bytes of unanswered commands, the gateway stops reading from the client. With this many
+/// bytes of unread replies, it stops reading from the link.
+const PAUSE_BYTES: usize = 1 << 20;
+/// Maximum number of unanswered plain commands on a link.
+const PLAIN_MAX: usize = 1_024;
+/// The limit for a command until a node has named its own.
+const FIRST_COMMAND_BYTES_MAX: u64 = 512 << 20;
+const INVALIDATE_ALL: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
+const NO_SERVICE: &[u8] =
+    b"-CLUSTERDOWN The gateway finds no node that can serve, the command was not executed\r\n";
+
+/// The parts of a gateway that all its clients use.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) sockets: Sockets,
+    pub(crate) nodes: Nodes,
+    pub(crate) sessions: Sessions,
+    pub(crate) now_us: u64,
+    pub(crate) answered_count: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Client {
+    socket: Socket,
+    phase: Phase,
+    requests: Requests,
+    state: State,
+    link: Option<Link>,
+    /// The chunk whose outcome is not known yet. It outlives its link.
+    chunk: Option<SentChunk>,
+    /// When the oldest unanswered command was first sent in a chunk.
+    first_sent_us: Option<u64>,
+    /// The limit for the next chunk. It shrinks if nodes end chunks early, because the rest is sent again.
+    further_count_max: usize,
+    search: Option<Search>,
+    /// The reply to invalid bytes. It follows the replies to all commands before them.
+    protocol_error: Vec<u8>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    Open,
+    /// No further commands arrive. Those that have arrived are executed.
+    Draining,
+    /// The gateway only settles the chunk. Otherwise a node that it cannot reach could pop a job for nobody.
+    Leaving,
+    /// The client only gets its unsent replies.
+    Closing,
+}
+
+#[derive(Debug)]
+struct Link {
+    socket: Socket,
+    node: NodeKey,
+    /// The leader when this node was chosen. The client tries each new leader once.
+    leader: Option<NodeKey>,
+    /// What the node has to answer, in order.
+    awaited: VecDeque<Awaited>,
+    has_state: bool,
+    /// Whether the node will queue the next command, if all sent commands succeed.
+    queues: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Awaited {
+    Plain,
+    Chunk,
+    Settle,
+    Open(SessionId),
+    /// A command of [`State`]. The client has its reply already.
+    Repeated {
+        has_failed: bool,
+    },
+    Resume,
+}
+
+#[derive(Debug)]
+struct SentChunk {
+    id: ChunkId,
+    command_count: usize,
+    /// The number of its replies that the client has.
+    answered_count: usize,
+    /// The number of its replies that the current link has brought.
+    received_count: usize,
+    is_blocked: bool,
+}
+
+/// The attempts to find a node, since the last progress of a client.
+#[derive(Debug)]
+struct Search {
+    since_tick: u64,
+    /// The nodes whose links have broken since the last tick.
+    broken: Vec<NodeKey>,
+    /// The nodes that lack the replies or the messages, or have refused the link.
+    useless: Vec<NodeKey>,
+}
+
+impl Link {
+    fn send(&mut self, command: Command<'_>, awaited: Awaited, sockets: &mut Sockets) {
+        sockets.write(self.socket, |out| put_command(out, command.words()));
+        self.awaited.push_back(awaited);
+    }
+
+    fn ask(&mut self, request: &Request, awaited: Option<Awaited>, sockets: &mut Sockets) {
+        sockets.write(self.socket, |out| request.put(out));
+        self.awaited.extend(awaited);
+    }
+
+    /// Brings the node to the state of the client's connection.
+    fn restore(&mut self, state: &State, sockets: &mut Sockets) {
+        self.has_state = true;
+        if rule!(MoveBreaksWatch, state.is_watching()) {
+            self.ask(&Request::BreakWatch, None, sockets);
+        }
+        for (command, has_failed) in state.repeated() {
+            self.send(command, Awaited::Repeated { has_failed }, sockets);
+        }
+        if let Some(resumption) = state.resumption() {
+            self.ask(&Request::Resume(resumption), Some(Awaited::Resume), sockets);
+        }
+    }
+}
+
+impl Client {
+    pub(crate) fn new(socket: Socket) -> Client {
+        Client {
+            socket,
+            phase: Phase::Open,
+            requests: Requests::default(),
+            state: State::default(),
+            link: None,
+            chunk: None,
+            first_sent_us: None,
+            further_count_max: FURTHER_COUNT_MAX,
+            search: None,
+            protocol_error: Vec::new(),
+        }
+    }
+
+    /// Takes bytes from the client. Returns how many of them it no longer needs.
+    pub(crate) fn on_input(&mut self, input: &[u8], shared: &Shared) -> usize {
+        if self.phase != Phase::Open {
+            return input.len();
+        }
+        let cluster = shared.nodes.cluster();
+        let bytes_max = cluster.map_or(FIRST_COMMAND_BYTES_MAX, |it| it.command_bytes_max);
+        self.requests.parse(input, bytes_max as usize).unwrap_or_else(|error| {
+            self.protocol_error = error.reply();
+            self.end_input();
+            input.len()
+        })
+    }
+
+    pub(crate) fn end_input(&mut self) {
+        self.phase = self.phase.max(Phase::Draining);
+    }
+
+    pub(crate) fn tick(&mut self, shared: &mut Shared) {
+        if let Some(search) = &mut self.search {
+            search.broken.clear();
+        }
+        if self.link.as_ref().is_some_and(|link| shared.nodes.is_lost(link.node)) {
+            self.lose_link(shared);
+        }
+    }
+
+    /// Does all that is possible now. Call this after each other call. Returns false if the client is gone.
+    pub(crate) fn advance(&mut self, shared: &mut Shared) -> bool {
+        // A client that has given up during a fault does not want its commands to be executed later.
+        let waits = self.search.is_some() || self.chunk.as_ref().is_some_and(|it| it.is_blocked);
+        let is_idle = self.requests.is_empty() && self.chunk.is_none();
+        if self.phase == Phase::Draining && (waits || is_idle) {
+            if is_idle {
+                shared.sockets.send(self.socket, &self.protocol_error);
+            }
+            self.leave(shared);
+        }
+        if self.phase == Phase::Leaving && self.chunk.is_none() {
+            self.close(None, shared);
+        }
+        if self.phase != Phase::Closing {
+            self.choose_link(shared);
+            self.send(shared);
+        }
+
+        let unread_bytes = shared.sockets.unsent(self.socket).len();
+        if self.phase == Phase::Closing && unread_bytes == 0 {
+            shared.sockets.close(self.socket);
+            return false;
+        }
+        // Many libraries send a whole pipeline before they read its first reply.
+        let has_room =
+            self.requests.unanswered_bytes() < PAUSE_BYTES || unread_bytes >= PAUSE_BYTES;
+        shared.sockets.set_may_read(self.socket, has_room);
+        if let Some(link) = &self.link {
+            // Nodes keep the replies to a chunk only for a short time.
+            let may_read = unread_bytes < PAUSE_BYTES || self.chunk.is_some();
+            shared.sockets.set_may_read(link.socket, may_read);
+        }
+        true
+    }
+
+    /// Opens a link if the client needs one. Closes the client if it has waited too long.
+    fn choose_link(&mut self, shared: &mut Shared) {
+        let leader = shared.nodes.leader();
+        if let Some(link) = &self.link {
+            let has_new_leader = leader.is_some_and(|it| it != link.node) && leader != link.leader;
+            let is_at_rest = link.awaited.is_empty() && self.search.is_none();
+            if !(has_new_leader && is_at_rest && self.state.moves_freely()) {
+                return;
+            }
+            self.drop_link(shared);
+        }
+        if self.requests.is_empty() && self.chunk.is_none() && !self.state.listens() {
+            self.search = None;
+            return;
+        }
+        let search = self.search.as_ref();
+        if shared.nodes.is_down() || search.is_some_and(|it| shared.nodes.is_overdue(it.since_tick))
+        {
+            return self.give_up(NO_SERVICE, Reason::NoService, shared);
+        }
+        let avoids =
+            |node| search.is_some_and(|it| it.broken.contains(&node) || it.useless.contains(&node));
+        let Some((node, socket)) = shared.nodes.link(self.socket, avoids, &mut shared.sockets)
+        else {
+            self.begin_search(shared);
+            return;
+        };
+        let awaited = VecDeque::new();
+        let mut link = Link { socket, node, leader, awaited, has_state: false, queues: false };
+        if let Some(login) = self.state.login() {
+            link.send(login, Awaited::Repeated { has_failed: false }, &mut shared.sockets);
+        }
+        if let Some(chunk) = &mut self.chunk {
+            chunk.received_count = 0;
+            link.ask(&Request::Settle(chunk.id), Some(Awaited::Settle), &mut shared.sockets);
+        }
+        self.link = Some(link);
+    }
+
+    fn send(&mut self, shared: &mut Shared) {
+        let Some(link) = self.link.as_mut().filter(|_| self.chunk.is_none()) else { return };
+        // This waits for the outcome of the chunk, because an `EXEC` changes the state.
+        if !link.has_state {
+            link.restore(&self.state, &mut shared.sockets);
+        }
+        match link.awaited.back() {
+            None if self.requests.is_empty() => self.search = None,
+            None => link.queues = self.state.is_in_transaction(),
+            Some(Awaited::Plain) => {}
+            Some(_) => return,
+        }
+        if shared.sockets.unsent(self.socket).len() >= PAUSE_BYTES {
+            return;
+        }
+        while link.awaited.len() < PLAIN_MAX
+            && let Some(command) = self.requests.get(link.awaited.len())
+        {
+            let effect = Effect::of(command);
+            let may_write = match effect {
+                Effect::None => !link.queues && !shared.nodes.is_repeatable(command),
+                _ => effect == Effect::Exec,
+            };
+            if may_write {
+                if !required!(ChunkWaitsForEarlierReplies, link.awaited.is_empty()) {
+                    return;
+                }
+                // Without a login, the node only has to refuse the command.
+                let is_open = shared.nodes.cluster().is_some_and(|cluster| cluster.is_open);
+                if is_open || self.state.login().is_some() {
+                    return self.send_chunk(shared);
+                }
+            }
+            match effect {
+                Effect::Multi => link.queues = true,
+                Effect::Discard | Effect::Reset => link.queues = false,
+                _ => {}
+            }
+            link.send(command, Awaited::Plain, &mut shared.sockets);
+        }
+    }
+
+    /// Sends the first unsent command with those behind it, or opens a session for them.
+    fn send_chunk(&mut self, shared: &mut Shared) {
+        let link = self.link.as_mut().expect("the caller has a link");
+        let Some(id) = shared.sessions.take() else {
+            let id = shared.sessions.new_id();
+            return link.ask(&Request::Open(id), Some(Awaited::Open(id)), &mut shared.sockets);
+        };
+        let waited_us = shared.now_us - *self.first_sent_us.get_or_insert(shared.now_us);
+        let mut chunk = Chunk { id, waited_ms: waited_us / 1_000, further: Vec::new() };
+        let mut unsent = (link.awaited.len()..).map_while(|index| self.requests.get(index));
+        let first = unsent.next().expect("the caller has a command");
+        // An `EXEC` goes alone, because it can select another database.
+        let count_max = if link.queues { 0 } else { self.further_count_max };
+        let mut command_count = 1;
+        for command in unsent.take(count_max) {
+            let bytes = first.encoded().len() + chunk.further.len() + command.encoded().len();
+            if bytes > FURTHER_BYTES_MAX || Effect::of(command) != Effect::None {
+                break;
+            }
+            chunk.push(command);
+            command_count += 1;
+        }
+        link.ask(&Request::Chunk(chunk), None, &mut shared.sockets);
+        link.send(first, Awaited::Chunk, &mut shared.sockets);
+        self.chunk = Some(SentChunk {
+            id,
+            command_count,
+            answered_count: 0,
+            received_count: 0,
+            is_blocked: false,
+        });
+    }
+
+    pub(crate) fn on_frame(&mut self, frame: Frame<'_>, shared: &mut Shared) {
+        let Some(link) = &mut self.link else { return };
+        let awaited = match frame {
+            Frame::Reply(_) | Frame::End => link.awaited.pop_front(),
+            _ => link.awaited.front().copied(),
+        };
+        match (awaited, frame) {
+            (Some(Awaited::Plain), Frame::Reply(reply)) => self.answer(reply, shared),
+            (Some(Awaited::Chunk), Frame::Reply(reply)) => {
+                self.on_executed(reply, shared);
+                self.end_chunk(false, shared);
+            }
+            (Some(Awaited::Chunk | Awaited::Settle), Frame::Executed(reply)) => {
+                self.on_executed(reply, shared);
+            }
+            (Some(Awaited::Chunk), Frame::End) => self.end_chunk(false, shared),
+            (Some(Awaited::Settle), Frame::End) => self.end_chunk(true, shared),
+            (Some(Awaited::Chunk), Frame::Blocked(command)) => {
+                rule!(BlockedCommandKeepsItsIds, self.requests.replace_first(command.to_buf()));
+                self.chunk.as_mut().expect("a chunk is awaited").is_blocked = true;
+                self.search = None;
+            }
+            (Some(Awaited::Open(session)), Frame::End) => {
+                shared.sessions.put_back(ChunkId { session, number: 0 });
+            }
+            (Some(Awaited::Repeated { has_failed }), Frame::Reply(reply))
+                if is_error(reply) == has_failed =>
+            {
+                // Writes before the new `CLIENT TRACKING` have caused no invalidation.
+                let is_last = !matches!(link.awaited.front(), Some(Awaited::Repeated { .. }));
+                if is_last && link.has_state {
+                    self.invalidate_cache(shared);
+                }
+            }
+            (Some(Awaited::Resume), Frame::End) => {}
+            (Some(Awaited::Settle), Frame::Unknown) => rule!(
+                UnknownOutcomeClosesClient,
+                self.try_other_node(b"", Reason::UnknownOutcome, shared),
+                instead_of = {
+                    self.chunk = None;
+                    self.drop_link(shared);
+                }
+            ),
+            (Some(Awaited::Resume), Frame::Unknown) => {
+                self.try_other_node(b"", Reason::MissedMessages, shared);
+            }
+            (_, Frame::Push(bytes)) => shared.sockets.send(self.socket, bytes),
+            (_, Frame::Message(position, bytes)) => {
+                self.state.note_position(position, 1);
+                shared.sockets.send(self.socket, bytes);
+            }
+            (_, Frame::Position(position)) => self.state.note_position(position, 0),
+            (_, Frame::Close) => self.leave(shared),
+            (_, Frame::Reply(error) | Frame::Refusal(error)) if is_error(error) => {
+                self.try_other_node(error, Reason::Refused, shared);
+            }
+            _ => self.try_other_node(b"", Reason::Refused, shared),
+        }
+    }
+
+    /// Passes on the reply to the oldest command.
+    fn answer(&mut self, reply: &[u8], shared: &mut Shared) {
+        let command = self.requests.remove_first().expect("a sent command is kept until its reply");
+        shared.sockets.send(self.socket, reply);
+        shared.answered_count += 1;
+        self.first_sent_us = None;
+        self.search = None;
+        if self.state.note(command, reply) == Effect::Quit {
+            self.leave(shared);
+        }
+    }
+
+    fn on_executed(&mut self, reply: &[u8], shared: &mut Shared) {
+        let chunk = self.chunk.as_mut().expect("a chunk is awaited");
+        chunk.is_blocked = false;
+        chunk.received_count += 1;
+        if rule!(SettledRepliesArePassedOnOnce, chunk.received_count <= chunk.answered_count) {
+            return;
+        }
+        if chunk.answered_count == chunk.command_count {
+            return self.close(Some(Reason::UnknownOutcome), shared);
+        }
+        chunk.answered_count += 1;
+        self.answer(reply, shared);
+    }
+
+    /// The commands of the chunk that have no reply were not executed, and never will be.
+    fn end_chunk(&mut self, is_settled: bool, shared: &mut Shared) {
+        let Some(chunk) = self.chunk.take() else { return };
+        let was_executed = chunk.received_count > 0;
+        if is_settled {
+            shared.sockets.report(Event::Settled { was_executed });
+        } else if !was_executed {
+            // The store has removed this session, and so probably the older ones too.
+            return shared.sessions.forget_all();
+        }
+        shared.sessions.put_back(chunk.id);
+        let is_cut = chunk.answered_count < chunk.command_count;
+        let count = if is_cut { chunk.answered_count } else { self.further_count_max };
+        self.further_count_max = (2 * count + 1).min(FURTHER_COUNT_MAX);
+    }
+
+    fn invalidate_cache(&self, shared: &mut Shared) {
+        if rule!(MoveInvalidatesCache, self.state.has_cache()) {
+            shared.sockets.send(self.socket, INVALIDATE_ALL);
+        }
+    }
+
+    /// Call this if the link has broken.
+    pub(crate) fn lose_link(&mut self, shared: &mut Shared) {
+        let Some(node) = self.drop_link(shared) else { return };
+        shared.sockets.report(Event::LinkLost);
+        self.begin_search(shared).broken.push(node);
+        self.chunk = rule!(ChunkIsSettledBeforeItIsRepeated, self.chunk.take());
+        self.invalidate_cache(shared);
+        if !self.state.can_move() && self.phase < Phase::Leaving {
+            shared.sockets.report(Event::ClientClosed(Reason::CannotMove));
+            self.leave(shared);
+        }
+    }
+
+    /// Leaves a node that cannot help this client. Gives up if no other node is left.
+    fn try_other_node(&mut self, error: &[u8], reason: Reason, shared: &mut Shared) {
+        let node = self.link.as_ref().map(|link| link.node);
+        self.lose_link(shared);
+        let search = self.begin_search(shared);
+        search.useless.extend(node);
+        if !shared.nodes.any_answers_except(&search.useless) {
+            self.give_up(error, reason, shared);
+        }
+    }
+
+    fn begin_search(&mut self, shared: &Shared) -> &mut Search {
+        let since_tick = shared.nodes.current_tick();
+        self.search.get_or_insert(Search { since_tick, broken: Vec::new(), useless: Vec::new() })
+    }
+
+    fn drop_link(&mut self, shared: &mut Shared) -> Option<NodeKey> {
+        let link = self.link.take()?;
+        shared.sockets.close(link.socket);
+        Some(link.node)
+    }
+
+    /// Closes the client. An error means "not executed", so a command in a chunk gets none.
+    fn give_up(&mut self, error: &[u8], reason: Reason, shared: &mut Shared) {
+        if self.chunk.is_none() && !self.requests.is_empty() {
+            shared.sockets.send(self.socket, error);
+        }
+        self.close(Some(reason), shared);
+    }
+
+    /// Sends no further command of this client.
+    pub(crate) fn leave(&mut self, shared: &mut Shared) {
+        if let (Some(node), Phase::Leaving) = (self.drop_link(shared), self.phase) {
+            self.begin_search(shared).broken.push(node);
+        }
+        self.phase = self.phase.max(Phase::Leaving);
+    }
+
+    pub(crate) fn close(&mut self, reason: Option<Reason>, shared: &mut Shared) {
+        self.drop_link(shared);
+        if let Some(reason) = reason.filter(|_| self.phase < Phase::Leaving) {
+            shared.sockets.report(Event::ClientClosed(reason));
+        }
+        *self = Client { phase: Phase::Closing, ..Client::new(self.socket) };
+    }
+
+    pub(crate) fn is_searching(&self) -> bool {
+        self.search.is_some()
+    }
+
+    /// Whether [`Client::tick`] has something to do.
+    pub(crate) fn needs_tick(&self, nodes: &Nodes) -> bool {
+        self.is_searching() || self.link.as_ref().is_some_and(|link| nodes.is_lost(link.node))
+    }
+
+    pub(crate) fn memory_bytes(&self, sockets: &Sockets) -> usize {
+        let link_bytes = self.link.as_ref().map_or(0, |link| sockets.memory_bytes(link.socket));
+        let own_bytes = self.requests.memory_bytes() + self.state.memory_bytes();
+        own_bytes + link_bytes + sockets.memory_bytes(self.socket)
+    }
+}

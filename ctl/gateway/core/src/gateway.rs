@@ -1,0 +1,277 @@
+//! Passes the events of sockets to the clients and the nodes, and keeps the memory within its limit.
+
+use resp::gateway::{Frame, InvalidFrame};
+use rustc_hash::FxHashMap;
+
+use crate::client::{Client, Shared};
+use crate::events::{Condition, Event, Reason};
+use crate::nodes::Nodes;
+use crate::sessions::Sessions;
+use crate::sockets::{Buffer, Output, Role, Socket, Sockets};
+
+/// A longer answer to a heartbeat does not come from a node.
+const STATUS_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The `host:port` of some nodes. They name the other members.
+    pub seeds: Vec<String>,
+    /// How long a client waits for a node that can serve.
+    pub hold_us: u64,
+    /// The limit for the commands and replies of all clients. Above it, the largest client is closed.
+    pub memory_bytes_max: usize,
+    /// A random number that nobody can guess, new at each start. The ids of sessions count up from it.
+    pub secret: u128,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Figures {
+    pub client_count: usize,
+    /// The clients that wait for a move.
+    pub moving_count: usize,
+    pub memory_bytes: usize,
+    /// The commands that were answered since the start.
+    pub answered_count: u64,
+}
+
+/// A gateway. Its caller owns the sockets and the clock:
+///
+/// 1. Call [`Gateway::tick`] at the start, and then each [`TICK_US`](crate::TICK_US). Skip missed ticks.
+/// 2. Call [`Gateway::accept`] for each new client.
+/// 3. Read from each socket while [`Gateway::may_read`] allows it, and call [`Gateway::received`]. At the
+///    end of its input, call [`Gateway::ended`] once. After an error, call [`Gateway::failed`].
+/// 4. Write [`Gateway::unsent`] to each socket, and call [`Gateway::sent`].
+/// 5. After each call, do what [`Gateway::next_output`] says.
+///
+/// `now_us` is the time of a monotonic clock.
+#[derive(Debug)]
+pub struct Gateway {
+    shared: Shared,
+    clients: FxHashMap<Socket, CountedClient>,
+    memory_bytes: usize,
+    memory_bytes_max: usize,
+}
+
+#[derive(Debug)]
+struct CountedClient {
+    client: Client,
+    /// Its part of [`Gateway::memory_bytes`].
+    bytes: usize,
+}
+
+impl Gateway {
+    pub fn new(settings: Settings) -> Gateway {
+        let Settings { seeds, hold_us, memory_bytes_max, secret } = settings;
+        let shared = Shared {
+            sockets: Sockets::default(),
+            nodes: Nodes::new(seeds, hold_us),
+            sessions: Sessions::new(secret),
+            now_us: 0,
+            answered_count: 0,
+        };
+        Gateway { shared, clients: FxHashMap::default(), memory_bytes: 0, memory_bytes_max }
+    }
+
+    pub fn tick(&mut self, now_us: u64) {
+        self.shared.now_us = now_us;
+        self.shared.nodes.tick(&mut self.shared.sockets);
+        if self.shared.nodes.forget_replaced_cluster() {
+            self.shared.sockets.report(Event::ClusterReplaced);
+            self.shared.sessions.forget_all();
+            for socket in self.clients_where(|_| true) {
+                self.change(socket, |it, shared| it.close(Some(Reason::ClusterReplaced), shared));
+            }
+        }
+        for socket in self.clients_where(|client| client.needs_tick(&self.shared.nodes)) {
+            self.change(socket, Client::tick);
+        }
+    }
+
+    pub fn accept(&mut self) -> Socket {
+        let socket = self.shared.sockets.add(Role::Client);
+        self.clients.insert(socket, CountedClient { client: Client::new(socket), bytes: 0 });
+        socket
+    }
+
+    pub fn may_read(&self, socket: Socket) -> bool {
+        self.shared.sockets.may_read(socket)
+    }
+
+    pub fn received(&mut self, now_us: u64, socket: Socket, bytes: &[u8]) {
+        self.shared.now_us = now_us;
+        match self.shared.sockets.role(socket) {
+            Some(Role::Client) => self.change(socket, |client, shared| {
+                read(shared, socket, bytes, |shared, input| client.on_input(input, shared));
+            }),
+            Some(Role::Link { client }) => self.change(client, |client, shared| {
+                if read_frames(shared, socket, bytes, |it, frame| client.on_frame(frame, it))
+                    .is_err()
+                {
+                    client.lose_link(shared);
+                }
+            }),
+            Some(Role::Heartbeat) => self.read_status(socket, bytes),
+            None => {}
+        }
+        self.limit_memory();
+    }
+
+    fn read_status(&mut self, socket: Socket, bytes: &[u8]) {
+        let had_service = self.is_ready();
+        let result = read_frames(&mut self.shared, socket, bytes, |shared, frame| {
+            shared.nodes.on_frame(socket, frame, &mut shared.sockets);
+        });
+        let Shared { nodes, sockets, .. } = &mut self.shared;
+        if result.is_err() || sockets.memory_bytes(socket) > STATUS_BYTES_MAX {
+            nodes.disconnect(socket, Condition::Refuses(InvalidFrame.to_string()), sockets);
+        }
+        if self.is_ready() && !had_service {
+            for socket in self.clients_where(Client::is_searching) {
+                self.change(socket, |_, _| {});
+            }
+        }
+    }
+
+    /// The other side sends no more. A client still gets its replies.
+    pub fn ended(&mut self, now_us: u64, socket: Socket) {
+        self.shared.now_us = now_us;
+        match self.shared.sockets.role(socket) {
+            Some(Role::Client) => self.change(socket, |client, _| client.end_input()),
+            _ => self.failed(now_us, socket, "it has closed the connection"),
+        }
+    }
+
+    /// The socket could not connect, read or write. `why` becomes a [`Condition::Unreachable`].
+    pub fn failed(&mut self, now_us: u64, socket: Socket, why: &str) {
+        self.shared.now_us = now_us;
+        let Shared { nodes, sockets, .. } = &mut self.shared;
+        match sockets.role(socket) {
+            Some(Role::Client) => {
+                sockets.close(socket);
+                self.change(socket, |client, _| client.end_input());
+            }
+            Some(Role::Link { client }) => self.change(client, Client::lose_link),
+            Some(Role::Heartbeat) => {
+                nodes.disconnect(socket, Condition::Unreachable(why.to_owned()), sockets);
+            }
+            None => {}
+        }
+    }
+
+    pub fn unsent(&self, socket: Socket) -> &[u8] {
+        self.shared.sockets.unsent(socket)
+    }
+
+    /// The first `count` bytes of [`Gateway::unsent`] are written.
+    pub fn sent(&mut self, socket: Socket, count: usize) {
+        self.shared.sockets.sent(socket, count);
+        match self.shared.sockets.role(socket) {
+            Some(Role::Client) => self.change(socket, |_, _| {}),
+            Some(Role::Link { client }) => self.change(client, |_, _| {}),
+            Some(Role::Heartbeat) | None => {}
+        }
+    }
+
+    pub fn next_output(&mut self) -> Option<Output> {
+        self.shared.sockets.next_output()
+    }
+
+    /// Answers the commands that have arrived, ends blocking commands, and closes each client. Accept no
+    /// more clients, and go on until [`Figures::client_count`] is 0.
+    pub fn stop(&mut self) {
+        for socket in self.clients_where(|_| true) {
+            self.change(socket, |client, _| client.end_input());
+        }
+    }
+
+    /// Whether a node can serve.
+    pub fn is_ready(&self) -> bool {
+        self.shared.nodes.any_serves()
+    }
+
+    /// `None` until a node has served.
+    pub fn cluster_name(&self) -> Option<&str> {
+        self.shared.nodes.cluster().map(|cluster| &cluster.cluster_name[..])
+    }
+
+    /// Returns the seeds, and then the addresses that the gateway has learned.
+    pub fn conditions(&self) -> impl Iterator<Item = (&str, &Condition)> {
+        self.shared.nodes.conditions()
+    }
+
+    pub fn figures(&self) -> Figures {
+        Figures {
+            client_count: self.clients.len(),
+            moving_count: self.clients.values().filter(|it| it.client.is_searching()).count(),
+            memory_bytes: self.memory_bytes,
+            answered_count: self.shared.answered_count,
+        }
+    }
+
+    /// Returns the oldest client first.
+    fn clients_where(&self, is_wanted: impl Fn(&Client) -> bool) -> Vec<Socket> {
+        let wanted = self.clients.iter().filter(|(_, counted)| is_wanted(&counted.client));
+        let mut sockets = Vec::from_iter(wanted.map(|(socket, _)| *socket));
+        sockets.sort_unstable();
+        sockets
+    }
+
+    /// Changes a client, lets it advance, and counts its memory.
+    fn change(&mut self, socket: Socket, change: impl FnOnce(&mut Client, &mut Shared)) {
+        let Some(CountedClient { client, bytes }) = self.clients.get_mut(&socket) else { return };
+        change(client, &mut self.shared);
+        self.memory_bytes -= *bytes;
+        if client.advance(&mut self.shared) {
+            *bytes = client.memory_bytes(&self.shared.sockets);
+            self.memory_bytes += *bytes;
+        } else {
+            self.clients.remove(&socket);
+        }
+    }
+
+    fn limit_memory(&mut self) {
+        while self.memory_bytes > self.memory_bytes_max
+            && let Some((_, socket)) = self.clients.iter().map(|(id, it)| (it.bytes, *id)).max()
+        {
+            self.shared.sockets.close(socket);
+            self.change(socket, |client, shared| client.close(Some(Reason::Memory), shared));
+        }
+    }
+}
+
+/// See [`Buffer::read_with`].
+fn read(
+    shared: &mut Shared,
+    socket: Socket,
+    received: &[u8],
+    read: impl FnOnce(&mut Shared, &[u8]) -> usize,
+) {
+    let mut unread = Buffer::default();
+    shared.sockets.swap_unread(socket, &mut unread);
+    unread.read_with(received, |input| read(shared, input));
+    shared.sockets.swap_unread(socket, &mut unread);
+}
+
+/// Calls `handle` for each complete frame.
+fn read_frames(
+    shared: &mut Shared,
+    socket: Socket,
+    received: &[u8],
+    mut handle: impl FnMut(&mut Shared, Frame<'_>),
+) -> Result<(), InvalidFrame> {
+    let mut result = Ok(());
+    read(shared, socket, received, |shared, input| {
+        let mut rest = input;
+        loop {
+            match Frame::take(&mut rest) {
+                Ok(Some(frame)) => handle(shared, frame),
+                Ok(None) => return input.len() - rest.len(),
+                Err(error) => {
+                    result = Err(error);
+                    return input.len();
+                }
+            }
+        }
+    });
+    result
+}

@@ -1,0 +1,34 @@
+//! The logic of a gateway, without I/O, clocks and threads. `paxosctl gateway` and the simulator both run it.
+//!
+//! A gateway stands between unchanged Redis clients and the nodes. Each client has its own *link* to a node
+//! ([`resp::gateway`]). If the link breaks, the client *moves* to another node, and sees only a pause:
+//!
+//! 1. A command that never writes is sent plainly. After a move, it is sent again.
+//! 2. Any other command begins a *chunk*, which has a session and a number. A chunk waits for all earlier
+//!    replies, because a repeated read must not see a later write. The commands behind it join the chunk.
+//! 3. After a move, the gateway *settles* the chunk through the log. It gets the replies, or the number
+//!    becomes void. Only then does it send the commands again, with a new number.
+//! 4. The new link gets the login, the settings, the open transaction and the subscriptions of the client.
+//! 5. If the gateway cannot learn an outcome, or a subscriber would have a gap, it closes the client.
+//!
+//! `client.rs` has these rules, and `nodes.rs` decides which node to use. [`Gateway`] is the interface.
+
+#![forbid(unsafe_code)]
+
+mod client;
+mod events;
+mod gateway;
+mod nodes;
+mod requests;
+#[cfg(feature = "mutants")]
+mod rule;
+mod sessions;
+mod sockets;
+mod state;
+
+pub use events::{Condition, Event, Reason};
+pub use gateway::{Figures, Gateway, Settings};
+pub use nodes::TICK_US;
+#[cfg(feature = "mutants")]
+pub use rule::{Rule, break_rules, broken_rules};
+pub use sockets::{Output, Socket};

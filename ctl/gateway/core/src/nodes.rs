@@ -1,0 +1,308 @@
+//! Watches the nodes with heartbeats, follows changes of the members, and chooses the node for a link.
+//!
+//! A wrong suspicion costs only a move. Times are counted in ticks, so that a pause of the gateway itself
+//! makes no node suspect.
+
+use std::collections::BTreeMap;
+
+use resp::Command;
+use resp::gateway::{Frame, InvalidFrame, Request, Status, VERSION};
+use rustc_hash::FxHashSet;
+
+use crate::events::{Condition, Event};
+use crate::sockets::{Role, Socket, Sockets};
+
+/// Time between two calls of [`Gateway::tick`](crate::Gateway::tick), and between two heartbeats.
+pub const TICK_US: u64 = 100_000;
+const SILENT_TICKS: u64 = 4;
+/// Clients leave a node that has not served for this long while another node has. After an election, the
+/// followers serve a little later than the leader.
+const LOST_TICKS: u64 = 3;
+/// A silent connection is replaced after this time, because TCP doubles its pauses.
+const REPLACE_TICKS: u64 = 30;
+/// Time between two failed attempts to connect.
+const RETRY_TICKS: u64 = 3;
+/// No command has a longer name, together with its subcommand.
+const NAME_BYTES_MAX: usize = 48;
+
+/// Names an address in [`Nodes`]. Unlike the id of a node, it is known before the first answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct NodeKey(u64);
+
+#[derive(Debug)]
+struct Node {
+    address: String,
+    /// Whether the user has named this address. Then it stays, even if it is no member's address.
+    is_seed: bool,
+    /// The member that has answered here last.
+    id: Option<u32>,
+    condition: Condition,
+    socket: Option<Socket>,
+    connects_at_tick: u64,
+    /// When the unanswered heartbeat was sent.
+    asked_at_tick: Option<u64>,
+    /// See [`LOST_TICKS`].
+    lost_ticks: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Nodes {
+    by_key: BTreeMap<NodeKey, Node>,
+    last_key: u64,
+    /// The latest status of a serving node. The first one decides which cluster this gateway serves.
+    cluster: Option<Status>,
+    repeatable: FxHashSet<Vec<u8>>,
+    leader: Option<NodeKey>,
+    tick: u64,
+    served_at_tick: u64,
+    hold_ticks: u64,
+}
+
+impl Nodes {
+    pub(crate) fn new(seeds: Vec<String>, hold_us: u64) -> Nodes {
+        let mut nodes = Nodes {
+            by_key: BTreeMap::new(),
+            last_key: 0,
+            cluster: None,
+            repeatable: FxHashSet::default(),
+            leader: None,
+            tick: 0,
+            served_at_tick: 0,
+            hold_ticks: hold_us.div_ceil(TICK_US),
+        };
+        for address in seeds {
+            nodes.add(address, true);
+        }
+        nodes
+    }
+
+    fn add(&mut self, address: String, is_seed: bool) {
+        let node = Node {
+            address,
+            is_seed,
+            id: None,
+            condition: Condition::Unknown,
+            socket: None,
+            connects_at_tick: 0,
+            asked_at_tick: None,
+            lost_ticks: 0,
+        };
+        self.last_key += 1;
+        self.by_key.insert(NodeKey(self.last_key), node);
+    }
+
+    pub(crate) fn tick(&mut self, sockets: &mut Sockets) {
+        self.tick += 1;
+        self.follow_members(sockets);
+        for node in self.by_key.values_mut() {
+            node.beat(self.tick, sockets);
+        }
+        if self.any_serves() {
+            self.served_at_tick = self.tick;
+            for node in self.by_key.values_mut() {
+                node.lost_ticks = if node.condition.serves() { 0 } else { node.lost_ticks + 1 };
+            }
+        }
+        self.forget_former_leader();
+    }
+
+    fn follow_members(&mut self, sockets: &mut Sockets) {
+        let Some(Status { members, .. }) = &self.cluster else { return };
+        self.by_key.retain(|_, node| {
+            // A follower may not know a new member yet.
+            let stays = node.is_seed
+                || node.condition.serves()
+                || members.iter().any(|(_, address)| *address == node.address);
+            if let Some(socket) = node.socket.filter(|_| !stays) {
+                sockets.close(socket);
+            }
+            stays
+        });
+        // The user's address for a member counts first, because its own may be unreachable from here.
+        let is_known = |(id, address): &(u32, String)| {
+            self.by_key.values().any(|node| {
+                node.address == *address || (node.id == Some(*id) && node.condition.answers())
+            })
+        };
+        for (_, address) in Vec::from_iter(members.iter().filter(|it| !is_known(it)).cloned()) {
+            self.add(address, false);
+        }
+    }
+
+    pub(crate) fn on_frame(&mut self, socket: Socket, frame: Frame<'_>, sockets: &mut Sockets) {
+        let why = match frame {
+            Frame::Status(status) => return self.on_status(socket, *status, sockets),
+            Frame::Refusal(line) => line[1..].trim_ascii().escape_ascii().to_string(),
+            _ => InvalidFrame.to_string(),
+        };
+        self.disconnect(socket, Condition::Refuses(why), sockets);
+    }
+
+    fn on_status(&mut self, socket: Socket, mut status: Status, sockets: &mut Sockets) {
+        let found = self.by_key.iter_mut().find(|(_, node)| node.socket == Some(socket));
+        let Some((key, node)) = found else { return };
+        if self.cluster.as_ref().is_some_and(|ours| ours.cluster_uuid != status.cluster_uuid) {
+            let condition = Condition::OtherCluster { name: status.cluster_name };
+            return self.disconnect(socket, condition, sockets);
+        }
+        node.asked_at_tick = None;
+        node.id = Some(status.node);
+        if !status.repeatable.is_empty() {
+            self.repeatable = status.repeatable.drain(..).map(String::into_bytes).collect();
+        }
+        let condition = match (status.serves, status.leads) {
+            (true, true) => Condition::Leads,
+            (true, false) => Condition::Follows,
+            (false, _) => Condition::CannotServe,
+        };
+        // A frozen leader has not taken back its claim, so the newest claim counts.
+        if condition == Condition::Leads && (node.condition != condition || self.leader.is_none()) {
+            self.leader = Some(*key);
+        }
+        node.set(condition, sockets);
+        if status.serves {
+            node.lost_ticks = 0;
+            self.served_at_tick = self.tick;
+            self.cluster = Some(status);
+        }
+        self.forget_former_leader();
+    }
+
+    pub(crate) fn disconnect(&mut self, socket: Socket, why: Condition, sockets: &mut Sockets) {
+        sockets.close(socket);
+        if let Some(node) = self.by_key.values_mut().find(|node| node.socket == Some(socket)) {
+            node.socket = None;
+            node.connects_at_tick =
+                self.tick + if node.condition.answers() { 0 } else { RETRY_TICKS };
+            node.set(why, sockets);
+        }
+        self.forget_former_leader();
+    }
+
+    fn forget_former_leader(&mut self) {
+        let leads = |key: &NodeKey| {
+            self.by_key.get(key).is_some_and(|node| node.condition == Condition::Leads)
+        };
+        self.leader = self.leader.filter(leads);
+    }
+
+    /// Forgets the cluster if it is gone, and one with the same name has taken its place. Returns whether
+    /// it has done so.
+    pub(crate) fn forget_replaced_cluster(&mut self) -> bool {
+        let Some(ours) = self.cluster.as_ref().filter(|_| self.is_down()) else { return false };
+        let successor = Condition::OtherCluster { name: ours.cluster_name.clone() };
+        let mut answering = self.by_key.values().filter(|node| {
+            node.condition.answers() || matches!(node.condition, Condition::OtherCluster { .. })
+        });
+        // An address that never had our cluster may be a mistake of the user.
+        let is_replaced = answering.clone().any(|node| node.id.is_some())
+            && answering.all(|node| node.condition == successor);
+        if is_replaced {
+            self.cluster = None;
+        }
+        is_replaced
+    }
+
+    /// Opens a link to the leader, or else to a follower.
+    pub(crate) fn link(
+        &self,
+        client: Socket,
+        avoids: impl Fn(NodeKey) -> bool,
+        sockets: &mut Sockets,
+    ) -> Option<(NodeKey, Socket)> {
+        let cluster = self.cluster.as_ref()?;
+        let usable = self.by_key.iter().filter(|(key, it)| it.condition.serves() && !avoids(**key));
+        let (key, node) = usable.min_by_key(|(key, _)| Some(**key) != self.leader)?;
+        let socket = sockets.connect(Role::Link { client }, &node.address);
+        let request =
+            Request::Link { version: VERSION, cluster_uuid: cluster.cluster_uuid.clone() };
+        sockets.write(socket, |out| request.put(out));
+        Some((*key, socket))
+    }
+
+    pub(crate) fn leader(&self) -> Option<NodeKey> {
+        self.leader
+    }
+
+    pub(crate) fn any_serves(&self) -> bool {
+        self.by_key.values().any(|node| node.condition.serves())
+    }
+
+    pub(crate) fn any_answers_except(&self, keys: &[NodeKey]) -> bool {
+        self.by_key.iter().any(|(key, node)| node.condition.answers() && !keys.contains(key))
+    }
+
+    /// Whether no node has served for as long as clients wait.
+    pub(crate) fn is_down(&self) -> bool {
+        self.is_overdue(self.served_at_tick)
+    }
+
+    pub(crate) fn current_tick(&self) -> u64 {
+        self.tick
+    }
+
+    pub(crate) fn is_overdue(&self, since_tick: u64) -> bool {
+        self.tick > since_tick + self.hold_ticks
+    }
+
+    /// Whether clients must leave this node.
+    pub(crate) fn is_lost(&self, key: NodeKey) -> bool {
+        self.is_down() || self.by_key.get(&key).is_none_or(|node| node.lost_ticks >= LOST_TICKS)
+    }
+
+    pub(crate) fn cluster(&self) -> Option<&Status> {
+        self.cluster.as_ref()
+    }
+
+    pub(crate) fn conditions(&self) -> impl Iterator<Item = (&str, &Condition)> {
+        self.by_key.values().map(|node| (&node.address[..], &node.condition))
+    }
+
+    /// See [`Status::repeatable`].
+    pub(crate) fn is_repeatable(&self, command: Command<'_>) -> bool {
+        let mut name = [b'|'; NAME_BYTES_MAX];
+        let mut start = 0;
+        for word in command.words().take(2) {
+            let end = start + word.len();
+            let Some(part) = name.get_mut(start..end) else { return false };
+            part.copy_from_slice(word);
+            part.make_ascii_lowercase();
+            if self.repeatable.contains(&name[..end]) {
+                return true;
+            }
+            start = end + 1;
+        }
+        false
+    }
+}
+
+impl Node {
+    /// Sends the next heartbeat, or notes that the last one has no answer.
+    fn beat(&mut self, tick: u64, sockets: &mut Sockets) {
+        if let (Some(socket), Some(asked_at_tick)) = (self.socket, self.asked_at_tick) {
+            if tick >= asked_at_tick + SILENT_TICKS {
+                self.set(Condition::Silent, sockets);
+            }
+            if tick < asked_at_tick + REPLACE_TICKS {
+                return;
+            }
+            sockets.close(socket);
+            self.socket = None;
+        }
+        if tick < self.connects_at_tick {
+            return;
+        }
+        let request = Request::Status { version: VERSION, with_commands: self.socket.is_none() };
+        let socket = self.socket.unwrap_or_else(|| sockets.connect(Role::Heartbeat, &self.address));
+        sockets.write(socket, |out| request.put(out));
+        self.socket = Some(socket);
+        self.asked_at_tick = Some(tick);
+    }
+
+    fn set(&mut self, condition: Condition, sockets: &mut Sockets) {
+        if self.condition != condition {
+            self.condition = condition.clone();
+            sockets.report(Event::NodeChanged { address: self.address.clone(), condition });
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! The commands of one client, from their arrival until their replies.
+
+use std::collections::VecDeque;
+
+use resp::gateway::NAME;
+use resp::{Command, CommandBuf, ProtocolError, RequestLimits, RequestParser};
+
+/// The parser of an idle client keeps at most this much memory.
+const PARSER_BYTES_KEPT: usize = 1 << 10;
+/// The queue of an idle client keeps room for this many commands.
+const PLACES_KEPT: usize = 16;
+
+#[derive(Debug, Default)]
+pub(crate) struct Requests {
+    parser: RequestParser,
+    unanswered: VecDeque<CommandBuf>,
+    unanswered_bytes: usize,
+}
+
+/// The memory of a kept command.
+pub(crate) fn command_bytes(command: &CommandBuf) -> usize {
+    command.memory_bytes() + 2 * size_of::<CommandBuf>()
+}
+
+impl Requests {
+    /// Adds the complete commands in `input`. Returns the number of bytes that it no longer needs.
+    pub(crate) fn parse(&mut self, input: &[u8], bytes_max: usize) -> Result<usize, ProtocolError> {
+        let limits = RequestLimits::authenticated(bytes_max);
+        let mut used = 0;
+        while let Some(request) = self.parser.parse(&input[used..], &limits)? {
+            used += request.consumed;
+            if request.command.is_empty() {
+                continue;
+            }
+            // A client must not speak for the gateway. Without its argument, this command gets an error.
+            let command = match request.command.name().eq_ignore_ascii_case(NAME) {
+                true => CommandBuf::of([NAME]),
+                false => request.command.to_buf(),
+            };
+            self.unanswered_bytes += command_bytes(&command);
+            self.unanswered.push_back(command);
+            if self.parser.memory_bytes() > PARSER_BYTES_KEPT {
+                self.parser = RequestParser::default();
+            }
+        }
+        Ok(used + self.parser.release())
+    }
+
+    pub(crate) fn get(&self, index: usize) -> Option<Command<'_>> {
+        self.unanswered.get(index).map(CommandBuf::as_command)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.unanswered.is_empty()
+    }
+
+    pub(crate) fn remove_first(&mut self) -> Option<CommandBuf> {
+        let command = self.unanswered.pop_front()?;
+        self.unanswered_bytes -= command_bytes(&command);
+        if self.unanswered.is_empty() {
+            self.unanswered.shrink_to(PLACES_KEPT);
+        }
+        Some(command)
+    }
+
+    pub(crate) fn replace_first(&mut self, command: CommandBuf) {
+        self.remove_first();
+        self.unanswered_bytes += command_bytes(&command);
+        self.unanswered.push_front(command);
+    }
+
+    pub(crate) fn unanswered_bytes(&self) -> usize {
+        self.unanswered_bytes
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.unanswered_bytes + self.parser.released_bytes()
+    }
+}

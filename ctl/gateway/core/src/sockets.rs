@@ -1,0 +1,163 @@
+//! The connections of a gateway with their unsent bytes, and the work for the caller.
+
+use std::collections::VecDeque;
+
+use bytes::{Buf, BytesMut};
+use rustc_hash::FxHashMap;
+
+use crate::events::Event;
+
+/// An empty buffer keeps its memory if it has held at most this many bytes.
+const KEPT_BYTES: usize = 2 << 10;
+
+/// Names a connection to a client or to a node. A gateway uses no number twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Socket(pub u64);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Output {
+    /// Connect to a node at `host:port`. The socket can have unsent bytes before it is connected.
+    Connect {
+        socket: Socket,
+        address: String,
+    },
+    /// The socket had no unsent bytes, and now has some.
+    Write(Socket),
+    /// The gateway takes bytes from this socket again.
+    Read(Socket),
+    /// Close the socket. The gateway has forgotten it, and ignores further calls for it.
+    Close(Socket),
+    Event(Event),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Role {
+    Client,
+    Link { client: Socket },
+    Heartbeat,
+}
+
+/// Bytes that are added at the end, and removed at the start.
+#[derive(Debug, Default)]
+pub(crate) struct Buffer {
+    pub(crate) bytes: BytesMut,
+    /// The removed bytes that may still take memory.
+    removed_bytes: usize,
+}
+
+impl Buffer {
+    /// Removes the first bytes. Frees their memory when they outweigh the rest.
+    pub(crate) fn remove(&mut self, count: usize) {
+        self.bytes.advance(count);
+        self.removed_bytes += count;
+        if self.removed_bytes > self.bytes.len().max(KEPT_BYTES) {
+            *self = Buffer { bytes: self.bytes[..].into(), removed_bytes: 0 };
+        }
+    }
+
+    /// Calls `read` with the kept bytes and `received`. It returns how many it has used. The rest is kept.
+    pub(crate) fn read_with(&mut self, received: &[u8], read: impl FnOnce(&[u8]) -> usize) {
+        if self.bytes.is_empty() {
+            self.bytes.extend_from_slice(&received[read(received)..]);
+        } else {
+            self.bytes.extend_from_slice(received);
+            self.remove(read(&self.bytes));
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Connection {
+    role: Role,
+    unsent: Buffer,
+    /// The start of an incomplete request or frame.
+    unread: Buffer,
+    may_read: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Sockets {
+    open: FxHashMap<Socket, Connection>,
+    last_number: u64,
+    outputs: VecDeque<Output>,
+}
+
+impl Sockets {
+    pub(crate) fn add(&mut self, role: Role) -> Socket {
+        self.last_number += 1;
+        let socket = Socket(self.last_number);
+        let (unsent, unread) = Default::default();
+        self.open.insert(socket, Connection { role, unsent, unread, may_read: true });
+        socket
+    }
+
+    pub(crate) fn connect(&mut self, role: Role, address: &str) -> Socket {
+        let socket = self.add(role);
+        self.outputs.push_back(Output::Connect { socket, address: address.to_owned() });
+        socket
+    }
+
+    pub(crate) fn close(&mut self, socket: Socket) {
+        if self.open.remove(&socket).is_some() {
+            self.outputs.push_back(Output::Close(socket));
+        }
+    }
+
+    pub(crate) fn role(&self, socket: Socket) -> Option<Role> {
+        self.open.get(&socket).map(|connection| connection.role)
+    }
+
+    /// Lets `put` add unsent bytes, unless the socket is closed.
+    pub(crate) fn write(&mut self, socket: Socket, put: impl FnOnce(&mut BytesMut)) {
+        let Some(Connection { unsent, .. }) = self.open.get_mut(&socket) else { return };
+        let was_empty = unsent.bytes.is_empty();
+        put(&mut unsent.bytes);
+        if was_empty && !unsent.bytes.is_empty() {
+            self.outputs.push_back(Output::Write(socket));
+        }
+    }
+
+    pub(crate) fn send(&mut self, socket: Socket, bytes: &[u8]) {
+        self.write(socket, |out| out.extend_from_slice(bytes));
+    }
+
+    pub(crate) fn unsent(&self, socket: Socket) -> &[u8] {
+        self.open.get(&socket).map_or(&[], |connection| &connection.unsent.bytes)
+    }
+
+    pub(crate) fn sent(&mut self, socket: Socket, count: usize) {
+        if let Some(connection) = self.open.get_mut(&socket) {
+            connection.unsent.remove(count);
+        }
+    }
+
+    pub(crate) fn swap_unread(&mut self, socket: Socket, unread: &mut Buffer) {
+        if let Some(connection) = self.open.get_mut(&socket) {
+            std::mem::swap(&mut connection.unread, unread);
+        }
+    }
+
+    pub(crate) fn may_read(&self, socket: Socket) -> bool {
+        self.open.get(&socket).is_some_and(|connection| connection.may_read)
+    }
+
+    pub(crate) fn set_may_read(&mut self, socket: Socket, may_read: bool) {
+        let Some(connection) = self.open.get_mut(&socket) else { return };
+        if may_read && !connection.may_read {
+            self.outputs.push_back(Output::Read(socket));
+        }
+        connection.may_read = may_read;
+    }
+
+    pub(crate) fn memory_bytes(&self, socket: Socket) -> usize {
+        self.open.get(&socket).map_or(0, |it| it.unsent.bytes.len() + it.unread.bytes.len())
+    }
+
+    pub(crate) fn report(&mut self, event: Event) {
+        self.outputs.push_back(Output::Event(event));
+    }
+
+    pub(crate) fn next_output(&mut self) -> Option<Output> {
+        self.outputs.pop_front()
+    }
+}

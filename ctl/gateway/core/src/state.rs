@@ -1,0 +1,290 @@
+//! What the answered commands of a client have done to its connection. A new link gets the same state by
+//! ordinary commands, so the node checks the password and the rights again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use resp::gateway::{Position, Resumption};
+use resp::{Args, Command, CommandBuf};
+use rules::rule;
+
+use crate::requests::command_bytes;
+
+/// The channel for the invalidations of `CLIENT TRACKING … REDIRECT`. They have no position.
+const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
+/// The memory of a subscription, without its name.
+const NAME_BYTES: usize = 64;
+
+/// What a command can do to its connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Effect {
+    None,
+    Auth,
+    Hello,
+    Select,
+    Client,
+    Monitor,
+    Reset,
+    Quit,
+    Multi,
+    Exec,
+    Discard,
+    Watch,
+    Unwatch,
+    /// The number is the index in [`Resumption::names`].
+    Subscribe(usize),
+    Unsubscribe(usize),
+}
+
+impl Effect {
+    pub(crate) fn of(command: Command<'_>) -> Effect {
+        match &command.words().keyword().unwrap_or_default()[..] {
+            b"auth" => Effect::Auth,
+            b"hello" => Effect::Hello,
+            b"select" => Effect::Select,
+            b"client" => Effect::Client,
+            b"monitor" => Effect::Monitor,
+            b"reset" => Effect::Reset,
+            b"quit" => Effect::Quit,
+            b"multi" => Effect::Multi,
+            b"exec" => Effect::Exec,
+            b"discard" => Effect::Discard,
+            b"watch" => Effect::Watch,
+            b"unwatch" => Effect::Unwatch,
+            b"subscribe" => Effect::Subscribe(0),
+            b"psubscribe" => Effect::Subscribe(1),
+            b"ssubscribe" => Effect::Subscribe(2),
+            b"unsubscribe" => Effect::Unsubscribe(0),
+            b"punsubscribe" => Effect::Unsubscribe(1),
+            b"sunsubscribe" => Effect::Unsubscribe(2),
+            _ => Effect::None,
+        }
+    }
+}
+
+/// The last command for each setting counts. A new link gets them in this order.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Setting {
+    Login,
+    Resp3,
+    Database,
+    /// A subcommand of `CLIENT`, such as `SETNAME`, or an attribute of `CLIENT SETINFO`.
+    Client(Vec<u8>),
+}
+
+/// A command that a new link gets again.
+#[derive(Debug)]
+struct Repeated {
+    command: CommandBuf,
+    has_failed: bool,
+}
+
+#[derive(Debug, Default)]
+struct Commands {
+    list: Vec<Repeated>,
+    bytes: usize,
+}
+
+impl Commands {
+    fn push(&mut self, command: CommandBuf, has_failed: bool) {
+        self.bytes += command_bytes(&command);
+        self.list.push(Repeated { command, has_failed });
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct State {
+    settings: BTreeMap<Setting, CommandBuf>,
+    /// Each `CLIENT TRACKING ON` since the last `OFF`, because prefixes add up.
+    tracking: Commands,
+    has_redirect: bool,
+    /// The `CLIENT CACHING` that applies to the next command.
+    caching: Option<Repeated>,
+    /// `MULTI` and the commands behind it.
+    transaction: Commands,
+    is_watching: bool,
+    names: [BTreeSet<Vec<u8>>; 3],
+    names_bytes: usize,
+    /// See [`Resumption`].
+    position: Option<(Position, u32)>,
+    is_monitor: bool,
+    /// Whether the last reply was empty, because of `CLIENT REPLY`.
+    is_muted: bool,
+}
+
+pub(crate) fn is_error(reply: &[u8]) -> bool {
+    reply.starts_with(b"-")
+}
+
+impl State {
+    /// Call this for each command, when its reply goes to the client.
+    pub(crate) fn note(&mut self, command: CommandBuf, reply: &[u8]) -> Effect {
+        let (effect, has_failed) = (Effect::of(command.as_command()), is_error(reply));
+        let args = command.as_command().words_after(1);
+        self.is_muted = reply.is_empty();
+        match effect {
+            Effect::Reset if !has_failed => *self = State::default(),
+            Effect::Exec if self.is_in_transaction() => self.end_transaction(reply),
+            Effect::Discard if !has_failed => self.end_transaction(reply),
+            _ if self.is_in_transaction() => self.transaction.push(command, has_failed),
+            // A failed `WATCH` can abort the next transaction too.
+            Effect::Watch => self.is_watching = true,
+            _ if has_failed => {}
+            Effect::Unwatch => self.is_watching = false,
+            Effect::Multi => self.transaction.push(command, false),
+            Effect::Auth => self.set(Setting::Login, command),
+            Effect::Select => self.set(Setting::Database, command),
+            Effect::Hello => self.note_hello(args),
+            Effect::Client => self.note_client(command),
+            Effect::Monitor => self.is_monitor = true,
+            Effect::Subscribe(topic) => self.subscribe(topic, args),
+            Effect::Unsubscribe(topic) => self.unsubscribe(topic, args),
+            Effect::None | Effect::Quit | Effect::Reset | Effect::Exec | Effect::Discard => {}
+        }
+        if effect != Effect::Client && !self.is_in_transaction() {
+            self.caching = None;
+        }
+        effect
+    }
+
+    fn set(&mut self, setting: Setting, command: CommandBuf) {
+        self.settings.insert(setting, command);
+    }
+
+    fn end_transaction(&mut self, reply: &[u8]) {
+        let was_executed = reply.starts_with(b"*") && !reply.starts_with(b"*-");
+        for Repeated { command, .. } in std::mem::take(&mut self.transaction).list {
+            if was_executed && Effect::of(command.as_command()) == Effect::Select {
+                self.set(Setting::Database, command);
+            }
+        }
+        self.is_watching = false;
+    }
+
+    /// `HELLO [version [AUTH user password] [SETNAME name]]`
+    fn note_hello(&mut self, mut args: Args<'_>) {
+        match args.next() {
+            Some(b"3") => self.set(Setting::Resp3, CommandBuf::of(["HELLO", "3"])),
+            Some(_) => _ = self.settings.remove(&Setting::Resp3),
+            None => {}
+        }
+        while let Ok([option, name]) = args.words() {
+            if option.eq_ignore_ascii_case(b"auth") {
+                let password = args.next().unwrap_or_default();
+                self.set(Setting::Login, CommandBuf::of([option, name, password]));
+            } else {
+                self.note_client(CommandBuf::of([b"CLIENT", option, name]));
+            }
+        }
+    }
+
+    fn note_client(&mut self, command: CommandBuf) {
+        let mut args = command.as_command().words_after(1);
+        let subcommand = args.keyword().unwrap_or_default();
+        let argument = args.keyword().unwrap_or_default();
+        match &subcommand[..] {
+            b"setname" | b"no-evict" => self.set(Setting::Client(subcommand.to_vec()), command),
+            b"setinfo" => self.set(Setting::Client(argument.to_vec()), command),
+            b"caching" => self.caching = Some(Repeated { command, has_failed: false }),
+            b"tracking" if &argument[..] == b"on" => {
+                self.has_redirect |= args.any(|word| word.eq_ignore_ascii_case(b"redirect"));
+                self.caching = None;
+                if self.tracking.list.last().is_none_or(|last| last.command != command) {
+                    self.tracking.push(command, false);
+                }
+            }
+            b"tracking" => {
+                self.tracking = Commands::default();
+                self.has_redirect = false;
+                self.caching = None;
+            }
+            _ => {}
+        }
+    }
+
+    fn subscribe(&mut self, topic: usize, names: Args<'_>) {
+        for name in names {
+            if self.names[topic].insert(name.to_vec()) {
+                self.names_bytes += NAME_BYTES + name.len();
+            }
+        }
+    }
+
+    fn unsubscribe(&mut self, topic: usize, names: Args<'_>) {
+        let removed = match names.is_empty() {
+            true => std::mem::take(&mut self.names[topic]),
+            false => names.filter_map(|name| self.names[topic].take(name)).collect(),
+        };
+        for name in removed {
+            self.names_bytes -= NAME_BYTES + name.len();
+        }
+    }
+
+    /// Notes that the client has all messages below `position`, and `count` more frames at it.
+    pub(crate) fn note_position(&mut self, position: Position, count: u32) {
+        match &mut self.position {
+            Some((known, seen_count)) if *known == position => *seen_count += count,
+            known => *known = Some((position, count)),
+        }
+    }
+
+    pub(crate) fn is_in_transaction(&self) -> bool {
+        !self.transaction.list.is_empty()
+    }
+
+    pub(crate) fn is_watching(&self) -> bool {
+        self.is_watching
+    }
+
+    /// Whether the client gets invalidations on this connection.
+    pub(crate) fn has_cache(&self) -> bool {
+        !self.tracking.list.is_empty() && self.settings.contains_key(&Setting::Resp3)
+    }
+
+    fn is_subscriber(&self) -> bool {
+        self.names_bytes > 0
+    }
+
+    /// Whether the client needs a link even while it sends nothing.
+    pub(crate) fn listens(&self) -> bool {
+        self.is_subscriber() || self.has_cache()
+    }
+
+    pub(crate) fn can_move(&self) -> bool {
+        let lacks_position = self.is_subscriber()
+            && (self.position.is_none() || self.names[0].contains(INVALIDATIONS));
+        !(self.is_monitor || self.is_muted || self.has_redirect || lacks_position)
+    }
+
+    /// Whether a move would cost the client nothing but its `CLIENT ID`.
+    pub(crate) fn moves_freely(&self) -> bool {
+        self.can_move() && !self.listens() && !self.is_watching && !self.is_in_transaction()
+    }
+
+    pub(crate) fn login(&self) -> Option<Command<'_>> {
+        self.settings.get(&Setting::Login).map(CommandBuf::as_command)
+    }
+
+    /// The commands that a new link gets behind the login. Each must fail exactly if it has failed before.
+    pub(crate) fn repeated(&self) -> impl Iterator<Item = (Command<'_>, bool)> {
+        let settings =
+            self.settings.range(Setting::Resp3..).map(|(_, it)| (it.as_command(), false));
+        let queued_count = rule!(MoveRepeatsQueuedCommands, usize::MAX, instead_of = 1);
+        let queued = self.transaction.list.iter().take(queued_count);
+        let others = self.tracking.list.iter().chain(&self.caching).chain(queued);
+        settings.chain(others.map(|it| (it.command.as_command(), it.has_failed)))
+    }
+
+    pub(crate) fn resumption(&self) -> Option<Resumption> {
+        let (position, seen_count) = self.position.filter(|_| self.is_subscriber())?;
+        let names = self.names.each_ref().map(|names| names.iter().cloned().collect());
+        Some(Resumption {
+            position,
+            seen_count: rule!(ResumptionSkipsSeenFrames, seen_count),
+            names,
+        })
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.tracking.bytes + self.transaction.bytes + self.names_bytes
+    }
+}
