@@ -1,5 +1,5 @@
 //! The requests of the simulated clients, drawn at random: single commands, transactions with and
-//! without `WATCH`, writes through `ONCE`, keys with a time to live, and commands of all types.
+//! without `WATCH`, keys with a time to live, and commands of all types.
 
 use bytes::{Bytes, BytesMut};
 use proof::client::Command;
@@ -10,24 +10,19 @@ use proof::resp;
 use super::broken::Broken;
 use super::chance::Chance;
 use super::clients::{Asked, Clients, What, object};
-use super::coverage::Rare;
 use super::plan::Plan;
 
 impl Clients {
     /// Returns the bytes of the client's next requests.
     pub fn ask(&mut self, index: usize, time_us: u64, plan: &Plan, chance: &mut Chance) -> Bytes {
         let mut out = BytesMut::new();
-        if self.insists(index) {
-            self.insist(index, &mut out);
-        } else if self.all[index].watched.is_some() {
+        if self.all[index].watched.is_some() {
             self.guarded(index, time_us, plan, chance, &mut out);
         } else {
             for _ in 0..chance.between(1, plan.pipeline) {
                 self.draw(index, time_us, plan, chance, &mut out);
-                // End the pipeline after a `ONCE` command, because a retry of the command must be
-                // sent alone. Also end it after a `WATCH`, so that the next `EXEC` belongs to this
-                // `WATCH`.
-                if self.insists(index) || self.all[index].watching {
+                // End the pipeline after a `WATCH`, so that the next `EXEC` belongs to it.
+                if self.all[index].watching {
                     break;
                 }
             }
@@ -60,9 +55,6 @@ impl Clients {
         }
         if chance.one_in(8) {
             return self.with_deadline(index, time_us, chance, out);
-        }
-        if plan.once && chance.one_in(4) {
-            return self.once(index, time_us, number, plan, chance, out);
         }
         if plan.transactions && chance.one_in(3) {
             return self.transaction(index, time_us, number, plan, chance, out);
@@ -129,47 +121,6 @@ impl Clients {
         }
         let may_abort = std::mem::take(&mut self.all[index].watching);
         self.push(index, What::Varied { request, may_abort }, words(&["EXEC"]), out);
-    }
-
-    // ---- ONCE ---------------------------------------------------------------------------------
-
-    fn once(
-        &mut self,
-        index: usize,
-        time_us: u64,
-        number: u64,
-        plan: &Plan,
-        chance: &mut Chance,
-        out: &mut BytesMut,
-    ) {
-        let Some(session) = self.all[index].once.session else {
-            return self.push(index, What::OpenSession, words(&["ONCE", "OPEN"]), out);
-        };
-        let (key, action) = match chance.one_in(2) {
-            true => (counter(plan, number), Action::Incr),
-            false => (text(number), Action::Append(token(chance))),
-        };
-        let command = argv(&key, &action);
-        let place = self.record(index, time_us, key, action);
-        let once = &mut self.all[index].once;
-        once.last += 1;
-        let mut argv = words(&["ONCE", &session.to_string(), &once.last.to_string()]);
-        argv.extend(command);
-        once.open = Some((place, argv.clone()));
-        self.push(index, What::Once(place), argv, out);
-    }
-
-    /// Retries the `ONCE` command that has no reply yet.
-    fn insist(&mut self, index: usize, out: &mut BytesMut) {
-        let once = &mut self.all[index].once;
-        let Some((place, argv)) = &mut once.open else { return };
-        if self.broken == Some(Broken::OnceNumbersAnew) {
-            once.last += 1;
-            argv[2] = once.last.to_string().into_bytes();
-        }
-        let (place, argv) = (*place, argv.clone());
-        self.coverage.count(Rare::OnceAgain);
-        self.push(index, What::Once(place), argv, out);
     }
 
     // ---- transactions -------------------------------------------------------------------------

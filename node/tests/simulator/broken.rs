@@ -47,8 +47,6 @@ pub enum Broken {
     ContentForEver,
     /// A client retries a command with an unknown outcome, so the command may be executed twice.
     ResendsBlindly,
-    /// A client retries a `ONCE` command with a new number. So the node cannot recognize the retry.
-    OnceNumbersAnew,
     /// A client does not watch the key that its transaction depends on.
     WatchesNothing,
 }
@@ -56,7 +54,7 @@ pub enum Broken {
 impl Broken {
     /// All defects, each with a seed whose run shows the defect. The seeds only save time: if one
     /// of them no longer shows its defect, the test searches for another seed.
-    pub const ALL: [(Broken, u64); 17] = [
+    pub const ALL: [(Broken, u64); 16] = [
         (Broken::JournalNotSynced, 2),
         (Broken::SnapshotsNotSynced, 2),
         (Broken::SpeaksBeforeSync, 1),
@@ -72,7 +70,6 @@ impl Broken {
         (Broken::StopsWithoutHandover, 22),
         (Broken::ContentForEver, 3),
         (Broken::ResendsBlindly, 2),
-        (Broken::OnceNumbersAnew, 1),
         (Broken::WatchesNothing, 0),
     ];
 

@@ -167,7 +167,7 @@ impl Simulation {
         let mut clients = 0..self.clients.all.len();
         self.is_level()
             && self.up().all(|(_, process)| process.is_quiet())
-            && !clients.any(|index| self.clients.waits(index) || self.clients.insists(index))
+            && !clients.any(|index| self.clients.waits(index))
     }
 
     /// Reads every key once more. These reads detect that the last write of a key was lost.

@@ -1,7 +1,6 @@
 //! The simulated clients. They speak RESP over connections that may close, follow redirections, and
-//! record every request and reply. A client does not retry a command with an unknown outcome. Only
-//! a command sent through `ONCE` is retried, until it has a reply. The requests are drawn in
-//! `asking.rs`.
+//! record every request and reply. A client does not retry a command with an unknown outcome. The
+//! requests are drawn in `asking.rs`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -41,7 +40,6 @@ pub struct Client {
     pub(super) watched: Option<(Bytes, Option<Bytes>)>,
     /// Whether this connection has sent `WATCH` and no `EXEC` after it.
     pub(super) watching: bool,
-    pub(super) once: Once,
     /// When the client sent its last requests.
     pub asked_us: u64,
     /// Whether this client often changes its node, and sends more reads than writes.
@@ -52,16 +50,6 @@ pub struct Client {
     was_refused: bool,
 }
 
-/// The `ONCE` session of a client.
-#[derive(Default)]
-pub(super) struct Once {
-    pub(super) session: Option<i64>,
-    /// The number of the last command in the session.
-    pub(super) last: u64,
-    /// The last command, while it has no reply: its index in the history, and its arguments.
-    pub(super) open: Option<(usize, Vec<Vec<u8>>)>,
-}
-
 /// A request that has no reply yet.
 pub(super) struct Asked {
     pub(super) what: What,
@@ -70,8 +58,7 @@ pub(super) struct Asked {
 
 #[derive(Clone, Debug)]
 pub(super) enum What {
-    /// A command that is neither in a transaction nor sent through `ONCE`. The number is its index
-    /// in the history of all recorded commands.
+    /// A command outside a transaction, with its index in the history of all recorded commands.
     Recorded(usize),
     Store {
         key: String,
@@ -82,10 +69,6 @@ pub(super) enum What {
         key: String,
         invoked_us: u64,
     },
-    OpenSession,
-    /// A command sent through `ONCE`, with its index in the history. It is retried until it has a
-    /// reply.
-    Once(usize),
     Watch,
     /// The read of the watched key, with its index in the history.
     LookWatched(usize),
@@ -159,7 +142,6 @@ impl Clients {
             replies: 0,
             watched: None,
             watching: false,
-            once: Once::default(),
             asked_us: 0,
             roams: plan.roaming && number % 2 == 1,
             seen: BTreeMap::new(),
@@ -225,11 +207,7 @@ impl Clients {
             What::Recorded(place) | What::LookWatched(place) => &self.history[*place].action,
             What::Look { .. } => &Action::Get,
             What::Varied { request, .. } if request.is_read() => &Action::Get,
-            What::Store { .. }
-            | What::Once(_)
-            | What::OpenSession
-            | What::Exec { .. }
-            | What::Varied { .. } => &Action::Incr,
+            What::Store { .. } | What::Exec { .. } | What::Varied { .. } => &Action::Incr,
             What::Watch | What::Queue(_) => return,
         };
         let is_read = *action == Action::Get;
@@ -328,7 +306,6 @@ impl Clients {
             let to = reply.moved_to().and_then(|address| address.strip_prefix('n'));
             return Some(to.and_then(|id| id.split(':').next()?.parse().ok()).map(NodeId));
         }
-        let client = &mut self.all[index];
         match &asked.what {
             What::Recorded(place) => self.done(time_us, *place, reply),
             What::Store { key, ttl_ms, invoked_us } => {
@@ -336,17 +313,6 @@ impl Clients {
                 self.deadlines.insert(key.clone(), deadline);
             }
             What::Look { key, invoked_us } => self.looked(time_us, key, *invoked_us, reply),
-            What::OpenSession => match reply {
-                Reply::Integer(session) => {
-                    client.once = Once { session: Some(*session), ..Once::default() };
-                }
-                _ => self.violation = Some(format!("ONCE OPEN was answered {reply:?}")),
-            },
-            What::Once(place) => {
-                client.once.open = None;
-                self.coverage.count(Rare::OnceDone);
-                self.done(time_us, *place, reply);
-            }
             What::Watch => {}
             What::Varied { may_abort: true, .. } if *reply == Reply::Nil => {}
             What::Varied { request, .. } => self.check_varied(request, reply),
@@ -484,12 +450,6 @@ impl Clients {
     /// write doubles the work of the linearizability checker.
     pub(super) fn may_write(&self, key: &Bytes) -> bool {
         self.unknown.get(&object(key)).is_none_or(|unknown| *unknown < UNKNOWN_MAX)
-    }
-
-    /// Returns true if the client has a `ONCE` command without a reply. It retries the command
-    /// until it has one.
-    pub fn insists(&self, index: usize) -> bool {
-        self.all[index].once.open.is_some()
     }
 
     pub fn waits(&self, index: usize) -> bool {

@@ -74,8 +74,6 @@ rare! {
     TransactionDone: "a transaction was executed",
     TransactionAborted: "a transaction was aborted because a watched key had changed",
     TransactionRefused: "a transaction was refused because one of its commands was refused",
-    OnceDone: "a `ONCE` command got its reply",
-    OnceAgain: "a `ONCE` command was retried",
     EncodedDone: "a checked command on another type than a string was executed",
     VariedDone: "a random command of any type, or a script, was executed",
     WokenBlpop: "a push woke a `BLPOP`",

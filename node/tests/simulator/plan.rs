@@ -55,13 +55,6 @@ pub struct Plan {
     pub patience_us: u64,
     /// Whether clients send transactions (`MULTI`).
     pub transactions: bool,
-    /// Whether clients send `ONCE` commands. The cluster executes such a command only once, even if
-    /// the client retries it.
-    pub once: bool,
-    /// Time in µs after which a client without a reply to a `ONCE` command closes its connection.
-    /// It is shorter than `patience_us`, because a `ONCE` command can be retried at another node
-    /// without harm.
-    pub once_patience_us: u64,
     pub keys: u64,
     pub value_bytes: u64,
     /// Whether some clients often change their node.
@@ -163,7 +156,7 @@ pub const CHUNK_BYTES: usize = 256 << 10;
 
 /// Properties of a run, such as lost messages or clock drift. When a failing run is shortened, each
 /// of them is switched off if the run still fails without it.
-pub const TRAITS: [&str; 16] = [
+pub const TRAITS: [&str; 15] = [
     "loss",
     "changes",
     "duplicates",
@@ -174,7 +167,6 @@ pub const TRAITS: [&str; 16] = [
     "gathering",
     "sizes",
     "transactions",
-    "once",
     "pipeline",
     "roaming",
     "types",
@@ -196,7 +188,6 @@ impl Plan {
                 "sizes" => (self.larger_segments, self.chunk_bytes) = (1, CHUNK_BYTES),
                 "transactions" => self.transactions = false,
                 "changes" => self.change_every_us = 0,
-                "once" => self.once = false,
                 "pipeline" => self.pipeline = 1,
                 "roaming" => self.roaming = false,
                 "types" => self.types = None,
@@ -259,8 +250,6 @@ impl Plan {
             patience_us: *chance.pick(&[SECOND, 5 * SECOND, 15 * SECOND]),
             think_us: *chance.pick(&[2 * MS, 10 * MS, 40 * MS]),
             transactions: chance.one_in(2),
-            once: chance.one_in(2),
-            once_patience_us: *chance.pick(&[20 * MS, 200 * MS, SECOND]),
             keys: chance.between(1, 4),
             value_bytes: *chance.pick(&[0, 0, 0, 100, 100, 1_000, 1_000, 1_000, 60_000]),
             roaming: !chance.one_in(4),

@@ -17,8 +17,7 @@ use super::{MS, SECOND};
 impl Simulation {
     pub(super) fn act(&mut self, client: usize) {
         self.resend();
-        let works = self.clients_work || self.clients.insists(client);
-        if works && !self.clients.waits(client) {
+        if self.clients_work && !self.clients.waits(client) {
             let (plan, chance) = (&self.plan, &mut self.chance);
             let Some(_) = self.machines[&self.clients.all[client].node].nonce() else {
                 return self.turn_to(client, None);
@@ -51,11 +50,7 @@ impl Simulation {
         let delay_us = self.chance.between(20, 400);
         self.after(delay_us, Event::Request { node, nonce, connection, bytes });
         let replies = self.clients.all[client].replies;
-        let patience_us = match self.clients.insists(client) {
-            true => self.plan.once_patience_us,
-            false => self.plan.patience_us,
-        };
-        self.after(patience_us, Event::Impatient { client, replies });
+        self.after(self.plan.patience_us, Event::Impatient { client, replies });
     }
 
     pub(super) fn new_connection(&mut self) -> Connection {
@@ -149,7 +144,6 @@ impl Simulation {
     /// to another node first.
     fn think(&mut self, client: usize) {
         if self.clients.all[client].roams
-            && !self.clients.insists(client)
             && !self.clients.all[client].watching
             && self.chance.one_in(3)
         {

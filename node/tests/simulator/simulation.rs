@@ -279,7 +279,6 @@ impl Simulation {
         ) {
             plan.pipeline = 1;
             plan.transactions = false;
-            plan.once = false;
             plan.types = None;
         }
         let configuration = configuration(plan.nodes);
