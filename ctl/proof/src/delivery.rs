@@ -21,6 +21,9 @@ pub use check::Finding;
 pub use effects::Effect;
 pub use load::Actors;
 
+/// Takes the place of the number of a node, for an actor behind a gateway.
+pub const GATEWAY: usize = usize::MAX;
+
 const CHANNELS: [&str; 3] = ["w:news:a", "w:news:b", "w:sport"];
 
 /// One of the keys of a round.

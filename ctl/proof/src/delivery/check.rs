@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Element, Message, Outcome, Pop, Queue, Record, Round, Subscriber};
+use super::{Element, GATEWAY, Message, Outcome, Pop, Queue, Record, Round, Subscriber};
 
 /// The clock of a node may be this much faster than the clock of the record.
 const DRIFT_PERCENT: u64 = 10;
@@ -106,13 +106,18 @@ impl Record {
     }
 
     /// Returns the number of receivers of each message. The reply of its `PUBLISH` may be higher,
-    /// because it also counts subscribers whose connections were ending.
+    /// because it also counts subscribers whose connections were ending. It need not count a
+    /// subscriber behind a gateway, which may be moving.
     fn count_receivers(&self) -> Result<Vec<usize>, Finding> {
         let mut receivers = vec![0; self.publishes.len()];
-        for message in self.subscribers.iter().flat_map(|subscriber| &subscriber.messages) {
-            receivers[*message] += 1;
+        let mut direct = receivers.clone();
+        for subscriber in &self.subscribers {
+            for message in &subscriber.messages {
+                receivers[*message] += 1;
+                direct[*message] += usize::from(subscriber.request.node != GATEWAY);
+            }
         }
-        for (message, (publish, got)) in self.publishes.iter().zip(&receivers).enumerate() {
+        for (message, (publish, got)) in self.publishes.iter().zip(&direct).enumerate() {
             if let Outcome::Done(count) = publish.request.outcome
                 && count < *got
             {

@@ -164,4 +164,7 @@ fn publish_counts_every_receiver() {
     let of = |count| verdict(&published(&[Done(count)], &[&[0], &[0]]));
     assert_eq!(of(3), "ok");
     assert_eq!(of(1), "PUBLISH has counted too few subscribers");
+    let mut record = published(&[Done(1)], &[&[0], &[0]]);
+    record.subscribers[0].request.node = GATEWAY;
+    assert_eq!(verdict(&record), "ok");
 }
