@@ -16,6 +16,8 @@ mod read_rounds;
 mod service;
 mod snapshots;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use config::Behaviour;
 use paxos::{
@@ -292,6 +294,7 @@ impl Consensus {
         Standing {
             service: self.service(now),
             leader: self.replica.leader().or(self.to_data.standing.leader),
+            members: self.client_addresses(),
             redirect_to: member.map(|member| member.client_address.clone()),
             disks_are_full: self.is_full() || self.data_limit.leader_refuses,
             own_bytes_max: self.own_bytes_max(),
@@ -299,6 +302,17 @@ impl Consensus {
             command_bytes_max: Some(self.command_bytes_max()),
             batch_bytes_max: self.batch_bytes_max(),
         }
+    }
+
+    /// Makes a new list only after a change, because each iteration needs it.
+    fn client_addresses(&self) -> Arc<[(u32, String)]> {
+        let members = self.configuration().members.iter();
+        let current = members.map(|(id, member)| (id.0, &member.client_address));
+        let known = &self.to_data.standing.members;
+        if current.clone().eq(known.iter().map(|(id, address)| (*id, address))) {
+            return Arc::clone(known);
+        }
+        current.map(|(id, address)| (id, address.clone())).collect()
     }
 
     /// Returns the replica and its output, for code that trims the log.

@@ -15,6 +15,7 @@
 //!   the messages of each log entry (`messages.rs`).
 //! - Clients that cache replies are told when their keys change (`tracking.rs`).
 //! - Operators change the users through the log (`users.rs`).
+//! - Gateways put their own requests between the commands of their clients (`gateway.rs`).
 
 mod admission;
 mod apply;
@@ -22,6 +23,7 @@ mod batching;
 mod blocking;
 pub mod clients;
 mod confirmed_reads;
+mod gateway;
 mod held_requests;
 mod long_writes;
 mod messages;
@@ -45,6 +47,7 @@ use self::batching::Batches;
 use self::blocking::{TouchedKeys, Turns, Waiters};
 use self::clients::{ClientId, Clients, Stage};
 pub use self::confirmed_reads::{LongRead, ServedRead};
+pub use self::gateway::Profile;
 use self::long_writes::LongWrite;
 use self::messages::Messages;
 use self::monitors::Monitors;
@@ -112,6 +115,7 @@ pub struct Data {
     pub clients: Clients,
     pub to_consensus: ToConsensus,
     pub standing: Standing,
+    pub profile: Profile,
     first_unapplied: Slot,
     has_dropped_store: bool,
     batches: Batches,
@@ -150,6 +154,7 @@ impl Data {
             clients,
             to_consensus: ToConsensus::default(),
             standing: Standing::default(),
+            profile: Profile::default(),
             first_unapplied: below,
             has_dropped_store: false,
             batches: Batches::default(),

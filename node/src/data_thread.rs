@@ -57,7 +57,6 @@ pub struct DataThread {
     news: ToData,
     effects: Effects,
     behaviour: Behaviour,
-    is_open: bool,
     tls: Option<ClientTls>,
     connections: Connections,
     latest_status: Arc<LatestStatus>,
@@ -105,12 +104,12 @@ impl Handle {
         data.clients.metrics = Some(Arc::clone(&latest_status.metrics));
         data.clients.request_counts = Some(latest_status.metrics.request_counts());
         data.clients.activity = Activity::new(clock::mono_us);
+        data.profile.is_open = is_open;
         let thread = DataThread {
             data,
             news: ToData::default(),
             effects: Effects::default(),
             behaviour,
-            is_open,
             tls,
             connections: Connections::default(),
             latest_status,
@@ -217,6 +216,7 @@ impl DataThread {
 
     fn publish(&mut self) {
         self.publish_us = None;
+        self.data.profile.is_consensus_silent = self.latest_status.check_age().is_err();
         let plain_count = match self.tls {
             Some(_) => self.connections.plain().count(),
             None => self.connections.sockets.len(),

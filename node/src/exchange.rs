@@ -13,6 +13,8 @@
 //!    of a lease before a successor can lead.
 //! 2. The data thread takes [`ToData`] and reads the clock *after* a read has arrived.
 
+use std::sync::Arc;
+
 use paxos::{NodeId, Slot};
 
 use crate::log::batch::{Batch, BatchBuilder};
@@ -83,6 +85,8 @@ pub struct Standing {
     pub service: Service,
     /// The leader, or the last known leader.
     pub leader: Option<NodeId>,
+    /// The id and the client address of each member.
+    pub members: Arc<[(u32, String)]>,
     /// With the setting `redirect`: the client address of a working leader that is another node.
     pub redirect_to: Option<String>,
     /// Whether the disks of the leader or of too many followers are full.

@@ -56,6 +56,9 @@ rules::names! {
     RemovedLoginIsClosed,
     SnapshotReplacesUsers,
     RefusalWaitsForCurrentUsers,
+    LinkNamesItsCluster,
+    LinkEndsInsteadOfRefusal,
+    DismissedClientDoesNotMove,
     OutvotedNodeStops,
     DividedNodesStop,
 }

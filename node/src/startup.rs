@@ -182,6 +182,9 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let (mailboxes, orders) = Mailboxes::new(wake);
     let Engine { consensus, mut data } = engine;
     data.clients.use_ids_of(config.id);
+    data.profile.cluster_uuid = identity.cluster.to_string();
+    data.profile.cluster_name = config.cluster.clone();
+    data.profile.node = config.id;
     let of_data = data_thread::Setup {
         data,
         behaviour: config.behaviour.clone(),

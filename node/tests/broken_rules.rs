@@ -13,7 +13,7 @@ mod caught;
 use crate::exactly_once::tracking::caches;
 #[cfg(feature = "mutants")]
 use crate::exactly_once::{
-    self, delivery, forwarding, full, held, order, pace, time, tracking, users, waiting,
+    self, delivery, forwarding, full, held, links, order, pace, time, tracking, users, waiting,
 };
 #[cfg(feature = "mutants")]
 use crate::{follower_reads, rules};
@@ -87,6 +87,9 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     RemovedLoginIsClosed: users::removed_user_can_do_nothing_at_a_lagging_node,
     SnapshotReplacesUsers: users::removed_user_can_do_nothing_at_a_node_that_installs_a_snapshot,
     RefusalWaitsForCurrentUsers: users::new_user_and_wider_rules_work_at_once_at_a_lagging_node,
+    LinkNamesItsCluster: links::link_of_another_cluster_or_version_is_refused,
+    LinkEndsInsteadOfRefusal: links::isolated_node_ends_its_links_without_an_error,
+    DismissedClientDoesNotMove: links::client_that_is_closed_on_purpose_is_told_not_to_move,
     OutvotedNodeStops: exactly_once::node_with_a_different_state_is_outvoted,
     DividedNodesStop: exactly_once::two_nodes_with_different_states_stop_without_a_majority,
 });

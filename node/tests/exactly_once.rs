@@ -8,6 +8,7 @@ mod events;
 pub(crate) mod forwarding;
 pub(crate) mod full;
 pub(crate) mod held;
+pub(crate) mod links;
 mod long_writes;
 mod minority;
 pub(crate) mod order;

@@ -257,6 +257,7 @@ impl Data {
         for request in requests {
             self.give_up(request.kind);
             let id = request.id;
+            self.clients.end_link(id.client_id);
             self.clients.complete(id, &reply);
             for held in self.clients.take_held(id.client_id) {
                 self.refuse_held(&held, &reply);

@@ -8,6 +8,7 @@
 //!   but the modest ones if they take too much memory together (`memory_limit.rs`).
 
 mod call;
+mod links;
 mod logins;
 mod memory_limit;
 mod queue;
@@ -105,10 +106,12 @@ pub struct Client {
     memory: ClientMemory,
     /// Whether to close the connection when the replies that are ready have been sent.
     closing: bool,
-    /// Whether to send no more replies, because earlier ones were dropped.
+    /// Whether all further replies are dropped.
     pub drops_replies: bool,
     /// Whether to close the connection after all requests that have arrived are answered.
     closes_when_idle: bool,
+    /// Whether a gateway has asked for the status of the node on this connection.
+    pub is_heartbeat: bool,
     dirty: bool,
 }
 
@@ -262,11 +265,19 @@ impl Clients {
 
     /// Adds a new request to a connection. Returns `None` if the connection no longer exists.
     pub fn add_request(&mut self, client_id: ClientId, op: Op, bytes: usize) -> Option<RequestId> {
+        self.add_with(client_id, |client, now_us| client.add_request(op, now_us, bytes))
+    }
+
+    fn add_with(
+        &mut self,
+        client_id: ClientId,
+        add: impl FnOnce(&mut Client, u64) -> Sequence,
+    ) -> Option<RequestId> {
         let now_us = self.now_us;
         if self.relief.lets_finish(client_id) && self.get(client_id)?.queue.is_none() {
             self.relief.note_complete_request();
         }
-        let sequence = self.update(client_id, |client| client.add_request(op, now_us, bytes))?;
+        let sequence = self.update(client_id, |client| add(client, now_us))?;
         Some(RequestId { client_id, sequence })
     }
 
@@ -347,8 +358,10 @@ impl Clients {
     /// Answers the first request of a connection with bytes that `CLIENT REPLY` cannot switch off.
     pub(super) fn complete_with_unasked(&mut self, id: RequestId, bytes: &[u8]) {
         self.finish(id, Code::Ok, |client| {
-            client.push_unasked(bytes);
-            client.complete(id.sequence, b"");
+            if !client.wants_reply(id.sequence) {
+                client.push_unasked(bytes);
+            }
+            client.complete(id.sequence, bytes);
         });
     }
 
@@ -371,7 +384,7 @@ impl Clients {
     pub fn refuse_protocol(&mut self, id: ClientId, bytes: &[u8]) {
         let Some(id) = self.add_request(id, Op::Invalid, 0) else { return };
         self.finish(id, Code::Error, |client| client.complete(id.sequence, bytes));
-        self.close_after_replies(id.client_id);
+        self.dismiss_after_replies(id.client_id);
     }
 
     pub fn close_after_replies(&mut self, id: ClientId) {

@@ -84,6 +84,7 @@ impl Data {
             return;
         }
         self.counts.held_refused += 1;
+        self.clients.end_link(id.client_id);
         if self.standing.service.sends_clients_away() {
             self.sent_away.insert(id.client_id);
         }

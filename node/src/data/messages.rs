@@ -217,7 +217,7 @@ impl Data {
         } else {
             // The rules may have changed since the command arrived. The log counts it already.
             if self.check_rights(id, call).is_err() {
-                self.clients.close_now(id.client_id);
+                self.clients.dismiss_now(id.client_id);
             }
             self.change_subscriptions(id, call, change);
             if self.clients.get(id.client_id).is_none() {

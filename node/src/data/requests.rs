@@ -19,7 +19,7 @@ use crate::status::metrics::Op;
 use store::Reading;
 use store::activity::CallLog;
 use store::commands::{self, BlockingCall, ConnectionEffect, Handler, Spec};
-use store::resp::{Command, Reply};
+use store::resp::{Command, Reply, gateway};
 
 /// A read with more steps than this waits until the earlier writes of its connection are applied.
 const BATCHED_READ_STEPS_MAX: usize = 1_024;
@@ -33,6 +33,11 @@ impl Data {
         id: ClientId,
         command: Command<'_>,
     ) -> Option<&'static Spec> {
+        if command.name() == gateway::NAME {
+            self.clients.set_time(now);
+            self.gateway_request(id, command);
+            return None;
+        }
         self.process(now, id, command, rule!(RefusalWaitsForCurrentUsers, true))
     }
 
@@ -142,7 +147,7 @@ impl Data {
     /// Whether a command of this size certainly has to wait. This check needs no arguments, because
     /// a waiting command may have a million of them, and it is tried again in each iteration.
     pub(super) fn has_to_wait(&self, id: RequestId, spec: &Spec, bytes: usize) -> bool {
-        if self.redirects() && !stays_here(spec) {
+        if self.redirects(id.client_id) && !stays_here(spec) {
             return self.standing.redirect_to.is_none();
         }
         let Some(client) = self.clients.get(id.client_id) else { return false };
@@ -162,7 +167,7 @@ impl Data {
     /// Accepts or refuses a command that has passed [`Data::has_to_wait`]. Returns false if it has
     /// to wait nevertheless.
     pub(super) fn take(&mut self, id: RequestId, call: Call<'_>) -> bool {
-        if self.redirects() && !stays_here(call.spec) {
+        if self.redirects(id.client_id) && !stays_here(call.spec) {
             if is_watch(call.spec) {
                 self.watch_failed(id.client_id);
             }
@@ -251,9 +256,11 @@ impl Data {
             || self.waits_for_long_write(id, bytes)
     }
 
-    /// Whether this node leaves its clients to the leader, because of the setting `redirect`.
-    pub(super) fn redirects(&self) -> bool {
-        self.behaviour.redirect && self.standing.service != Service::Leads
+    /// Whether this node leaves a client to the leader, because of the setting `redirect`.
+    pub(super) fn redirects(&self, id: ClientId) -> bool {
+        self.behaviour.redirect
+            && self.standing.service != Service::Leads
+            && !self.clients.is_link(id)
     }
 
     /// Refuses a request with a `MOVED` reply that names the leader. Returns false if the request

@@ -213,7 +213,7 @@ impl Data {
             }
             ClientRequest::Exec(exec) => {
                 self.answer_without_log(id, exec)
-                    || match self.redirects() {
+                    || match self.redirects(id.client_id) {
                         true => self.redirect(id, exec.hash_slot()),
                         false => self.standing.service.serves() && self.take_exec(id, exec),
                     }

@@ -81,7 +81,7 @@ impl Data {
             tracing::info!(count = ids.len(), "the users have changed; closing their connections");
         }
         for id in ids {
-            self.clients.close_now(id);
+            self.clients.dismiss_now(id);
         }
     }
 

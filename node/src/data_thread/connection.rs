@@ -1,7 +1,7 @@
 //! One client connection. Its task reads requests and passes them to the data half. The event loop
 //! writes the replies, and the task writes the rest if the socket does not take all of them.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -31,6 +31,8 @@ const READ_BYTES: usize = 64 << 10;
 /// Like `READ_BYTES`, for a client that has not logged in. It is enough for `HELLO 3 AUTH …`, and
 /// other strangers need not wait for long. At the memory limit, it applies outside of arguments.
 const SHORT_READ_BYTES: usize = 1 << 10;
+/// Like `READ_BYTES`, for the heartbeats of a gateway. It is enough for one of them in a record of TLS.
+const HEARTBEAT_READ_BYTES: usize = 64;
 /// The node reads at most this much of the requests behind a blocked one.
 const BLOCKED_BYTES_MAX: usize = 1 << 20;
 /// A client that has not logged in is disconnected after this time without a complete request. A
@@ -77,7 +79,7 @@ async fn welcome_waiting(
     listener: &TcpListener,
     first: (TcpStream, SocketAddr),
 ) {
-    let is_open = handle.thread.borrow().is_open;
+    let is_open = handle.thread.borrow().data.profile.is_open;
     let _pass = match is_open {
         true => handle.scheduler.enter().await,
         false => handle.scheduler.enter_as_stranger(&Default::default()).await,
@@ -101,7 +103,7 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
     let keepalive = socket2::TcpKeepalive::new().with_time(Duration::from_secs(60));
     let _ = socket.set_tcp_keepalive(&keepalive);
     let mut thread = handle.thread.borrow_mut();
-    let (open, connections_max) = (thread.is_open, thread.behaviour.connections_max);
+    let (open, connections_max) = (thread.data.profile.is_open, thread.behaviour.connections_max);
     if !open && sockets::is_bloated(&stream) {
         return;
     }
@@ -153,6 +155,7 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
     let mut has_requests = false;
     // True if the client has closed its sending side behind the requests in `rest`.
     let mut has_sent_all = false;
+    let next_heartbeat_us = &Cell::new(0);
     let mut check_at = Instant::now() + CHECK_INTERVAL;
     // If a login has already arrived, read it before the next connections are accepted. Otherwise, the
     // node would accept faster than clients can log in, and they would displace each other.
@@ -180,7 +183,9 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
             check_at = Instant::now() + CHECK_INTERVAL;
             continue;
         }
+        let is_heartbeat = is_stranger && handle.thread.borrow().connections.is_heartbeat(id);
         let take_turn = async move || match is_stranger {
+            true if is_heartbeat => handle.scheduler.enter_as_heartbeat(next_heartbeat_us).await,
             true if is_early => handle.scheduler.enter_as_stranger(&Default::default()).await,
             true => handle.scheduler.enter_as_stranger(&connection.turns).await,
             false => handle.scheduler.enter_as_user(connection.last_requests.get()).await,
@@ -221,6 +226,7 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
                 // A long read would let each modest client exceed the memory limit by much.
                 let is_at_limit = handle.thread.borrow().data.clients.limits_reading(id);
                 let read_bytes = match (is_stranger, is_at_limit) {
+                    (true, _) if is_heartbeat => HEARTBEAT_READ_BYTES,
                     (true, _) => SHORT_READ_BYTES,
                     (false, true) => parser.lacking_bytes().clamp(SHORT_READ_BYTES, READ_BYTES),
                     (false, false) => READ_BYTES,
@@ -376,6 +382,9 @@ pub(super) fn parse_requests(
     if requests > 0 {
         connection.last_requests.set(requests as u32);
         connection.last_request_at.set(Instant::now());
+        if thread.data.clients.get(id).is_some_and(|client| client.is_heartbeat) {
+            thread.connections.note_heartbeat(id);
+        }
         if thread.stopping_since_us.is_some() {
             close_if_all_is_read(&mut thread.data.clients, id, connection);
         }
@@ -452,7 +461,7 @@ impl DataThread {
         }
         self.data.answered(now, id, spec, reply);
         if closes || killed.contains(&id.0) {
-            self.data.clients.close_after_replies(id);
+            self.data.clients.dismiss_after_replies(id);
         }
         if let Some((other, reply)) = unblocked {
             self.data.unblock(ClientId(other), &reply);
@@ -465,6 +474,8 @@ impl DataThread {
     /// Closes a connection at once. Otherwise its waiting requests would be executed when it reads, at
     /// any time.
     pub(super) fn kill(&mut self, id: ClientId) {
+        self.data.clients.dismiss_now(id);
+        self.flush_replies(id);
         self.data.close(id);
         if let Some(socket) = self.connections.sockets.get(&id) {
             socket.ends_now.notify_one();

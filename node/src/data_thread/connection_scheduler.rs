@@ -4,7 +4,8 @@
 //!
 //! All clients that have not logged in share one place in the queue. So a user waits for at most
 //! one of them, even if thousands of them are busy. Together they get at most a quarter of the
-//! time.
+//! time. The heartbeats of gateways have no login either. They wait like users, but get only a few short
+//! turns in a second.
 //!
 //! Clients with pipelines share the places for [`PIPELINED_MAX`] requests. So a client with single
 //! requests waits for a few pipelines, even if thousands of them have arrived.
@@ -27,6 +28,8 @@ const STRANGER_SHARE: u64 = 4;
 /// key. A longer time means that the process was paused, which is not the stranger's fault.
 const TURN_US_MAX: u64 = 2 * INTERVAL_US;
 const HANDSHAKE_TURN_US_MAX: u64 = 20 * INTERVAL_US;
+/// Minimum time between two turns for the heartbeats of one gateway. It is half of their interval.
+const HEARTBEAT_PAUSE_US: u64 = 50_000;
 /// A connection has a *pipeline* if it had more requests than this in its last turn. A short
 /// transaction is no pipeline.
 const FEW_REQUESTS: u32 = 8;
@@ -104,6 +107,16 @@ impl ConnectionScheduler {
         let mut permit = self.enter().await;
         permit.stranger = Some((place, clock::mono_us()));
         permit
+    }
+
+    /// Like `enter`, for the heartbeats of a gateway. They must not wait behind the logins of its own links,
+    /// or the gateway would move these links again. `next_us` is the earliest time for the next turn.
+    pub(super) async fn enter_as_heartbeat(&self, next_us: &Cell<u64>) -> WorkPermit<'_> {
+        if let Some(ahead_us) = next_us.get().checked_sub(clock::mono_us()) {
+            tokio::time::sleep(Duration::from_micros(ahead_us)).await;
+        }
+        next_us.set(clock::mono_us() + HEARTBEAT_PAUSE_US);
+        self.enter().await
     }
 
     /// Returns true if connections have worked for `INTERVAL_US` since the event loop last ran. The

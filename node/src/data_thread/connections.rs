@@ -1,7 +1,7 @@
 //! The connections of clients to this node, and the limits for their number.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
@@ -23,6 +23,9 @@ use crate::status::trace::LogLimiter;
 /// Maximum number of clients that have not logged in. If one more connects, it gets the place of an
 /// older one.
 const STRANGERS_MAX: usize = 1_000;
+/// This many strangers can count as heartbeats of gateways. Further ones are ordinary strangers, because
+/// anybody can send a heartbeat.
+const HEARTBEATS_MAX: usize = STRANGERS_MAX / 4;
 /// Maximum number of refused clients that are still reading the error.
 const REFUSED_MAX: usize = 16;
 /// A refused client must read the error within this time.
@@ -58,6 +61,8 @@ pub(super) struct Connections {
     pub(super) sockets: FxHashMap<ClientId, Rc<ClientSocket>>,
     /// The clients that have not logged in. Ids increase, so the oldest client comes first.
     strangers: BTreeMap<ClientId, Rc<ClientSocket>>,
+    /// The strangers that are heartbeats of gateways.
+    heartbeats: BTreeSet<ClientId>,
     quiet: LogLimiter,
     /// Failed logins have their own limit, so that they cannot hide other lines.
     quiet_logins: LogLimiter,
@@ -138,6 +143,17 @@ impl Connections {
     pub(super) fn close(&mut self, id: ClientId) {
         self.sockets.remove(&id);
         self.strangers.remove(&id);
+        self.heartbeats.remove(&id);
+    }
+
+    pub(super) fn note_heartbeat(&mut self, id: ClientId) {
+        if self.strangers.contains_key(&id) && self.heartbeats.len() < HEARTBEATS_MAX {
+            self.heartbeats.insert(id);
+        }
+    }
+
+    pub(super) fn is_heartbeat(&self, id: ClientId) -> bool {
+        self.heartbeats.contains(&id)
     }
 
     /// Returns the clients that do not use TLS.
@@ -170,6 +186,7 @@ impl Connections {
             limit_stranger(&socket.stream);
         } else {
             self.strangers.remove(&id);
+            self.heartbeats.remove(&id);
             lift_limits(&socket.stream, None);
         }
     }
@@ -181,8 +198,12 @@ impl Connections {
         if limit.is_none() && self.strangers.len() < STRANGERS_MAX {
             return false;
         }
+        // The heartbeat of a gateway is older than its new links, so it would lose its place first.
+        let spares_heartbeats = 2 * self.heartbeats.len() <= self.strangers.len();
+        let candidates =
+            self.strangers.iter().filter(|(id, _)| !(spares_heartbeats && self.is_heartbeat(**id)));
         let (ids, all): (Vec<_>, Vec<_>) =
-            self.strangers.iter().map(|(id, it)| (*id, (it.address, it.opened_at))).unzip();
+            candidates.map(|(id, it)| (*id, (it.address, it.opened_at))).unzip();
         let Some(at) = first_to_close(&all) else { return false };
         let socket = Rc::clone(&self.strangers[&ids[at]]);
         self.close(ids[at]);

@@ -7,7 +7,7 @@ use super::DataThread;
 impl DataThread {
     /// A node that is no longer open closes the connections without a login. Returns their number.
     pub(super) fn set_open(&mut self, is_open: bool) -> usize {
-        self.is_open = is_open;
+        self.data.profile.is_open = is_open;
         if is_open {
             return 0;
         }

@@ -77,7 +77,7 @@ impl ServerView for NodeView<'_> {
     }
 
     fn is_open(&self) -> bool {
-        self.thread.is_open
+        self.thread.data.profile.is_open
     }
 
     fn connections(&self) -> Vec<ConnectionState> {
@@ -95,6 +95,7 @@ impl ServerView for NodeView<'_> {
         ServerFigures {
             settings: config::Behaviour {
                 command_bytes_max: data.command_bytes_max() as u64,
+                redirect: behaviour.redirect && !data.clients.is_link(self.client_id),
                 ..behaviour.clone()
             },
             store: data.store.figures(),

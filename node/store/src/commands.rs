@@ -135,6 +135,12 @@ pub fn lookup(name: &[u8]) -> Option<&'static Spec> {
     candidates.find(|spec| name.eq_ignore_ascii_case(spec.name.as_bytes()))
 }
 
+/// See [`Status::repeatable`](crate::resp::gateway::Status::repeatable).
+pub fn repeatable_names() -> Vec<String> {
+    let all = COMMANDS.iter().chain(COMMANDS.iter().flat_map(|spec| spec.subcommands));
+    all.filter(|spec| spec.is_repeatable()).map(|spec| spec.name.to_owned()).collect()
+}
+
 /// Returns the place at which [`lookup`] begins to search. It is the same for upper and lower case.
 fn first_place(name: &[u8]) -> usize {
     let add = |hash: usize, byte: &u8| {

@@ -138,6 +138,8 @@ pub struct Spec {
     pub publishes: bool,
     /// Whether a subscriber may run the command in RESP2, where replies and messages look alike.
     pub serves_subscribers: bool,
+    /// The error for the clients of a gateway, if the subcommands would lead them around it.
+    pub(crate) error_on_links: Option<&'static str>,
     pub(crate) blocks: Option<Blocks>,
     /// For a subcommand that needs the store only with certain arguments.
     pub(crate) variant: Option<Variant>,
@@ -171,6 +173,14 @@ impl Spec {
 
     pub fn is_write(&self) -> bool {
         matches!(self.handler, Handler::Write(_))
+    }
+
+    /// Whether no call with this name writes data or blocks. A gateway may send such a command twice.
+    pub(crate) fn is_repeatable(&self) -> bool {
+        !matches!(self.handler, Handler::Write(_) | Handler::Transaction(TransactionStep::Exec))
+            && self.blocks.is_none()
+            && self.variant.is_none_or(|variant| variant.spec.is_repeatable())
+            && self.subcommands.iter().all(Spec::is_repeatable)
     }
 
     /// Returns a cursor behind the name of the command, and behind that of a subcommand.
@@ -271,6 +281,7 @@ impl Spec {
             carries_command: false,
             publishes: false,
             serves_subscribers: false,
+            error_on_links: None,
             blocks: None,
             variant: None,
             runs_script: contains(flags, "@scripting"),
@@ -310,6 +321,10 @@ impl Spec {
 
     pub(crate) const fn for_subscribers(self) -> Spec {
         Spec { serves_subscribers: true, ..self }
+    }
+
+    pub(crate) const fn refused_on_links(self, error: Text) -> Spec {
+        Spec { error_on_links: Some(error), ..self }
     }
 
     pub(crate) const fn blocking(self, blocks: Blocks) -> Spec {

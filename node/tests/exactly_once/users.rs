@@ -10,9 +10,9 @@ use store::{Digest, UserChange, UsersRefusal, UsersRequest};
 
 use super::cluster::{Cluster, id_of};
 
-const ALL: &str = "~* &* +@all";
+pub(super) const ALL: &str = "~* &* +@all";
 
-fn password(number: u8) -> String {
+pub(super) fn password(number: u8) -> String {
     format!("{number:064}")
 }
 
@@ -44,19 +44,19 @@ fn try_change(
     panic!("the operator gets no answer");
 }
 
-fn change(cluster: &mut Cluster, place: usize, change: UserChange) {
+pub(super) fn change(cluster: &mut Cluster, place: usize, change: UserChange) {
     try_change(cluster, place, "app", change).unwrap();
 }
 
 /// Returns a cluster with the user `app`, its leader and a follower.
-fn with_user(rules: &str) -> (Cluster, usize, usize) {
+pub(super) fn with_user(rules: &str) -> (Cluster, usize, usize) {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     change(&mut cluster, follower, addition(1, rules));
     cluster.wait(100);
     (cluster, leader, follower)
 }
 
-fn stranger(cluster: &mut Cluster, place: usize) -> ClientId {
+pub(super) fn stranger(cluster: &mut Cluster, place: usize) -> ClientId {
     let state = |id| ConnectionState::new(id, String::new(), String::new(), false, 0);
     cluster.nodes[place].data.clients.open(state)
 }

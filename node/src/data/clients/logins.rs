@@ -31,12 +31,8 @@ impl Clients {
         client_id: ClientId,
         command: Command<'_>,
     ) -> Option<RequestId> {
-        // The barrier must not use up a `CLIENT REPLY SKIP` or a `CLIENT CACHING`.
-        let connection = self.get(client_id)?.connection.clone();
-        let id = self.add_request(client_id, Op::Local, request_bytes(command))?;
-        let client = self.get_mut(client_id)?;
-        client.connection = connection;
-        client.deferred = Some(command.to_buf());
+        let id = self.add_own_request(client_id, Op::Local, request_bytes(command))?;
+        self.get_mut(client_id)?.deferred = Some(command.to_buf());
         self.await_alone(id);
         Some(id)
     }
@@ -44,14 +40,9 @@ impl Clients {
     /// Returns the command behind the barrier, unless its connection was closed meanwhile.
     pub(in crate::data) fn end_barrier(&mut self, id: RequestId) -> Option<CommandBuf> {
         self.change(id.client_id, |client| {
-            client.complete(id.sequence, b"");
+            client.complete_verbatim(id.sequence, Vec::new());
             client.alone = None;
             client.deferred.take().filter(|_| !client.closing)
         })?
-    }
-
-    /// See [`Client::close_now`].
-    pub(in crate::data) fn close_now(&mut self, id: ClientId) {
-        self.change(id, Client::close_now);
     }
 }

@@ -284,7 +284,7 @@ impl Clients {
                 "closed the connection of a client to free memory: {because}, and {why_now}"
             );
             (client.queue, client.watches) = Default::default();
-            client.close_now();
+            client.dismiss_now();
         });
     }
 

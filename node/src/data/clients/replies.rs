@@ -1,9 +1,11 @@
-//! Keeps the replies of a connection in the order of its requests, until they are written.
+//! Keeps the replies of a connection in the order of its requests, until they are written. On the link of a
+//! gateway, each reply and each push gets the header of its frame here.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use rules::rule;
+use store::resp::gateway::{header, kind};
 
 use super::reply_buffer::{ReplyBuffer, SharedBytes};
 use super::{Client, Sequence};
@@ -107,12 +109,24 @@ impl Client {
         self.unanswered(sequence).may_cache_reply
     }
 
+    pub fn wants_reply(&self, sequence: Sequence) -> bool {
+        self.unanswered(sequence).wants_reply
+    }
+
     /// Reads no further request until this one is answered.
     pub(in crate::data) fn pause_behind(&mut self, sequence: Sequence) {
         self.replies.resumes_at = Sequence(sequence.0 + 1);
     }
 
     pub(super) fn add_request(&mut self, op: Op, arrived_us: u64, bytes: usize) -> Sequence {
+        let sequence = self.add_own_request(op, arrived_us, bytes);
+        let request = self.replies.pending.back_mut().expect("it was just added");
+        request.wants_reply = self.connection.wants_next_reply();
+        request.may_cache_reply = self.connection.may_cache_next_reply(self.queue.is_some());
+        sequence
+    }
+
+    pub(super) fn add_own_request(&mut self, op: Op, arrived_us: u64, bytes: usize) -> Sequence {
         let queue = &mut self.replies;
         let sequence = Sequence(queue.front.0 + queue.pending.len() as u64);
         queue.request_bytes += bytes;
@@ -126,8 +140,8 @@ impl Client {
                 protocol: self.connection.protocol,
                 login: self.connection.login(),
             },
-            wants_reply: self.connection.wants_next_reply(),
-            may_cache_reply: self.connection.may_cache_next_reply(self.queue.is_some()),
+            wants_reply: true,
+            may_cache_reply: false,
             stage: Stage::Waiting,
             expected_bytes: 0,
             reply: None,
@@ -173,30 +187,57 @@ impl Client {
 
     /// Stores the reply to a request. Replies are sent in the order of the requests.
     pub(super) fn complete(&mut self, sequence: Sequence, reply: &[u8]) {
-        if !self.unanswered(sequence).wants_reply {
+        let reply = if self.wants_reply(sequence) { reply } else { b"" };
+        let header = self.connection.is_link.then(|| header(kind::REPLY, reply.len()));
+        let header = header.as_slice().as_flattened();
+        if self.drops_replies {
             return self.park(sequence, Vec::new());
         }
         if !self.is_first(sequence) {
-            return self.park(sequence, reply.to_vec());
+            return self.park(sequence, [header, reply].concat());
         }
-        self.replies.ready.copy(reply);
+        self.replies.ready.copy_both(header, reply);
         self.park(sequence, Vec::new());
     }
 
     /// Like [`Client::complete`], but does not copy a reply that can be sent now.
-    pub(super) fn complete_long(&mut self, sequence: Sequence, pieces: Vec<Vec<u8>>) {
-        if !self.unanswered(sequence).wants_reply {
+    pub(super) fn complete_long(&mut self, sequence: Sequence, mut pieces: Vec<Vec<u8>>) {
+        if !self.wants_reply(sequence) {
+            return self.complete(sequence, b"");
+        }
+        if self.connection.is_link {
+            pieces.insert(0, header(kind::REPLY, pieces.iter().map(Vec::len).sum()).to_vec());
+        }
+        self.complete_verbatim(sequence, pieces);
+    }
+
+    /// Answers a request with exactly these bytes.
+    pub(super) fn complete_verbatim(&mut self, sequence: Sequence, pieces: Vec<Vec<u8>>) {
+        if self.drops_replies {
             return self.park(sequence, Vec::new());
         }
         if !self.is_first(sequence) {
             return self.park(sequence, pieces.concat());
         }
-        pieces.into_iter().for_each(|piece| self.replies.ready.push(piece));
+        for piece in pieces {
+            self.replies.ready.push(piece);
+        }
         self.park(sequence, Vec::new());
     }
 
     /// Adds bytes that answer no request, behind all replies that are made so far.
     pub(super) fn push_unasked(&mut self, bytes: &[u8]) {
+        if self.connection.is_link {
+            self.push_verbatim(&header(kind::PUSH, bytes.len()));
+        }
+        self.push_verbatim(bytes);
+    }
+
+    /// Like [`Client::push_unasked`], but adds no header.
+    pub(super) fn push_verbatim(&mut self, bytes: &[u8]) {
+        if self.drops_replies {
+            return;
+        }
         let queue = &mut self.replies;
         if rule!(MessageFollowsEarlierReplies, queue.answered_below > queue.front) {
             let last = &mut queue.pending[(queue.answered_below.0 - 1 - queue.front.0) as usize];
@@ -209,8 +250,11 @@ impl Client {
 
     /// Like [`Client::push_unasked`], but does not copy a long message that can be sent now.
     pub(super) fn push_shared(&mut self, message: &Arc<SharedBytes>) {
-        if self.replies.answered_below > self.replies.front {
-            return self.push_unasked(message.as_slice());
+        if self.connection.is_link {
+            self.push_verbatim(&header(kind::PUSH, message.as_slice().len()));
+        }
+        if self.drops_replies || self.replies.answered_below > self.replies.front {
+            return self.push_verbatim(message.as_slice());
         }
         self.replies.ready.push_shared(message);
     }
@@ -230,7 +274,9 @@ impl Client {
         while let Some(Pending { reply: Some(bytes), .. }) = pending.front_mut() {
             let bytes = std::mem::take(bytes);
             *parked_bytes -= bytes.len();
-            ready.push(bytes);
+            if !self.drops_replies {
+                ready.push(bytes);
+            }
             pending.pop_front();
             front.0 += 1;
         }
@@ -246,6 +292,11 @@ impl Client {
 
     pub(in crate::data) fn unanswered(&self, sequence: Sequence) -> &Pending {
         &self.replies.pending[(sequence.0 - self.replies.front.0) as usize]
+    }
+
+    /// Whether this connection has had no request yet.
+    pub(in crate::data) fn is_new(&self) -> bool {
+        self.is_first(Sequence(0)) && !self.has_pending()
     }
 
     pub fn has_pending(&self) -> bool {
@@ -286,7 +337,7 @@ impl Client {
     }
 
     pub fn has_unsent(&self) -> bool {
-        !self.drops_replies && self.ready_bytes() > 0
+        self.ready_bytes() > 0
     }
 
     pub fn next_write(&self) -> &[u8] {
@@ -313,6 +364,13 @@ impl Client {
     /// because the client would take it for the reply to an earlier request.
     pub fn close_now(&mut self) {
         self.replies.ready = ReplyBuffer::default();
-        (self.closing, self.drops_replies) = (true, true);
+        self.close_behind(b"");
+    }
+
+    /// Like [`Client::close_now`], but first sends the bytes that are ready, and then `last`.
+    pub(super) fn close_behind(&mut self, last: &[u8]) {
+        self.replies.ready.copy(last);
+        self.closing = true;
+        self.drops_replies = true;
     }
 }

@@ -86,11 +86,18 @@ impl ReplyBuffer {
     }
 
     pub(super) fn copy(&mut self, bytes: &[u8]) {
+        self.copy_both(b"", bytes);
+    }
+
+    /// Needs only one allocation for a header and its bytes.
+    pub(super) fn copy_both(&mut self, header: &[u8], bytes: &[u8]) {
         // A partly sent piece must not grow. Otherwise it would never be freed while a client reads slowly.
         let is_partly_sent = self.closed.is_empty() && self.sent_bytes > 0;
         if is_partly_sent || self.open.len() >= PIECE_BYTES {
             self.close_piece();
         }
+        self.open.reserve(header.len() + bytes.len());
+        self.open.extend_from_slice(header);
         self.open.extend_from_slice(bytes);
     }
 

@@ -83,6 +83,12 @@ pub fn authorize(connection: &ConnectionState, spec: &Spec, users: &Users) -> Re
     if connection.is_stranger() && !spec.serves_strangers {
         return Err(Reply::error(if users.is_empty() { NO_USERS } else { NO_LOGIN }));
     }
+    if connection.is_link
+        && let Some((container, _)) = spec.name.split_once('|')
+        && let Some(error) = super::lookup(container.as_bytes()).and_then(|it| it.error_on_links)
+    {
+        return Err(Reply::error(error));
+    }
     if connection.expects_only_messages() && !spec.serves_subscribers {
         return Err(Reply::error(format!(
             "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \

@@ -10,10 +10,13 @@ use crate::spec::{
 };
 use crate::state::{Outcome, View, error};
 
+/// Libraries recognise a single Redis by the first words.
+const NO_CLUSTER: &str =
+    "ERR This instance has cluster support disabled: use the gateway like a single Redis";
 const MODE_FLAGS: &str = "loading stale fast @connection";
 
 pub(super) const COMMANDS: &[Spec] = &[
-    container("cluster", SUBCOMMANDS),
+    container("cluster", SUBCOMMANDS).refused_on_links(NO_CLUSTER),
     // `ASKING` has no effect, because hash slots never move.
     answer("asking", 1, "fast @connection", |_, _| Ok(Reply::OK)),
     // These two commands have no effect, because every node serves reads and writes.

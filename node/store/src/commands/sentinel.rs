@@ -6,8 +6,10 @@ use super::cluster::node_name;
 use crate::resp::Reply;
 use crate::spec::{ClusterView, CommandContext, MemberView, Spec, answer, container, help};
 
-pub(super) const COMMANDS: &[Spec] = &[container("sentinel", SUBCOMMANDS)];
+pub(super) const COMMANDS: &[Spec] =
+    &[container("sentinel", SUBCOMMANDS).refused_on_links(NO_SENTINEL)];
 
+const NO_SENTINEL: &str = "ERR a gateway is no Sentinel: use it like a single Redis";
 const FLAGS: &str = "admin only_sentinel";
 
 const SUBCOMMANDS: &[Spec] = &[

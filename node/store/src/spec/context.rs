@@ -36,6 +36,8 @@ pub struct ConnectionState {
     pub library_name: String,
     pub library_version: String,
     pub no_evict: bool,
+    /// Whether the client is behind a gateway.
+    pub is_link: bool,
     /// Whether the client waits for a key, as in `BLPOP`.
     pub is_blocked: bool,
     /// The number of subscriptions for each [`Topic`](crate::Topic).

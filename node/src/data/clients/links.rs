@@ -1,0 +1,97 @@
+//! The connections of gateways. `replies.rs` puts all ordinary output of a link into frames.
+//!
+//! A link can close in two ways. If it just *ends*, the gateway moves its client to another node. If the
+//! node *dismisses* the client, it sends [`Frame::Close`], and the gateway closes the client too.
+
+use rules::rule;
+use store::resp::gateway::{Frame, Status};
+
+use super::{Client, ClientId, Clients, RequestId};
+use crate::status::metrics::{Code, Op};
+
+/// A dismissed link with more unsent bytes gets no [`Frame::Close`]. The node could not drop these bytes
+/// before that frame, because a part of their first frame may be sent already.
+const DISMISSED_BYTES_MAX: usize = 64 << 10;
+
+fn bytes_of(frame: &Frame<'_>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    frame.put(&mut bytes);
+    bytes
+}
+
+impl Client {
+    /// Like [`Client::close_now`], but the client must not move to another node.
+    pub(super) fn dismiss_now(&mut self) {
+        let takes_frame = !self.drops_replies && self.unread_bytes() <= DISMISSED_BYTES_MAX;
+        if rule!(DismissedClientDoesNotMove, self.connection.is_link) && takes_frame {
+            self.close_behind(&bytes_of(&Frame::Close));
+        } else {
+            self.close_now();
+        }
+    }
+}
+
+impl Clients {
+    pub fn is_link(&self, id: ClientId) -> bool {
+        self.get(id).is_some_and(|client| client.connection.is_link)
+    }
+
+    /// Like [`Clients::add_request`], for a request of the node or the gateway. `CLIENT REPLY` and
+    /// `CLIENT CACHING` do not apply to it.
+    pub fn add_own_request(
+        &mut self,
+        client_id: ClientId,
+        op: Op,
+        bytes: usize,
+    ) -> Option<RequestId> {
+        self.add_with(client_id, |client, now_us| client.add_own_request(op, now_us, bytes))
+    }
+
+    /// Answers a request with whole frames. Long pieces are not copied.
+    pub fn complete_frames(&mut self, id: RequestId, pieces: Vec<Vec<u8>>) {
+        self.finish(id, Code::Ok, |client| client.complete_verbatim(id.sequence, pieces));
+    }
+
+    pub fn complete_frame(&mut self, id: RequestId, frame: &Frame<'_>) {
+        self.complete_frames(id, vec![bytes_of(frame)]);
+    }
+
+    /// Sends a frame that ends no request, behind all replies that are made so far. Does nothing if the
+    /// connection is no link.
+    pub fn send_frame(&mut self, id: ClientId, frame: &Frame<'_>) {
+        if self.is_link(id) {
+            self.change(id, |client| client.push_verbatim(&bytes_of(frame)));
+        }
+    }
+
+    /// The metrics do not count a heartbeat as a request.
+    pub(in crate::data) fn answer_heartbeat(&mut self, id: ClientId, status: Status) {
+        let (now_us, frame) = (self.now_us, bytes_of(&Frame::Status(Box::new(status))));
+        self.change(id, |client| {
+            client.is_heartbeat = true;
+            let sequence = client.add_own_request(Op::Local, now_us, 0);
+            client.complete_verbatim(sequence, vec![frame]);
+        });
+    }
+
+    /// Ends a link behind the frames that are ready. Call this before a refusal that another node may not
+    /// give. Does nothing if the connection is no link.
+    pub fn end_link(&mut self, id: ClientId) {
+        if rule!(LinkEndsInsteadOfRefusal, self.is_link(id)) {
+            self.change(id, |client| client.close_behind(b""));
+            self.progressed(id);
+        }
+    }
+
+    /// Closes a connection on purpose, and answers no further request.
+    pub fn dismiss_now(&mut self, id: ClientId) {
+        self.change(id, Client::dismiss_now);
+        self.progressed(id);
+    }
+
+    /// Closes a connection on purpose. Its last request must be answered already.
+    pub fn dismiss_after_replies(&mut self, id: ClientId) {
+        self.send_frame(id, &Frame::Close);
+        self.close_after_replies(id);
+    }
+}

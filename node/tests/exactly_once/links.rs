@@ -1,0 +1,214 @@
+//! The node's side of the links of a gateway. The tests send its requests, and read the frames.
+
+use config::Behaviour;
+use node::data::clients::ClientId;
+use store::UserChange;
+use store::resp::CommandBuf;
+use store::resp::gateway::{Frame, NAME, Request, Status, VERSION};
+
+use super::answering;
+use super::cluster::Cluster;
+use super::users::{ALL, change, password, stranger, with_user};
+use super::waiting::tell;
+
+/// A connection of a gateway.
+#[derive(Clone, Copy)]
+pub(super) struct Link {
+    pub(super) place: usize,
+    pub(super) id: ClientId,
+}
+
+impl Link {
+    pub(super) fn open(cluster: &mut Cluster, place: usize) -> Link {
+        Link { place, id: cluster.client(place) }.greet(cluster)
+    }
+
+    pub(super) fn open_as_stranger(cluster: &mut Cluster, place: usize) -> Link {
+        Link { place, id: stranger(cluster, place) }.greet(cluster)
+    }
+
+    pub(super) fn log_in(cluster: &mut Cluster, place: usize) -> Link {
+        let link = Link::open_as_stranger(cluster, place);
+        assert_eq!(link.ask(cluster, &format!("AUTH app {}", password(1))), "Reply(+OK)");
+        link
+    }
+
+    fn greet(self, cluster: &mut Cluster) -> Link {
+        self.request(cluster, &Request::Link { version: VERSION, cluster_uuid: String::new() });
+        self
+    }
+
+    pub(super) fn request(self, cluster: &mut Cluster, request: &Request) {
+        let command = CommandBuf::of([NAME, &borsh::to_vec(request).unwrap()]);
+        let now = cluster.now(self.place);
+        answering::send(&mut cluster.nodes[self.place].data, now, self.id, command.as_command());
+    }
+
+    pub(super) fn ask(self, cluster: &mut Cluster, lines: &str) -> String {
+        cluster.send(self.place, self.id, lines);
+        self.frames(cluster)
+    }
+
+    /// Waits a moment, and returns the new frames as text: `Reply(+OK) End`.
+    pub(super) fn frames(self, cluster: &mut Cluster) -> String {
+        Vec::from_iter(parse(&self.bytes(cluster)).iter().map(show)).join(" ")
+    }
+
+    pub(super) fn bytes(self, cluster: &mut Cluster) -> Vec<u8> {
+        cluster.wait(200);
+        cluster.nodes[self.place].data.clients.get_mut(self.id).unwrap().take_replies()
+    }
+
+    pub(super) fn has_ended(self, cluster: &Cluster) -> bool {
+        cluster.is_closing(self.place, self.id)
+    }
+}
+
+pub(super) fn parse(mut bytes: &[u8]) -> Vec<Frame<'_>> {
+    let mut frames = Vec::new();
+    while !bytes.is_empty() {
+        frames.push(Frame::take(&mut bytes).expect("a frame").expect("a whole frame"));
+    }
+    frames
+}
+
+/// Leaves out the lengths of bulk strings.
+pub(super) fn show(frame: &Frame<'_>) -> String {
+    let (kind, bytes) = match frame {
+        Frame::Reply(bytes) => ("Reply", bytes),
+        Frame::Executed(bytes) => ("Executed", bytes),
+        Frame::Push(bytes) => ("Push", bytes),
+        Frame::Message(_, bytes) => ("Message", bytes),
+        Frame::Refusal(bytes) => ("Refusal", bytes),
+        Frame::Position(_) => return "Position".into(),
+        Frame::Status(_) => return "Status".into(),
+        other => return format!("{other:?}"),
+    };
+    let lines = str::from_utf8(bytes).expect("the tests use text").lines();
+    let words = Vec::from_iter(lines.filter(|line| !line.starts_with('$') || *line == "$-1"));
+    format!("{kind}({})", words.join(" "))
+}
+
+const HEARTBEAT: Request = Request::Status { version: VERSION, with_commands: true };
+
+fn status(cluster: &mut Cluster, place: usize) -> Status {
+    let heartbeat = Link { place, id: stranger(cluster, place) };
+    heartbeat.request(cluster, &HEARTBEAT);
+    match &parse(&heartbeat.bytes(cluster))[..] {
+        [Frame::Status(status)] => Status::clone(status),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn status_tells_a_stranger_who_serves_and_which_commands_it_may_repeat() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let Status { serves, leads, members, repeatable, .. } = status(&mut cluster, leader);
+    assert!(serves && leads);
+    assert_eq!(members, [1, 2, 3].map(|id| (id, format!("host{id}:7379"))));
+    for name in ["get", "ping", "client|id", "config|get", "eval_ro", "xinfo|stream"] {
+        assert!(repeatable.contains(&name.into()), "{name}");
+    }
+    for name in ["set", "publish", "xread", "blpop", "exec", "config", "config|set", "script"] {
+        assert!(!repeatable.contains(&name.into()), "{name}");
+    }
+    assert!(matches!(status(&mut cluster, follower), Status { serves: true, leads: false, .. }));
+    cluster.cut_off(follower);
+    cluster.wait(1_000);
+    assert!(!status(&mut cluster, follower).serves);
+}
+
+#[test]
+pub(crate) fn link_of_another_cluster_or_version_is_refused() {
+    let (mut cluster, place, _) = Cluster::with_follower();
+    for (version, uuid) in [(VERSION, "other"), (VERSION + 1, "")] {
+        let link = Link { place, id: cluster.client(place) };
+        link.request(&mut cluster, &Request::Link { version, cluster_uuid: uuid.into() });
+        assert!(!cluster.nodes[place].data.clients.has_room(link.id), "its commands are executed");
+        assert!(link.frames(&mut cluster).starts_with("Refusal(-ERR this node"));
+    }
+}
+
+#[test]
+fn each_reply_and_each_push_is_one_frame() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let long = "v".repeat(700_000);
+    tell(&mut cluster, leader, &format!("MSET k 1 long {long}"));
+    let link = Link::open(&mut cluster, follower);
+    let frames = link.ask(&mut cluster, "GET long; PING; GET k");
+    assert!(frames == format!("Reply({long}) Reply(+PONG) Reply(1)"));
+    assert_eq!(link.ask(&mut cluster, "CLIENT REPLY SKIP; GET long"), "Reply() Reply()");
+    // A wrong password waits behind a barrier, which has no frame.
+    let frames = link.ask(&mut cluster, &format!("AUTH app {}", password(1)));
+    assert!(frames.starts_with("Reply(-WRONGPASS"), "{frames}");
+    link.ask(&mut cluster, "HELLO 3; CLIENT TRACKING ON; GET k");
+    tell(&mut cluster, leader, "SET k 2");
+    assert_eq!(link.frames(&mut cluster), "Push(>2 invalidate *1 k)");
+    let frames = link.ask(&mut cluster, "SUBSCRIBE a b");
+    assert!(frames.ends_with("Reply(>3 subscribe a :1 >3 subscribe b :2)"), "{frames}");
+}
+
+#[test]
+fn request_of_a_gateway_keeps_its_place_and_is_no_command_of_the_client() {
+    let (mut cluster, _, follower) = Cluster::with_follower();
+    let link = Link::open(&mut cluster, follower);
+    cluster.send(follower, link.id, "GET k; CLIENT REPLY SKIP");
+    link.request(&mut cluster, &HEARTBEAT);
+    assert_eq!(
+        link.ask(&mut cluster, "PING; MULTI"),
+        "Reply($-1) Reply() Status Reply() Reply(+OK)"
+    );
+    link.request(&mut cluster, &HEARTBEAT);
+    let error = "Reply(-ERR GATEWAY is only for `paxosctl gateway`)";
+    assert_eq!(
+        link.ask(&mut cluster, "GATEWAY; GATEWAY secret"),
+        format!("Status {error} {error}")
+    );
+}
+
+#[test]
+fn link_is_never_led_to_another_node() {
+    let behaviour = Behaviour { redirect: true, ..Behaviour::default() };
+    let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
+    let follower = (cluster.leader() + 1) % 3;
+    let link = Link::open(&mut cluster, follower);
+    assert_eq!(link.ask(&mut cluster, "GET k"), "Reply($-1)");
+    for line in ["CLUSTER SLOTS", "SENTINEL MASTERS"] {
+        assert!(link.ask(&mut cluster, line).ends_with("like a single Redis)"), "{line}");
+    }
+}
+
+#[test]
+pub(crate) fn isolated_node_ends_its_links_without_an_error() {
+    let (mut cluster, _, follower) = Cluster::with_follower();
+    let subscriber = Link::open(&mut cluster, follower);
+    subscriber.ask(&mut cluster, "SUBSCRIBE news");
+    cluster.cut_off(follower);
+    cluster.wait(1_000);
+    let mut links = vec![subscriber];
+    for lines in ["GET k; PING", "SUBSCRIBE news", &format!("AUTH app {}", password(1))] {
+        let link = Link::open(&mut cluster, follower);
+        cluster.send(follower, link.id, lines);
+        links.push(link);
+    }
+    subscriber.frames(&mut cluster);
+    cluster.wait(6_000);
+    for link in links {
+        assert_eq!(link.frames(&mut cluster), "");
+        assert!(link.has_ended(&cluster));
+    }
+}
+
+#[test]
+pub(crate) fn client_that_is_closed_on_purpose_is_told_not_to_move() {
+    let (mut cluster, leader, follower) = with_user(ALL);
+    let link = Link::log_in(&mut cluster, follower);
+    cluster.send(follower, link.id, "GET k");
+    cluster.nodes[follower].data.clients.refuse_protocol(link.id, b"-ERR Protocol error\r\n");
+    assert_eq!(link.frames(&mut cluster), "Reply($-1) Reply(-ERR Protocol error) Close");
+
+    let link = Link::log_in(&mut cluster, follower);
+    cluster.send(follower, link.id, "PING");
+    change(&mut cluster, leader, UserChange::Remove);
+    assert_eq!(link.frames(&mut cluster), "Reply(+PONG) Close");
+}
