@@ -1,0 +1,49 @@
+//! The memory of a gateway.
+
+use gateway_core::Reason;
+use resp::gateway::Frame::Reply;
+
+use crate::stage::{MEMORY_BYTES_MAX, OK, Stage};
+
+#[test]
+fn client_that_never_reads_is_closed_alone() {
+    let mut stage = Stage::new(&["n1"]);
+    let (modest, greedy) = (stage.gateway.accept(), stage.gateway.accept());
+    stage.send(modest, "GET k");
+    stage.send(greedy, "GET large");
+    stage.expect("link; GET large", &[Reply(&vec![b'x'; 2 << 20])]);
+    let (link, _) = stage.link();
+    assert!(!stage.gateway.may_read(link));
+    for _ in 0..MEMORY_BYTES_MAX / 64 {
+        stage.send(greedy, "GET large");
+        assert!(stage.gateway.figures().memory_bytes <= MEMORY_BYTES_MAX);
+    }
+    assert!(stage.is_closed(greedy));
+    assert_eq!(stage.reasons(), [Reason::Memory]);
+    stage.expect("link; GET k", &[Reply(OK)]);
+    assert_eq!(stage.replies(modest), "+OK\r\n");
+    assert_eq!(stage.gateway.figures().memory_bytes, 0);
+}
+
+#[test]
+fn slow_node_pauses_a_fast_client() {
+    let mut stage = Stage::new(&["n1"]);
+    let client = stage.gateway.accept();
+    while stage.gateway.may_read(client) {
+        stage.send(client, "GET k");
+    }
+    assert_eq!(stage.reasons(), []);
+    let (link, _) = stage.link();
+    stage.answer(link, &[Reply(OK)]);
+    assert!(stage.gateway.may_read(client));
+}
+
+#[test]
+fn error_for_a_too_long_command_follows_the_earlier_replies() {
+    let mut stage = Stage::new(&["n1"]);
+    let client = stage.gateway.accept();
+    stage.send(client, "GET k; *1; $5000000");
+    stage.expect("link; GET k", &[Reply(OK)]);
+    assert!(stage.replies(client).starts_with("+OK\r\n-ERR Protocol error: invalid bulk length"));
+    assert!(stage.is_closed(client));
+}

@@ -1,0 +1,6 @@
+//! Scripts in which the test plays the nodes. `node/tests` runs the gateway against real nodes.
+
+mod limits;
+mod members;
+mod moves;
+mod stage;

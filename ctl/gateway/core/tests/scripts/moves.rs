@@ -1,0 +1,118 @@
+//! What a client's link carries, before and after a move.
+
+use gateway_core::{Reason, Socket};
+use resp::CommandBuf;
+use resp::gateway::Frame::{Blocked, Close, End, Executed, Reply, Unknown};
+
+use crate::stage::{HOLD_TICKS, OK, Stage};
+
+/// Returns a client whose write is on its way to n1.
+fn writing(command: &str) -> (Stage, Socket) {
+    let mut stage = Stage::new(&["n1"]);
+    let client = stage.gateway.accept();
+    stage.send(client, command);
+    stage.expect("link; open 1", &[End]);
+    stage.expect(&format!("chunk 1.1+0; {command}"), &[]);
+    (stage, client)
+}
+
+#[test]
+fn pipeline_continues_behind_the_last_executed_command() {
+    let mut stage = Stage::new(&["n1"]);
+    let client = stage.gateway.accept();
+    stage.send(client, "GET n; Object Encoding n; INCR n; GET n; INCR n");
+    stage.expect("link; GET n; Object Encoding n", &[Reply(b"a"), Reply(b"b")]);
+    stage.expect("open 1", &[End]);
+    stage.expect("chunk 1.1+2; INCR n", &[Executed(b"c")]);
+    stage.break_link();
+    stage.expect("link; settle 1.1", &[Executed(b"c"), Executed(b"d"), End]);
+    stage.expect("chunk 1.2+0; INCR n", &[Executed(b"e"), End]);
+    assert_eq!(stage.replies(client), "abcde");
+}
+
+#[test]
+fn new_link_gets_the_last_successful_settings() {
+    let mut stage = Stage::new(&["n1"]);
+    let client = stage.gateway.accept();
+    let commands = "SELECT 1; HELLO 3 AUTH app right SETNAME me; SELECT 2; AUTH wrong";
+    stage.send(client, commands);
+    stage.expect(&format!("link; {commands}"), &[Reply(OK), Reply(OK), Reply(OK), Reply(b"-NO")]);
+    stage.break_link();
+    stage.send(client, "GET k");
+    stage.expect("link; AUTH app right; HELLO 3; SELECT 2; CLIENT SETNAME me", &vec![Reply(OK); 4]);
+    stage.expect("GET k", &[]);
+}
+
+#[test]
+fn writes_behind_a_refused_multi_get_a_number() {
+    let mut stage = Stage::new(&["n1"]);
+    let client = stage.gateway.accept();
+    stage.send(client, "MULTI; INCR n; EXEC");
+    stage.expect("link; MULTI; INCR n", &[Reply(b"-NOPERM\r\n")]);
+    stage.break_link();
+    stage.expect("link; open 1", &[End]);
+    stage.expect("chunk 1.1+0; INCR n", &[]);
+}
+
+#[test]
+fn client_is_closed_without_a_reply_if_no_node_knows_the_outcome() {
+    let (mut stage, client) = writing("INCR n");
+    stage.break_link();
+    for address in ["n2", "n3", "n1"] {
+        assert_eq!(stage.link().1, address);
+        stage.pass(u64::from(address == "n3"));
+        stage.expect("link; settle 1.1", &[Unknown]);
+    }
+    assert!(stage.is_closed(client));
+    assert_eq!(stage.reasons(), [Reason::UnknownOutcome]);
+}
+
+#[test]
+fn without_a_cluster_only_an_unsent_write_gets_an_error() {
+    let (mut stage, in_doubt) = writing("INCR n");
+    stage.nodes.clear();
+    stage.pass(10);
+    let late = stage.gateway.accept();
+    stage.send(late, "INCR n");
+    stage.pass(HOLD_TICKS - 10);
+    assert_eq!(stage.reasons(), []);
+    stage.pass(10);
+    assert!(stage.is_closed(in_doubt));
+    assert!(stage.replies(late).starts_with("-CLUSTERDOWN"));
+}
+
+#[test]
+fn pop_of_a_client_that_has_left_becomes_void() {
+    let (mut stage, client) = writing("BLPOP jobs 0");
+    stage.expect("", &[Blocked(CommandBuf::of(["BLPOP", "jobs", "0"]).as_command())]);
+    stage.end(client);
+    stage.expect("link; settle 1.1", &[End]);
+    assert!(stage.is_closed(client));
+}
+
+#[test]
+fn killed_client_does_not_repeat_its_write() {
+    let (mut stage, client) = writing("INCR n");
+    stage.expect("", &[Close]);
+    stage.expect("link; settle 1.1", &[End]);
+    assert!(stage.is_closed(client));
+}
+
+#[test]
+fn stopping_gateway_answers_the_commands_that_have_arrived() {
+    let (mut stage, client) = writing("INCR n");
+    stage.send(client, "GET n");
+    stage.gateway.stop();
+    stage.expect("", &[Executed(b"a"), End]);
+    stage.expect("GET n", &[Reply(b"b")]);
+    assert_eq!(stage.replies(client), "ab");
+    assert_eq!(stage.gateway.figures().client_count, 0);
+}
+
+#[test]
+fn client_cannot_speak_for_the_gateway() {
+    let (mut stage, client) = writing("INCR n");
+    stage.send(client, "GATEWAY \"\\x05\"");
+    stage.expect("", &[Executed(OK), End]);
+    stage.expect("chunk 1.2+0; GATEWAY", &[]);
+}

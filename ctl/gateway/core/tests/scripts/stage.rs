@@ -1,0 +1,174 @@
+//! A gateway whose heartbeats are answered from a table. The test reads and answers its links.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gateway_core::{Event, Gateway, Output, Reason, Settings, Socket, TICK_US};
+use resp::gateway::{Frame, Request, Status};
+use resp::{Command, RequestLimits, RequestParser};
+
+pub(crate) const HOLD_TICKS: u64 = 50;
+pub(crate) const MEMORY_BYTES_MAX: usize = 8 << 20;
+pub(crate) const OK: &[u8] = b"+OK\r\n";
+
+pub(crate) struct Stage {
+    pub(crate) gateway: Gateway,
+    /// The status at each address. All other addresses are silent.
+    pub(crate) nodes: BTreeMap<String, Status>,
+    now_us: u64,
+    heartbeats: BTreeMap<Socket, String>,
+    links: BTreeMap<Socket, String>,
+    closed: BTreeSet<Socket>,
+    reasons: Vec<Reason>,
+}
+
+pub(crate) fn status(node: u32, members: &[u32]) -> Status {
+    Status {
+        cluster_uuid: "first".into(),
+        cluster_name: "jobs".into(),
+        node,
+        serves: true,
+        leads: node == members[0],
+        is_open: true,
+        command_bytes_max: 4 << 20,
+        members: members.iter().map(|id| (*id, format!("n{id}"))).collect(),
+        repeatable: vec!["get".into(), "object|encoding".into()],
+    }
+}
+
+impl Stage {
+    /// The members are n1 to n3, and n1 leads.
+    pub(crate) fn new(seeds: &[&str]) -> Stage {
+        let gateway = Gateway::new(Settings {
+            seeds: seeds.iter().map(|seed| seed.to_string()).collect(),
+            hold_us: HOLD_TICKS * TICK_US,
+            memory_bytes_max: MEMORY_BYTES_MAX,
+            secret: 0,
+        });
+        let (nodes, heartbeats, links, closed, reasons) = Default::default();
+        let mut stage = Stage { gateway, nodes, now_us: 0, heartbeats, links, closed, reasons };
+        stage.set_members(&[1, 2, 3]);
+        stage.pass(2);
+        stage
+    }
+
+    /// The first member leads.
+    pub(crate) fn set_members(&mut self, members: &[u32]) {
+        self.nodes = members.iter().map(|id| (format!("n{id}"), status(*id, members))).collect();
+    }
+
+    pub(crate) fn pass(&mut self, ticks: u64) {
+        for _ in 0..ticks {
+            self.now_us += TICK_US;
+            self.gateway.tick(self.now_us);
+            self.take_outputs();
+            for (socket, address) in self.heartbeats.clone() {
+                let Some(status) = self.nodes.get(&address).cloned() else { continue };
+                if !self.take(socket).is_empty() {
+                    self.answer(socket, &[Frame::Status(Box::new(status))]);
+                }
+            }
+        }
+    }
+
+    fn take_outputs(&mut self) {
+        while let Some(output) = self.gateway.next_output() {
+            match output {
+                Output::Connect { socket, address } => {
+                    let is_link = show(self.gateway.unsent(socket)).starts_with("link");
+                    let sockets = if is_link { &mut self.links } else { &mut self.heartbeats };
+                    sockets.insert(socket, address);
+                }
+                Output::Close(socket) => {
+                    self.links.remove(&socket);
+                    self.heartbeats.remove(&socket);
+                    self.closed.insert(socket);
+                }
+                Output::Event(Event::ClientClosed(reason)) => self.reasons.push(reason),
+                Output::Write(_) | Output::Read(_) | Output::Event(_) => {}
+            }
+        }
+    }
+
+    /// Sends inline commands, which `; ` separates.
+    pub(crate) fn send(&mut self, client: Socket, commands: &str) {
+        let lines = commands.replace("; ", "\r\n") + "\r\n";
+        self.gateway.received(self.now_us, client, lines.as_bytes());
+    }
+
+    pub(crate) fn answer(&mut self, socket: Socket, frames: &[Frame<'_>]) {
+        let mut bytes = Vec::new();
+        for frame in frames {
+            frame.put(&mut bytes);
+        }
+        self.gateway.received(self.now_us, socket, &bytes);
+    }
+
+    /// Returns the newest open link and its address.
+    pub(crate) fn link(&mut self) -> (Socket, String) {
+        self.take_outputs();
+        let (socket, address) = self.links.last_key_value().expect("a link is open");
+        (*socket, address.clone())
+    }
+
+    /// Checks what the newest link has sent, and answers it.
+    #[track_caller]
+    pub(crate) fn expect(&mut self, requests: &str, answers: &[Frame<'_>]) {
+        let (link, _) = self.link();
+        assert_eq!(show(&self.take(link)), requests);
+        self.answer(link, answers);
+    }
+
+    pub(crate) fn break_link(&mut self) {
+        let (link, _) = self.link();
+        self.end(link);
+    }
+
+    pub(crate) fn end(&mut self, socket: Socket) {
+        self.gateway.ended(self.now_us, socket);
+    }
+
+    fn take(&mut self, socket: Socket) -> Vec<u8> {
+        let bytes = self.gateway.unsent(socket).to_vec();
+        self.gateway.sent(socket, bytes.len());
+        bytes
+    }
+
+    pub(crate) fn replies(&mut self, client: Socket) -> String {
+        String::from_utf8(self.take(client)).expect("the scripts use text")
+    }
+
+    pub(crate) fn is_closed(&mut self, socket: Socket) -> bool {
+        self.take_outputs();
+        self.closed.contains(&socket)
+    }
+
+    pub(crate) fn reasons(&mut self) -> &[Reason] {
+        self.take_outputs();
+        &self.reasons
+    }
+}
+
+fn show(mut bytes: &[u8]) -> String {
+    let (mut parser, limits) = (RequestParser::default(), RequestLimits::authenticated(1 << 30));
+    let mut shown = Vec::new();
+    while let Some(request) = parser.parse(bytes, &limits).expect("valid RESP") {
+        shown.push(show_command(request.command));
+        bytes = &bytes[request.consumed..];
+    }
+    shown.join("; ")
+}
+
+/// A chunk appears as `chunk SESSION.NUMBER+FURTHER`.
+fn show_command(command: Command<'_>) -> String {
+    match Request::read(command) {
+        None => Vec::from_iter(command.words().map(String::from_utf8_lossy)).join(" "),
+        Some(Request::Link { .. }) => "link".into(),
+        Some(Request::Open(session)) => format!("open {}", session.0),
+        Some(Request::Chunk(chunk)) => {
+            let further_count = Command::decode(&chunk.further).len();
+            format!("chunk {}.{}+{further_count}", chunk.id.session.0, chunk.id.number)
+        }
+        Some(Request::Settle(id)) => format!("settle {}.{}", id.session.0, id.number),
+        Some(other) => format!("{other:?}"),
+    }
+}
