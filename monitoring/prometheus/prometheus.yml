@@ -37,3 +37,17 @@ scrape_configs:
     file_sd_configs:
       - files: [targets/*.json]
         refresh_interval: 10s
+
+  # Gateways have their own job, so that no rule counts them as nodes.
+  - job_name: paxos-gateway
+    sample_limit: 1000
+    follow_redirects: false
+    body_size_limit: 1MB
+    honor_timestamps: false
+    metric_relabel_configs:
+      - action: keep
+        source_labels: [__name__]
+        regex: '(paxos_gateway|process)_\w+'
+    file_sd_configs:
+      - files: [gateways.yml]
+        refresh_interval: 10s

@@ -64,7 +64,7 @@ fn register<T: MetricVecBuilder + 'static>(
     Ok(family)
 }
 
-/// All metrics of one node.
+/// All metrics of one node, or of one gateway.
 pub struct Exposition {
     registry: Registry,
     families: BTreeMap<&'static str, Family>,
@@ -77,7 +77,7 @@ impl Default for Exposition {
 }
 
 impl Exposition {
-    fn new(table: &[Metric]) -> prometheus::Result<Exposition> {
+    pub fn new(table: &[Metric]) -> prometheus::Result<Exposition> {
         let registry = Registry::new();
         registry.register(Box::new(process::Process))?;
         let family = |metric: &Metric| Ok((metric.name, Family::new(metric, &registry)?));

@@ -1,5 +1,7 @@
 //! A small HTTP client for the pages of nodes. A node always answers with a status code, a
-//! `Content-Length` and a short text.
+//! `Content-Length` and a short text. Nodes and gateways answer with [`server`].
+
+pub mod server;
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;

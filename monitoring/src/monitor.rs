@@ -2,7 +2,7 @@
 //! starts the processes.
 //!
 //! ```text
-//! <dir>/prometheus/prometheus.yml, alertmanagers.json, rules/*.yml, targets/<cluster>.json, data/
+//! <dir>/prometheus/prometheus.yml, alertmanagers.json, gateways.yml, rules/*.yml, targets/<cluster>.json, data/
 //! <dir>/grafana/grafana.ini, provisioning/…, dashboards/*.json, data/
 //! ```
 
@@ -83,7 +83,8 @@ const FILES: [(&str, &str); 8] = [
 
 /// A template of Prometheus that links to the runbook at a node that runs. If no node runs, the
 /// alert names the file in the repository instead.
-const RUNBOOK_LINK: &str = "{{ with query `up == 1` }}http://{{ . | first | label `instance` }}\
+const RUNBOOK_LINK: &str = "{{ with query `up{job='paxos'} == 1` }}\
+                            http://{{ . | first | label `instance` }}\
                             /runbook{{ else }}monitoring/RUNBOOK.md{{ end }}";
 
 /// Returns all files for a cluster with these nodes. `dir` must be absolute, because Grafana's
@@ -155,8 +156,13 @@ pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
     for folder in ["prometheus/data", "grafana/data", "prometheus/targets"] {
         fs::create_dir_all(dir.join(folder))?;
     }
-    let empty_list = (!dir.join(ALERTMANAGERS).exists()).then(|| alertmanagers_file(&[]));
-    for File { path, text } in empty_list.iter().chain(files) {
+    let gateways = File {
+        path: "prometheus/gateways.yml".to_owned(),
+        text: include_str!("../prometheus/gateways.yml").to_owned(),
+    };
+    let empty_lists = [alertmanagers_file(&[]), gateways];
+    let missing = empty_lists.iter().filter(|list| !dir.join(&list.path).exists());
+    for File { path, text } in missing.chain(files) {
         let path = dir.join(path);
         let parent = path.parent().expect("the path of each file begins with `dir`");
         fs::create_dir_all(parent)?;

@@ -2,6 +2,8 @@
 //!
 //! `2026-12-21T03:11:42.123456Z  INFO elected ballot=7.2`
 
+mod log_limiter;
+
 use std::fmt::{self, Write};
 
 use tracing::level_filters::LevelFilter;
@@ -10,6 +12,8 @@ use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::debug_fn;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{fmt as lines, registry, reload};
+
+pub use log_limiter::LogLimiter;
 
 /// Reads a filter, which selects events by their level and their target (the module that writes the
 /// event). For example, `info,node=debug` selects level `info` and above, and for targets that

@@ -84,8 +84,12 @@ fn expressions(rules: &str) -> Vec<String> {
     found
 }
 
+fn all_metrics() -> impl Iterator<Item = &'static metrics::Metric> {
+    metrics::TABLE.iter().chain(metrics::gateway::TABLE)
+}
+
 fn known(series: &str) -> bool {
-    let is_ours = metrics::TABLE.iter().any(|metric| match metric.kind {
+    let is_ours = all_metrics().any(|metric| match metric.kind {
         Kind::Histogram(_) => {
             let suffix = series.strip_prefix(metric.name).unwrap_or_default();
             ["_bucket", "_sum", "_count"].contains(&suffix)
@@ -113,7 +117,7 @@ fn every_metric_is_used_by_a_dashboard_or_rule() {
     let panels = panels::queries().into_iter().map(|(_, query)| query);
     let watched: Vec<String> = rules.into_iter().chain(panels).collect();
     let watched: BTreeSet<&str> = watched.iter().flat_map(|text| series_names(text)).collect();
-    for metric in metrics::TABLE {
+    for metric in all_metrics() {
         let name = metric.name;
         let series = [name.to_owned(), format!("{name}_bucket")];
         assert!(
@@ -222,6 +226,7 @@ fn alert_about_a_dead_node_links_to_the_runbook_at_a_running_node() {
 rule_files: [rules/alerts.yml]
 tests:
   - input_series:
+      - {series: 'up{job="paxos-gateway",instance="app:7382"}', values: '1x9'}
       - {series: 'up{job="paxos",node="n1",instance="n1:7381"}', values: '0x9'}
       - {series: 'up{job="paxos",node="n2",instance="n2:7381"}', values: '1x9'}
     alert_rule_test: [{eval_time: 2m, alertname: PaxosNodeDown}]

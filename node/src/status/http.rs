@@ -8,7 +8,6 @@
 //! node can serve requests, so it fails without a leader (PITFALLS 50), and while the node stops.
 
 mod cluster;
-mod connection;
 pub mod latest_status;
 mod pages;
 
@@ -19,11 +18,11 @@ use std::sync::{Arc, Mutex, RwLock};
 use std::time::{Duration, Instant};
 
 use config::validate::Cidr;
+use monitoring::http::server::{self, Answer, HEADER_BYTES_MAX, Request, SEND_WITHIN};
 use monitoring::status::Member;
 use monitoring::timeline::History;
 use tokio::net::TcpListener;
 
-use self::connection::{Answer, Request};
 use self::latest_status::LatestStatus;
 use crate::os::sockets::{self, Places};
 use store::commands::split_address;
@@ -97,7 +96,7 @@ async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Pages
     let (mut readers, mut strangers) = (Places::default(), Places::default());
     loop {
         let failure = "cannot accept connections to the HTTP pages";
-        let (stream, from) = sockets::accept(|| listener.accept(), failure).await;
+        let (mut stream, from) = sockets::accept(|| listener.accept(), failure).await;
         if sockets::is_bloated(&stream) {
             continue;
         }
@@ -107,11 +106,14 @@ async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Pages
         };
         sockets::limit_stranger(&stream);
         let pages = Arc::clone(&pages);
-        tokio::spawn(async move {
+        tokio::spawn(place.keep(async move {
             let answer = |request| pages.answer(from.ip(), request);
             // An error here concerns only this connection, so ignore it.
-            let _ = place.keep(connection::serve(stream, header_timeout, answer)).await;
-        });
+            if server::serve(&mut stream, header_timeout, &pages::PROTECTION, answer).await.is_ok()
+            {
+                sockets::say_goodbye(&stream, SEND_WITHIN, HEADER_BYTES_MAX).await;
+            }
+        }));
     }
 }
 
@@ -323,7 +325,7 @@ mod tests {
 
     /// Requests a page. Returns the status code and the body of the answer.
     fn ask(pages: &Arc<Pages>, from: &str, method: &str, path: &str) -> (u16, String) {
-        let request = connection::parse(format!("{method} {path} HTTP/1.1\r\n\r\n").as_bytes());
+        let request = server::parse(format!("{method} {path} HTTP/1.1\r\n\r\n").as_bytes());
         let answer = block_on(pages.answer(from.parse().unwrap(), request.unwrap()));
         (answer.status, answer.body)
     }
@@ -398,7 +400,7 @@ mod tests {
         let pages = pages(&[]);
         let ask_as = |header: &str, path: &str| {
             let request = format!("GET {path} HTTP/1.1\r\n{header}\r\n\r\n");
-            let request = connection::parse(request.as_bytes()).unwrap();
+            let request = server::parse(request.as_bytes()).unwrap();
             let answer = block_on(pages.answer("127.0.0.1".parse().unwrap(), request));
             (answer.status, answer.body)
         };

@@ -1,6 +1,5 @@
 //! The text output of the node, to standard error and to files of limited size.
 
-mod log_limiter;
 mod rolling;
 
 use std::io::{self, Write};
@@ -14,7 +13,7 @@ use tracing_appender::non_blocking::{ErrorCounter, NonBlocking, NonBlockingBuild
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt};
 
-pub(crate) use log_limiter::LogLimiter;
+pub(crate) use monitoring::trace::LogLimiter;
 use rolling::Rolling;
 
 /// Maximum number of lines that wait for the disk. Further lines are lost.

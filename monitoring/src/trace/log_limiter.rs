@@ -12,12 +12,12 @@ const KINDS_MAX: usize = 256;
 
 /// For each kind, the time of its first line within the current `WINDOW`, and the number of lines.
 #[derive(Default)]
-pub(crate) struct LogLimiter(RefCell<BTreeMap<String, (Instant, u32)>>);
+pub struct LogLimiter(RefCell<BTreeMap<String, (Instant, u32)>>);
 
 impl LogLimiter {
     /// Calls `trace` to write a line, unless a few lines of this kind were written within a minute.
     /// `trace` must append the given text. It is not empty if further lines will be dropped.
-    pub(crate) fn trace(&self, kind: String, trace: impl FnOnce(&str)) {
+    pub fn trace(&self, kind: String, trace: impl FnOnce(&str)) {
         self.trace_at(Instant::now(), kind, trace);
     }
 

@@ -1,5 +1,4 @@
-//! A small HTTP/1.1 server for read-only pages. It reads only the head of a request, answers it,
-//! and closes the connection.
+//! A small HTTP/1.1 server for read-only pages. It reads only the head of one request, and answers it.
 
 use std::io;
 use std::time::Duration;
@@ -8,39 +7,36 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::pages;
-use crate::os::sockets;
-
 /// Maximum length of a request without its body, in bytes.
-const HEADER_BYTES_MAX: usize = 8 << 10;
-const SEND_WITHIN: Duration = Duration::from_secs(5);
+pub const HEADER_BYTES_MAX: usize = 8 << 10;
+pub const SEND_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Request {
-    pub(super) method: String,
-    pub(super) path: String,
+pub struct Request {
+    pub method: String,
+    pub path: String,
     /// The hosts for which the request is meant (`Host`), and whose web page sends it (`Origin`).
-    pub(super) hosts: Vec<String>,
+    pub hosts: Vec<String>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Answer {
-    pub(super) status: u16,
-    pub(super) content_type: &'static str,
-    pub(super) body: String,
+pub struct Answer {
+    pub status: u16,
+    pub content_type: &'static str,
+    pub body: String,
 }
 
 impl Answer {
-    pub(super) fn plain(status: u16, body: impl Into<String>) -> Answer {
+    pub fn plain(status: u16, body: impl Into<String>) -> Answer {
         Answer { status, content_type: "text/plain; charset=utf-8", body: body.into() }
     }
 
-    pub(super) fn html(body: &str) -> Answer {
+    pub fn html(body: &str) -> Answer {
         let body = body.to_owned();
         Answer { status: 200, content_type: "text/html; charset=utf-8", body }
     }
 
-    fn encode(&self, with_body: bool) -> Vec<u8> {
+    fn encode(&self, with_body: bool, headers: &str) -> Vec<u8> {
         let reason = match self.status {
             200 => "OK",
             400 => "Bad Request",
@@ -53,26 +49,31 @@ impl Answer {
         let body = if with_body { self.body.as_str() } else { "" };
         format!(
             "HTTP/1.1 {status} {reason}\r\ncontent-type: {content_type}\r\n\
-             cache-control: no-store\r\ncontent-length: {length}\r\n{protection}\
-             connection: close\r\n\r\n{body}",
-            protection = *pages::PROTECTION
+             cache-control: no-store\r\ncontent-length: {length}\r\n{headers}\
+             connection: close\r\n\r\n{body}"
         )
         .into_bytes()
     }
 }
 
-/// Answers one request, if its head arrives within `header_timeout`.
-pub(super) async fn serve<F: Future<Output = Answer>>(
-    mut stream: TcpStream,
+/// Answers one request, if its head arrives within `header_timeout`. `headers` are further lines for the
+/// head of the answer. The caller then closes the connection.
+pub async fn serve<F: Future<Output = Answer>>(
+    stream: &mut TcpStream,
     header_timeout: Duration,
+    headers: &str,
     answer: impl FnOnce(Request) -> F,
 ) -> io::Result<()> {
     let head_until = Instant::now() + header_timeout;
     let mut received = Vec::with_capacity(1 << 10);
     while head_length(&received).is_none() && received.len() < HEADER_BYTES_MAX {
-        let mut rest = (&mut stream).take((HEADER_BYTES_MAX - received.len()) as u64);
+        let mut rest = (&mut *stream).take((HEADER_BYTES_MAX - received.len()) as u64);
         if timeout_at(head_until, rest.read_buf(&mut received)).await?? == 0 {
-            return Ok(());
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        // A client of Redis or TLS at the wrong port would never send the end of a head.
+        if !received[0].is_ascii_alphabetic() {
+            break;
         }
     }
     let request = head_length(&received).and_then(|length| parse(&received[..length]));
@@ -83,9 +84,7 @@ pub(super) async fn serve<F: Future<Output = Answer>>(
         Some(request) => answer(request).await,
         None => Answer::plain(400, hint()),
     };
-    timeout(SEND_WITHIN, stream.write_all(&answer.encode(with_body))).await??;
-    sockets::say_goodbye(&stream, SEND_WITHIN, HEADER_BYTES_MAX).await;
-    Ok(())
+    timeout(SEND_WITHIN, stream.write_all(&answer.encode(with_body, headers))).await?
 }
 
 /// Returns the length of the first request head. Lines that a person types may end with only `\n`.
@@ -97,7 +96,7 @@ fn head_length(received: &[u8]) -> Option<usize> {
     end_of(b"\n\n").into_iter().chain(end_of(b"\n\r\n")).min()
 }
 
-pub(super) fn parse(head: &[u8]) -> Option<Request> {
+pub fn parse(head: &[u8]) -> Option<Request> {
     let mut lines = std::str::from_utf8(head).ok()?.lines();
     let mut words = lines.next()?.split(' ');
     let (method, target) = (words.next()?.to_owned(), words.next()?);
@@ -131,13 +130,14 @@ mod tests {
     async fn answers(bytes: &[u8]) -> String {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut reader = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let (stream, _) = listener.accept().await.unwrap();
+        let (mut stream, _) = listener.accept().await.unwrap();
         reader.write_all(bytes).await.unwrap();
         reader.shutdown().await.unwrap();
         let page =
             |request: Request| async move { Answer::plain(200, format!("<{}>", request.path)) };
         let minute = Duration::from_secs(60);
-        serve(stream, minute, page).await.unwrap();
+        let _ = serve(&mut stream, minute, "", page).await;
+        stream.shutdown().await.unwrap();
         let mut text = String::new();
         reader.read_to_string(&mut text).await.unwrap();
         text
@@ -169,7 +169,7 @@ mod tests {
     #[tokio::test]
     async fn invalid_request_is_refused() {
         for (bytes, expect) in [
-            ("*1\r\n$4\r\nPING\r\n\r\n".to_owned(), "HTTP/1.1 400 "),
+            ("*1\r\n$4\r\nPING\r\n".to_owned(), "HTTP/1.1 400 "),
             (format!("GET / HTTP/1.1\r\n{}\r\n", "Host: a\r\n".repeat(3)), "HTTP/1.1 400 "),
             ("GET / HTTP/2.0\r\n\r\n".to_owned(), "HTTP/1.1 400 "),
             ("GET / HTTP/1.1\r\nno header\r\n\r\n".to_owned(), "HTTP/1.1 400 "),
