@@ -13,6 +13,7 @@ pub mod completions;
 pub mod debug;
 pub mod destroy;
 pub mod exec;
+pub mod gateway;
 pub mod import;
 pub mod init;
 pub mod logs;
@@ -87,6 +88,7 @@ pub enum Watch {
 pub enum Run {
     #[command(name = "run")]
     Here(run::Args),
+    Gateway(gateway::Args),
     /// Start nodes that are down.
     ///
     /// The nodes start with the installed release and settings. `start` never installs a new
@@ -158,6 +160,7 @@ impl Verb {
             },
             Verb::Run(verb) => match verb {
                 Run::Here(args) =>        Job::new(Refused, ByItself, run::run(args, context)),
+                Run::Gateway(args) =>     Job::new(Refused, ByItself, gateway::run(args, context)),
                 Run::Start(args) =>       Job::new(Accepted, AfterStep, start::run("start", args, context)),
                 Run::Stop(args) =>        Job::new(Accepted, AfterStep, stop::run(args, context)),
                 Run::Restart(args) =>     Job::new(Accepted, AfterStep, start::restart(args, context)),

@@ -18,6 +18,7 @@ use clap::ColorChoice;
 use console::Term;
 use hosts::Host;
 use tokio::sync::watch;
+use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
 
 use crate::cli::Global;
 use crate::error::{self, Error, Kind};
@@ -369,11 +370,21 @@ async fn wait_for_signal() {
 /// transfers.
 pub fn start_tracing(verbose: u8) {
     let filter = match verbose {
-        1 => "warn,ctl=info,paxosctl=info,deploy=info,hosts=info",
+        1 => "warn,ctl=info,paxosctl=info,deploy=info,hosts=info,gateway=info",
         _ => "info,ctl=debug,paxosctl=debug,deploy=debug,hosts=debug",
     };
     let filter = monitoring::trace::filter(filter).expect("both filters are valid");
     let _ = monitoring::trace::start(filter, || EscapedStderr);
+}
+
+/// Starts the trace of a command that serves clients. If nobody reads stderr, lines are lost, and the clients
+/// do not wait. Dropping the result writes the last lines.
+pub fn start_service_tracing() -> WorkerGuard {
+    let queue = NonBlockingBuilder::default().buffered_lines_limit(1_024);
+    let (queue, guard) = queue.thread_name("trace").finish(EscapedStderr);
+    let filter = monitoring::trace::filter("info").expect("the filter is valid");
+    let _ = monitoring::trace::start(filter, queue);
+    guard
 }
 
 /// Writes the lines of the trace, which may contain texts from hosts.

@@ -7,7 +7,7 @@ use std::path::Path;
 
 const CRATES: [(&str, &str, &[&str]); 22] = [
     ("ctl", "ctl", &["deploy", "gateway", "monitoring", "hosts", "config", "proof"]),
-    ("ctl/gateway", "gateway", &["gateway-core", "monitoring"]),
+    ("ctl/gateway", "gateway", &["gateway-core", "certificate", "monitoring"]),
     ("ctl/gateway/core", "gateway-core", &["resp", "rules"]),
     ("ctl/proof", "proof", &[]),
     (

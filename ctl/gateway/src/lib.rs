@@ -1,1 +1,21 @@
-//! The sockets, the clock and the pages of a gateway. [`gateway_core`] makes all decisions.
+//! The sockets, the clock and the pages of a gateway. [`gateway_core`] makes all decisions about clients.
+//!
+//! [`start`] runs `event_loop.rs` on a thread of its own. No public function is generic or `async`,
+//! because the compiler would then build it as a part of `ctl`, which is not optimised.
+
+mod connection;
+mod event_loop;
+mod metrics;
+mod mistakes;
+mod names;
+mod new_links;
+mod options;
+mod os;
+mod pages;
+mod report;
+mod running;
+
+pub use mistakes::Mistake;
+pub use options::Options;
+pub use os::return_free_memory;
+pub use running::{Running, StartError, start};

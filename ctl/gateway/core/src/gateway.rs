@@ -93,6 +93,11 @@ impl Gateway {
         socket
     }
 
+    /// Whether the socket watches a node. Each address has one such socket, which comes before its links.
+    pub fn is_heartbeat(&self, socket: Socket) -> bool {
+        matches!(self.shared.sockets.role(socket), Some(Role::Heartbeat))
+    }
+
     pub fn may_read(&self, socket: Socket) -> bool {
         self.shared.sockets.may_read(socket)
     }

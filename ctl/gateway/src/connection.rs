@@ -1,0 +1,146 @@
+//! One socket, with or without TLS. No function waits, and each makes at most one read or write.
+//!
+//! The kernel reports only changes of a socket. So a connection remembers whether it can read and write.
+
+use std::io::{self, BufRead, ErrorKind, Read, Write};
+use std::sync::Arc;
+
+use mio::event::Event;
+use mio::net::TcpStream;
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection};
+
+/// Limits for one turn of a socket.
+const READ_BYTES_MAX: usize = 64 << 10;
+const WRITE_BYTES_MAX: usize = 256 << 10;
+/// TLS takes further bytes only when the socket has the last ones. So it buffers at most this many.
+const ENCRYPTED_BYTES_MAX: usize = 32 << 10;
+
+/// All connections read into the same buffers.
+pub(crate) struct Buffers {
+    received: Vec<u8>,
+    decrypted: Vec<u8>,
+}
+
+impl Default for Buffers {
+    fn default() -> Buffers {
+        Buffers { received: vec![0; READ_BYTES_MAX], decrypted: Vec::new() }
+    }
+}
+
+pub(crate) struct Connection {
+    stream: TcpStream,
+    tls: Option<Box<ClientConnection>>,
+    input: Input,
+    is_writable: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Input {
+    Empty,
+    Arrived,
+    /// The end or an error waits behind the last bytes. No further event will report it.
+    Ending,
+    Ended,
+}
+
+impl Connection {
+    pub(crate) fn new(stream: TcpStream) -> Connection {
+        Connection { stream, tls: None, input: Input::Empty, is_writable: false }
+    }
+
+    /// The certificate must be valid for the host in `address`.
+    pub(crate) fn encrypt(&mut self, config: &Arc<ClientConfig>, address: &str) -> io::Result<()> {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let name = ServerName::try_from(host.trim_matches(['[', ']'])).map_err(io::Error::other)?;
+        let tls = ClientConnection::new(Arc::clone(config), name.to_owned());
+        self.tls = Some(Box::new(tls.map_err(io::Error::other)?));
+        Ok(())
+    }
+
+    pub(crate) fn stream(&mut self) -> &mut TcpStream {
+        &mut self.stream
+    }
+
+    pub(crate) fn note(&mut self, event: &Event) {
+        if event.is_read_closed() || event.is_error() {
+            self.input = self.input.max(Input::Ending);
+        } else if event.is_readable() {
+            self.input = self.input.max(Input::Arrived);
+        }
+        self.is_writable |= event.is_writable() && !event.is_error();
+    }
+
+    pub(crate) fn can_read(&self) -> bool {
+        matches!(self.input, Input::Arrived | Input::Ending)
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.input == Input::Ended
+    }
+
+    /// Whether [`Connection::write`] has something to do now.
+    pub(crate) fn can_write(&self, unsent: &[u8]) -> bool {
+        let has_bytes = match &self.tls {
+            None => !unsent.is_empty(),
+            Some(tls) => tls.wants_write() || (!unsent.is_empty() && !tls.is_handshaking()),
+        };
+        self.is_writable && has_bytes
+    }
+
+    /// Returns the bytes that have arrived, which may be none. Returns `None` at the end of the input.
+    pub(crate) fn read<'a>(&mut self, buffers: &'a mut Buffers) -> io::Result<Option<&'a [u8]>> {
+        let count = match self.stream.read(&mut buffers.received) {
+            Ok(count @ 1..) => count,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                self.input = Input::Empty;
+                0
+            }
+            end => {
+                self.input = Input::Ended;
+                return end.map(|_| None);
+            }
+        };
+        // A short read has emptied the socket. This saves the read that would fail with `WouldBlock`.
+        if count < READ_BYTES_MAX && self.input == Input::Arrived {
+            self.input = Input::Empty;
+        }
+        let mut received = &buffers.received[..count];
+        let Some(tls) = &mut self.tls else { return Ok(Some(received)) };
+        buffers.decrypted.clear();
+        while !received.is_empty() && tls.read_tls(&mut received)? > 0 {
+            tls.process_new_packets().map_err(io::Error::other)?;
+            let mut reader = tls.reader();
+            while let Ok(part @ [_, ..]) = reader.fill_buf() {
+                let count = part.len();
+                buffers.decrypted.extend_from_slice(part);
+                reader.consume(count);
+            }
+        }
+        Ok(Some(&buffers.decrypted))
+    }
+
+    /// Returns how many bytes the connection has taken, which may be 0.
+    pub(crate) fn write(&mut self, unsent: &[u8]) -> io::Result<usize> {
+        let first = |count: usize| &unsent[..unsent.len().min(count)];
+        let mut encrypted_count = 0;
+        let result = match &mut self.tls {
+            None => self.stream.write(first(WRITE_BYTES_MAX)),
+            Some(tls) => {
+                if !tls.wants_write() && !tls.is_handshaking() {
+                    encrypted_count = tls.writer().write(first(ENCRYPTED_BYTES_MAX))?;
+                }
+                tls.write_tls(&mut self.stream).map(|_| encrypted_count)
+            }
+        };
+        self.is_writable = result.is_ok();
+        match result {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(encrypted_count),
+            Err(error) => {
+                self.input = self.input.max(Input::Ending);
+                Err(error)
+            }
+            Ok(count) => Ok(count),
+        }
+    }
+}

@@ -1,0 +1,411 @@
+//! Moves bytes between the sockets and the [`Gateway`], on one thread.
+//!
+//! In each *round*, every socket with work gets one *turn*: one read and one write of limited size. The
+//! bytes that a read causes are written at once. A tick comes between two rounds. So a busy gateway reads the
+//! answer to a heartbeat before it counts the next tick, and suspects no node because of its own load.
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind};
+use std::net::{Shutdown, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use gateway_core::{Gateway, Output, Settings, Socket, TICK_US};
+use mio::net::{TcpListener, TcpStream};
+use mio::{Events, Interest, Poll, Token};
+use rustc_hash::FxHashMap;
+
+use crate::connection::{Buffers, Connection};
+use crate::mistakes::{Mistake, OwnAddress};
+use crate::names::Names;
+use crate::new_links::NewLinks;
+use crate::options::Options;
+use crate::os;
+use crate::report::Report;
+
+const LISTENER: Token = Token(usize::MAX);
+const EVENTS_MAX: usize = 32 << 10;
+/// Maximum number of new clients in one round.
+const ACCEPTS_MAX: usize = 64;
+/// Open files for heartbeats, refused clients, the pages and name lookups.
+const RESERVED_FILES: usize = 128;
+/// Maximum number of refused clients that are [`Peer::Closed`].
+const REFUSED_MAX: usize = 32;
+const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
+/// The time limit for connecting to a node, and the time between two checks of this connection.
+const CHECK_TICKS: u64 = 20;
+/// A [`Peer::Closed`] ends when it has sent nothing for the first time, or at the latest after the second.
+const QUIET_TICKS: u64 = 3;
+const CLOSED_TICKS_MAX: u64 = 50;
+const STOP_WITHIN: Duration = Duration::from_secs(5);
+
+pub(crate) struct EventLoop {
+    gateway: Gateway,
+    report: Report,
+    poll: Poll,
+    /// `None` while the gateway stops.
+    listener: Option<TcpListener>,
+    own_address: SocketAddr,
+    has_new_clients: bool,
+    entries: FxHashMap<Socket, Entry>,
+    /// The sockets that wait for a turn.
+    queue: VecDeque<Socket>,
+    /// The connections for heartbeats that wait for DNS, with their `host:port`.
+    unresolved: FxHashMap<Socket, String>,
+    names: Names,
+    new_links: NewLinks,
+    tls: Option<Arc<rustls::ClientConfig>>,
+    buffers: Buffers,
+    /// The entries that are no [`Peer::Node`].
+    client_count: usize,
+    client_count_max: usize,
+    began: Instant,
+    now_us: u64,
+    tick: u64,
+}
+
+struct Entry {
+    connection: Connection,
+    peer: Peer,
+    is_queued: bool,
+    /// When [`EventLoop::check`] looks at this socket.
+    check_at_tick: u64,
+}
+
+enum Peer {
+    Client,
+    /// A client that the gateway has closed. Its further bytes are read and ignored. Otherwise they would
+    /// cause a reset, and the client could lose its last replies.
+    Closed {
+        at_tick: u64,
+    },
+    Node {
+        address: String,
+    },
+}
+
+impl EventLoop {
+    pub(crate) fn new(
+        options: Options,
+        listener: std::net::TcpListener,
+        report: Report,
+    ) -> io::Result<EventLoop> {
+        let poll = Poll::new()?;
+        let mut listener = TcpListener::from_std(listener);
+        poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
+        let secret = ring::rand::generate(&ring::rand::SystemRandom::new())
+            .map_err(|_| io::Error::other("the system gives no random numbers"))?;
+        let settings = Settings {
+            seeds: options.seeds,
+            hold_us: u64::try_from(options.hold.as_micros()).unwrap_or(u64::MAX),
+            memory_bytes_max: options.memory_bytes_max,
+            secret: u128::from_le_bytes(secret.expose()),
+        };
+        Ok(EventLoop {
+            gateway: Gateway::new(settings),
+            report,
+            poll,
+            own_address: listener.local_addr()?,
+            listener: Some(listener),
+            has_new_clients: false,
+            entries: FxHashMap::default(),
+            queue: VecDeque::new(),
+            unresolved: FxHashMap::default(),
+            names: Names::default(),
+            new_links: NewLinks::default(),
+            tls: options.tls,
+            buffers: Buffers::default(),
+            client_count: 0,
+            // Each client needs a second file for its link.
+            client_count_max: os::raise_file_limit().saturating_sub(RESERVED_FILES) / 2,
+            began: Instant::now(),
+            now_us: 0,
+            tick: 0,
+        })
+    }
+
+    /// Runs until `must_stop` is set, or until the first answers of the seeds show a mistake.
+    pub(crate) fn run(mut self, must_stop: &AtomicBool) -> Result<(), Vec<Mistake>> {
+        tracing::info!(
+            clients_max = self.client_count_max,
+            "listening for clients at {}",
+            self.own_address
+        );
+        let mut events = Events::with_capacity(EVENTS_MAX);
+        while !must_stop.load(Relaxed) {
+            self.run_one_tick(&mut events);
+            self.report.check_seeds(&self.gateway)?;
+        }
+
+        self.listener = None;
+        self.report.begin_stop(&self.gateway);
+        self.gateway.stop();
+        let deadline = Instant::now() + STOP_WITHIN;
+        while self.client_count + self.gateway.figures().client_count > 0
+            && Instant::now() < deadline
+        {
+            self.run_one_tick(&mut events);
+        }
+        self.report.end_stop(&self.gateway);
+        Ok(())
+    }
+
+    /// Ticks, and then runs rounds until the next tick is due.
+    fn run_one_tick(&mut self, events: &mut Events) {
+        self.tick();
+        let end_us = self.read_clock() + TICK_US;
+        while self.now_us < end_us {
+            while let Some((link, address)) = self.new_links.take_next() {
+                self.connect(link, address);
+                self.follow_outputs();
+            }
+            let has_work = self.has_new_clients || !self.queue.is_empty();
+            self.wait(events, if has_work { 0 } else { end_us - self.now_us });
+            if self.has_new_clients {
+                self.has_new_clients = self.accept_some();
+            }
+            for _ in 0..self.queue.len() {
+                let socket = self.queue.pop_front().expect("only this loop shortens the queue");
+                self.take_turn(socket);
+            }
+            self.follow_outputs();
+            self.read_clock();
+        }
+    }
+
+    fn read_clock(&mut self) -> u64 {
+        self.now_us = self.began.elapsed().as_micros() as u64;
+        self.now_us
+    }
+
+    fn wait(&mut self, events: &mut Events, timeout_us: u64) {
+        if let Err(error) = self.poll.poll(events, Some(Duration::from_micros(timeout_us))) {
+            assert_eq!(error.kind(), ErrorKind::Interrupted, "cannot wait for sockets: {error}");
+        }
+        self.read_clock();
+        for event in &*events {
+            self.has_new_clients |= event.token() == LISTENER;
+            let socket = Socket(event.token().0 as u64);
+            let Some(entry) = self.entries.get_mut(&socket) else { continue };
+            entry.connection.note(event);
+            // No read or write may be due that would find this error.
+            let is_read = entry.connection.can_read() && self.gateway.may_read(socket);
+            if event.is_error() && !is_read && matches!(entry.peer, Peer::Client) {
+                self.fail(socket, &ErrorKind::ConnectionReset.into());
+            }
+            self.enqueue(socket);
+        }
+    }
+
+    fn tick(&mut self) {
+        self.tick += 1;
+        for (socket, address) in std::mem::take(&mut self.unresolved) {
+            self.connect(socket, address);
+        }
+        for socket in self.sockets_where(|entry| entry.check_at_tick <= self.tick) {
+            self.check(socket);
+        }
+        self.gateway.tick(self.now_us);
+        self.follow_outputs();
+        self.names.retain(|address| self.gateway.conditions().any(|(known, _)| known == address));
+        self.report.tick(&self.gateway);
+        // No further event reports the clients that `accept_some` has left waiting.
+        self.has_new_clients = true;
+    }
+
+    fn sockets_where(&self, is_wanted: impl Fn(&Entry) -> bool) -> Vec<Socket> {
+        let wanted = self.entries.iter().filter(|(_, entry)| is_wanted(entry));
+        wanted.map(|(socket, _)| *socket).collect()
+    }
+
+    /// Heartbeats find a dead node. This check finds a single dead link, for example behind a firewall.
+    fn check(&mut self, socket: Socket) {
+        let Some(entry) = self.entries.get_mut(&socket) else { return };
+        entry.check_at_tick = self.tick + CHECK_TICKS;
+        let stream = entry.connection.stream();
+        match entry.peer {
+            Peer::Closed { .. } => self.remove(socket),
+            Peer::Node { .. } if stream.peer_addr().is_err() || os::loses_all_packets(stream) => {
+                self.fail(socket, &io::Error::other("its machine does not answer"));
+            }
+            // The link of a client that does not read may never be read.
+            Peer::Node { .. } => self.new_links.forget(socket),
+            Peer::Client => {}
+        }
+    }
+
+    /// Returns whether the next round should accept further clients.
+    fn accept_some(&mut self) -> bool {
+        for _ in 0..ACCEPTS_MAX {
+            let Some(listener) = &self.listener else { return false };
+            if self.report.is_starting() || self.client_count >= self.client_count_max + REFUSED_MAX
+            {
+                return false;
+            }
+            match listener.accept() {
+                Ok((stream, _)) => self.admit(stream),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
+                Err(error) => {
+                    self.report.accept_failed(&error);
+                    return false;
+                }
+            }
+        }
+        true
+    }
+
+    fn admit(&mut self, stream: TcpStream) {
+        let socket = self.gateway.accept();
+        let mut connection = Connection::new(stream);
+        if self.client_count >= self.client_count_max {
+            let _ = connection.write(TOO_MANY_CLIENTS);
+            self.report.refused_client(self.client_count_max);
+            self.gateway.ended(self.now_us, socket);
+        }
+        match self.add(socket, connection, Peer::Client) {
+            Ok(()) => self.client_count += 1,
+            Err(error) => {
+                self.report.accept_failed(&error);
+                self.fail(socket, &error);
+            }
+        }
+    }
+
+    fn connect(&mut self, socket: Socket, address: String) {
+        if let Err(error) = self.try_connect(socket, &address) {
+            self.report.connection_failed(&address, self.gateway.is_heartbeat(socket), &error);
+            self.fail(socket, &error);
+        }
+    }
+
+    fn try_connect(&mut self, socket: Socket, address: &str) -> io::Result<()> {
+        let former = self.names.chosen(address);
+        let chosen =
+            if self.gateway.is_heartbeat(socket) { self.names.choose(address)? } else { former };
+        let Some(target) = chosen else {
+            self.unresolved.insert(socket, address.to_owned());
+            return Ok(());
+        };
+        if chosen != former {
+            let is_unwatched = |entry: &Entry| matches!(&entry.peer, Peer::Node { address: its } if its == address);
+            for link in self.sockets_where(is_unwatched) {
+                self.fail(link, &io::Error::other("its name now leads to another address"));
+            }
+        }
+        if os::leads_to(target, self.own_address) {
+            return Err(io::Error::other(OwnAddress));
+        }
+        let mut connection = Connection::new(os::connect(target)?);
+        if let Some(config) = &self.tls {
+            connection.encrypt(config, address)?;
+        }
+        self.add(socket, connection, Peer::Node { address: address.to_owned() })
+    }
+
+    fn add(&mut self, socket: Socket, mut connection: Connection, peer: Peer) -> io::Result<()> {
+        let both = Interest::READABLE | Interest::WRITABLE;
+        self.poll.registry().register(connection.stream(), Token(socket.0 as usize), both)?;
+        let check_at_tick = self.tick + CHECK_TICKS;
+        self.entries.insert(socket, Entry { connection, peer, is_queued: false, check_at_tick });
+        Ok(())
+    }
+
+    /// Gives the socket a turn, if it has work.
+    fn enqueue(&mut self, socket: Socket) {
+        let Some(entry) = self.entries.get_mut(&socket).filter(|it| !it.is_queued) else { return };
+        if entry.must_read(socket, &self.gateway)
+            || entry.connection.can_write(self.gateway.unsent(socket))
+        {
+            entry.is_queued = true;
+            self.queue.push_back(socket);
+        }
+    }
+
+    fn take_turn(&mut self, socket: Socket) {
+        let Some(entry) = self.entries.get_mut(&socket) else { return };
+        entry.is_queued = false;
+        if entry.must_read(socket, &self.gateway) {
+            match (&entry.peer, entry.connection.read(&mut self.buffers)) {
+                (_, Err(error)) => self.fail(socket, &error),
+                (Peer::Closed { .. }, Ok(None)) => self.remove(socket),
+                (Peer::Closed { at_tick }, Ok(Some(_))) => {
+                    entry.check_at_tick = (self.tick + QUIET_TICKS).min(at_tick + CLOSED_TICKS_MAX);
+                }
+                (_, Ok(None)) => self.gateway.ended(self.now_us, socket),
+                (_, Ok(Some([]))) => {}
+                (_, Ok(Some(bytes))) => {
+                    self.new_links.forget(socket);
+                    self.gateway.received(self.now_us, socket, bytes);
+                }
+            }
+        }
+        self.write(socket);
+        self.follow_outputs();
+    }
+
+    fn write(&mut self, socket: Socket) {
+        let Some(entry) = self.entries.get_mut(&socket) else { return };
+        let unsent = self.gateway.unsent(socket);
+        if entry.connection.can_write(unsent) {
+            match entry.connection.write(unsent) {
+                Ok(count) => self.gateway.sent(socket, count),
+                // The last frames of a node say why it has closed. A read finds the end behind them.
+                Err(_) if matches!(entry.peer, Peer::Node { .. }) => {}
+                Err(error) => self.fail(socket, &error),
+            }
+        }
+        self.enqueue(socket);
+    }
+
+    fn follow_outputs(&mut self) {
+        while let Some(output) = self.gateway.next_output() {
+            match output {
+                Output::Connect { socket, address } => match self.gateway.is_heartbeat(socket) {
+                    true => self.connect(socket, address),
+                    false => self.new_links.add(socket, address),
+                },
+                Output::Write(socket) => self.write(socket),
+                Output::Read(socket) => self.enqueue(socket),
+                Output::Close(socket) => self.close(socket),
+                Output::Event(event) => self.report.note(event),
+            }
+        }
+    }
+
+    fn fail(&mut self, socket: Socket, error: &io::Error) {
+        if let Some(Entry { peer: Peer::Node { address }, .. }) = self.entries.get(&socket) {
+            self.report.connection_failed(address, self.gateway.is_heartbeat(socket), error);
+        }
+        self.remove(socket);
+        self.gateway.failed(self.now_us, socket, &certificate::explain_io(error));
+    }
+
+    fn close(&mut self, socket: Socket) {
+        self.unresolved.remove(&socket);
+        self.new_links.forget(socket);
+        let Some(entry) = self.entries.get_mut(&socket) else { return };
+        let may_send_more = matches!(entry.peer, Peer::Client) && !entry.connection.has_ended();
+        if !may_send_more || entry.connection.stream().shutdown(Shutdown::Write).is_err() {
+            return self.remove(socket);
+        }
+        entry.peer = Peer::Closed { at_tick: self.tick };
+        entry.check_at_tick = self.tick + QUIET_TICKS;
+        self.enqueue(socket);
+    }
+
+    fn remove(&mut self, socket: Socket) {
+        if let Some(Entry { peer: Peer::Client | Peer::Closed { .. }, .. }) =
+            self.entries.remove(&socket)
+        {
+            self.client_count -= 1;
+        }
+    }
+}
+
+impl Entry {
+    fn must_read(&self, socket: Socket, gateway: &Gateway) -> bool {
+        self.connection.can_read()
+            && (gateway.may_read(socket) || matches!(self.peer, Peer::Closed { .. }))
+    }
+}

@@ -1,0 +1,78 @@
+//! What the event loop publishes for other threads: its metrics, and whether it is ready.
+
+use std::sync::Mutex;
+use std::time::Instant;
+
+use gateway_core::{Gateway, Reason};
+use monitoring::exposition::Exposition;
+use monitoring::metrics::gateway as table;
+
+/// The label `reason` for a client that was refused at the limit of open files.
+pub(crate) const TOO_MANY: &str = "too_many_clients";
+
+pub(crate) struct Metrics {
+    exposition: Exposition,
+    latest: Mutex<Health>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Health {
+    pub(crate) published_at: Instant,
+    /// The error says why the gateway cannot serve.
+    pub(crate) readiness: Result<(), &'static str>,
+}
+
+impl Metrics {
+    pub(crate) fn new(memory_bytes_max: usize) -> Metrics {
+        let exposition = Exposition::new(table::TABLE).expect("the table of metrics is valid");
+        exposition.gauge(&table::MEMORY_LIMIT).set(memory_bytes_max as f64);
+        for was_executed in [true, false] {
+            exposition.counter_with(&table::SETTLED, &[outcome(was_executed)]);
+        }
+        for reason in Reason::ALL.map(Reason::label).into_iter().chain([TOO_MANY]) {
+            exposition.counter_with(&table::CLOSED_CLIENTS, &[reason]);
+        }
+        let health = Health { published_at: Instant::now(), readiness: Err("the gateway starts") };
+        Metrics { exposition, latest: Mutex::new(health) }
+    }
+
+    pub(crate) fn publish(&self, gateway: &Gateway, readiness: Result<(), &'static str>) {
+        let figures = gateway.figures();
+        for (metric, value) in [
+            (table::SERVING_NODES, gateway.conditions().filter(|(_, it)| it.serves()).count()),
+            (table::CLIENTS, figures.client_count),
+            (table::MOVING_CLIENTS, figures.moving_count),
+            (table::MEMORY, figures.memory_bytes),
+        ] {
+            self.exposition.gauge(&metric).set(value as f64);
+        }
+        let commands = self.exposition.counter(&table::COMMANDS);
+        commands.inc_by(figures.answered_count - commands.get());
+        let health = Health { published_at: Instant::now(), readiness };
+        *self.latest.lock().expect("no holder of this lock panics") = health;
+    }
+
+    pub(crate) fn count_move(&self) {
+        self.exposition.counter(&table::MOVES).inc();
+    }
+
+    pub(crate) fn count_settled(&self, was_executed: bool) {
+        self.exposition.counter_with(&table::SETTLED, &[outcome(was_executed)]).inc();
+    }
+
+    pub(crate) fn count_closed(&self, reason: &str) {
+        self.exposition.counter_with(&table::CLOSED_CLIENTS, &[reason]).inc();
+    }
+
+    pub(crate) fn health(&self) -> Health {
+        self.latest.lock().expect("no holder of this lock panics").clone()
+    }
+
+    pub(crate) fn page(&self) -> String {
+        self.exposition.text()
+    }
+}
+
+fn outcome(was_executed: bool) -> &'static str {
+    if was_executed { "executed" } else { "void" }
+}

@@ -1,0 +1,95 @@
+//! Turns `host:port` into IP addresses, without waiting for DNS.
+//!
+//! Only a new connection for heartbeats chooses an address. Links follow this choice, because a name can
+//! have the addresses of several nodes, and heartbeats must watch the node that has the links.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+/// Minimum time between two lookups of one name.
+const LOOKUP_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(crate) struct Names(BTreeMap<String, Name>);
+
+#[derive(Default)]
+struct Name {
+    /// The result of the last successful lookup. It stays in use while DNS fails.
+    found: Vec<SocketAddr>,
+    chosen: Option<SocketAddr>,
+    last_error: Option<io::Error>,
+    lookup: Option<JoinHandle<io::Result<Vec<SocketAddr>>>>,
+    looked_up_at: Option<Instant>,
+}
+
+impl Names {
+    /// Chooses the next address of a name. Returns `None` until its first lookup has ended.
+    pub(crate) fn choose(&mut self, address: &str) -> io::Result<Option<SocketAddr>> {
+        let name = self.0.entry(address.to_owned()).or_default();
+        match address.parse() {
+            Ok(literal) => name.found = vec![literal],
+            Err(_) => name.refresh(address),
+        }
+        let later = name.found.iter().filter(|found| Some(**found) > name.chosen).min();
+        name.chosen = later.or(name.found.iter().min()).copied();
+        match (name.chosen, &name.last_error) {
+            (None, Some(error)) => Err(io::Error::other(error.to_string())),
+            (chosen, _) => Ok(chosen),
+        }
+    }
+
+    pub(crate) fn chosen(&self, address: &str) -> Option<SocketAddr> {
+        self.0.get(address)?.chosen
+    }
+
+    pub(crate) fn retain(&mut self, is_in_use: impl Fn(&str) -> bool) {
+        self.0.retain(|address, _| is_in_use(address));
+    }
+}
+
+impl Name {
+    /// Takes the result of the last lookup, and begins the next one.
+    fn refresh(&mut self, address: &str) {
+        if let Some(lookup) = self.lookup.take_if(|lookup| lookup.is_finished()) {
+            match lookup.join().expect("a lookup does not panic") {
+                Ok(found) => self.found = found,
+                Err(error) => self.last_error = Some(error),
+            }
+        }
+        if self.lookup.is_some() || self.looked_up_at.is_some_and(|at| at.elapsed() < LOOKUP_PAUSE)
+        {
+            return;
+        }
+        self.looked_up_at = Some(Instant::now());
+        let address = address.to_owned();
+        let look_up = move || address.to_socket_addrs().map(Vec::from_iter);
+        match thread::Builder::new().name("gateway-dns".to_owned()).spawn(look_up) {
+            Ok(lookup) => self.lookup = Some(lookup),
+            Err(error) => self.last_error = Some(error),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn heartbeats_try_each_known_address_while_lookups_fail_and_links_follow_them() {
+        // The lookup of a name without a port fails, and sends no packet.
+        let found = ["[::1]:1", "127.0.0.2:1", "127.0.0.1:1"].map(|it| it.parse().unwrap());
+        let name = Name { found: found.to_vec(), ..Name::default() };
+        let mut names = Names([("db".to_owned(), name)].into());
+        for index in [2, 1, 0, 2] {
+            assert_eq!(names.choose("db").unwrap(), Some(found[index]));
+            assert_eq!(names.chosen("db"), Some(found[index]));
+            while names.0["db"].lookup.as_ref().is_some_and(|lookup| !lookup.is_finished()) {
+                thread::yield_now();
+            }
+        }
+        assert!(names.0["db"].last_error.is_some());
+    }
+}

@@ -1,0 +1,66 @@
+//! Opens only some links to a node at a time. After a failure, thousands of clients move at once, but a node
+//! has only a thousand places for connections that have not logged in.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gateway_core::Socket;
+
+const UNANSWERED_MAX: usize = 128;
+
+/// The links that have received nothing yet, for each `host:port`.
+#[derive(Default)]
+pub(crate) struct NewLinks(BTreeMap<String, Links>);
+
+#[derive(Default)]
+struct Links {
+    waiting: BTreeSet<Socket>,
+    unanswered: BTreeSet<Socket>,
+}
+
+impl NewLinks {
+    pub(crate) fn add(&mut self, socket: Socket, address: String) {
+        self.0.entry(address).or_default().waiting.insert(socket);
+    }
+
+    /// Returns the oldest link that may connect now.
+    pub(crate) fn take_next(&mut self) -> Option<(Socket, String)> {
+        for (address, links) in &mut self.0 {
+            if links.unanswered.len() < UNANSWERED_MAX
+                && let Some(socket) = links.waiting.pop_first()
+            {
+                links.unanswered.insert(socket);
+                return Some((socket, address.clone()));
+            }
+        }
+        None
+    }
+
+    /// Call this when a socket has an answer, or is closed.
+    pub(crate) fn forget(&mut self, socket: Socket) {
+        self.0.retain(|_, Links { waiting, unanswered }| {
+            waiting.remove(&socket);
+            unanswered.remove(&socket);
+            !waiting.is_empty() || !unanswered.is_empty()
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn links_wait_only_for_the_unanswered_links_of_their_own_node() {
+        let mut links = NewLinks::default();
+        for number in 0..200 {
+            links.add(Socket(number), "frozen".to_owned());
+        }
+        assert_eq!(std::iter::from_fn(|| links.take_next()).count(), 128);
+        links.add(Socket(200), "other".to_owned());
+        assert_eq!(links.take_next(), Some((Socket(200), "other".to_owned())));
+        links.forget(Socket(128));
+        assert_eq!(links.take_next(), None);
+        links.forget(Socket(5));
+        assert_eq!(links.take_next(), Some((Socket(129), "frozen".to_owned())));
+    }
+}

@@ -1,0 +1,93 @@
+//! Options of sockets, the limit of open files, and the allocator.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::os::fd::AsRawFd;
+use std::time::Duration;
+
+use mio::net::TcpStream;
+use rustix::process::{Resource, getrlimit, setrlimit};
+use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
+
+/// The kernel lowers this number to `net.core.somaxconn`.
+const BACKLOG: i32 = 65_535;
+/// Maximum number of unsent bytes that the kernel buffers for one socket. Its default is up to 4 MiB.
+const UNSENT_BYTES_MAX: u32 = 256 << 10;
+/// The kernel probes a connection that is idle for this long.
+const LINK_IDLE: Duration = Duration::from_secs(10);
+const CLIENT_IDLE: Duration = Duration::from_secs(60);
+/// In a local network, so many retransmissions take three seconds.
+const UNANSWERED_PACKETS_MAX: u8 = 4;
+
+/// Accepted connections inherit the options of the listener.
+pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
+    socket.set_reuse_address(true)?;
+    configure(&socket, CLIENT_IDLE)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    Ok(socket.into())
+}
+
+/// Begins to connect to a node.
+pub(crate) fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(address)?;
+    let socket = SockRef::from(&stream);
+    configure(&socket, LINK_IDLE)?;
+    // Close with a reset. Otherwise each short connection of a client would block a local port for a minute.
+    socket.set_linger(Some(Duration::ZERO))?;
+    Ok(stream)
+}
+
+fn configure(socket: &Socket, idle: Duration) -> io::Result<()> {
+    socket.set_tcp_nodelay(true)?;
+    // Some sandboxes for containers lack this option.
+    let _ = socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(idle).with_interval(idle / 10))
+}
+
+/// Whether the other machine has stopped acknowledging data or probes. The option `TCP_USER_TIMEOUT` is no
+/// alternative, because it also ends a connection whose node only pauses reading.
+#[expect(unsafe_code, reason = "no socket library has a function for `TCP_INFO`")]
+pub(crate) fn loses_all_packets(stream: &TcpStream) -> bool {
+    let (fd, mut fields, mut size) = (stream.as_raw_fd(), [0_u8; 4], 4);
+    // SAFETY: the kernel writes at most `size` bytes, which are the first fields of `tcp_info`.
+    unsafe {
+        libc::getsockopt(fd, libc::SOL_TCP, libc::TCP_INFO, fields.as_mut_ptr().cast(), &mut size)
+    };
+    let [_state, _congestion_state, retransmissions, probes] = fields;
+    retransmissions.max(probes) >= UNANSWERED_PACKETS_MAX
+}
+
+/// Whether a connection to `address` would arrive at the listener at `own`.
+pub(crate) fn leads_to(address: SocketAddr, own: SocketAddr) -> bool {
+    // The kernel reaches an address of this machine from this same address. No packet is sent.
+    let source = || {
+        let socket = UdpSocket::bind((own.ip(), 0))?;
+        socket.connect(address)?;
+        socket.local_addr().map(|source| source.ip().to_canonical())
+    };
+    let is_local = || address.ip().is_loopback() || source().is_ok_and(|ip| ip == address.ip());
+    address == own || (address.port() == own.port() && own.ip().is_unspecified() && is_local())
+}
+
+/// Raises the limit of open files as far as the system allows, and returns it.
+pub(crate) fn raise_file_limit() -> usize {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    let _ = setrlimit(Resource::Nofile, limit);
+    getrlimit(Resource::Nofile).current.unwrap_or(1 << 30) as usize
+}
+
+/// Gives the free memory of the whole process back to the system. Call it every few seconds. By itself,
+/// glibc returns only the end of a heap, and keeps up to 64 MiB of it.
+#[expect(unsafe_code, reason = "the standard library cannot tune the allocator")]
+pub fn return_free_memory() {
+    // SAFETY: these functions take no pointers, and take the locks of the allocator.
+    #[cfg(target_env = "gnu")]
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 4 << 20);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 8 << 20);
+        libc::malloc_trim(0);
+    }
+}

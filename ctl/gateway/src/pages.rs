@@ -1,0 +1,81 @@
+//! `/metrics`, `/readyz` and `/healthz`, on a thread of their own. They show only numbers, so every address
+//! may read them. As at a node, `/healthz` does not depend on the cluster, because a restart would not help.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use monitoring::http::server::{self, Answer, Request};
+use tokio::net::TcpListener;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+use crate::metrics::Metrics;
+
+const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// A further connection replaces the oldest one.
+const CONNECTIONS_MAX: usize = 32;
+/// `/healthz` fails if the event loop has not ticked for this long.
+const STALLED_AFTER: Duration = Duration::from_secs(10);
+
+/// The pages are served until this value is dropped.
+pub(crate) struct Pages {
+    _alive: oneshot::Sender<Infallible>,
+}
+
+pub(crate) fn start(listener: std::net::TcpListener, metrics: Arc<Metrics>) -> io::Result<Pages> {
+    tracing::info!("serving /metrics, /readyz and /healthz at {}", listener.local_addr()?);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.spawn(serve(listener, metrics));
+    let (alive, dropped) = oneshot::channel();
+    let thread = std::thread::Builder::new().name("gateway-http".to_owned());
+    thread.spawn(move || runtime.block_on(dropped))?;
+    Ok(Pages { _alive: alive })
+}
+
+async fn serve(listener: std::net::TcpListener, metrics: Arc<Metrics>) {
+    let listener = TcpListener::from_std(listener).expect("the listener does not block");
+    let mut tasks: VecDeque<JoinHandle<io::Result<()>>> = VecDeque::new();
+    loop {
+        let Ok((mut stream, _)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        tasks.retain(|task| !task.is_finished());
+        if tasks.len() >= CONNECTIONS_MAX
+            && let Some(oldest) = tasks.pop_front()
+        {
+            oldest.abort();
+            let _ = oldest.await;
+        }
+        let metrics = Arc::clone(&metrics);
+        tasks.push_back(tokio::spawn(async move {
+            let answer = |request| std::future::ready(answer(&request, &metrics));
+            server::serve(&mut stream, HEADER_TIMEOUT, "", answer).await
+        }));
+    }
+}
+
+fn answer(request: &Request, metrics: &Metrics) -> Answer {
+    if !["GET", "HEAD"].contains(&request.method.as_str()) {
+        return Answer::plain(405, "these pages are read-only: use GET or HEAD\n");
+    }
+    let health = metrics.health();
+    match request.path.as_str() {
+        "/metrics" => {
+            Answer { status: 200, content_type: prometheus::TEXT_FORMAT, body: metrics.page() }
+        }
+        "/healthz" | "/readyz" if health.published_at.elapsed() > STALLED_AFTER => {
+            Answer::plain(503, "the event loop of the gateway has stalled\n")
+        }
+        "/healthz" => Answer::plain(200, "ok\n"),
+        "/readyz" => match health.readiness {
+            Ok(()) => Answer::plain(200, "ready\n"),
+            Err(why) => Answer::plain(503, format!("not ready: {why}\n")),
+        },
+        _ => Answer::plain(404, "no such page; use /metrics, /readyz or /healthz\n"),
+    }
+}

@@ -1,0 +1,256 @@
+//! Tells the user what happens: lines for the trace, metrics, and the mistakes that end a start.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use gateway_core::{Condition, Event, Gateway};
+use monitoring::trace::LogLimiter;
+use tracing::{error, info, warn};
+
+use crate::metrics::{Metrics, TOO_MANY};
+use crate::mistakes::{Mistake, hint_for_condition, hint_for_error};
+
+/// The events of clients are summed up for this long, so that a thousand moves make one line.
+const SUMMARY_TICKS: u64 = 50;
+/// Time between two lines that say that no node serves. The first one waits for a normal election.
+const REMINDER_TICKS: u64 = 600;
+const ELECTION_TICKS: u64 = 20;
+/// A start fails if all seeds show a mistake for this long.
+const MISTAKE_TICKS: u64 = 10;
+
+pub(crate) struct Report {
+    metrics: Arc<Metrics>,
+    limiter: LogLimiter,
+    phase: Phase,
+    nodes: BTreeMap<String, Node>,
+    summary: Option<Summary>,
+    /// Whether the last line about the whole gateway says that it is ready.
+    has_said_ready: bool,
+    has_served: bool,
+    unready_ticks: u64,
+    mistaken_ticks: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Starting,
+    Running,
+    Stopping,
+}
+
+#[derive(Default)]
+struct Node {
+    /// The condition in the last line about this node.
+    traced: Option<Condition>,
+    /// The hint for the error of the last connection for heartbeats.
+    hint: Option<&'static str>,
+}
+
+#[derive(Default)]
+struct Summary {
+    age_ticks: u64,
+    move_count: u64,
+    settled_count: u64,
+    last_link_error: Option<String>,
+    /// The number of closed clients for each explanation.
+    closed: BTreeMap<String, u64>,
+}
+
+impl Report {
+    pub(crate) fn new(metrics: Arc<Metrics>) -> Report {
+        Report {
+            metrics,
+            limiter: LogLimiter::default(),
+            phase: Phase::Starting,
+            nodes: BTreeMap::new(),
+            summary: None,
+            has_said_ready: false,
+            has_served: false,
+            unready_ticks: 0,
+            mistaken_ticks: 0,
+        }
+    }
+
+    /// Whether clients must still wait, because the seeds may belong to different clusters.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.phase == Phase::Starting
+    }
+
+    /// Call this after each tick. Fails if the gateway has served no client, and waiting would not help.
+    pub(crate) fn check_seeds(&mut self, gateway: &Gateway) -> Result<(), Vec<Mistake>> {
+        let conditions = || gateway.conditions().map(|(_, condition)| condition);
+        let mistakes = Vec::from_iter(gateway.conditions().filter_map(|(address, condition)| {
+            let hint = self.hint(address, condition)?;
+            Some(Mistake { text: format!("{address} {condition}"), hint })
+        }));
+        let are_all_wrong = !self.has_served && mistakes.len() == conditions().count();
+        self.has_served |= gateway.is_ready();
+        self.mistaken_ticks = if are_all_wrong { self.mistaken_ticks + 1 } else { 0 };
+        let has_two_clusters = conditions().any(|it| matches!(it, Condition::OtherCluster { .. }));
+        if self.mistaken_ticks >= MISTAKE_TICKS || (self.is_starting() && has_two_clusters) {
+            return Err(mistakes);
+        }
+        if conditions().all(|condition| *condition != Condition::Unknown) {
+            self.phase = Phase::Running;
+        }
+        Ok(())
+    }
+
+    fn hint(&self, address: &str, condition: &Condition) -> Option<&'static str> {
+        match condition {
+            Condition::Unreachable(_) => self.nodes.get(address)?.hint,
+            _ => hint_for_condition(condition),
+        }
+    }
+
+    pub(crate) fn note(&mut self, event: Event) {
+        match event {
+            Event::NodeChanged { address, condition } => self.trace_node(&address, condition),
+            Event::LinkLost => {
+                self.metrics.count_move();
+                self.summary.get_or_insert_default().move_count += 1;
+            }
+            Event::Settled { was_executed } => {
+                self.metrics.count_settled(was_executed);
+                self.summary.get_or_insert_default().settled_count += 1;
+            }
+            Event::ClientClosed(reason) => self.count_closed(reason.label(), reason.to_string()),
+            Event::ClusterReplaced => {
+                warn!(
+                    "the cluster was restored or created again; closing all clients, and using the new one"
+                );
+            }
+        }
+    }
+
+    fn trace_node(&mut self, address: &str, condition: Condition) {
+        let hint = self.hint(address, &condition);
+        let node = self.nodes.entry(address.to_owned()).or_default();
+        // Each new connection to a dead machine is silent before it fails.
+        let is_still_dead = condition == Condition::Silent
+            && matches!(node.traced, Some(Condition::Unreachable(_)));
+        if is_still_dead || node.traced.as_ref() == Some(&condition) {
+            return;
+        }
+        let kind = format!("{address} {:?}", std::mem::discriminant(&condition));
+        self.limiter.trace(kind, |more| match hint {
+            Some(hint) => error!("{address} {condition}; {hint}{more}"),
+            None if condition.serves() => info!("{address} {condition}{more}"),
+            None => warn!("{address} {condition}; trying again{more}"),
+        });
+        if condition.serves() {
+            node.hint = None;
+        }
+        node.traced = Some(condition);
+    }
+
+    pub(crate) fn connection_failed(
+        &mut self,
+        address: &str,
+        is_heartbeat: bool,
+        error: &io::Error,
+    ) {
+        if is_heartbeat {
+            self.nodes.entry(address.to_owned()).or_default().hint = hint_for_error(error);
+        } else {
+            let text = format!("{address}: {}", certificate::explain_io(error));
+            self.summary.get_or_insert_default().last_link_error = Some(text);
+        }
+    }
+
+    pub(crate) fn accept_failed(&self, error: &io::Error) {
+        self.limiter.trace("accept".to_owned(), |more| {
+            warn!("cannot accept a client: {error}; trying again{more}");
+        });
+    }
+
+    pub(crate) fn refused_client(&mut self, count_max: usize) {
+        let why = format!(
+            "the limit of open files allows only {count_max} clients; raise it with `ulimit -n`, or with \
+             LimitNOFILE in the systemd unit"
+        );
+        self.count_closed(TOO_MANY, why);
+    }
+
+    fn count_closed(&mut self, label: &str, why: String) {
+        self.metrics.count_closed(label);
+        *self.summary.get_or_insert_default().closed.entry(why).or_default() += 1;
+    }
+
+    pub(crate) fn tick(&mut self, gateway: &Gateway) {
+        self.nodes.retain(|address, _| gateway.conditions().any(|(known, _)| known == address));
+        let readiness = match self.phase {
+            Phase::Starting => Err("the gateway starts"),
+            Phase::Stopping => Err("the gateway stops"),
+            Phase::Running if gateway.is_ready() => Ok(()),
+            Phase::Running => Err("no node can serve; the trace of the gateway says why"),
+        };
+        self.metrics.publish(gateway, readiness);
+        if self.phase == Phase::Running {
+            self.trace_readiness(gateway);
+        }
+        if let Some(summary) = &mut self.summary {
+            summary.age_ticks += 1;
+            if summary.age_ticks >= SUMMARY_TICKS {
+                self.trace_summary();
+            }
+        }
+    }
+
+    fn trace_readiness(&mut self, gateway: &Gateway) {
+        if gateway.is_ready() {
+            if !self.has_said_ready {
+                info!(
+                    "ready: serving the cluster {:?}",
+                    gateway.cluster_name().unwrap_or_default()
+                );
+            }
+            self.has_said_ready = true;
+            self.unready_ticks = 0;
+            return;
+        }
+        self.unready_ticks += 1;
+        if self.unready_ticks % REMINDER_TICKS == ELECTION_TICKS {
+            self.has_said_ready = false;
+            let nodes = gateway.conditions().map(|(address, it)| format!("{address} {it}"));
+            warn!(
+                "no node can serve ({}); trying again. Run `paxosctl status`, and check that these are the \
+                 client ports, and that no firewall blocks them",
+                Vec::from_iter(nodes).join("; ")
+            );
+        }
+    }
+
+    fn trace_summary(&mut self) {
+        let Some(summary) = self.summary.take() else { return };
+        if summary.move_count + summary.settled_count > 0 {
+            info!(
+                moves = summary.move_count,
+                settled_writes = summary.settled_count,
+                last_error = summary.last_link_error,
+                "clients have lost their links; moving them to a node that serves"
+            );
+        }
+        for (why, count) in summary.closed {
+            warn!(count, "closed a client, because {why}");
+        }
+    }
+
+    pub(crate) fn begin_stop(&mut self, gateway: &Gateway) {
+        self.phase = Phase::Stopping;
+        let clients = gateway.figures().client_count;
+        info!(clients, "stopping; the commands that have arrived are still answered");
+    }
+
+    pub(crate) fn end_stop(&mut self, gateway: &Gateway) {
+        self.trace_summary();
+        match gateway.figures().client_count {
+            0 => info!("stopped"),
+            clients => warn!(
+                clients,
+                "stopped before all clients had their replies; their writes may be executed"
+            ),
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Starts and stops the threads of a gateway.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread::{self, JoinHandle};
+
+use crate::event_loop::EventLoop;
+use crate::metrics::Metrics;
+use crate::mistakes::Mistake;
+use crate::options::Options;
+use crate::os;
+use crate::pages::{self, Pages};
+use crate::report::Report;
+
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error("cannot listen for clients at {0}: {1}")]
+    Listen(SocketAddr, io::Error),
+    #[error("cannot listen for HTTP at {0}: {1}")]
+    Http(SocketAddr, io::Error),
+    #[error("cannot start the gateway: {0}")]
+    System(#[from] io::Error),
+}
+
+/// A gateway on its own thread. Dropping it acts like [`Running::stop`].
+pub struct Running {
+    address: SocketAddr,
+    metrics: Arc<Metrics>,
+    must_stop: Arc<AtomicBool>,
+    thread: Option<JoinHandle<Result<(), Vec<Mistake>>>>,
+    _pages: Option<Pages>,
+}
+
+/// Opens the ports, and raises the limit of open files. Clients can connect at once, also if no node runs yet.
+pub fn start(options: Options) -> Result<Running, StartError> {
+    let listener =
+        os::listen(options.listen).map_err(|error| StartError::Listen(options.listen, error))?;
+    let address = listener.local_addr()?;
+    let metrics = Arc::new(Metrics::new(options.memory_bytes_max));
+    let mut pages = None;
+    if let Some(http) = options.http {
+        let listener = os::listen(http).map_err(|error| StartError::Http(http, error))?;
+        pages = Some(pages::start(listener, Arc::clone(&metrics))?);
+    }
+    if !address.ip().to_canonical().is_loopback() {
+        tracing::warn!(
+            "other machines can connect to {address}, and their passwords and data are not encrypted; \
+             prefer a gateway on each machine, at 127.0.0.1"
+        );
+    }
+    let event_loop = EventLoop::new(options, listener, Report::new(Arc::clone(&metrics)))?;
+    let must_stop = Arc::new(AtomicBool::new(false));
+    let signal = Arc::clone(&must_stop);
+    let thread =
+        thread::Builder::new().name("gateway".to_owned()).spawn(move || event_loop.run(&signal))?;
+    Ok(Running { address, metrics, must_stop, thread: Some(thread), _pages: pages })
+}
+
+impl Running {
+    /// The address for clients.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Whether a node can serve.
+    pub fn is_ready(&self) -> bool {
+        !self.has_ended() && self.metrics.health().readiness.is_ok()
+    }
+
+    /// Returns the page `/metrics`.
+    pub fn metrics(&self) -> String {
+        self.metrics.page()
+    }
+
+    /// Whether the gateway has given up its start. [`Running::stop`] then returns the reasons.
+    pub fn has_ended(&self) -> bool {
+        self.thread.as_ref().is_none_or(JoinHandle::is_finished)
+    }
+
+    /// Answers the commands that have arrived, and closes all clients. Blocks for at most five seconds.
+    pub fn stop(mut self) -> Result<(), Vec<Mistake>> {
+        self.join()
+    }
+
+    fn join(&mut self) -> Result<(), Vec<Mistake>> {
+        self.must_stop.store(true, Relaxed);
+        match self.thread.take().map(JoinHandle::join) {
+            Some(Ok(result)) => result,
+            Some(Err(panic)) if !thread::panicking() => std::panic::resume_unwind(panic),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.join();
+    }
+}

@@ -1,0 +1,134 @@
+//! `paxosctl gateway`: reads the options, and runs the crate `gateway` until a signal arrives.
+
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use config::validate;
+use deploy::certificates::Trust;
+use gateway::{Mistake, Options, StartError};
+
+use crate::common::Context;
+use crate::error::{Error, Kind, Result};
+use crate::ui;
+
+const NODE_PORT: u16 = 6379;
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+const RETURN_MEMORY_EVERY: Duration = Duration::from_secs(5);
+
+/// Hide failures of nodes from Redis programs.
+///
+/// Run the gateway beside your application, and connect to it as to one Redis server. If a node fails or is
+/// updated, programs see only a short pause, and no command is lost or executed twice.
+///
+/// The gateway needs no inventory, disk or password. It waits for a cluster that is down. After Ctrl-C or
+/// SIGTERM, it answers the commands that have arrived, and ends within five seconds.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Nodes of the cluster, as HOST or HOST:PORT (the default port is 6379). They name the other members.
+    /// Name several, so that the gateway can start while one is down.
+    #[arg(required = true, value_name = "ADDRESS", value_parser = seed, value_delimiter = ',')]
+    seeds: Vec<String>,
+    /// The address for clients. Their connections are not encrypted.
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:6379", value_parser = own_address)]
+    listen: SocketAddr,
+    /// Serve /metrics, /readyz and /healthz at this address, such as 127.0.0.1:7383.
+    #[arg(long, value_name = "IP:PORT", value_parser = own_address)]
+    http: Option<SocketAddr>,
+    /// Connect to the nodes with TLS, and trust the CAs of this machine.
+    #[arg(long)]
+    tls: bool,
+    /// Connect to the nodes with TLS, and trust only the CAs in this PEM file.
+    #[arg(long, value_name = "FILE")]
+    ca: Option<PathBuf>,
+    /// How long a client waits while no node can serve. Then the gateway closes it.
+    #[arg(long, value_name = "TIME", default_value = "15s", value_parser = validate::duration)]
+    hold: Duration,
+    /// Memory for the commands and replies of all clients. Above it, the gateway closes the largest client.
+    #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = memory_bytes)]
+    memory: usize,
+}
+
+fn seed(text: &str) -> Result<String, String> {
+    let address = match text.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(ip) => SocketAddr::new(ip, NODE_PORT).to_string(),
+        Err(_) if text.contains(':') => text.to_owned(),
+        Err(_) => format!("{text}:{NODE_PORT}"),
+    };
+    validate::endpoint(&address)
+        .map_err(|_| "write HOST or HOST:PORT, such as 10.0.0.11:6379".to_owned())
+}
+
+fn own_address(text: &str) -> Result<SocketAddr, &'static str> {
+    text.parse().map_err(|_| "write an IP address and a port, such as 127.0.0.1:6380")
+}
+
+fn memory_bytes(text: &str) -> Result<usize, &'static str> {
+    match validate::size(text.strip_suffix("iB").unwrap_or(text)) {
+        Ok(bytes) if bytes >= 4 << 20 => Ok(bytes as usize),
+        _ => Err("write a size of at least 4MiB, such as 256MiB or 2GiB"),
+    }
+}
+
+pub async fn run(args: Args, context: &Context) -> Result<()> {
+    let Args { seeds, listen, http, tls, ca, hold, memory } = args;
+    let tls =
+        if tls || ca.is_some() { Some(Trust::of(ca.as_deref())?.client_config()) } else { None };
+    // With `-v`, the trace runs already.
+    let _trace = (context.global.verbose == 0).then(ui::start_service_tracing);
+    let options = Options { seeds, listen, http, tls, hold, memory_bytes_max: memory };
+    let running = gateway::start(options).map_err(explain_start)?;
+    let mut returns = tokio::time::interval(RETURN_MEMORY_EVERY);
+    while !running.has_ended() {
+        tokio::select! {
+            () = context.interrupt.requested() => break,
+            _ = returns.tick() => gateway::return_free_memory(),
+            () = tokio::time::sleep(LOOK_EVERY) => {}
+        }
+    }
+    running.stop().map_err(explain_mistakes)
+}
+
+fn explain_start(error: StartError) -> Error {
+    let (option, address, cause) = match &error {
+        StartError::Listen(address, cause) => ("--listen", address, cause),
+        StartError::Http(address, cause) => ("--http", address, cause),
+        StartError::System(_) => return Error::new(Kind::Internal, error.to_string()),
+    };
+    Error::usage(error.to_string()).hint(match cause.kind() {
+        ErrorKind::AddrInUse => format!(
+            "choose another port with {option}, or stop the program that `ss -ltnp sport = {}` shows",
+            address.port()
+        ),
+        _ => format!("{option} needs an address of this machine, and a port from 1024"),
+    })
+}
+
+fn explain_mistakes(mistakes: Vec<Mistake>) -> Error {
+    let mut error = Error::usage("the gateway cannot work with these addresses and options");
+    for Mistake { text, hint } in mistakes {
+        error = error.because(text).and_hint(hint);
+    }
+    error
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn address_without_a_port_gets_that_of_redis() {
+        for (text, address) in [
+            ("db", "db:6379"),
+            ("db:1", "db:1"),
+            ("10.0.0.1", "10.0.0.1:6379"),
+            ("fd00::1", "[fd00::1]:6379"),
+            ("[fd00::1]", "[fd00::1]:6379"),
+            ("[fd00::1]:1", "[fd00::1]:1"),
+        ] {
+            assert_eq!(seed(text).unwrap(), address);
+        }
+        assert!(["", "db:", "redis://db:1"].iter().all(|text| seed(text).is_err()));
+    }
+}
