@@ -82,7 +82,7 @@ clean: ## remove all builds, and the data of local runs and of monitoring
 	cargo clean
 	rm -rf .run .monitor dist
 
-run: compile ## run SERVERS nodes and CLIENTS clients on this machine, until ctrl-c or for DURATION=20s; CHAOS=1 injects faults
+run: compile ## run SERVERS nodes, a gateway and CLIENTS clients on this machine, until ctrl-c or for DURATION=20s; CHAOS=1 injects faults
 	@$(CTL) run --servers '$(SERVERS)' --clients '$(CLIENTS)' --config '$(CONFIG)' \
 	  $(if $(DURATION),--duration '$(DURATION)') $(if $(KEEP),--keep) $(if $(BASE_PORT),--base-port '$(BASE_PORT)') \
 	  $(if $(CHAOS),--chaos) $(if $(SEED),--seed '$(SEED)')

@@ -2,6 +2,7 @@
 //! `n1`, `n2`, … hold the settings, the data and the trace of each node.
 
 mod child_process;
+mod gateway;
 mod node;
 pub mod ports;
 
@@ -22,6 +23,7 @@ use monitoring::status::{self, NodeStatus};
 use proof::client::Target;
 use tokio::time::Instant;
 
+pub use self::gateway::LocalGateway;
 pub use child_process::{ChildProcess, spawn as spawn_child};
 use deploy::{Error, Kind, Result};
 pub use node::{LocalNode, last_lines, metric, status};
@@ -78,9 +80,15 @@ impl Spec {
         Listen::new(at(0), at(1), at(2))
     }
 
+    /// Returns the place for the gateway of `paxosctl run`: the port after those of the first node.
+    pub fn gateway_address(&self) -> SocketAddr {
+        (self.address, self.base_port + PORTS_OF_A_NODE).into()
+    }
+
     pub fn addresses(&self) -> Vec<SocketAddr> {
         let listens = (1..=self.servers).map(|id| self.listen(id));
-        listens.flat_map(|listen| listen.named()).map(|(_, address)| address).collect()
+        let of_nodes = listens.flat_map(|listen| listen.named()).map(|(_, address)| address);
+        of_nodes.chain([self.gateway_address()]).collect()
     }
 }
 
@@ -92,10 +100,11 @@ fn copy_backup(spec: &Spec, node: &LocalNode) -> Result<()> {
     fs::copy(backup, copy).map(drop).map_err(|error| Error::usage(doing).because(error))
 }
 
-/// Returns the highest possible `base_port`. With a higher one, the last node would need a port
-/// above 65535.
+/// Returns the highest possible `base_port`. With a higher one, the last node or the gateway would
+/// need a port above 65535.
 pub fn highest_base_port(servers: u32) -> u16 {
-    u16::MAX - PORTS_APART * (servers as u16 - 1) - (PORTS_OF_A_NODE - 1)
+    let last_offset = PORTS_APART * (servers as u16 - 1) + (PORTS_OF_A_NODE - 1);
+    u16::MAX - last_offset.max(PORTS_OF_A_NODE)
 }
 
 /// A running cluster. Its node processes are killed when this value is dropped.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use deploy::certificates::{Trust, explain_io};
 use deploy::route::{Port, Routes};
+use deploy::ssh::{quote, quote_path};
 use hosts::{Host, Inventory};
 use monitoring::format::harmless_text;
 use proof::client::Target;
@@ -75,6 +76,21 @@ impl Login {
 fn tls(inventory: &Inventory) -> Result<Option<Tls>> {
     let Some(tls) = &inventory.tls else { return Ok(None) };
     Ok(Some(Trust::of(tls.certificates.ca())?.client_config()))
+}
+
+/// Returns the hint that tells how programs connect to the cluster.
+pub fn gateway_hint(inventory: &Inventory) -> String {
+    let mut command = "paxosctl gateway".to_owned();
+    for host in &inventory.hosts {
+        command += &format!(" {}", quote(&host.client_endpoint()));
+    }
+    if let Some(tls) = &inventory.tls {
+        command += " --tls";
+        if let Some(ca) = tls.certificates.ca() {
+            command += &format!(" --ca {}", quote_path(ca));
+        }
+    }
+    format!("run `{command}` beside your programs, and connect them to 127.0.0.1:6379")
 }
 
 /// Says in plain words why a connection has failed.

@@ -203,7 +203,7 @@ impl Ui {
     /// Adds the option `-i` to the commands in a hint, if they need this option and do not have it.
     pub fn complete(&self, hint: &str) -> String {
         let complete = hint.replace("`paxosctl ", &format!("`{} ", self.paxosctl));
-        ["-i", "init"].iter().fold(complete, |hint, word| {
+        ["-i", "init", "gateway"].iter().fold(complete, |hint, word| {
             hint.replace(&format!("`{} {word} ", self.paxosctl), &format!("`paxosctl {word} "))
         })
     }

@@ -85,7 +85,9 @@ fn new_operator_has_a_cluster_within_five_minutes() {
     site.ctl(inventory, &["up"]).expect(0).says("No changes");
     site.ctl(inventory, &["up", "--dry-run", "--detailed-exitcode"]).expect(0).says("No changes");
 
-    let password = site.ctl(inventory, &["user", "add", "app"]).expect(0).stdout.trim().to_owned();
+    let seeds = ["n1", "n2", "n3"].map(|host| format!("{}:6379", site.address(host))).join(" ");
+    let added = site.ctl(inventory, &["user", "add", "app"]).expect(0);
+    let password = added.says(&format!("`paxosctl gateway {seeds}`")).stdout.trim().to_owned();
     assert_eq!(password.len(), 64, "a password of 256 bits");
 
     // `paxosctl status` must report a healthy cluster that can lose one more node.

@@ -29,7 +29,6 @@ mod memory;
 mod mixed_presets;
 mod no_doubt;
 mod node_program;
-mod once;
 mod other_nodes;
 mod page;
 mod pitfalls;

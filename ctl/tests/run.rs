@@ -143,11 +143,11 @@ fn lines_until(voice: &mut impl BufRead, word: &str) -> String {
     }
 }
 
-/// Runs the Python program of README, which uses the first node of `make run`.
+/// Runs the Python program of README, which uses the gateway of `make run`.
 fn connect_as_in_readme(page: &str, base_port: u16) {
     let (_, program) = page.split_once("```python\n").expect("a program in Python");
     let (program, _) = program.split_once("```").expect("an end of the program");
-    let program = program.replace("7379", &base_port.to_string());
+    let program = program.replace("7382", &(base_port + 3).to_string());
     let Some(python) = python() else { return };
     let output = Command::new(python).args(["-c", &program]).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stdout), "True hello\n", "{output:?}");
@@ -168,13 +168,20 @@ fn run_survives_its_leader_as_readme_says() {
     let mut out: String = (0..3).map(|_| lines_until(&mut stdout, "leader n")).collect();
     connect_as_in_readme(&page, port);
     let terminal = other_terminal::Terminal { folder: folder.path(), port };
-    let mut talk = lines_until(&mut stderr, "in another terminal");
+    let mut talk = lines_until(&mut stderr, "pkill");
     terminal.uses_the_cluster(&talk);
     let leader = terminal.leader();
     let pattern = page.lines().find_map(|line| line.strip_prefix("pkill -9 -f ")).unwrap();
     let pattern = pattern.replace("7379", &port.to_string()).replace("n3", &leader);
     let [victim] = nodes_of(pattern.as_ref())[..] else { panic!("{pattern} must match one node") };
+    let (_, offered) = talk.trim_end_matches("`\n").split_once("`pkill -9 -f ").unwrap();
+    assert_eq!(nodes_of(offered.replace("n1", &leader).as_ref()), [victim]);
+    let gateway = redis::Client::open(("127.0.0.1", port + 3)).unwrap();
+    let mut connection = gateway.get_connection().unwrap();
+    let mut count = || redis::cmd("INCR").arg("n").query::<u32>(&mut connection).unwrap();
+    assert_eq!(count(), 1);
     kill_process(Pid::from_raw(victim as i32).unwrap(), Signal::KILL).unwrap();
+    assert_eq!(count(), 2);
     talk += &lines_until(&mut stderr, "has exited");
     out += &lines_until(&mut stdout, &format!("{leader} down"));
     out += &lines_until(&mut stdout, "leader n");
@@ -185,6 +192,7 @@ fn run_survives_its_leader_as_readme_says() {
     stderr.read_to_string(&mut talk).unwrap();
     let status = child.wait().unwrap();
     assert!(out.contains("proof   passed: "), "{out}\n{talk}");
+    assert!(out.contains("refused 0, unknown outcome 0\n"), "{out}");
     assert!(status.success(), "{status}\n{out}\n{talk}");
     assert!(talk.contains("has exited (signal: 9 (SIGKILL)); the end of"), "{talk}");
     assert!(

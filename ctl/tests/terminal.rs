@@ -48,6 +48,7 @@ fn essentials_of_run(port: u16, servers: u16) -> Vec<String> {
         texts.push(format!(" 127.0.0.1:{client} "));
         texts.push(format!("http://127.0.0.1:{}", client + 2));
     }
+    texts.push(format!("gateway: 127.0.0.1:{}", port + 3));
     texts
 }
 

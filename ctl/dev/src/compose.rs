@@ -77,6 +77,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         "start the containers with `docker compose --project-directory {out} -f {out}/docker-compose.yml up \
          -d --build`"
     ));
+    context.ui.hint(ctl::login::gateway_hint(&inventory));
     Ok(())
 }
 

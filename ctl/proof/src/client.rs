@@ -252,6 +252,13 @@ pub fn is_cut_off(word: &str) -> bool {
     matches!(word, "CLUSTERDOWN" | MAXCLIENTS)
 }
 
+/// Returns true for temporary errors, after which a retry may succeed.
+pub(crate) fn may_pass(word: &str) -> bool {
+    const BY_STATE: [&str; 5] = ["CLUSTERDOWN", "TRYAGAIN", "MOVED", "OOM", "CONNECT"];
+    const BY_ACCESS: [&str; 5] = [MAXCLIENTS, "NOAUTH", "WRONGPASS", "NOPERM", "AUTH"];
+    BY_STATE.contains(&word) || BY_ACCESS.contains(&word)
+}
+
 /// Our own word for the error "too many clients". The node sends this error as a plain `ERR`,
 /// before it reads any command.
 const MAXCLIENTS: &str = "MAXCLIENTS";
@@ -265,13 +272,10 @@ pub fn word_of(reply: &Reply) -> Option<&str> {
     }
 }
 
-/// An error reply means that the command was not executed. The exceptions are `ONCEDONE` and
-/// `ONCEEXPIRED`: here the command may have been executed earlier.
+/// An error reply means that the command was not executed.
 pub fn result_of(reply: Reply) -> CommandResult {
     match word_of(&reply) {
         None => CommandResult::Done(reply),
-        Some("ONCEDONE") => CommandResult::Unknown("ONCEDONE"),
-        Some("ONCEEXPIRED") => CommandResult::Unknown("ONCEEXPIRED"),
         Some(word) => CommandResult::Refused(word.to_owned()),
     }
 }

@@ -21,10 +21,16 @@ pub use check::Finding;
 pub use effects::Effect;
 pub use load::Actors;
 
+use crate::routes::Route;
+
 /// Takes the place of the number of a node, for an actor behind a gateway.
 pub const GATEWAY: usize = usize::MAX;
 
 const CHANNELS: [&str; 3] = ["w:news:a", "w:news:b", "w:sport"];
+
+fn route_to(node: usize) -> Route {
+    if node == GATEWAY { Route::Gateway } else { Route::Direct }
+}
 
 /// One of the keys of a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

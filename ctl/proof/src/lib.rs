@@ -8,10 +8,11 @@
 //!   ledger holds the values that each key may have at the end, and covers the whole workload. The
 //!   history holds every operation with its times, for short runs.
 //! * [`mixed_load`]: clients that use all kinds of commands, also transactions ([`transactions`]),
-//!   writes that may be retried ([`once`]) and reads at followers.
+//!   pipelines and reads at followers.
 //! * [`encodings`], [`variety`]: commands of all types, and scripts. The first have results that
 //!   the checker knows. The second are random, and test that all nodes reach the same state.
 //! * [`delivery`]: blocked clients and subscribers, and the check of what they get.
+//! * [`routes`]: some of these clients are behind a gateway, and must notice no single fault.
 //! * [`check`], [`verify`]: the linearizability check, and the final check of all acknowledged
 //!   writes. The verdict is *unknown*, never *holds*, if too few operations succeeded or if the
 //!   search reached its limit.
@@ -28,8 +29,8 @@ pub mod latencies;
 pub mod ledger;
 pub mod load;
 pub mod mixed_load;
-pub mod once;
 pub mod resp;
+pub mod routes;
 pub mod speed;
 pub mod stats;
 pub mod stream;

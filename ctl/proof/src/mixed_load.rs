@@ -3,6 +3,7 @@
 //! outcome, and the checker needs little time.
 
 use std::collections::{BTreeMap, HashMap};
+use std::iter::repeat_n;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -13,14 +14,13 @@ use rand::{Rng, SeedableRng};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use crate::client::{Client, CommandResult, Target};
+use crate::client::{Client, CommandResult, may_pass, result_of};
 use crate::commands;
 use crate::connection::Connection;
 use crate::encodings::{self, COUNTERS, Encoding, REGISTERS};
 use crate::history::{Action, Answer, History, Operation, Outcome};
-use crate::once::{OnceClient, OnceError, may_pass};
 use crate::resp::Reply;
-use crate::stats::Stats;
+use crate::routes::{Route, Routes, Trouble};
 use crate::transactions;
 use crate::variety::Variety;
 
@@ -35,54 +35,34 @@ const LATE_FAILURES_MAX: usize = 10;
 const ABORTED: &str = "ABORTED";
 
 #[derive(Clone, Copy, Debug)]
-pub enum Kind {
+enum Kind {
     Registers,
     Counters,
     Transactions,
-    Once,
+    Pipelines,
     Followers,
     /// Counters and registers in all [`encodings`], and the commands of [`Variety`].
     AllTypes,
 }
 
-/// One entry for each client.
-pub const KINDS: [Kind; 18] = [
-    Kind::Registers,
-    Kind::Registers,
-    Kind::Registers,
-    Kind::Registers,
-    Kind::Counters,
-    Kind::Counters,
-    Kind::Transactions,
-    Kind::Transactions,
-    Kind::Transactions,
-    Kind::Transactions,
-    Kind::Once,
-    Kind::Once,
-    Kind::Followers,
-    Kind::Followers,
-    Kind::AllTypes,
-    Kind::AllTypes,
-    Kind::AllTypes,
-    Kind::AllTypes,
+/// For each kind: the number of direct clients, and of clients behind the gateway.
+const CLIENTS: [(Kind, [usize; 2]); 6] = [
+    (Kind::Registers, [3, 1]),
+    (Kind::Counters, [2, 0]),
+    (Kind::Transactions, [3, 2]),
+    (Kind::Pipelines, [0, 2]),
+    (Kind::Followers, [2, 0]),
+    (Kind::AllTypes, [3, 1]),
 ];
 
 /// State that all clients share.
 #[derive(Debug)]
 pub struct Shared {
-    /// The clock of the history.
-    clock: Arc<Stats>,
-    /// Maximum time for which a client retries a write with the command `ONCE`.
-    once_patience: Duration,
+    routes: Arc<Routes>,
     stopping: AtomicBool,
     writes_ok: AtomicU64,
     /// Replies that are impossible for their command. They are errors of the cluster.
     strange: Mutex<Vec<String>>,
-    /// Number of answered writes with the command `ONCE`, which executes a write only once even if
-    /// the client retries it.
-    once: AtomicU64,
-    /// Number of retries of writes with the command `ONCE`.
-    repeated: AtomicU64,
     /// Number of successful reads from a randomly chosen node, which may be a follower.
     followed: AtomicU64,
     variety: Mutex<Variety>,
@@ -92,21 +72,11 @@ pub struct Shared {
 
 impl Shared {
     pub fn now_ns(&self) -> u64 {
-        self.clock.now_ns()
+        self.routes.now_ns()
     }
 
     pub fn writes_ok(&self) -> u64 {
         self.writes_ok.load(SeqCst)
-    }
-
-    /// Returns the number of answered writes with the command `ONCE`.
-    pub fn once(&self) -> u64 {
-        self.once.load(SeqCst)
-    }
-
-    /// Returns how often clients have retried a write with the command `ONCE`.
-    pub fn repeated(&self) -> u64 {
-        self.repeated.load(SeqCst)
     }
 
     /// Number of successful reads from a randomly chosen node, which may be a follower.
@@ -139,7 +109,7 @@ impl Shared {
     }
 
     fn age(&self) -> u64 {
-        (self.clock.elapsed().as_millis() / KEYS_LAST.as_millis()) as u64
+        self.now_ns() / KEYS_LAST.as_nanos() as u64
     }
 }
 
@@ -153,6 +123,16 @@ fn is_caused_by_fault(word: &str) -> bool {
     may_pass(word) || matches!(word, "CLOSED" | "TIMEOUT" | "BROKEN" | "EXECABORT" | ABORTED)
 }
 
+/// Returns the value of a counter.
+fn number(result: &CommandResult) -> Option<i64> {
+    match result {
+        CommandResult::Done(Reply::Nil) => Some(0),
+        CommandResult::Done(Reply::Integer(number)) => Some(*number),
+        CommandResult::Done(Reply::Bulk(digits)) => str::from_utf8(digits).ok()?.parse().ok(),
+        _ => None,
+    }
+}
+
 /// Running clients. When this value is dropped, they stop immediately.
 #[derive(Debug)]
 pub struct Clients {
@@ -161,41 +141,40 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// Starts one client for each entry of [`KINDS`]. The times in their history come from `clock`.
-    /// `once_patience` limits how long a client retries a write.
-    pub fn start(
-        runtime: &Handle,
-        target: &Target,
-        seed: u64,
-        clock: Arc<Stats>,
-        once_patience: Duration,
-    ) -> Clients {
+    pub fn start(runtime: &Handle, routes: &Arc<Routes>, seed: u64) -> Clients {
         let shared = Arc::new(Shared {
-            clock,
-            once_patience,
+            routes: routes.clone(),
             stopping: AtomicBool::new(false),
             writes_ok: AtomicU64::new(0),
             strange: Default::default(),
-            once: AtomicU64::new(0),
-            repeated: AtomicU64::new(0),
             followed: AtomicU64::new(0),
             variety: Default::default(),
             encoded: Default::default(),
         });
         let mut tasks = JoinSet::new();
-        for (index, kind) in KINDS.into_iter().enumerate() {
-            let worker = Worker {
-                index,
-                client: Client::new(target.clone(), index),
-                rng: SmallRng::seed_from_u64(seed ^ ((index as u64) << 32)),
-                shared: shared.clone(),
-                history: Vec::new(),
-                seen: HashMap::new(),
-                values: 0,
-            };
-            tasks.spawn_on(worker.run(kind, target.clone()), runtime);
+        for (kind, [direct, behind_gateway]) in CLIENTS {
+            for route in
+                repeat_n(Route::Direct, direct).chain(repeat_n(Route::Gateway, behind_gateway))
+            {
+                let index = tasks.len();
+                let worker = Worker {
+                    index,
+                    route,
+                    client: Client::new(routes.target(route).clone(), index),
+                    rng: SmallRng::seed_from_u64(seed ^ ((index as u64) << 32)),
+                    shared: shared.clone(),
+                    history: Vec::new(),
+                    seen: HashMap::new(),
+                    values: 0,
+                };
+                tasks.spawn_on(worker.run(kind), runtime);
+            }
         }
         Clients { shared, tasks }
+    }
+
+    pub fn count(&self) -> usize {
+        self.tasks.len()
     }
 
     /// Waits until every client has finished its current operation, and returns their history.
@@ -209,6 +188,7 @@ impl Clients {
 /// One client, which executes one operation after another.
 struct Worker {
     index: usize,
+    route: Route,
     client: Client,
     rng: SmallRng,
     shared: Arc<Shared>,
@@ -219,9 +199,9 @@ struct Worker {
 }
 
 impl Worker {
-    async fn run(mut self, kind: Kind, target: Target) -> Vec<Operation> {
-        let mut once = None;
+    async fn run(mut self, kind: Kind) -> Vec<Operation> {
         while !self.shared.stopping.load(SeqCst) {
+            let since_ns = self.shared.now_ns();
             match kind {
                 Kind::Registers => {
                     let key = self.key("r", 3);
@@ -236,11 +216,15 @@ impl Worker {
                     self.varied().await;
                 }
                 Kind::Transactions => self.transaction().await,
-                Kind::Followers => self.read_anywhere(&target).await,
-                Kind::Once => once = self.write_once(once, &target).await,
+                Kind::Followers => self.read_anywhere().await,
+                Kind::Pipelines => self.pipeline().await,
             }
             let pause = Duration::from_millis(self.rng.random_range(0..THINKS_MS));
             tokio::time::sleep(pause).await;
+            // The client would replace this connection without a word.
+            if self.client.connection.as_ref().is_some_and(|it| !it.is_open()) {
+                self.shared.routes.note_trouble(self.route, Trouble::Error, "CLOSED", since_ns);
+            }
         }
         if matches!(kind, Kind::AllTypes) {
             self.send_missing().await;
@@ -278,15 +262,18 @@ impl Worker {
     /// Sends one request of [`Variety`]. Returns false if a fault has prevented an answer.
     async fn varied(&mut self) -> bool {
         let request = lock(&self.shared.variety).draw(&mut |end| self.rng.random_range(0..end));
+        let invoked_ns = self.shared.now_ns();
         let result = match &request.commands[..] {
             [_] => self.client.run(&request.commands).await.remove(0),
             several => transactions::run(&mut self.client, several).await,
         };
+        let is_expected = matches!(&result, CommandResult::Refused(word) if request.expects(word));
+        if !is_expected {
+            self.note(&result, invoked_ns);
+        }
         let reply = match result {
             CommandResult::Done(reply) => reply,
-            CommandResult::Refused(word)
-                if request.expects(&word) || !is_caused_by_fault(&word) =>
-            {
+            CommandResult::Refused(word) if is_expected || !is_caused_by_fault(&word) => {
                 Reply::Error(word)
             }
             CommandResult::Refused(_) | CommandResult::Unknown(_) => return false,
@@ -346,64 +333,54 @@ impl Worker {
         }
     }
 
-    /// Sends one write with `ONCE`, and retries it until it is answered. It must be executed
-    /// exactly once.
-    async fn write_once(
-        &mut self,
-        once: Option<OnceClient>,
-        target: &Target,
-    ) -> Option<OnceClient> {
-        let patience = self.shared.once_patience;
-        let mut once = match once {
-            Some(once) => once,
-            None => OnceClient::open(target.clone(), patience).await.ok()?,
-        };
-        let (key, action) = match self.rng.random_range(0..5) {
-            // Other clients also increment this key, without `ONCE`.
-            0 => (self.key("c", 2), Action::Incr),
-            1 => (self.key("o", 1), Action::Incr),
-            2 => (self.key("a", 1), Action::Append(self.value())),
-            3 => (self.encoded_key(COUNTERS), Action::Incr),
-            _ => (self.key("r", 3), Action::Set(self.value())),
-        };
-        let command = commands::command(&key, &action);
-        let words: Vec<&[u8]> = command.iter().map(|word| &word[..]).collect();
-        let (before, invoked_ns) = (once.repeated(), self.shared.now_ns());
-        let written = once.write(&words, patience).await;
-        self.shared.repeated.fetch_add(once.repeated() - before, SeqCst);
-        let (result, once) = match written {
-            Ok(reply) => {
-                self.shared.once.fetch_add(1, SeqCst);
-                (CommandResult::Done(reply), Some(once))
-            }
-            Err(OnceError::Refused(word)) => (CommandResult::Refused(word), Some(once)),
-            Err(OnceError::Unknown(_)) => (CommandResult::Unknown("ONCE"), None),
-        };
-        self.record(key, action, invoked_ns, result);
-        once
+    /// Sends two writes between two reads. The history does not know their order, so it is checked here.
+    async fn pipeline(&mut self) {
+        // No direct client uses the key `p`, so most of its increments have known outcomes.
+        let counter = if self.rng.random_bool(0.5) { self.key("c", 2) } else { self.key("p", 1) };
+        let steps = [
+            (counter.clone(), Action::Get),
+            (counter.clone(), Action::Incr),
+            (self.key("a", 1), Action::Append(self.value())),
+            (counter, Action::Get),
+        ];
+        let commands = steps.each_ref().map(|(key, action)| commands::command(key, action));
+        let invoked_ns = self.shared.now_ns();
+        let results = self.client.run(&commands).await;
+        if let [Some(before), Some(new), Some(after)] = [0, 1, 3].map(|at| number(&results[at]))
+            && !(before < new && new <= after)
+        {
+            let strange = format!("the pipeline GET, INCR, GET got {before}, {new}, {after}");
+            lock(&self.shared.strange).push(strange);
+        }
+        for ((key, action), result) in steps.into_iter().zip(results) {
+            self.record(key, action, invoked_ns, result);
+        }
     }
 
     /// Reads from a randomly chosen node. A follower must return a value that is as new as the
     /// leader's.
-    async fn read_anywhere(&mut self, target: &Target) {
+    async fn read_anywhere(&mut self) {
         let key = match self.rng.random_range(0..3) {
             0 => self.key("r", 3),
             1 => self.key("c", 2),
             _ => self.encoded_key(COUNTERS),
         };
         let get = [commands::command(&key, &Action::Get)];
+        let target = self.shared.routes.target(Route::Direct);
         let address = &target.nodes[self.rng.random_range(0..target.nodes.len())];
         let Ok(mut connection) = Connection::open(address, target.patience).await else { return };
         // Send several reads on one connection, so that some are pending when a fault begins.
         for _ in 0..20 {
             let invoked_ns = self.shared.now_ns();
-            let Ok(mut replies) = connection.call_all(&get).await else { return };
-            let reply = replies.remove(0);
-            if reply.error_word().is_some() {
-                return;
+            let result = match connection.call_all(&get).await {
+                Ok(mut replies) => result_of(replies.remove(0)),
+                Err(lost) => CommandResult::Unknown(lost.word()),
+            };
+            if !matches!(result, CommandResult::Done(_)) {
+                return self.note(&result, invoked_ns);
             }
             self.shared.followed.fetch_add(1, SeqCst);
-            self.record(key.clone(), Action::Get, invoked_ns, CommandResult::Done(reply));
+            self.record(key.clone(), Action::Get, invoked_ns, result);
             tokio::time::sleep(Duration::from_millis(self.rng.random_range(0..THINKS_MS))).await;
         }
     }
@@ -446,8 +423,21 @@ impl Worker {
         self.record(Bytes::new(), Action::All(actions), invoked_ns, result);
     }
 
+    /// Counts a result for the route of this client.
+    fn note(&self, result: &CommandResult, invoked_ns: u64) {
+        let (trouble, word) = match result {
+            CommandResult::Unknown(word) => (Trouble::UnknownOutcome, *word),
+            CommandResult::Refused(word) if word != ABORTED && is_caused_by_fault(word) => {
+                (Trouble::Error, word.as_str())
+            }
+            _ => return self.shared.routes.note_answer(self.route),
+        };
+        self.shared.routes.note_trouble(self.route, trouble, word, invoked_ns);
+    }
+
     fn record(&mut self, key: Bytes, action: Action, invoked_ns: u64, result: CommandResult) {
         let returned_ns = self.shared.now_ns();
+        self.note(&result, invoked_ns);
         let outcome = match result {
             CommandResult::Refused(word) if is_caused_by_fault(&word) => Outcome::Failed,
             CommandResult::Refused(word) => {

@@ -1,7 +1,11 @@
 //! `paxosctl run --chaos`: injects faults into a local cluster while clients write and read, checks
 //! all results, and writes a report. The test `ctl/tests/scenarios/nemesis.rs` injects more kinds of faults,
 //! on separate hosts.
+//!
+//! Each fault waits until all nodes have recovered from the one before. So the clients behind the gateway
+//! must notice nothing, except when all nodes are killed.
 
+mod comparison;
 mod hit;
 mod report;
 mod schedule;
@@ -17,11 +21,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use ctl::agreement::{ballots_led, compare_states};
 use monitoring::date::rfc3339;
 use monitoring::format::{counted, grouped};
-use proof::check::{Limits, Verdict, contradiction};
+use proof::check::{Limits, Verdict};
 use proof::client::Target;
 use proof::delivery::Actors;
-use proof::load::{Finished, Load, Spec};
-use proof::mixed_load::{Clients, KINDS};
+use proof::load::{Load, Spec};
+use proof::mixed_load::Clients;
+use proof::routes::Routes;
 use proof::stats::Stats;
 use proof::verify::Proof;
 use serde_json::json;
@@ -31,10 +36,10 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::common::{Context, write_atomically};
 use crate::error::{Error, Kind, Result};
 use crate::load;
-use crate::local::{LocalCluster, last_lines};
+use crate::local::{LocalCluster, LocalGateway, last_lines};
 use crate::ui::{Cell, Style, View};
 use hit::Hit;
-use report::{Outcome, Problem, Report, Strike};
+use report::{Compared, Outcome, Problem, Report, Strike};
 use schedule::{Schedule, Step};
 pub use watch::Show;
 use watch::Watch;
@@ -60,10 +65,8 @@ pub const SERVERS_MIN: u32 = 3;
 /// Minimum number of clients at full speed. A single client would often wait for a frozen node, so
 /// it would not show how soon the cluster accepts writes again.
 const CLIENTS_MIN: usize = 8;
-/// Time after which a client asks another node.
+/// Time after which a direct client asks another node.
 const PATIENCE: Duration = Duration::from_millis(700);
-/// Maximum time for which a client retries a write that may be retried.
-const ONCE_PATIENCE: Duration = Duration::from_secs(5);
 const LOADING_MAX: Duration = Duration::from_secs(60);
 /// After a fault, a node has recovered if it lags at most this many slots. It cannot have applied
 /// all slots while clients write.
@@ -85,6 +88,8 @@ pub struct Ended {
 struct Run<'a> {
     context: &'a Context,
     cluster: &'a mut LocalCluster,
+    gateway: &'a LocalGateway,
+    routes: Arc<Routes>,
     stats: Arc<Stats>,
     strikes: Vec<Strike>,
     problems: Vec<Problem>,
@@ -99,6 +104,7 @@ pub async fn run(
     clients: usize,
     lasts: Option<Duration>,
     cluster: &mut LocalCluster,
+    gateway: &LocalGateway,
     show: Show,
     context: &Context,
 ) -> Ended {
@@ -114,12 +120,22 @@ pub async fn run(
     let spec = Spec { history_max: 0, ..load::spec("chaos", target.clone(), clients) };
     let load = Load::start(spec);
     let stats = load.stats().clone();
-    let mixed = Clients::start(&Handle::current(), &target, seed, stats.clone(), ONCE_PATIENCE);
-    let actors = Actors::start(&Handle::current(), &target, seed, stats.clone());
+    let routes = Routes::new(target.clone(), gateway.target(), stats.clone());
+    let mixed = Clients::start(&Handle::current(), &routes, seed);
+    let clients = clients + mixed.count();
+    let actors = Actors::start(&Handle::current(), &routes, seed);
     let pages = cluster.nodes.iter().map(|node| node.listen.http).collect();
     let watch = Watch::start(pages, stats.clone(), show);
-    let mut run =
-        Run { context, cluster, stats, strikes: Vec::new(), problems: Vec::new(), gave_up: None };
+    let mut run = Run {
+        context,
+        cluster,
+        gateway,
+        routes,
+        stats,
+        strikes: Vec::new(),
+        problems: Vec::new(),
+        gave_up: None,
+    };
     run.strike_until(seed, lasts.unwrap_or(Duration::MAX)).await;
     let (samples, seconds) = (watch.stop().await, run.stats.elapsed().as_secs_f64());
     context.ui.finish_progress();
@@ -131,12 +147,13 @@ pub async fn run(
     let proof = finished.verify(&target, patience, Limits::default()).await;
     let (delivery, record) = actors.finish(patience).await;
     run.compare_nodes().await;
-    let Run { strikes, problems: of_nodes, gave_up, .. } = run;
+    let Run { routes, strikes, problems: of_nodes, gave_up, .. } = run;
     // The errors in the data come first, because they show the harm to users.
-    let mut problems = errors_in_data(&proof, &finished);
-    problems.extend(impossible_replies(&shared.strange()));
-    problems.extend(wrong_delivery(&delivery));
+    let mut problems = story::errors_in_data(&proof, &finished);
+    problems.extend(story::impossible_replies(&shared.strange()));
+    problems.extend(story::wrong_delivery(&delivery));
     problems.extend(of_nodes);
+    problems.extend(comparison::problem(&routes));
 
     let violation = problems.first().map(|problem| Verdict::Violated(problem.title.clone()));
     let missing = shared.missing().first().map(|first| format!("`{first}` never had an effect"));
@@ -145,7 +162,8 @@ pub async fn run(
         .into_iter()
         .chain(unknown)
         .fold(proof.verdict.clone(), Verdict::and)
-        .and(delivery);
+        .and(delivery)
+        .and(routes.verdict());
     if let Verdict::Unknown(reason) = &verdict {
         let title = "Why there is no result".to_owned();
         problems.push(Problem { title, story: Vec::new(), conclusion: reason.clone() });
@@ -157,13 +175,14 @@ pub async fn run(
         version: env!("CARGO_PKG_VERSION").to_owned(),
         command,
         traces: cluster.spec.dir.display().to_string(),
-        clients: clients + KINDS.len(),
+        clients,
         nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
         seconds,
         varied: shared.varied(),
         elements: record.taken_count() as u64,
         messages: record.message_count() as u64,
         numbers: numbers(&proof, shared.writes_ok()),
+        comparison: comparison::rows(&routes, &record),
         problems,
         samples,
         strikes,
@@ -177,13 +196,19 @@ impl Ended {
         let path: PathBuf = folder.join(format!("chaos-{}.html", self.seed));
         let path = std::path::absolute(&path).unwrap_or(path);
         write_atomically(&path, self.report.html())?;
-        let Report { outcome, verdict, numbers, strikes, problems, .. } = &self.report;
+        let Report { outcome, verdict, numbers, comparison, strikes, problems, .. } = &self.report;
         let numbers: Vec<String> =
             numbers.iter().map(|(value, name, _)| format!("{name} {value}")).collect();
+        let [direct, behind_gateway] = [0, 1].map(|column| {
+            let count = |row: &Compared| (row.title.replace(' ', "_"), row.counts[column]);
+            BTreeMap::from_iter(comparison.iter().map(count))
+        });
         let json = json!({
             "event": "result",
             "seed": self.seed.to_string(),
             "faults": strikes.len(),
+            "direct": direct,
+            "gateway": behind_gateway,
             "verdict": self.verdict.to_string(),
             "report": path,
         });
@@ -193,6 +218,12 @@ impl Ended {
             Outcome::Undecided => Style::Warn,
         };
         let mut view = View::default();
+        view.empty_line();
+        let cells = |row: &Compared| {
+            let [direct, behind_gateway] = row.counts.map(|count| grouped(count as u64));
+            vec![row.title.into(), direct.into(), behind_gateway.into()]
+        };
+        view.table(&["CLIENTS", "DIRECT", "BEHIND THE GATEWAY"], &[], comparison.iter().map(cells));
         view.empty_line();
         view.facts(numbers);
         for problem in problems {
@@ -217,7 +248,9 @@ impl Run<'_> {
             if self.interrupted_within(wait).await {
                 return;
             }
+            let from_ns = self.stats.now_ns();
             if let Err(error) = self.strike(&step).await {
+                self.routes.excuse(from_ns..u64::MAX);
                 return self.give_up(&error);
             }
             self.ask_for_snapshot().await;
@@ -241,6 +274,7 @@ impl Run<'_> {
         let hit = Hit::new(step.fault, &all);
 
         let before = self.stats.total();
+        let (from_ns, moves_before) = (self.stats.now_ns(), self.gateway.move_count());
         self.stats.reset_gap();
         let from_s = self.stats.elapsed().as_secs_f64();
         self.say(&format!("{from_s:6.1} s  "), &hit.doing);
@@ -262,6 +296,9 @@ impl Run<'_> {
         self.strikes[number].what = format!("{} for {:.1} s.", hit.done, to_s - from_s);
         self.wait_for_write().await?;
         let leads = self.cluster.wait_until_close(LOADING_MAX, LAG_MAX).await?;
+        if hit.takes_majority {
+            self.routes.excuse(from_ns..self.stats.now_ns());
+        }
 
         let (pause, after) = (self.stats.longest_gap(), self.stats.total());
         let mut noticed = match pause < PAUSE_MIN {
@@ -270,7 +307,11 @@ impl Run<'_> {
         };
         let unanswered = (after.unknown + after.failed - before.unknown - before.failed) as usize;
         if unanswered > 0 {
-            noticed += &format!(", {} failed", counted(unanswered, "request"));
+            noticed += &format!(", {} failed", counted(unanswered, "direct request"));
+        }
+        let moves = self.gateway.move_count() - moves_before;
+        if moves > 0 {
+            noticed += &format!("; the gateway moved {}", counted(moves, "connection"));
         }
         if leads != leader {
             noticed += &format!("; n{leads} leads now");
@@ -283,6 +324,7 @@ impl Run<'_> {
             "from_ms": (from_s * 1e3) as u64,
             "to_ms": (to_s * 1e3) as u64,
             "longest_pause_ms": pause.as_millis() as u64,
+            "gateway_moves": moves,
             "leader": format!("n{leads}"),
         });
         self.context.print_json(json);
@@ -387,49 +429,6 @@ fn command(args: &Options, seed: u64, lasts: Option<Duration>, cluster: &LocalCl
         command += &format!(" --broken-rule {rule} --binary {program}");
     }
     command
-}
-
-fn errors_in_data(proof: &Proof, finished: &Finished) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    let operations = match proof.verdict {
-        Verdict::Violated(_) => contradiction(&finished.history),
-        _ => Vec::new(),
-    };
-    if !operations.is_empty() {
-        problems.push(story::contradiction(&operations));
-    }
-    if !proof.audit.findings.is_empty() {
-        let finding = |finding: &String| (String::new(), finding.clone());
-        problems.push(Problem {
-            title: format!("Wrong values at the end: {}", grouped(proof.audit.findings_count)),
-            story: proof.audit.findings.iter().take(5).map(finding).collect(),
-            conclusion: "Each line names a key, its value at the end, and the writes that the \
-                         database had confirmed."
-                .to_owned(),
-        });
-    }
-    problems
-}
-
-fn impossible_replies(replies: &[String]) -> Option<Problem> {
-    (!replies.is_empty()).then(|| Problem {
-        title: format!("Impossible answers: {}", grouped(replies.len() as u64)),
-        story: replies.iter().take(5).map(|reply| (String::new(), reply.clone())).collect(),
-        conclusion: "A correct database never gives these answers. For example, NOSCRIPT means \
-                     that it has lost a script that it had confirmed."
-            .to_owned(),
-    })
-}
-
-fn wrong_delivery(verdict: &Verdict) -> Option<Problem> {
-    let Verdict::Violated(finding) = verdict else { return None };
-    Some(Problem {
-        title: "A waiting client or a subscriber was served wrongly".to_owned(),
-        story: vec![(String::new(), finding.clone())],
-        conclusion: "Each element of a queue must go to one waiting client. Each subscriber must \
-                     get all messages in order, or be disconnected."
-            .to_owned(),
-    })
 }
 
 fn outcome(verdict: &Verdict) -> Outcome {

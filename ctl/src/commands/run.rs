@@ -19,13 +19,15 @@ use crate::commands::chaos;
 use crate::common::Context;
 use crate::error::{self, Error, Kind, Result};
 use crate::load;
-use crate::local::{LocalCluster, SERVERS_MAX, Spec};
+use crate::local::{LocalCluster, LocalGateway, SERVERS_MAX, Spec};
 use crate::local_setup::{self, NodeProgram};
 use crate::run_cluster;
 use crate::ui::{Cell, Style, View};
 use view::{Places, Reading, program};
 
 /// Run a cluster with test clients on this machine.
+///
+/// Connect your programs to its gateway, at port 7382. Then you can kill any one node.
 ///
 /// The clients read and write until Ctrl-C or the end of --duration. Then the command checks that
 /// no acknowledged write was lost and that all results are consistent.
@@ -47,7 +49,7 @@ pub struct Args {
     #[arg(long, value_name = "TIME", value_parser = duration)]
     duration: Option<Duration>,
     /// First port of the first node. A node uses three ports, and the next node starts 10 ports
-    /// higher.
+    /// higher. The gateway listens at PORT + 3.
     #[arg(long, value_name = "PORT", default_value_t = 7379)]
     base_port: u16,
     /// Continue with the data of the previous run, instead of removing it.
@@ -57,7 +59,8 @@ pub struct Args {
     /// and the default is one node. The file does not change.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["clients", "keep", "steady", "chaos"])]
     from: Option<PathBuf>,
-    /// Fail if the leader changes after the first election.
+    /// Fail if the leader changes after the first election. The test clients then connect directly to
+    /// the nodes, for the highest load.
     #[arg(long)]
     steady: bool,
     /// Folder for the data and the traces of the nodes.
@@ -119,9 +122,11 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     }
 
     let mut cluster = LocalCluster::start(spec)?;
+    let options = gateway::Options::new(cluster.client_addresses(), cluster.spec.gateway_address());
+    let gateway = LocalGateway::start(options)?;
     let _announced = run_cluster::announce(&cluster.spec.dir)?;
-    context.ui.say(format!("starting {servers} servers on this machine"));
-    let places = Places::of(&cluster);
+    context.ui.say(format!("starting {servers} servers and a gateway on this machine"));
+    let places = Places::of(&cluster, args.chaos.chaos);
     let is_live = context.ui.stdout_is_live && !context.json();
     if !is_live {
         for line in places.lines() {
@@ -138,12 +143,14 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
             }
         });
         let (clients, lasts) = (clients as usize, args.duration);
-        let chaos = chaos::run(&args.chaos, clients, lasts, &mut cluster, show, context).await;
-        stop(&mut cluster, context).await;
+        let chaos =
+            chaos::run(&args.chaos, clients, lasts, &mut cluster, &gateway, show, context).await;
+        stop(gateway, &mut cluster, context).await;
         chaos.publish(&args.dir, context)?;
         return Ok(exit_code(&chaos.verdict));
     }
-    let load = load::start("run", cluster.target(), clients as usize);
+    let target = if args.steady { cluster.target() } else { gateway.target() };
+    let load = load::start("run", target, clients as usize);
     let started = Instant::now();
     let mut observer = Observer::new(context, load.stats().clone());
     let refresh = async || {
@@ -160,7 +167,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     context.ui.finish_progress();
 
     if clients == 0 {
-        stop(&mut cluster, context).await;
+        stop(gateway, &mut cluster, context).await;
         return Ok(ExitCode::SUCCESS);
     }
     context.ui.say("stopping the clients, then reading all data to check it");
@@ -169,7 +176,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let ran = started.elapsed();
     let proof = finished.verify(&target, READ_BACK_WITHIN, Limits::default()).await;
     observer.read(&mut cluster).await;
-    stop(&mut cluster, context).await;
+    stop(gateway, &mut cluster, context).await;
     observer.summarize(&args, ran, &proof);
     match &proof.verdict {
         Verdict::Holds if args.steady && observer.leader_changes > 0 => {
@@ -200,7 +207,9 @@ fn exit_code(verdict: &Verdict) -> ExitCode {
     }
 }
 
-async fn stop(cluster: &mut LocalCluster, context: &Context) {
+async fn stop(gateway: LocalGateway, cluster: &mut LocalCluster, context: &Context) {
+    // The gateway needs the nodes to end the commands of its clients.
+    drop(gateway);
     let killed = cluster.stop(STOP_WITHIN).await;
     if !killed.is_empty() {
         context.ui.warn(format!(

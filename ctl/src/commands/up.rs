@@ -122,6 +122,10 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     if is_new && applied.audit_id.is_some() && !context.json() {
         monitor::page::show(context, &inventory, &up.selected).await;
         context.ui.hint("`paxosctl monitor page` shows the way to the status page again");
+        // Otherwise `user add` is the next step, and gives this hint.
+        if !inventory.needs_login() {
+            context.ui.hint(crate::login::gateway_hint(&inventory));
+        }
     }
     user::suggest_first(context, &inventory, &fleet).await;
     common::except_on(skipped)?;

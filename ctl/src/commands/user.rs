@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::common::{self, Context};
 use crate::error::{self, Error, Kind, Result};
-use crate::run_cluster;
+use crate::{login, run_cluster};
 
 /// Add, change and remove the users that may connect.
 ///
@@ -101,6 +101,9 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
     entry.end(&outcome, context.began.elapsed());
     if !nodes.audit(&users, &entry).await {
         context.ui.warn("no host could write this command to its audit log");
+    }
+    if outcome.is_ok() && matches!(request.change.edit, Edit::Add { .. }) && !context.json() {
+        context.ui.hint(login::gateway_hint(&inventory));
     }
     outcome
 }

@@ -21,6 +21,13 @@ fn report(out: &str) -> String {
     html
 }
 
+/// Returns a row of the table in the output: for direct clients, and for those behind the gateway.
+fn compared(out: &str, title: &str) -> [u64; 2] {
+    let row = out.lines().find_map(|line| line.strip_prefix(title)).expect(out);
+    let (direct, behind_gateway) = row.trim().split_once("  ").expect(row);
+    [direct, behind_gateway].map(|count| count.replace(' ', "").parse().expect(row))
+}
+
 #[test]
 fn chaos_run_passes_and_its_report_lists_the_faults() {
     let dir = tempfile::tempdir().unwrap();
@@ -32,6 +39,10 @@ fn chaos_run_passes_and_its_report_lists_the_faults() {
     assert!(html.contains("--seed 7 --duration 10s"), "{html}");
     assert!(html.contains(" random commands") && !html.contains("sent 0 random"), "{html}");
     assert!(html.contains(" elements of queues") && !html.contains(" got 0 "), "{html}");
+    assert!(out.contains("the gateway moved "), "no fault has hit the node of the gateway: {out}");
+    let [direct, behind_gateway] = compared(out, "errors");
+    assert!(direct > 0 && behind_gateway == 0, "{out}");
+    assert!(html.contains("<th>behind the gateway</th>"), "{html}");
     let faults = html.matches("class=\"noticed\"").count();
     assert_eq!(faults, 4, "{out}");
     assert_eq!(nodes_of(dir.path()), Vec::<u32>::new(), "no process is left");
@@ -68,6 +79,26 @@ async fn chaos_run_explains_a_lost_write() {
     assert!(html.contains("The database has broken its promises."), "{html}");
     assert!(html.contains("Contradictory answers about the key"), "{html}");
     assert!(html.contains("<p>Client "), "{html}");
+}
+
+/// The gateway closes a client whose link gets `CLIENT KILL`. No data is harmed.
+#[tokio::test]
+async fn chaos_run_fails_if_clients_behind_the_gateway_are_closed() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_base_port());
+    let mut child = start(&args(dir.path(), port, &["--chaos", "--seed", "7"]));
+    let mut stdout = BufReader::new(child.stdout.take().unwrap());
+    let mut out = lines_until(&mut stdout, "the gateway moved ");
+    for port in [port, port + 10, port + 20] {
+        let mut client = Client::new(Target::open(vec![format!("127.0.0.1:{port}")]), 0);
+        call(&mut client, &[b"CLIENT", b"KILL", b"USER", b"default"]).await;
+    }
+    kill_process(Pid::from_child(&child), Signal::INT).unwrap();
+    stdout.read_to_string(&mut out).unwrap();
+    assert_eq!(child.wait().unwrap().code(), Some(6), "{out}");
+    assert!(compared(&out, "waiting clients cut off")[1] > 0, "{out}");
+    let html = report(&out);
+    assert!(html.contains("Clients behind the gateway have noticed a fault"), "{html}");
+    assert_eq!(html.matches("class=\"problem\"").count(), 1, "{out}");
 }
 
 #[test]

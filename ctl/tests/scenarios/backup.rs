@@ -194,9 +194,7 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     site.ctl(inventory, &["up"]).expect(0);
     call(&site, inventory, &["SET", "city", "Delft"]);
     site.ctl(inventory, &["user", "add", "app"]).expect(0);
-    let session = call(&site, inventory, &["ONCE", "OPEN"]);
-    let once = ["ONCE", &session, "1", "INCR", "visits"];
-    assert_eq!(call(&site, inventory, &once), "1");
+    call(&site, inventory, &["INCR", "visits"]);
     let uuid = || {
         site.lab.output("n1", "/opt/paxos/paxos-host node get /status | grep cluster_uuid").unwrap()
     };
@@ -278,9 +276,6 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     site.ctl(inventory, &["user", "list"]).expect(0).says("\napp ");
     let left_ms: u64 = call(&site, inventory, &["PTTL", "lock"]).parse().unwrap();
     assert!((1..=600_000).contains(&left_ms), "{left_ms}");
-    // This command was executed before the backup. Its retry must return the result of that
-    // execution.
-    assert_eq!(call(&site, inventory, &once), "1");
     assert_eq!(call(&site, inventory, &["GET", "visits"]), "1");
     let kept = site.lab.output("n3", "ls /var/lib/paxos/replaced-*").unwrap();
     assert!(kept.contains("journal") && kept.contains("identity"), "{kept}");

@@ -4,6 +4,9 @@
 //! subscribers must pass the check of `proof::delivery`. Every fault and every command must prove
 //! that it had an effect. Otherwise the result is *unknown*, and the test fails (PITFALLS 53).
 //!
+//! Some clients are behind a gateway. They must notice no fault that comes alone, hits a recovered
+//! cluster, and leaves a majority. The first faults of each run are of this kind.
+//!
 //! `make nemesis SEED=7 SECONDS=600` repeats a schedule, or runs for longer.
 //! The seed decides which fault hits which node, and when.
 //! The reaction of the nodes also depends on the machine. If a run fails, its history is saved in
@@ -18,6 +21,7 @@
 //! still writes their files to disk; after a power loss it would not. The nodes shift their wall
 //! clock themselves (`admin chaos`), because a namespace has no wall clock of its own.
 
+mod behind_gateway;
 mod chaos;
 mod faults;
 mod fleet;
@@ -36,6 +40,7 @@ use crate::local_cluster::number_from_env;
 use crate::{show, skipped};
 use ctl::agreement::{ballots_led, compare_states};
 use ctl::faults::{Deck, Fault};
+use ctl::local::LocalGateway;
 use fleet::Fleet;
 use guardian::Guardian;
 use judge::LIES;
@@ -44,6 +49,7 @@ use proof::client::{Client, CommandResult, Target};
 use proof::delivery::{Actors, Record};
 use proof::history::{History, Operation, Outcome};
 use proof::mixed_load::{Clients, Shared};
+use proof::routes::{Route, Routes};
 use proof::stats::Stats;
 use proof::verify;
 use rand::rngs::SmallRng;
@@ -57,8 +63,6 @@ const SECONDS: u64 = 75;
 /// After each fault, writes must succeed again within this time.
 const RECOVERY: Duration = Duration::from_secs(180);
 const WRITES_AFTER: u64 = 20;
-/// Maximum time for which a client retries a write with the command `ONCE`.
-const ONCE_PATIENCE: Duration = Duration::from_secs(60);
 /// After the last fault, each waiter and subscriber must get its elements and messages within this time.
 const DELIVERY_PATIENCE: Duration = Duration::from_secs(60);
 /// Each kind of operation must succeed at least this often. Fewer operations prove nothing.
@@ -86,18 +90,21 @@ fn history_is_linearizable_under_all_faults() {
     let mut fleet = Fleet::new(site, VOTERS, SmallRng::seed_from_u64(seed));
     fleet.wait_for_leader();
     let target = fleet.target();
-    let (runtime, clock) = (fleet.runtime.handle().clone(), Stats::new(0));
-    let clients = Clients::start(&runtime, &target, seed, clock.clone(), ONCE_PATIENCE);
-    let actors = Actors::start(&runtime, &target, seed, clock);
+    let runtime = fleet.runtime.handle().clone();
+    let gateway = behind_gateway::start(&fleet);
+    let routes = Routes::new(target.clone(), gateway.target(), Stats::new(0));
+    let clients = Clients::start(&runtime, &routes, seed);
+    let actors = Actors::start(&runtime, &routes, seed);
     writes_come(&fleet, &clients, "before the first fault");
 
-    let (acted, leader_changes_ns) = torment(&mut fleet, &clients, Duration::from_secs(seconds));
+    let (acted, leader_changes_ns) =
+        torment(&mut fleet, &clients, &gateway, &routes, Duration::from_secs(seconds));
     let missing = clients.shared.missing();
 
-    fleet.eventually("full replication", || replicated(&fleet));
     let (shared, mut history) = runtime.block_on(clients.stop());
     let (delivery, record) = runtime.block_on(actors.finish(DELIVERY_PATIENCE));
     show(&format!("waiters and subscribers: {delivery}; {:?}", record.effects()));
+    behind_gateway::show_counts(&gateway, &routes);
     fleet.eventually("full replication of the last write", || replicated(&fleet));
     runtime.block_on(read_back(&shared, &target, &mut history));
     let compared = equal_states(&fleet);
@@ -107,11 +114,9 @@ fn history_is_linearizable_under_all_faults() {
     let succeeded = judge::succeeded(&history);
     let is_unknown = |one: &&Operation| one.outcome == Outcome::Unknown;
     show(&format!(
-        "succeeded: {succeeded:?}; unknown {}; writes with ONCE {}, their retries {}; reads at any \
-         node {}; states equal at {compared} slots; {led} ballots with a leader; {} nodes in all",
+        "succeeded: {succeeded:?}; unknown {}; reads at any node {}; states equal at \
+         {compared} slots; {led} ballots with a leader; {} nodes in all",
         history.operations.iter().filter(is_unknown).count(),
-        shared.once(),
-        shared.repeated(),
         shared.followed(),
         fleet.all.len()
     ));
@@ -131,6 +136,8 @@ fn history_is_linearizable_under_all_faults() {
     }
     assert_eq!(verdict, Verdict::Holds, "{repeat}");
     assert_eq!(delivery, Verdict::Holds, "{repeat}");
+    assert_eq!(routes.verdict(), Verdict::Holds, "{repeat}");
+    behind_gateway::had_an_effect(&gateway, &routes);
     actors_had_an_effect(&record, &leader_changes_ns);
     for kind in KINDS {
         let count = succeeded.get(kind).copied().unwrap_or(0);
@@ -142,15 +149,8 @@ fn history_is_linearizable_under_all_faults() {
     }
     let idle: Vec<&Fault> = Fault::ALL.iter().filter(|fault| !acted.contains(fault)).collect();
     assert!(idle.is_empty(), "unknown: these faults had no visible effect: {idle:?}");
-    for (what, count) in
-        [("reads at any node", shared.followed()), ("writes through ONCE", shared.once())]
-    {
-        assert!(
-            count >= OK_MIN as u64,
-            "unknown: only {count} {what} succeeded, {OK_MIN} are needed"
-        );
-    }
-    assert!(shared.repeated() > 0, "unknown: no write with ONCE was retried");
+    let followed = shared.followed();
+    assert!(followed >= OK_MIN as u64, "unknown: only {followed} reads at any node succeeded");
     assert!(led > 3, "unknown: only {led} ballots had a leader");
     lies_are_found(&history);
     meddling_is_found(&fleet, &shared, &target, history);
@@ -162,18 +162,34 @@ fn history_is_linearizable_under_all_faults() {
 fn torment(
     fleet: &mut Fleet,
     clients: &Clients,
+    gateway: &LocalGateway,
+    routes: &Routes,
     lasts: Duration,
 ) -> (BTreeSet<Fault>, Vec<Range<u64>>) {
     let began = Instant::now();
     let mut acted = BTreeSet::new();
     let mut leader_changes_ns = Vec::new();
     let mut deck = Deck::new(&Fault::ALL);
+    let mut first_faults = behind_gateway::FIRST_FAULTS.into_iter();
+    // The start of the faults that clients may notice. They count until the cluster has recovered.
+    let mut worse_since_ns = None;
     while acted.len() < Fault::ALL.len() || began.elapsed() < lasts {
-        let fault = deck.draw(&mut fleet.rng);
+        let first = first_faults.next();
+        if first.is_some() {
+            fleet.eventually("full replication", || replicated(fleet));
+        }
+        let has_recovered = first.is_some() || replicated(fleet).is_some();
         let before = clients.shared.writes_ok();
-        let at = began.elapsed();
+        let moves_before = gateway.move_count();
         let (from_ns, former) = (clients.shared.now_ns(), fleet.leader());
-        let (faults, evidence) = fleet.strike(fault);
+        let (faults, evidence) = match first {
+            Some(fault) => (vec![fault], behind_gateway::strike(fleet, fault, gateway, routes)),
+            None => {
+                let fault = deck.draw(&mut fleet.rng);
+                fleet.strike(fault)
+            }
+        };
+        let is_single = has_recovered && behind_gateway::is_single(&faults);
         let meanwhile = clients.shared.writes_ok() - before;
         let healed = Instant::now();
         writes_come(fleet, clients, &format!("after {faults:?}"));
@@ -182,10 +198,12 @@ fn torment(
         }
         let seen: Vec<String> = evidence.iter().map(ToString::to_string).collect();
         show(&format!(
-            "{:6.1} s {faults:?}: {}; {meanwhile} writes meanwhile, again after {:?}",
-            at.as_secs_f64(),
+            "{:6.1} s {faults:?}: {}; {meanwhile} writes meanwhile, again after {:?}; {} moves{}",
+            from_ns as f64 / 1e9,
             seen.join("; "),
-            healed.elapsed()
+            healed.elapsed(),
+            gateway.move_count() - moves_before,
+            if is_single { "" } else { ", which clients may notice" }
         ));
         assert!(
             evidence.iter().all(|seen| seen.acted),
@@ -194,9 +212,21 @@ fn torment(
         for id in &fleet.running {
             assert!(fleet.process(*id).is_some(), "n{id} has ended: {}", last_words(fleet, *id));
         }
-        acted.extend(faults);
+        // The first faults are short and have no companions, so they come again.
+        if first.is_none() {
+            acted.extend(faults);
+        }
         let pause = Duration::from_millis(fleet.rng.random_range(0..700));
         std::thread::sleep(pause);
+        if !is_single {
+            worse_since_ns.get_or_insert(from_ns);
+        } else if let Some(since_ns) = worse_since_ns.take() {
+            routes.excuse(since_ns..from_ns);
+        }
+    }
+    fleet.eventually("full replication", || replicated(fleet));
+    if let Some(since_ns) = worse_since_ns {
+        routes.excuse(since_ns..routes.now_ns());
     }
     (acted, leader_changes_ns)
 }
@@ -205,13 +235,18 @@ fn actors_had_an_effect(record: &Record, leader_changes_ns: &[Range<u64>]) {
     for (effect, count) in record.effects() {
         assert!(count >= EFFECTS_MIN, "unknown: {effect:?} happened only {count} times");
     }
-    let waiters: usize = leader_changes_ns.iter().map(|it| record.waiters_across(it)).sum();
-    let subscribers: usize = leader_changes_ns.iter().map(|it| record.subscribers_across(it)).sum();
-    show(&format!(
-        "{waiters} waiters and {subscribers} subscribers were served after one of {} changes of leader",
-        leader_changes_ns.len()
-    ));
-    assert!(waiters > 0 && subscribers > 0, "unknown: too few clients outlived a leader");
+    for route in Route::ALL {
+        let record = record.of(route);
+        let waiters: usize = leader_changes_ns.iter().map(|it| record.waiters_across(it)).sum();
+        let subscribers: usize =
+            leader_changes_ns.iter().map(|it| record.subscribers_across(it)).sum();
+        show(&format!(
+            "{route:?}: {waiters} waiters and {subscribers} subscribers were served after one of {} \
+             changes of leader",
+            leader_changes_ns.len()
+        ));
+        assert!(waiters > 0 && subscribers > 0, "unknown: too few clients outlived a leader");
+    }
 }
 
 /// Reads every key of the history, and adds these reads to the history.

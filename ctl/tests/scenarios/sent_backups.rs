@@ -152,7 +152,7 @@ impl<'a> Operator<'a> {
         self.sh(&format!("{open} --clients 1")).expect(2).says("cannot be used with");
         let _run = quietly(self.shell(&format!("exec {open} --base-port {port}")));
         let replies = eventually("the backup is loaded", || {
-            let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
+            let mut stream = TcpStream::connect(("127.0.0.1", port + 3)).ok()?;
             stream.write_all(b"GET city\r\nDBSIZE\r\nQUIT\r\n").ok()?;
             let replies = std::io::read_to_string(stream).ok()?;
             (!replies.contains("-CLUSTERDOWN") && !replies.contains("-LOADING")).then_some(replies)

@@ -9,9 +9,9 @@ use super::{
     CHANNELS, Element, Outcome, Pop, Publish, Push, Queue, Record, Request, Round, Subscriber,
     Subscription,
 };
-use crate::client::{Command, word_of};
-use crate::once::may_pass;
+use crate::client::{Command, may_pass, word_of};
 use crate::resp::Reply;
+use crate::routes::Trouble;
 use crate::variety::Below;
 
 /// The [`Actor::stay_ms`] of a patient actor.
@@ -234,6 +234,24 @@ impl Actor {
     pub fn is_subscribed(&self, record: &Record) -> bool {
         let Some(Asked::Subscribe(index)) = self.asked.front() else { return false };
         record.subscribers[*index].request.is_done()
+    }
+
+    /// Whether a patient actor waits for a reply that must come without any further push.
+    pub(super) fn is_owed_a_reply(&self, record: &Record) -> bool {
+        match self.asked.front() {
+            _ if self.stay_ms < LONG_STAY_MS => false,
+            Some(&Asked::Pop { round, index }) => record.rounds[round].pops[index].timeout_ms > 0,
+            _ => self.waits() && !self.is_subscribed(record),
+        }
+    }
+
+    /// Returns what the end of the connection would mean now.
+    pub(super) fn trouble_if_closed(&self) -> Trouble {
+        match self.asked.front() {
+            Some(Asked::Pop { .. }) => Trouble::WaiterClosed,
+            Some(Asked::Subscribe(_)) => Trouble::SubscriberClosed,
+            _ => Trouble::UnknownOutcome,
+        }
     }
 
     /// Returns false if the last check needs this connection.

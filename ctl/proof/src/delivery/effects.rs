@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::{Outcome, Pop, Queue, Record, Round};
+use super::{Outcome, Pop, Queue, Record, Round, route_to};
+use crate::routes::Route;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Effect {
@@ -36,6 +37,16 @@ impl Effect {
 }
 
 impl Record {
+    /// Returns a copy with only the pops and subscribers of one route. Use it to count, not to check.
+    pub fn of(&self, route: Route) -> Record {
+        let mut record = self.clone();
+        for round in &mut record.rounds {
+            round.pops.retain(|pop| route_to(pop.request.node) == route);
+        }
+        record.subscribers.retain(|subscriber| route_to(subscriber.request.node) == route);
+        record
+    }
+
     /// Returns how often each effect has happened, also if the number is 0.
     pub fn effects(&self) -> BTreeMap<Effect, u64> {
         let mut counts = BTreeMap::from(Effect::ALL.map(|effect| (effect, 0)));

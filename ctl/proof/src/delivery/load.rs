@@ -9,14 +9,17 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Actor, Finding, Record};
+use super::{Actor, Finding, GATEWAY, Record, route_to};
 use crate::check::Verdict;
-use crate::client::{Client, CommandResult, Target};
+use crate::client::{Client, CommandResult, Target, may_pass, word_of};
 use crate::connection::{Connection, Lost};
 use crate::resp::Reply;
-use crate::stats::Stats;
+use crate::routes::{Route, Routes, Trouble};
 
-const ROUND_INTERVAL: Duration = Duration::from_millis(200);
+const ROUND_INTERVAL: Duration = Duration::from_millis(150);
+/// The possible shares of the actors of a round that are behind the gateway. If all are, no lost
+/// connection of a direct client excuses a lost element.
+const GATEWAY_SHARES: [f64; 4] = [0.0, 0.0, 0.5, 1.0];
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of reads in one pipeline.
 const READS_MAX: usize = 200;
@@ -30,15 +33,14 @@ pub struct Actors {
 
 #[derive(Debug)]
 struct Shared {
-    target: Target,
-    clock: Arc<Stats>,
+    routes: Arc<Routes>,
     record: Mutex<Record>,
 }
 
 impl Actors {
-    /// Begins rounds at regular times. The times in the record come from `clock`.
-    pub fn start(runtime: &Handle, target: &Target, seed: u64, clock: Arc<Stats>) -> Actors {
-        let shared = Arc::new(Shared { target: target.clone(), clock, record: Mutex::default() });
+    /// Begins rounds at regular times.
+    pub fn start(runtime: &Handle, routes: &Arc<Routes>, seed: u64) -> Actors {
+        let shared = Arc::new(Shared { routes: routes.clone(), record: Mutex::default() });
         let mut rounds = JoinSet::new();
         rounds.spawn_on(Arc::clone(&shared).run_rounds(seed), runtime);
         Actors { shared, _rounds: rounds }
@@ -70,12 +72,20 @@ impl Shared {
         self.record.lock().expect("no actor panics while it holds the lock")
     }
 
+    fn direct(&self) -> &Target {
+        self.routes.target(Route::Direct)
+    }
+
     async fn run_rounds(self: Arc<Shared>, seed: u64) {
         let (mut rng, mut tasks) = (SmallRng::seed_from_u64(seed), JoinSet::new());
         while !self.record().is_ending {
             let actors = self.record().begin_round(&mut |end| rng.random_range(0..end));
+            let share = GATEWAY_SHARES[rng.random_range(0..GATEWAY_SHARES.len())];
             for mut actor in actors {
-                let node = rng.random_range(0..self.target.nodes.len());
+                let node = match rng.random_bool(share) {
+                    true => GATEWAY,
+                    false => rng.random_range(0..self.direct().nodes.len()),
+                };
                 let shared = Arc::clone(&self);
                 tasks.spawn(async move { shared.run(&mut actor, node).await });
             }
@@ -89,7 +99,7 @@ impl Shared {
 
     /// Tries one node after the other. Returns false if none accepts all requests.
     async fn run_last_producer(&self) -> bool {
-        for node in 0..self.target.nodes.len() {
+        for node in 0..self.direct().nodes.len() {
             let mut actor = self.record().last_producer();
             if self.run(&mut actor, node).await {
                 return true;
@@ -100,45 +110,71 @@ impl Shared {
 
     /// Runs an actor until its connection ends. Returns true if all its requests were executed.
     async fn run(&self, actor: &mut Actor, node: usize) -> bool {
-        let Ok(connection) = Client::new(self.target.clone(), node).connected().await else {
-            return false;
+        let (route, mut since_ns) = (route_to(node), self.routes.now_ns());
+        let mut client = Client::new(self.routes.target(route).clone(), node);
+        let connection = match client.connected().await {
+            Ok(connection) => connection,
+            Err(word) => {
+                self.routes.note_trouble(route, Trouble::Error, &word, since_ns);
+                return false;
+            }
         };
-        let talked = self.talk(actor, node, connection).await;
-        actor.close(&mut self.record(), self.clock.now_ns());
+        let talked = self.talk(actor, node, connection, &mut since_ns).await;
+        if let Err(lost) = &talked {
+            self.routes.note_trouble(route, actor.trouble_if_closed(), lost.word(), since_ns);
+        }
+        actor.close(&mut self.record(), self.routes.now_ns());
         talked.is_ok() && !actor.has_failed()
     }
 
+    /// Sets `since_ns` to the time of each good reply.
     async fn talk(
         &self,
         actor: &mut Actor,
         node: usize,
         mut connection: Connection,
+        since_ns: &mut u64,
     ) -> Result<(), Lost> {
         connection.keep_alive()?;
+        let route = route_to(node);
         let stay = Duration::from_millis(actor.stay_ms);
         let mut leaves_at = Instant::now() + stay;
         loop {
             sleep(Duration::from_millis(actor.think_ms)).await;
             // The clock is read under the lock, so the record has the requests in the order of time.
-            let commands = actor.send(&mut self.record(), node, self.clock.now_ns());
+            let commands = actor.send(&mut self.record(), node, self.routes.now_ns());
             let Some(commands) = commands else { return Ok(()) };
             connection.send_all(&commands).await?;
             while actor.waits() {
                 match timeout_at(leaves_at, connection.receive()).await {
-                    Ok(Ok(reply)) => actor.receive(&mut self.record(), self.clock.now_ns(), &reply),
+                    Ok(Ok(reply)) => {
+                        actor.receive(&mut self.record(), self.routes.now_ns(), &reply);
+                        match word_of(&reply).filter(|word| may_pass(word)) {
+                            Some(word) => {
+                                self.routes.note_trouble(route, Trouble::Error, word, *since_ns)
+                            }
+                            None => *since_ns = self.routes.now_ns(),
+                        }
+                    }
                     Ok(Err(Lost::Silent(_))) => {}
                     Ok(Err(lost)) => return Err(lost),
-                    Err(_) if actor.may_leave(&self.record()) => return Ok(()),
+                    Err(_) if self.may_leave(actor, route) => return Ok(()),
                     Err(_) => leaves_at += stay,
                 }
             }
         }
     }
 
+    /// Behind the gateway, an actor stays for its reply. So the last check finds a request that hangs.
+    fn may_leave(&self, actor: &Actor, route: Route) -> bool {
+        let record = self.record();
+        actor.may_leave(&record) && !(route == Route::Gateway && actor.is_owed_a_reply(&record))
+    }
+
     /// Reads the queues and checks the record, until nothing is overdue.
     async fn settle(&self, patience: Duration) -> Verdict {
         let (deadline, mut client) =
-            (Instant::now() + patience, Client::new(self.target.clone(), 0));
+            (Instant::now() + patience, Client::new(self.direct().clone(), 0));
         let mut former = None;
         loop {
             // Copy the record first, so that the reads see the effects of all its replies.

@@ -84,6 +84,16 @@ pub struct Problem {
     pub conclusion: String,
 }
 
+/// One row of the table that compares the clients.
+#[derive(Clone, Copy, Debug)]
+pub struct Compared {
+    pub title: &'static str,
+    /// For the direct clients, and for those behind the gateway.
+    pub counts: [usize; 2],
+    /// Whether the second count breaks a promise.
+    pub is_bad: bool,
+}
+
 #[derive(Clone, Debug)]
 pub struct Report {
     pub outcome: Outcome,
@@ -107,6 +117,7 @@ pub struct Report {
     pub messages: u64,
     /// The most important numbers: each a value, its name, and whether it is as it should be.
     pub numbers: Vec<(String, &'static str, bool)>,
+    pub comparison: Vec<Compared>,
     pub problems: Vec<Problem>,
     pub samples: Vec<Sample>,
     pub strikes: Vec<Strike>,
@@ -122,6 +133,7 @@ impl Report {
         let content = html! {
             (self.head(word))
             (self.what_went_wrong())
+            (self.what_clients_noticed())
             h2 { "What happened" }
             (self.picture())
             (self.faults())
@@ -169,6 +181,28 @@ impl Report {
                         }
                     }
                     p { (problem.conclusion) }
+                }
+            }
+        }
+    }
+
+    fn what_clients_noticed(&self) -> Markup {
+        html! {
+            h2 { "What clients noticed" }
+            p {
+                "A direct client notices when its own node fails. A client behind the gateway must \
+                 notice only a pause, as long as a majority of the nodes works. A client that is cut \
+                 off can lose an element or miss messages. The table leaves out the direct clients \
+                 that measure the speed."
+            }
+            table {
+                tr { td {} th { "direct" } th { "behind the gateway" } }
+                @for Compared { title, counts, is_bad } in &self.comparison {
+                    tr {
+                        th { (title) }
+                        td { (grouped(counts[0] as u64)) }
+                        td.bad[*is_bad] { (grouped(counts[1] as u64)) }
+                    }
                 }
             }
         }
@@ -244,6 +278,7 @@ mod tests {
             elements: 5,
             messages: 6,
             numbers: vec![(evil(), "lost", false)],
+            comparison: Vec::new(),
             problems: vec![Problem { title: evil(), story, conclusion: evil() }],
             samples: vec![Sample { at_s: 1.0, leader: Some(0), ..Sample::default() }],
             strikes: vec![strike],

@@ -1,13 +1,59 @@
 //! Explains a violation to readers who do not know the commands of Redis.
 
+use monitoring::format::grouped;
+use proof::check::{self, Verdict};
 use proof::history::{Action, Answer, Operation, Outcome};
-use proof::verify::READER;
+use proof::load::Finished;
+use proof::verify::{Proof, READER};
 
 use super::report::Problem;
 
+pub fn errors_in_data(proof: &Proof, finished: &Finished) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let operations = match proof.verdict {
+        Verdict::Violated(_) => check::contradiction(&finished.history),
+        _ => Vec::new(),
+    };
+    if !operations.is_empty() {
+        problems.push(contradiction(&operations));
+    }
+    if !proof.audit.findings.is_empty() {
+        let finding = |finding: &String| (String::new(), finding.clone());
+        problems.push(Problem {
+            title: format!("Wrong values at the end: {}", grouped(proof.audit.findings_count)),
+            story: proof.audit.findings.iter().take(5).map(finding).collect(),
+            conclusion: "Each line names a key, its value at the end, and the writes that the \
+                         database had confirmed."
+                .to_owned(),
+        });
+    }
+    problems
+}
+
+pub fn impossible_replies(replies: &[String]) -> Option<Problem> {
+    (!replies.is_empty()).then(|| Problem {
+        title: format!("Impossible answers: {}", grouped(replies.len() as u64)),
+        story: replies.iter().take(5).map(|reply| (String::new(), reply.clone())).collect(),
+        conclusion: "A correct database never gives these answers. For example, NOSCRIPT means \
+                     that it has lost a script that it had confirmed."
+            .to_owned(),
+    })
+}
+
+pub fn wrong_delivery(verdict: &Verdict) -> Option<Problem> {
+    let Verdict::Violated(finding) = verdict else { return None };
+    Some(Problem {
+        title: "A waiting client or a subscriber was served wrongly".to_owned(),
+        story: vec![(String::new(), finding.clone())],
+        conclusion: "Each element of a queue must go to one waiting client. Each subscriber must \
+                     get all messages in order, or be disconnected."
+            .to_owned(),
+    })
+}
+
 /// Explains why the answers to these operations cannot all be correct. `operations` comes from
 /// [`proof::check::contradiction`].
-pub fn contradiction(operations: &[Operation]) -> Problem {
+fn contradiction(operations: &[Operation]) -> Problem {
     let mut keys: Vec<String> =
         operations.iter().flat_map(Operation::steps).map(|(key, _)| text(key)).collect();
     keys.sort();

@@ -1,11 +1,14 @@
-//! What `paxosctl run` shows on a terminal: the speed of the clients, the nodes with their addresses,
-//! and what the user can try.
+//! What `paxosctl run` shows on a terminal: the gateway, the speed of the clients, the nodes with their
+//! addresses, and what the user can try.
+
+use std::net::SocketAddr;
 
 use config::Listen;
 use monitoring::format::{grouped, millis};
 use monitoring::status::{self, NodeStatus, Role};
 use proof::stats::{Counts, Stats};
 
+use crate::commands::chaos::SERVERS_MIN;
 use crate::local::LocalCluster;
 use crate::ui::{Cell, Style, View};
 
@@ -27,44 +30,75 @@ const OPTIONAL_COLUMNS: [&str; 6] =
 /// The parts of the view that never change.
 #[derive(Clone, Debug)]
 pub(super) struct Places {
+    gateway: SocketAddr,
     nodes: Vec<(String, Listen)>,
     dir: String,
     /// A command that uses the cluster.
     example: String,
+    /// The last part of `dir`. `None` if the user should kill no node.
+    folder_to_kill: Option<String>,
 }
 
 impl Places {
-    pub(super) fn of(cluster: &LocalCluster) -> Places {
+    pub(super) fn of(cluster: &LocalCluster, has_chaos: bool) -> Places {
+        let (gateway, dir) = (cluster.spec.gateway_address(), &cluster.spec.dir);
         let path = std::env::var_os("PATH").unwrap_or_default();
         let has_redis_cli = std::env::split_paths(&path).any(|dir| dir.join("redis-cli").is_file());
         let example = match has_redis_cli {
-            true => format!("redis-cli -p {}", cluster.nodes[0].listen.client.port()),
+            true => format!("redis-cli -p {}", gateway.port()),
             false => format!("{} call SET greeting hello", program()),
         };
         let nodes = cluster.nodes.iter().map(|node| (node.name.clone(), node.listen.clone()));
-        Places { nodes: nodes.collect(), dir: cluster.spec.dir.display().to_string(), example }
+        let survives_a_kill = cluster.nodes.len() >= SERVERS_MIN as usize && !has_chaos;
+        let folder = dir.file_name().filter(|_| survives_a_kill);
+        Places {
+            gateway,
+            nodes: nodes.collect(),
+            dir: dir.display().to_string(),
+            example,
+            folder_to_kill: folder.map(|name| name.display().to_string()),
+        }
+    }
+
+    fn headline(&self) -> String {
+        format!("connect Redis clients to the gateway: {}", self.gateway)
+    }
+
+    fn commands(&self) -> String {
+        let (paxosctl, example) = (program(), &self.example);
+        format!("`{example}`, `{paxosctl} status`, `{paxosctl} logs`")
+    }
+
+    fn how_to_kill(&self, name: &str) -> Option<String> {
+        let folder = self.folder_to_kill.as_ref()?;
+        Some(format!(
+            "kill any node, and clients only pause: `pkill -9 -f /{folder}/{name}/node.toml`"
+        ))
     }
 
     /// Returns the lines that replace the view if stdout is not a terminal.
-    pub(super) fn lines(&self) -> [String; 4] {
+    pub(super) fn lines(&self) -> Vec<String> {
         let ports = |port: fn(&Listen) -> u16| {
             let ports = self.nodes.iter().map(|(_, listen)| port(listen).to_string());
             ports.collect::<Vec<_>>().join(", ")
         };
         let clients = ports(|listen| listen.client.port());
         let pages = ports(|listen| listen.http.port());
-        let paxosctl = program();
-        [
-            format!("clients: ports {clients}, for example `{}`", self.example),
+        let mut lines = vec![
+            self.headline(),
+            format!("nodes: ports {clients}"),
             format!("status pages: http://127.0.0.1, ports {pages}"),
             format!("data and traces: {}", self.dir),
-            format!("in another terminal: `{paxosctl} status`, `{paxosctl} logs`"),
-        ]
+            format!("in another terminal: {}", self.commands()),
+        ];
+        lines.extend(self.how_to_kill("n1"));
+        lines
     }
 
     pub(super) fn view(&self, reading: &Reading) -> View {
         let mut view = View::default();
         view.empty_line();
+        view.text("", Cell::new(self.headline(), Style::Bold));
         view.facts(reading.consensus());
         if reading.stats.clients() > 0 {
             view.facts(reading.clients());
@@ -75,13 +109,18 @@ impl Places {
             nodes.map(|((name, listen), status)| row(name, listen, status.as_ref(), reading));
         view.table(&COLUMNS, &OPTIONAL_COLUMNS, rows);
         let statuses = || reading.statuses.iter().flatten();
-        let ballot = status::leader(statuses()).or(statuses().next()).map(|status| status.ballot);
+        let leader = status::leader(statuses());
+        let ballot = leader.or(statuses().next()).map(|status| status.ballot);
         view.note(crate::commands::status::terms(ballot));
         view.empty_line();
         view.note([format!("data and traces: {}", self.dir)]);
-        let (paxosctl, example) = (program(), &self.example);
-        let commands = format!("`{example}`, `{paxosctl} status`, `{paxosctl} logs`");
-        view.tip("in another terminal: ", commands);
+        view.tip("in another terminal: ", self.commands());
+        // After one more kill, there must still be a majority.
+        if statuses().count() > self.nodes.len() / 2 + 1
+            && let Some(tip) = leader.and_then(|leader| self.how_to_kill(&leader.name))
+        {
+            view.tip("", tip);
+        }
         let check =
             if reading.stats.clients() > 0 { ", and checks that no write was lost" } else { "" };
         view.tip("", format!("Ctrl-C stops{check}"));

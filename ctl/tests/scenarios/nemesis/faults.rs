@@ -95,6 +95,18 @@ impl Fleet {
         (faults, evidence)
     }
 
+    /// Injects one fault, and ends it when `meanwhile` has returned.
+    pub(crate) fn strike_alone(
+        &mut self,
+        fault: Fault,
+        meanwhile: impl FnOnce() -> Evidence,
+    ) -> Vec<Evidence> {
+        let (active, mut evidence) = self.begin_trouble(fault);
+        evidence.push(meanwhile());
+        evidence.extend(self.end(active));
+        evidence
+    }
+
     fn hold(&mut self, fault: Fault, active: &Active) {
         match (fault, active) {
             (_, Active::Over) => {}

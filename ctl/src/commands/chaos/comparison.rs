@@ -1,0 +1,40 @@
+//! Compares the direct clients with those behind the gateway.
+
+use proof::delivery::Record;
+use proof::routes::{Incident, Route, Routes, Trouble};
+
+use super::report::{Compared, Problem};
+
+pub fn rows(routes: &Routes, record: &Record) -> Vec<Compared> {
+    let (tallies, records) =
+        (Route::ALL.map(|it| routes.tally(it)), Route::ALL.map(|it| record.of(it)));
+    let (tallies, records) = (tallies.each_ref(), records.each_ref());
+    let row = |title, counts| Compared { title, counts, is_bad: false };
+    let mut rows = vec![
+        row("answered requests", tallies.map(|tally| tally.answered_count)),
+        row("elements received", records.map(Record::taken_count)),
+        row("messages received", records.map(Record::message_count)),
+    ];
+    for trouble in Trouble::ALL {
+        let counts @ [_, behind_gateway] = tallies.map(|tally| tally.count(trouble));
+        rows.push(Compared { title: trouble.title(), counts, is_bad: behind_gateway > 0 });
+    }
+    let excused = tallies.map(|tally| tally.excused_count);
+    if excused != [0, 0] {
+        rows.push(row("failures without a majority", excused));
+    }
+    rows
+}
+
+pub fn problem(routes: &Routes) -> Option<Problem> {
+    let incidents = routes.tally(Route::Gateway).incidents;
+    let tell = |it: &Incident| (format!("{:.3} s", it.time_ns.end as f64 / 1e9), it.to_string());
+    (!incidents.is_empty()).then(|| Problem {
+        title: "Clients behind the gateway have noticed a fault".to_owned(),
+        story: incidents.iter().take(5).map(tell).collect(),
+        conclusion:
+            "A majority of the nodes worked. Then a client behind the gateway may notice a \
+                     pause, and nothing else."
+                .to_owned(),
+    })
+}
